@@ -18,7 +18,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -29,17 +28,17 @@ import (
 func TestApplications(t *testing.T) {
 	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	stop := b.load()
 	_, err := c.next(0)
 	require.ErrorContains(t, err, "--apps +counter")
-	c.reconfigure(c.nodes[0], "--apps", "+counter")
+	c.reconfigure(c.Nodes[0], "--apps", "+counter")
 
 	numbers := make(chan uint64, 1<<20)
 	done := make(chan struct{})
 	var clients sync.WaitGroup
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		clients.Go(func() {
 			for {
 				select {
@@ -64,8 +63,8 @@ func TestApplications(t *testing.T) {
 		})
 	}
 	more(50)
-	c.reconfigure(c.nodes[1], "--engine", "comet")
-	c.do(testnet.Kill, c.nodes[2])()
+	c.reconfigure(c.Nodes[1], "--engine", "comet")
+	c.do(testnet.Kill, c.Nodes[2])()
 	more(len(numbers) + 50)
 	close(done)
 	clients.Wait()
@@ -77,8 +76,8 @@ func TestApplications(t *testing.T) {
 		seen[n] = true
 	}
 	last := slices.Max(slices.Collect(maps.Keys(seen)))
-	c.do(testnet.Kill, c.nodes...)()
-	for i := range c.nodes {
+	c.do(testnet.Kill, c.Nodes...)()
+	for i := range c.Nodes {
 		testenv.Retry(t, "the counters go on where they were", func() error {
 			n, err := c.next(i)
 			if err == nil && n <= last {
@@ -88,10 +87,10 @@ func TestApplications(t *testing.T) {
 			return err
 		})
 	}
-	stdout := must(t, "log", "status", "--rpc", c.nodes[3].url)
+	stdout := c.Must("log", "status", "--rpc", c.Nodes[3].HTTP)
 	require.Regexp(t, `(?m)^application +counter, applied [0-9]+$`, stdout)
 
-	c.reconfigure(c.nodes[3], "--apps", "-counter")
+	c.reconfigure(c.Nodes[3], "--apps", "-counter")
 	testenv.Retry(t, "the counters are gone", func() error {
 		if _, err := c.next(3); err == nil {
 			return errors.New("they still answer")
@@ -100,7 +99,7 @@ func TestApplications(t *testing.T) {
 	})
 	require.NoError(t, stop())
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // TestRestoredApplication: a node whose counters are damaged serves the ledger, and restores the
@@ -108,9 +107,9 @@ func TestApplications(t *testing.T) {
 func TestRestoredApplication(t *testing.T) {
 	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
-	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=100", "LEDGERD_SNAPSHOT_KEEP=2"}
-	c.start(c.nodes...)
-	c.reconfigure(c.nodes[0], "--apps", "+counter")
+	c.Env = append(c.Env, "LEDGERD_SNAPSHOT_EVERY=100", "LEDGERD_SNAPSHOT_KEEP=2")
+	c.start(c.Nodes...)
+	c.reconfigure(c.Nodes[0], "--apps", "+counter")
 	last := uint64(0)
 	number := func(i int) func() error {
 		return func() (err error) {
@@ -124,9 +123,9 @@ func TestRestoredApplication(t *testing.T) {
 	}
 	testenv.Retry(t, "there are counters", number(3))
 
-	damaged := c.nodes[3]
-	c.stop(damaged)
-	states, err := filepath.Glob(filepath.Join(damaged.home, "data", "apps", "counter-*"))
+	damaged := c.Nodes[3]
+	c.Stop(damaged)
+	states, err := filepath.Glob(filepath.Join(damaged.Home, "data", "apps", "counter-*"))
 	require.NoError(t, err)
 	require.Len(t, states, 1)
 	require.NoError(t, os.RemoveAll(states[0]))
@@ -136,11 +135,11 @@ func TestRestoredApplication(t *testing.T) {
 	b := newBook(c)
 	stop := b.load()
 	testenv.Retry(t, "the counters are restored", number(3))
-	require.Contains(t, damaged.running().Stderr(), "application counter cannot be opened")
-	require.Contains(t, damaged.running().Stderr(), "application restored")
+	require.Contains(t, damaged.Running().Stderr(), "application counter cannot be opened")
+	require.Contains(t, damaged.Running().Stderr(), "application restored")
 	require.NoError(t, stop())
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // TestDroppedPayloads: the nodes keep only the newest payloads of the counters. A new node still
@@ -148,10 +147,10 @@ func TestRestoredApplication(t *testing.T) {
 func TestDroppedPayloads(t *testing.T) {
 	testenv.Shard(t, "switch")
 	c := newCluster(t, "reconfigure.toml")
-	c.env = []string{"LEDGERD_APPS_RETAIN=20", "LEDGERD_SNAPSHOT_EVERY=50", "LEDGERD_SNAPSHOT_KEEP=1"}
-	members, fresh := c.nodes[:4], c.nodes[4]
+	c.Env = append(c.Env, "LEDGERD_APPS_RETAIN=20", "LEDGERD_SNAPSHOT_EVERY=50", "LEDGERD_SNAPSHOT_KEEP=1")
+	members, fresh := c.Nodes[:4], c.Nodes[4]
 	c.start(members...)
-	c.reconfigure(c.nodes[0], "--apps", "+counter")
+	c.reconfigure(c.Nodes[0], "--apps", "+counter")
 	b := newBook(c)
 	stop := b.load()
 	last := uint64(0)
@@ -162,28 +161,27 @@ func TestDroppedPayloads(t *testing.T) {
 		}
 		last = n
 		for _, n := range members {
-			stdout, stderr, code := process.Run(t, process.Binary(t), "log", "read", "--rpc", n.url, "--limit", "1000")
-			require.Equal(t, 0, code, stderr)
+			stdout := c.Must("log", "read", "--rpc", n.HTTP, "--limit", "1000")
 			if !strings.Contains(stdout, "app=counter bytes=dropped") {
-				return fmt.Errorf("node %d has all payloads", n.index)
+				return fmt.Errorf("node %d has all payloads", n.Index)
 			}
 			require.NotContains(t, stdout, "app=ledger bytes=dropped")
 		}
 		return nil
 	})
-	c.start(c.nodes[4:]...)
+	c.start(c.Nodes[4:]...)
 	testenv.Retry(t, "the new node has the counters", func() error {
-		n, err := c.value(fresh.index)
+		n, err := c.value(fresh.Index)
 		if err == nil && n < last {
 			err = fmt.Errorf("%d, want %d", n, last)
 		}
 		return err
 	})
-	require.Contains(t, fresh.running().Stderr(), "snapshot=true")
+	require.Contains(t, fresh.Running().Stderr(), "snapshot=true")
 	require.NoError(t, stop())
 	b.verify()
-	c.stop(c.nodes...)
-	stdout := must(t, "verify", "--home", fresh.home)
+	c.Stop()
+	stdout := c.Must("verify", "--home", fresh.Home)
 	require.Regexp(t, `(?s)application  counter.*not replayed.*application  ledger.*equal`, stdout)
 }
 
@@ -210,14 +208,14 @@ func number(resp *http.Response, err error) (uint64, error) {
 // node as if the record were not in the log, also where it had been applied.
 func TestSkippedRecord(t *testing.T) {
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
-	c.reconfigure(c.nodes[0], "--apps", "+counter")
+	c.start(c.Nodes...)
+	c.reconfigure(c.Nodes[0], "--apps", "+counter")
 	testenv.Retry(t, "there are counters", func() error { _, err := c.next(0); return err })
 	for range 4 {
 		_, err := c.next(1)
 		require.NoError(t, err)
 	}
-	stdout := must(t, "log", "read", "--rpc", c.nodes[0].url, "--limit", "0", "--json")
+	stdout := c.Must("log", "read", "--rpc", c.Nodes[0].HTTP, "--limit", "0", "--json")
 	last := struct{ LSN, App string }{}
 	for lines := json.NewDecoder(strings.NewReader(stdout)); lines.More(); {
 		entry := last
@@ -228,9 +226,9 @@ func TestSkippedRecord(t *testing.T) {
 	}
 	lsn, err := strconv.ParseUint(last.LSN, 0, 64)
 	require.NoError(t, err)
-	away := c.nodes[3]
-	c.stop(away)
-	c.reconfigure(c.nodes[0], "--app-param", fmt.Sprintf("counter.skip=%d", lsn))
+	away := c.Nodes[3]
+	c.Stop(away)
+	c.reconfigure(c.Nodes[0], "--app-param", fmt.Sprintf("counter.skip=%d", lsn))
 	c.start(away) // it had applied the record, and learns later that it is to be skipped
 	for i, want := range []uint64{5, 6, 7, 8} {
 		testenv.Retry(t, "the counters are rebuilt", func() error {
@@ -247,7 +245,7 @@ func TestSkippedRecord(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, n)
 	}
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // value returns the last order number, from a node.

@@ -29,7 +29,7 @@ import (
 // At the end, every accepted transaction must be in the chain.
 func BenchmarkReconfigure(b *testing.B) {
 	c := newCluster(b, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	l := c.flood(1250)
 	testenv.Retry(b, "the load runs", func() error {
 		if l.included.Load() < 1000 {
@@ -59,7 +59,7 @@ func BenchmarkReconfigure(b *testing.B) {
 //	go test ./test/testnet -run '^$' -bench SwitchEngines -benchtime 10x
 func BenchmarkSwitchEngines(b *testing.B) {
 	c := newCluster(b, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	l := c.flood(600)
 	testenv.Retry(b, "the load runs", func() error {
 		if l.included.Load() < 1000 {
@@ -88,9 +88,9 @@ func BenchmarkSwitchEngines(b *testing.B) {
 // switchGap reconfigures at one of the nodes, and returns the longest pause between two blocks
 // around it.
 func (c *cluster) switchGap(i int, flags ...string) time.Duration {
-	c.t.Helper()
+	c.T.Helper()
 	return c.longestGap(func() {
-		c.reconfigure(c.nodes[i%len(c.nodes)], flags...)
+		c.reconfigure(c.Nodes[i%len(c.Nodes)], flags...)
 		<-time.After(200 * time.Millisecond) // what waited comes
 	})
 }
@@ -106,36 +106,36 @@ func reportGaps(b *testing.B, name string, gaps []time.Duration) {
 // complete ends the load and checks that every accepted transaction is in the chain once, on all
 // nodes.
 func (c *cluster) complete(l *flood) {
-	b := c.t
+	b := c.T
 	b.Helper()
 	sent := l.stop()
-	head := c.agree()
-	client := c.nodes[0].running().Client
+	head := c.head()
+	client := c.Nodes[0].Running().Client
 	var total uint64
 	for _, a := range c.accounts {
-		nonce, err := client.NonceAt(c.t.Context(), a.address, nil)
+		nonce, err := client.NonceAt(c.T.Context(), a.address, nil)
 		require.NoError(b, err)
 		total += nonce
 	}
 	require.Equal(b, sent, total, "transactions that were accepted, and those in the chain")
 	b.Logf("%d transactions in %d blocks, 0 lost, 0 doubled", total, head)
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // longestGap returns the longest pause between two blocks that were made while f ran.
 func (c *cluster) longestGap(f func()) time.Duration {
-	c.t.Helper()
-	client := c.nodes[0].running().Client
-	first, err := client.BlockNumber(c.t.Context())
-	require.NoError(c.t, err)
+	c.T.Helper()
+	client := c.Nodes[0].Running().Client
+	first, err := client.BlockNumber(c.T.Context())
+	require.NoError(c.T, err)
 	f()
-	last, err := client.BlockNumber(c.t.Context())
-	require.NoError(c.t, err)
+	last, err := client.BlockNumber(c.T.Context())
+	require.NoError(c.T, err)
 	var longest, before uint64
 	for number := first; number <= last; number++ {
 		var block struct{ MilliTimestamp hexutil.Uint64 }
-		err := client.Client().CallContext(c.t.Context(), &block, "eth_getBlockByNumber", hexutil.Uint64(number), false)
-		require.NoError(c.t, err)
+		err := client.Client().CallContext(c.T.Context(), &block, "eth_getBlockByNumber", hexutil.Uint64(number), false)
+		require.NoError(c.T, err)
 		if at := uint64(block.MilliTimestamp); number > first {
 			longest = max(longest, at-before)
 		}
@@ -161,12 +161,12 @@ const batch = 10
 // A client sends its next batch after the previous one is in the chain. The clients start at
 // different times, so that the load itself has no pauses.
 func (c *cluster) flood(rate int) *flood {
-	ctx, cancel := context.WithCancel(c.t.Context())
-	l := &flood{cancel: cancel, sent: make([]uint64, len(c.accounts)), errs: make([]error, len(c.accounts)), t: c.t}
+	ctx, cancel := context.WithCancel(c.T.Context())
+	l := &flood{cancel: cancel, sent: make([]uint64, len(c.accounts)), errs: make([]error, len(c.accounts)), t: c.T}
 	signer := types.LatestSignerForChainID(new(big.Int).SetUint64(c.manifest.ChainID))
 	every := time.Duration(batch*len(c.accounts)) * time.Second / time.Duration(rate)
 	for i, a := range c.accounts {
-		client := c.nodes[i%len(c.nodes)].running().Client
+		client := c.Nodes[i%len(c.Nodes)].Running().Client
 		l.wait.Go(func() {
 			<-time.After(every * time.Duration(i) / time.Duration(len(c.accounts)))
 			ticker := time.NewTicker(every)
@@ -187,7 +187,7 @@ func (c *cluster) flood(rate int) *flood {
 					last = tx.Hash()
 					calls[k] = gethrpc.BatchElem{Method: "eth_sendRawTransaction", Args: []any{hexutil.Encode(raw)}, Result: new(common.Hash)}
 				}
-				if err := client.Client().BatchCallContext(c.t.Context(), calls); err != nil {
+				if err := client.Client().BatchCallContext(c.T.Context(), calls); err != nil {
 					l.errs[i] = err
 					return
 				}
@@ -199,7 +199,7 @@ func (c *cluster) flood(rate int) *flood {
 				}
 				l.sent[i] += batch
 				for deadline := time.Now().Add(time.Minute); ; {
-					if _, err := client.TransactionReceipt(c.t.Context(), last); err == nil {
+					if _, err := client.TransactionReceipt(c.T.Context(), last); err == nil {
 						break
 					} else if time.Now().After(deadline) {
 						l.errs[i] = fmt.Errorf("transaction %v is not in the chain: %w", last, err)

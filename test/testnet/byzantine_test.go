@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -34,14 +35,14 @@ func TestByzantine(t *testing.T) {
 	}
 	c := newCluster(t, "comet4.toml")
 	const liar = 2
-	honest := []*node{c.nodes[0], c.nodes[1], c.nodes[3]}
-	c.nodes[liar].binary, c.nodes[liar].env = lying, []string{variable + "=" + strings.Join(lies, ",")}
-	c.start(c.nodes...)
+	honest := []*node{c.Nodes[0], c.Nodes[1], c.Nodes[3]}
+	c.Nodes[liar].Binary, c.Nodes[liar].Env = lying, []string{variable + "=" + strings.Join(lies, ",")}
+	c.start(c.Nodes...)
 	b := newBook(c)
 	stop := b.load()
 	for range 2 {
 		testenv.Retry(t, "it has told every lie", func() error {
-			said := c.nodes[liar].running().Stderr()
+			said := c.Nodes[liar].Running().Stderr()
 			for _, lie := range lies {
 				if !strings.Contains(said, "lie="+lie) {
 					return fmt.Errorf("not %s; %d transactions", lie, b.count())
@@ -51,31 +52,22 @@ func TestByzantine(t *testing.T) {
 		})
 		before := b.count()
 		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 2*len(c.accounts)) })
-		c.do(testnet.Kill, c.nodes[liar])()
+		c.do(testnet.Kill, c.Nodes[liar])()
 	}
 	for _, n := range honest {
-		testenv.Retry(t, "the evidence is found", func() error {
-			s, err := n.status(t.Context())
-			if err != nil {
-				return err
-			}
-			if !strings.Contains(s.Loglet.Warning, "node2: DUPLICATE_VOTE") {
-				return fmt.Errorf("node %d: %q", n.index, s.Loglet.Warning)
-			}
-			return nil
-		})
-		require.Positive(t, c.metrics(n)["ledgerd_comet_evidence"])
-		require.Contains(t, n.running().Stderr(), `offender=node2 kind=DUPLICATE_VOTE`)
+		n.Await("finds the evidence", func(s logapi.Status) bool { return strings.Contains(s.Loglet.Warning, "node2: DUPLICATE_VOTE") })
+		require.Positive(t, n.Metric("ledgerd_comet_evidence"))
+		require.Contains(t, n.Running().Stderr(), `offender=node2 kind=DUPLICATE_VOTE`)
 	}
 	require.NoError(t, stop())
 	b.verify()
 
-	r := c.reconfigure(c.nodes[0], members(honest...))
+	r := c.reconfigure(c.Nodes[0], members(honest...))
 	c.inEpoch(r.Epoch, "orders", honest...)
-	c.inEpoch(r.Epoch, "observes", c.nodes[liar])
+	c.inEpoch(r.Epoch, "observes", c.Nodes[liar])
 	_, err := b.submit(t.Context(), 0, 0)
 	require.NoError(t, err)
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 	t.Logf("%d transactions acknowledged in %d blocks, 0 lost, 0 doubled", b.count(), len(b.blocks)-1)
 }

@@ -25,41 +25,41 @@ import (
 func TestFeedOverSegmentsAndNodes(t *testing.T) {
 	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	var urls []string
-	for _, n := range c.nodes {
-		urls = append(urls, n.url)
+	for _, n := range c.Nodes {
+		urls = append(urls, n.HTTP)
 	}
 	follower := follow(t, urls...)
 	stop := b.load()
 	testenv.Retry(t, "the load runs", func() error { return b.more(0, len(c.accounts)) })
-	reverse := members(c.nodes[3], c.nodes[2], c.nodes[1], c.nodes[0])
+	reverse := members(c.Nodes[3], c.Nodes[2], c.Nodes[1], c.Nodes[0])
 	for i, flags := range [][]string{
-		{reverse}, {"--engine", "comet"}, {members(c.nodes...)}, {"--engine", "paxos"}, {"--engine", "comet"},
+		{reverse}, {"--engine", "comet"}, {members(c.Nodes...)}, {"--engine", "paxos"}, {"--engine", "comet"},
 	} {
 		before := b.count()
-		c.reconfigure(c.nodes[3], flags...)
-		undo := c.do(testnet.Kill, c.nodes[i%3])
+		c.reconfigure(c.Nodes[3], flags...)
+		undo := c.do(testnet.Kill, c.Nodes[i%3])
 		testenv.Retry(t, "the load goes on", func() error { return b.more(before, len(c.accounts)) })
 		undo()
 	}
 	require.NoError(t, stop())
-	c.agree()
+	c.Agree()
 	// The feed also reports the last segment, which has no block.
-	last := c.reconfigure(c.nodes[3], reverse)
-	c.orderedBy("comet", c.nodes...)
+	last := c.reconfigure(c.Nodes[3], reverse)
+	c.orderedBy("comet", c.Nodes...)
 	follower.untilSegment(int(last.Epoch))
-	head := c.agree()
+	head := c.head()
 	events := follower.stop()
 	require.Equal(t, int(head), follower.blocks-1, "the last block; %s", follower.progress())
 
-	for _, n := range c.nodes {
-		alone := follow(t, n.url)
+	for _, n := range c.Nodes {
+		alone := follow(t, n.HTTP)
 		alone.untilSegment(int(last.Epoch))
-		require.Equal(t, events, alone.stop(), "node %d", n.index)
+		require.Equal(t, events, alone.stop(), "node %d", n.Index)
 	}
-	c.stop(c.nodes...)
+	c.Stop()
 	t.Logf("%d blocks and %d changes of segment, each once", head+1, last.Epoch-1)
 }
 

@@ -1,9 +1,6 @@
 package testnet
 
 import (
-	"cmp"
-	"context"
-	"fmt"
 	"net"
 	"net/netip"
 	"regexp"
@@ -44,8 +41,8 @@ func TestRobustnessOnHosts(t *testing.T) {
 				c, seen := newHostedCluster(t, h)
 				c.judge(traffic, nil, func(*etcd.Robustness) {
 					c.cutHost(h)
-					c.reconfigure(c.nodes[1], "--engine", "raft")
-					c.reconfigure(c.nodes[2], seen.Flags()...)
+					c.reconfigure(c.Nodes[1], "--engine", "raft")
+					c.reconfigure(c.Nodes[2], seen.Flags()...)
 				})
 			})
 			t.Run(kind.name+"/killed/"+traffic, func(t *testing.T) {
@@ -77,12 +74,12 @@ func newHostedCluster(t *testing.T, h *hosts.Host) (c *cluster, seen hosts.Host)
 		m.Engine, m.Params = h.Driver.Name, map[string]string{"address": seen.Address}
 	}))
 	for _, server := range loopbackAddress.FindAllString(h.Address, -1) {
-		l, err := c.hosts.Host(c.manifest.Processes()).Listen(strings.ReplaceAll(server, "127.0.0.1", gateway))
+		l, err := c.Hosts.Host(c.manifest.Processes()).Listen(strings.ReplaceAll(server, "127.0.0.1", gateway))
 		require.NoError(t, err)
 		c.forward(l, new(net.Dialer).DialContext, server)
 	}
-	for _, n := range c.nodes {
-		seen.Admit(t, n.home)
+	for _, n := range c.Nodes {
+		seen.Admit(t, n.Home)
 	}
 	return c, seen
 }
@@ -92,13 +89,13 @@ func (c *cluster) cutHost(h *hosts.Host) {
 	host := []int{c.manifest.Processes()}
 	cut := func(fault string, some, others []int) {
 		c.endure(fault, func() {
-			require.NoError(c.t, c.hosts.Cut(some, others))
-			require.NoError(c.t, c.hosts.Cut(others, some))
-		}, func() { require.NoError(c.t, c.hosts.Heal()) })
+			require.NoError(c.T, c.Hosts.Cut(some, others))
+			require.NoError(c.T, c.Hosts.Cut(others, some))
+		}, c.Heal)
 	}
-	cut("the writer is cut off from the members", []int{c.leader()}, indexes(c.nodes))
-	cut("the writer is cut off from the host", []int{c.leader()}, host)
-	cut("the host is cut off from the members", host, indexes(c.nodes))
+	cut("the writer is cut off from the members", []int{c.Leader().Index}, indexes(c.Nodes))
+	cut("the writer is cut off from the host", []int{c.Leader().Index}, host)
+	cut("the host is cut off from the members", host, indexes(c.Nodes))
 	c.endure("the host's leader is paused", h.Pause, h.Resume)
 	c.endure("the host's leader loses its followers", h.Isolate, h.Resume)
 }
@@ -109,26 +106,11 @@ func (c *cluster) endure(fault string, do, undo func()) {
 	time.Sleep(3 * time.Second) // part of the scenario; ZooKeeper deposes a silent leader after 2.5 s
 	undo()
 	begun := time.Now()
-	for _, n := range c.nodes {
-		testenv.Retry(c.t, fault+": "+n.name()+" orders again", n.advances(c.t.Context()))
+	for _, n := range c.Nodes {
+		first := n.Status()
+		n.Await("orders again after: "+fault, func(s logapi.Status) bool { return s.Tail != first.Tail && s.Loglet.Leader != "" })
 	}
-	c.t.Logf("%s: all members are back after %v", fault, time.Since(begun).Round(time.Millisecond))
-}
-
-// advances returns a check that passes when the node has a writer, and its log has grown since the
-// first call.
-func (n *node) advances(ctx context.Context) func() error {
-	var first *logapi.Status
-	return func() error {
-		s, err := n.status(ctx)
-		if err != nil {
-			return err
-		}
-		if first = cmp.Or(first, &s); s.Tail == first.Tail || s.Loglet.Leader == "" {
-			return fmt.Errorf("%+v", s)
-		}
-		return nil
-	}
+	c.T.Logf("%s: all members are back after %v", fault, time.Since(begun).Round(time.Millisecond))
 }
 
 // TestThroughAllEngines moves three members through all engines under 300 transactions a second. It
@@ -140,12 +122,12 @@ func TestThroughAllEngines(t *testing.T) {
 	var moves [][]string
 	for _, h := range all {
 		moves = append(moves, h.Flags())
-		for _, n := range c.nodes {
-			h.Admit(t, n.home)
+		for _, n := range c.Nodes {
+			h.Admit(t, n.Home)
 		}
 	}
 	moves = append(moves, []string{"--engine", "paxos"}, []string{"--engine", "comet"}, []string{"--engine", "raft"})
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	l := c.flood(300)
 	testenv.Eventually(t, "the load runs", func() bool { return l.included.Load() >= 300 })
 	gaps, begun, before := make([][]time.Duration, len(moves)), time.Now(), l.included.Load()

@@ -46,7 +46,7 @@ func BenchmarkIdle(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 	for _, n := range networks {
 		n.book.verify()
-		n.c.stop(n.c.nodes...)
+		n.c.Stop()
 	}
 }
 
@@ -70,9 +70,9 @@ type idleNetwork struct {
 
 func (n *idleNetwork) start(b *testing.B) {
 	n.c = newCluster(b, "raft4.toml", "--engine", n.engine)
-	n.c.start(n.c.nodes...)
+	n.c.start(n.c.Nodes...)
 	n.book = newBook(n.c)
-	for i := range 5 * len(n.c.nodes) { // connections, caches, code that is run for the first time
+	for i := range 5 * len(n.c.Nodes) { // connections, caches, code that is run for the first time
 		n.submit(b, i)
 	}
 }
@@ -81,7 +81,7 @@ func (n *idleNetwork) start(b *testing.B) {
 func (n *idleNetwork) sample(b *testing.B, i int) {
 	<-time.After(rest)
 	begun := time.Now()
-	_, err := n.c.nodes[i%len(n.c.nodes)].running().Client.ChainID(b.Context())
+	_, err := n.c.Nodes[i%len(n.c.Nodes)].Running().Client.ChainID(b.Context())
 	require.NoError(b, err)
 	n.http = append(n.http, time.Since(begun))
 	begun = time.Now()
@@ -93,32 +93,25 @@ func (n *idleNetwork) sample(b *testing.B, i int) {
 // time includes all attempts.
 func (n *idleNetwork) submit(b *testing.B, i int) {
 	b.Helper()
-	_, err := n.book.submit(b.Context(), i%len(n.c.accounts), i%len(n.c.nodes))
+	_, err := n.book.submit(b.Context(), i%len(n.c.accounts), i%len(n.c.Nodes))
 	require.NoError(b, err)
 }
 
 // note records the CPU time that each node has used so far.
 func (n *idleNetwork) note() {
 	n.noted = time.Now()
-	for _, node := range n.c.nodes {
-		n.used = append(n.used, n.cpu(node))
+	for _, node := range n.c.Nodes {
+		n.used = append(n.used, node.Metric("process_cpu_seconds_total"))
 	}
-}
-
-// cpu returns the CPU time of a node in seconds.
-func (n *idleNetwork) cpu(node *node) float64 {
-	seconds, ok := n.c.metrics(node)["process_cpu_seconds_total"]
-	require.True(n.c.t, ok)
-	return seconds
 }
 
 // reportCPU reports the share of a core that a node has used since, in the mean and at most.
 func (n *idleNetwork) reportCPU(b *testing.B) {
 	var sum, most float64
-	for k, node := range n.c.nodes {
-		share := 100 * (n.cpu(node) - n.used[k]) / time.Since(n.noted).Seconds()
+	for k, node := range n.c.Nodes {
+		share := 100 * (node.Metric("process_cpu_seconds_total") - n.used[k]) / time.Since(n.noted).Seconds()
 		sum, most = sum+share, max(most, share)
 	}
-	b.ReportMetric(sum/float64(len(n.c.nodes)), n.engine+"-cpu-%")
+	b.ReportMetric(sum/float64(len(n.c.Nodes)), n.engine+"-cpu-%")
 	b.ReportMetric(most, n.engine+"-max-cpu-%")
 }

@@ -41,7 +41,7 @@ func (c *cluster) etcd(t *testing.T, nodes ...int) *clientv3.Client {
 func TestKeyValueStore(t *testing.T) {
 	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	const writers = 8
 	ctx, stop := context.WithCancel(t.Context())
 	acknowledged := make([][]string, writers) // keys; none is written twice, which would hide a loss
@@ -67,20 +67,20 @@ func TestKeyValueStore(t *testing.T) {
 		c.do(testnet.Kill, n)()
 	}
 	for round := range rounds() {
-		for i := range c.nodes {
-			kill(c.nodes[(i+round)%len(c.nodes)])
+		for i := range c.Nodes {
+			kill(c.Nodes[(i+round)%len(c.Nodes)])
 		}
-		c.reconfigure(c.nodes[0], "--engine", "comet")
-		kill(c.nodes[1])
-		c.reconfigure(c.nodes[2], "--engine", []string{"paxos", "raft"}[round%2])
+		c.reconfigure(c.Nodes[0], "--engine", "comet")
+		kill(c.Nodes[1])
+		c.reconfigure(c.Nodes[2], "--engine", []string{"paxos", "raft"}[round%2])
 	}
 	stop()
 	writing.Wait()
 
-	t.Logf("%d writes were acknowledged during %d kills and %d changes of the engine", count.Load(), rounds()*(len(c.nodes)+1), rounds()*2)
+	t.Logf("%d writes were acknowledged during %d kills and %d changes of the engine", count.Load(), rounds()*(len(c.Nodes)+1), rounds()*2)
 	var revision int64
 	var hash uint32
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		client := c.etcd(t, i)
 		got, err := client.Get(t.Context(), "key-", clientv3.WithPrefix())
 		require.NoError(t, err)
@@ -103,15 +103,15 @@ func TestKeyValueStore(t *testing.T) {
 		require.Equal(t, hash, sum.Hash, "node %d", i)
 		members, err := client.MemberList(t.Context())
 		require.NoError(t, err)
-		require.Len(t, members.Members, len(c.nodes))
+		require.Len(t, members.Members, len(c.Nodes))
 		for j, m := range members.Members {
 			require.Equal(t, []string{"http://" + address(c.manifest.Port(j, process.PortKV))}, m.ClientURLs)
 		}
 	}
 
 	// Without the application, its port refuses clients. Added again, the store is empty.
-	c.reconfigure(c.nodes[0], "--apps", "-kv")
-	c.reconfigure(c.nodes[0], "--apps", "+kv")
+	c.reconfigure(c.Nodes[0], "--apps", "-kv")
+	c.reconfigure(c.Nodes[0], "--apps", "+kv")
 	client := c.etcd(t, 1)
 	testenv.Retry(t, "the new store is empty", func() error {
 		limited, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -122,7 +122,7 @@ func TestKeyValueStore(t *testing.T) {
 		}
 		return err
 	})
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // TestLeaseThroughSwitches keeps a lease alive while the engine changes. It expires 5 to 7 seconds
@@ -130,7 +130,7 @@ func TestKeyValueStore(t *testing.T) {
 func TestLeaseThroughSwitches(t *testing.T) {
 	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	client, other := c.etcd(t, 0, 1, 2, 3), c.etcd(t, 3)
 	granted, err := client.Grant(t.Context(), 5)
 	require.NoError(t, err)
@@ -157,9 +157,9 @@ func TestLeaseThroughSwitches(t *testing.T) {
 		}
 	})
 	for round := range rounds() {
-		c.reconfigure(c.nodes[0], "--engine", "comet")
+		c.reconfigure(c.Nodes[0], "--engine", "comet")
 		time.Sleep(2 * time.Second)
-		c.reconfigure(c.nodes[1], "--engine", []string{"raft", "paxos"}[round%2])
+		c.reconfigure(c.Nodes[1], "--engine", []string{"raft", "paxos"}[round%2])
 		time.Sleep(2 * time.Second)
 	}
 	stop()
@@ -170,5 +170,5 @@ func TestLeaseThroughSwitches(t *testing.T) {
 	require.Equal(t, mvccpb.Event_DELETE, event.Events[0].Type)
 	require.GreaterOrEqual(t, lived, 5*time.Second)
 	t.Logf("the lease of 5 s expired %v after its last keep-alive", lived)
-	c.stop(c.nodes...)
+	c.Stop()
 }

@@ -76,7 +76,7 @@ func newTransfer() *types.LegacyTx {
 // send signs the next transaction of a client, and sends it until a node has answered with its
 // receipt. It starts with the node at and returns the one that answered.
 func (b *book) send(ctx context.Context, client, at int, next *types.LegacyTx) (int, error) {
-	return b.sendAmong(ctx, b.c.nodes, client, at, next)
+	return b.sendAmong(ctx, b.c.Nodes, client, at, next)
 }
 
 // sendAmong is send for some of the nodes. at is an index of these.
@@ -104,7 +104,7 @@ func (b *book) sendAmong(ctx context.Context, nodes []*node, client, at int, nex
 func (b *book) try(ctx context.Context, n *node, hash common.Hash, raw []byte) (*types.Receipt, error) {
 	ctx, cancel := context.WithTimeout(ctx, attempt)
 	defer cancel()
-	p := n.running()
+	p := n.Running()
 	if p == nil {
 		return nil, errors.New("not running")
 	}
@@ -148,12 +148,12 @@ func (b *book) count() int {
 // load lets every client send one transaction after the other, each to its own node if it answers.
 // stop ends the load and returns the first error.
 func (b *book) load() (stop func() error) {
-	ctx, cancel := context.WithCancel(b.c.t.Context())
+	ctx, cancel := context.WithCancel(b.c.T.Context())
 	errs := make([]error, len(b.c.accounts))
 	var wg sync.WaitGroup
 	for client := range b.c.accounts {
 		wg.Go(func() {
-			at := client % len(b.c.nodes)
+			at := client % len(b.c.Nodes)
 			for ctx.Err() == nil && errs[client] == nil {
 				// The client waits for the result of a sent transaction, because it must know
 				// whether the nonce is used.
@@ -204,10 +204,10 @@ func (b *book) after(moment time.Time) (first, last time.Duration, all bool) {
 //   - each block refers to its parent, and earlier blocks have not changed
 //   - the balances match the transactions
 func (b *book) verify() {
-	t := b.c.t
+	t := b.c.T
 	t.Helper()
-	head := b.c.agree()
-	client := b.c.nodes[len(b.blocks)%len(b.c.nodes)].running().Client // any
+	head := b.c.head()
+	client := b.c.Nodes[len(b.blocks)%len(b.c.Nodes)].Running().Client // any
 	ctx := t.Context()
 	require.GreaterOrEqual(t, head+1, uint64(len(b.blocks)), "the chain became shorter")
 	if last := len(b.blocks) - 1; last >= 0 {
@@ -235,9 +235,9 @@ func (b *book) verify() {
 	for hash, block := range b.acknowledged {
 		require.Equal(t, block, b.included[hash], "transaction %v was acknowledged", hash)
 	}
-	for _, n := range b.c.nodes {
-		balance, err := n.running().Client.BalanceAt(ctx, sink, nil)
+	for _, n := range b.c.Nodes {
+		balance, err := n.Running().Client.BalanceAt(ctx, sink, nil)
 		require.NoError(t, err)
-		require.Equal(t, uint64(len(b.included)), balance.Uint64(), "node %d", n.index)
+		require.Equal(t, uint64(len(b.included)), balance.Uint64(), "node %d", n.Index)
 	}
 }

@@ -30,21 +30,21 @@ type partialCut struct {
 var partialCuts = []partialCut{
 	{"isolated leader", 3, "", func(b *book, leader, _ *node) []*node {
 		b.c.do(testnet.Cut, leader)
-		return without(b.c.nodes, []*node{leader})
+		return b.c.Except(leader)
 	}},
 	{"chained", 3, "paxos", func(b *book, _, hub *node) []*node {
 		b.c.star(hub)
-		return b.c.nodes
+		return b.c.Nodes
 	}},
 	{"quorum loss", 5, "", func(b *book, _, hub *node) []*node {
 		b.c.star(hub)
-		return b.c.nodes
+		return b.c.Nodes
 	}},
 	{"constrained election", 5, "raft", func(b *book, leader, hub *node) []*node {
 		b.c.sever(leader, hub)
 		b.acknowledges(leader) // the hub misses this entry
 		b.c.star(hub)
-		return without(b.c.nodes, []*node{leader})
+		return b.c.Except(leader)
 	}},
 }
 
@@ -59,10 +59,10 @@ func TestPartialConnectivity(t *testing.T) {
 			}
 			t.Run(engine+"/"+s.name, func(t *testing.T) {
 				b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Engine = s.members, engine })
-				leader := b.c.nodes[b.c.leader()]
-				connected := s.cut(b, leader, b.c.nodes[(leader.index+1)%s.members])
+				leader := b.c.Leader()
+				connected := s.cut(b, leader, b.c.Nodes[(leader.Index+1)%s.members])
 				b.acknowledgesSoon(connected...)
-				require.NoError(t, b.c.hosts.Heal())
+				b.c.Heal()
 				b.verify()
 			})
 		}
@@ -74,11 +74,11 @@ func TestLogServerRelays(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Servers, m.Engine = 2, 1, "paxos" })
 	c := b.c
-	c.sever(c.nodes...)
-	b.acknowledgesSoon(c.nodes...)
-	c.showsCuts(c.nodes[0], "to node0 from node1: relayed by server0", "to node1 from node0: relayed by server0")
-	require.NoError(t, c.hosts.Heal())
-	c.showsCuts(c.nodes[0])
+	c.sever(c.Nodes...)
+	b.acknowledgesSoon(c.Nodes...)
+	c.showsCuts(c.Nodes[0], "to node0 from node1: relayed by server0", "to node1 from node0: relayed by server0")
+	c.Heal()
+	c.showsCuts(c.Nodes[0])
 	b.verify()
 }
 
@@ -90,27 +90,27 @@ func TestRelayedLink(t *testing.T) {
 	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Observers, m.Apps = 3, 1, []string{"postgres"} })
 	c := b.c
 	write := func(sql string) {
-		for _, n := range c.nodes[:3] {
-			url := postgres.URL(c.relay(n, address(c.manifest.Port(n.index, process.PortSQL))), "postgres")
+		for _, n := range c.Nodes[:3] {
+			url := postgres.URL(c.relay(n, n.Address(process.PortSQL)), "postgres")
 			postgres.Exec(t, postgres.Connect(t, url), sql)
 		}
 	}
 	write("CREATE TABLE IF NOT EXISTS t (i int)")
 	for hub := range 3 { // so the writer of PostgreSQL is cut off twice
-		from, to := c.nodes[(hub+1)%3], c.nodes[(hub+2)%3]
-		require.NoError(t, c.hosts.Cut([]int{from.index}, []int{to.index}))
-		b.acknowledgesSoon(c.nodes[:3]...)
-		for _, n := range c.nodes {
-			c.showsCuts(n, fmt.Sprintf("to %s from %s: relayed by node%d", from.name(), to.name(), hub), fmt.Sprintf("to %s from %s: relayed by node%d", to.name(), from.name(), hub))
+		from, to := c.Nodes[(hub+1)%3], c.Nodes[(hub+2)%3]
+		require.NoError(t, c.Hosts.Cut([]int{from.Index}, []int{to.Index}))
+		b.acknowledgesSoon(c.Nodes[:3]...)
+		for _, n := range c.Nodes {
+			c.showsCuts(n, fmt.Sprintf("to %s from %s: relayed by node%d", from.Name, to.Name, hub), fmt.Sprintf("to %s from %s: relayed by node%d", to.Name, from.Name, hub))
 		}
 		write("INSERT INTO t VALUES (1)")
 		c.reconfigure(from, "--engine", []string{"paxos", "raft"}[hub%2])
-		b.acknowledges(c.nodes...)
-		require.NoError(t, c.hosts.Heal())
-		c.showsCuts(c.nodes[hub])
+		b.acknowledges(c.Nodes...)
+		c.Heal()
+		c.showsCuts(c.Nodes[hub])
 	}
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // startOnHosts starts a network whose links can be cut, and returns when each node has acknowledged
@@ -120,55 +120,55 @@ func startOnHosts(t *testing.T, change func(*testnet.Manifest)) *book {
 		m.Observers, m.Faults = 0, nil
 		change(m)
 	}))
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
-	b.acknowledges(c.nodes...)
+	b.acknowledges(c.Nodes...)
 	return b
 }
 
 // sever cuts all links among some nodes.
 func (c *cluster) sever(nodes ...*node) {
-	require.NoError(c.t, c.hosts.Cut(indexes(nodes), indexes(nodes)))
+	require.NoError(c.T, c.Hosts.Cut(indexes(nodes), indexes(nodes)))
 }
 
 // star cuts all links except the hub's.
-func (c *cluster) star(hub *node) { c.sever(without(c.nodes, []*node{hub})...) }
+func (c *cluster) star(hub *node) { c.sever(c.Except(hub)...) }
 
 // acknowledges sends a transaction to each node at once, and waits for the receipt from that node.
 // It returns the times.
 func (b *book) acknowledges(nodes ...*node) []time.Duration {
-	b.c.t.Helper()
-	ctx, cancel := context.WithTimeout(b.c.t.Context(), testenv.Timeout)
+	b.c.T.Helper()
+	ctx, cancel := context.WithTimeout(b.c.T.Context(), testenv.Timeout)
 	defer cancel()
 	begun, times, errs := time.Now(), make([]time.Duration, len(nodes)), make([]error, len(nodes))
 	var sending sync.WaitGroup
 	for i, n := range nodes {
 		sending.Go(func() {
-			_, errs[i] = b.sendAmong(ctx, []*node{n}, n.index, 0, newTransfer())
+			_, errs[i] = b.sendAmong(ctx, []*node{n}, n.Index, 0, newTransfer())
 			times[i] = time.Since(begun).Round(time.Millisecond)
 		})
 	}
 	sending.Wait()
-	require.NoError(b.c.t, errors.Join(errs...))
+	require.NoError(b.c.T, errors.Join(errs...))
 	return times
 }
 
 // acknowledgesSoon is acknowledges right after a cut. The time counts only in the long tier.
 func (b *book) acknowledgesSoon(nodes ...*node) {
-	b.c.t.Helper()
+	b.c.T.Helper()
 	times := b.acknowledges(nodes...)
-	b.c.t.Logf("nodes %v acknowledge after %v", indexes(nodes), times)
+	b.c.T.Logf("nodes %v acknowledge after %v", indexes(nodes), times)
 	if testenv.Long() {
-		require.LessOrEqual(b.c.t, slices.Max(times), 3*time.Second)
+		require.LessOrEqual(b.c.T, slices.Max(times), 3*time.Second)
 	}
 }
 
 // showsCuts waits until `log status` at a node has exactly these cut links.
 func (c *cluster) showsCuts(n *node, want ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	slices.Sort(want)
-	testenv.Retry(c.t, fmt.Sprintf("%s shows the cuts %q", n.name(), want), func() error {
-		stdout, stderr, code := process.RunOn(c.t, n.host, process.Binary(c.t), "log", "status", "--rpc", n.url)
+	testenv.Retry(c.T, fmt.Sprintf("%s shows the cuts %q", n.Name, want), func() error {
+		stdout, stderr, code := c.Run("log", "status", "--rpc", n.HTTP)
 		var got []string
 		for line := range strings.Lines(stdout) {
 			if cut, ok := strings.CutPrefix(line, "cut "); ok {

@@ -32,23 +32,20 @@ func TestPartitionsPaxos(t *testing.T) {
 
 // disconnect cuts the connections between nodes and the others, in one or both directions.
 func (c *cluster) disconnect(what string, nodes []*node) error {
-	some, rest := indexes(nodes), indexes(without(c.nodes, nodes))
-	for server := c.manifest.All(); server < machines(c.manifest); server++ {
-		rest = append(rest, server)
-	}
+	some, rest := c.Sides(nodes...)
 	var errs []error
 	if what != testnet.Deafen {
-		errs = append(errs, c.hosts.Cut(some, rest))
+		errs = append(errs, c.Hosts.Cut(some, rest))
 	}
 	if what != testnet.Mute {
-		errs = append(errs, c.hosts.Cut(rest, some))
+		errs = append(errs, c.Hosts.Cut(rest, some))
 	}
 	return errors.Join(errs...)
 }
 
 func indexes(nodes []*node) (all []int) {
 	for _, n := range nodes {
-		all = append(all, n.index)
+		all = append(all, n.Index)
 	}
 	return all
 }
@@ -65,7 +62,7 @@ func (c *cluster) flap(nodes []*node) (undo func()) {
 		for {
 			err := c.disconnect(testnet.Cut, nodes)
 			<-ticker.C
-			if err = errors.Join(err, c.hosts.Heal()); err != nil {
+			if err = errors.Join(err, c.Hosts.Heal()); err != nil {
 				ended <- err
 				return
 			}
@@ -78,9 +75,9 @@ func (c *cluster) flap(nodes []*node) (undo func()) {
 		}
 	}()
 	return func() {
-		c.t.Helper()
+		c.T.Helper()
 		close(stop)
-		require.NoError(c.t, <-ended)
+		require.NoError(c.T, <-ended)
 	}
 }
 
@@ -88,7 +85,7 @@ func (c *cluster) flap(nodes []*node) (undo func()) {
 // ordered. With a quorum, every client is served by a node that it can reach. For a flapping
 // leader, it checks nothing.
 func (b *book) meanwhile(f testnet.Fault, moment time.Time) {
-	t := b.c.t
+	t := b.c.T
 	t.Helper()
 	switch {
 	case f.Node == testnet.Half:
@@ -110,13 +107,13 @@ func (b *book) meanwhile(f testnet.Fault, moment time.Time) {
 // still checks that no transaction that was sent after a moment is acknowledged for some time.
 // Older transactions may have been ordered before and be acknowledged late.
 func (b *book) still(moment time.Time, length time.Duration) {
-	b.c.t.Helper()
+	b.c.T.Helper()
 	<-time.After(length)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for client, begun := range b.begun {
 		if n := len(begun); n > 0 {
-			require.False(b.c.t, begun[n-1].After(moment), "client %d was served by a network without quorum", client)
+			require.False(b.c.T, begun[n-1].After(moment), "client %d was served by a network without quorum", client)
 		}
 	}
 }
@@ -126,9 +123,9 @@ func (b *book) still(moment time.Time, length time.Duration) {
 func TestReconfigurePartitioned(t *testing.T) {
 	testenv.Shard(t, "raft")
 	c := newCluster(t, "partitions.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
-	members := c.nodes[:c.manifest.Nodes]
+	members := c.Nodes[:c.manifest.Nodes]
 	for i, step := range []struct {
 		name  string
 		who   string
@@ -137,14 +134,14 @@ func TestReconfigurePartitioned(t *testing.T) {
 	}{
 		{"a member that stays is away", testnet.Follower, func(*node) []string { return []string{"--members=node3,node2,node1,node0"} }, "orders"},
 		{"the leader is away", testnet.Leader, func(*node) []string { return []string{"--members=node0,node1,node2,node3"} }, "orders"},
-		{"a member is removed while it is away", testnet.Follower, func(away *node) []string { return []string{"--remove", away.name()} }, "observes"},
+		{"a member is removed while it is away", testnet.Follower, func(away *node) []string { return []string{"--remove", away.Name} }, "observes"},
 	} {
 		before := b.count()
 		stop := b.load()
 		testenv.Retry(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
 		away := c.target(step.who)[0]
 		heal := c.do(testnet.Cut, away)
-		others := without(members, []*node{away})
+		others := c.only(members...).Except(away)
 		begun := time.Now()
 		r := c.reconfigure(others[i%len(others)], step.flags(away)...)
 		took := time.Since(begun)
@@ -157,9 +154,7 @@ func TestReconfigurePartitioned(t *testing.T) {
 			}
 			return nil
 		})
-		s, err := away.status(t.Context())
-		require.NoError(t, err)
-		require.EqualValues(t, r.Epoch-1, s.Epoch, "who is away does not know")
+		require.EqualValues(t, r.Epoch-1, away.Status().Epoch, "who is away does not know")
 		heal()
 		begun = time.Now()
 		c.inEpoch(r.Epoch, step.role, away)
@@ -168,6 +163,6 @@ func TestReconfigurePartitioned(t *testing.T) {
 		b.verify()
 		t.Logf("%-36s complete after %v; back %v after the line; %d acknowledged", step.name, took.Round(time.Millisecond), back.Round(time.Millisecond), b.count()-before)
 	}
-	c.stop(c.nodes...)
+	c.Stop()
 	t.Logf("%d transactions acknowledged in %d blocks, 0 lost, 0 doubled", b.count(), len(b.blocks)-1)
 }

@@ -15,16 +15,12 @@ import (
 func TestPatroni(t *testing.T) {
 	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
-	c.start(c.nodes...)
-	var endpoints []string
-	for _, n := range c.nodes {
-		endpoints = append(endpoints, address(c.manifest.Port(n.index, process.PortKV)))
-	}
-	pair := etcd.StartPair(t, endpoints...)
+	c.start(c.Nodes...)
+	pair := etcd.StartPair(t, c.Addresses(process.PortKV)...)
 	for _, engine := range []string{"comet", "paxos", "raft"} {
 		pair.Write(pair.Primary(""), 10)
 		var switching sync.WaitGroup
-		switching.Go(func() { c.reconfigure(c.nodes[1], "--engine", engine) })
+		switching.Go(func() { c.reconfigure(c.Nodes[1], "--engine", engine) })
 		killed, moment := pair.Kill(), time.Now()
 		second := pair.Primary(killed)
 		t.Logf("%s took over %v after %s was killed, while the log moved to %s", second, time.Since(moment).Round(time.Millisecond), killed, engine)
@@ -34,5 +30,5 @@ func TestPatroni(t *testing.T) {
 		pair.Restart(killed)
 	}
 	pair.Check(pair.Primary(""))
-	c.stop(c.nodes...)
+	c.Stop()
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/big"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +23,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -36,19 +34,19 @@ func (c *cluster) transfer(from account, nonce uint64, wei int64) *types.Transac
 }
 
 // client returns the client of a node, in turn like a balancer.
-func (c *cluster) client(i int) *ethclient.Client { return c.nodes[i%len(c.nodes)].running().Client }
+func (c *cluster) client(i int) *ethclient.Client { return c.Nodes[i%len(c.Nodes)].Running().Client }
 
 func (c *cluster) sendTo(node int, txs ...*types.Transaction) {
-	c.t.Helper()
+	c.T.Helper()
 	for _, tx := range txs {
-		require.NoError(c.t, c.client(node).SendTransaction(c.t.Context(), tx), "nonce %d to node %d", tx.Nonce(), node)
+		require.NoError(c.T, c.client(node).SendTransaction(c.T.Context(), tx), "nonce %d to node %d", tx.Nonce(), node)
 	}
 }
 
 func (c *cluster) receiptAt(node int, tx *types.Transaction) (r *types.Receipt) {
-	c.t.Helper()
-	testenv.Retry(c.t, fmt.Sprintf("nonce %d is included", tx.Nonce()), func() (err error) {
-		r, err = c.client(node).TransactionReceipt(c.t.Context(), tx.Hash())
+	c.T.Helper()
+	testenv.Retry(c.T, fmt.Sprintf("nonce %d is included", tx.Nonce()), func() (err error) {
+		r, err = c.client(node).TransactionReceipt(c.T.Context(), tx.Hash())
 		return err
 	})
 	return r
@@ -56,14 +54,14 @@ func (c *cluster) receiptAt(node int, tx *types.Transaction) (r *types.Receipt) 
 
 // wantPool asks every node for the waiting transactions.
 func (c *cluster) wantPool(txs ...*types.Transaction) {
-	c.t.Helper()
+	c.T.Helper()
 	var want []common.Hash
 	for _, tx := range txs {
 		want = append(want, tx.Hash())
 	}
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		var content map[string]map[string]map[string]struct{ Hash common.Hash }
-		require.NoError(c.t, c.client(i).Client().Call(&content, "txpool_content"))
+		require.NoError(c.T, c.client(i).Client().Call(&content, "txpool_content"))
 		var have []common.Hash
 		for _, senders := range content {
 			for _, txs := range senders {
@@ -72,14 +70,14 @@ func (c *cluster) wantPool(txs ...*types.Transaction) {
 				}
 			}
 		}
-		require.ElementsMatch(c.t, want, have, "node %d", i)
+		require.ElementsMatch(c.T, want, have, "node %d", i)
 	}
 }
 
 func (c *cluster) drop(node int, tx *types.Transaction) error {
 	var dropped bool
 	err := c.client(node).Client().Call(&dropped, "admin_dropTransaction", tx.Hash())
-	require.Equal(c.t, err == nil, dropped)
+	require.Equal(c.T, err == nil, dropped)
 	return err
 }
 
@@ -90,14 +88,14 @@ const withAdmin = "LEDGERD_RPC_NAMESPACES=eth,net,log,ledger,txpool,admin"
 func TestOnePool(t *testing.T) {
 	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "reconfigure.toml")
-	c.env = []string{withAdmin}
-	c.start(c.nodes...)
+	c.Env = append(c.Env, withAdmin)
+	c.start(c.Nodes...)
 	c.awaitLinks()
 	across := c.accounts[19]
 	c.sendTo(5, c.transfer(across, 1, 1))
 	for i, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		if i > 0 {
-			c.reconfigure(c.nodes[0], "--engine="+engine)
+			c.reconfigure(c.Nodes[0], "--engine="+engine)
 		}
 		a := c.accounts[5*i:]
 		c.takesThePendingNonceElsewhere(a[0], testenv.Size(0, 42, 1000))
@@ -108,20 +106,20 @@ func TestOnePool(t *testing.T) {
 	}
 	c.sendTo(1, c.transfer(across, 0, 1))
 	c.receiptAt(2, c.transfer(across, 1, 1))
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // awaitLinks waits until the observers have connected to the members that started after them.
 func (c *cluster) awaitLinks() {
-	for _, n := range c.nodes[c.manifest.Nodes:] {
-		testenv.Eventually(c.t, "the observer has its links", func() bool {
-			return c.metrics(n)["ledgerd_txpool_links"] == float64(c.manifest.Nodes)
+	for _, n := range c.Nodes[c.manifest.Nodes:] {
+		testenv.Eventually(c.T, "the observer has its links", func() bool {
+			return n.Metric("ledgerd_txpool_links") == float64(c.manifest.Nodes)
 		})
 	}
 }
 
 func (c *cluster) takesThePendingNonceElsewhere(from account, sends int) {
-	t := c.t
+	t := c.T
 	var last *types.Transaction
 	for i := range sends {
 		nonce, err := c.client(2*i+i/3).PendingNonceAt(t.Context(), from.address)
@@ -142,21 +140,21 @@ func (c *cluster) noncesShareBlocks(from account) {
 	var sending errgroup.Group
 	for nonce := 1; nonce < n; nonce++ {
 		sending.Go(func() error {
-			return c.client(nonce).SendTransaction(c.t.Context(), c.transfer(from, uint64(nonce), 1))
+			return c.client(nonce).SendTransaction(c.T.Context(), c.transfer(from, uint64(nonce), 1))
 		})
 	}
-	require.NoError(c.t, sending.Wait())
+	require.NoError(c.T, sending.Wait())
 	c.sendTo(0, c.transfer(from, 0, 1))
 	first, last := c.receiptAt(1, c.transfer(from, 0, 1)), c.receiptAt(2, c.transfer(from, n-1, 1))
-	require.Equal(c.t, first.BlockNumber, last.BlockNumber)
+	require.Equal(c.T, first.BlockNumber, last.BlockNumber)
 }
 
 func (c *cluster) announcesTheTransactionsOfOthers(from account) {
-	t := c.t
-	c.agree()
+	t := c.T
+	c.Agree()
 	var heard []chan common.Hash
-	for _, n := range []*node{c.nodes[1], c.nodes[4]} {
-		socket, err := gethrpc.Dial("ws" + strings.TrimPrefix(n.url, "http"))
+	for _, n := range []*node{c.Nodes[1], c.Nodes[4]} {
+		socket, err := gethrpc.Dial("ws" + strings.TrimPrefix(n.HTTP, "http"))
 		require.NoError(t, err)
 		defer socket.Close()
 		heard = append(heard, make(chan common.Hash, 1000))
@@ -178,7 +176,7 @@ func (c *cluster) announcesTheTransactionsOfOthers(from account) {
 }
 
 func (c *cluster) readsTheBlockOfAnotherNode(from account, rounds int) {
-	t := c.t
+	t := c.T
 	for i := range rounds {
 		raw, err := c.transfer(from, uint64(i), 1).MarshalBinary()
 		require.NoError(t, err)
@@ -201,53 +199,53 @@ func (c *cluster) readsTheBlockOfAnotherNode(from account, rounds int) {
 
 // replacesAndDrops runs while the pool has one other transaction.
 func (c *cluster) replacesAndDrops(from account, engine string, other *types.Transaction) {
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		c.sendTo(i, c.transfer(from, 1, int64(i)))
 		c.wantPool(other, c.transfer(from, 1, int64(i)))
 	}
-	last := c.transfer(from, 1, int64(len(c.nodes)-1))
-	require.ErrorContains(c.t, c.drop(4, last), "ask a member")
+	last := c.transfer(from, 1, int64(len(c.Nodes)-1))
+	require.ErrorContains(c.T, c.drop(4, last), "ask a member")
 	if engine == "comet" {
-		require.ErrorContains(c.t, c.drop(1, last), "1 more")
+		require.ErrorContains(c.T, c.drop(1, last), "1 more")
 		c.wantPool(other, last)
 	}
-	require.NoError(c.t, c.drop(2, last))
+	require.NoError(c.T, c.drop(2, last))
 	c.wantPool(other)
 }
 
 func TestHashIsAPromise(t *testing.T) {
 	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "raft3.toml")
-	c.env = []string{withAdmin}
-	a, b := c.nodes[0], c.nodes[1]
-	c.start(c.nodes...)
+	c.Env = append(c.Env, withAdmin)
+	a, b := c.Nodes[0], c.Nodes[1]
+	c.start(c.Nodes...)
 
 	// Only the journals have these transactions. Node b also rebuilds its ledger.
 	waiter, dropped, lonely := c.accounts[0], c.transfer(c.accounts[1], 1, 1), c.accounts[2]
 	c.sendTo(1, c.transfer(waiter, 1, 1), dropped)
-	c.stop(b)
+	c.Stop(b)
 	require.NoError(t, c.drop(2, dropped))
-	c.stop(c.nodes[2])
+	c.Stop(c.Nodes[2])
 	for nonce := range uint64(5) {
 		c.sendTo(0, c.transfer(lonely, nonce, 1))
 	}
 	c.do(testnet.Kill, a)
-	require.NoError(t, os.RemoveAll(filepath.Join(b.home, "data", "apps", "ledger-1")))
+	require.NoError(t, os.RemoveAll(filepath.Join(b.Home, "data", "apps", "ledger-1")))
 
 	// Damage stops the start. A cut tail does not.
-	journal := filepath.Join(a.home, "local", "ledger", "pool.journal")
+	journal := filepath.Join(a.Home, "local", "ledger", "pool.journal")
 	good, err := os.ReadFile(journal)
 	require.NoError(t, err)
 	damaged := slices.Clone(good)
 	damaged[len(damaged)/2]++
 	require.NoError(t, os.WriteFile(journal, damaged, 0o644))
-	_, err = process.TryStart(t, exec.Command(process.Binary(t), "start", "--home", a.home))
+	err = a.TryStart()
 	require.ErrorContains(t, err, "ended with code 65")
 	require.ErrorContains(t, err, journal)
 	require.NoError(t, os.WriteFile(journal, append(good, good[30:70]...), 0o644))
 
-	a.env = []string{"LEDGERD_RPC_ACKNOWLEDGE=ordered"}
-	c.start(c.nodes...)
+	a.Env = []string{"LEDGERD_RPC_ACKNOWLEDGE=ordered"}
+	c.start(c.Nodes...)
 	c.receiptAt(2, c.transfer(lonely, 4, 1))
 	c.wantPool(c.transfer(waiter, 1, 1))
 
@@ -264,7 +262,7 @@ func TestHashIsAPromise(t *testing.T) {
 func TestRestartsLoseNoHash(t *testing.T) {
 	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "raft3.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var clients sync.WaitGroup
@@ -290,7 +288,7 @@ func TestRestartsLoseNoHash(t *testing.T) {
 	for i := range 2 * rounds {
 		before := hashes.Load()
 		testenv.Eventually(t, "the load runs", func() bool { return hashes.Load() > before+500 })
-		c.do([]string{testnet.Stop, testnet.Kill}[i%2], c.nodes[i%3])()
+		c.do([]string{testnet.Stop, testnet.Kill}[i%2], c.Nodes[i%3])()
 	}
 	stop()
 	clients.Wait()
@@ -299,7 +297,7 @@ func TestRestartsLoseNoHash(t *testing.T) {
 	for i, from := range c.accounts {
 		c.receiptAt(i, c.transfer(from, sent[i]-1, 1)) // and so all earlier nonces, each of which was signed once
 	}
-	t.Logf("%d restarts and %d kills: %d hashes at %.0f a second, 0 lost, in %d blocks", rounds, rounds, hashes.Load(), rate, c.agree())
+	t.Logf("%d restarts and %d kills: %d hashes at %.0f a second, 0 lost, in %d blocks", rounds, rounds, hashes.Load(), rate, c.head())
 	c.wantPool()
 }
 

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/logapi"
@@ -20,22 +18,11 @@ import (
 	"ledgerd/testnet"
 )
 
-// reconfiguration is what `ledgerd log reconfigure --json` prints.
-type reconfiguration struct {
-	Epoch, Base        hexutil.Uint64
-	GapMilliseconds    float64
-	Switched, Complete bool
-	Ready, CaughtUp    []string // names of members
-}
-
 // reconfigure runs the command at a node and checks that it completes.
-func (c *cluster) reconfigure(by *node, flags ...string) (r reconfiguration) {
-	c.t.Helper()
-	args := append([]string{"log", "reconfigure", "--key", filepath.Join(c.dir, "admin.key"), "--rpc", by.url, "--json"}, flags...)
-	stdout, stderr, code := process.RunOn(c.t, by.host, process.Binary(c.t), args...)
-	require.Equal(c.t, 0, code, "%s\n%s", stdout, stderr)
-	require.NoError(c.t, json.Unmarshal([]byte(stdout), &r), stdout)
-	require.True(c.t, r.Switched && r.Complete, stdout)
+func (c *cluster) reconfigure(by *node, flags ...string) process.Switch {
+	c.T.Helper()
+	r := by.Reconfigure(flags...)
+	require.True(c.T, r.Switched && r.Complete, "%+v", r)
 	return r
 }
 
@@ -43,35 +30,16 @@ func (c *cluster) reconfigure(by *node, flags ...string) (r reconfiguration) {
 func members(nodes ...*node) string {
 	names := make([]string, len(nodes))
 	for i, n := range nodes {
-		names[i] = n.name()
+		names[i] = n.Name
 	}
 	return "--members=" + strings.Join(names, ",")
 }
 
-// name returns what commands call a node.
-func (n *node) name() string { return fmt.Sprintf("node%d", n.index) }
-
-// addition returns the value of --add for a node that is no member yet.
-func (c *cluster) addition(n *node) string {
-	c.t.Helper()
-	line := must(c.t, "card", "--home", n.home)
-	return strings.TrimSpace(line)
-}
-
 // inEpoch waits until nodes are in an epoch, and have a role in it.
-func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
-	c.t.Helper()
+func (c *cluster) inEpoch(epoch logapi.Quantity, role string, nodes ...*node) {
+	c.T.Helper()
 	for _, n := range nodes {
-		testenv.Retry(c.t, fmt.Sprintf("node %d %s in epoch %d", n.index, role, epoch), func() error {
-			s, err := n.status(c.t.Context())
-			if err != nil {
-				return err
-			}
-			if s.Epoch != logapi.Quantity(epoch) || s.Role != role {
-				return fmt.Errorf("epoch %d, %s", s.Epoch, s.Role)
-			}
-			return nil
-		})
+		n.Await(fmt.Sprintf("%s in epoch %d", role, epoch), func(s logapi.Status) bool { return s.Epoch == epoch && s.Role == role })
 	}
 }
 
@@ -80,9 +48,9 @@ func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
 func TestReconfigure(t *testing.T) {
 	testenv.Shard(t, "raft")
 	c := newCluster(t, "reconfigure.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
-	n := c.nodes
+	n := c.Nodes
 	for i, step := range []struct {
 		name    string
 		flags   []string
@@ -90,7 +58,7 @@ func TestReconfigure(t *testing.T) {
 		restart []*node // killed and started when it is complete
 	}{
 		{"the same members", []string{"--members=node3,node2,node1,node0"}, n[:4], n[:1]},
-		{"two observers become members", []string{"--add", c.addition(n[4]), "--add", c.addition(n[5])}, n, n[4:5]},
+		{"two observers become members", []string{"--add", n[4].Card(), "--add", n[5].Card()}, n, n[4:5]},
 		{"three members go", []string{"--remove", "node0", "--remove", "node1", "--remove", "node2"}, n[3:], n},
 		{"one orders alone", []string{"--engine", "local", members(n[4])}, n[4:5], n[4:5]},
 		{"all order", []string{"--engine", "raft", members(n...)}, n, n},
@@ -103,7 +71,7 @@ func TestReconfigure(t *testing.T) {
 		require.EqualValues(t, i+2, r.Epoch)
 		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 4*len(c.accounts)) })
 		c.inEpoch(r.Epoch, "orders", step.orders...)
-		c.inEpoch(r.Epoch, "observes", without(n, step.orders)...)
+		c.inEpoch(r.Epoch, "observes", c.Except(step.orders...)...)
 		c.do(testnet.Kill, step.restart...)()
 		moment := time.Now()
 		testenv.Retry(t, "every client is served again", func() error {
@@ -117,14 +85,14 @@ func TestReconfigure(t *testing.T) {
 		b.verify()
 		t.Logf("%-30s ready %v, gap %.1f ms, %d acknowledged", step.name, r.Ready, r.GapMilliseconds, b.count()-before)
 	}
-	stdout := must(t, "log", "members", "--rpc", n[0].url)
+	stdout := c.Must("log", "members", "--rpc", n[0].HTTP)
 	require.Equal(t, 2, strings.Count(stdout, "may be turned off"), stdout)
 
 	c.do(testnet.Kill, n...)() // all of it is stored
 	_, err := b.submit(t.Context(), 0, 5)
 	require.NoError(t, err)
 	b.verify()
-	c.stop(n...)
+	c.Stop(n...)
 	t.Logf("%d transactions acknowledged in %d blocks, 0 lost, 0 doubled", b.count(), len(b.blocks)-1)
 }
 
@@ -136,36 +104,31 @@ func (b *book) more(than, by int) error {
 	return nil
 }
 
-func without(nodes, some []*node) []*node {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return slices.Contains(some, n) })
-}
-
 // TestOldMembersOff replaces all members and turns the old ones off as soon as that is allowed. The
 // new members continue, also after a restart of all of them.
 func TestOldMembersOff(t *testing.T) {
 	testenv.Shard(t, "raft")
 	c := newCluster(t, "reconfigure.toml")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	for i := range c.accounts {
-		_, err := b.submit(t.Context(), i, i%len(c.nodes))
+		_, err := b.submit(t.Context(), i, i%len(c.Nodes))
 		require.NoError(t, err)
 	}
 	b.verify()
-	n := c.nodes
-	c.reconfigure(n[0], "--add", c.addition(n[4]), "--add", c.addition(n[5]), "--remove", "node0", "--remove", "node1", "--remove", "node2")
-	stdout := must(t, "log", "members", "--rpc", n[4].url)
+	n := c.Nodes
+	c.reconfigure(n[0], "--add", n[4].Card(), "--add", n[5].Card(), "--remove", "node0", "--remove", "node1", "--remove", "node2")
+	stdout := c.Must("log", "members", "--rpc", n[4].HTTP)
 	require.Equal(t, 3, strings.Count(stdout, "may be turned off"), stdout)
 	c.do(testnet.Kill, n[:3]...)
-	rest := *c
-	rest.nodes = n[3:]
-	b.c = &rest
+	rest := c.only(n[3:]...)
+	b.c = rest
 	for i := range c.accounts {
 		_, err := b.submit(t.Context(), i, i%3)
 		require.NoError(t, err)
 	}
 	b.verify()
-	rest.do(testnet.Kill, rest.nodes...)()
+	rest.do(testnet.Kill, rest.Nodes...)()
 	_, err := b.submit(t.Context(), 0, 2)
 	require.NoError(t, err)
 	b.verify()
@@ -174,7 +137,7 @@ func TestOldMembersOff(t *testing.T) {
 	c.start(n[0])
 	c.inEpoch(2, "observes", n[0])
 	c.do(testnet.Kill, n[0])
-	rest.stop(rest.nodes...)
+	rest.Stop()
 }
 
 // observed are the networks of four members and two observers.
@@ -192,37 +155,36 @@ func TestWipedDisk(t *testing.T) {
 
 func wipeDisk(t *testing.T, manifest string) {
 	c := newCluster(t, manifest)
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	stop := b.load()
 	testenv.Retry(t, "the load runs", func() error { return b.more(0, 2*len(c.accounts)) })
-	lost := c.nodes[(c.leader()+1)%4]
+	lost := c.Nodes[(c.Leader().Index+1)%4]
 	undo := c.do(testnet.Kill, lost)
-	require.NoError(t, os.RemoveAll(filepath.Join(lost.home, "data")))
-	genesis := filepath.Join(lost.home, "genesis.json")
+	require.NoError(t, os.RemoveAll(filepath.Join(lost.Home, "data")))
+	genesis := filepath.Join(lost.Home, "genesis.json")
 	require.NoError(t, os.Rename(genesis, genesis+".old"))
-	_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", lost.home, "--genesis", genesis+".old")
-	require.Equal(t, 0, code, stderr)
+	c.Must("init", "--home", lost.Home, "--genesis", genesis+".old")
 	undo()
 	c.inEpoch(1, "observes", lost)
-	stdout := must(t, "log", "status", "--rpc", lost.url)
+	stdout := c.Must("log", "status", "--rpc", lost.HTTP)
 	require.Contains(t, stdout, "seen this node with another disk")
-	require.Contains(t, stdout, "`ledgerd log reconfigure --replace "+lost.name()+"`")
-	r := c.reconfigure(lost, "--replace", lost.name())
-	c.inEpoch(r.Epoch, "orders", c.nodes[:4]...)
+	require.Contains(t, stdout, "`ledgerd log reconfigure --replace "+lost.Name+"`")
+	r := c.reconfigure(lost, "--replace", lost.Name)
+	c.inEpoch(r.Epoch, "orders", c.Nodes[:4]...)
 	require.NoError(t, stop())
 	b.verify()
 
 	// It counts: with another member gone, the quorum needs it.
-	other := c.nodes[(lost.index+1)%4]
+	other := c.Nodes[(lost.Index+1)%4]
 	c.do(testnet.Kill, other)()
 	b.verify()
 	c.do(testnet.Kill, other)
-	_, err := b.submit(t.Context(), 0, lost.index)
+	_, err := b.submit(t.Context(), 0, lost.Index)
 	require.NoError(t, err)
 	c.start(other)
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // TestSeveralAdministrators collects signatures offline. One signature is not enough, and the
@@ -236,7 +198,7 @@ func TestSeveralAdministrators(t *testing.T) {
 
 func gatherSignatures(t *testing.T, manifest string) {
 	c := newCluster(t, manifest)
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	run := func(want int, args ...string) string {
@@ -246,19 +208,19 @@ func gatherSignatures(t *testing.T, manifest string) {
 		return strings.TrimSpace(stdout) + stderr
 	}
 	a, z := run(0, "keys", "new", path("a.key")), run(0, "keys", "new", path("z.key"))
-	c.reconfigure(c.nodes[1], "--admin", a, "--admin", z, "--threshold", "2")
+	c.reconfigure(c.Nodes[1], "--admin", a, "--admin", z, "--threshold", "2")
 
-	url := c.nodes[2].url
+	url := c.Nodes[2].HTTP
 	run(0, "log", "reconfigure", "--remove", "node3", "--out", path("req.json"), "--rpc", url)
 	run(0, "keys", "sign", path("req.json"), "--key", path("a.key"), "--out", path("a.json"))
 	run(0, "keys", "sign", path("req.json"), "--key", path("z.key"), "--out", path("z.json"))
-	require.Contains(t, run(2, "keys", "sign", path("req.json"), "--key", filepath.Join(c.dir, "admin.key")), "does not count")
+	require.Contains(t, run(2, "keys", "sign", path("req.json"), "--key", c.Path("admin.key")), "does not count")
 	out := run(70, "log", "reconfigure", "--request", path("req.json"), "--sig", path("a.json"), "--rpc", url)
 	require.Contains(t, out, "1 good signatures of administrators of epoch 2, want 2")
 	run(0, "log", "reconfigure", "--request", path("req.json"), "--sig", path("a.json"), "--sig", path("z.json"), "--rpc", url)
-	c.inEpoch(3, "orders", c.nodes[:3]...)
-	c.inEpoch(3, "observes", c.nodes[3])
-	c.stop(c.nodes...)
+	c.inEpoch(3, "orders", c.Nodes[:3]...)
+	c.inEpoch(3, "observes", c.Nodes[3])
+	c.Stop()
 }
 
 // TestClosedPort requests an epoch in which the members cannot reach each other, as with a closed
@@ -266,12 +228,12 @@ func gatherSignatures(t *testing.T, manifest string) {
 func TestClosedPort(t *testing.T) {
 	testenv.Shard(t, "raft")
 	c := newCluster(t, "raft4.toml")
-	for i, n := range c.nodes { // or a node would listen where the members' list says
-		n.env = []string{"LEDGERD_PEER_ENGINE_LISTEN=comet=" + address(c.manifest.Port(i, testnet.PortComet)) + ",comet=" + address(c.manifest.Port(i, testnet.PortComet+1))}
+	for i, n := range c.Nodes { // or a node would listen where the members' list says
+		n.Env = []string{"LEDGERD_PEER_ENGINE_LISTEN=comet=" + address(c.manifest.Port(i, testnet.PortComet)) + ",comet=" + address(c.manifest.Port(i, testnet.PortComet+1))}
 	}
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
-	raw, err := os.ReadFile(filepath.Join(c.nodes[0].home, "genesis.json"))
+	raw, err := os.ReadFile(filepath.Join(c.Nodes[0].Home, "genesis.json"))
 	require.NoError(t, err)
 	var genesis struct {
 		Network struct{ Members []map[string]any }
@@ -286,19 +248,19 @@ func TestClosedPort(t *testing.T) {
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "members.json")
 	require.NoError(t, os.WriteFile(file, raw, 0o600))
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "reconfigure", "--engine", "comet", "--members", file,
-		"--key", filepath.Join(c.dir, "admin.key"), "--rpc", c.nodes[1].url)
+	stdout, stderr, code := c.Run("log", "reconfigure", "--engine", "comet", "--members", file,
+		"--key", c.Path("admin.key"), "--rpc", c.Nodes[1].HTTP)
 	require.NotZero(t, code, stdout)
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		require.Contains(t, stderr, fmt.Sprintf("%v at 127.0.0.9:%d", genesis.Network.Members[i]["name"], c.manifest.Port(i, testnet.PortComet)))
 	}
-	c.inEpoch(1, "orders", c.nodes...)
+	c.inEpoch(1, "orders", c.Nodes...)
 	_, err = b.submit(t.Context(), 0, 2)
 	require.NoError(t, err)
-	r := c.reconfigure(c.nodes[2], "--engine", "comet") // with the addresses of the genesis
+	r := c.reconfigure(c.Nodes[2], "--engine", "comet") // with the addresses of the genesis
 	require.EqualValues(t, 2, r.Epoch)
 	_, err = b.submit(t.Context(), 1, 3)
 	require.NoError(t, err)
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }

@@ -26,13 +26,13 @@ import (
 func TestRegistry(t *testing.T) {
 	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
-	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=1000", "LEDGERD_SNAPSHOT_KEEP=2"}
-	c.start(c.nodes...)
+	c.Env = append(c.Env, "LEDGERD_SNAPSHOT_EVERY=1000", "LEDGERD_SNAPSHOT_KEEP=2")
+	c.start(c.Nodes...)
 	b, last := newBook(c), len(c.accounts)-1
 	others := *c
 	others.accounts = c.accounts[:last]
 	stop := newBook(&others).load()
-	stores := make([]*clientv3.Client, len(c.nodes))
+	stores := make([]*clientv3.Client, len(c.Nodes))
 	for i := range stores {
 		stores[i] = c.store(i)
 	}
@@ -43,7 +43,7 @@ func TestRegistry(t *testing.T) {
 	_, err := stores[1].Put(ctx, "/evm/forged", "1")
 	require.NoError(t, err)
 
-	c.reconfigure(c.nodes[0], "--app-param", "kv.evm=true")
+	c.reconfigure(c.Nodes[0], "--app-param", "kv.evm=true")
 	testenv.Retry(t, "the entry of an earlier block appears", func() error {
 		got, err := stores[2].Get(ctx, "/evm/", clientv3.WithPrefix())
 		if err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Key) != owner+"early") {
@@ -65,9 +65,9 @@ func TestRegistry(t *testing.T) {
 	for i := range 20 {
 		switch i {
 		case 5:
-			c.do(testnet.Kill, c.nodes[2])()
+			c.do(testnet.Kill, c.Nodes[2])()
 		case 10:
-			c.reconfigure(c.nodes[0], "--engine", "comet")
+			c.reconfigure(c.Nodes[0], "--engine", "comet")
 		}
 		value := fmt.Sprint(i)
 		b.set(last, i%2, "n", value)
@@ -101,22 +101,22 @@ func TestRegistry(t *testing.T) {
 		hashes[hash.Hash] = true
 	}
 	require.Len(t, hashes, 1)
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // store returns a client of a node's key-value store.
 func (c *cluster) store(node int) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{address(c.manifest.Port(node, process.PortKV))}, Logger: zap.NewNop()})
-	require.NoError(c.t, err)
-	c.t.Cleanup(func() { client.Close() })
+	require.NoError(c.T, err)
+	c.T.Cleanup(func() { client.Close() })
 	return client
 }
 
 // set sets an entry of a client in the Registry contract, through a node.
 func (b *book) set(client, node int, key, value string) {
-	b.c.t.Helper()
-	_, err := b.send(b.c.t.Context(), client, node, &types.LegacyTx{
+	b.c.T.Helper()
+	_, err := b.send(b.c.T.Context(), client, node, &types.LegacyTx{
 		To: &contracts.RegistryAddress, Gas: 200_000, Data: registry.NewRegistry().PackSet([]byte(key), []byte(value)),
 	})
-	require.NoError(b.c.t, err)
+	require.NoError(b.c.T, err)
 }

@@ -51,48 +51,48 @@ func TestRobustness(t *testing.T) {
 
 // judge starts the nodes, and applies the manifest's faults and then further ones under the traffic.
 func (c *cluster) judge(traffic string, moves map[int]string, further func(*etcd.Robustness)) {
-	t := c.t
-	c.start(c.nodes...)
+	t := c.T
+	c.start(c.Nodes...)
 	var endpoints []string
-	for _, n := range c.nodes {
-		endpoints = append(endpoints, c.relay(n, address(c.manifest.Port(n.index, process.PortKV))))
+	for _, n := range c.Nodes {
+		endpoints = append(endpoints, c.relay(n, n.Address(process.PortKV)))
 	}
-	rpc, err := url.Parse(c.nodes[0].url)
+	rpc, err := url.Parse(c.Nodes[0].HTTP)
 	require.NoError(t, err)
 	test := etcd.StartRobustness(t, "ROBUSTNESS_TRAFFIC="+traffic, "ROBUSTNESS_ENDPOINTS="+strings.Join(endpoints, ","),
-		"ROBUSTNESS_LOG=http://"+c.relay(c.nodes[0], rpc.Host))
+		"ROBUSTNESS_LOG=http://"+c.relay(c.Nodes[0], rpc.Host))
 	for i, f := range c.manifest.Faults {
 		undo := c.do(f.Do, c.target(f.Node)...)
 		time.Sleep(f.For) // part of the scenario
 		undo()
 		time.Sleep(500 * time.Millisecond) // with requests and without faults
 		if engine, ok := moves[i]; ok {
-			c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
+			c.reconfigure(c.Nodes[i%len(c.Nodes)], "--engine", engine)
 		}
 	}
 	further(test)
-	c.sever(c.nodes[c.leader()], c.target(testnet.Follower)[0])
+	c.sever(c.Leader(), c.target(testnet.Follower)[0])
 	time.Sleep(2 * time.Second) // so that a relay carries requests
-	require.NoError(t, c.hosts.Heal())
+	c.Heal()
 	require.NoError(t, test.Finish())
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // relay returns an address on this machine's loopback that leads to an address on a node's host.
 func (c *cluster) relay(n *node, to string) string {
-	c.t.Helper()
-	if n.host == nil {
+	c.T.Helper()
+	if n.Host == nil {
 		return to
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(c.t, err)
-	c.forward(l, n.host.DialContext, to)
+	require.NoError(c.T, err)
+	c.forward(l, n.Host.DialContext, to)
 	return l.Addr().String()
 }
 
 // forward connects each client of a listener to an address, until the test ends.
 func (c *cluster) forward(l net.Listener, dial func(context.Context, string, string) (net.Conn, error), to string) {
-	c.t.Cleanup(func() { _ = l.Close() })
+	c.T.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
 			near, err := l.Accept()
@@ -101,7 +101,7 @@ func (c *cluster) forward(l net.Listener, dial func(context.Context, string, str
 			}
 			go func() {
 				defer near.Close()
-				far, err := dial(c.t.Context(), "tcp", to)
+				far, err := dial(c.T.Context(), "tcp", to)
 				if err != nil {
 					return
 				}

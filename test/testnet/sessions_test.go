@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
 )
 
 // idleSessions is the number of sessions of BenchmarkIdleSessions.
@@ -21,7 +22,7 @@ const idleSessions = 10_000
 //	go test ./test/testnet -run '^$' -bench IdleSessions -benchtime 5x
 func BenchmarkIdleSessions(b *testing.B) {
 	c := newCluster(b, "raft4.toml", "--apps", "zookeeper")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	l := c.flood(600)
 	var without, with []float64 // microseconds
 	perTransaction := func() float64 {
@@ -47,9 +48,9 @@ func BenchmarkIdleSessions(b *testing.B) {
 
 // cpu returns the CPU time of all nodes in seconds.
 func (c *cluster) cpu() (seconds float64) {
-	c.t.Helper()
-	for _, n := range c.nodes {
-		seconds += c.metrics(n)["process_cpu_seconds_total"]
+	c.T.Helper()
+	for _, n := range c.Nodes {
+		seconds += n.Metric("process_cpu_seconds_total")
 	}
 	return seconds
 }
@@ -57,10 +58,10 @@ func (c *cluster) cpu() (seconds float64) {
 // keepSessions begins n sessions at all nodes. Until the caller ends them, each one sends a ping
 // every 13 seconds, as ZooKeeper's own client does with a timeout of 40 seconds.
 func (c *cluster) keepSessions(n int) (end func()) {
-	c.t.Helper()
+	c.T.Helper()
 	const keepers = 20
 	const every = 13 * time.Second
-	addresses := c.zookeepers()
+	addresses := c.Addresses(process.PortZooKeeper)
 	errs := make([]error, keepers)
 	done := make(chan struct{})
 	var opening, keeping sync.WaitGroup
@@ -95,7 +96,7 @@ func (c *cluster) keepSessions(n int) (end func()) {
 		close(done)
 		keeping.Wait()
 		for _, err := range errs {
-			require.NoError(c.t, err)
+			require.NoError(c.T, err)
 		}
 	}
 }

@@ -52,10 +52,10 @@ func TestLocal(t *testing.T) { play(t, "local1.toml") }
 // applies only every second partition.
 func play(t *testing.T, manifest string, flags ...string) {
 	c := newCluster(t, manifest, flags...)
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	for i := range c.accounts {
-		_, err := b.sendAmong(testenv.Context(t), []*node{c.nodes[i%len(c.nodes)]}, i, 0, newTransfer())
+		_, err := b.sendAmong(testenv.Context(t), []*node{c.Nodes[i%len(c.Nodes)]}, i, 0, newTransfer())
 		require.NoError(t, err, "the node that was asked did not answer")
 	}
 	b.verify()
@@ -68,14 +68,14 @@ func play(t *testing.T, manifest string, flags ...string) {
 			b.verify()
 		}
 	}
-	c.stop(c.nodes...)
+	c.Stop()
 	t.Logf("%d transactions acknowledged in %d blocks, 0 lost, 0 doubled", b.count(), len(b.blocks)-1)
 }
 
 // suffer applies a fault under load. It logs the time until all clients are served again, without a
 // limit, because the machine may be busy.
 func (b *book) suffer(f testnet.Fault) {
-	t := b.c.t
+	t := b.c.T
 	t.Helper()
 	before := b.count()
 	stop := b.load()
@@ -107,7 +107,7 @@ func (b *book) suffer(f testnet.Fault) {
 		return nil
 	})
 	require.NoError(t, stop())
-	t.Logf("%-24s node %d: first client served again after %v, last after %v; undone in %v; %d acknowledged", f, nodes[0].index,
+	t.Logf("%-24s node %d: first client served again after %v, last after %v; undone in %v; %d acknowledged", f, nodes[0].Index,
 		first.Round(time.Millisecond), last.Round(time.Millisecond), back.Round(time.Millisecond), b.count()-before)
 }
 
@@ -133,63 +133,62 @@ func TestQuorum(t *testing.T) {
 
 func loseQuorum(t *testing.T, manifest string) {
 	c := newCluster(t, manifest)
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	_, err := b.submit(t.Context(), 0, 0)
 	require.NoError(t, err)
 
-	leader := c.leader()
-	a, z := c.nodes[(leader+1)%4], c.nodes[(leader+2)%4]
-	asked := c.nodes[(leader+3)%4]
+	leader := c.Leader().Index
+	a, z := c.Nodes[(leader+1)%4], c.Nodes[(leader+2)%4]
+	asked := c.Nodes[(leader+3)%4]
 	c.do(testnet.Kill, a)
-	missing := regexp.MustCompile(fmt.Sprintf(`(?ms)^needs +3 of 4 members$.*^nodes +missing: node%d; present: `, a.index))
+	missing := regexp.MustCompile(fmt.Sprintf(`(?ms)^needs +3 of 4 members$.*^nodes +missing: node%d; present: `, a.Index))
 	testenv.Retry(t, "log status names who is missing", func() error {
-		stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
+		stdout, stderr, code := c.Run("log", "status", "--rpc", asked.HTTP)
 		if code != 0 || !missing.MatchString(stdout) {
 			return fmt.Errorf("code %d\n%s%s", code, stdout, stderr)
 		}
 		return nil
 	})
-	stdout, _, _ := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
-	require.Regexp(t, fmt.Sprintf(`(?m)^node%d +missing +`, a.index), stdout)
+	stdout, _, _ := c.Run("log", "status", "--rpc", asked.HTTP)
+	require.Regexp(t, fmt.Sprintf(`(?m)^node%d +missing +`, a.Index), stdout)
 	if c.manifest.Engine == "raft" {
 		require.Regexp(t, fmt.Sprintf(`(?m)^leader +node%d$`, leader), stdout)
 		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +leads +`, leader), stdout)
-		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +follows +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +[0-9]+ to execute, clock `, z.index), stdout)
+		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +follows +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +[0-9]+ to execute, clock `, z.Index), stdout)
 	} else { // members take turns
 		require.Regexp(t, `(?m)^leader +node[0-3]( \(this node\))?$`, stdout)
-		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +(leads|follows) +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +-$`, z.index), stdout)
+		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +(leads|follows) +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +-$`, z.Index), stdout)
 		require.Regexp(t, `(?m)^detail +height [0-9]+, .*round [0-9]+$`, stdout)
 	}
-	stdout, _, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", asked.url)
-	require.Equal(t, 0, code)
+	stdout = c.Must("log", "members", "--rpc", asked.HTTP)
 	require.Equal(t, 5, strings.Count(stdout, "\n"), stdout)
-	_, err = b.submit(t.Context(), 0, asked.index)
+	_, err = b.submit(t.Context(), 0, asked.Index)
 	require.NoError(t, err, "three of four order")
 
 	c.do(testnet.Kill, z)
-	for _, n := range []*node{c.nodes[leader], asked} {
+	for _, n := range []*node{c.Nodes[leader], asked} {
 		testenv.Retry(t, "a member without quorum is not ready", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
-		_, err := n.running().Client.BlockNumber(t.Context())
+		_, err := n.Running().Client.BlockNumber(t.Context())
 		require.NoError(t, err, "it can still be read")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), attempt)
-	_, err = b.submit(ctx, 1, asked.index)
+	_, err = b.submit(ctx, 1, asked.Index)
 	cancel()
 	require.Error(t, err, "two of four have ordered")
 
 	c.start(a)
 	testenv.Retry(t, "ready again", func() error { return readyz(c, asked, http.StatusOK) })
-	_, err = b.submit(t.Context(), 1, asked.index)
+	_, err = b.submit(t.Context(), 1, asked.Index)
 	require.NoError(t, err)
 	c.start(z)
 	b.verify()
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // readyz returns nil if a node's /readyz has this status.
 func readyz(c *cluster, n *node, want int) error {
-	resp, err := http.Get("http://" + address(c.manifest.Port(n.index, testnet.PortMetrics)) + "/readyz")
+	resp, err := http.Get("http://" + n.Address(testnet.PortMetrics) + "/readyz")
 	if err != nil {
 		return err
 	}
@@ -212,35 +211,33 @@ func TestNoMember(t *testing.T) {
 
 func startNoMember(t *testing.T, manifest string) {
 	c := newCluster(t, manifest)
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	b := newBook(c)
 	_, err := b.submit(t.Context(), 0, 0)
 	require.NoError(t, err)
 
-	n := c.nodes[(c.leader()+1)%4]
-	c.stop(n)
-	stdout, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", n.home)
-	require.Equal(t, 0, code, stderr)
+	n := c.Nodes[(c.Leader().Index+1)%4]
+	c.Stop(n)
+	stdout := c.Must("verify", "--home", n.Home)
 	require.Contains(t, stdout, "equal")
-	require.NoError(t, os.RemoveAll(filepath.Join(n.home, "data")))
+	require.NoError(t, os.RemoveAll(filepath.Join(n.Home, "data")))
 	c.start(n)
-	stdout, stderr, code = process.Run(t, process.Binary(t), "log", "status", "--rpc", n.url)
-	require.Equal(t, 0, code, stderr)
+	stdout = c.Must("log", "status", "--rpc", n.HTTP)
 	require.Regexp(t, `(?m)^epoch .*; this node observes$`, stdout)
 	require.Regexp(t, `(?m)^notice .*nothing vouches for it`, stdout)
-	_, err = b.submit(t.Context(), 1, n.index)
+	_, err = b.submit(t.Context(), 1, n.Index)
 	require.NoError(t, err, "it hands on what it is sent")
 	b.verify()
 
-	c.stop(n)
-	key := filepath.Join(n.home, "node.key")
+	c.Stop(n)
+	key := filepath.Join(n.Home, "node.key")
 	require.NoError(t, os.Rename(key, key+".old"))
-	must(t, "keys", "new", key)
+	c.Must("keys", "new", key)
 	c.start(n)
 	testenv.Retry(t, "a stranger is let in by nobody", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
-	_, err = n.running().Client.BlockNumber(t.Context())
+	_, err = n.Running().Client.BlockNumber(t.Context())
 	require.NoError(t, err, "what it has can be read")
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // supervisor is a running `ledgerd testnet up`.

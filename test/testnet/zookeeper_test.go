@@ -18,45 +18,37 @@ import (
 	"ledgerd/testnet"
 )
 
-// zookeepers returns the addresses for clients of ZooKeeper.
-func (c *cluster) zookeepers() (addresses []string) {
-	for _, n := range c.nodes {
-		addresses = append(addresses, address(c.manifest.Port(n.index, process.PortZooKeeper)))
-	}
-	return addresses
-}
-
 // TestZooKeeper judges the sessions of clients while members are killed and the log moves to another
 // engine. test/zookeeper shows that the judge accepts a ZooKeeper.
 func TestZooKeeper(t *testing.T) {
 	testenv.Shard(t, "zookeeper")
 	c := newCluster(t, "raft4.toml", "--apps", "zookeeper")
-	c.start(c.nodes...)
-	traffic := zookeeper.StartTraffic(t, 8, c.zookeepers()...)
+	c.start(c.Nodes...)
+	traffic := zookeeper.StartTraffic(t, 8, c.Addresses(process.PortZooKeeper)...)
 	pause := func() { time.Sleep(500 * time.Millisecond) } // with requests and without faults
 	for round := range rounds() {
-		for i := range c.nodes {
+		for i := range c.Nodes {
 			pause()
-			c.do(testnet.Kill, c.nodes[(i+round)%len(c.nodes)])()
+			c.do(testnet.Kill, c.Nodes[(i+round)%len(c.Nodes)])()
 		}
 		pause()
-		c.reconfigure(c.nodes[0], "--engine", "comet")
+		c.reconfigure(c.Nodes[0], "--engine", "comet")
 		pause()
-		c.do(testnet.Kill, c.nodes[1])()
-		c.reconfigure(c.nodes[2], "--engine", "paxos")
+		c.do(testnet.Kill, c.Nodes[1])()
+		c.reconfigure(c.Nodes[2], "--engine", "paxos")
 		pause()
 		c.do(testnet.Kill, c.target(testnet.Leader)...)()
-		c.reconfigure(c.nodes[3], "--engine", "raft")
+		c.reconfigure(c.Nodes[3], "--engine", "raft")
 		pause()
 	}
 
 	// Without a quorum, no session expires.
-	restart := c.do(testnet.Kill, c.nodes...)
+	restart := c.do(testnet.Kill, c.Nodes...)
 	time.Sleep(8 * time.Second) // longer than the timeout of the sessions
 	restart()
 	pause()
 	require.NoError(t, traffic.Finish())
-	c.stop(c.nodes...)
+	c.Stop()
 }
 
 // TestOnePlatform: one network runs the ledger, PostgreSQL and
@@ -65,7 +57,7 @@ func TestZooKeeper(t *testing.T) {
 func TestOnePlatform(t *testing.T) {
 	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")
-	c.start(c.nodes...)
+	c.start(c.Nodes...)
 	db := postgres.Connect(t, c.postgresURL(1))
 	sql := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), pgbench, append(args, db.Config().ConnString())...)
@@ -76,7 +68,7 @@ func TestOnePlatform(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	const rate = 300 // transactions a second
 	l, begun := c.flood(rate), time.Now()
-	cmd := exec.Command(python, "testdata/lock.py", strings.Join(c.zookeepers(), ","))
+	cmd := exec.Command(python, "testdata/lock.py", strings.Join(c.Addresses(process.PortZooKeeper), ","))
 	end, err := cmd.StdinPipe()
 	require.NoError(t, err)
 	locks, payments := process.Launch(t, nil, cmd), process.Launch(t, nil, sql("--client=4", "--time=3600", "--no-vacuum"))
@@ -90,7 +82,7 @@ func TestOnePlatform(t *testing.T) {
 	}
 	work()
 	for i, engine := range append(slices.Repeat([]string{"paxos", "raft"}, testenv.Size(1, 1, 10)), "comet", "raft") {
-		r := c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
+		r := c.reconfigure(c.Nodes[i%len(c.Nodes)], "--engine", engine)
 		t.Logf("to %-5s gap %.1f ms", engine, r.GapMilliseconds)
 		work()
 	}
