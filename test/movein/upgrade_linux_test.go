@@ -84,8 +84,8 @@ func TestUpgrade(t *testing.T) {
 	network := process.Init(t, process.Binary(t), dir, 4, "--observers", "1", "--apps", "kv,postgres,topics,zookeeper", "--permissioned=false")
 	addresses := func(port int) []string { return network.Addresses(port)[:4] }
 	observer := network.Nodes[4]
-	network.Nodes = network.Nodes[:4]
-	nodes := network.StartUnder(t)
+	nodes := network.Nodes[:4]
+	network.Start(nodes...)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 
@@ -187,7 +187,7 @@ func TestUpgrade(t *testing.T) {
 	replace := func(release int, some ...int) {
 		for _, i := range some {
 			nodes[i].Terminate(t)
-			nodes[i] = process.Start(t, exec.Command("env", append(releases[release][1:], "start", "--home", network.Nodes[i].Home)...))
+			nodes[i].Node = process.Start(t, exec.Command("env", append(releases[release][1:], "start", "--home", network.Nodes[i].Home)...))
 			s.await(fmt.Sprintf("curl -f %s/readyz", network.Nodes[i].HTTP))
 			require.NoError(t, postgres.Connect(t, postgres.Standby(postgres.URL(sql[i], "postgres"))).Close(ctx))
 		}

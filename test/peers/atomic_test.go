@@ -68,11 +68,12 @@ func BenchmarkAtomic(b *testing.B) {
 func startAtomic(b *testing.B, binary string, members int, engine, apps string) (*server, *process.Cluster) {
 	dir, flags := filepath.Join(postgres.TempDir(b), "net"), []string{"--engine", engine, "--apps", apps, "--permissioned=false"}
 	made := process.Init(b, binary, dir, members, flags...)
-	s := serverOf(b, apps, made, made.StartUnder(b, "env", "LEDGERD_APPS_EXPOSE=*"))
+	made.Env = []string{"LEDGERD_APPS_EXPOSE=*"}
+	made.Start()
+	s := serverOf(b, apps, made)
 	s.about = aboutLedgerd(b, binary, fmt.Sprint("testnet init --nodes ", members, " ", strings.Join(flags, " ")))
 	if strings.Contains(apps, "atomic") {
-		_, stderr, code := process.Run(b, binary, "log", "reconfigure", "--rpc", s.urls[0], "--key", filepath.Join(dir, "admin.key"), "--app-param", "atomic.ledger=true")
-		require.Zero(b, code, stderr)
+		made.Reconfigure("--app-param", "atomic.ledger=true")
 	}
 	return s, made
 }

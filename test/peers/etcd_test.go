@@ -53,7 +53,7 @@ func keyStores(t testing.TB, ledgerd, server string) []keyStore {
 func startMembers(t testing.TB, ledgerd, dir, app string, port int) (addresses []string) {
 	t.Helper()
 	network := process.Init(t, ledgerd, filepath.Join(dir, "net"), 3, "--apps", app)
-	network.StartUnder(t)
+	network.Start()
 	return network.Addresses(port)
 }
 

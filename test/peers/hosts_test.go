@@ -41,9 +41,9 @@ func BenchmarkHosts(b *testing.B) {
 				h.Admit(b, n.Home)
 			}
 		}
-		d.nodes = d.StartUnder(b)
+		d.Start()
 		d.loneAppends(b, r, h)
-		l := newLoad(b, serverOf(b, d.name, d.Cluster, d.nodes), fewSenders)
+		l := newLoad(b, serverOf(b, d.name, d.Cluster), fewSenders)
 		l.throughput(b, r, "transfers in batches of 50", 200, 50)
 		l.check(b)
 		if h != nil {
@@ -86,7 +86,7 @@ func (d *deployment) loneAppends(b *testing.B, r *report, h *hosts.Host) {
 	var times [3][]time.Duration
 	var means []time.Duration // of the writer's appends, in each turn
 	for range 3 {
-		writer := d.leader(b)
+		writer := d.Leader().Index
 		for i := range 2 {
 			spent, count := d.appends(b, writer)
 			more, _ := repeat(b, conns[(writer+i)%3:][:1], 1, 250*time.Millisecond, put(100))
@@ -124,9 +124,9 @@ func (d *deployment) appends(b *testing.B, node int) (spent time.Duration, count
 func (d *deployment) lastMember(b *testing.B, r *report) {
 	conns := d.clients(b, 0, 1, 2)
 	repeat(b, conns, 3, 300*time.Millisecond, put(100))
-	writer, begun := d.leader(b), time.Now()
-	d.nodes[writer].Kill()
-	d.nodes[(writer+1)%3].Kill()
+	writer, begun := d.Leader().Index, time.Now()
+	d.Nodes[writer].Kill()
+	d.Nodes[(writer+1)%3].Kill()
 	require.NoError(b, put(100)(testenv.Context(b), conns[(writer+2)%3], "key"))
 	r.add(d.name, "next acknowledgement after kill -9 of two members", "ms", milliseconds(time.Since(begun)))
 }

@@ -76,14 +76,16 @@ func members(name, binary string, n int, flags ...string) kind {
 	flags = append([]string{"--nodes", strconv.Itoa(n), "--permissioned=false"}, flags...)
 	return kind{name, n, true, func(t testing.TB, dir string) *server {
 		made := process.Init(t, binary, filepath.Join(dir, "net"), n, flags...)
-		s := serverOf(t, name, made, made.StartUnder(t))
+		made.Start()
+		s := serverOf(t, name, made)
 		s.dir, s.about = dir, aboutLedgerd(t, binary, "testnet init "+strings.Join(flags, " "))
 		return s
 	}}
 }
 
 // serverOf returns the running nodes of a network as a server.
-func serverOf(t testing.TB, name string, made *process.Cluster, nodes []*process.Node) *server {
+func serverOf(t testing.TB, name string, made *process.Cluster) *server {
+	nodes := made.Nodes
 	s := &server{name: name, rich: made.Keys(t)[0], feeCap: new(big.Int), socket: "ws" + strings.TrimPrefix(nodes[0].URL, "http")}
 	for _, n := range nodes {
 		s.urls, s.pids = append(s.urls, n.URL), append(s.pids, n.Cmd.Process.Pid)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,8 +21,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/node/home"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -45,9 +42,7 @@ var threeMembers = []layout{{"raft", 3, "--engine raft"}, {"paxos", 3, "--engine
 type deployment struct {
 	*process.Cluster
 	layout
-	binary string
-	nodes  []*process.Node
-	wires  *wires // nil: the nodes connect directly
+	wires *wires // nil: the nodes connect directly
 }
 
 // compareLayouts measures layouts in turns, each on a new network, and publishes the report. The
@@ -76,7 +71,7 @@ func newReport(b *testing.B, layouts []layout) *report {
 func (l layout) prepare(b *testing.B, binary string, r *report) *deployment {
 	flags := append(strings.Fields(l.flags), "--permissioned=false")
 	r.describe(l.name, aboutLedgerd(b, binary, fmt.Sprint("testnet init --nodes ", l.members, " ", strings.Join(flags, " "))))
-	return &deployment{Cluster: process.Init(b, binary, filepath.Join(b.TempDir(), "net"), l.members, flags...), layout: l, binary: binary}
+	return &deployment{Cluster: process.Init(b, binary, filepath.Join(b.TempDir(), "net"), l.members, flags...), layout: l}
 }
 
 // startWired starts all processes with wires between them.
@@ -94,33 +89,17 @@ func (d *deployment) startWired(b *testing.B) {
 		require.NoError(b, err)
 		d.wires.keys, addresses = append(d.wires.keys, key), append(addresses, card[2])
 	}
-	d.nodes = make([]*process.Node, len(d.Nodes))
 	var starting errgroup.Group
 	for i, address := range addresses {
 		listen := "LEDGERD_PEER_LISTEN=" + d.wires.front(b, i, address)
-		starting.Go(func() (err error) {
+		starting.Go(func() error {
 			if i >= len(d.Nodes) {
 				return d.Servers[i-len(d.Nodes)].TryStart(listen)
 			}
-			d.nodes[i], err = process.TryStart(b, exec.Command("env", listen, d.binary, "start", "--home", d.Nodes[i].Home))
-			return err
+			return d.Nodes[i].TryStart(listen)
 		})
 	}
 	require.NoError(b, starting.Wait())
-}
-
-// leader returns the index of the node that leads.
-func (d *deployment) leader(b *testing.B) (leader int) {
-	testenv.Eventually(b, "a node leads", func() bool {
-		leader = slices.IndexFunc(d.nodes, func(n *process.Node) bool {
-			log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})
-			defer log.Close()
-			s, err := log.Status(b.Context())
-			return err == nil && s.Loglet.Leads
-		})
-		return leader >= 0
-	})
-	return leader
 }
 
 // clients returns a client for each of some nodes.
@@ -160,7 +139,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 			var conns [][]*clientv3.Client
 			for i := range threeMembers {
 				d := threeMembers[(i+round)%2].prepare(b, binary, r) // nobody is always the first
-				d.nodes = d.StartUnder(b)
+				d.Start()
 				networks, conns = append(networks, d), append(conns, d.clients(b, 0, 1, 2))
 				repeat(b, conns[i], 64, time.Second, put(100)) // a grown heap
 			}
@@ -180,7 +159,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 				}
 			}
 			for _, d := range networks {
-				l := newLoad(b, serverOf(b, d.name, d.Cluster, d.nodes), fewSenders)
+				l := newLoad(b, serverOf(b, d.name, d.Cluster), fewSenders)
 				l.throughput(b, r, "transfers", 150, 1)
 				latencies, _ := l.open(b, 200, 2*time.Second)
 				r.add(d.name, "200 transfers a second, p50", "ms", p50(latencies))
@@ -196,14 +175,14 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 // others. A round's figure is the median of three kills, because the timeouts are random.
 func BenchmarkPaxosFailover(b *testing.B) {
 	compareLayouts(b, threeMembers, true, func(b *testing.B, d *deployment, r *report) {
-		d.nodes = d.StartUnder(b)
+		d.Start()
 		var times []time.Duration
 		for range 3 {
 			conns := d.clients(b, 0, 1, 2)
 			repeat(b, conns, 3, 300*time.Millisecond, put(100))
-			leader := d.leader(b)
+			leader := d.Leader().Index
 			begun := time.Now()
-			d.nodes[leader].Kill()
+			d.Nodes[leader].Kill()
 			answers := make(chan error)
 			for _, c := range slices.Delete(conns, leader, leader+1) {
 				go func() { answers <- put(100)(testenv.Context(b), c, "key") }()
@@ -211,7 +190,7 @@ func BenchmarkPaxosFailover(b *testing.B) {
 			first := <-answers
 			times = append(times, time.Since(begun))
 			require.NoError(b, errors.Join(first, <-answers))
-			d.nodes[leader] = process.Start(b, exec.Command(d.binary, "start", "--home", d.Nodes[leader].Home))
+			d.Nodes[leader].Start()
 		}
 		r.add(d.name, "next acknowledgement after kill -9 of the leader", "ms", p50(times))
 	})
@@ -224,9 +203,9 @@ func BenchmarkPaxosNearPair(b *testing.B) {
 	compareLayouts(b, layouts, true, func(b *testing.B, d *deployment, r *report) {
 		d.startWired(b)
 		if d.name == "paxos" {
-			testenv.Eventually(b, "the preferred member leads", func() bool { return d.leader(b) == 0 })
+			testenv.Eventually(b, "the preferred member leads", func() bool { return d.Leader().Index == 0 })
 		}
-		leader := d.leader(b)
+		leader := d.Leader().Index
 		pair := []int{leader, (leader + 1) % 5}
 		conns := d.clients(b, pair[0], pair[1], (leader+2)%5)
 		d.wires.roundTrip.Store(new(func(x, y int) time.Duration {
@@ -239,7 +218,7 @@ func BenchmarkPaxosNearPair(b *testing.B) {
 			times, _ := repeat(b, conns[i:i+1], 1, time.Second, put(100))
 			r.add(d.name, "puts at "+where+", p50", "ms", p50(times))
 		}
-		require.Equal(b, leader, d.leader(b), "the leader has changed")
+		require.Equal(b, leader, d.Leader().Index, "the leader has changed")
 	})
 }
 
@@ -283,7 +262,7 @@ func (d *deployment) third() (pid int, dir string) {
 	if len(d.Servers) > 0 {
 		return d.Servers[0].Cmd.Process.Pid, d.Servers[0].Home
 	}
-	return d.nodes[2].Cmd.Process.Pid, d.Nodes[2].Home
+	return d.Nodes[2].Cmd.Process.Pid, d.Nodes[2].Home
 }
 
 // sizeOf returns the bytes of all files below a folder.

@@ -44,14 +44,14 @@ func BenchmarkTopics(b *testing.B) {
 	rounds := takeTurns(b, brokers, func(k broker) string { return k.name }, func(b *testing.B, k broker) {
 		b.ReportMetric(0, "ns/op")
 		var network *process.Cluster
-		var nodes []*process.Node
 		var addresses []string
 		protocol := "nats"
 		if k.name == k.report.yardstick {
 			addresses = startNATS(b, nats, k.servers)
 		} else {
 			network = process.Init(b, binary, filepath.Join(b.TempDir(), "net"), k.servers, "--engine", engineOf(k.servers), "--apps", "topics")
-			protocol, nodes, addresses = "kafka", network.StartUnder(b), network.Addresses(process.PortKafka)
+			network.Start()
+			protocol, addresses = "kafka", network.Addresses(process.PortKafka)
 		}
 		measure := func(step, name, unit string) {
 			figure, err := strconv.ParseFloat(firstLine(b, load, protocol, strings.Join(addresses, ","), step), 64)
@@ -64,11 +64,11 @@ func BenchmarkTopics(b *testing.B) {
 		if k.report.fsyncs = append(k.report.fsyncs, disk()...); network == nil {
 			return
 		}
-		for i, n := range nodes {
+		for _, n := range network.Nodes {
 			n.Terminate(b)
-			evict(b, network.Nodes[i].Home)
+			evict(b, n.Home)
 		}
-		network.StartUnder(b)
+		network.Start()
 		measure("read", "old messages, after a restart and from disk", "MB/s")
 	})
 	publish(b, rounds, reports...)

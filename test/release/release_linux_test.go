@@ -112,7 +112,7 @@ func TestMetricsPage(t *testing.T) {
 	testenv.Shard(t, "release")
 	s := newShell(t, "curl")
 	network := process.Init(t, process.Binary(t), s.dir+"/net", 2, "--engine", "raft", "--apps", "kv,postgres,zookeeper,topics")
-	network.StartUnder(t)
+	network.Start()
 	page := strings.ReplaceAll(s.run(`cat "$REPO/docs/reference/metrics.md"`), "_ENGINE_", "_raft_")
 	scrape := s.run("curl --fail http://" + network.Addresses(testnet.PortMetrics)[0] + "/metrics")
 	families := regexp.MustCompile(`# HELP (ledgerd_\w+) (.*)\n# TYPE \w+ (\w+)`).FindAllStringSubmatch(scrape, -1)
