@@ -152,17 +152,6 @@ func (c *Cluster) Start(nodes ...*Replica) {
 	require.NoError(c.T, starting.Wait())
 }
 
-// StartUnder is Start with a wrapper for this start only. It returns the processes.
-func (c *Cluster) StartUnder(_ testing.TB, wrapper ...string) (nodes []*Node) {
-	c.Wrapper = wrapper
-	c.Start()
-	c.Wrapper = nil
-	for _, r := range c.Nodes {
-		nodes = append(nodes, r.Node)
-	}
-	return nodes
-}
-
 // orAll implements invariant 2.
 func (c *Cluster) orAll(nodes []*Replica) []*Replica {
 	if len(nodes) == 0 {
