@@ -38,7 +38,7 @@ func TestRobustnessOnHosts(t *testing.T) {
 			traffic := traffics[(round+i)%len(traffics)]
 			t.Run(kind.name+"/cut/"+traffic, func(t *testing.T) {
 				h := kind.start(t)
-				c, seen := newHostedCluster(t, h)
+				c, seen := newHostedCluster(t, "kv.toml", h)
 				c.judge(traffic, nil, func(*etcd.Robustness) {
 					c.cutHost(h)
 					c.reconfigure(c.Nodes[1], "--engine", "raft")
@@ -47,7 +47,7 @@ func TestRobustnessOnHosts(t *testing.T) {
 			})
 			t.Run(kind.name+"/killed/"+traffic, func(t *testing.T) {
 				h := kind.start(t)
-				c, _ := newHostedCluster(t, h)
+				c, _ := newHostedCluster(t, "kv.toml", h)
 				c.manifest.Faults = nil
 				c.judge(traffic, nil, func(test *etcd.Robustness) {
 					c.endure("a history grows", func() {}, func() {})
@@ -63,12 +63,12 @@ func TestRobustnessOnHosts(t *testing.T) {
 
 var loopbackAddress = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 
-// newHostedCluster makes the network of kv.toml on a host. The members reach the host's servers through
+// newHostedCluster makes the network of a manifest on a host. The members reach the host's servers through
 // relays on the last machine. seen is the host with that machine's address.
-func newHostedCluster(t *testing.T, h *hosts.Host) (c *cluster, seen hosts.Host) {
+func newHostedCluster(t *testing.T, manifest string, h *hosts.Host) (c *cluster, seen hosts.Host) {
 	var gateway string
 	seen = *h
-	c = newCluster(t, variant(t, "kv.toml", func(m *testnet.Manifest) {
+	c = newCluster(t, variant(t, manifest, func(m *testnet.Manifest) {
 		gateway = netip.MustParseAddrPort(m.Address(m.Processes(), 0)).Addr().String()
 		seen.Address = strings.ReplaceAll(h.Address, "127.0.0.1", gateway)
 		m.Engine, m.Params = h.Driver.Name, map[string]string{"address": seen.Address}
