@@ -1,4 +1,5 @@
-# The verbs of this repository. .ci/run calls the same ones; docs/testing.md explains the layers.
+# The verbs of this repository. .ci/run, .ci/shard and .ci/soak call the same ones; docs/testing.md
+# explains the tiers.
 # Nothing is installed outside of this folder and the caches of go and npm.
 
 SHELL := /usr/bin/env bash
@@ -7,9 +8,6 @@ SHELL := /usr/bin/env bash
 .DELETE_ON_ERROR:
 
 GO ?= go
-
-# Without paths in the compiled code, a clone in another folder finds the build cache.
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 # STEPS makes each of the verbs after it, also after a failure, and prints one summary. It gives
 # each step a folder REPORTS for the reports of its tests.
@@ -55,19 +53,16 @@ bin/debian:
 	mmdebstrap --quiet --variant=apt --include=systemd,sudo,adduser,postgresql bookworm $@.new
 	mv $@.new $@
 
+# Tests wait much of their time, so more packages run at once than there are cores. `make check` runs
+# all of go vet, so its subset would only cost time here.
 .PHONY: test
-test: node-present ## the tests of every change, with a summary of times, skips and failures
-	@$(STEPS) syntax unit e2e consumers
+test: ## the short tests of all packages and a smoke test with three nodes; needs only Go and a C compiler
+	@LEDGERD_SCALE= $(GO) test -short -vet=off -p $$(($$(getconf _NPROCESSORS_ONLN) + 2)) $(GOTESTFLAGS) ./test/smoke $(UNIT_PACKAGES)
 
 # These wait much of their time, so they run side by side.
 .PHONY: consumers
 consumers:
 	@$(MAKE) --no-print-directory --keep-going --jobs 3 outside clients explorer feed
-
-# The compiler sees neither the files of other systems nor those in testdata.
-.PHONY: syntax
-syntax:
-	$(GO_FILES) | xargs -0 gofmt -e -l >/dev/null
 
 .PHONY: unit
 unit: ## the Go tests beside the code; those of members that lie are in a build of their own
@@ -79,8 +74,8 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # Go's test cache does not notice a new version of an installed program, hence -count=1. The
 # networks take longest and start first.
 .PHONY: e2e
-e2e: build etcd-programs kafka-programs postgres-programs test/clients/node_modules/.ledgerd-installed ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
-	LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GOTEST) -count=1 ./test/testnet ./test/postgres ./test/sql $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
+e2e: build etcd-programs kafka-programs postgres-programs client-programs ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
+	LEDGERD_BIN=$(CURDIR)/bin/ledgerd GOTESTFLAGS="-count=1 $(GOTESTFLAGS)" $(GOTEST) ./test/testnet ./test/postgres ./test/sql $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
 outside: ## test/outside: another module's application and engine, and the refusals of other versions
@@ -91,8 +86,11 @@ feed: feed-client ## the TypeScript client of the feed
 	@cd web/feed && $(call npmtest,feed) test
 
 .PHONY: clients
-clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed $(if $(LEDGERD_LONG),test/clients/hardhat2/node_modules/.ledgerd-installed) ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
-	@cd test/clients && $(call npmtest,clients) test
+clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),test/clients/hardhat2/node_modules/.ledgerd-installed geth) ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
+	@cd test/clients && $(if $(LEDGERD_SCALE),GETH=$(CURDIR)/bin/geth) $(call npmtest,clients) test
+
+.PHONY: client-programs
+client-programs: node-present test/clients/node_modules/.ledgerd-installed
 
 test/clients/node_modules/.ledgerd-installed: test/clients/package-lock.json
 	cd test/clients && $(NPM_CI) --omit=dev
@@ -143,7 +141,7 @@ screenshots: node-present build web/explorer/node_modules/.ledgerd-installed ## 
 .PHONY: etcd-programs
 etcd-programs:
 	cd test/etcd/programs && $(GO) build -o $(CURDIR)/bin/etcd/ tool
-ifdef LEDGERD_LONG
+ifdef LEDGERD_SCALE
 	cd test/etcd/programs && $(GO) test -c -o $(CURDIR)/bin/etcd/robustness ./robustness
 	cd test/etcd/programs && $(GO) test -tags e2e -c -o $(CURDIR)/bin/etcd/common go.etcd.io/etcd/tests/v3/common
 endif
@@ -194,7 +192,7 @@ postgres: postgres-programs ## PostgreSQL on the log, judged by frameworks, pg_d
 	$(GOTEST) -count=1 ./test/postgres
 
 .PHONY: atomic
-atomic: node-present test/clients/node_modules/.ledgerd-installed ## commits across applications, from clients of PostgreSQL and in a bank under faults
+atomic: client-programs ## commits across applications, from clients of PostgreSQL and in a bank under faults
 	$(GOTEST) -count=1 ./test/atomic
 
 .PHONY: zookeeper
@@ -202,7 +200,7 @@ zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by r
 	$(GOTEST) -count=1 ./test/zookeeper
 
 .PHONY: hosts
-hosts: ## the drivers of the hosted engines, on real ZooKeeper and PostgreSQL; with LEDGERD_LONG=1 also on SeaweedFS
+hosts: ## the drivers of the hosted engines, on real ZooKeeper and PostgreSQL; with LEDGERD_SCALE=shard also on SeaweedFS
 	$(GOTEST) -count=1 ./test/hosts
 
 # A copy of the module, with ledgerd where its tests start an etcd.
@@ -214,8 +212,12 @@ kubernetes: build ## the storage tests of the Kubernetes API server, with ledger
 	cd "$$copy" && LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) test -count=1 -timeout 20m ./pkg/storage/etcd3
 
 .PHONY: check
-check: ## format, vet, lint, imports and exports, freshness of generated files
-	@$(STEPS) fmt vet lint architecture generated
+check: ## format, vet, lint, imports and exports, the tier of each test, freshness of generated files
+	@$(STEPS) fmt vet lint architecture tiers generated
+
+.PHONY: tiers
+tiers:
+	$(GO) run ./test/internal/tiers check
 
 .PHONY: architecture
 architecture:
@@ -274,10 +276,49 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 	cd contracts && $(NPM_CI)
 	touch $@
 
-# A race shows in a few rounds of a random test, so -short is enough; .ci/long runs without it.
+# A race shows in a few rounds of a random test, so -short is enough; two shards run without it.
 .PHONY: race
 race: ## the packages with goroutines, and the node, under the race detector
 	@$(GOTEST) -race -short $(RACE_PACKAGES)
+
+# The next verbs are steps of .ci/shard and .ci/soak, which set SHARD and LEDGERD_SCALE.
+.PHONY: shard-tests
+shard-tests: build
+	@LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) run ./test/internal/tiers tests $(SHARD)
+
+# These have the sizes of the gate, because single checks of CometBFT would take minutes at larger
+# ones. The simulation runs one step at a time, and most tests in test/ start nodes without the detector.
+.PHONY: race-log race-apps
+race-log:
+	@status=0; export LEDGERD_SCALE=; \
+	$(GOTEST) -race $(filter-out %/sim,$(shell $(GO) list ./consensus/... ./node/...)) ./test/engines || status=1; \
+	$(GOTEST) -race -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	exit $$status
+race-apps:
+	@LEDGERD_SCALE= $(GOTEST) -race ./cmd/... ./ledger/... ./apps/... ./rpc/... ./vm/... ./testnet/... ./web/... ./test/oracle ./test/streams
+
+# A flaky test is a bug. The output of a failed package has the seed of its order.
+.PHONY: repeat
+repeat: ## make test 20 times in shuffled order, ten of them beside two busy loops
+	@failed=0; loops=; trap 'kill $$loops 2>/dev/null || true' EXIT; \
+	for round in {1..20}; do \
+		if ((round == 11)); then for loop in 1 2; do while kill -0 $$$$; do :; done & loops+=" $$!"; done; fi; \
+		echo "== round $$round, $$failed failed, after $$SECONDS s"; \
+		$(MAKE) --no-print-directory test GOTESTFLAGS='-count=1 -shuffle=on' || failed=$$((failed + 1)); \
+	done; \
+	echo "$$failed of 20 rounds failed"; ((failed == 0))
+
+.PHONY: repeat-gate
+repeat-gate:
+	@LEDGERD_SCALE= $(MAKE) --no-print-directory --keep-going unit e2e GOTESTFLAGS='-count=5 -shuffle=on'
+
+.PHONY: fuzz
+fuzz: ## every fuzz target for a minute
+	@status=0; \
+	for target in $$(git grep -oE '^func Fuzz\w*' -- '*_test.go' | sed 's/:func /:/'); do \
+		$(GOTEST) -run '^$$' -fuzz "^$${target#*:}\$$" -fuzztime 1m "./$$(dirname "$${target%:*}")" || status=1; \
+	done; \
+	exit $$status
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
 # its database is said and forgiven, since a build machine may have no network. A query
@@ -291,8 +332,12 @@ vuln: ## known vulnerabilities in what we call
 	exit $$status
 
 .PHONY: bench
-bench: ## the Go benchmarks, in a form that benchstat reads
-	$(GO) test -run '^$$' -bench . -benchmem -count $${COUNT:-6} -timeout 2h $${PKG:-./...}
+bench: ## the Go benchmarks beside the code, in a form that benchstat reads
+	$(GO) test -run '^$$' -bench . -benchmem -count $${COUNT:-6} -timeout 2h $(or $(PKG),$(UNIT_PACKAGES) ./test/access ./test/oracle)
+
+.PHONY: bench-switch
+bench-switch: ## the pause between two blocks in ten reconfigurations under load, and idle networks
+	$(GO) test ./test/testnet -run '^$$' -bench . -benchtime 10x -timeout 1h
 
 .PHONY: bench-latency
 bench-latency: node-present build ## eth_sendRawTransactionSync on an idle node, against Anvil
@@ -329,8 +374,8 @@ bench-import: geth move-programs ## ledgerd import beside geth import, on the sa
 
 .PHONY: bench-hosts
 bench-hosts: ## the hosted engines beside Raft, which writes its table of docs/performance.md, and the pauses of moves through all engines
-	LEDGERD_LONG=1 LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hosts -benchtime 1x -timeout 1h
-	LEDGERD_LONG=1 LEDGERD_TESTNET_ROUNDS=5 $(GO) test ./test/testnet -count=1 -v -run '^TestThroughAllEngines$$' -timeout 1h
+	LEDGERD_SCALE=full LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hosts -benchtime 1x -timeout 1h
+	LEDGERD_SCALE=full $(GO) test ./test/testnet -count=1 -v -run '^TestThroughAllEngines$$' -timeout 1h
 
 .PHONY: bench-peers
 bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
@@ -338,9 +383,12 @@ bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installe
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
 		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
 
-.PHONY: long
-long: ## what takes longer than a landing may: see .ci/long --list
-	.ci/long
+# The two halves of bench-peers, for .ci/soak.
+.PHONY: bench-ledger bench-apps
+bench-ledger:
+	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle'
+bench-apps:
+	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
 
 .PHONY: clean
 clean: ## remove what was built and fetched
@@ -348,5 +396,5 @@ clean: ## remove what was built and fetched
 
 .PHONY: node-present
 node-present:
-	@command -v node >/dev/null && command -v npm >/dev/null || { echo 'error: Node 20 or newer and npm are needed for the client acceptance and for the contracts; `make unit` and `make build` need only Go' >&2; exit 1; }
+	@command -v node >/dev/null && command -v npm >/dev/null || { echo 'error: Node 20 or newer and npm are needed for the client acceptance and for the contracts; `make test` and `make build` do not need them' >&2; exit 1; }
 	@node -e 'if (parseInt(process.versions.node) < 20) { console.error(`error: Node 20 or newer is needed, this is $${process.version}`); process.exit(1) }'

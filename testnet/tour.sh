@@ -15,7 +15,7 @@ apps='ledger kv postgres zookeeper topics'
 fail() { echo "tour: $*" >&2; exit 1; }
 say() { printf '\n[%3d s] %s\n' $SECONDS "$*"; }
 
-# `make test` installs cast. Debian's Python has kazoo, even if another one is first on the PATH.
+# `make client-programs` installs cast. Debian's Python has kazoo, even if another one is first on the PATH.
 for dir in "$root"/test/clients/node_modules/@foundry-rs/cast-*/bin /usr/lib/postgresql/*/bin; do PATH=$PATH:$dir; done
 python=python3
 if /usr/bin/python3 -c 'import kazoo' 2>/dev/null; then python=/usr/bin/python3; fi

@@ -70,6 +70,7 @@ func (s single) counted(t *testing.T) (n int) {
 }
 
 func startSingle(t *testing.T) single {
+	testenv.BeyondGo(t)
 	if _, err := findPrograms(t.Context(), "", 0); err != nil {
 		testenv.Missing(t, "%v", err)
 	}

@@ -138,7 +138,7 @@ func Checks(h Harness) []Check {
 }
 
 // Run runs the suite. It omits the checks that reopen the disks many times with -short, and for more
-// than three members outside of the long tier (package testenv).
+// than three members unless LEDGERD_SCALE is set (package testenv).
 func Run(t *testing.T, h Harness) {
 	for _, c := range Checks(h) {
 		t.Run(c.Name, func(t *testing.T) {

@@ -30,7 +30,7 @@ type fault struct {
 	inject func(b *bank, i int) (heal func())
 }
 
-// The kills come first, because `make test` injects three faults, and a pause takes longer to notice.
+// The kills come first, because the gate injects three faults, and a pause takes longer to notice.
 var faults = []fault{
 	{"kill the node", func(b *bank, i int) func() {
 		b.kill(i)

@@ -124,7 +124,7 @@ func TestFourDisksLost(t *testing.T) {
 	require.Positive(t, kept)
 	lost := last.at.Sub(acks[kept-1].at)
 	t.Logf("%d commands; %d of %d writes are lost, those of %v", len(steps), len(acks)-kept, len(acks), lost)
-	if testenv.Long() { // a busy machine may be slower
+	if testenv.Full(false, true) { // a busy machine may be slower
 		require.Less(t, lost, 5*time.Second)
 	}
 	require.Greater(t, n.put(0, "after", 1), last.revision+view.RecoveryGap/2)

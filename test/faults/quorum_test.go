@@ -86,8 +86,8 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 }
 
 // TestLostQuorumShowsOnEveryPort pauses all members of an idle network but one. That member and an
-// observer must say so, and recover. In the long tier, the engine is switched first, and the time
-// counts.
+// observer must say so, and recover. In the shard, the engine is switched first. In the soak, the
+// time counts too.
 func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 	others := map[string]string{"raft": "comet", "comet": "raft"}
 	if testenv.Long() {
@@ -126,7 +126,7 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 				took := time.Since(begin)
 				t.Logf("the watch at %s ended after %v", s.URL, took)
 				require.ErrorIs(t, ended.Err(), rpctypes.ErrNoLeader)
-				require.False(t, testenv.Long() && took > 5*time.Second, "too late")
+				require.False(t, testenv.Full(false, true) && took > 5*time.Second, "too late")
 			}
 			for testenv.Receive(t, renewals) != nil {
 				t.Log("a further renewal: the client repeats its first request until it has an answer")

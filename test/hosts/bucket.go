@@ -35,7 +35,7 @@ type BucketServers struct {
 	running *process.Process
 }
 
-// Bucket starts SeaweedFS, in the long tier only. The access key "reader" has the host's secret key too,
+// Bucket starts SeaweedFS, but not in the gate. The access key "reader" has the host's secret key too,
 // but may not write.
 func Bucket(t testing.TB) *Host {
 	t.Helper()

@@ -12,7 +12,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// onEach runs a test on each kind of host. The long tier replicates ZooKeeper.
+// onEach runs a test on each kind of host. The shard replicates ZooKeeper.
 func onEach(t *testing.T, test func(*testing.T, *Host)) {
 	t.Run("postgres", func(t *testing.T) { test(t, Postgres(t, Synchronous)) })
 	t.Run("zookeeper", func(t *testing.T) { test(t, ZooKeeper(t, testenv.Size(1, 1, 3))) })

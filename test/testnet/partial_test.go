@@ -22,7 +22,7 @@ import (
 type partialCut struct {
 	name    string
 	members int
-	sample  string // the engine with which it runs outside of the long tier
+	sample  string // the engine with which it runs in the gate
 	// cut returns the members that still have a path to a quorum.
 	cut func(b *book, leader, hub *node) []*node
 }
@@ -49,7 +49,7 @@ var partialCuts = []partialCut{
 }
 
 // TestPartialConnectivity: after each cut, every member with a path to a quorum acknowledges a
-// transaction. In the long tier it must do so within 3 s.
+// transaction. In the soak it must do so within 3 s.
 func TestPartialConnectivity(t *testing.T) {
 	testenv.GateAndShard(t, "paxos")
 	for _, engine := range []string{"raft", "paxos"} {
@@ -153,12 +153,12 @@ func (b *book) acknowledges(nodes ...*node) []time.Duration {
 	return times
 }
 
-// acknowledgesSoon is acknowledges right after a cut. The time counts only in the long tier.
+// acknowledgesSoon is acknowledges right after a cut. The time counts only in the soak.
 func (b *book) acknowledgesSoon(nodes ...*node) {
 	b.c.T.Helper()
 	times := b.acknowledges(nodes...)
 	b.c.T.Logf("nodes %v acknowledge after %v", indexes(nodes), times)
-	if testenv.Long() {
+	if testenv.Full(false, true) {
 		require.LessOrEqual(b.c.T, slices.Max(times), 3*time.Second)
 	}
 }

@@ -48,7 +48,7 @@ func TestLocal(t *testing.T) { play(t, "local1.toml") }
 
 // play starts the network of a manifest with a client for every node, and applies the faults one
 // after the other, under load. A fault has ended when every client was served again. Then all nodes
-// must have the same chain with all acknowledged transactions. Outside of the long tier, play
+// must have the same chain with all acknowledged transactions. In the gate, play
 // applies only every second partition.
 func play(t *testing.T, manifest string, flags ...string) {
 	c := newCluster(t, manifest, flags...)

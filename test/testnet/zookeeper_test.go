@@ -53,7 +53,7 @@ func TestZooKeeper(t *testing.T) {
 
 // TestOnePlatform: one network runs the ledger, PostgreSQL and
 // ZooKeeper, and switches between Raft, Paxos and CometBFT under the load of all three. No client
-// loses a write or its connection. The long tier switches 20 times between Paxos and Raft.
+// loses a write or its connection. The shard switches 20 times between Paxos and Raft.
 func TestOnePlatform(t *testing.T) {
 	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")

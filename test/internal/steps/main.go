@@ -1,4 +1,4 @@
-// Steps runs the steps of `make test`, .ci/run and .ci/long, and ends with one summary.
+// Steps runs the steps of `make check`, .ci/run, .ci/shard and .ci/soak, and ends with one summary.
 //
 //	go run ./test/internal/steps COMMAND STEP...
 //

@@ -17,7 +17,7 @@ fails)
 	exit 3;;
 skips)
 	echo '<testsuites><testsuite><testcase classname="ledgerd/rpc" name="TestGood"/>
-	<testcase classname="ledgerd/rpc" name="TestSlow"><skipped message="=== RUN TestSlow&#xA;    a_test.go:7: runs in .ci/long&#xA;--- SKIP"/></testcase>
+	<testcase classname="ledgerd/rpc" name="TestSlow"><skipped message="=== RUN TestSlow&#xA;    a_test.go:7: runs in .ci/shard raft&#xA;--- SKIP"/></testcase>
 	</testsuite></testsuites>' >$REPORTS/go.xml
 	echo '<testsuites><testcase classname="pages.mjs" name="a page"><skipped message="missing: chromium"/></testcase></testsuites>' >$REPORTS/node.xml;;
 killed)
@@ -32,7 +32,7 @@ func TestSummary(t *testing.T) {
 		want            []string
 	}{
 		{"a failure does not end the run", "", "fails skips", false, []string{"fails: vm TestWrong", "fails: web TestMain", "step fails: exit status 3", "ok      skips"}},
-		{"skips are listed", "", "skips", true, []string{"skips: pages.mjs a page: missing: chromium", ".ci/install", "Left to .ci/long:\n  rpc TestSlow", "1 passed, 0 failed, 1 skipped"}},
+		{"skips are listed", "", "skips", true, []string{"skips: pages.mjs a page: missing: chromium", ".ci/install", "Left to other commands:\n     1  .ci/shard raft", "1 passed, 0 failed, 1 skipped"}},
 		{"a skip fails in CI", "true", "skips", false, []string{"FAILED:\n  skips: pages.mjs a page: missing: chromium", "1 passed, 1 failed, 0 skipped"}},
 		{"half a report fails", "", "killed", false, []string{"report killed/go.xml"}},
 	} {

@@ -146,10 +146,14 @@ func (s *summary) print(out io.Writer, took time.Duration) {
 		}
 		fmt.Fprintf(out, "  %-6s  %-18s %5.0f s  (CPU %.0f s)\n", verdict, st.name, st.Wall.Seconds(), st.CPU.Seconds())
 	}
+	var left []string
 	for _, command := range slices.Sorted(maps.Keys(s.elsewhere)) {
 		names := slices.Compact(slices.Sorted(slices.Values(s.elsewhere[command])))
-		section("Left to "+command, slices.DeleteFunc(names, func(name string) bool { return s.passed[name] }))
+		if names = slices.DeleteFunc(names, func(name string) bool { return s.passed[name] }); len(names) > 0 {
+			left = append(left, fmt.Sprintf("%4d  %s", len(names), command))
+		}
 	}
+	section("Left to other commands", left)
 	section("Not checked", s.notes)
 	section("Skipped", s.skipped)
 	if len(s.skipped) > 0 {
