@@ -70,17 +70,18 @@ func randomValue(size int) string {
 }
 
 // TestHomeStopsGrowing rewrites 100 keys with values of 1 MB. The only settings are those of the
-// store's compaction.
+// store's compaction. The shard has a tenth of the keys, the history and the retained payloads.
 func TestHomeStopsGrowing(t *testing.T) {
 	testenv.Shard(t, "faults")
-	total := testenv.Full(600, 5000)
-	env := []string{"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", "LEDGERD_KV_AUTO_COMPACTION_RETENTION=50"}
+	total, keys := testenv.Full(800, 5000), testenv.Full(10, 100)
+	env := append(testenv.Full([]string{"LEDGERD_APPS_RETAIN_BYTES=25MiB"}, nil),
+		"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", fmt.Sprint("LEDGERD_KV_AUTO_COMPACTION_RETENTION=", keys/2))
 	forEngines(t, 4, env, func(t *testing.T, n storeNetwork) {
 		var peaks [5]int64 // of the largest home in MB, in each fifth of the puts
 		value, begun := randomValue(1_000_000), time.Now()
 		for i := range total {
 			testenv.Retry(t, "a put", func() error {
-				_, err := n.stores[i%len(n.stores)].Put(t.Context(), fmt.Sprint(i%100), value[i%1000:])
+				_, err := n.stores[i%len(n.stores)].Put(t.Context(), fmt.Sprint(i%keys), value[i%1000:])
 				return err
 			})
 			var size int64
@@ -88,7 +89,7 @@ func TestHomeStopsGrowing(t *testing.T) {
 			peaks[i*len(peaks)/total] = max(peaks[i*len(peaks)/total], size/1e6)
 		}
 		t.Logf("%d MB in %v; the largest home in each fifth: %v MB", total, time.Since(begun).Round(time.Second), peaks)
-		require.Less(t, slices.Max(peaks[:]), int64(2000))
+		require.Less(t, slices.Max(peaks[:]), testenv.Full[int64](600, 2000))
 		require.Less(t, peaks[4], slices.Max(peaks[:3])+int64(total/20), "the home still grows")
 	})
 }
