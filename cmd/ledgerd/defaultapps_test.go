@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/counter"
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
@@ -23,7 +24,7 @@ import (
 // program's own applications.
 func TestDefaultApps(t *testing.T) {
 	var stderr bytes.Buffer
-	c := Console{
+	c := cli.Console{
 		Program: node.Program{Name: "countd", Apps: []view.AppKind{counter.Kind()}, Engines: []consensus.EngineKind{local.Kind(), raft.Kind()}},
 		Stdout:  io.Discard, Stderr: &stderr, Getenv: func(string) string { return "" },
 	}
@@ -32,7 +33,7 @@ func TestDefaultApps(t *testing.T) {
 		single:                      {"init", "--home", single},
 		filepath.Join(net, "node0"): {"testnet", "init", "--dir", net, "--nodes", "1"},
 	} {
-		require.Equal(t, ExitOK, c.Run(t.Context(), args), "%v: %s", args, &stderr)
+		require.Equal(t, cli.ExitOK, c.Run(t.Context(), args), "%v: %s", args, &stderr)
 		opts, err := c.LoadHome(home.Home(dir))
 		require.NoError(t, err)
 		require.Equal(t, []string{counter.App}, slices.Sorted(maps.Keys(opts.Genesis.Spec().Apps)), args)
