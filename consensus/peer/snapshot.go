@@ -163,8 +163,9 @@ type FetchOptions struct {
 // larger.
 //
 // ErrNoSnapshot if no node that answers has a suitable snapshot, ErrNotServing if no node answers.
-// Once part of a snapshot is written, FetchSnapshot retries after these errors until ctx ends. An
-// error of w ends it.
+// Once part of a snapshot is written, FetchSnapshot retries until ctx ends while no node answers or
+// offers anything. It never waits after Choose has refused all offers, because the conditions of Choose
+// may be out of date by then. An error of w ends it too.
 //
 // The SHA-256 comes from the serving node. The caller must verify that the snapshot is the
 // network's.
@@ -185,7 +186,7 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 			err = errors.Join(consensus.ErrClosed, err)
 		case ctx.Err() != nil:
 			err = errors.Join(ctx.Err(), err)
-		case (f.begun || errors.Is(last, errSum)) && !errors.Is(err, errWrite):
+		case (f.begun || errors.Is(last, errSum)) && !errors.Is(err, errWrite) && !errors.Is(last, errUnsuitable):
 			c.node.opts.Logger.Debug("fetch snapshot", "lsn", uint64(f.info.LSN), "offset", f.written, "err", err)
 			if f.written > before {
 				pause = minPause
@@ -199,6 +200,8 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 var (
 	errWrite = errors.New("write")                                     // error of the caller's writer
 	errSum   = errors.New("snapshot has another SHA-256 than offered") // another snapshot may be good
+
+	errUnsuitable = fmt.Errorf("%w: none will do", ErrNoSnapshot) // Choose has refused all offers
 )
 
 // A fetch is the state of FetchSnapshot.
@@ -250,7 +253,7 @@ func (f *fetch) round(ctx context.Context) (done bool, err error) {
 		}
 		info, ok := f.opts.Choose(infos)
 		if !ok {
-			return false, fmt.Errorf("%w: none of %d will do", ErrNoSnapshot, len(infos))
+			return false, errUnsuitable
 		}
 		f.begin(info)
 	}

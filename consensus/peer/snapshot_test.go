@@ -233,6 +233,26 @@ type rotten struct {
 
 func (r rotten) List() []SnapshotInfo { return append([]SnapshotInfo(nil), r.good...) }
 
+// TestSnapshotIsReplacedByAnUnsuitableOne: the caller gets the error, and can ask again with other
+// conditions. A repair, for example, accepts no snapshot beyond the tail at which it has begun.
+func TestSnapshotIsReplacedByAnUnsuitableOne(t *testing.T) {
+	_, shelves, client := snapshotCluster(t)
+	shelves[0].onRead = func(n int64) error {
+		if n == 2 {
+			shelves[0].set(9, content(2, 10))
+			shelves[0].set(5, nil)
+		}
+		return nil
+	}
+	shelves[0].set(5, content(1, 3<<20))
+	ctx := testContext(t)
+	_, err := client.FetchSnapshot(ctx, &file{}, FetchOptions{
+		Choose: func(all []Offer) (SnapshotInfo, bool) { return all[0].SnapshotInfo, all[0].LSN < 7 },
+	})
+	require.ErrorIs(t, err, ErrNoSnapshot)
+	require.NoError(t, ctx.Err(), "the fetch has waited for a snapshot that never comes")
+}
+
 // TestRottenSnapshot: a node with a damaged snapshot is identified and not asked again, even if
 // other nodes sent part of the bytes.
 func TestRottenSnapshot(t *testing.T) {
