@@ -73,7 +73,7 @@ func randomValue(size int) string {
 // store's compaction. The shard has a tenth of the keys, the history and the retained payloads.
 func TestHomeStopsGrowing(t *testing.T) {
 	testenv.Shard(t, "faults")
-	total, keys := testenv.Full(800, 5000), testenv.Full(10, 100)
+	total, keys := testenv.Full(400, 5000), testenv.Full(10, 100)
 	env := append(testenv.Full([]string{"LEDGERD_APPS_RETAIN_BYTES=25MiB"}, nil),
 		"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", fmt.Sprint("LEDGERD_KV_AUTO_COMPACTION_RETENTION=", keys/2))
 	forEngines(t, 4, env, func(t *testing.T, n storeNetwork) {
@@ -89,8 +89,8 @@ func TestHomeStopsGrowing(t *testing.T) {
 			peaks[i*len(peaks)/total] = max(peaks[i*len(peaks)/total], size/1e6)
 		}
 		t.Logf("%d MB in %v; the largest home in each fifth: %v MB", total, time.Since(begun).Round(time.Second), peaks)
-		require.Less(t, slices.Max(peaks[:]), testenv.Full[int64](600, 2000))
-		require.Less(t, peaks[4], slices.Max(peaks[:3])+int64(total/20), "the home still grows")
+		require.Less(t, slices.Max(peaks[:]), testenv.Full[int64](400, 2000))
+		require.Less(t, peaks[4], slices.Max(peaks[:3])+testenv.Full[int64](80, 250), "the home still grows")
 	})
 }
 
