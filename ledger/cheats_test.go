@@ -96,7 +96,7 @@ func (d *devChain) send(from int, data types.TxData) common.Hash {
 	tx := new(types.Transaction)
 	require.NoError(d.t, tx.UnmarshalBinary(sign(from, data)))
 	require.NoError(d.t, d.Pool().Add(tx))
-	require.Eventually(d.t, func() bool { return d.TransactionStatus(tx.Hash()).State == ledger.TransactionIncluded }, 5*time.Second, time.Millisecond)
+	require.Eventually(d.t, func() bool { return d.TransactionStatus(tx.Hash()).State == ledger.TransactionIncluded }, testenv.Timeout, time.Millisecond)
 	return tx.Hash()
 }
 

@@ -18,6 +18,7 @@ import (
 	"ledgerd/contracts/bindings/permissions"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // heldLog completes appends only when the test allows it, in the order of the calls.
@@ -78,9 +79,9 @@ func TestRevokedWhilePooled(t *testing.T) {
 	require.NoError(t, l.Pool().Add(transfer))
 	<-log.arrived // ... and then the transfer, in its own append
 	log.release <- struct{}{}
-	require.Eventually(t, func() bool { return l.TransactionStatus(revocation.Hash()).State == ledger.TransactionIncluded }, 10*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return l.TransactionStatus(revocation.Hash()).State == ledger.TransactionIncluded }, testenv.Timeout, time.Millisecond)
 	log.release <- struct{}{}
-	require.Eventually(t, func() bool { return l.TransactionStatus(transfer.Hash()).State == ledger.TransactionDropped }, 10*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return l.TransactionStatus(transfer.Hash()).State == ledger.TransactionDropped }, testenv.Timeout, time.Millisecond)
 	require.Contains(t, l.TransactionStatus(transfer.Hash()).Reason, "not permitted")
 
 	require.NoError(t, l.Sync(ctx))
