@@ -128,8 +128,8 @@ func TestBank(t *testing.T) {
 }
 
 // TestSnapshots: every snapshot under the tellers' work finishes, and has all applications. The three
-// nodes make them at the same time. A network with
-// PostgreSQL makes only a twentieth of them, because each one copies a server.
+// nodes make them at the same time. A network with PostgreSQL makes only a twentieth as many,
+// because each one copies a server.
 func TestSnapshots(t *testing.T) {
 	testenv.Shard(t, "atomic")
 	count := testenv.Full(200, 1000)

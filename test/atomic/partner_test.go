@@ -75,14 +75,14 @@ func TestPausedPartner(t *testing.T) {
 			_, err := other.Exec(testenv.Context(t), sql)
 			require.NoError(t, err, sql)
 			if sent.Sub(begun) < time.Second {
-				require.Less(t, time.Since(begun), 2*time.Second, "the first second's wait")
+				require.Less(t, time.Since(begun), testenv.Full(10*time.Second, 2*time.Second), "the first second's wait")
 			} else {
 				longest = max(longest, time.Since(sent))
 			}
 		}
 	}
 	t.Logf("the longest commit after the first second took %v", longest)
-	require.Less(t, longest, time.Second)
+	require.Less(t, longest, testenv.Full(10*time.Second, time.Second), "only the soak has an idle machine")
 	_, err = other.Exec(t.Context(), "SELECT FROM tallies WHERE id = 1 FOR UPDATE NOWAIT")
 	require.ErrorContains(t, err, "55P03")
 

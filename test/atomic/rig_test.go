@@ -40,7 +40,9 @@ var settings = []string{
 
 // newRig starts a network with some applications beside the ledger.
 func newRig(t *testing.T, binary, apps string) *rig {
-	r := &rig{Network: postgres.InitNetwork(t, binary, "--apps", apps), t: t}
+	postgres.Program(t, "postgres")
+	made := process.Init(t, binary, postgres.TempDir(t)+"/net", 3, "--engine", "raft", "--apps", apps) // InitNetwork would add postgres
+	r := &rig{Network: &postgres.Network{Cluster: made, SQL: made.Addresses(process.PortSQL)}, t: t}
 	r.Env = settings
 	r.Start()
 	return r

@@ -28,7 +28,7 @@ type Network struct {
 }
 
 // InitNetwork makes a network and starts no node. The flags are for `ledgerd testnet init`, and
-// override the defaults.
+// override the defaults, except that --apps adds to postgres.
 func InitNetwork(t testing.TB, binary string, flags ...string) *Network {
 	t.Helper()
 	Program(t, "postgres")
