@@ -372,7 +372,7 @@ func (r *atomicRig) testVisibility(t *testing.T) {
 	watch := store.Watch(t.Context(), "paid/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	testenv.Receive(t, watch)
 	payer, reader, done := postgres.Connect(t, r.url(r.other)), postgres.Connect(t, r.url(writer)), make(chan error, 1)
-	for range testenv.Size(20, 50, 10_000) {
+	for range testenv.Size(20, 50, testenv.Full(2000, 10_000)) {
 		id, pay := r.payment()
 		go func() { _, err := payer.Exec(t.Context(), "BEGIN; "+pay+"; COMMIT"); done <- err }()
 		require.Len(t, testenv.Receive(t, watch).Events, 1)
