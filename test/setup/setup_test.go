@@ -151,6 +151,7 @@ func TestDoctor(t *testing.T) {
 	stopped := w.ends(1, doctor)
 	t.Log(stopped)
 	w.run("d$ ledgerd start --home node --without access")
+	w.says(w.nodes['d'], "ready http=https://") // so it has read its key
 	require.NoError(t, os.WriteFile(w.file('d', "consensus.key"), []byte("junk"), 0o600))
 	running := w.ends(1, doctor)
 	require.Regexp(t, "(?s)consensus.key.*access does not run", running)
