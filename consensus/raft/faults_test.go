@@ -459,16 +459,23 @@ func TestFailedSync(t *testing.T) {
 	require.Equal(t, consensus.StateFailed, l.Status().State)
 }
 
+// withOldDisk returns three members with 23 entries, one of the followers, and a copy of this
+// follower's disk that has only the first three entries.
+func withOldDisk(t *testing.T) (c *cluster, victim uint64, old *vfs.MemFS) {
+	c = startCluster(t, 3, nil)
+	victim = c.Others(c.leader())[0]
+	c.Append(victim, 3)
+	c.Stop(victim)
+	old = c.Disk(victim).CrashClone(vfs.CrashCloneCfg{})
+	c.Start(victim)
+	c.Append(victim, 20)
+	return c, victim, old
+}
+
 // TestLostWrites: a member whose disk has lost synced data, but not the marker, does not take
 // part.
 func TestLostWrites(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	victim := c.Others(c.leader())[0]
-	c.Append(victim, 3)
-	c.Stop(victim)
-	old := c.Disk(victim).CrashClone(vfs.CrashCloneCfg{})
-	c.Start(victim)
-	c.Append(victim, 20)
+	c, victim, old := withOldDisk(t)
 	c.Stop(victim)
 	const marker = "log/synced-raft-1"
 	last, err := c.Disk(victim).Open(marker)
@@ -495,13 +502,7 @@ func TestLostWrites(t *testing.T) {
 // ends neither the process nor the other members. If another leader was elected meanwhile, that
 // leader brings the member up to date.
 func TestLostDisk(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	victim := c.Others(c.leader())[0]
-	c.Append(victim, 3)
-	c.Stop(victim)
-	old := c.Disk(victim).CrashClone(vfs.CrashCloneCfg{})
-	c.Start(victim)
-	c.Append(victim, 20)
+	c, victim, old := withOldDisk(t)
 	c.Agree()
 	c.Stop(victim)
 	c.SetDisk(victim, old)
