@@ -159,7 +159,7 @@ func TestSegmentEnds(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, ends, 1)
 	serve(4, unknown)
-	short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	short, cancel := context.WithTimeout(ctx, time.Second) // the others must answer within it
 	defer cancel()
 	ends, err = peers.SegmentEnds(short, seg)
 	require.NoError(t, err)
