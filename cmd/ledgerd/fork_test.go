@@ -237,9 +237,14 @@ func TestForkOfABadUpstream(t *testing.T) {
 	require.Contains(t, p.refusal("anvil_reset", fork(1)), "only chains with Ethereum's headers can be continued")
 	require.Equal(t, uint64(1), p.head().Number.Uint64(), "nothing has changed")
 	between.repair()
-	p.ask("hardhat_reset", fork(1))
+	hardhat, err := rpc.DialOptions(t.Context(), p.URL, rpc.WithHeader("User-Agent", "hardhat 2.29.1"))
+	require.NoError(t, err)
+	defer hardhat.Close()
+	require.NoError(t, hardhat.Call(nil, "hardhat_reset", fork(1)))
 	require.Equal(t, uint64(1), p.head().Number.Uint64())
-	require.Equal(t, `"0x7a69"`, p.ask("eth_chainId"), "as in Hardhat")
+	require.Equal(t, `"0x7a69"`, p.ask("eth_chainId"), "Hardhat keeps its chain id")
+	p.ask("anvil_reset", fork(1))
+	require.Equal(t, `"0x539"`, p.ask("eth_chainId"), "Anvil takes the other chain's id")
 
 	wrong := 0
 	balance := func() string {
