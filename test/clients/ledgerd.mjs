@@ -17,6 +17,10 @@ import { createInterface } from 'node:readline'
 /** The option skip of a test that the gate leaves to the shard `clients` (docs/testing.md). */
 export const shardOnly = !process.env.LEDGERD_SCALE && 'runs in .ci/shard clients'
 
+// The runner ends a test file that takes too long with SIGTERM, which skips the handlers of 'exit'. The
+// nodes would survive with the file's standard error, and the runner would wait for them forever.
+process.once('SIGTERM', () => process.exit(143))
+
 /** Resolves like promise, but fails after ms, saying what was waited for. */
 export async function within(ms, what, promise) {
   let timer
