@@ -44,6 +44,8 @@ const placedOf = (tx) => tx && { ...transactionOf(tx), ...pick('blockNumber tran
 const receiptOf = (r) =>
   r && { ...pick('from to status type gasUsed cumulativeGasUsed effectiveGasPrice contractAddress blockNumber transactionIndex logsBloom')(r), logs: r.logs.map(logOf) }
 const blockOf = (b) => b && { ...pick('number miner gasLimit gasUsed baseFeePerGas receiptsRoot logsBloom')(b), transactions: b.transactions.map(transactionOf) }
+// Hardhat rounds the last bit of a ratio differently.
+const feesOf = (h) => ({ ...pick('oldestBlock baseFeePerGas')(h), gasUsedRatio: h.gasUsedRatio.map(Math.fround) })
 const kindOf = (value) => (value === null ? 'null' : typeof value)
 
 /** Two nodes with the same history. An argument {ours, theirs} differs between them. */
@@ -268,7 +270,7 @@ const ofBoth = {
     await p.view(placedOf, 'eth_getTransactionByBlockNumberAndIndex', number, '0x0')
     await p.view(placedOf, 'eth_getTransactionByBlockHashAndIndex', hash, '0x0')
     await p.view(blockOf, 'eth_getBlockByNumber', 'pending', true)
-    await p.view(pick('oldestBlock baseFeePerGas gasUsedRatio'), 'eth_feeHistory', '0x1', 'latest', [])
+    await p.view(feesOf, 'eth_feeHistory', '0x1', 'latest', [])
   },
   async readTransactions(p) {
     for (const hash of [...p.hashes.slice(-4), word(1)]) {
@@ -366,8 +368,9 @@ const ofBoth = {
   async revert(p) {
     if (!p.hardhat) await p.same('evm_mine')
     const id = p.any([...p.snapshots.slice(-3), '0xfff'])
-    await p.same(p.hardhat ? 'evm_revert' : p.any(['evm_revert', 'anvil_revert']), id)
-    if (!p.hardhat && id !== '0xfff') p.snapshots.length = p.snapshots.indexOf(id) + 1 // Anvil has an error for later ones
+    const reverted = await p.same(p.hardhat ? 'evm_revert' : p.any(['evm_revert', 'anvil_revert']), id)
+    // Anvil has an error for later snapshots. Hardhat forgets them, also if the revert has failed.
+    if (id !== '0xfff' && (!p.hardhat || !reverted.ours)) p.snapshots.length = p.snapshots.indexOf(id) + 1
     p.drift++
     if (!p.hardhat) {
       // Anvil keeps these fields of the blocks that it has removed.
