@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -164,8 +165,9 @@ type FetchOptions struct {
 //
 // ErrNoSnapshot if no node that answers has a suitable snapshot, ErrNotServing if no node answers.
 // Once part of a snapshot is written, FetchSnapshot retries until ctx ends while no node answers or
-// offers anything. It never waits after Choose has refused all offers, because the conditions of Choose
-// may be out of date by then. An error of w ends it too.
+// offers anything. While Choose refuses all offers, it waits only Options.CallTimeout for the first
+// snapshot to return, because the conditions of Choose may be out of date by then. An error of w ends
+// it too.
 //
 // The SHA-256 comes from the serving node. The caller must verify that the snapshot is the
 // network's.
@@ -175,10 +177,15 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 	}
 	f := fetch{client: c, to: w, opts: opts}
 	var last error
+	advanced := time.Now()
 	for pause := minPause; ; wait.Backoff(ctx, c.node.closing, &pause, maxPause) {
 		before := f.written
 		done, err := f.round(ctx)
 		err, last = errors.Join(err, last), err
+		if f.written > before {
+			pause, advanced = minPause, time.Now()
+		}
+		stuck := errors.Is(last, errUnsuitable) && (!f.begun || time.Since(advanced) > c.node.opts.CallTimeout)
 		switch {
 		case done:
 			return f.info, nil
@@ -186,11 +193,8 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 			err = errors.Join(consensus.ErrClosed, err)
 		case ctx.Err() != nil:
 			err = errors.Join(ctx.Err(), err)
-		case (f.begun || errors.Is(last, errSum)) && !errors.Is(err, errWrite) && !errors.Is(last, errUnsuitable):
+		case (f.begun || errors.Is(last, errSum)) && !errors.Is(err, errWrite) && !stuck:
 			c.node.opts.Logger.Debug("fetch snapshot", "lsn", uint64(f.info.LSN), "offset", f.written, "err", err)
-			if f.written > before {
-				pause = minPause
-			}
 			continue
 		}
 		return SnapshotInfo{}, fmt.Errorf("fetch snapshot: %w", err)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
@@ -94,7 +95,11 @@ func (f *file) WriteAt(p []byte, offset int64) (int, error) {
 
 // snapshotCluster is a cluster in which nodes 2 and 3 have snapshots, and node 1 asks.
 func snapshotCluster(t *testing.T) (*cluster, [2]*shelf, *LogClient) {
-	c := newCluster(t, 3, nil)
+	return snapshotClusterWith(t, nil)
+}
+
+func snapshotClusterWith(t *testing.T, change func(*Options)) (*cluster, [2]*shelf, *LogClient) {
+	c := newCluster(t, 3, change)
 	shelves := [2]*shelf{{}, {}}
 	c.nodes[2].ServeSnapshots(shelves[0])
 	c.nodes[3].ServeSnapshots(shelves[1])
@@ -236,7 +241,8 @@ func (r rotten) List() []SnapshotInfo { return append([]SnapshotInfo(nil), r.goo
 // TestSnapshotIsReplacedByAnUnsuitableOne: the caller gets the error, and can ask again with other
 // conditions. A repair, for example, accepts no snapshot beyond the tail at which it has begun.
 func TestSnapshotIsReplacedByAnUnsuitableOne(t *testing.T) {
-	_, shelves, client := snapshotCluster(t)
+	t.Parallel()
+	_, shelves, client := snapshotClusterWith(t, func(o *Options) { o.CallTimeout = 3 * time.Second })
 	shelves[0].onRead = func(n int64) error {
 		if n == 2 {
 			shelves[0].set(9, content(2, 10))
@@ -251,6 +257,31 @@ func TestSnapshotIsReplacedByAnUnsuitableOne(t *testing.T) {
 	})
 	require.ErrorIs(t, err, ErrNoSnapshot)
 	require.NoError(t, ctx.Err(), "the fetch has waited for a snapshot that never comes")
+}
+
+// TestHolderIsBrieflyAway: another node's unsuitable offer does not cost the bytes that have arrived.
+func TestHolderIsBrieflyAway(t *testing.T) {
+	c, shelves, client := snapshotCluster(t)
+	want := content(1, 3<<20)
+	shelves[0].set(5, want)
+	shelves[1].set(9, content(2, 10))
+	var got file
+	var written []int64
+	_, err := client.FetchSnapshot(testContext(t), &got, FetchOptions{
+		Progress: func(_ SnapshotInfo, n int64) {
+			if written = append(written, n); len(written) == 1 {
+				c.nodes[2].ServeSnapshots(nil)
+			}
+		},
+		Choose: func(all []Offer) (SnapshotInfo, bool) {
+			c.nodes[2].ServeSnapshots(shelves[0]) // it returns after it was missed
+			oldest := all[len(all)-1]
+			return oldest.SnapshotInfo, oldest.LSN == 5
+		},
+	})
+	require.NoError(t, err)
+	require.Equal(t, want, got.data)
+	require.IsIncreasing(t, written)
 }
 
 // TestRottenSnapshot: a node with a damaged snapshot is identified and not asked again, even if
