@@ -38,5 +38,6 @@
 //  4. Create overwrites nothing, and fails if the home exists. Only UseNextKeys replaces a key.
 //  5. Only the owner can enter the home and its folders with data, whatever the umask. So the modes
 //     of the files in them do not matter. Make and each start of a node or log server call Protect,
-//     because version 1.0.0 left these folders open. Open changes no mode.
+//     because version 1.0.0 left these folders open. Open changes no mode. A home that others share
+//     keeps its own mode.
 package home

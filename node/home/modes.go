@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"runtime"
+	"slices"
 )
 
 // FolderMode returns the mode of the home and of its folders with data (invariant 5).
@@ -21,15 +22,29 @@ func FolderMode() fs.FileMode {
 
 // Exposed returns the folders of the home that admit other users. Closing the home itself is not
 // enough, because a folder in it may be a link to another disk, and because the home may be a shared
-// folder or a volume that belongs to another user.
+// folder or a volume that belongs to another user. A shared home is not among the results, because other
+// users depend on its mode.
 func (h Home) Exposed() []string {
 	var exposed []string
-	for _, dir := range []string{string(h), h.DataDir(), h.DataDir() + KeptSuffix, h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir()} {
-		if _, wide := tooWide(dir); wide {
+	for _, dir := range append(h.folders(), string(h), h.LogDir(), h.AppsDir()) {
+		if _, wide := tooWide(dir); wide && (dir != string(h) || !h.shared()) {
 			exposed = append(exposed, dir)
 		}
 	}
 	return exposed
+}
+
+// folders returns the folders that ledgerd keeps directly in the home.
+func (h Home) folders() []string {
+	return []string{h.DataDir(), h.DataDir() + KeptSuffix, h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
+}
+
+// shared reports whether the home has folders that are not ledgerd's, as /srv and /var/lib have.
+func (h Home) shared() bool {
+	entries, _ := os.ReadDir(string(h))
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return e.IsDir() && e.Name() != "lost+found" && !slices.Contains(h.folders(), h.File(e.Name()))
+	})
 }
 
 // Protect closes the Exposed folders to other users. It tries all of them. An error means that a

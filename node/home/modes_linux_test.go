@@ -38,12 +38,25 @@ func TestCreateClosesTheHome(t *testing.T) {
 	}
 }
 
+// TestSharedFolderStaysOpen: `--home /srv` must not lock other services out of their files.
+func TestSharedFolderStaysOpen(t *testing.T) {
+	for other, want := range map[string]fs.FileMode{"www": 0o755, "lost+found": 0o700} {
+		h := Home(folderWithMode(t, t.TempDir(), 0o755))
+		folderWithMode(t, h.File(other), 0o755)
+		folderWithMode(t, h.DataDir(), 0o755)
+		require.NoError(t, h.Create(nil, nil, nil))
+		requireMode(t, want, string(h))
+		requireMode(t, 0o755, h.File(other))
+		requireMode(t, 0o700, h.DataDir())
+	}
+}
+
 // TestProtect closes a home of version 1.0.0 whose data are on another disk.
 func TestProtect(t *testing.T) {
 	h, disk := Home(t.TempDir()), folderWithMode(t, t.TempDir(), 0o755)
 	require.NoError(t, os.Symlink(disk, h.DataDir()))
 	folders := []string{h.DataDir()}
-	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry"} {
+	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry", "data/log", "data/apps"} {
 		folders = append(folders, folderWithMode(t, filepath.Join(string(h), name), 0o755))
 	}
 	require.ElementsMatch(t, folders, h.Exposed())
