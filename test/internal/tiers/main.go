@@ -7,17 +7,22 @@
 //	tiers tests NAME      run only the Go tests of a shard, at the scale of LEDGERD_SCALE
 //
 // Without a name, shard and soak take the one that has waited longest. With --list in place of the
-// name, they print all names with their last results. The exit code is 1 after a failure.
+// name, they print all names with their last results, and with --merge FILE they take the newer results
+// from the record of another checkout. The exit code is 1 after a failure.
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"os/signal"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -40,6 +45,9 @@ func main() {
 }
 
 func run(ctx context.Context, out io.Writer, args []string) error {
+	if len(args) == 3 && args[1] == "--merge" {
+		return mergeRecord(args[2])
+	}
 	if len(args) == 1 || len(args) == 2 {
 		switch name := strings.Join(args[1:], ""); args[0] {
 		case "check":
@@ -53,7 +61,7 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 			return runTests(ctx, out, name)
 		}
 	}
-	return errors.New("usage: tiers check | shard [NAME | --list] | soak [NAME | --list] | tests NAME")
+	return errors.New("usage: tiers check | shard|soak [NAME | --list | --merge FILE] | tests NAME")
 }
 
 // run runs the named part, or the one that has waited longest, and records the result. It records
@@ -97,7 +105,23 @@ func (t tier) run(ctx context.Context, out io.Writer, name string) error {
 	if failure != nil {
 		failure = fmt.Errorf("%s %s has failed", t.command, name)
 	}
-	return errors.Join(failure, addToRecord(recordFile, t.prefix+name, r))
+	if set := choices(os.Environ()); len(set) > 0 {
+		fmt.Fprintf(out, "This run is not recorded, because %s may have changed its tests.\n", strings.Join(set, " and "))
+		return failure
+	}
+	return errors.Join(failure, addToRecord(recordFile, record{t.prefix + name: r}))
+}
+
+// choices returns the names of the variables that may select tests, seeds, servers or programs.
+func choices(environ []string) (names []string) {
+	for _, variable := range environ {
+		switch name, value, _ := strings.Cut(variable, "="); {
+		case value == "" || slices.Contains(words("LEDGERD_CONDA LEDGERD_ETHEREUM_TESTS LEDGERD_SCALE"), name):
+		case name == "MAKEFLAGS" || strings.HasPrefix(name, "LEDGERD_"), name == "GOTESTFLAGS" && strings.TrimSpace(value) != "-count=1":
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // longestWaiting returns the first part that has never run, or else the part with the oldest result.
@@ -141,6 +165,9 @@ func runTests(ctx context.Context, out io.Writer, shard string) error {
 	if err != nil {
 		return err
 	}
+	if os.Getenv("REPORTS") == "" {
+		return errors.New("the variable REPORTS names no folder; use .ci/shard")
+	}
 	commands := plan(tests, shard)
 	if len(commands) == 0 {
 		return fmt.Errorf("no Go test is in the shard %q", shard)
@@ -150,12 +177,49 @@ func runTests(ctx context.Context, out io.Writer, shard string) error {
 	for _, args := range commands {
 		group.Go(command(ctx, out, nil, append([]string{".ci/gotest", "-count=1"}, args...)...).Run)
 	}
-	return group.Wait()
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return checkAllRan(os.DirFS(os.Getenv("REPORTS")), tests, shard)
 }
+
+// checkAllRan returns an error for each test of a shard that has not passed, given the folder with the
+// events of `go test -json`. `go test` itself also succeeds after a TestMain that runs nothing.
+func checkAllRan(reports fs.FS, tests []test, shard string) error {
+	files, err := fs.Glob(reports, "go-*.json")
+	if err != nil {
+		return err
+	}
+	last := map[string]string{} // the last action of each test, by folder and name
+	for _, file := range files {
+		text, err := fs.ReadFile(reports, file)
+		if err != nil {
+			return err
+		}
+		for line := range bytes.Lines(text) {
+			var event struct{ Action, Package, Test string }
+			if json.Unmarshal(line, &event) == nil && event.Action != "output" {
+				last[strings.TrimPrefix(event.Package, module+"/")+" "+event.Test] = event.Action
+			}
+		}
+	}
+	for _, t := range tests {
+		name := t.folder + " " + t.name
+		if t.shard == shard && last[name] != "pass" && (last[name] != "skip" || !t.maySkip) {
+			err = errors.Join(err, fmt.Errorf("%s has not run", name))
+		}
+	}
+	return err
+}
+
+// module is the path of our module. `make module` replaces only the paths of packages.
+var module = path.Dir("ledgerd/test")
 
 func command(ctx context.Context, out io.Writer, env []string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // it still writes its reports
+	// Neither `go run` nor make passes an interrupt on, so the whole group gets it.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), out, out
 	return cmd
 }

@@ -67,17 +67,33 @@ func readRecord(file string) (record, error) {
 	return all, nil
 }
 
-// addToRecord replaces the line of one part.
-func addToRecord(file, name string, r result) error {
+// addToRecord adds results to a record. They replace the older results of the same parts.
+func addToRecord(file string, results record) error {
 	all, err := readRecord(file)
 	if err != nil {
 		return err
 	}
-	all[name] = r
+	for name, r := range results {
+		if !r.ended.Before(all[name].ended) {
+			all[name] = r
+		}
+	}
 	text := bytes.NewBufferString(recordHead)
 	w := tabwriter.NewWriter(text, 20, 0, 2, ' ', 0) // fixed widths, so that a run changes one line
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		fmt.Fprintf(w, "%s\t%s\n", name, all[name].columns())
 	}
 	return errors.Join(w.Flush(), os.WriteFile(file, text.Bytes(), 0o644))
+}
+
+// mergeRecord adds the results of another checkout's record.
+func mergeRecord(file string) error {
+	other, err := readRecord(file)
+	if err == nil && len(other) == 0 {
+		err = fmt.Errorf("%s is missing, or has no results", file)
+	}
+	if err != nil {
+		return err
+	}
+	return addToRecord(recordFile, other)
 }

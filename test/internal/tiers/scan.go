@@ -23,9 +23,13 @@ type test struct {
 	folder, name string
 	tags         string // the build tag that it needs, if any
 	shard        string
+	maySkip      bool // its file is in ownSkips
 }
 
-var testName = regexp.MustCompile(`^(Test|Example|Fuzz)($|[^a-z])`)
+var (
+	testName = regexp.MustCompile(`^(Test|Example|Fuzz)($|[^a-z])`)
+	nodeTest = regexp.MustCompile(`\.test\.[cm]?[jt]sx?$`)
+)
 
 // A scanner finds the tests of a repository in its source.
 type scanner struct {
@@ -44,10 +48,12 @@ func scan(files fs.FS, shards []part) ([]test, error) {
 		switch {
 		case err != nil || name == ".":
 			return err
-		case d.IsDir() && (name == "bin" || d.Name() == "node_modules" || d.Name() == "testdata" || d.Name()[0] == '.'):
+		case d.IsDir() && (name == "bin" || slices.Contains(words("dist node_modules testdata"), d.Name()) || d.Name()[0] == '.'):
 			return fs.SkipDir
 		case !d.IsDir() && path.Ext(name) == ".go":
 			return s.scanFile(name)
+		case nodeTest.MatchString(name) && !nodeTests.MatchString(name):
+			s.problems = append(s.problems, fmt.Errorf("%s is in no tier: no verb of the Makefile runs such a file there", name))
 		}
 		return nil
 	})
@@ -73,15 +79,19 @@ func (s *scanner) scanFile(name string) error {
 	marks := map[ast.Node]bool{} // the calls that name the shard of a test
 	for _, decl := range file.Decls {
 		f, ok := decl.(*ast.FuncDecl)
-		if ok && f.Recv == nil && strings.HasSuffix(name, "_test.go") && testName.MatchString(f.Name.Name) && f.Name.Name != "TestMain" {
+		switch {
+		case !ok || f.Recv != nil || !strings.HasSuffix(name, "_test.go") || f.Name.Name == "TestMain":
+		case testName.MatchString(f.Name.Name):
 			marks[s.addTest(name, f)] = true
+		case strings.HasPrefix(f.Name.Name, "Benchmark") && within(name, "test") && !slices.Contains(benchPackages, path.Dir(name)):
+			s.report(f, "%s is in no tier: the soak runs no benchmarks of %s", f.Name.Name, path.Dir(name))
 		}
 	}
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch callee := calleeOf(n); {
 		case namesShard(callee) && !marks[n]:
 			s.report(n, "%s must be a statement of the test function itself, once; a subtest or a helper calls testenv.ShardOnly", callee)
-		case skips.MatchString(callee) && !slices.ContainsFunc(ownSkips, func(allowed string) bool { return within(name, allowed) }):
+		case skips.MatchString(callee) && !maySkip(name):
 			s.report(n, "%s can hide a test from all tiers; use NotShort, Shard, ShardOnly or Missing of package testenv", callee)
 		}
 		return true
@@ -89,14 +99,18 @@ func (s *scanner) scanFile(name string) error {
 	return nil
 }
 
-var skips = regexp.MustCompile(`^(testenv\.RunsIn|testing\.Short|(.*\.)?(t|tb|b|f)\.Skip(f|Now)?)$`)
+var skips = regexp.MustCompile(`^(testenv\.RunsIn|testing\.Short|.*\.Skip(f|Now)?)$`)
+
+func maySkip(file string) bool {
+	return slices.ContainsFunc(ownSkips, func(allowed string) bool { return within(file, allowed) })
+}
 
 // addTest adds a test, and returns the call that names its shard, or nil.
 func (s *scanner) addTest(file string, f *ast.FuncDecl) (mark *ast.CallExpr) {
-	t := test{folder: path.Dir(file), name: f.Name.Name}
+	t := test{folder: path.Dir(file), name: f.Name.Name, maySkip: maySkip(file)}
 	if module := s.moduleOf(t.folder); module != "." {
-		if !slices.Contains(otherModules, module) {
-			s.report(f, "%s is in no tier: no verb of the Makefile runs the module %s", t.name, module)
+		if !slices.Contains(otherPackages, t.folder) {
+			s.report(f, "%s is in no tier: no verb of the Makefile runs this package of the module %s", t.name, module)
 		}
 		return nil
 	}
@@ -119,7 +133,7 @@ func (s *scanner) addTest(file string, f *ast.FuncDecl) (mark *ast.CallExpr) {
 			t.shard, _ = strconv.Unquote(types.ExprString(mark.Args[len(mark.Args)-1])) // empty unless it is a literal
 		}
 	}
-	if i := slices.IndexFunc(s.shards, func(p part) bool { return p.name == t.shard }); i < 0 || len(s.shards[i].folders) == 0 {
+	if i := slices.IndexFunc(s.shards, func(p part) bool { return p.name == t.shard }); i < 0 || !s.shards[i].hasGoTests() {
 		if mark != nil {
 			s.report(mark, "%s is in no tier: test/internal/tiers/table.go has no such shard with Go tests", t.name)
 		} else {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -31,10 +32,13 @@ type part struct {
 	before, after []string
 }
 
+// hasGoTests reports whether a Go test can belong to the part.
+func (p part) hasGoTests() bool { return len(p.folders)+len(p.before) > 0 }
+
 // steps returns the verbs of the Makefile that run the part.
 func (p part) steps() []string {
-	if len(p.folders) == 0 {
-		return slices.Concat(p.before, p.after)
+	if !p.hasGoTests() {
+		return p.after
 	}
 	return slices.Concat(p.before, []string{"shard-tests"}, p.after)
 }
@@ -75,8 +79,12 @@ var shards = []part{
 		folders: words("cmd"), after: words("clients explorer outside"),
 	},
 	{
-		name: "etcd", about: "the key-value store, judged by etcd's programs, Patroni and the storage tests of Kubernetes",
-		folders: words("apps/kv test/etcd"), before: words("etcd-programs"), after: words("kubernetes"),
+		name: "etcd", about: "the key-value store, judged by etcdctl and by etcd's robustness test",
+		folders: words("apps/kv test/etcd"), before: words("etcd-programs"),
+	},
+	{
+		name: "etcd-users", about: "etcd's common tests, Patroni, and the storage tests of Kubernetes",
+		before: words("etcd-programs"), after: words("kubernetes"),
 	},
 	{
 		name: "zookeeper", about: "kazoo's suite, Curator, ClickHouse and random scripts beside ZooKeeper, with every kind of network",
@@ -116,9 +124,7 @@ var shards = []part{
 
 // soakParts returns the shards that have full sizes, and the parts that measure or repeat.
 func soakParts() []part {
-	sized := slices.DeleteFunc(slices.Clone(shards), func(p part) bool {
-		return len(p.folders) == 0 || p.name == "mutants" || p.name == "clients"
-	})
+	sized := slices.DeleteFunc(slices.Clone(shards), func(p part) bool { return !p.hasGoTests() || p.name == "mutants" })
 	return append(sized,
 		part{name: "repeat", about: "make test 20 times in shuffled order, ten of them beside two busy loops", after: words("repeat")},
 		part{name: "repeat-gate", about: "the Go tests of the gate five times in shuffled order", after: words("repeat-gate")},
@@ -130,9 +136,15 @@ func soakParts() []part {
 	)
 }
 
-// otherModules are the nested modules with tests. `make outside` runs the first. The test of the
-// second is a program that test/etcd and test/testnet start.
-var otherModules = words("test/outside test/etcd/programs")
+// otherPackages are the packages of nested modules that have tests. `make outside` runs the first. The
+// test of the second is a program that test/etcd and test/testnet start.
+var otherPackages = words("test/outside test/etcd/programs/robustness")
+
+// benchPackages are the packages in test/ whose benchmarks the soak runs. It runs all outside of test/.
+var benchPackages = words("test/access test/move test/oracle test/peers test/testnet")
+
+// nodeTests matches the test files that the verbs clients, explorer and feed run.
+var nodeTests = regexp.MustCompile(`^((test/clients|web/explorer/test)/[^/]+\.test\.mjs|(web/explorer/src/.+|web/feed/src/[^/]+)\.test\.ts)$`)
 
 // ownSkips are the files and folders that may skip a test by themselves.
 var ownSkips = []string{

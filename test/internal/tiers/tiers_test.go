@@ -69,7 +69,10 @@ func TestHiddenTestsAreFound(t *testing.T) {
 		"build tag":           {file, "//go:build slow\n\nfunc TestB(t *testing.T) {}", "no command builds"},
 		"other system":        {"consensus/b_windows_test.go", `func TestB(t *testing.T) {}`, "no command builds"},
 		"unselected lie":      {"consensus/comet/b_test.go", "//go:build byzantine\n\nfunc TestLie(t *testing.T) {}", "no command builds"},
-		"other module":        {"consensus/own/a_test.go", `func TestB(t *testing.T) {}`, "runs the module consensus/own"},
+		"other module":        {"consensus/own/a_test.go", `func TestB(t *testing.T) {}`, "of the module consensus/own"},
+		"other receiver":      {file, `func TestB(tt *testing.T) { tt.Skip() }`, "tt.Skip can hide"},
+		"benchmark":           {"test/testnet/more/b_test.go", `func BenchmarkB(b *testing.B) {}`, "runs no benchmarks"},
+		"JavaScript":          {"web/feed/src/more/a.test.ts", "", "runs such a file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := repository()
@@ -83,6 +86,22 @@ func TestHiddenTestsAreFound(t *testing.T) {
 	require.ErrorContains(t, err, "the folder moved, which has no tests")
 }
 
+func TestEveryTestMustRun(t *testing.T) {
+	reports := fstest.MapFS{"go-1.json": {Data: []byte(strings.ReplaceAll(`
+		{"Action":"pass","Package":"M/a","Test":"TestPassed"}
+		{"Action":"skip","Package":"M/a","Test":"TestSkipped"}
+		{"Action":"skip","Package":"M/a","Test":"TestExcused"}
+		{"Action":"pass","Package":"M/b"}`, "M/", module+"/"))}}
+	err := checkAllRan(reports, []test{
+		{folder: "a", name: "TestPassed", shard: "log"},
+		{folder: "a", name: "TestSkipped", shard: "log"},
+		{folder: "a", name: "TestExcused", shard: "log", maySkip: true},
+		{folder: "a", name: "TestElsewhere", shard: "raft"},
+		{folder: "b", name: "TestPassed", shard: "log", maySkip: true},
+	}, "log")
+	require.EqualError(t, err, "a TestSkipped has not run\nb TestPassed has not run")
+}
+
 // TestRunsAreRecorded runs shards in a repository whose `go` only notes its arguments.
 func TestRunsAreRecorded(t *testing.T) {
 	testenv.Need(t, "git")
@@ -90,6 +109,9 @@ func TestRunsAreRecorded(t *testing.T) {
 	t.Chdir(dir)
 	t.Setenv("PATH", tools+":"+os.Getenv("PATH"))
 	require.NoError(t, os.WriteFile(filepath.Join(tools, "go"), []byte("#!/bin/sh\necho \"$LEDGERD_SCALE $SHARD: $*\"; test $SHARD != raft"), 0o755))
+	for _, name := range choices(os.Environ()) {
+		t.Setenv(name, "")
+	}
 	require.NoError(t, os.Mkdir(".ci", 0o755))
 	require.NoError(t, os.WriteFile(".ci/install", []byte("#!/bin/sh\n"), 0o755))
 	require.NoError(t, exec.Command("sh", "-c", "git init && git add . && git -c user.name=test -c user.email= commit -m test").Run())
@@ -100,7 +122,7 @@ func TestRunsAreRecorded(t *testing.T) {
 		return out.String(), err
 	}
 
-	require.NoError(t, addToRecord(recordFile, "log", result{commit: "old", ended: time.Now().Add(-time.Hour), passed: true}))
+	require.NoError(t, addToRecord(recordFile, record{"log": {commit: "old", ended: time.Now().Add(-time.Hour), passed: true}}))
 	out, err := run("")
 	require.ErrorContains(t, err, ".ci/shard raft has failed", "a shard that has never run has waited longest")
 	require.Contains(t, out, "shard raft: run ./test/internal/steps make --no-print-directory shard-tests\n")
@@ -112,9 +134,17 @@ func TestRunsAreRecorded(t *testing.T) {
 	out, err = run("--list")
 	require.NoError(t, err)
 	require.Regexp(t, `^log +old .* passed *\nraft +\w{8} .* FAILED *\nrace +\w{8}\+changes .* passed`, out)
+	t.Setenv("LEDGERD_TARGETS", "dev")
 	out, err = run("")
 	require.NoError(t, err)
-	require.Contains(t, out, "shard log:")
+	require.Regexp(t, `(?s)shard log:.*not recorded, because LEDGERD_TARGETS`, out)
+
+	require.NoError(t, addToRecord("other", record{"raft": {commit: "older", ended: time.Now().Add(-time.Hour), passed: true}, "race": {commit: "newer", ended: time.Now().Add(time.Hour)}}))
+	require.NoError(t, mergeRecord("other"))
+	require.ErrorContains(t, mergeRecord("missing"), "no results")
+	out, err = run("--list")
+	require.NoError(t, err)
+	require.Regexp(t, `^log +old .* passed *\nraft +\w{8} .* FAILED *\nrace +newer .* FAILED`, out)
 	_, err = run("rafd")
 	require.ErrorContains(t, err, `no part "rafd"`)
 }
