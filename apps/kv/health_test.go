@@ -41,7 +41,7 @@ func TestDamageAtStart(t *testing.T) {
 	sound, want := filled(t)
 	page, rng, dir := os.Getpagesize(), rand.New(rand.NewPCG(1, 2)), t.TempDir()
 	used, refused := len(bytes.TrimRight(sound, "\x00")), 0
-	for i := range testenv.Size(50, 200, 20_000) {
+	for i := range testenv.Size(50, 200, testenv.Full(1000, 20_000)) {
 		at := min(rng.IntN(used)/page*page+rng.IntN([]int{16, 64, 512, page}[i%4]), used-1)
 		file := bytes.Clone(sound)
 		file[at] ^= 1 << rng.IntN(8)

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"ledgerd/test/internal/etcd"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
+	"ledgerd/testnet"
 )
 
 // skipped has the tests of etcd that ask for something that ledgerd does differently.
@@ -29,7 +31,7 @@ var skipped = []string{
 // TestCommon runs the tests that etcd runs with every kind of cluster, tests/common. Where they
 // start an etcd, testdata/etcd.sh starts a ledgerd.
 func TestCommon(t *testing.T) {
-	testenv.Shard(t, "etcd")
+	testenv.Shard(t, "etcd-users")
 	tests := etcd.Program(t, "common")
 	dir := t.TempDir()
 	shim, err := filepath.Abs("testdata/etcd.sh")
@@ -45,12 +47,17 @@ func TestCommon(t *testing.T) {
 
 	cmd := exec.Command(tests, "-bin-dir", dir, "-test.v", "-test.timeout", "30m", "-test.skip", "^("+strings.Join(skipped, "|")+")$")
 	cmd.Dir = filepath.Join(string(source), "common") // its certificates are beside it
-	cmd.Env = append(os.Environ(), "E2E_TEST_MINIMAL=true")
+	cmd.Env = append(os.Environ(), "E2E_TEST_MINIMAL=true", fmt.Sprint("BASE_PORT=", testenv.FreePorts(t, 7*testnet.PortsPerNode)))
 	out, err := cmd.CombinedOutput()
-	for _, line := range ended.FindAll(out, -1) {
-		t.Logf("%s", line)
+	tail := func(text []byte) []byte { return text[max(0, len(text)-20000):] }
+	for _, at := range ended.FindAllIndex(out, -1) {
+		if line := out[at[0]:at[1]]; bytes.Contains(line, []byte("FAIL")) {
+			t.Errorf("%s", tail(out[:at[1]]))
+		} else {
+			t.Logf("%s", line)
+		}
 	}
-	require.NoError(t, err, "%s", out[max(0, len(out)-20000):])
+	require.NoError(t, err, "%s", tail(out))
 }
 
 // ended is the line with the result of a test.

@@ -10,7 +10,7 @@ import (
 // TestPatroni kills the primary of two PostgreSQL servers. test/testnet does the same while the log
 // moves to another engine.
 func TestPatroni(t *testing.T) {
-	testenv.Shard(t, "etcd")
+	testenv.Shard(t, "etcd-users")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			pair := etcd.StartPair(t, start(t, target).addresses...)

@@ -13,7 +13,7 @@ import (
 // TestPatroni kills the primary of two PostgreSQL servers while the log moves to CometBFT. The
 // other server takes over with every acknowledged row, and the first one follows it.
 func TestPatroni(t *testing.T) {
-	testenv.Shard(t, "etcd")
+	testenv.Shard(t, "etcd-users")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.Nodes...)
 	pair := etcd.StartPair(t, c.Addresses(process.PortKV)...)
