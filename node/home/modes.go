@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 )
 
 // FolderMode returns the mode of the home and of its folders with data (invariant 5).
@@ -25,26 +26,49 @@ func FolderMode() fs.FileMode {
 // folder or a volume that belongs to another user. A shared home is not among the results, because other
 // users depend on its mode.
 func (h Home) Exposed() []string {
-	var exposed []string
-	for _, dir := range append(h.folders(), string(h), h.LogDir(), h.AppsDir()) {
-		if _, wide := tooWide(dir); wide && (dir != string(h) || !h.shared()) {
-			exposed = append(exposed, dir)
+	folders := h.folders()
+	if h.SharedFor() == "" {
+		folders = append(folders, string(h))
+	}
+	for _, dir := range []string{h.LogDir(), h.AppsDir()} { // unless they are links, DataDir covers them
+		if _, err := os.Readlink(dir); err == nil {
+			folders = append(folders, dir)
 		}
 	}
-	return exposed
-}
-
-// folders returns the folders that ledgerd keeps directly in the home.
-func (h Home) folders() []string {
-	return []string{h.DataDir(), h.DataDir() + KeptSuffix, h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
-}
-
-// shared reports whether the home has folders that are not ledgerd's, as /srv and /var/lib have.
-func (h Home) shared() bool {
-	entries, _ := os.ReadDir(string(h))
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		return e.IsDir() && e.Name() != "lost+found" && !slices.Contains(h.folders(), h.File(e.Name()))
+	return slices.DeleteFunc(folders, func(dir string) bool {
+		_, wide := tooWide(dir)
+		return !wide
 	})
+}
+
+// folders returns the folders that ledgerd keeps directly in the home. Among them are earlier data that
+// a restore or the operator has renamed, such as data.old.
+func (h Home) folders() []string {
+	folders := []string{h.DataDir(), h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
+	entries, _ := os.ReadDir(string(h))
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), "data.") || strings.HasPrefix(e.Name(), "data-") {
+			folders = append(folders, h.File(e.Name()))
+		}
+	}
+	return folders
+}
+
+// SharedFor returns the folder for whose sake the home stays open to other users: one that is not
+// ledgerd's, as /srv and /var/lib have them. It returns "" if there is none, or if the home is closed.
+func (h Home) SharedFor() string {
+	if _, wide := tooWide(string(h)); !wide {
+		return ""
+	}
+	own := append(h.folders(), h.File("lost+found"))
+	entries, _ := os.ReadDir(string(h))
+	for _, e := range entries {
+		path := h.File(e.Name())
+		if info, err := os.Stat(path); err == nil && info.IsDir() && !slices.Contains(own, path) {
+			return path
+		}
+	}
+	return ""
 }
 
 // Protect closes the Exposed folders to other users. It tries all of them. An error means that a

@@ -46,6 +46,7 @@ func TestSharedFolderStaysOpen(t *testing.T) {
 		folderWithMode(t, h.DataDir(), 0o755)
 		require.NoError(t, h.Create(nil, nil, nil))
 		requireMode(t, want, string(h))
+		require.Equal(t, want == 0o755, h.SharedFor() == h.File(other))
 		requireMode(t, 0o755, h.File(other))
 		requireMode(t, 0o700, h.DataDir())
 	}
@@ -56,9 +57,12 @@ func TestProtect(t *testing.T) {
 	h, disk := Home(t.TempDir()), folderWithMode(t, t.TempDir(), 0o755)
 	require.NoError(t, os.Symlink(disk, h.DataDir()))
 	folders := []string{h.DataDir()}
-	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry", "data/log", "data/apps"} {
+	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry", "data.old"} {
 		folders = append(folders, folderWithMode(t, filepath.Join(string(h), name), 0o755))
 	}
+	folderWithMode(t, h.AppsDir(), 0o755) // nobody can reach it
+	require.NoError(t, os.Symlink(folderWithMode(t, t.TempDir(), 0o755), h.LogDir()))
+	folders = append(folders, h.LogDir())
 	require.ElementsMatch(t, folders, h.Exposed())
 	require.NoError(t, h.Protect())
 	for _, dir := range folders {
