@@ -23,6 +23,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -35,7 +36,7 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := run(ctx, os.Stdout, os.Args[1:])
 	stop()
 	if err != nil {
@@ -115,14 +116,17 @@ func (t tier) run(ctx context.Context, out io.Writer, name string) error {
 // choices returns the names of the variables that may select tests, seeds, servers or programs.
 func choices(environ []string) (names []string) {
 	for _, variable := range environ {
-		switch name, value, _ := strings.Cut(variable, "="); {
-		case value == "" || slices.Contains(words("LEDGERD_CONDA LEDGERD_ETHEREUM_TESTS LEDGERD_SCALE"), name):
-		case name == "MAKEFLAGS" || strings.HasPrefix(name, "LEDGERD_"), name == "GOTESTFLAGS" && strings.TrimSpace(value) != "-count=1":
+		if name, value, _ := strings.Cut(variable, "="); value != "" && choice.MatchString(name) && !harmless.MatchString(variable) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
+
+var (
+	choice   = regexp.MustCompile(`^(LEDGERD_.*|POSTGRES_BIN|(GO|GOTEST|MAKE|GNUMAKE)FLAGS)$`)
+	harmless = regexp.MustCompile(`^(LEDGERD_(CONDA|ETHEREUM_TESTS|SCALE)=.*|GO(TEST)?FLAGS=( |-count=1|-trimpath|-modcacherw|-(buildvcs|mod|p)=\w+)*)$`)
+)
 
 // longestWaiting returns the first part that has never run, or else the part with the oldest result.
 func (t tier) longestWaiting(r record) string {

@@ -67,17 +67,13 @@ func readRecord(file string) (record, error) {
 	return all, nil
 }
 
-// addToRecord adds results to a record. They replace the older results of the same parts.
+// addToRecord adds results to a record. They replace the results of the same parts.
 func addToRecord(file string, results record) error {
 	all, err := readRecord(file)
 	if err != nil {
 		return err
 	}
-	for name, r := range results {
-		if !r.ended.Before(all[name].ended) {
-			all[name] = r
-		}
-	}
+	maps.Copy(all, results)
 	text := bytes.NewBufferString(recordHead)
 	w := tabwriter.NewWriter(text, 20, 0, 2, ' ', 0) // fixed widths, so that a run changes one line
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -86,7 +82,7 @@ func addToRecord(file string, results record) error {
 	return errors.Join(w.Flush(), os.WriteFile(file, text.Bytes(), 0o644))
 }
 
-// mergeRecord adds the results of another checkout's record.
+// mergeRecord adds the newer results of another checkout's record.
 func mergeRecord(file string) error {
 	other, err := readRecord(file)
 	if err == nil && len(other) == 0 {
@@ -95,5 +91,10 @@ func mergeRecord(file string) error {
 	if err != nil {
 		return err
 	}
+	own, err := readRecord(recordFile)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(other, func(name string, r result) bool { return !r.ended.After(own[name].ended) })
 	return addToRecord(recordFile, other)
 }

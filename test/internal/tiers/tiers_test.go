@@ -86,6 +86,13 @@ func TestHiddenTestsAreFound(t *testing.T) {
 	require.ErrorContains(t, err, "the folder moved, which has no tests")
 }
 
+func TestChoices(t *testing.T) {
+	require.Empty(t, choices([]string{"GOFLAGS=-buildvcs=false -trimpath", "GOTESTFLAGS=-count=1 ", "LEDGERD_CONDA=/opt", "LEDGERD_SEED=", "HOME=/"}))
+	for _, variable := range []string{"GOFLAGS=-trimpath -skip=/raft", "GOTESTFLAGS=-count=1 -short", "GNUMAKEFLAGS=-n", "POSTGRES_BIN=/opt", "LEDGERD_SEED=1"} {
+		require.Len(t, choices([]string{variable}), 1, variable)
+	}
+}
+
 func TestEveryTestMustRun(t *testing.T) {
 	reports := fstest.MapFS{"go-1.json": {Data: []byte(strings.ReplaceAll(`
 		{"Action":"pass","Package":"M/a","Test":"TestPassed"}
