@@ -24,7 +24,11 @@ func nested(form, core string, depth int) string {
 func TestSmallRequestsStaySmall(t *testing.T) {
 	testenv.NotShort(t)
 	const memory = 16 << 20
-	c := connect(t, serve(t, func(o *Options) { o.MaxMemory = memory }))
+	c := connect(t, serve(t, func(o *Options) {
+		if o.MaxMemory = memory; testenv.Race { // the parser is too slow then for the default time
+			o.Timeout = 10 * time.Minute
+		}
+	}))
 	const long, rows = "repeat('x', 100000 * n)", " FROM generate_series(1, 1) n"
 	doubling := "SELECT 1 FROM generate_series(1, 2) a"
 	for i := range 60 {
