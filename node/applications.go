@@ -262,7 +262,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
 			return err
 		}
-		opts.Applying = r.marker.set
+		opts.Applying, opts.Recoveries = r.marker.set, recoveryNote(filepath.Join(r.dir, recoveryFile))
 	}
 	damaged, report := context.WithCancelCause(context.Background())
 	r.app, err = n.openApp(kind, r.dir, local, n.metricsOf(kind.Name), report)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -55,6 +57,12 @@ func TestRecoverCommands(t *testing.T) {
 	require.Zero(t, nodes[2].signal(syscall.SIGTERM))
 	nodes[0].transferFrom(key, 2)
 	same(nodes[0], nodes[1])
+	// The store has no entry among the last ones, but its position passes them.
+	testenv.Eventually(t, "node1 has stored the position of kv", func() bool {
+		var status logapi.Status
+		require.NoError(t, nodes[1].Client.Client().Call(&status, "log_status"))
+		return slices.ContainsFunc(status.Apps, func(a logapi.App) bool { return a.Name == "kv" && a.Durable == status.Tail-1 })
+	})
 	require.Zero(t, nodes[0].signal(syscall.SIGTERM))
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
 

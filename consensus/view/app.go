@@ -34,8 +34,9 @@ type App interface {
 	// longer needs the log below it.
 	Durable() consensus.LSN
 
-	// Anchor returns the LSN of an applied entry, and the log's digest there (Entry.Digest). The
-	// host compares the digest with the log. LSN 0 means that the state comes from no entry.
+	// Anchor returns the LSN of the last entry that Apply has got, and the log's digest there
+	// (Entry.Digest). The host compares the digest with the log, and after a recovery it checks that
+	// the log has no later entry of the application up to Applied. LSN 0 means that Apply has got none.
 	// A state that holds a part of a batch returns the last entry of this part, above Applied.
 	Anchor() (consensus.LSN, consensus.Digest)
 

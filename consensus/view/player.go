@@ -57,6 +57,9 @@ type AppOptions struct {
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
 	Applying func(consensus.LSN)
+	// Recoveries remembers across restarts that the state agrees with the log's recoveries. If it is nil,
+	// a start after a recovery may read the log from the application's last entry on.
+	Recoveries RecoveryNote
 	// Rules is AppKind.Range. The application stops at an entry under other rules.
 	Rules Rules
 	// Observe gets each batch with all its results, as if each command were Awaited. An error is one of
@@ -287,6 +290,9 @@ func (p *Player) begin() error {
 	}
 	at := p.Applied()
 	err := p.checkLog(p.running, at)
+	if err == nil {
+		err = p.checkPassed(p.running, at)
+	}
 	if err == nil && p.history != nil {
 		err = p.remember(at)
 	}

@@ -1,6 +1,8 @@
 package view
 
 import (
+	"context"
+	"fmt"
 	"math"
 	"sync/atomic"
 
@@ -47,4 +49,52 @@ func (p *Player) recoveryOf(e *consensus.Entry) uint64 {
 // missesRecovery reports whether a Timed application has had no batch since the last recovery.
 func (p *Player) missesRecovery(chain []consensus.Segment) bool {
 	return p.timer.app != nil && p.recoveries.count.Load() < RecoveryAt(chain, p.name, math.MaxInt64)
+}
+
+// A RecoveryNote is kept with an application's state. It has the Count of the last recovery that the
+// state is known to agree with, or 0. Losing it costs only time.
+type RecoveryNote interface {
+	Load() uint64
+	Store(count uint64)
+}
+
+// checkPassed returns a consensus.ErrDiverged if the state has passed one of its own entries without
+// applying it. The anchor cannot show that: the state may have advanced over other applications' entries,
+// which a recovery has then abandoned, and their LSNs now belong to new entries.
+func (p *Player) checkPassed(ctx context.Context, applied consensus.LSN) error {
+	var last consensus.Segment
+	for _, seg := range p.host.log.Segments() {
+		if seg.Recovery > last.Recovery {
+			last = seg
+		}
+	}
+	note := p.opts.Recoveries
+	// The application atomic has no anchor, because its whole state is a position.
+	if last.Recovery == 0 || note != nil && note.Load() == last.Recovery || p.name == consensus.AppAtomic {
+		return nil
+	}
+	anchor, _ := p.app.Anchor()
+	from := max(anchor+1, p.host.log.Trimmed()+1, p.first)
+	switch {
+	case from > last.Base: // the state has followed the recovered log
+		from = applied + 1
+	case last.Recovery == 1: // a later one may replace a recovery with an earlier base
+		from = last.Base
+	}
+	for from <= applied {
+		entries, err := p.host.log.FollowApp(ctx, p.name, from, int(min(applied-from+1, consensus.LSN(p.host.opts.InboxEntries))))
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if e.LSN <= applied && p.plays(&e.Record) {
+				return fmt.Errorf("%w: the state has passed lsn %d before a recovery, and lacks the entry that is there now", consensus.ErrDiverged, e.LSN)
+			}
+		}
+		from += consensus.LSN(len(entries))
+	}
+	if note != nil {
+		note.Store(last.Recovery)
+	}
+	return nil
 }

@@ -1,13 +1,21 @@
 package view_test
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"math"
+	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 func TestRecoveryAt(t *testing.T) {
@@ -30,3 +38,85 @@ func TestRecoveryAt(t *testing.T) {
 	require.EqualValues(t, 7, view.RecoveryAt(append(chain[:3:3], segment(20, 7, "old", "new")), "new", 20), "a restore to the Seal that has added it")
 	require.Less(t, view.RecoveryAt(chain, "old", 40), uint64(math.MaxInt64/view.RecoveryGap/2))
 }
+
+// A recovered log says that its second segment began with a recovery. It counts its readers.
+type recovered struct {
+	*viewtest.Log
+	base  consensus.LSN
+	count uint64
+	reads atomic.Int64
+}
+
+func (l *recovered) Segments() []consensus.Segment {
+	first := l.Log.Segments()[0]
+	second := first
+	second.Epoch, second.Base, second.Recovery = 2, l.base, l.count
+	return []consensus.Segment{first, second}
+}
+
+func (l *recovered) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	if from <= 4 {
+		l.reads.Add(1)
+	}
+	return l.Log.FollowApp(ctx, app, from, limit)
+}
+
+// TestPassedEntriesAfterARecovery: a state has applied entry 1, and has advanced over the entries 2 to
+// 4 of another application. A recovery abandons some of those, and the log gets new entries there.
+func TestPassedEntriesAfterARecovery(t *testing.T) {
+	logOf := func(apps string) *viewtest.Log {
+		log := newLog()
+		for i, app := range apps {
+			name := map[rune]string{'c': counter.App, '-': "other"}[app]
+			log.Put(consensus.Record{App: name, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}})
+		}
+		return log
+	}
+	for name, c := range map[string]struct {
+		apps  string
+		base  consensus.LSN
+		count uint64
+		want  error
+	}{
+		"its entry at the base":        {"c-c--", 3, 1, consensus.ErrDiverged},
+		"its entry at the end":         {"c--c-", 3, 1, consensus.ErrDiverged},
+		"the recovery is repeated":     {"cc----", 6, 2, consensus.ErrDiverged},
+		"its entry after the position": {"c---c", 3, 1, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state, err := counter.Open(vfs.NewMem(), "c", nil)
+			require.NoError(t, err)
+			defer state.Close()
+			p, stop := viewtest.Play(t, logOf("c---"), counter.App, state, false)
+			require.NoError(t, p.WaitApplied(testenv.Context(t), 4))
+			stop()
+
+			log, note := &recovered{Log: logOf(c.apps), base: c.base, count: c.count}, new(atomic.Uint64)
+			check := func() error {
+				host, err := view.NewHost(log, view.Options{})
+				require.NoError(t, err)
+				p, err := host.Add(counter.App, unchanging{state}, view.AppOptions{Recoveries: note})
+				require.NoError(t, err)
+				ctx, cancel := context.WithCancel(t.Context())
+				ended := make(chan error)
+				go func() { ended <- host.Run(ctx) }()
+				<-p.Done()
+				cancel()
+				require.NoError(t, <-ended)
+				return p.Err()
+			}
+			require.ErrorIs(t, check(), cmp.Or(c.want, errApplied))
+			require.Equal(t, c.want == nil, note.Load() == c.count)
+			log.reads.Store(0)
+			require.ErrorIs(t, check(), cmp.Or(c.want, errApplied))
+			require.Equal(t, c.want == nil, log.reads.Load() == 0, "only a state that agrees is not compared again")
+		})
+	}
+}
+
+var errApplied = errors.New("the player has begun to apply")
+
+// An unchanging application stops at its next entry.
+type unchanging struct{ view.App }
+
+func (unchanging) Apply(context.Context, view.Batch) ([]any, error) { return nil, errApplied }
