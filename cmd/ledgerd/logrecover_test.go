@@ -27,6 +27,15 @@ func must(t *testing.T, args ...string) string {
 	return stdout
 }
 
+func (p *daemon) awaitStatus(what string, ok func(logapi.Status) bool) {
+	p.t.Helper()
+	testenv.Eventually(p.t, what, func() bool {
+		var status logapi.Status
+		require.NoError(p.t, p.Client.Client().Call(&status, "log_status"))
+		return ok(status)
+	})
+}
+
 // TestRecoverCommands: two of three nodes are lost, and the third is recovered alone. Its log is
 // shorter than theirs. Then one of the lost nodes returns: the recovery removes its extra entries,
 // and it joins again. The other one has lost the end of its log and joins by itself.
@@ -58,10 +67,8 @@ func TestRecoverCommands(t *testing.T) {
 	nodes[0].transferFrom(key, 2)
 	same(nodes[0], nodes[1])
 	// The store has no entry among the last ones, but its position passes them.
-	testenv.Eventually(t, "node1 has stored the position of kv", func() bool {
-		var status logapi.Status
-		require.NoError(t, nodes[1].Client.Client().Call(&status, "log_status"))
-		return slices.ContainsFunc(status.Apps, func(a logapi.App) bool { return a.Name == "kv" && a.Durable == status.Tail-1 })
+	nodes[1].awaitStatus("kv has stored its position", func(s logapi.Status) bool {
+		return slices.ContainsFunc(s.Apps, func(a logapi.App) bool { return a.Name == "kv" && a.Durable == s.Tail-1 })
 	})
 	require.Zero(t, nodes[0].signal(syscall.SIGTERM))
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
@@ -100,6 +107,7 @@ func TestRecoverCommands(t *testing.T) {
 	require.Contains(t, stdout, "nothing to do")
 	nodes[2] = spawn(t, nil, "start", "--home", at("node2"))
 	require.Equal(t, kept.Hash(), nodes[2].head().Hash())
+	nodes[2].awaitStatus("a tick for kv has the LSN of an abandoned block", func(s logapi.Status) bool { return s.Tail > s.Base })
 	nodes[2].transferFrom(key, 2)
 
 	_, stderr, code = once(t, "start", "--home", at("node0"))
@@ -126,6 +134,9 @@ func TestRecoverCommands(t *testing.T) {
 	require.NoError(t, os.Rename(at("log-of-node1"), log))
 	nodes[1] = spawn(t, nil, "start", "--home", at("node1"))
 	same(nodes[2], nodes[1])
+	nodes[1].awaitStatus("kv is repaired", func(s logapi.Status) bool {
+		return slices.ContainsFunc(s.Apps, func(a logapi.App) bool { return a.Name == "kv" && a.Problem == "" && a.Applied == s.Tail-1 })
+	})
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
 	require.Contains(t, must(t, "verify", "--home", at("node1")), "equal")
 	require.Zero(t, nodes[0].signal(syscall.SIGTERM))
