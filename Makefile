@@ -276,7 +276,7 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 	cd contracts && $(NPM_CI)
 	touch $@
 
-# A race shows in a few rounds of a random test, so -short is enough; two shards run without it.
+# A race shows in a few rounds of a random test, so -short is enough; three shards run without it.
 .PHONY: race
 race: ## the packages with goroutines, and the node, under the race detector
 	@$(GOTEST) -race -short $(RACE_PACKAGES)
@@ -288,14 +288,16 @@ shard-tests: build
 
 # These have the sizes of the gate, because single checks of CometBFT would take minutes at larger
 # ones. The simulation runs one step at a time, and most tests in test/ start nodes without the detector.
-.PHONY: race-log race-apps
+.PHONY: race-log race-ledger race-apps
 race-log:
 	@status=0; export LEDGERD_SCALE=; \
 	$(GOTEST) -race $(filter-out %/sim,$(shell $(GO) list ./consensus/... ./node/...)) ./test/engines || status=1; \
 	$(GOTEST) -race -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
 	exit $$status
+race-ledger:
+	@LEDGERD_SCALE= $(GOTEST) -race ./ledger/... ./rpc/... ./vm/... ./test/oracle ./test/streams
 race-apps:
-	@LEDGERD_SCALE= $(GOTEST) -race ./cmd/... ./ledger/... ./apps/... ./rpc/... ./vm/... ./testnet/... ./web/... ./test/oracle ./test/streams
+	@LEDGERD_SCALE= $(GOTEST) -race ./cmd/... ./apps/... ./testnet/... ./web/...
 
 # A flaky test is a bug. The output of a failed package has the seed of its order.
 .PHONY: repeat

@@ -119,6 +119,7 @@ var shards = []part{
 		folders: words("test/mutants"),
 	},
 	{name: "race-log", about: "the gate's tests of consensus and node under the race detector", after: words("race-log")},
+	{name: "race-ledger", about: "the gate's tests of the ledger and its interfaces under the race detector", after: words("race-ledger")},
 	{name: "race-apps", about: "the gate's other tests with goroutines under the race detector", after: words("race-apps")},
 }
 
