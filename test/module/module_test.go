@@ -10,8 +10,10 @@ import (
 	"go/token"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,10 +38,11 @@ func TestInstallRenamed(t *testing.T) {
 		run(t, dir, "go", "mod", "tidy", "-diff") // resolves the imports of all code and tests
 	}
 
+	nested := strings.Fields(run(t, "../..", "git", "ls-files", "*/go.mod"))
 	var archive bytes.Buffer
 	zipped := zip.NewWriter(&archive)
 	for _, file := range files {
-		if strings.HasPrefix(file, "test/outside/") || strings.HasPrefix(file, "test/etcd/programs/") {
+		if slices.ContainsFunc(nested, func(mod string) bool { return strings.HasPrefix(file, path.Dir(mod)+"/") }) {
 			continue // a module's zip has no nested modules
 		}
 		if strings.HasSuffix(file, ".go") && !spellsModule.MatchString(file) {
