@@ -154,5 +154,6 @@ var ownSkips = []string{
 	"cmd/ledgerd/reference_test.go",    // `make generated` runs it
 	"consensus/comet/evidence_test.go", // only under the race detector, which finds a bug of CometBFT
 	"ledger/ethereum_test.go",          // Ethereum's tests are not in the repository
-	"test/kept/record_test.go",         // it writes the data of a new release
+	"test/kept/record_test.go",         // these two write the data of a new release
+	"test/kept/backup_test.go",
 }
