@@ -62,13 +62,7 @@ type RecoveryNote interface {
 // applying it. The anchor cannot show that: the state may have advanced over other applications' entries,
 // which a recovery has then abandoned, and their LSNs now belong to new entries.
 func (p *Player) checkPassed(ctx context.Context, applied consensus.LSN) error {
-	var last consensus.Segment
-	for _, seg := range p.host.log.Segments() {
-		if seg.Recovery > last.Recovery {
-			last = seg
-		}
-	}
-	note := p.opts.Recoveries
+	last, note := lastRecovered(p.host.log), p.opts.Recoveries
 	// The application atomic has no anchor, because its whole state is a position.
 	if last.Recovery == 0 || note != nil && note.Load() == last.Recovery || p.name == consensus.AppAtomic {
 		return nil
@@ -97,4 +91,22 @@ func (p *Player) checkPassed(ctx context.Context, applied consensus.LSN) error {
 		note.Store(last.Recovery)
 	}
 	return nil
+}
+
+// lastRecovered returns the segment that the newest recovery begins, or none. It counts a recovery whose
+// base the log has not reached (virtual.Log.Pending), because the log is already cut for it.
+func lastRecovered(log Log) (last consensus.Segment) {
+	if log, ok := log.(interface {
+		Pending() (consensus.SignedRecovery, bool)
+	}); ok {
+		if r, waits := log.Pending(); waits {
+			last = r.Segment()
+		}
+	}
+	for _, seg := range log.Segments() {
+		if seg.Recovery > last.Recovery {
+			last = seg
+		}
+	}
+	return last
 }

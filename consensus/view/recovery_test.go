@@ -47,7 +47,15 @@ type recovered struct {
 	reads atomic.Int64
 }
 
+func (l *recovered) Pending() (consensus.SignedRecovery, bool) {
+	tail, _ := l.Tail(context.Background(), consensus.Fast)
+	return consensus.SignedRecovery{Recovery: consensus.Recovery{Epoch: 2, Count: l.count, Base: l.base}}, l.base > tail
+}
+
 func (l *recovered) Segments() []consensus.Segment {
+	if _, waits := l.Pending(); waits {
+		return l.Log.Segments()
+	}
 	first := l.Log.Segments()[0]
 	second := first
 	second.Epoch, second.Base, second.Recovery = 2, l.base, l.count
@@ -81,6 +89,7 @@ func TestPassedEntriesAfterARecovery(t *testing.T) {
 		"its entry at the base":        {"c-c--", 3, 1, consensus.ErrDiverged},
 		"its entry at the end":         {"c--c-", 3, 1, consensus.ErrDiverged},
 		"the recovery is repeated":     {"cc----", 6, 2, consensus.ErrDiverged},
+		"the repetition is pending":    {"cc----", 99, 2, consensus.ErrDiverged},
 		"its entry after the position": {"c---c", 3, 1, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
