@@ -281,6 +281,10 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 	if err != nil {
 		return err
 	}
+	drops, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
+	if err != nil {
+		return err
+	}
 	err = s.write(true, func(b *pebble.Batch) error {
 		errs := []error{
 			b.Set(key(keyApplied, c.Dead.Epoch), c.mark.encode(), nil),
@@ -289,7 +293,11 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 		if c.Cut < c.Held {
 			errs = append(errs, b.DeleteRange(key(keyEntry, c.Cut), keyEnd(keyEntry), nil), b.DeleteRange(key(keyPayload, c.Cut), keyEnd(keyPayload), nil),
 				b.DeleteRange(key(keyFile, c.Cut), keyEnd(keyFile), nil),
-				b.DeleteRange(key(keyRecord, c.Cut), keyEnd(keyRecord), nil), b.DeleteRange([]byte{keyDropped}, keyEnd(keyDropped), nil)) // the next entries at these LSNs have payloads
+				b.DeleteRange(key(keyRecord, c.Cut), keyEnd(keyRecord), nil))
+			for _, p := range drops { // the next entries from the cut on have payloads, but the earlier ones still lack them
+				upTo := min((&reader{b: p.value}).u64(), uint64(c.Cut-1))
+				errs = append(errs, b.Set(p.key, binary.BigEndian.AppendUint64(nil, upTo), nil))
+			}
 		}
 		if n := len(c.Segments); n > 0 {
 			for _, kind := range []byte{keySegment, keyApplied, keySealed, keyEngine} {
@@ -330,6 +338,7 @@ func (s *Store) adopt(r SignedRecovery, c cutback, data LSN) {
 		}
 		if c.Cut < c.Held {
 			s.mu.next, s.mu.data, s.mu.recent = c.Cut, data, recent{first: c.Cut}
+			s.mu.shed = min(s.mu.shed, c.Cut-1)
 		}
 	})
 	s.apply.seq = newSequencer(last, sequencerState{
