@@ -105,3 +105,12 @@ func TestRecoverSalvages(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []bool{false, true}, []bool{done.Salvaged, done.Pending}, "it has no raft log")
 }
+
+// TestHistoryAt: a snapshot at the last entry before a recovery is of this log, but one that lacks a
+// Seal or an earlier recovery is not.
+func TestHistoryAt(t *testing.T) {
+	chain := []consensus.Segment{{Base: 1}, {Base: 10}, {Base: 10, Recovery: 1}, {Base: 22, Recovery: 2}}
+	for lsn, want := range map[consensus.LSN]int{8: 1, 9: 2, 10: 3, 21: 3, 22: 4} {
+		require.Len(t, historyAt(chain, lsn), want, "lsn %d", lsn)
+	}
+}

@@ -201,11 +201,21 @@ func (n *Node) ofThisLog(ctx context.Context, file *snapshot.File) error {
 	if err != nil {
 		return err
 	}
-	chain := consensus.ChainAt(n.log.Segments(), file.LSN)
-	if digest != file.State.Digest() || len(chain) != len(file.State.Segments) || consensus.SameChain(chain, file.State.Segments) != nil {
+	ours, theirs := historyAt(n.log.Segments(), file.LSN), historyAt(file.State.Segments, file.LSN)
+	if digest != file.State.Digest() || len(ours) != len(theirs) || consensus.SameChain(ours, theirs) != nil {
 		return fmt.Errorf("%w: it is of another log at lsn %d", snapshot.ErrBad, file.LSN)
 	}
 	return nil
+}
+
+// historyAt returns the segments that the entries up to lsn determine. Unlike a Seal, a recovery is not
+// an entry, so one that begins right after lsn may be younger than a snapshot at lsn.
+func historyAt(chain []consensus.Segment, lsn consensus.LSN) []consensus.Segment {
+	chain = consensus.ChainAt(chain, lsn)
+	for len(chain) > 1 && chain[len(chain)-1].Recovery > 0 && chain[len(chain)-1].Base > lsn {
+		chain = chain[:len(chain)-1]
+	}
+	return chain
 }
 
 // restoringSuffix marks an application's directory until its state is complete.
