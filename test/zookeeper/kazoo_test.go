@@ -31,6 +31,7 @@ func TestKazoo(t *testing.T) {
 	python := testenv.Python(t, "mock", "objgraph", "pytest", "kazoo.tests")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
+			t.Parallel() // the suite waits most of its time
 			expected := exceptions(t, target)
 			ran := make(map[string]bool)
 			for test, result := range kazoo(t, python, start(t, target)) {
