@@ -275,7 +275,8 @@ const ofBoth = {
   async readTransactions(p) {
     for (const hash of [...p.hashes.slice(-4), word(1)]) {
       await p.view(placedOf, 'eth_getTransactionByHash', hash)
-      await p.view(receiptOf, 'eth_getTransactionReceipt', hash)
+      // Hardhat gives a failed creation no address.
+      await p.view((r) => receiptOf(p.hardhat && r?.status === '0x0' ? { ...r, contractAddress: null } : r), 'eth_getTransactionReceipt', hash)
     }
     await p.view((logs) => logs.map(logOf), 'eth_getLogs', { fromBlock: await p.number(), toBlock: 'latest', topics: [p.any([null, word(1)])] })
   },
