@@ -39,6 +39,8 @@ func TestCommon(t *testing.T) {
 	for name, target := range map[string]string{"etcd": shim, "ledgerd": process.Binary(t), "etcdctl": etcd.Program(t, "etcdctl"), "etcdutl": etcd.Program(t, "etcdutl")} {
 		require.NoError(t, os.Symlink(target, filepath.Join(dir, name)))
 	}
+	// etcd's tests pass no variables on to their servers.
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "base-port"), fmt.Append(nil, testenv.FreePorts(t, 7*testnet.PortsPerNode)), 0o600))
 	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3")
 	find.Dir = "programs"
 	source, err := find.Output()
@@ -47,7 +49,7 @@ func TestCommon(t *testing.T) {
 
 	cmd := exec.Command(tests, "-bin-dir", dir, "-test.v", "-test.timeout", "30m", "-test.skip", "^("+strings.Join(skipped, "|")+")$")
 	cmd.Dir = filepath.Join(string(source), "common") // its certificates are beside it
-	cmd.Env = append(os.Environ(), "E2E_TEST_MINIMAL=true", fmt.Sprint("BASE_PORT=", testenv.FreePorts(t, 7*testnet.PortsPerNode)))
+	cmd.Env = append(os.Environ(), "E2E_TEST_MINIMAL=true")
 	out, err := cmd.CombinedOutput()
 	tail := func(text []byte) []byte { return text[max(0, len(text)-20000):] }
 	for _, at := range ended.FindAllIndex(out, -1) {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # An etcd for etcd's own tests that is the ledgerd beside it: `dev` for one member, else a node of a
-# network that the first member makes. The networks follow each other on the ports from BASE_PORT on.
+# network that the first member makes. The networks follow each other on the ports that the file base-port names.
 set -eu
 ledgerd=$(dirname "$0")/ledgerd
 [[ ${1-} != --version ]] || { echo "etcd Version: 3.7.4"; exit; }
@@ -36,6 +36,6 @@ commas=${cluster//[^,]/}
 net=$(dirname "$data")/net-$(cksum <<<"$cluster" | cut -d' ' -f1)
 (
   flock 9
-  [[ -d $net ]] || "$ledgerd" testnet init --dir "$net" --nodes $((${#commas} + 1)) --base-port "$BASE_PORT" >/dev/null
+  [[ -d $net ]] || "$ledgerd" testnet init --dir "$net" --nodes $((${#commas} + 1)) --base-port "$(<"${0%/*}/base-port")" >/dev/null
 ) 9>"$net.lock"
 exec "$ledgerd" start --home "$net/node${flag[--name]##*-}"
