@@ -97,12 +97,10 @@ func NewDev(t testing.TB, flags ...string) *Cluster {
 func (c *Cluster) addNode(home, url string, args ...string) {
 	i := len(c.Nodes)
 	c.Nodes = append(c.Nodes, &Replica{Index: i, Name: fmt.Sprint("node", i), Home: home, HTTP: url, Args: args, cluster: c})
-	// PostgreSQL's programs outlive a killed node for a moment. Their new files would fail the removal
-	// of the test's folder.
-	c.T.Cleanup(func() {
+	c.T.Cleanup(func() { // the removal of the test's folder tries only once
 		servers, _ := filepath.Glob(filepath.Join(home, "data", "apps", "*", "state.server"))
 		for _, dir := range servers {
-			testenv.Retry(c.T, "remove "+dir, func() error { return os.RemoveAll(dir) })
+			removeAfterKill(c.T, dir)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -217,9 +218,31 @@ func TryStartOn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (
 	return n, err
 }
 
+// confineTemp gives `ledgerd dev` a TMPDIR that ends with the test, unless the test has chosen one. A
+// killed node cannot remove its temporary data, which take about 70 MB.
+func confineTemp(t testing.TB, cmd *exec.Cmd) {
+	t.Helper()
+	chosen := func(v string) bool { return strings.HasPrefix(v, "TMPDIR=") && v != "TMPDIR="+os.Getenv("TMPDIR") }
+	if !slices.Contains(cmd.Args, "dev") || slices.ContainsFunc(cmd.Env, chosen) {
+		return
+	}
+	dir, err := os.MkdirTemp("", "test-") // the name of t.TempDir can be too long for a socket in it
+	require.NoError(t, err)
+	t.Cleanup(func() { removeAfterKill(t, dir) })
+	cmd.Env = append(cmd.Environ(), "TMPDIR="+dir)
+}
+
+// removeAfterKill removes a folder of a killed node. PostgreSQL's programs outlive the node for a
+// moment, and may add files.
+func removeAfterKill(t testing.TB, dir string) {
+	t.Helper()
+	testenv.Retry(t, "remove "+dir, func() error { return os.RemoveAll(dir) })
+}
+
 // Spawn is TryStartOn without a first request. cmd.Stdout gets the output after the ready line.
 func Spawn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (*Node, error) {
 	t.Helper()
+	confineTemp(t, cmd)
 	later := cmp.Or(cmd.Stdout, io.Discard)
 	r, w := io.Pipe()
 	cmd.Stdout = w
