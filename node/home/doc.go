@@ -5,7 +5,8 @@
 //	H/node.key        ed25519 key that identifies the node           0600
 //	H/consensus.key   ed25519 key for its votes under CometBFT       0600
 //	H/data/log        store of the shared log
-//	H/data/apps       a folder NAME-LSN for each application, with VERSION and state
+//	H/data/apps       a folder NAME-LSN for each application, with VERSION and state, APPLYING
+//	                  (the entry at work) and, in a recovered network, RECOVERY (see docs/recovery.md)
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
 //	H/local           a folder NAME for each application, with files that belong to this node
