@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -106,11 +107,15 @@ func TestRecoverSalvages(t *testing.T) {
 	require.Equal(t, []bool{false, true}, []bool{done.Salvaged, done.Pending}, "it has no raft log")
 }
 
-// TestHistoryAt: a snapshot at the last entry before a recovery is of this log, but one that lacks a
-// Seal or an earlier recovery is not.
-func TestHistoryAt(t *testing.T) {
-	chain := []consensus.Segment{{Base: 1}, {Base: 10}, {Base: 10, Recovery: 1}, {Base: 22, Recovery: 2}}
-	for lsn, want := range map[consensus.LSN]int{8: 1, 9: 2, 10: 3, 21: 3, 22: 4} {
-		require.Len(t, historyAt(chain, lsn), want, "lsn %d", lsn)
+// TestSameHistory: a snapshot at the last entry before a recovery is of this log. One that lacks a Seal
+// or an earlier recovery is not, and neither is one that brings a segment, and so signers, of its own.
+func TestSameHistory(t *testing.T) {
+	chain := []consensus.Segment{{Epoch: 1, Base: 1}, {Epoch: 2, Base: 10}, {Epoch: 3, Base: 10, Recovery: 1}, {Epoch: 4, Base: 22, Recovery: 2}}
+	for lsn, lengths := range map[consensus.LSN][]int{8: {1}, 9: {2, 3}, 10: {3}, 21: {3, 4}, 22: {4}} {
+		for n := 1; n <= len(chain); n++ {
+			require.Equal(t, slices.Contains(lengths, n), sameHistory(chain, chain[:n], lsn), "%d segments at lsn %d", n, lsn)
+			forged := consensus.Segment{Epoch: consensus.Epoch(n + 1), Base: lsn + 1, Recovery: 3}
+			require.False(t, sameHistory(chain, append(chain[:n:n], forged), lsn), "%d segments and a forged one at lsn %d", n, lsn)
+		}
 	}
 }

@@ -175,6 +175,7 @@ func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) er
 		return err
 	}
 	defer file.Close()
+	file.State.Segments = historyAt(file.State.Segments, file.LSN) // a recovery after it may have been replaced
 	if err := n.ofThisLog(ctx, file); err != nil {
 		return err
 	}
@@ -201,11 +202,17 @@ func (n *Node) ofThisLog(ctx context.Context, file *snapshot.File) error {
 	if err != nil {
 		return err
 	}
-	ours, theirs := historyAt(n.log.Segments(), file.LSN), historyAt(file.State.Segments, file.LSN)
-	if digest != file.State.Digest() || len(ours) != len(theirs) || consensus.SameChain(ours, theirs) != nil {
+	if digest != file.State.Digest() || !sameHistory(n.log.Segments(), file.State.Segments, file.LSN) {
 		return fmt.Errorf("%w: it is of another log at lsn %d", snapshot.ErrBad, file.LSN)
 	}
 	return nil
+}
+
+// sameHistory reports whether claimed are the segments of chain at lsn. They may lack a recovery right
+// after lsn. They never have a segment that chain lacks, because prove trusts the members of the last.
+func sameHistory(chain, claimed []consensus.Segment, lsn consensus.LSN) bool {
+	chain = consensus.ChainAt(chain, lsn)
+	return len(claimed) >= len(historyAt(chain, lsn)) && len(claimed) <= len(chain) && consensus.SameChain(chain, claimed) == nil
 }
 
 // historyAt returns the segments that the entries up to lsn determine. Unlike a Seal, a recovery is not
