@@ -652,6 +652,12 @@ func (s *Store) checkEnd(head mark, trimmed LSN) error {
 // findData returns the LSN of the newest application entry before an LSN; 0 if there is none. The
 // search is short, because only few records of app `log` follow each other.
 func (s *Store) findData(before LSN) (LSN, error) {
+	return s.findLast(before, func(e Entry, _ bool) bool { return e.Record.App != AppLog })
+}
+
+// findLast returns the LSN of the newest entry before an LSN that matches; 0 if there is none. match
+// gets the results of decodeStored.
+func (s *Store) findLast(before LSN, match func(e Entry, apart bool) bool) (LSN, error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, LSN(0)), UpperBound: key(keyEntry, before)})
 	if err != nil {
 		return 0, err
@@ -666,11 +672,11 @@ func (s *Store) findData(before LSN) (LSN, error) {
 		if err != nil {
 			return 0, readError(LSN(n), err)
 		}
-		e, _, err := decodeStored(v)
+		e, apart, err := decodeStored(v)
 		if err != nil {
 			return 0, corrupt(LSN(n), "%v", err)
 		}
-		if e.Record.App != AppLog {
+		if match(e, apart) {
 			return LSN(n), nil
 		}
 	}

@@ -281,9 +281,11 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 	if err != nil {
 		return err
 	}
-	drops, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
-	if err != nil {
-		return err
+	var drops map[string]LSN
+	if c.Cut < c.Held {
+		if drops, err = s.droppedBefore(c.Cut); err != nil {
+			return err
+		}
 	}
 	err = s.write(true, func(b *pebble.Batch) error {
 		errs := []error{
@@ -294,9 +296,8 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 			errs = append(errs, b.DeleteRange(key(keyEntry, c.Cut), keyEnd(keyEntry), nil), b.DeleteRange(key(keyPayload, c.Cut), keyEnd(keyPayload), nil),
 				b.DeleteRange(key(keyFile, c.Cut), keyEnd(keyFile), nil),
 				b.DeleteRange(key(keyRecord, c.Cut), keyEnd(keyRecord), nil))
-			for _, p := range drops { // the next entries from the cut on have payloads, but the earlier ones still lack them
-				upTo := min((&reader{b: p.value}).u64(), uint64(c.Cut-1))
-				errs = append(errs, b.Set(p.key, binary.BigEndian.AppendUint64(nil, upTo), nil))
+			for app, upTo := range drops {
+				errs = append(errs, b.Set(dropKey(app), binary.BigEndian.AppendUint64(nil, uint64(upTo)), nil))
 			}
 		}
 		if n := len(c.Segments); n > 0 {
@@ -323,6 +324,29 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 	}
 	s.adopt(r, c, data)
 	return s.disown(files)
+}
+
+// droppedBefore returns, for each application that has dropped payloads, its last entry before a cut that
+// lacks its payload, or 0. The snapshot that allowed the drop may lie after the cut, so a repair must be
+// able to start as early as the log permits.
+func (s *Store) droppedBefore(cut LSN) (map[string]LSN, error) {
+	marks, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
+	if err != nil {
+		return nil, err
+	}
+	drops := make(map[string]LSN)
+	for _, p := range marks {
+		app, bound := string(p.key[1:]), min(LSN((&reader{b: p.value}).u64()), cut-1)
+		drops[app], err = s.findLast(bound+1, func(e Entry, apart bool) bool {
+			return e.Record.Dropped != nil && !apart && Names(e.Record.App, app)
+		})
+		if errors.Is(err, ErrCorrupt) { // an old, damaged entry must not prevent the recovery
+			drops[app] = bound
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return drops, nil
 }
 
 // adopt updates the state in memory after cutBack. data is the LSN of the newest application entry.
