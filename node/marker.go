@@ -7,7 +7,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"strconv"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
@@ -89,21 +88,4 @@ func (m *marker) close() error {
 		return nil
 	}
 	return m.file.Close()
-}
-
-// recoveryFile lies beside markerFile in networks that were recovered.
-const recoveryFile = "RECOVERY"
-
-// A recoveryNote is a view.RecoveryNote in a file with a decimal number. Its errors only make the next
-// start compare the state with the log again.
-type recoveryNote string
-
-func (path recoveryNote) Load() uint64 {
-	text, _ := os.ReadFile(string(path))
-	count, _ := strconv.ParseUint(string(text), 10, 64)
-	return count
-}
-
-func (path recoveryNote) Store(count uint64) {
-	_ = os.WriteFile(string(path), strconv.AppendUint(nil, count, 10), 0o600)
 }

@@ -237,3 +237,21 @@ func (n *Node) setAside(snapshots []string) error {
 	}
 	return nil
 }
+
+// recoveryFile lies in an application's folder in networks that were recovered.
+const recoveryFile = "RECOVERY"
+
+// A recoveryNote is a view.RecoveryNote in a file, in hexadecimal. Its errors only make the next start
+// compare the state with the log again.
+type recoveryNote string
+
+func (path recoveryNote) Load() (identity consensus.Digest) {
+	if text, err := os.ReadFile(string(path)); err != nil || identity.UnmarshalText(text) != nil {
+		return consensus.Digest{}
+	}
+	return identity
+}
+
+func (path recoveryNote) Store(identity consensus.Digest) {
+	_ = os.WriteFile(string(path), []byte(identity.String()), 0o600)
+}

@@ -51,11 +51,12 @@ func (p *Player) missesRecovery(chain []consensus.Segment) bool {
 	return p.timer.app != nil && p.recoveries.count.Load() < RecoveryAt(chain, p.name, math.MaxInt64)
 }
 
-// A RecoveryNote is kept with an application's state. It has the Count of the last recovery that the
-// state is known to agree with, or 0. Losing it costs only time.
+// A RecoveryNote is kept with an application's state. It has the Identity of the last recovered segment
+// that the state is known to agree with, or zero. Losing it costs only time. The Count would not do,
+// because two recoveries that were proposed from different survivors can have the same.
 type RecoveryNote interface {
-	Load() uint64
-	Store(count uint64)
+	Load() consensus.Digest
+	Store(identity consensus.Digest)
 }
 
 // checkPassed returns a consensus.ErrDiverged if the state has passed one of its own entries without
@@ -64,7 +65,7 @@ type RecoveryNote interface {
 func (p *Player) checkPassed(ctx context.Context, applied consensus.LSN) error {
 	last, note := lastRecovered(p.host.log), p.opts.Recoveries
 	// The application atomic has no anchor, because its whole state is a position.
-	if last.Recovery == 0 || note != nil && note.Load() == last.Recovery || p.name == consensus.AppAtomic {
+	if last.Recovery == 0 || note != nil && note.Load() == last.Identity || p.name == consensus.AppAtomic {
 		return nil
 	}
 	anchor, _ := p.app.Anchor()
@@ -88,7 +89,7 @@ func (p *Player) checkPassed(ctx context.Context, applied consensus.LSN) error {
 		from += consensus.LSN(len(entries))
 	}
 	if note != nil {
-		note.Store(last.Recovery)
+		note.Store(last.Identity)
 	}
 	return nil
 }

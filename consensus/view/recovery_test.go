@@ -58,7 +58,7 @@ func (l *recovered) Segments() []consensus.Segment {
 	}
 	first := l.Log.Segments()[0]
 	second := first
-	second.Epoch, second.Base, second.Recovery = 2, l.base, l.count
+	second.Epoch, second.Base, second.Recovery, second.Identity = 2, l.base, l.count, consensus.Digest{byte(l.base)}
 	return []consensus.Segment{first, second}
 }
 
@@ -100,7 +100,7 @@ func TestPassedEntriesAfterARecovery(t *testing.T) {
 			require.NoError(t, p.WaitApplied(testenv.Context(t), 4))
 			stop()
 
-			log, note := &recovered{Log: logOf(c.apps), base: c.base, count: c.count}, new(atomic.Uint64)
+			log, note := &recovered{Log: logOf(c.apps), base: c.base, count: c.count}, new(note)
 			check := func() error {
 				host, err := view.NewHost(log, view.Options{})
 				require.NoError(t, err)
@@ -115,13 +115,19 @@ func TestPassedEntriesAfterARecovery(t *testing.T) {
 				return p.Err()
 			}
 			require.ErrorIs(t, check(), cmp.Or(c.want, errApplied))
-			require.Equal(t, c.want == nil, note.Load() == c.count)
 			log.reads.Store(0)
 			require.ErrorIs(t, check(), cmp.Or(c.want, errApplied))
 			require.Equal(t, c.want == nil, log.reads.Load() == 0, "only a state that agrees is not compared again")
+			log.Log, log.base = logOf("cc---"), 2
+			require.ErrorIs(t, check(), consensus.ErrDiverged, "another recovery with the same count")
 		})
 	}
 }
+
+type note struct{ identity consensus.Digest }
+
+func (n *note) Load() consensus.Digest          { return n.identity }
+func (n *note) Store(identity consensus.Digest) { n.identity = identity }
 
 var errApplied = errors.New("the player has begun to apply")
 
