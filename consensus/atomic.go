@@ -48,8 +48,8 @@ func validApps(app string) error {
 	return nil
 }
 
-// lacks returns an application that the records of a Record.App need and the spec does not have, or "".
-func (s Spec) lacks(app string) string {
+// Lacks returns an application that the records of a Record.App need and the spec does not have, or "".
+func (s Spec) Lacks(app string) string {
 	if IsAtomic(app) && !s.Plays(AppAtomic) {
 		return AppAtomic
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
-	"slices"
 )
 
 // This file distinguishes a finished segment from a dead one, by the rules in "Recoveries of
@@ -17,8 +16,8 @@ type Begun struct {
 	bytes [ed25519.SignatureSize]byte
 }
 
-// signBegun signs the statement. The caller must know that the Base is committed.
-func signBegun(key ed25519.PrivateKey, seg Segment) Begun {
+// SignBegun signs the statement. The caller must know that the Base is committed.
+func SignBegun(key ed25519.PrivateKey, seg Segment) Begun {
 	return Begun{key: bytes.Clone(publicOf(key)), bytes: [ed25519.SignatureSize]byte(ed25519.Sign(key, seg.begunMessage()))}
 }
 
@@ -51,27 +50,4 @@ func (s Segment) HasBegun(statements []Begun) bool {
 		}
 	}
 	return len(signed) >= min(len(s.Spec.Members)-s.Spec.Majority()+1, s.Spec.fewestMembers())
-}
-
-// SignBegun returns this node's statement that a segment of its chain has begun. ErrUnwritten if
-// the node does not hold the segment's committed Base.
-func (s *Store) SignBegun(key ed25519.PrivateKey, epoch Epoch) (Begun, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if epoch < 1 || int(epoch) > len(s.mu.segments) || !s.mu.marks[epoch-1].started {
-		return Begun{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, ErrUnwritten)
-	}
-	return signBegun(key, s.mu.segments[epoch-1]), nil
-}
-
-// Begun returns the last epoch whose committed Base this node holds. It may be called after Close.
-func (s *Store) Begun() Epoch {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for i, m := range slices.Backward(s.mu.marks) {
-		if m.started {
-			return Epoch(i + 1)
-		}
-	}
-	panic("consensus: the first segment has begun")
 }

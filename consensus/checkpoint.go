@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// ErrCheckpoint: the log contradicts StoreOptions.Checkpoint or StoreOptions.Chain.
+// ErrCheckpoint: the log contradicts Options.Checkpoint or Options.Chain.
 var ErrCheckpoint = errors.New("not the chain of the checkpoint")
 
 // A Checkpoint is a hash of the chain of segments up to an epoch. It covers the members, the
@@ -69,9 +69,4 @@ func SameChain(a, b []Segment) error {
 		}
 	}
 	return nil
-}
-
-// expected returns an ErrCheckpoint if the chain contradicts Checkpoint or Chain.
-func (o *StoreOptions) expected(chain []Segment) error {
-	return errors.Join(o.Checkpoint.Verify(chain), SameChain(chain, o.Chain))
 }

@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // doc.go draws the formats. All integers are big endian. Decoding is strict: a value that decodes
@@ -15,19 +17,18 @@ const (
 	recordVersion  = 4
 	entryVersion   = 4
 	segmentVersion = 7
-	markVersion    = 2
 
 	recordIDBytes     = 16
-	recordKeyBytes    = len(RecordKey{})
 	recordHeaderBytes = 1 + 1 + recordIDBytes + 8 + 8 + 1 // version, app length, id, NotAfter, Recovery, flags
 	authorBytes       = 8 + ed25519.SignatureSize         // follow the flags if the record has an author
 	originBytes       = ed25519.PublicKeySize
 )
 
 // EntryHeaderBytes is by how much an encoded entry is longer than its record.
-const EntryHeaderBytes = entryFlags + 1 + sha256.Size
+const EntryHeaderBytes = EntryFlagsOffset + 1 + sha256.Size
 
-const entryFlags = 1 + 8 + 8 + 8 // offset of the flags in an encoded entry
+// EntryFlagsOffset is the position of the flags in an encoded entry.
+const EntryFlagsOffset = 1 + 8 + 8 + 8
 
 // Size returns the length of the encoded record.
 func (r Record) Size() int {
@@ -68,20 +69,8 @@ func (r Record) payloadHash() [sha256.Size]byte {
 	return sha256.Sum256(r.Payload)
 }
 
-// A hashed record has the hashes that the log needs of it, so that nobody reads the payload again.
-type hashed struct {
-	Record
-	key  RecordKey
-	bare Record // with the hash of its payload instead of the payload; its digests are the same
-}
-
-func hashRecord(r Record, known *hashCache) hashed {
-	bare := known.bare(r)
-	return hashed{r, bare.Key(), bare}
-}
-
-// bare returns r with the hash of its payload instead of the payload.
-func (r Record) bare() Record {
+// Bare returns r with the hash of its payload instead of the payload.
+func (r Record) Bare() Record {
 	r.Payload, r.Dropped = nil, new(r.payloadHash())
 	return r
 }
@@ -122,27 +111,27 @@ func decodeRecord(b []byte) (Record, error) {
 	if len(b) < recordHeaderBytes+app {
 		return Record{}, fmt.Errorf("%w: record of %d bytes with an app name of %d", ErrInvalid, len(b), app)
 	}
-	in := reader{b: b[2+app:]}
+	in := wire.Reader{Rest: b[2+app:]}
 	r := Record{
 		App:      string(b[2 : 2+app]),
-		ID:       RecordID{Session: in.u64(), Seq: in.u64()},
-		NotAfter: LSN(in.u64()),
-		Recovery: in.u64(),
+		ID:       RecordID{Session: in.Uint64(), Seq: in.Uint64()},
+		NotAfter: LSN(in.Uint64()),
+		Recovery: in.Uint64(),
 	}
-	flags := in.u8()
+	flags := in.Uint8()
 	if flags&flagSigned != 0 {
-		r.Author, r.Signature = in.u64(), in.take(ed25519.SignatureSize)
+		r.Author, r.Signature = in.Uint64(), in.Take(ed25519.SignatureSize)
 	}
 	if flags&flagForwarded != 0 {
-		r.Origin = in.take(originBytes)
+		r.Origin = in.Take(originBytes)
 	}
 	if flags > flagSigned|flagForwarded || flags&flagSigned != 0 && r.Author == 0 {
-		in.fail("record with the flags %x and author %d", flags, r.Author)
+		in.Fail("record with the flags %x and author %d", flags, r.Author)
 	}
-	if in.err != nil {
-		return Record{}, in.err
+	if in.Err != nil {
+		return Record{}, in.Err
 	}
-	r.Payload = in.b[:len(in.b):len(in.b)]
+	r.Payload = in.Rest[:len(in.Rest):len(in.Rest)]
 	return r, nil
 }
 
@@ -156,7 +145,7 @@ const keyTag = "ledgerd/record/4\x00"
 // has the same key through every member.
 func (r Record) Key() RecordKey {
 	hash := r.hash()
-	return RecordKey(hash[:recordKeyBytes])
+	return RecordKey(hash[:len(RecordKey{})])
 }
 
 // SameKey reports whether two records have the same key. It compares whole payloads instead of
@@ -194,11 +183,10 @@ func appendRecordID(dst []byte, r Record) []byte {
 	return binary.BigEndian.AppendUint64(dst, r.Recovery)
 }
 
-// Flags of an entry.
+// Flags of an entry. Package store uses the next bit for its own form of an entry.
 const (
 	flagMore    = 1 << iota // Entry.More
 	flagDropped             // the record has the hash of its payload instead of the payload
-	flagApart               // only in the store: the payload is under a key of its own
 )
 
 // AppendEntry appends the encoding of e to dst. The store uses this form, and so do nodes that send
@@ -226,27 +214,27 @@ func DecodeEntry(b []byte) (Entry, error) {
 	if b[0] != entryVersion {
 		return Entry{}, fmt.Errorf("%w: entry of version %d, want %d", ErrInvalid, b[0], entryVersion)
 	}
-	if b[entryFlags] > flagMore|flagDropped {
-		return Entry{}, fmt.Errorf("%w: entry with the flags %x", ErrInvalid, b[entryFlags])
+	if b[EntryFlagsOffset] > flagMore|flagDropped {
+		return Entry{}, fmt.Errorf("%w: entry with the flags %x", ErrInvalid, b[EntryFlagsOffset])
 	}
 	e := Entry{
 		LSN:       LSN(binary.BigEndian.Uint64(b[1:])),
 		Epoch:     Epoch(binary.BigEndian.Uint64(b[9:])),
 		UnixMilli: binary.BigEndian.Uint64(b[17:]),
-		More:      b[entryFlags]&flagMore != 0,
-		Digest:    Digest(b[entryFlags+1 : EntryHeaderBytes]),
+		More:      b[EntryFlagsOffset]&flagMore != 0,
+		Digest:    Digest(b[EntryFlagsOffset+1 : EntryHeaderBytes]),
 	}
 	var err error
 	if e.Record, err = decodeRecord(b[EntryHeaderBytes:]); err != nil {
 		return Entry{}, fmt.Errorf("entry: %w", err)
 	}
-	if r := &e.Record; b[entryFlags]&flagDropped != 0 {
+	if r := &e.Record; b[EntryFlagsOffset]&flagDropped != 0 {
 		if len(r.Payload) != sha256.Size {
 			return Entry{}, fmt.Errorf("%w: entry with a payload's hash of %d bytes", ErrInvalid, len(r.Payload))
 		}
 		r.Dropped, r.Payload = (*[sha256.Size]byte)(r.Payload), nil
 	}
-	if err := e.Record.validateStored(); err != nil {
+	if err := e.Record.ValidateStored(); err != nil {
 		return Entry{}, fmt.Errorf("entry: %w", err)
 	}
 	return e, nil
@@ -286,101 +274,7 @@ func NextDigest(prev Digest, e Entry) Digest {
 // Verify checks e.Digest, given the digest of the log before e. The error is a CorruptError.
 func (e Entry) Verify(prev Digest) error {
 	if want := NextDigest(prev, e); want != e.Digest {
-		return corrupt(e.LSN, "digest is %v, computed %v", e.Digest, want)
+		return Corrupt(e.LSN, "digest is %v, computed %v", e.Digest, want)
 	}
 	return nil
-}
-
-// writer and reader encode and decode fields. A field of variable length is preceded by its length
-// in four bytes.
-
-type writer struct{ b []byte }
-
-func (w *writer) u8(v byte)      { w.b = append(w.b, v) }
-func (w *writer) u32(v uint32)   { w.b = binary.BigEndian.AppendUint32(w.b, v) }
-func (w *writer) u64(v uint64)   { w.b = binary.BigEndian.AppendUint64(w.b, v) }
-func (w *writer) fixed(v []byte) { w.b = append(w.b, v...) }
-func (w *writer) bytes(v []byte) { w.u32(uint32(len(v))); w.b = append(w.b, v...) }
-func (w *writer) str(v string)   { w.u32(uint32(len(v))); w.b = append(w.b, v...) }
-
-// A reader keeps its first error and returns zeros from then on, so that decoders need no error
-// checks between fields.
-type reader struct {
-	b   []byte
-	err error
-}
-
-func (r *reader) fail(format string, args ...any) {
-	if r.err == nil {
-		r.err = fmt.Errorf("%w: "+format, append([]any{ErrInvalid}, args...)...)
-	}
-	r.b = nil
-}
-
-// version reads the first byte of a format. Another version than own is an ErrVersion too.
-func (r *reader) version(own byte) {
-	if err := CheckVersion("its format", uint32(r.u8()), uint32(own)); err != nil {
-		r.fail("%w", err)
-	}
-}
-
-func (r *reader) take(n int) []byte {
-	if r.err != nil || n > len(r.b) {
-		r.fail("%d bytes wanted, %d left", n, len(r.b))
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) u8() byte {
-	if v := r.take(1); v != nil {
-		return v[0]
-	}
-	return 0
-}
-
-func (r *reader) u32() uint32 {
-	if v := r.take(4); v != nil {
-		return binary.BigEndian.Uint32(v)
-	}
-	return 0
-}
-
-func (r *reader) u64() uint64 {
-	if v := r.take(8); v != nil {
-		return binary.BigEndian.Uint64(v)
-	}
-	return 0
-}
-
-func (r *reader) digest() (d Digest) {
-	copy(d[:], r.take(len(d)))
-	return d
-}
-
-// count reads the number of elements that follow, each of at least min bytes. It fails if fewer
-// bytes are left, so that a wrong count cannot make the decoder allocate.
-func (r *reader) count(min int) int {
-	n := r.u32()
-	if uint64(n)*uint64(min) > uint64(len(r.b)) {
-		r.fail("%d elements of at least %d bytes in %d bytes", n, min, len(r.b))
-		return 0
-	}
-	return int(n)
-}
-
-func (r *reader) bytes() []byte { return r.take(int(r.u32())) }
-func (r *reader) str() string   { return string(r.bytes()) }
-
-// owned returns a copy of bytes; nil if there are none.
-func (r *reader) owned() []byte { return append([]byte(nil), r.bytes()...) }
-
-// end returns the first error. Bytes left over are an error too.
-func (r *reader) end() error {
-	if r.err == nil && len(r.b) > 0 {
-		r.fail("%d bytes left over", len(r.b))
-	}
-	return r.err
 }

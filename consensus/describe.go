@@ -12,7 +12,7 @@ func Describe(seg Segment, r Record) string {
 			return err.Error()
 		}
 		return fmt.Sprintf("seal: epoch %d with engine %s follows", s.Request.Epoch, s.Request.Spec.Engine)
-	case isClaim(r):
+	case IsClaim(r):
 		c, err := decodeClaim(r.Payload)
 		if err != nil {
 			return err.Error()

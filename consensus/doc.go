@@ -1,7 +1,11 @@
 // Package consensus defines the shared log: one sequence of records that all nodes of a network
-// agree on, whichever consensus engine orders them. It has everything that an engine needs:
-// records, segments, the Store, and the Loglet interface. Package virtual joins the segments to one
-// log.
+// agree on, whichever consensus engine orders them. This package is the model: records, entries,
+// segments, and the rules and formats that all nodes share. It does no I/O. The packages below it
+// have the rest:
+//
+//	store     one node's copy of the log on disk, and the Replica through which an engine writes it
+//	engine    the contract of a consensus engine: all that an engine implements and is given
+//	virtual   the running log, which joins the segments and switches between their engines
 //
 // # Model
 //
@@ -32,7 +36,7 @@
 //	     ▼
 //	  Read, Follow     every entry verified against its predecessor's digest
 //
-// An engine supplies the first step and hands batches of ordered items to a Replica, which does the
+// An engine supplies the first step and hands batches of ordered items to a store.Replica, which does the
 // rest. Package local is the smallest example. Package logtest tests what every engine must do.
 //
 // # Words
@@ -75,7 +79,7 @@
 //  9. The trim point never moves back. A trim keeps the keys of the last W entries, so it does not
 //     change which records are duplicates.
 //  10. After a failed write or fsync, this process writes and acknowledges nothing more. A write
-//     that takes longer than StoreOptions.MaxWrite has failed.
+//     that takes longer than Options.MaxWrite has failed.
 //  11. Only a Recovery cuts entries off the end of a node's log. It does so on a stopped node, and
 //     keeps the entries in a file. A running node never cuts its log.
 //
@@ -138,7 +142,7 @@
 //	                    Quorums are. It takes no more Confirmations to let a node join than members
 //	                    must be up for a write.
 //
-// EngineKind.Terms puts the first answer into words.
+// Kind.Terms puts the first answer into words.
 //
 // # Groups
 //
@@ -230,8 +234,8 @@
 //
 // A new node, or a node that was away for long, learns the chain from other nodes. The chain's
 // signatures prove little, because former members and administrators can sign another chain.
-// StoreOptions.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
-// trusts (weak subjectivity, as in Ethereum's proof of stake). StoreOptions.Chain holds the
+// Options.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
+// trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Chain holds the
 // segments that the node knows from elsewhere. A store rejects a segment that contradicts either.
 //
 //	checkpoint(0) = 32 zero bytes
@@ -370,84 +374,4 @@
 //	            The id is made in the same way of the SHA-256 of the payload.
 //	  signed    "ledgerd/claim/1" 0x00 | epoch identity 32 | member | lsn | head
 //	            (ed25519, the member's node key)
-//
-// # Store
-//
-// One pebble instance holds the whole log, except for large payloads. A key is one byte, followed by
-// an eight-byte number for the kinds that have one:
-//
-//	'f'            version = 10 | network id 32 | W 8
-//	's' epoch      segment
-//	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
-//	               | flags 1: 1 sealed, 2 started, 4 observed
-//	'e' lsn        entry
-//	'j' lsn        payload, if it has at least 1 KiB; the entry then has its hash and the flag 4
-//	'l' lsn        instead of 'j', if the payload has at least 128 KiB: the number of its file 8
-//	'h' number     hold on a file: number 8 | SHA-256 of the content 32 | key of an engine's value
-//	'i' lsn        record key 16 | digest 32
-//	               kept for the last W entries and for all that are not trimmed
-//	't'            lsn 8 | digest 32: the trim point; absent if nothing was trimmed
-//	'p' name       lsn 8: up to here the payloads of this application were dropped
-//	'w' lsn        bytes 8 | name: the size of this application's payloads since its last such key
-//	'r'            signed recovery that ends the last segment at an LSN which this node has not
-//	               reached yet; absent if there is none
-//	'd'            name of this disk 16
-//	               | state 1: 1 new, 2 admitted, 3 known to all members, 4 refused
-//	'k' member     name of the disk 16 with which that member takes part in the first segment
-//	'v'            epoch 8: the first in which this disk may begin to vote (Vouch); absent if none
-//	'z' epoch      the segment's end
-//	'x' epoch ...  what the engine of that epoch stores (EngineArea); each engine draws its own
-//
-// The record keys are apart from the entries so that the dedup window is loaded without reading
-// payloads. Large payloads are apart so that an application that plays the log alone reads only its
-// own. The digests lie with them so that a read can begin anywhere.
-//
-// Beside pebble's files lies one of ours, `synced`. See "The end of the write-ahead log".
-//
-//	version = 1 | next lsn 8 | digest before it 32 | CRC-32C of these 4
-//
-// # Payload files
-//
-// Pebble would copy and write a large payload several times. So such a payload is the file
-// payloads/NUMBER, without a header (docs/adr/027-large-records.md). The entry's digest finds rot in
-// it. An engine with a log of its own writes the file (EngineBatch.Refer), and the entry takes it over.
-//
-//	engine's write   file, folder synced ─► batch: value with a reference, hold 'h'
-//	Apply            the same file, or a new one ─► batch: entry, 'l'
-//	sweep            the value has lost the reference ─► the hold is deleted
-//	Trim, DropPayloads, Recover ─► 'l' is deleted
-//	neither is left  the store is synced ─► the file is removed
-//
-// So after any crash, each stored number has its file. OpenStore refuses a log that lacks a file, and
-// removes the files without a stored number. A file belongs to one entry at most.
-//
-// # Log state
-//
-// A LogState replaces the entries up to an LSN: in a node's snapshot, and on a node that joins from
-// a snapshot. A store that is restored from it has its trim point at that LSN and continues like
-// the original: the same records are duplicates, and new ones get the same LSNs, times and digests.
-// A store that is restored for a lagging node also takes over that node's promises (RejoinStore).
-//
-//	version = 5 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
-//	| segments: list of segment bytes, up to the one that lsn+1 falls into
-//	| their ends: list of end bytes, one fewer
-//	| list of (record key 16, digest 32), of the last min(W, lsn) entries, ascending
-//
-// The chain in it is verified from the genesis on, by the administrators' signatures. The digests
-// are as trustworthy as their source: see LogState.Verify.
-//
-// # The end of the write-ahead log
-//
-// After a crash, the last write-ahead log may end in the middle of a batch. That batch was not
-// acknowledged, and is dropped. Synced data that has rotted must not be taken for such a torn
-// write. Pebble tells the two apart by the synced offsets in later chunks, but it looks for them
-// only from the next block of 32 KiB on. So it drops everything after a damaged place in the last
-// block. The store therefore keeps a SyncMarker: a file that says how far the log was
-// synced. It is overwritten after each synced commit and never synced itself. If the log ends
-// before the marker, the error is ErrCorrupt and names the first missing LSN.
-//
-// One gap remains. After a power failure the marker is as old as the kernel's last write-back
-// (half a minute, by Linux's defaults). Rot in the last block goes unnoticed if the data is younger
-// than that. With several members, the others still have the entries. A clean Close leaves no such
-// gap, because it moves everything into tables, whose blocks have checksums.
 package consensus

@@ -3,6 +3,8 @@ package consensus
 import (
 	"errors"
 	"fmt"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // Errors that callers must tell apart, with errors.Is. They are returned wrapped in their context.
@@ -10,10 +12,6 @@ var (
 	// ErrSealed: the loglet accepts no more appends, and the call's record is not in it.
 	// virtual.Log continues in the next segment, so its callers never see this error.
 	ErrSealed = errors.New("sealed")
-
-	// errNoBase: the engine ordered the record before the segment's Base, so this copy is void on
-	// every replica. virtual.Log appends the record again.
-	errNoBase = errors.New("ordered before the segment's Base")
 
 	// ErrRefused: the other nodes refuse a request because this node has no right to it. A former
 	// member may read but not append, unless it is on their lists of observers. A banned node may
@@ -40,9 +38,9 @@ var (
 	// ErrTooLarge: the encoded record is larger than MaxRecordBytes. It was not appended.
 	ErrTooLarge = errors.New("record too large")
 
-	// ErrInvalid: an argument is invalid: a malformed record, a Seal that validSeal refuses, a
+	// ErrInvalid: an argument is invalid: a malformed record, a Seal that ValidSeal refuses, a
 	// range that ends before it starts. The call's record is not in the log.
-	ErrInvalid = errors.New("invalid")
+	ErrInvalid = wire.ErrInvalid
 
 	// ErrClosed: the log, or the node's copy of it, was closed. If the call's record may be in the
 	// log, the error is also an ErrUnknownFate.
@@ -103,20 +101,11 @@ var (
 
 	// ErrVersion: stored data, a snapshot, a segment or a peer has another version than this
 	// program. Nothing was changed. CheckVersion returns it.
-	ErrVersion = errors.New("other version")
+	ErrVersion = wire.ErrVersion
 
 	// ErrLocked: another process (or another log in this one) has the directory open.
 	ErrLocked = errors.New("locked by another process")
 )
-
-// CheckVersion returns an ErrVersion that names both versions, unless they are equal. what names the
-// thing that has the version found, such as "the format of the log in data/log".
-func CheckVersion(what string, found, own uint32) error {
-	if found == own {
-		return nil
-	}
-	return fmt.Errorf("%w: %s has version %d, and this program has version %d", ErrVersion, what, found, own)
-}
 
 // A DuplicateError says that an earlier segment already holds the record, at LSN. A loglet returns
 // it because it has no offset for such a record. virtual.Log returns the LSN instead.
@@ -134,6 +123,13 @@ func (e *CorruptError) Error() string        { return fmt.Sprintf("lsn %d: corru
 func (e *CorruptError) Unwrap() error        { return e.Cause }
 func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }
 
-func corrupt(lsn LSN, format string, args ...any) error {
+// Corrupt returns a CorruptError at an LSN, with a formatted cause.
+func Corrupt(lsn LSN, format string, args ...any) error {
 	return &CorruptError{LSN: lsn, Cause: fmt.Errorf(format, args...)}
+}
+
+// CheckVersion returns an ErrVersion that names both versions, unless they are equal. what names the
+// thing that has the version found, such as "the format of the log in data/log".
+func CheckVersion(what string, found, own uint32) error {
+	return wire.CheckVersion(what, found, own)
 }

@@ -1,6 +1,10 @@
 package consensus
 
-import "fmt"
+import (
+	"fmt"
+
+	"ledgerd/consensus/internal/wire"
+)
 
 // A Prepare asks a member of the next segment to prepare for it, and to confirm this with a Ready.
 // The signatures prove that the administrators want the segment. At is the LSN at which all next
@@ -15,21 +19,21 @@ const prepareVersion = 4
 
 // Encode returns the form that is sent to other nodes.
 func (p Prepare) Encode() []byte {
-	w := &writer{b: []byte{prepareVersion}}
-	w.bytes(p.Request.Encode())
+	w := &wire.Writer{Buf: []byte{prepareVersion}}
+	w.Bytes(p.Request.Encode())
 	encodeSignatures(w, p.Signatures)
-	w.u64(uint64(p.At))
-	return w.b
+	w.Uint64(uint64(p.At))
+	return w.Buf
 }
 
 // DecodePrepare is the strict inverse of Encode. It does not check the signatures. The error is
 // ErrInvalid.
 func DecodePrepare(b []byte) (Prepare, error) {
-	r := &reader{b: b}
-	r.version(prepareVersion)
-	raw := r.bytes()
-	p := Prepare{Signatures: decodeSignatures(r), At: LSN(r.u64())}
-	err := r.end()
+	r := &wire.Reader{Rest: b}
+	r.Version(prepareVersion)
+	raw := r.Bytes()
+	p := Prepare{Signatures: decodeSignatures(r), At: LSN(r.Uint64())}
+	err := r.End()
 	if err == nil {
 		p.Request, err = DecodeRequest(raw)
 	}

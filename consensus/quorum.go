@@ -15,7 +15,7 @@ import (
 
 // Quorums say which sets of a segment's nodes may write, and which may elect a leader (Flexible
 // Paxos, Howard et al., OPODIS '16). The engine derives them from its parameters
-// (EngineKind.Quorums). They are part of the spec, because the validity of a Seal depends on them.
+// (Kind.Quorums). They are part of the spec, because the validity of a Seal depends on them.
 //
 // The zero value stands for the fault model's quorum of the members: a majority with CrashFaults,
 // more than two thirds with ByzantineFaults.

@@ -5,6 +5,8 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // A Recovery ends a dead segment and begins the next one. A segment is dead if it can never order a
@@ -50,34 +52,34 @@ func Recoverable(chain []Segment) []Segment {
 
 // Encode returns the canonical encoding of the recovery.
 func (r Recovery) Encode() []byte {
-	w := &writer{b: []byte{recoveryVersion}}
-	w.fixed(r.NetworkID[:])
-	w.u64(uint64(r.Epoch))
-	w.u64(r.Count)
-	w.u64(uint64(r.Base))
-	w.fixed(r.Digest[:])
-	w.u64(r.UnixMilli)
-	w.fixed(r.Before[:])
+	w := &wire.Writer{Buf: []byte{recoveryVersion}}
+	w.Fixed(r.NetworkID[:])
+	w.Uint64(uint64(r.Epoch))
+	w.Uint64(r.Count)
+	w.Uint64(uint64(r.Base))
+	w.Fixed(r.Digest[:])
+	w.Uint64(r.UnixMilli)
+	w.Fixed(r.Before[:])
 	r.Spec.encode(w)
-	return w.b
+	return w.Buf
 }
 
 // DecodeRecovery is strict: what it accepts is canonical and has a valid spec. The error is
 // ErrInvalid.
 func DecodeRecovery(b []byte) (Recovery, error) {
-	r := &reader{b: b}
-	r.version(recoveryVersion)
+	r := &wire.Reader{Rest: b}
+	r.Version(recoveryVersion)
 	c := Recovery{
-		NetworkID: NetworkID(r.digest()),
-		Epoch:     Epoch(r.u64()),
-		Count:     r.u64(),
-		Base:      LSN(r.u64()),
-		Digest:    r.digest(),
-		UnixMilli: r.u64(),
-		Before:    r.digest(),
+		NetworkID: NetworkID(r.Digest()),
+		Epoch:     Epoch(r.Uint64()),
+		Count:     r.Uint64(),
+		Base:      LSN(r.Uint64()),
+		Digest:    r.Digest(),
+		UnixMilli: r.Uint64(),
+		Before:    r.Digest(),
 	}
 	c.Spec = decodeSpec(r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Recovery{}, fmt.Errorf("recovery: %w", err)
 	}
 	return c, nil
@@ -124,19 +126,19 @@ type SignedRecovery struct {
 
 // Encode returns the form that is stored and sent to other nodes. It sorts the signatures.
 func (s SignedRecovery) Encode() []byte {
-	w := &writer{}
-	w.bytes(s.Recovery.Encode())
+	w := &wire.Writer{}
+	w.Bytes(s.Recovery.Encode())
 	encodeSignatures(w, s.Signatures)
-	return w.b
+	return w.Buf
 }
 
 // DecodeSignedRecovery is the strict inverse of Encode. It does not check the signatures: see
 // Authorised. The error is ErrInvalid.
 func DecodeSignedRecovery(b []byte) (SignedRecovery, error) {
-	r := &reader{b: b}
-	raw := r.owned()
+	r := &wire.Reader{Rest: b}
+	raw := r.Owned()
 	s := SignedRecovery{Signatures: decodeSignatures(r)}
-	err := r.end()
+	err := r.End()
 	if err == nil {
 		s.Recovery, err = DecodeRecovery(raw)
 	}
@@ -168,9 +170,9 @@ func (r Recovery) Follows(dead Segment) error {
 	return nil
 }
 
-// authorised returns an ErrInvalid, with the reason, unless s recovers the segment dead and enough
+// Authorised returns an ErrInvalid, with the reason, unless s recovers the segment dead and enough
 // administrators of dead signed it. It does not compare the recovered log with a node's.
-func (s SignedRecovery) authorised(dead Segment) error {
+func (s SignedRecovery) Authorised(dead Segment) error {
 	if err := s.Follows(dead); err != nil {
 		return err
 	}
@@ -180,9 +182,9 @@ func (s SignedRecovery) authorised(dead Segment) error {
 	return nil
 }
 
-// continues returns an ErrDiverged unless a node's log has the recovery's digest and time before
+// Continues returns an ErrDiverged unless a node's log has the recovery's digest and time before
 // Base.
-func (r Recovery) continues(digest Digest, unixMilli uint64) error {
+func (r Recovery) Continues(digest Digest, unixMilli uint64) error {
 	if digest != r.Digest || unixMilli != r.UnixMilli {
 		return fmt.Errorf("%w: epoch %d was recovered with digest %v at lsn %d and time %d, this node's log has %v and %d",
 			ErrDiverged, r.Epoch-1, r.Digest, r.Base-1, r.UnixMilli, digest, unixMilli)

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // A Request asks for the next segment of a chain. Administrators sign it. NotAfter and Expires keep
@@ -29,34 +31,34 @@ const requestVersion = 8
 
 // Encode returns the canonical encoding of the request.
 func (q Request) Encode() []byte {
-	w := &writer{b: []byte{requestVersion}}
-	w.fixed(q.NetworkID[:])
-	w.u64(uint64(q.Epoch))
-	w.u64(uint64(q.NotAfter))
-	w.u64(q.Expires)
-	w.fixed(q.Before[:])
+	w := &wire.Writer{Buf: []byte{requestVersion}}
+	w.Fixed(q.NetworkID[:])
+	w.Uint64(uint64(q.Epoch))
+	w.Uint64(uint64(q.NotAfter))
+	w.Uint64(q.Expires)
+	w.Fixed(q.Before[:])
 	q.Spec.encode(w)
-	return w.b
+	return w.Buf
 }
 
 // DecodeRequest is strict: what it accepts is canonical and has a valid spec. The error is
 // ErrInvalid.
 func DecodeRequest(b []byte) (Request, error) {
-	r := &reader{b: b}
+	r := &wire.Reader{Rest: b}
 	q := decodeRequest(r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Request{}, fmt.Errorf("request: %w", err)
 	}
 	return q, nil
 }
 
-func decodeRequest(r *reader) (q Request) {
-	r.version(requestVersion)
-	q.NetworkID = NetworkID(r.digest())
-	q.Epoch = Epoch(r.u64())
-	q.NotAfter = LSN(r.u64())
-	q.Expires = r.u64()
-	q.Before = r.digest()
+func decodeRequest(r *wire.Reader) (q Request) {
+	r.Version(requestVersion)
+	q.NetworkID = NetworkID(r.Digest())
+	q.Epoch = Epoch(r.Uint64())
+	q.NotAfter = LSN(r.Uint64())
+	q.Expires = r.Uint64()
+	q.Before = r.Digest()
 	q.Spec = decodeSpec(r)
 	return q
 }
@@ -169,12 +171,12 @@ func isAdmin(s Spec, key ed25519.PublicKey) bool {
 // EpochIdentity identifies an epoch to its engine, even before the base is known. It serves as
 // Raft's cluster id, CometBFT's chain id, and the key of a signer's state.
 func EpochIdentity(network NetworkID, epoch Epoch, request Digest, recovery uint64) Digest {
-	w := &writer{b: []byte(identityHashTag)}
-	w.fixed(network[:])
-	w.u64(uint64(epoch))
-	w.fixed(request[:])
-	w.u64(recovery)
-	return sha256.Sum256(w.b)
+	w := &wire.Writer{Buf: []byte(identityHashTag)}
+	w.Fixed(network[:])
+	w.Uint64(uint64(epoch))
+	w.Fixed(request[:])
+	w.Uint64(recovery)
+	return sha256.Sum256(w.Buf)
 }
 
 // A Signature is an administrator's, over a request or a recovery.
@@ -183,23 +185,23 @@ type Signature struct {
 	Bytes [ed25519.SignatureSize]byte
 }
 
-func encodeSignatures(w *writer, signatures []Signature) {
+func encodeSignatures(w *wire.Writer, signatures []Signature) {
 	sorted := slices.Clone(signatures)
 	slices.SortFunc(sorted, func(a, b Signature) int { return bytes.Compare(a.Key, b.Key) })
-	w.u32(uint32(len(sorted)))
+	w.Uint32(uint32(len(sorted)))
 	for _, sig := range sorted {
-		w.fixed(sig.Key)
-		w.fixed(sig.Bytes[:])
+		w.Fixed(sig.Key)
+		w.Fixed(sig.Bytes[:])
 	}
 }
 
 // decodeSignatures requires ascending keys, so each key occurs once.
-func decodeSignatures(r *reader) (signatures []Signature) {
-	for range r.count(ed25519.PublicKeySize + ed25519.SignatureSize) {
-		sig := Signature{Key: bytes.Clone(r.take(ed25519.PublicKeySize))}
-		copy(sig.Bytes[:], r.take(ed25519.SignatureSize))
+func decodeSignatures(r *wire.Reader) (signatures []Signature) {
+	for range r.Count(ed25519.PublicKeySize + ed25519.SignatureSize) {
+		sig := Signature{Key: bytes.Clone(r.Take(ed25519.PublicKeySize))}
+		copy(sig.Bytes[:], r.Take(ed25519.SignatureSize))
 		if n := len(signatures); n > 0 && bytes.Compare(signatures[n-1].Key, sig.Key) >= 0 {
-			r.fail("signatures out of order")
+			r.Fail("signatures out of order")
 		}
 		signatures = append(signatures, sig)
 	}

@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // First byte of the payload of a record of app `log`.
@@ -82,35 +84,35 @@ func (r Ready) Agrees(other Ready) bool {
 
 // Encode returns the form that is sent to other nodes.
 func (r Ready) Encode() []byte {
-	w := &writer{}
+	w := &wire.Writer{}
 	r.encode(w)
-	return w.b
+	return w.Buf
 }
 
-func (r Ready) encode(w *writer) {
-	w.fixed(r.Key)
-	w.u64(uint64(r.At))
-	w.fixed(r.Digest[:])
-	w.fixed(r.Head[:])
-	w.fixed(r.Reach[:])
-	w.fixed(r.Bytes[:])
+func (r Ready) encode(w *wire.Writer) {
+	w.Fixed(r.Key)
+	w.Uint64(uint64(r.At))
+	w.Fixed(r.Digest[:])
+	w.Fixed(r.Head[:])
+	w.Fixed(r.Reach[:])
+	w.Fixed(r.Bytes[:])
 }
 
 // DecodeReady is the strict inverse of Encode. It does not check the signature. The error is
 // ErrInvalid.
 func DecodeReady(b []byte) (Ready, error) {
-	r := &reader{b: b}
+	r := &wire.Reader{Rest: b}
 	s := decodeReady(r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Ready{}, fmt.Errorf("ready statement: %w", err)
 	}
 	return s, nil
 }
 
-func decodeReady(r *reader) Ready {
-	s := Ready{Key: bytes.Clone(r.take(ed25519.PublicKeySize)), At: LSN(r.u64()), Digest: r.digest(), Head: r.digest()}
-	copy(s.Reach[:], r.take(len(s.Reach)))
-	copy(s.Bytes[:], r.take(ed25519.SignatureSize))
+func decodeReady(r *wire.Reader) Ready {
+	s := Ready{Key: bytes.Clone(r.Take(ed25519.PublicKeySize)), At: LSN(r.Uint64()), Digest: r.Digest(), Head: r.Digest()}
+	copy(s.Reach[:], r.Take(len(s.Reach)))
+	copy(s.Bytes[:], r.Take(ed25519.SignatureSize))
 	return s
 }
 
@@ -124,16 +126,16 @@ type Seal struct {
 
 // Encode returns the payload of the Seal's record. It sorts the signatures and statements.
 func (s Seal) Encode() []byte {
-	w := &writer{b: []byte{logKindSeal, sealVersion}}
-	w.bytes(s.Request.Encode())
+	w := &wire.Writer{Buf: []byte{logKindSeal, sealVersion}}
+	w.Bytes(s.Request.Encode())
 	encodeSignatures(w, s.Signatures)
 	ready := slices.Clone(s.Ready)
 	slices.SortFunc(ready, func(a, b Ready) int { return bytes.Compare(a.Key, b.Key) })
-	w.u32(uint32(len(ready)))
+	w.Uint32(uint32(len(ready)))
 	for _, r := range ready {
 		r.encode(w)
 	}
-	return w.b
+	return w.Buf
 }
 
 // Record returns the Seal as a record to append. The id is a function of the request, so the log
@@ -153,35 +155,35 @@ func IsSeal(r Record) bool {
 }
 
 // DecodeSeal decodes the payload of a Seal's record, strictly. It does not check the signatures:
-// see validSeal. The error is ErrInvalid.
+// see ValidSeal. The error is ErrInvalid.
 func DecodeSeal(payload []byte) (Seal, error) {
-	r := &reader{b: payload}
-	if k := r.u8(); k != logKindSeal {
-		r.fail("kind %d of a log record is not a Seal", k)
+	r := &wire.Reader{Rest: payload}
+	if k := r.Uint8(); k != logKindSeal {
+		r.Fail("kind %d of a log record is not a Seal", k)
 	}
-	if v := r.u8(); v != sealVersion {
-		r.fail("version %d of a Seal is unknown", v)
+	if v := r.Uint8(); v != sealVersion {
+		r.Fail("version %d of a Seal is unknown", v)
 	}
-	req := &reader{b: r.bytes()}
+	req := &wire.Reader{Rest: r.Bytes()}
 	s := Seal{Request: decodeRequest(req)}
-	if err := req.end(); err != nil && r.err == nil {
-		r.fail("request: %v", err)
+	if err := req.End(); err != nil && r.Err == nil {
+		r.Fail("request: %v", err)
 	}
 	s.Signatures = decodeSignatures(r)
-	for range r.count(readyBytes) {
+	for range r.Count(readyBytes) {
 		statement := decodeReady(r)
 		if n := len(s.Ready); n > 0 && bytes.Compare(s.Ready[n-1].Key, statement.Key) >= 0 {
-			r.fail("ready statements out of order")
+			r.Fail("ready statements out of order")
 		}
 		s.Ready = append(s.Ready, statement)
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Seal{}, fmt.Errorf("seal: %w", err)
 	}
 	return s, nil
 }
 
-// sealOf decodes the Seal that a record holds. It checks the encoding only; validSeal checks the
+// sealOf decodes the Seal that a record holds. It checks the encoding only; ValidSeal checks the
 // content. The error is ErrInvalid.
 func sealOf(r Record) (Seal, error) {
 	if r.App != AppLog {
@@ -190,10 +192,10 @@ func sealOf(r Record) (Seal, error) {
 	return DecodeSeal(r.Payload)
 }
 
-// validSeal returns nil if r, ordered at lsn, seals seg, otherwise an ErrInvalid with the reason.
-// unixMilli is the time of the entry that r becomes. validSeal is a pure function of its arguments,
+// ValidSeal returns nil if r, ordered at lsn, seals seg, otherwise an ErrInvalid with the reason.
+// unixMilli is the time of the entry that r becomes. ValidSeal is a pure function of its arguments,
 // so all replicas decide alike (invariant 6).
-func validSeal(seg Segment, lsn LSN, unixMilli uint64, r Record) error {
+func ValidSeal(seg Segment, lsn LSN, unixMilli uint64, r Record) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
@@ -264,11 +266,11 @@ const baseVersion = 1
 
 // BaseRecord returns the Base of a segment, as a record for its engine to order.
 func BaseRecord(seg Segment) Record {
-	w := &writer{b: []byte{logKindBase, baseVersion}}
-	w.fixed(seg.Identity[:])
-	w.u64(uint64(seg.Base))
-	w.fixed(seg.BaseDigest[:])
-	return Record{App: AppLog, ID: RecordID{Session: binary.BigEndian.Uint64(seg.Identity[:]) | 1, Seq: uint64(seg.Epoch)}, Payload: w.b}
+	w := &wire.Writer{Buf: []byte{logKindBase, baseVersion}}
+	w.Fixed(seg.Identity[:])
+	w.Uint64(uint64(seg.Base))
+	w.Fixed(seg.BaseDigest[:])
+	return Record{App: AppLog, ID: RecordID{Session: binary.BigEndian.Uint64(seg.Identity[:]) | 1, Seq: uint64(seg.Epoch)}, Payload: w.Buf}
 }
 
 // IsBase reports whether a record claims to be a segment's Base.
@@ -277,12 +279,12 @@ func IsBase(r Record) bool {
 }
 
 func decodeBase(payload []byte) (baseRecord, error) {
-	r := &reader{b: payload}
-	if k, v := r.u8(), r.u8(); k != logKindBase || v != baseVersion {
-		r.fail("version %d of a Base is unknown", v)
+	r := &wire.Reader{Rest: payload}
+	if k, v := r.Uint8(), r.Uint8(); k != logKindBase || v != baseVersion {
+		r.Fail("version %d of a Base is unknown", v)
 	}
-	b := baseRecord{Identity: r.digest(), Base: LSN(r.u64()), Digest: r.digest()}
-	if err := r.end(); err != nil {
+	b := baseRecord{Identity: r.Digest(), Base: LSN(r.Uint64()), Digest: r.Digest()}
+	if err := r.End(); err != nil {
 		return baseRecord{}, fmt.Errorf("base: %w", err)
 	}
 	return b, nil
@@ -333,38 +335,38 @@ func (c Claim) message(identity Digest) []byte {
 
 // Record returns the claim as a record to append. The id is a hash of the whole claim.
 func (c Claim) Record() Record {
-	w := &writer{b: []byte{logKindClaim, claimVersion}}
-	w.u64(c.Member)
-	w.u64(uint64(c.Epoch))
-	w.u64(uint64(c.At))
-	w.fixed(c.Head[:])
-	w.fixed(c.Bytes[:])
-	return Record{App: AppLog, ID: boundID(sha256.Sum256(w.b)), Payload: w.b}
+	w := &wire.Writer{Buf: []byte{logKindClaim, claimVersion}}
+	w.Uint64(c.Member)
+	w.Uint64(uint64(c.Epoch))
+	w.Uint64(uint64(c.At))
+	w.Fixed(c.Head[:])
+	w.Fixed(c.Bytes[:])
+	return Record{App: AppLog, ID: boundID(sha256.Sum256(w.Buf)), Payload: w.Buf}
 }
 
 // decodeClaim decodes the payload of a claim's record, strictly. It does not check the signature.
 // The error is ErrInvalid.
 func decodeClaim(payload []byte) (Claim, error) {
-	r := &reader{b: payload}
-	if k, v := r.u8(), r.u8(); k != logKindClaim || v != claimVersion {
-		r.fail("kind %d, version %d is not a claim", k, v)
+	r := &wire.Reader{Rest: payload}
+	if k, v := r.Uint8(), r.Uint8(); k != logKindClaim || v != claimVersion {
+		r.Fail("kind %d, version %d is not a claim", k, v)
 	}
-	c := Claim{Member: r.u64(), Epoch: Epoch(r.u64()), At: LSN(r.u64()), Head: r.digest()}
-	copy(c.Bytes[:], r.take(ed25519.SignatureSize))
-	if err := r.end(); err != nil {
+	c := Claim{Member: r.Uint64(), Epoch: Epoch(r.Uint64()), At: LSN(r.Uint64()), Head: r.Digest()}
+	copy(c.Bytes[:], r.Take(ed25519.SignatureSize))
+	if err := r.End(); err != nil {
 		return Claim{}, fmt.Errorf("claim: %w", err)
 	}
 	return c, nil
 }
 
-func isClaim(r Record) bool {
+func IsClaim(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindClaim
 }
 
-// validClaim decides whether r, ordered at lsn in seg, is a member's claim about one of the last W
-// entries. An older claim could be a copy that the dedup window has forgotten. Like validSeal it is
+// ValidClaim decides whether r, ordered at lsn in seg, is a member's claim about one of the last W
+// entries. An older claim could be a copy that the dedup window has forgotten. Like ValidSeal it is
 // a pure function.
-func validClaim(seg Segment, lsn LSN, window int, r Record) error {
+func ValidClaim(seg Segment, lsn LSN, window int, r Record) error {
 	c, err := decodeClaim(r.Payload)
 	if err != nil {
 		return err
@@ -392,7 +394,7 @@ type OrderedClaim struct {
 
 // ClaimOf returns the claim in an entry of a segment; false if the entry holds none.
 func ClaimOf(seg Segment, e Entry) (OrderedClaim, bool) {
-	if !isClaim(e.Record) {
+	if !IsClaim(e.Record) {
 		return OrderedClaim{}, false
 	}
 	claim, err := decodeClaim(e.Record.Payload)

@@ -1,9 +1,13 @@
 package consensus
 
-import "fmt"
+import (
+	"fmt"
 
-// genesisSegment returns the first segment of a chain, a function of the genesis alone.
-func genesisSegment(network NetworkID, spec Spec) Segment {
+	"ledgerd/consensus/internal/wire"
+)
+
+// GenesisSegment returns the first segment of a chain, a function of the genesis alone.
+func GenesisSegment(network NetworkID, spec Spec) Segment {
 	request := Request{NetworkID: network, Epoch: 1, Spec: spec}
 	return Segment{
 		Network:    network,
@@ -15,9 +19,9 @@ func genesisSegment(network NetworkID, spec Spec) Segment {
 	}
 }
 
-// nextSegment returns the segment that the valid Seal in e opens after seg: a function of the
+// NextSegment returns the segment that the valid Seal in e opens after seg: a function of the
 // committed log alone.
-func nextSegment(seg Segment, e Entry) (Segment, error) {
+func NextSegment(seg Segment, e Entry) (Segment, error) {
 	s, err := DecodeSeal(e.Record.Payload)
 	if err != nil {
 		return Segment{}, err
@@ -35,33 +39,33 @@ func nextSegment(seg Segment, e Entry) (Segment, error) {
 
 // Encode returns the stored form of the segment.
 func (s Segment) Encode() []byte {
-	w := &writer{b: []byte{segmentVersion}}
-	w.fixed(s.Network[:])
-	w.u64(uint64(s.Epoch))
-	w.u64(s.Recovery)
-	w.u64(uint64(s.Base))
-	w.fixed(s.BaseDigest[:])
-	w.u64(s.BaseUnixMilli)
-	w.fixed(s.Identity[:])
+	w := &wire.Writer{Buf: []byte{segmentVersion}}
+	w.Fixed(s.Network[:])
+	w.Uint64(uint64(s.Epoch))
+	w.Uint64(s.Recovery)
+	w.Uint64(uint64(s.Base))
+	w.Fixed(s.BaseDigest[:])
+	w.Uint64(s.BaseUnixMilli)
+	w.Fixed(s.Identity[:])
 	s.Spec.encode(w)
-	return w.b
+	return w.Buf
 }
 
 // DecodeSegment is the strict inverse of Encode. The error is ErrInvalid.
 func DecodeSegment(b []byte) (Segment, error) {
-	r := &reader{b: b}
-	r.version(segmentVersion)
+	r := &wire.Reader{Rest: b}
+	r.Version(segmentVersion)
 	s := Segment{
-		Network:       NetworkID(r.digest()),
-		Epoch:         Epoch(r.u64()),
-		Recovery:      r.u64(),
-		Base:          LSN(r.u64()),
-		BaseDigest:    r.digest(),
-		BaseUnixMilli: r.u64(),
-		Identity:      r.digest(),
+		Network:       NetworkID(r.Digest()),
+		Epoch:         Epoch(r.Uint64()),
+		Recovery:      r.Uint64(),
+		Base:          LSN(r.Uint64()),
+		BaseDigest:    r.Digest(),
+		BaseUnixMilli: r.Uint64(),
+		Identity:      r.Digest(),
 	}
 	s.Spec = decodeSpec(r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Segment{}, fmt.Errorf("segment: %w", err)
 	}
 	return s, nil
@@ -82,16 +86,16 @@ const (
 	endByRecovery = 2
 )
 
-// lastRecovery returns the Count of the last recovery in a chain of segments; 0 if there was none.
-func lastRecovery(chain []Segment) (count uint64) {
+// LastRecovery returns the Count of the last recovery in a chain of segments; 0 if there was none.
+func LastRecovery(chain []Segment) (count uint64) {
 	for _, seg := range chain {
 		count = max(count, seg.Recovery)
 	}
 	return count
 }
 
-// tail returns the first LSN after the segment.
-func (e SegmentEnd) tail() LSN {
+// Tail returns the first LSN after the segment.
+func (e SegmentEnd) Tail() LSN {
 	if e.Recovery != nil {
 		return e.Recovery.Base
 	}
@@ -104,7 +108,7 @@ func (e SegmentEnd) Next(seg Segment) *Segment {
 		next := e.Recovery.Segment()
 		return &next
 	}
-	next, err := nextSegment(seg, e.Seal)
+	next, err := NextSegment(seg, e.Seal)
 	if err != nil {
 		panic(fmt.Sprintf("consensus: a valid Seal at lsn %d does not decode: %v", e.Seal.LSN, err))
 	}
@@ -116,10 +120,10 @@ func (e SegmentEnd) Encode() []byte {
 	if e.Recovery != nil {
 		return append([]byte{endByRecovery}, e.Recovery.Encode()...)
 	}
-	w := &writer{b: []byte{endBySeal}}
-	w.bytes(AppendEntry(nil, e.Seal))
-	w.bytes(e.Proof)
-	return w.b
+	w := &wire.Writer{Buf: []byte{endBySeal}}
+	w.Bytes(AppendEntry(nil, e.Seal))
+	w.Bytes(e.Proof)
+	return w.Buf
 }
 
 // DecodeSegmentEnd is the strict inverse of Encode. It checks neither signatures nor proof. The
@@ -133,33 +137,33 @@ func DecodeSegmentEnd(b []byte) (SegmentEnd, error) {
 }
 
 func decodeSegmentEnd(b []byte) (e SegmentEnd, err error) {
-	r := &reader{b: b}
-	switch v := r.u8(); v {
+	r := &wire.Reader{Rest: b}
+	switch v := r.Uint8(); v {
 	case endByRecovery:
-		s, err := DecodeSignedRecovery(r.b)
+		s, err := DecodeSignedRecovery(r.Rest)
 		return SegmentEnd{Recovery: &s}, err
 	case endBySeal:
-		raw := r.owned()
-		if e.Proof = r.owned(); r.end() == nil {
+		raw := r.Owned()
+		if e.Proof = r.Owned(); r.End() == nil {
 			e.Seal, err = DecodeEntry(raw)
 			return e, err
 		}
 	default:
-		r.fail("version %d is unknown", v)
+		r.Fail("version %d is unknown", v)
 	}
-	return e, r.err
+	return e, r.Err
 }
 
 // Verify returns an ErrInvalid unless e ends seg with a Seal or a Recovery that seg's
 // administrators authorised. It does not verify the digest, which takes the entries before the end.
 func (e SegmentEnd) Verify(seg Segment) error {
 	if e.Recovery != nil {
-		return e.Recovery.authorised(seg)
+		return e.Recovery.Authorised(seg)
 	}
 	if e.Seal.Epoch != seg.Epoch || e.Seal.LSN < seg.Base {
 		return fmt.Errorf("%w: end of epoch %d at lsn %d, asked for epoch %d from %d", ErrInvalid, e.Seal.Epoch, e.Seal.LSN, seg.Epoch, seg.Base)
 	}
-	return validSeal(seg, e.Seal.LSN, e.Seal.UnixMilli, e.Seal.Record)
+	return ValidSeal(seg, e.Seal.LSN, e.Seal.UnixMilli, e.Seal.Record)
 }
 
 // ChainAt returns the chain up to the segment that has the entry after lsn.

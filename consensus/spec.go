@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"ledgerd/consensus/internal/wire"
 )
 
 // Bounds of a Spec. They keep a Seal with its signatures well inside MaxRecordBytes.
@@ -296,103 +298,103 @@ func (s Spec) Hash() Digest { return sha256.Sum256(append([]byte(specHashTag), s
 
 // Encode returns the canonical encoding of the spec.
 func (s Spec) Encode() []byte {
-	w := &writer{}
+	w := &wire.Writer{}
 	s.encode(w)
-	return w.b
+	return w.Buf
 }
 
 // DecodeSpec is the strict inverse of Encode. The spec is valid. The error is ErrInvalid.
 func DecodeSpec(b []byte) (Spec, error) {
-	r := &reader{b: b}
+	r := &wire.Reader{Rest: b}
 	s := decodeSpec(r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return Spec{}, fmt.Errorf("spec: %w", err)
 	}
 	return s, nil
 }
 
-func (s Spec) encode(w *writer) {
-	w.str(s.Engine)
-	w.u8(byte(s.Faults))
+func (s Spec) encode(w *wire.Writer) {
+	w.Text(s.Engine)
+	w.Uint8(byte(s.Faults))
 	encodeStrings(w, s.Params)
 	encodeMembers(w, s.Members)
 	encodeMembers(w, s.Servers)
 	encodeMembers(w, s.Observers)
-	w.u32(uint32(s.Quorums.Copies))
-	w.u32(uint32(s.Quorums.Zones))
-	w.u8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1)
-	w.u32(uint32(len(s.Admins)))
+	w.Uint32(uint32(s.Quorums.Copies))
+	w.Uint32(uint32(s.Quorums.Zones))
+	w.Uint8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1)
+	w.Uint32(uint32(len(s.Admins)))
 	for i, k := range s.Admins {
-		w.bytes(k)
+		w.Bytes(k)
 		if i < len(s.AdminNames) {
-			w.str(s.AdminNames[i])
+			w.Text(s.AdminNames[i])
 		} else {
-			w.str("")
+			w.Text("")
 		}
 	}
-	w.u32(uint32(s.Threshold))
-	w.u32(uint32(len(s.Banned)))
+	w.Uint32(uint32(s.Threshold))
+	w.Uint32(uint32(len(s.Banned)))
 	for _, k := range s.Banned {
-		w.bytes(k)
+		w.Bytes(k)
 	}
-	w.u32(uint32(len(s.Apps)))
+	w.Uint32(uint32(len(s.Apps)))
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
-		w.str(name)
-		w.bytes(s.Apps[name])
-		w.u32(s.Rules[name])
+		w.Text(name)
+		w.Bytes(s.Apps[name])
+		w.Uint32(s.Rules[name])
 	}
 }
 
-func encodeMembers(w *writer, members []Member) {
-	w.u32(uint32(len(members)))
+func encodeMembers(w *wire.Writer, members []Member) {
+	w.Uint32(uint32(len(members)))
 	for _, m := range members {
-		w.u64(m.ID)
-		w.str(m.Name)
-		w.bytes(m.NodeKey)
-		w.bytes(m.ConsensusKey)
-		w.str(m.PeerAddress)
-		w.str(m.Zone)
+		w.Uint64(m.ID)
+		w.Text(m.Name)
+		w.Bytes(m.NodeKey)
+		w.Bytes(m.ConsensusKey)
+		w.Text(m.PeerAddress)
+		w.Text(m.Zone)
 		encodeStrings(w, m.EngineData)
 	}
 }
 
-func decodeMembers(r *reader) (members []Member) {
-	for range r.count(8 + 6*4) {
+func decodeMembers(r *wire.Reader) (members []Member) {
+	for range r.Count(8 + 6*4) {
 		members = append(members, Member{
-			ID:           r.u64(),
-			Name:         r.str(),
-			NodeKey:      r.owned(),
-			ConsensusKey: r.owned(),
-			PeerAddress:  r.str(),
-			Zone:         r.str(),
+			ID:           r.Uint64(),
+			Name:         r.Text(),
+			NodeKey:      r.Owned(),
+			ConsensusKey: r.Owned(),
+			PeerAddress:  r.Text(),
+			Zone:         r.Text(),
 			EngineData:   decodeStrings(r, "data of engine"),
 		})
 	}
 	return members
 }
 
-func encodeStrings(w *writer, values map[string]string) {
-	w.u32(uint32(len(values)))
+func encodeStrings(w *wire.Writer, values map[string]string) {
+	w.Uint32(uint32(len(values)))
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		w.str(name)
-		w.str(values[name])
+		w.Text(name)
+		w.Text(values[name])
 	}
 }
 
 // decodeStrings is the strict inverse of encodeStrings. what names an entry in errors.
-func decodeStrings(r *reader, what string) map[string]string {
-	n := r.count(8)
+func decodeStrings(r *wire.Reader, what string) map[string]string {
+	n := r.Count(8)
 	if n == 0 {
 		return nil
 	}
 	values, last := make(map[string]string, n), ""
 	for range n {
-		name := r.str()
+		name := r.Text()
 		if name <= last { // also refuses the empty name
-			r.fail("%s %.32q after %.32q", what, name, last)
+			r.Fail("%s %.32q after %.32q", what, name, last)
 		}
 		last = name
-		values[name] = r.str()
+		values[name] = r.Text()
 	}
 	return values
 }
@@ -409,20 +411,20 @@ func FirstOf(chain []Segment, app string) (first LSN) {
 	return first
 }
 
-func decodeApps(r *reader) (apps map[string][]byte, rules map[string]uint32) {
-	n := r.count(12)
+func decodeApps(r *wire.Reader) (apps map[string][]byte, rules map[string]uint32) {
+	n := r.Count(12)
 	if n == 0 {
 		return nil, nil
 	}
 	apps, last := make(map[string][]byte, n), ""
 	for range n {
-		name := r.str()
+		name := r.Text()
 		if name <= last {
-			r.fail("application %.32q after %.32q", name, last)
+			r.Fail("application %.32q after %.32q", name, last)
 		}
 		last = name
-		apps[name] = r.owned()
-		if version := r.u32(); version != 0 {
+		apps[name] = r.Owned()
+		if version := r.Uint32(); version != 0 {
 			if rules == nil {
 				rules = make(map[string]uint32, n)
 			}
@@ -432,33 +434,33 @@ func decodeApps(r *reader) (apps map[string][]byte, rules map[string]uint32) {
 	return apps, rules
 }
 
-func decodeSpec(r *reader) (s Spec) {
-	s.Engine = r.str()
-	s.Faults = FaultModel(r.u8())
+func decodeSpec(r *wire.Reader) (s Spec) {
+	s.Engine = r.Text()
+	s.Faults = FaultModel(r.Uint8())
 	s.Params = decodeStrings(r, "parameter")
 	s.Members = decodeMembers(r)
 	s.Servers = decodeMembers(r)
 	s.Observers = decodeMembers(r)
-	s.Quorums.Copies, s.Quorums.Zones = int(r.u32()), int(r.u32())
-	flags := r.u8()
+	s.Quorums.Copies, s.Quorums.Zones = int(r.Uint32()), int(r.Uint32())
+	flags := r.Uint8()
 	if s.Quorums.ServersOnly, s.Quorums.Hosted = flags&1 != 0, flags&2 != 0; flags > 3 {
-		r.fail("quorums with the flags %x", flags)
+		r.Fail("quorums with the flags %x", flags)
 	}
-	for range r.count(4 + ed25519.PublicKeySize + 4) {
-		s.Admins = append(s.Admins, r.owned())
-		s.AdminNames = append(s.AdminNames, r.str())
+	for range r.Count(4 + ed25519.PublicKeySize + 4) {
+		s.Admins = append(s.Admins, r.Owned())
+		s.AdminNames = append(s.AdminNames, r.Text())
 	}
 	if !slices.ContainsFunc(s.AdminNames, func(name string) bool { return name != "" }) {
 		s.AdminNames = nil
 	}
-	s.Threshold = int(r.u32())
-	for range r.count(4 + ed25519.PublicKeySize) {
-		s.Banned = append(s.Banned, r.owned())
+	s.Threshold = int(r.Uint32())
+	for range r.Count(4 + ed25519.PublicKeySize) {
+		s.Banned = append(s.Banned, r.Owned())
 	}
 	s.Apps, s.Rules = decodeApps(r)
-	if r.err == nil {
+	if r.Err == nil {
 		if err := s.Validate(); err != nil {
-			r.fail("%v", err)
+			r.Fail("%v", err)
 		}
 	}
 	return s

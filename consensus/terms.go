@@ -13,14 +13,6 @@ type Terms struct {
 	Survives string // "1 member down; 1 lost disk"
 }
 
-// Terms returns the engine's words for a valid spec.
-func (k EngineKind) Terms(s Spec) Terms {
-	if k.Describe != nil {
-		return k.Describe(s)
-	}
-	return s.Terms()
-}
-
 // Terms describes the quorums of a valid spec. "Down" counts the nodes that may fail in the worst
 // case while the others still elect and write. "Lost disks" counts the disks that may be destroyed
 // while every acknowledged write is still on another disk. If more disks are lost than nodes may be

@@ -95,7 +95,7 @@ const (
 	// engine, so that one application's large records do not hold up the others.
 	SmallRecordBytes = 32 << 10
 	maxAppBytes      = 64
-	MaxTickBytes     = apartBytes - 1 // of the payload of a record of AppClock
+	MaxTickBytes     = 1<<10 - 1 // of the payload of a record of AppClock
 )
 
 // A Record is what an application appends.
@@ -134,11 +134,11 @@ func (r Record) Validate() error {
 	if r.Dropped != nil {
 		return fmt.Errorf("%w: record without its payload", ErrInvalid)
 	}
-	return r.validateStored()
+	return r.ValidateStored()
 }
 
-// validateStored is Validate for a record in the log, whose payload may have been dropped.
-func (r Record) validateStored() error {
+// ValidateStored is Validate for a record in the log, whose payload may have been dropped.
+func (r Record) ValidateStored() error {
 	if err := validApps(r.App); err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ type Entry struct {
 // A Spec is the configuration of a segment: its engine, its members, and its administrators. The
 // administrators can end the segment. They sign the Spec of the next one as a part of a Request.
 type Spec struct {
-	Engine  string            // EngineKind.Name
+	Engine  string            // Kind.Name
 	Faults  FaultModel        // that the engine tolerates
 	Params  map[string]string // of the engine
 	Members []Member          // that order the segment
@@ -273,7 +273,7 @@ type Member struct {
 	PeerAddress  string            // host:port
 	Zone         string            // nodes of one zone may fail together; spelled like Name, or empty
 	// EngineData is what else an engine needs of the member, by the engine's name. Only that engine
-	// reads it (EngineKind.Addresses). A member may have data for the engines of later segments.
+	// reads it (Kind.Addresses). A member may have data for the engines of later segments.
 	EngineData map[string]string
 }
 

@@ -1,4 +1,4 @@
-package consensus
+package consensus_test
 
 import (
 	"crypto/ed25519"
@@ -7,16 +7,19 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/internal/fixture"
 )
 
 // TestSealOfAnUpgrade: higher rules need the statements of all members, and lower ones are never valid.
 func TestSealOfAnUpgrade(t *testing.T) {
-	c := newChain()
-	var members []Member
+	c := fixture.New()
+	var members []consensus.Member
 	for i := range 3 {
 		seed := sha256.Sum256(fmt.Append(nil, "member", i))
-		c.keys = append(c.keys, ed25519.NewKeyFromSeed(seed[:]))
-		members = append(members, Member{ID: uint64(i) + 1, NodeKey: c.public(4 + i)})
+		c.Keys = append(c.Keys, ed25519.NewKeyFromSeed(seed[:]))
+		members = append(members, consensus.Member{ID: uint64(i) + 1, NodeKey: c.Public(4 + i)})
 	}
 	for _, tc := range []struct {
 		rules   uint32
@@ -29,17 +32,17 @@ func TestSealOfAnUpgrade(t *testing.T) {
 		{8, 2, "needs all members, because it has new rules"},
 		{6, 3, "application app has rules 7, and cannot return to 6"},
 	} {
-		q := c.request(2)
+		q := c.Request(2)
 		q.Spec.Members, q.Spec.Rules = members, map[string]uint32{"app": tc.rules}
-		s := c.sign(q, 0, 2)
+		s := c.Sign(q, 0, 2)
 		s.Ready = nil
 		for i := range tc.ready {
-			s.Ready = append(s.Ready, c.ready(q, 4+i))
+			s.Ready = append(s.Ready, c.Ready(q, 4+i))
 		}
-		if err := validSeal(c.segment(), 50, 0, s.Record()); tc.refusal == "" {
+		if err := consensus.ValidSeal(c.Segment(), 50, 0, s.Record()); tc.refusal == "" {
 			require.NoError(t, err, tc)
 		} else {
-			require.ErrorIs(t, err, ErrInvalid, tc)
+			require.ErrorIs(t, err, consensus.ErrInvalid, tc)
 			require.ErrorContains(t, err, tc.refusal)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/vm/foreign"
 )
 
@@ -178,5 +179,5 @@ func (s *store) copyTo(dir string) error {
 	if err := s.kv.Checkpoint(filepath.Join(partial, chainData)); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(partial, dir), consensus.SyncDir(vfs.Default, filepath.Dir(dir)))
+	return errors.Join(os.Rename(partial, dir), disk.SyncDir(vfs.Default, filepath.Dir(dir)))
 }

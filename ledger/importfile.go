@@ -18,6 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/metric"
 	"ledgerd/ledger/genesis"
 	"ledgerd/vm/foreign"
@@ -130,7 +131,7 @@ func replaceDir(dir, fresh string) error {
 	if err := os.Rename(fresh, dir); err != nil {
 		return errors.Join(err, os.Rename(old, dir))
 	}
-	if err := consensus.SyncDir(vfs.Default, filepath.Dir(dir)); err != nil {
+	if err := disk.SyncDir(vfs.Default, filepath.Dir(dir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(old)

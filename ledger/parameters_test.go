@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
@@ -127,7 +128,7 @@ func newSwitching(t testing.TB) *switching {
 	id, err := g.NetworkID()
 	require.NoError(t, err)
 	log, err := virtual.Open(context.Background(), virtual.Options{
-		NetworkID: id, Genesis: g.Network.Spec(), Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		NetworkID: id, Genesis: g.Network.Spec(), Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, log.Close()) })

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 )
@@ -78,7 +79,7 @@ func (n *Node) adopt(chain []consensus.Segment, name string) error {
 		if applied >= slices.Min(view.Skipped(chain, name)[len(view.Skipped(before, name)):]) {
 			return errRebuild
 		}
-		return errors.Join(n.at.fs.Rename(old, dir), consensus.SyncDir(n.at.fs, n.at.apps))
+		return errors.Join(n.at.fs.Rename(old, dir), disk.SyncDir(n.at.fs, n.at.apps))
 	}
 	return nil
 }
@@ -134,7 +135,7 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 	_, err = io.WriteString(f, versionText(kind.Format))
 	parent := filepath.Dir(dir)
 	return errors.Join(err, f.Sync(), f.Close(),
-		consensus.SyncDir(n.at.fs, dir), consensus.SyncDir(n.at.fs, parent), consensus.SyncDir(n.at.fs, filepath.Dir(parent)))
+		disk.SyncDir(n.at.fs, dir), disk.SyncDir(n.at.fs, parent), disk.SyncDir(n.at.fs, filepath.Dir(parent)))
 }
 
 // localDir makes the view.AppEnv.LocalDir of an application that the node serves.
@@ -146,7 +147,7 @@ func (n *Node) localDir(kind view.AppKind) (string, error) {
 	if err := n.at.fs.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	return dir, errors.Join(consensus.SyncDir(n.at.fs, filepath.Dir(dir)), consensus.SyncDir(n.at.fs, string(n.opts.Home)))
+	return dir, errors.Join(disk.SyncDir(n.at.fs, filepath.Dir(dir)), disk.SyncDir(n.at.fs, string(n.opts.Home)))
 }
 
 // canPlay implements virtual.Application.CanPlay (invariant 8).

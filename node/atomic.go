@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/wait"
@@ -28,7 +29,7 @@ func (n *Node) openVotes() (err error) {
 	n.votes, err = votes.Open(open, n.exists(dir), n.opts.Fatal)
 	if errors.Is(err, consensus.ErrCorrupt) {
 		n.opts.Logger.Warn("the votes on atomic entries are damaged; the node follows the decisions in the log", "err", err)
-		if err = errors.Join(n.at.fs.RemoveAll(dir), consensus.SyncDir(n.at.fs, n.at.apps)); err == nil {
+		if err = errors.Join(n.at.fs.RemoveAll(dir), disk.SyncDir(n.at.fs, n.at.apps)); err == nil {
 			n.votes, err = votes.Open(open, false, n.opts.Fatal)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/backup"
@@ -103,7 +104,7 @@ func (n *Node) lastBackup() (lsn consensus.LSN, at time.Time, err error) {
 	return 0, time.Time{}, nil
 }
 
-// backedUp implements consensus.EngineEnv.BackedUp.
+// backedUp implements engine.Env.BackedUp.
 func (n *Node) backedUp() consensus.LSN {
 	lsn, _, _ := n.lastBackup()
 	return lsn
@@ -150,7 +151,7 @@ func (a archive) FollowApp(ctx context.Context, app string, from consensus.LSN, 
 	default:
 		entries = a.withPayloads(ctx, app, entries)
 	}
-	return consensus.Followed(entries, limit), err
+	return store.Followed(entries, limit), err
 }
 
 // withPayloads adds the dropped payloads of an application, or of all for "", as far as the backup has

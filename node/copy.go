@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // A copy is a node whose data are a restored log to look at. It has no listener for peers, no engine and
@@ -16,8 +18,8 @@ const copyMarker = "COPY"
 // frozen is the loglet of a copy. It counts as ordering, so that the ports serve reads.
 type frozen struct{ offline }
 
-// openFrozen is a consensus.Engine.
-func openFrozen(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+// openFrozen is a engine.Engine.
+func openFrozen(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	l, err := openOffline(ctx, store, seg)
 	if err != nil {
 		return nil, err
@@ -27,12 +29,12 @@ func openFrozen(ctx context.Context, store *consensus.Store, seg consensus.Segme
 
 const copyNotice = "this node is a copy from a backup, and accepts no writes"
 
-// Append implements consensus.Loglet.
+// Append implements engine.Loglet.
 func (frozen) Append(context.Context, consensus.Record) (consensus.Offset, error) {
 	return 0, fmt.Errorf("%w: %s", consensus.ErrRefused, copyNotice)
 }
 
-// Status implements consensus.Loglet.
+// Status implements engine.Loglet.
 func (f frozen) Status() consensus.LogletStatus {
 	s := f.offline.Status()
 	s.State, s.Warning = consensus.StateOrdering, copyNotice

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
@@ -19,7 +21,7 @@ import (
 )
 
 // engines returns the consensus engines of this node.
-func (n *Node) engines() (map[string]consensus.Engine, error) {
+func (n *Node) engines() (map[string]engine.Engine, error) {
 	if n.isCopy {
 		return n.sameEngine(openFrozen), nil
 	}
@@ -27,7 +29,7 @@ func (n *Node) engines() (map[string]consensus.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := make(map[string]consensus.Engine)
+	all := make(map[string]engine.Engine)
 	for _, kind := range n.catalog.Engines {
 		env, lacks, err := n.engineEnv(kind)
 		if err != nil {
@@ -51,8 +53,8 @@ func (n *Node) engines() (map[string]consensus.Engine, error) {
 }
 
 // engineEnv returns what this node offers an engine. lacks is the reason why the engine cannot run here.
-func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, lacks, err error) {
-	env = consensus.EngineEnv{Now: n.clock.Now, Applied: n.executed, Logger: n.opts.Logger, Registerer: n.registry}
+func (n *Node) engineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
+	env = engine.Env{Now: n.clock.Now, Applied: n.executed, Logger: n.opts.Logger, Registerer: n.registry}
 	if kind.SingleNode {
 		return env, nil, nil
 	}
@@ -71,7 +73,7 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 	return env, nil, err
 }
 
-// interval implements consensus.EngineEnv.Interval.
+// interval implements engine.Env.Interval.
 func (n *Node) interval(name string) time.Duration {
 	app, _ := n.App(name)
 	if paced, ok := app.(view.Paced); ok {
@@ -80,7 +82,7 @@ func (n *Node) interval(name string) time.Duration {
 	return 0
 }
 
-// holdTail implements consensus.EngineEnv.CatchUp.
+// holdTail implements engine.Env.CatchUp.
 func (n *Node) holdTail(ctx context.Context) error {
 	tail, err := n.log.Tail(ctx, consensus.Consistent)
 	for err == nil && n.log.Status().Tail < tail {
@@ -110,17 +112,17 @@ var errNoPeers = fmt.Errorf("%w: the genesis has no members, or the node has no 
 // lacking is an engine that cannot run on this node. err has the reason.
 type lacking struct{ err error }
 
-// Open implements consensus.Engine.
-func (l lacking) Open(context.Context, *consensus.Store, consensus.Segment) (consensus.Loglet, error) {
+// Open implements engine.Engine.
+func (l lacking) Open(context.Context, *store.Store, consensus.Segment) (engine.Loglet, error) {
 	return nil, l.err
 }
 
-// Prepare implements consensus.Engine.
-func (l lacking) Prepare(context.Context, *consensus.Store, consensus.Segment) error { return l.err }
+// Prepare implements engine.Engine.
+func (l lacking) Prepare(context.Context, *store.Store, consensus.Segment) error { return l.err }
 
-// Reach implements consensus.Engine.
-func (l lacking) Reach(seg consensus.Segment) []consensus.Link {
-	links := consensus.EngineFunc(nil).Reach(seg)
+// Reach implements engine.Engine.
+func (l lacking) Reach(seg consensus.Segment) []engine.Link {
+	links := engine.Func(nil).Reach(seg)
 	for i := range links {
 		links[i].Up, links[i].Err = false, l.err.Error()
 	}
@@ -137,7 +139,7 @@ func (n *Node) application() virtual.Application {
 
 // Prepare makes the first log of a new home, for a member of the first segment. It marks the disk
 // as new. A single member may vote with this mark. Other members ask each other first
-// (consensus.Store.MarkNew). On a host, only a disk with this mark may begin the log. Errors:
+// (store.Store.MarkNew). On a host, only a disk with this mark may begin the log. Errors:
 // consensus.ErrNotMember if no member in the genesis has the node key of this home; specs.ErrUnknown.
 func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) error {
 	spec := g.Spec()
@@ -155,7 +157,7 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 	if err := h.MakeDataDir(); err != nil {
 		return err
 	}
-	store, err := consensus.OpenStore(ctx, storeOptions(g, placeAt(h)))
+	store, err := store.Open(ctx, storeOptions(g, placeAt(h)))
 	if err != nil {
 		return err
 	}
@@ -170,8 +172,8 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 }
 
 // storeOptions returns the options for the log of a stopped node. A failed write returns its error.
-func storeOptions(g *network.Genesis, at places) consensus.StoreOptions {
-	return consensus.StoreOptions{FS: at.fs, Dir: at.log, NetworkID: g.ID, Genesis: g.Spec(), Window: int(g.DedupWindow), OnFatal: func(error) {}}
+func storeOptions(g *network.Genesis, at places) store.Options {
+	return store.Options{FS: at.fs, Dir: at.log, NetworkID: g.ID, Genesis: g.Spec(), Window: int(g.DedupWindow), OnFatal: func(error) {}}
 }
 
 // essentialNames returns the names of the program's essential applications.
@@ -186,8 +188,8 @@ func (n *Node) essentialNames() (names []string) {
 
 // observer returns the engine for segments in which this node does not order. It verifies proofs if
 // the segment's engine has them.
-func (n *Node) observer() consensus.Engine {
-	return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (n *Node) observer() engine.Engine {
+	return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 		if err := n.rotate(seg); err != nil {
 			return nil, err
 		}

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -127,7 +127,7 @@ func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]pee
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}
 	last := time.Now()
-	info, err := n.peers.client.FetchSnapshot(ctx, consensus.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
+	info, err := n.peers.client.FetchSnapshot(ctx, disk.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
 		if time.Since(last) > 2*time.Second {
 			last = time.Now()
 			n.opts.Logger.Info("fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)

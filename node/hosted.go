@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 )
@@ -25,12 +27,12 @@ func hostProblem(err error) (string, error) {
 	return "", err
 }
 
-func (n *Node) hostedEngine(seg consensus.Segment) (consensus.HostedEngine, error) {
+func (n *Node) hostedEngine(seg consensus.Segment) (engine.Hosted, error) {
 	return hostedEngine(n.opts, n.clock.Now, seg)
 }
 
 // hostedEngine returns an engine of a hosted segment that has no transport, and so orders nothing.
-func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (consensus.HostedEngine, error) {
+func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (engine.Hosted, error) {
 	kind, err := opts.Program.Catalog().Engine(seg.Spec.Engine)
 	if err != nil {
 		return nil, err
@@ -39,25 +41,25 @@ func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (co
 	if err != nil {
 		return nil, err
 	}
-	engine, err := kind.New(consensus.EngineEnv{NodeKey: key, Now: now, Logger: opts.Logger, Login: opts.Config.Login})
+	eng, err := kind.New(engine.Env{NodeKey: key, Now: now, Logger: opts.Logger, Login: opts.Config.Login})
 	if err != nil {
 		return nil, err
 	}
-	hosted, ok := engine.(consensus.HostedEngine)
+	hosted, ok := eng.(engine.Hosted)
 	if !ok {
 		return nil, fmt.Errorf("%w: engine %s has no host", consensus.ErrInvalid, kind.Name)
 	}
 	return hosted, nil
 }
 
-// CheckHost is consensus.HostedEngine.Check for the last segment of a node. It reads the store only if
+// CheckHost is engine.Hosted.Check for the last segment of a node. It reads the store only if
 // the node is stopped.
 func CheckHost(ctx context.Context, opts Options, seg consensus.Segment) (sound, frames uint64, err error) {
 	engine, err := hostedEngine(opts, time.Now, seg)
 	if err != nil {
 		return 0, 0, err
 	}
-	check := func(store *consensus.Store) (err error) {
+	check := func(store *store.Store) (err error) {
 		sound, frames, err = engine.Check(ctx, store, seg)
 		return err
 	}
@@ -82,7 +84,7 @@ func (n *Node) createNext(ctx context.Context, next consensus.Segment) error {
 // fenceDead fences the host of the segment that a recovery ends, if there is one. It returns an
 // ErrInvalid if the host has entries after the recovery's base that this node lacks, unless the
 // operator gives them up. Each member checks that, because one member can begin the next segment.
-func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensus.Recovery, say RecoverOptions, done *Recovered) error {
+func (n *Node) fenceDead(ctx context.Context, st *store.Store, r consensus.Recovery, say RecoverOptions, done *Recovered) error {
 	if !done.Dead.Spec.Quorums.Hosted {
 		return nil
 	}
@@ -101,8 +103,8 @@ func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensu
 	if done.Done || say.LoseEntries {
 		return ctx.Err()
 	}
-	v, found, err := n.findUnapplied(ctx, store, done.Dead, func(v consensus.Verdict) bool {
-		return v.Next != nil || v.Kind == consensus.Data && v.LSN >= r.Base
+	v, found, err := n.findUnapplied(ctx, st, done.Dead, func(v store.Verdict) bool {
+		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
 	})
 	if _, err := hostProblem(err); err != nil || !found || v.Next != nil {
 		return err
@@ -159,7 +161,7 @@ func (n *Node) tidyHosts(ctx context.Context) (err error) {
 func (n *Node) tidyHost(ctx context.Context, chain []consensus.Segment, seg consensus.Segment) error {
 	_, was := seg.Spec.Member(n.peers.publicKey())
 	_, is := chain[len(chain)-1].Spec.Member(n.peers.publicKey())
-	once := func(key string, due func() bool, do func(consensus.HostedEngine) error) error {
+	once := func(key string, due func() bool, do func(engine.Hosted) error) error {
 		area := n.log.EngineArea(seg.Epoch)
 		if mark, err := area.Get([]byte(key)); err != nil || bytes.Equal(mark, seg.Identity[:]) || !due() {
 			return err
@@ -172,16 +174,16 @@ func (n *Node) tidyHost(ctx context.Context, chain []consensus.Segment, seg cons
 			return err
 		}
 		n.opts.Logger.Info("ended segment "+key+" on its host", "segment", seg.Epoch)
-		return area.Write(false, func(b *consensus.EngineBatch) error { return b.Set([]byte(key), seg.Identity[:]) })
+		return area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte(key), seg.Identity[:]) })
 	}
-	err := once(keyFenced, func() bool { return was && chain[seg.Epoch].Recovery != 0 }, func(e consensus.HostedEngine) error {
+	err := once(keyFenced, func() bool { return was && chain[seg.Epoch].Recovery != 0 }, func(e engine.Hosted) error {
 		_, err := e.Fence(ctx, seg)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return once(keyReleased, func() bool { return (was || is) && n.outlived(ctx, chain, seg) }, func(e consensus.HostedEngine) error {
+	return once(keyReleased, func() bool { return (was || is) && n.outlived(ctx, chain, seg) }, func(e engine.Hosted) error {
 		return e.Release(ctx, seg)
 	})
 }

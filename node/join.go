@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
@@ -81,7 +82,7 @@ func (n *Node) whole(i snapshot.Info) bool {
 
 // goesOn returns the chain of segments of a log state. If a pending recovery has ended the last
 // segment, goesOn appends the next one, because only its members can still confirm the state.
-func (n *Node) goesOn(state consensus.LogState) []consensus.Segment {
+func (n *Node) goesOn(state store.LogState) []consensus.Segment {
 	if n.log != nil {
 		if r, waits := n.log.Pending(); waits && int(r.Epoch) == len(state.Segments)+1 {
 			return append(slices.Clone(state.Segments), r.Segment())

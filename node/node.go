@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/votes"
@@ -102,7 +103,7 @@ type Node struct {
 
 	backup    atomic.Pointer[backup.Writer] // nil: the node has no backup
 	snapshots *snapshot.Manager             // nil if there is no home
-	clock     *consensus.Clock
+	clock     *engine.Clock
 
 	rehearsals rehearsals
 
@@ -200,7 +201,7 @@ func newNode(opts Options) *Node {
 		opts.Fatal = func(err error) { panic(err) }
 	}
 	return &Node{
-		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger),
+		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: engine.NewClock(nil, opts.Logger),
 		rehearsals: rehearsals{waiting: make(chan *rehearsal, 1)},
 	}
 }
@@ -283,7 +284,7 @@ func storageFailed(err error) bool {
 }
 
 // openStorage opens the log with these engines, then the applications.
-func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Engine) (err error) {
+func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine) (err error) {
 	defer guard(&err)
 	g, logger := n.opts.Genesis, n.opts.Logger
 	opts := virtual.Options{

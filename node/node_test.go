@@ -17,6 +17,7 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
@@ -30,7 +31,7 @@ import (
 )
 
 var testProgram = Program{
-	Engines: []consensus.EngineKind{local.Kind(), raft.Kind()},
+	Engines: []engine.Kind{local.Kind(), raft.Kind()},
 	Apps:    []view.AppKind{counter.Kind(), etcd.Kind(), ledger.Kind()},
 }
 

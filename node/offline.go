@@ -10,7 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 )
@@ -27,10 +29,10 @@ func openStopped(ctx context.Context, opts Options) (*Node, error) {
 }
 
 // sameEngine returns one engine under all names of the program's engines.
-func (n *Node) sameEngine(engine consensus.EngineFunc) map[string]consensus.Engine {
-	engines := make(map[string]consensus.Engine)
+func (n *Node) sameEngine(eng engine.Func) map[string]engine.Engine {
+	engines := make(map[string]engine.Engine)
 	for _, name := range n.catalog.EngineNames() {
-		engines[name] = engine
+		engines[name] = eng
 	}
 	return engines
 }
@@ -103,12 +105,12 @@ func (n *Node) playStopped(ctx context.Context, do func(context.Context) error) 
 // offline is the loglet of a stopped node. It reads the store, and neither calls other members nor
 // starts an election.
 type offline struct {
-	*consensus.Replica
+	*store.Replica
 	engine string
 }
 
-// openOffline is a consensus.Engine.
-func openOffline(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+// openOffline is a engine.Engine.
+func openOffline(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	r, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return nil, err
@@ -116,17 +118,17 @@ func openOffline(_ context.Context, store *consensus.Store, seg consensus.Segmen
 	return offline{r, seg.Spec.Engine}, nil
 }
 
-// Append implements consensus.Loglet. A stopped node cannot append.
+// Append implements engine.Loglet. A stopped node cannot append.
 func (o offline) Append(context.Context, consensus.Record) (consensus.Offset, error) {
 	return 0, consensus.ErrClosed
 }
 
-// Tail implements consensus.Loglet. It returns the tail of the store.
+// Tail implements engine.Loglet. It returns the tail of the store.
 func (o offline) Tail(context.Context, consensus.Consistency) (consensus.Tail, error) {
 	return o.Replica.Tail()
 }
 
-// Status implements consensus.Loglet.
+// Status implements engine.Loglet.
 func (o offline) Status() consensus.LogletStatus {
 	s := consensus.LogletStatus{Engine: o.engine, Epoch: o.Segment().Epoch, State: "offline"}
 	if tail, err := o.Replica.Tail(); err == nil {
@@ -135,7 +137,7 @@ func (o offline) Status() consensus.LogletStatus {
 	return s
 }
 
-// Close implements consensus.Loglet.
+// Close implements engine.Loglet.
 func (o offline) Close() error {
 	o.Replica.Close()
 	return nil

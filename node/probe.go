@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/access"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
 )
@@ -133,10 +134,10 @@ type PortSettings interface {
 }
 
 // StoredChain returns the chain of segments of a stopped node. A node without a log has only the
-// first segment. Errors: home.ErrInUse, and those of consensus.OpenStore.
+// first segment. Errors: home.ErrInUse, and those of store.Open.
 func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error) {
 	chain := opts.FirstChain()
-	err := withStoredLog(ctx, opts, func(store *consensus.Store) error {
+	err := withStoredLog(ctx, opts, func(store *store.Store) error {
 		if store != nil {
 			chain = store.Segments()
 		}
@@ -146,7 +147,7 @@ func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error)
 }
 
 // withStoredLog calls use with the log of a stopped node, or with nil if the node has none.
-func withStoredLog(ctx context.Context, opts Options, use func(*consensus.Store) error) (err error) {
+func withStoredLog(ctx context.Context, opts Options, use func(*store.Store) error) (err error) {
 	defer guard(&err)
 	lock, err := opts.Home.Open()
 	if err != nil {
@@ -156,7 +157,7 @@ func withStoredLog(ctx context.Context, opts Options, use func(*consensus.Store)
 	if _, err := os.Stat(opts.Home.LogDir()); errors.Is(err, fs.ErrNotExist) {
 		return use(nil)
 	}
-	store, err := consensus.OpenStore(ctx, storeOptions(opts.Genesis, placeAt(opts.Home)))
+	store, err := store.Open(ctx, storeOptions(opts.Genesis, placeAt(opts.Home)))
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 	"ledgerd/node/clients"
@@ -20,7 +21,7 @@ import (
 // applications.
 type Program struct {
 	Name     string // of the binary, for messages
-	Engines  []consensus.EngineKind
+	Engines  []engine.Kind
 	Apps     []view.AppKind
 	Services []Service // opened in this order
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/logapi"
 )
@@ -216,7 +217,7 @@ func (answers) Prepare(context.Context, consensus.Member, consensus.Prepare) (co
 	return consensus.Ready{}, errors.New("not asked here")
 }
 
-func (answers) Admit(context.Context, consensus.Member, consensus.Admission) error {
+func (answers) Admit(context.Context, consensus.Member, store.Admission) error {
 	return errors.New("not asked here")
 }
 

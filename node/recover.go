@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/recovery"
 	"ledgerd/node/snapshot"
@@ -23,13 +25,13 @@ func advise(err error) error {
 }
 
 // openStore opens the log of a stopped node, without an engine or peers.
-func (n *Node) openStore(ctx context.Context) (*consensus.Store, error) {
+func (n *Node) openStore(ctx context.Context) (*store.Store, error) {
 	if err := n.place(ctx); err != nil {
 		return nil, err
 	}
 	opts := storeOptions(n.opts.Genesis, n.at)
 	opts.Logger, opts.OnFatal = n.opts.Logger.With("part", "log"), n.opts.Fatal
-	store, err := consensus.OpenStore(ctx, opts)
+	store, err := store.Open(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("open the log: %w", err)
 	}
@@ -56,12 +58,12 @@ func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s re
 			return s, fmt.Errorf("%w: the slots of node %x belong to network %v", consensus.ErrWrongNetwork, []byte(source.NodeKey), source.Network)
 		}
 	}
-	err = withStore(ctx, opts, func(n *Node, store *consensus.Store, self ed25519.PublicKey) error {
-		m, err := n.mergeSlots(ctx, store, want)
+	err = withStore(ctx, opts, func(n *Node, st *store.Store, self ed25519.PublicKey) error {
+		m, err := n.mergeSlots(ctx, st, want)
 		if err != nil {
 			return err
 		}
-		if s, err = recovery.ReadStatus(store, m.seg, self, want.At...); err != nil {
+		if s, err = recovery.ReadStatus(st, m.seg, self, want.At...); err != nil {
 			return err
 		}
 		s.Merged, s.Count, s.Repeats = m.Merged, max(s.Count, m.count), want.Epoch
@@ -69,7 +71,7 @@ func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s re
 			return nil // a recovery has already set the end of this segment
 		}
 		whole := true
-		s.HostProblem, err = hostProblem(n.rehearse(ctx, store, m.seg, func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
+		s.HostProblem, err = hostProblem(n.rehearse(ctx, st, m.seg, func(page engine.Unapplied, verdicts []store.Verdict) bool {
 			s.Unplaced = page.Unplaced
 			whole = s.GoOn(verdicts, page.Term, page.Index)
 			return whole
@@ -85,7 +87,7 @@ func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s re
 
 // Recovered describes the effect of a recovery on a node.
 type Recovered struct {
-	consensus.RecoveryPlan
+	store.RecoveryPlan
 	Salvaged  bool     // the missing entries come from the unapplied items of this node's engine
 	Vouched   bool     // the disk may vote in the new segment
 	Asked     bool     // another node has answered whether the dead segment has a successor
@@ -109,7 +111,7 @@ type RecoverOptions struct {
 var errAlone = errors.New("no other node answers")
 
 // Recover applies a recovery to a stopped node. It can be repeated, also after a crash. An
-// application that has applied removed entries returns to an earlier state when the node starts. Errors: as of consensus.Store.Recover; errAlone.
+// application that has applied removed entries returns to an earlier state when the node starts. Errors: as of store.Store.Recover; errAlone.
 func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say RecoverOptions) (done Recovered, err error) {
 	defer guard(&err)
 	n := newNode(opts)
@@ -166,7 +168,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 }
 
 // callFrom lets a stopped node call the nodes in the chain of its store, if it has peers.
-func (n *Node) callFrom(store *consensus.Store) (err error) {
+func (n *Node) callFrom(store *store.Store) (err error) {
 	if n.peers == nil {
 		err = n.openPeersAt(anyLoopback)
 	}
@@ -179,7 +181,7 @@ func (n *Node) callFrom(store *consensus.Store) (err error) {
 // askFinished asks the other nodes whether the segment to recover was sealed and the next one has
 // begun. If so, it returns consensus.ErrInvalid. asked is false if no node answers. Package
 // consensus has the rules.
-func (n *Node) askFinished(ctx context.Context, store *consensus.Store, dead consensus.Segment) (asked bool, err error) {
+func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consensus.Segment) (asked bool, err error) {
 	if err := n.callFrom(store); err != nil {
 		return false, err
 	}
@@ -222,7 +224,7 @@ func (n *Node) askFinished(ctx context.Context, store *consensus.Store, dead con
 
 // vouchedAfter reports whether the disk is vouched for in the next epoch. Then it is also vouched
 // for in the epoch that the recovery begins.
-func vouchedAfter(store *consensus.Store) bool {
+func vouchedAfter(store *store.Store) bool {
 	vouched, err := store.Vouched(consensus.Epoch(len(store.Segments()) + 1))
 	return err == nil && vouched
 }

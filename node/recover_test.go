@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/recovery"
 	"ledgerd/node/request"
@@ -36,9 +37,9 @@ func TestRecoverSalvages(t *testing.T) {
 	behind := withHome(t, opts)
 	records := []consensus.Record{transferRecord(t, 1), transferRecord(t, 2), transferRecord(t, 3)}
 
-	store, replica := openStore(t, opts)
-	require.NoError(t, store.Vouch(1))
-	identity := store.Segments()[0].Identity
+	st, replica := openStore(t, opts)
+	require.NoError(t, st.Vouch(1))
+	identity := st.Segments()[0].Identity
 	numbers := func(ns ...uint64) (b []byte) {
 		for _, n := range ns {
 			b = binary.BigEndian.AppendUint64(b, n)
@@ -47,7 +48,7 @@ func TestRecoverSalvages(t *testing.T) {
 	}
 	// What raft stores, as package raft draws it: member 1, in term 1, with an entry of the
 	// leader's and three records.
-	require.NoError(t, store.EngineArea(1).Write(true, func(b *consensus.EngineBatch) error {
+	require.NoError(t, st.EngineArea(1).Write(true, func(b *store.EngineBatch) error {
 		require.NoError(t, b.Enter())
 		require.NoError(t, b.Set([]byte("m"), []byte{2}, identity[:], numbers(1)))
 		require.NoError(t, b.Set([]byte("h"), numbers(1, 2, 2, 5)))
@@ -61,10 +62,10 @@ func TestRecoverSalvages(t *testing.T) {
 		}
 		return nil
 	}))
-	_, err := replica.Apply(consensus.Batch{Applied: 2, Items: []consensus.Item{{UnixMilli: 1000, Record: records[0]}}, Sync: true})
+	_, err := replica.Apply(store.Batch{Applied: 2, Items: []store.Item{{UnixMilli: 1000, Record: records[0]}}, Sync: true})
 	require.NoError(t, err)
 	replica.Close()
-	require.NoError(t, store.Close())
+	require.NoError(t, st.Close())
 
 	status, err := RecoveryStatus(t.Context(), opts, StatusOptions{})
 	require.NoError(t, err)
@@ -81,12 +82,12 @@ func TestRecoverSalvages(t *testing.T) {
 	}
 	_, err = Recover(t.Context(), opts, signed, RecoverOptions{})
 	require.ErrorIs(t, err, errAlone)
-	store, replica = openStore(t, opts) // a crash after the first half
+	st, replica = openStore(t, opts) // a crash after the first half
 	replica.Close()
-	plan, err := store.Recover(signed)
+	plan, err := st.Recover(signed)
 	require.NoError(t, err)
 	require.True(t, plan.Pending)
-	require.NoError(t, store.Close())
+	require.NoError(t, st.Close())
 	done, err := Recover(t.Context(), opts, signed, RecoverOptions{Alone: true})
 	require.NoError(t, err)
 	require.True(t, done.Salvaged)
@@ -94,11 +95,11 @@ func TestRecoverSalvages(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, done.Done)
 
-	store, replica = openStore(t, opts)
-	defer store.Close()
-	require.Len(t, store.Segments(), 2)
-	require.Equal(t, []any{consensus.LSN(4), p.Digest}, []any{store.Next(), replica.Position().Digest})
-	entries, err := store.Read(t.Context(), 1, 4)
+	st, replica = openStore(t, opts)
+	defer st.Close()
+	require.Len(t, st.Segments(), 2)
+	require.Equal(t, []any{consensus.LSN(4), p.Digest}, []any{st.Next(), replica.Position().Digest})
+	entries, err := st.Read(t.Context(), 1, 4)
 	require.NoError(t, err)
 	require.Equal(t, records[2], entries[2].Record)
 

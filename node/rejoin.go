@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
@@ -21,7 +22,7 @@ import (
 //	        return a Rejoin; until then, the node serves its old data
 //	Open    make a new log and applications beside the data  after a crash: the old data
 //	        the new log takes over the votes of the old one
-//	        (consensus.RejoinStore)
+//	        (store.Rejoin)
 //	        exchange the two directories                     after a crash: the old or the new data
 //	        open the node as usual                           (snapshot.CleanUp)
 //
@@ -122,18 +123,18 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 	whole, member := false, false
 	t := n.restoreTarget()
 	t.Keep = func() bool { return whole || n.holdsMore() }
-	t.MakeLog = func(ctx context.Context, opts consensus.StoreOptions, state consensus.LogState) error {
+	t.MakeLog = func(ctx context.Context, opts store.Options, state store.LogState) error {
 		old := opts
 		old.Dir = n.at.log
-		store, err := consensus.OpenStore(ctx, old)
+		st, err := store.Open(ctx, old)
 		if err != nil {
 			return err
 		}
-		if member, err = n.staysMember(store, state); err == nil {
-			whole = store.Trimmed() == 0
-			err = consensus.RejoinStore(ctx, opts, state, store, member)
+		if member, err = n.staysMember(st, state); err == nil {
+			whole = st.Trimmed() == 0
+			err = store.Rejoin(ctx, opts, state, st, member)
 		}
-		return errors.Join(err, store.Close())
+		return errors.Join(err, st.Close())
 	}
 	if _, err := f.Restore(ctx, t, func(uint64, uint64) {}); err != nil {
 		return err
@@ -155,7 +156,7 @@ func (n *Node) hostedMember(chain []consensus.Segment) bool {
 
 // staysMember reports whether a node stays a member of its last segment with a new log in this
 // state.
-func (n *Node) staysMember(store *consensus.Store, state consensus.LogState) (bool, error) {
+func (n *Node) staysMember(store *store.Store, state store.LogState) (bool, error) {
 	segments := store.Segments()
 	last := segments[len(segments)-1]
 	_, recovered := store.Pending()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
@@ -254,7 +255,7 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 		err = n.at.fs.Rename(f.dir, old)
 	}
 	if err == nil {
-		err = errors.Join(n.at.fs.Rename(fresh, f.dir), consensus.SyncDir(n.at.fs, n.at.apps))
+		err = errors.Join(n.at.fs.Rename(fresh, f.dir), disk.SyncDir(n.at.fs, n.at.apps))
 	}
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/node/backup"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -75,7 +76,7 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 		}
 	}
 	target := n.restoreTarget()
-	target.MakeLog = func(ctx context.Context, store consensus.StoreOptions, state consensus.LogState) error {
+	target.MakeLog = func(ctx context.Context, store store.Options, state store.LogState) error {
 		return makeLog(ctx, store, state, p, how)
 	}
 	finish, err := n.beginRestore(ctx, p, how)
@@ -175,12 +176,12 @@ func (n *Node) refuseRunning(ctx context.Context, chain []consensus.Segment) err
 
 // makeLog makes a log from the state in a point's snapshot, the point's entries, and the recovery. The
 // store judges each entry again, as on an observer.
-func makeLog(ctx context.Context, opts consensus.StoreOptions, state consensus.LogState, p backup.Point, how RestoreOptions) (err error) {
-	if err := consensus.RestoreStore(ctx, opts, state); err != nil {
+func makeLog(ctx context.Context, opts store.Options, state store.LogState, p backup.Point, how RestoreOptions) (err error) {
+	if err := store.Restore(ctx, opts, state); err != nil {
 		return err
 	}
 	opts.Chain = p.Chain
-	store, err := consensus.OpenStore(ctx, opts)
+	store, err := store.Open(ctx, opts)
 	if err != nil {
 		return err
 	}
@@ -203,7 +204,7 @@ func makeLog(ctx context.Context, opts consensus.StoreOptions, state consensus.L
 }
 
 // recoverUpTo applies the recoveries that lead from the store's last segment to an epoch.
-func recoverUpTo(store *consensus.Store, p backup.Point, epoch consensus.Epoch) error {
+func recoverUpTo(store *store.Store, p backup.Point, epoch consensus.Epoch) error {
 	for last := lastOf(store).Epoch; last != epoch; last++ {
 		if last > epoch || int(last) > len(p.Ends) || p.Ends[last-1].Recovery == nil || p.Ends[last-1].Recovery.Base != store.Next() {
 			return fmt.Errorf("%w: epoch %d does not follow on lsn %d", backup.ErrBad, epoch, store.Next()-1)
@@ -216,25 +217,25 @@ func recoverUpTo(store *consensus.Store, p backup.Point, epoch consensus.Epoch) 
 }
 
 // applyRestored applies entries of one epoch.
-func applyRestored(store *consensus.Store, p backup.Point, epoch consensus.Epoch, entries []consensus.Entry) error {
-	if err := recoverUpTo(store, p, epoch); err != nil {
+func applyRestored(st *store.Store, p backup.Point, epoch consensus.Epoch, entries []consensus.Entry) error {
+	if err := recoverUpTo(st, p, epoch); err != nil {
 		return err
 	}
-	replica, err := store.Replica(epoch)
+	replica, err := st.Replica(epoch)
 	if err != nil {
 		return err
 	}
 	defer replica.Close()
-	b := consensus.Batch{Applied: uint64(store.Next()-1) + uint64(len(entries)), Started: true, Observed: true}
+	b := store.Batch{Applied: uint64(st.Next()-1) + uint64(len(entries)), Started: true, Observed: true}
 	if int(epoch) <= len(p.Ends) {
 		b.Proof = p.Ends[epoch-1].Proof
 	}
 	for _, e := range entries {
-		b.Items = append(b.Items, consensus.ItemOf(e))
+		b.Items = append(b.Items, store.ItemOf(e))
 	}
 	verdicts, err := replica.Apply(b)
 	for i, v := range verdicts {
-		if v.Kind != consensus.Data || v.Entry.Digest != entries[i].Digest {
+		if v.Kind != store.Data || v.Entry.Digest != entries[i].Digest {
 			return fmt.Errorf("%w: the rules of the log refuse its entry at lsn %d (%v: %v)", backup.ErrBad, entries[i].LSN, v.Kind, v.Err)
 		}
 	}

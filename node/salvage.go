@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // This file applies what the engine of a stopped member has promised, for a recovery.
@@ -12,26 +14,26 @@ import (
 // eachUnapplied calls visit with the pages of what a stopped member's engine has promised but not
 // applied, while visit returns true. For a hosted segment these are the host's further frames, and
 // an error of the host is a hostError.
-func (n *Node) eachUnapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment, visit func(*consensus.Replica, consensus.Unapplied) (bool, error)) error {
+func (n *Node) eachUnapplied(ctx context.Context, st *store.Store, seg consensus.Segment, visit func(*store.Replica, engine.Unapplied) (bool, error)) error {
 	kind, err := n.catalog.Engine(seg.Spec.Engine)
 	if err != nil || kind.Unapplied == nil && !seg.Spec.Quorums.Hosted {
 		return err
 	}
 	if seg.Spec.Quorums.Hosted {
-		engine, err := n.hostedEngine(seg)
+		eng, err := n.hostedEngine(seg)
 		if err != nil {
 			return err
 		}
-		kind.Unapplied = func(*consensus.Store, consensus.Segment) (consensus.Unapplied, error) {
-			return engine.Unapplied(ctx, store, seg)
+		kind.Unapplied = func(*store.Store, consensus.Segment) (engine.Unapplied, error) {
+			return eng.Unapplied(ctx, st, seg)
 		}
 	}
-	replica, err := store.Replica(seg.Epoch)
+	replica, err := st.Replica(seg.Epoch)
 	if err != nil {
 		return err
 	}
 	defer replica.Close()
-	page, err := kind.Unapplied(store, seg)
+	page, err := kind.Unapplied(st, seg)
 	for ; err == nil; page, err = page.Rest() {
 		if more, err := visit(replica, page); err != nil || !more || page.Rest == nil {
 			return err
@@ -44,9 +46,9 @@ func (n *Node) eachUnapplied(ctx context.Context, store *consensus.Store, seg co
 }
 
 // rehearse is eachUnapplied with the sequencer's verdicts on each page. It applies nothing.
-func (n *Node) rehearse(ctx context.Context, store *consensus.Store, seg consensus.Segment, visit func(consensus.Unapplied, []consensus.Verdict) bool) error {
-	var judge func([]consensus.Item) []consensus.Verdict
-	return n.eachUnapplied(ctx, store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (more bool, err error) {
+func (n *Node) rehearse(ctx context.Context, st *store.Store, seg consensus.Segment, visit func(engine.Unapplied, []store.Verdict) bool) error {
+	var judge func([]store.Item) []store.Verdict
+	return n.eachUnapplied(ctx, st, seg, func(replica *store.Replica, page engine.Unapplied) (more bool, err error) {
 		if judge == nil {
 			if judge, err = replica.Rehearse(); err != nil {
 				return false, err
@@ -57,8 +59,8 @@ func (n *Node) rehearse(ctx context.Context, store *consensus.Store, seg consens
 }
 
 // findUnapplied returns the first verdict on an unapplied item that satisfies a condition.
-func (n *Node) findUnapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment, is func(consensus.Verdict) bool) (v consensus.Verdict, found bool, err error) {
-	err = n.rehearse(ctx, store, seg, func(_ consensus.Unapplied, verdicts []consensus.Verdict) bool {
+func (n *Node) findUnapplied(ctx context.Context, st *store.Store, seg consensus.Segment, is func(store.Verdict) bool) (v store.Verdict, found bool, err error) {
+	err = n.rehearse(ctx, st, seg, func(_ engine.Unapplied, verdicts []store.Verdict) bool {
 		if i := slices.IndexFunc(verdicts, is); i >= 0 {
 			v, found = verdicts[i], true
 		}
@@ -69,24 +71,24 @@ func (n *Node) findUnapplied(ctx context.Context, store *consensus.Store, seg co
 
 // salvageable reports whether a stopped member needs its unapplied items to reach the base of a
 // recovery, and whether they lead to the recovered log.
-func (n *Node) salvageable(ctx context.Context, store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (bool, error) {
+func (n *Node) salvageable(ctx context.Context, st *store.Store, r consensus.Recovery, plan store.RecoveryPlan) (bool, error) {
 	if !plan.Pending {
 		return false, nil
 	}
-	v, found, err := n.findUnapplied(ctx, store, plan.Dead, func(v consensus.Verdict) bool { return v.Kind == consensus.Data && v.LSN+1 == r.Base })
+	v, found, err := n.findUnapplied(ctx, st, plan.Dead, func(v store.Verdict) bool { return v.Kind == store.Data && v.LSN+1 == r.Base })
 	return found && v.Next == nil && v.Entry.Digest == r.Digest && v.Entry.UnixMilli == r.UnixMilli, err
 }
 
 // salvage applies the unapplied items until the segment ends, by its Seal or at the base of the
 // store's pending recovery. The segment's engine never runs again.
-func (n *Node) salvage(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
-	return n.eachUnapplied(ctx, store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (bool, error) {
+func (n *Node) salvage(ctx context.Context, st *store.Store, seg consensus.Segment) error {
+	return n.eachUnapplied(ctx, st, seg, func(replica *store.Replica, page engine.Unapplied) (bool, error) {
 		if len(page.Items) == 0 {
 			return true, nil
 		}
 		b := page.Batch(len(page.Items) - 1)
 		b.Applied = max(b.Applied, replica.Applied()) // a restored log has no position of the engine
 		_, err := replica.Apply(b)
-		return lastOf(store).Epoch == seg.Epoch, err
+		return lastOf(st).Epoch == seg.Epoch, err
 	})
 }

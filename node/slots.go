@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/node/home"
 	"ledgerd/node/recovery"
 )
@@ -22,7 +23,7 @@ import (
 // ExportSlots writes what a stopped member has accepted and not applied, for the recovery on another
 // node (recovery.Source.WriteFile). ErrInvalid if no recoverable segment's engine needs such a file.
 func ExportSlots(ctx context.Context, opts Options, to io.Writer) error {
-	return withStore(ctx, opts, func(n *Node, store *consensus.Store, self ed25519.PublicKey) error {
+	return withStore(ctx, opts, func(n *Node, store *store.Store, self ed25519.PublicKey) error {
 		exports := make(map[consensus.Digest]func(io.Writer) error)
 		source := recovery.Source{
 			Inventory: recovery.NewInventory(opts.Genesis.ID, network.HexKey(self)),
@@ -46,7 +47,7 @@ func ExportSlots(ctx context.Context, opts Options, to io.Writer) error {
 }
 
 // withStore calls use with the log and the public key of a stopped node.
-func withStore(ctx context.Context, opts Options, use func(*Node, *consensus.Store, ed25519.PublicKey) error) (err error) {
+func withStore(ctx context.Context, opts Options, use func(*Node, *store.Store, ed25519.PublicKey) error) (err error) {
 	defer guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
@@ -61,7 +62,7 @@ func withStore(ctx context.Context, opts Options, use func(*Node, *consensus.Sto
 	return use(n, store, key.Public().(ed25519.PublicKey))
 }
 
-func lastOf(store *consensus.Store) consensus.Segment {
+func lastOf(store *store.Store) consensus.Segment {
 	chain := store.Segments()
 	return chain[len(chain)-1]
 }
@@ -89,7 +90,7 @@ func hasSource(sources []recovery.Source, nodeKey []byte) bool {
 // mergeSlots merges the slots of the files, and of the log servers that answer, into a stopped
 // node's store. The slots may complete a segment before want.Epoch. mergeSlots then applies the
 // slots, and continues with the next segment.
-func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, want StatusOptions) (m merge, err error) {
+func (n *Node) mergeSlots(ctx context.Context, store *store.Store, want StatusOptions) (m merge, err error) {
 	if first := consensus.Recoverable(store.Segments())[0].Epoch; want.Epoch != 0 && want.Epoch < first {
 		return m, fmt.Errorf("%w: epoch %d can no longer be recovered, because a reconfiguration has begun epoch %d", consensus.ErrInvalid, want.Epoch, first)
 	}
@@ -121,7 +122,7 @@ func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, want Stat
 }
 
 // mergeSource merges the slots of one source. With repeat, a recovery does not count as the segment's end.
-func (n *Node) mergeSource(store *consensus.Store, m *merge, s recovery.Source, repeat bool) error {
+func (n *Node) mergeSource(store *store.Store, m *merge, s recovery.Source, repeat bool) error {
 	who := recovery.Name(m.seg.Spec, s.NodeKey)
 	if end, ended := s.End(m.seg, n.catalog.VerifyEnd); ended && repeat && end.Recovery != nil {
 		m.count = max(m.count, end.Recovery.Count)
@@ -160,7 +161,7 @@ func refuseLateFiles(chain []consensus.Segment, files []recovery.Source) error {
 
 // dialServers adds the log servers of a merge's segment that answer to the dialled ones, and notes
 // the others in the merge. It also dials a server with a file, because the file may be old.
-func (n *Node) dialServers(ctx context.Context, store *consensus.Store, m *merge, files, dialled []recovery.Source) ([]recovery.Source, error) {
+func (n *Node) dialServers(ctx context.Context, store *store.Store, m *merge, files, dialled []recovery.Source) ([]recovery.Source, error) {
 	servers := slices.DeleteFunc(slices.Clone(m.seg.Spec.Servers), func(server consensus.Member) bool { return hasSource(dialled, server.NodeKey) })
 	if len(servers) == 0 {
 		return dialled, nil
@@ -187,7 +188,7 @@ func (n *Node) dialServers(ctx context.Context, store *consensus.Store, m *merge
 }
 
 // finish applies the unapplied items of a segment, if the sources prove that they lead to its end.
-func (n *Node) finish(ctx context.Context, store *consensus.Store, seg consensus.Segment, sources []recovery.Source) (bool, error) {
+func (n *Node) finish(ctx context.Context, st *store.Store, seg consensus.Segment, sources []recovery.Source) (bool, error) {
 	var sealed []consensus.Digest
 	var newest *consensus.SignedRecovery
 	for _, s := range sources {
@@ -200,9 +201,9 @@ func (n *Node) finish(ctx context.Context, store *consensus.Store, seg consensus
 		}
 	}
 	if newest != nil {
-		return n.finishRecovered(ctx, store, *newest)
+		return n.finishRecovered(ctx, st, *newest)
 	}
-	seal, found, err := n.findUnapplied(ctx, store, seg, func(v consensus.Verdict) bool { return v.Next != nil })
+	seal, found, err := n.findUnapplied(ctx, st, seg, func(v store.Verdict) bool { return v.Next != nil })
 	if err != nil || !found {
 		return false, err
 	}
@@ -212,11 +213,11 @@ func (n *Node) finish(ctx context.Context, store *consensus.Store, seg consensus
 	if !slices.Contains(sealed, seal.Entry.Digest) && (len(sealed) > 0 || !begun) {
 		return false, nil
 	}
-	return true, n.salvage(ctx, store, seg)
+	return true, n.salvage(ctx, st, seg)
 }
 
 // finishRecovered is finish for a segment that an earlier recovery has ended.
-func (n *Node) finishRecovered(ctx context.Context, store *consensus.Store, r consensus.SignedRecovery) (bool, error) {
+func (n *Node) finishRecovered(ctx context.Context, store *store.Store, r consensus.SignedRecovery) (bool, error) {
 	plan, err := store.PlanRecovery(r)
 	if err != nil {
 		return false, err

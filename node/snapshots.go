@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -259,7 +260,7 @@ func (n *Node) unusedLog(ctx context.Context) error {
 	if !n.exists(n.at.log) {
 		return nil
 	}
-	store, err := consensus.OpenStore(ctx, storeOptions(n.opts.Genesis, n.at))
+	store, err := store.Open(ctx, storeOptions(n.opts.Genesis, n.at))
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -116,16 +117,16 @@ func follow(t *testing.T, from, to Options) {
 	entries, err := leading.Read(t.Context(), behind.Next(), leading.Next())
 	require.NoError(t, err)
 	for _, e := range entries {
-		v, err := copied.Apply(consensus.Batch{Applied: uint64(e.LSN), Items: []consensus.Item{{UnixMilli: e.UnixMilli, Record: e.Record}}, Sync: true})
+		v, err := copied.Apply(store.Batch{Applied: uint64(e.LSN), Items: []store.Item{{UnixMilli: e.UnixMilli, Record: e.Record}}, Sync: true})
 		require.NoError(t, err)
 		require.Equal(t, e.Digest, v[0].Entry.Digest)
 	}
 }
 
 // openStore opens the log of a stopped node.
-func openStore(t *testing.T, o Options) (*consensus.Store, *consensus.Replica) {
+func openStore(t *testing.T, o Options) (*store.Store, *store.Replica) {
 	t.Helper()
-	s, err := consensus.OpenStore(t.Context(), storeOptions(o.Genesis, placeAt(o.Home)))
+	s, err := store.Open(t.Context(), storeOptions(o.Genesis, placeAt(o.Home)))
 	require.NoError(t, err)
 	r, err := s.Replica(1)
 	require.NoError(t, err)

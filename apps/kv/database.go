@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 )
 
@@ -173,7 +174,7 @@ func (db *database) Defrag() (err error) {
 	if err = cmp.Or(db.health.err(), err); err != nil {
 		return err
 	}
-	return consensus.SyncDir(vfs.Default, db.dir) // etcd does not sync the new file's name
+	return disk.SyncDir(vfs.Default, db.dir) // etcd does not sync the new file's name
 }
 
 // OnPreCommitUnsafe implements backend.Hooks. It adds the leases, the position and the checksums to a

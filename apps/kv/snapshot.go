@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 )
 
@@ -114,7 +115,7 @@ func (s *Store) Restore(ctx context.Context, r io.Reader) error {
 		return fmt.Errorf("restore the key-value store: %w", errors.Join(err, os.RemoveAll(path)))
 	}
 	s.health.serves.Store(false)
-	if err := errors.Join(s.etcd.close(), os.Rename(path, s.path(fileName)), consensus.SyncDir(vfs.Default, s.dir), s.load()); err != nil {
+	if err := errors.Join(s.etcd.close(), os.Rename(path, s.path(fileName)), disk.SyncDir(vfs.Default, s.dir), s.load()); err != nil {
 		s.health.fail(fmt.Errorf("%w: %w", consensus.ErrFailed, err))
 		return fmt.Errorf("restore the key-value store: %w", err)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // The names in the home of a server. The server may run as another user and may be hostile, so the
@@ -151,7 +151,7 @@ func extractFile(dir *os.Root, h *tar.Header, content io.Reader) error {
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(consensus.NewBulkFile(f), content)
+		_, err = io.Copy(disk.NewBulkFile(f), content)
 		return errors.Join(err, f.Close())
 	}
 	return fmt.Errorf("%.100q is neither a folder nor a regular file", h.Name)

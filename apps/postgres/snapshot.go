@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -71,7 +72,7 @@ func (a *App) stage(ctx context.Context) error {
 	switch err = os.Remove(file.Name()); {
 	case err != nil:
 	case a.env.Offline:
-		err = archiveStopped(ctx, a.home, consensus.NewBulkFile(file))
+		err = archiveStopped(ctx, a.home, disk.NewBulkFile(file))
 	default:
 		s.begin, err = a.archiveRunning(ctx, file)
 	}
@@ -85,7 +86,7 @@ func (a *App) stage(ctx context.Context) error {
 // archiveRunning writes a copy of this node's server, or else of the writer's.
 func (a *App) archiveRunning(ctx context.Context, to *os.File) (begin position, err error) {
 	if e := a.endpoint.Load(); e != nil {
-		if begin, err = e.backup(ctx, consensus.NewBulkFile(to)); err == nil && begin >= a.status().Begin {
+		if begin, err = e.backup(ctx, disk.NewBulkFile(to)); err == nil && begin >= a.status().Begin {
 			return begin, nil
 		}
 		if _, err := to.Seek(0, io.SeekStart); err != nil {
@@ -96,7 +97,7 @@ func (a *App) archiveRunning(ctx context.Context, to *os.File) (begin position, 
 		}
 	}
 	begin, failed := a.copyWriter(ctx, func(archive io.Reader) error {
-		r, err := decompress(io.TeeReader(archive, consensus.NewBulkFile(to)))
+		r, err := decompress(io.TeeReader(archive, disk.NewBulkFile(to)))
 		if err != nil {
 			return err
 		}

@@ -12,7 +12,7 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/view"
 	"ledgerd/node"
@@ -129,7 +129,7 @@ func TestInitMakesAnAdministrator(t *testing.T) {
 func TestCeremonyOfAnotherProgram(t *testing.T) {
 	var out strings.Builder
 	c := cli.Console{
-		Program: node.Program{Name: "tally", Engines: []consensus.EngineKind{paxos.Kind()}, Apps: []view.AppKind{counter.Kind()}},
+		Program: node.Program{Name: "tally", Engines: []engine.Kind{paxos.Kind()}, Apps: []view.AppKind{counter.Kind()}},
 		Stdout:  &out, Stderr: &out, Getenv: func(string) string { return "" },
 	}
 	h, file := home.Home(t.TempDir()), filepath.Join(t.TempDir(), "genesis.json")

@@ -12,7 +12,7 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
@@ -25,7 +25,7 @@ import (
 func TestDefaultApps(t *testing.T) {
 	var stderr bytes.Buffer
 	c := cli.Console{
-		Program: node.Program{Name: "countd", Apps: []view.AppKind{counter.Kind()}, Engines: []consensus.EngineKind{local.Kind(), raft.Kind()}},
+		Program: node.Program{Name: "countd", Apps: []view.AppKind{counter.Kind()}, Engines: []engine.Kind{local.Kind(), raft.Kind()}},
 		Stdout:  io.Discard, Stderr: &stderr, Getenv: func(string) string { return "" },
 	}
 	single, net := filepath.Join(t.TempDir(), "node"), filepath.Join(t.TempDir(), "net")

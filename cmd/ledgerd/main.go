@@ -12,8 +12,8 @@ import (
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/cmd/ledgerd/ledgercli"
-	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/bucket"
 	"ledgerd/consensus/hosted/postgres"
 	ensemble "ledgerd/consensus/hosted/zookeeper"
@@ -33,7 +33,7 @@ func main() { cli.Main(program(), extensions()...) }
 func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
-		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
+		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
 		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}

@@ -13,10 +13,11 @@ import (
 	abci "github.com/cometbft/cometbft/abci/types"
 	"github.com/cometbft/cometbft/libs/service"
 	"github.com/cometbft/cometbft/proxy"
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // appHash is the same in every block, because CometBFT adds an empty block after each change. The
@@ -28,14 +29,14 @@ var appHash = []byte("ledgerd")
 type app struct {
 	abci.BaseApplication
 	seg       consensus.Segment
-	replica   *consensus.Replica // nil while the epoch is only prepared
+	replica   *store.Replica // nil while the epoch is only prepared
 	wal       *walCutter
-	area      *consensus.EngineArea
+	area      *store.EngineArea
 	pool      *pool
-	blocks    *store.BlockStore
+	blocks    *cmtstore.BlockStore
 	now       func() time.Time
 	logger    *slog.Logger
-	committed func(block, []consensus.Verdict) // called after each applied block
+	committed func(block, []store.Verdict) // called after each applied block
 	offences  *offences
 	villain   villain // nil: this member is honest
 
@@ -95,7 +96,7 @@ func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposa
 // is the limit for records, in bytes; the first record may exceed it. choose counts every
 // transaction, because CometBFT panics if a proposal is too large.
 func (a *app) choose(h head, txs [][]byte, room int64) (good [][]byte, bad []types.TxKey, err error) {
-	var items []consensus.Item
+	var items []store.Item
 	var of [][]byte // the transaction of each item
 	barrierRoom := int64(maxBarrierBytes)
 	for _, tx := range txs {
@@ -108,29 +109,29 @@ func (a *app) choose(h head, txs [][]byte, room int64) (good [][]byte, bad []typ
 				good = append(good, tx)
 			}
 		default:
-			items, of = append(items, consensus.Item{UnixMilli: h.unixMilli, Record: t.record}), append(of, tx)
+			items, of = append(items, store.Item{UnixMilli: h.unixMilli, Record: t.record}), append(of, tx)
 		}
 	}
 	for i, item := range items {
 		if !consensus.IsSeal(item.Record) {
 			continue
 		}
-		if v, err := a.replica.Judge(consensus.Batch{Items: items[i : i+1], Started: true}); err != nil {
+		if v, err := a.replica.Judge(store.Batch{Items: items[i : i+1], Started: true}); err != nil {
 			return nil, nil, err
 		} else if v[0].Next != nil {
 			return [][]byte{of[i]}, bad, nil
 		}
 	}
-	verdicts, err := a.replica.Judge(consensus.Batch{Items: items, Started: true})
+	verdicts, err := a.replica.Judge(store.Batch{Items: items, Started: true})
 	if err != nil {
 		return nil, nil, err
 	}
 	barriers := len(good)
 	for i, v := range verdicts {
-		if v.Kind == consensus.Duplicate && v.LSN >= h.next {
+		if v.Kind == store.Duplicate && v.LSN >= h.next {
 			continue // of another one in this block, which may fail
 		}
-		if v.Kind != consensus.Data {
+		if v.Kind != store.Data {
 			bad = append(bad, types.Tx(of[i]).Key())
 			continue
 		}
@@ -175,24 +176,24 @@ func (a *app) judge(txs [][]byte) error {
 	if at.Sealed && (len(b.items) > 0 || len(b.nonces) > 0) {
 		return fmt.Errorf("%w: the segment is sealed, but the block is not empty", consensus.ErrInvalid)
 	}
-	verdicts, err := a.replica.Judge(consensus.Batch{Items: b.items})
+	verdicts, err := a.replica.Judge(store.Batch{Items: b.items})
 	if err != nil {
 		return err
 	}
 	for i, v := range verdicts {
-		based := v.Kind == consensus.Started && !at.Started && i == 0 && b.at[0] == 1
-		if !based && v.Kind != consensus.Data {
+		based := v.Kind == store.Started && !at.Started && i == 0 && b.at[0] == 1
+		if !based && v.Kind != store.Data {
 			return fmt.Errorf("%w: record %v is void (%v): %v", consensus.ErrInvalid, b.items[i].Record.ID, v.Kind, v.Err)
 		}
 	}
-	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != consensus.Started) {
+	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != store.Started) {
 		return fmt.Errorf("%w: the block lacks the segment's Base", consensus.ErrInvalid)
 	}
 	return nil
 }
 
 // continues returns an ErrInvalid unless a block with this head continues the log at a position.
-func (h head) continues(at consensus.Position) error {
+func (h head) continues(at store.Position) error {
 	if h.next != at.Next || h.digest != at.Digest || h.unixMilli < at.UnixMilli {
 		return fmt.Errorf("%w: the block continues a log at lsn %d, digest %v, clock %d; this log is at lsn %d, digest %v, clock %d",
 			consensus.ErrInvalid, h.next, h.digest, h.unixMilli, at.Next, at.Digest, at.UnixMilli)
@@ -231,7 +232,7 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 		return &abci.ResponseCommit{}, nil
 	}
 	before := a.replica.Position()
-	batch := consensus.Batch{Applied: uint64(d.height), Items: d.block.items}
+	batch := store.Batch{Applied: uint64(d.height), Items: d.block.items}
 	if bringsSeal(d.block) {
 		proof, err := prove(a.blocks, d.height)
 		if err != nil {
@@ -247,7 +248,7 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 		return nil, a.fail(err)
 	}
 	if next := a.replica.Position().Next; next > before.Next {
-		err := a.area.Write(false, func(b *consensus.EngineBatch) error {
+		err := a.area.Write(false, func(b *store.EngineBatch) error {
 			return b.Set(heightKey(next), binary.BigEndian.AppendUint64(nil, uint64(d.height)))
 		})
 		if err != nil {
@@ -267,7 +268,7 @@ func (a *app) fail(err error) error {
 }
 
 func bringsSeal(b block) bool {
-	return slices.ContainsFunc(b.items, func(item consensus.Item) bool { return consensus.IsSeal(item.Record) })
+	return slices.ContainsFunc(b.items, func(item store.Item) bool { return consensus.IsSeal(item.Record) })
 }
 
 // heightKey is the key of a block's height. next is the log's next LSN after the block.

@@ -9,14 +9,15 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
-// Attest implements consensus.Attester. The proof is the block that holds the entry, with its
+// Attest implements engine.Attester. The proof is the block that holds the entry, with its
 // commit, or an anchor if that block is pruned.
-func (e *Engine) Attest(s *consensus.Store, seg consensus.Segment, lsn consensus.LSN) ([]byte, error) {
+func (e *Engine) Attest(s *store.Store, seg consensus.Segment, lsn consensus.LSN) ([]byte, error) {
 	p, err := e.attest(s, seg, lsn)
 	if err != nil {
 		return nil, fmt.Errorf("attest lsn %d of epoch %d: %w", lsn, seg.Epoch, err)
@@ -27,7 +28,7 @@ func (e *Engine) Attest(s *consensus.Store, seg consensus.Segment, lsn consensus
 // errFound ends a scan.
 var errFound = errors.New("found")
 
-func (*Engine) attest(s *consensus.Store, seg consensus.Segment, lsn consensus.LSN) ([]byte, error) {
+func (*Engine) attest(s *store.Store, seg consensus.Segment, lsn consensus.LSN) ([]byte, error) {
 	area := s.EngineArea(seg.Epoch)
 	if _, err := area.Entered(seg.Identity, storageVersion); err != nil {
 		return nil, err
@@ -36,7 +37,7 @@ func (*Engine) attest(s *consensus.Store, seg consensus.Segment, lsn consensus.L
 	if err != nil {
 		return nil, err
 	}
-	if blocks := store.NewBlockStore(database{area, keyBlocks, false, new(atomic.Bool)}); height >= blocks.Base() {
+	if blocks := cmtstore.NewBlockStore(database{area, keyBlocks, false, new(atomic.Bool)}); height >= blocks.Base() {
 		return prove(blocks, height)
 	}
 	k, proof, err := first(area, anchorKey(lsn+1))
@@ -60,7 +61,7 @@ func (*Engine) attest(s *consensus.Store, seg consensus.Segment, lsn consensus.L
 
 // heightOf returns the height of the block with an entry, or a pruned height if that block is pruned.
 // The error is ErrUnwritten if this node has no such block.
-func heightOf(area *consensus.EngineArea, lsn consensus.LSN) (int64, error) {
+func heightOf(area *store.EngineArea, lsn consensus.LSN) (int64, error) {
 	_, v, err := first(area, heightKey(lsn+1))
 	if err != nil {
 		return 0, err
@@ -69,7 +70,7 @@ func heightOf(area *consensus.EngineArea, lsn consensus.LSN) (int64, error) {
 }
 
 // first returns the first pair from a key on whose key is of the same kind, or ErrUnwritten.
-func first(area *consensus.EngineArea, from []byte) (key, value []byte, err error) {
+func first(area *store.EngineArea, from []byte) (key, value []byte, err error) {
 	err = area.Scan(from, []byte{from[0] + 1}, func(k, v []byte) error {
 		key, value = bytes.Clone(k), bytes.Clone(v)
 		return errFound

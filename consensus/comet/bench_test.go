@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // BenchmarkAppend appends 1 KiB records. The members share one disk and the processors. The metric
@@ -34,7 +36,7 @@ func benchmarkAppend(b *testing.B, members, appenders int) {
 	payload := make([]byte, 1<<10)
 	_, err := rand.Read(payload)
 	require.NoError(b, err)
-	appendOne := func(l consensus.Loglet, n uint64) error {
+	appendOne := func(l engine.Loglet, n uint64) error {
 		_, err := l.Append(context.Background(), consensus.Record{App: "bench", ID: consensus.RecordID{Session: 1, Seq: n}, Payload: payload})
 		return err
 	}
@@ -64,11 +66,11 @@ func benchmarkAppend(b *testing.B, members, appenders int) {
 }
 
 // openBench opens a loglet on each member, without anything between them.
-func openBench(b *testing.B, members int) []consensus.Loglet {
+func openBench(b *testing.B, members int) []engine.Loglet {
 	town := newTown(b, members)
-	var loglets []consensus.Loglet
+	var loglets []engine.Loglet
 	for i := range members {
-		store, err := consensus.OpenStore(context.Background(), consensus.StoreOptions{
+		store, err := store.Open(context.Background(), store.Options{
 			Dir: filepath.Join(b.TempDir(), fmt.Sprint(i)), NetworkID: consensus.NetworkID{1}, Genesis: town.spec(),
 		})
 		require.NoError(b, err)

@@ -21,9 +21,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 )
 
@@ -106,8 +108,8 @@ func (n *bubbleNode) start() {
 	require.NoError(n, err)
 	log, err := virtual.Open(n.ctx, virtual.Options{
 		FS: n.disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: n.genesis, Window: n.window, Self: key("node", n.index),
-		Peers: self, Observe: consensus.EngineFunc(self.observe),
-		Engines: map[string]consensus.Engine{Name: n.engine, local.Name: local.Engine(local.Options{})},
+		Peers: self, Observe: engine.Func(self.observe),
+		Engines: map[string]engine.Engine{Name: n.engine, local.Name: local.Engine(local.Options{})},
 		Attempt: virtual.AttemptOptions{Timeout: 10 * time.Second, Grace: 2 * time.Second, Connect: time.Second},
 		OnHalt:  func(err error) { n.Errorf("node %d must not go on: %v", n.index, err) },
 		OnFatal: func(err error) { n.Errorf("node %d: %v", n.index, err) },
@@ -233,7 +235,7 @@ type process struct {
 
 // observe opens the loglet of a segment that this node does not order. Entries that CometBFT has
 // ordered must be proven.
-func (n process) observe(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (n process) observe(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	o := observer.Options{Peers: n, CheckInterval: 200 * time.Millisecond}
 	if seg.Spec.Engine == Name {
 		o.Prove = n.prove
@@ -331,7 +333,7 @@ func (n process) Prepare(ctx context.Context, m consensus.Member, p consensus.Pr
 }
 
 // Admit is virtual.Peers'.
-func (n process) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
+func (n process) Admit(ctx context.Context, m consensus.Member, a store.Admission) error {
 	return n.ask(m, func(log *virtual.Log) error { return log.Admit(ctx, n.members[n.index].NodeKey, a) })
 }
 

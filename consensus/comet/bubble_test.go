@@ -27,6 +27,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -202,12 +203,12 @@ func (b *bubble) populate(seed uint64) {
 		first = b.members[alone : alone+1]
 		b.genesis = b.spec(local.Name, first...)
 	}
-	if b.window = consensus.DefaultWindow; b.rng.IntN(4) == 0 {
+	if b.window = store.DefaultWindow; b.rng.IntN(4) == 0 {
 		b.window = 4 + b.rng.IntN(12)
 	}
 	for i, m := range b.members {
 		disk := logtest.NewDisk(vfs.NewCrashableMem())
-		store, err := consensus.OpenStore(b.ctx, consensus.StoreOptions{FS: disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: b.genesis, Window: b.window})
+		store, err := store.Open(b.ctx, store.Options{FS: disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: b.genesis, Window: b.window})
 		require.NoError(b, err)
 		if slices.ContainsFunc(first, func(f consensus.Member) bool { return f.ID == m.ID }) {
 			require.NoError(b, store.Vouch(1))

@@ -26,6 +26,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // Lies other than badBlocks.
@@ -70,7 +71,7 @@ var badBlocks = map[string]func(txs [][]byte) [][]byte{
 			panic(fmt.Sprintf("comet: a block that was made here has no head: %v", err))
 		}
 		return append(txs, encodeRecord(consensus.Record{
-			App: "forged", ID: consensus.RecordID{Session: 97, Seq: uint64(h.next)}, NotAfter: h.next - 1 + consensus.DefaultWindow,
+			App: "forged", ID: consensus.RecordID{Session: 97, Seq: uint64(h.next)}, NotAfter: h.next - 1 + store.DefaultWindow,
 			Author: 1, Signature: make([]byte, ed25519.SignatureSize),
 		}))
 	},

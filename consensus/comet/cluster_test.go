@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
 )
 
@@ -20,7 +20,7 @@ type cluster struct {
 // newCluster makes a cluster whose members are down. options may change a member's options.
 func newCluster(t *testing.T, members int, options func(id uint64, o *Options)) *cluster {
 	c := &cluster{town: newTown(t, members)}
-	c.Rig = logtest.NewRig[*loglet](t, c.town.spec(), func(id uint64) consensus.Engine {
+	c.Rig = logtest.NewRig[*loglet](t, c.town.spec(), func(id uint64) engine.Engine {
 		opts := c.town.options(int(id) - 1)
 		if options != nil {
 			options(id, &opts)

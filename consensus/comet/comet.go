@@ -13,6 +13,8 @@ import (
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // Name is the engine's name in a consensus.Spec.
@@ -104,9 +106,9 @@ type Engine struct {
 }
 
 var (
-	_ consensus.Engine   = (*Engine)(nil)
-	_ consensus.Attester = (*Engine)(nil)
-	_ consensus.Pruner   = (*Engine)(nil)
+	_ engine.Engine   = (*Engine)(nil)
+	_ engine.Attester = (*Engine)(nil)
+	_ engine.Pruner   = (*Engine)(nil)
 )
 
 // New returns the engine with these options.
@@ -118,9 +120,9 @@ func New(opts Options) (*Engine, error) {
 	return &Engine{opts: opts, ended: make(map[consensus.Digest]*pruner)}, nil
 }
 
-// Open implements consensus.Engine. It continues the epoch's prepared loglet if there is one.
+// Open implements engine.Engine. It continues the epoch's prepared loglet if there is one.
 // Otherwise the loglet starts at its stored position.
-func (e *Engine) Open(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (e *Engine) Open(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	l, err := e.open(ctx, store, seg)
 	if err != nil {
 		return nil, fmt.Errorf("open comet loglet: %w", err)
@@ -128,7 +130,7 @@ func (e *Engine) Open(ctx context.Context, store *consensus.Store, seg consensus
 	return l, nil
 }
 
-func (e *Engine) open(ctx context.Context, store *consensus.Store, seg consensus.Segment) (*loglet, error) {
+func (e *Engine) open(ctx context.Context, store *store.Store, seg consensus.Segment) (*loglet, error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return nil, err
@@ -158,7 +160,7 @@ func (e *Engine) open(ctx context.Context, store *consensus.Store, seg consensus
 
 // admit enters the epoch on this node, and returns the epoch's prepared loglet, or nil. It holds
 // the lock for both, so that no Prepare removes the data that Open has written.
-func (e *Engine) admit(store *consensus.Store, seg consensus.Segment, replica *consensus.Replica) (prepared *loglet, fresh bool, err error) {
+func (e *Engine) admit(store *store.Store, seg consensus.Segment, replica *store.Replica) (prepared *loglet, fresh bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	prepared = e.take(seg)
@@ -172,17 +174,17 @@ func (e *Engine) admit(store *consensus.Store, seg consensus.Segment, replica *c
 	return prepared, fresh, err
 }
 
-// Prepare implements consensus.Engine. It starts CometBFT without its consensus, and connects to
+// Prepare implements engine.Engine. It starts CometBFT without its consensus, and connects to
 // the next members. Nothing is signed before Open. An earlier preparation for another request is
 // taken down.
-func (e *Engine) Prepare(ctx context.Context, store *consensus.Store, next consensus.Segment) error {
+func (e *Engine) Prepare(ctx context.Context, store *store.Store, next consensus.Segment) error {
 	if err := e.prepare(ctx, store, next); err != nil {
 		return fmt.Errorf("prepare comet loglet: %w", err)
 	}
 	return nil
 }
 
-func (e *Engine) prepare(ctx context.Context, store *consensus.Store, next consensus.Segment) error {
+func (e *Engine) prepare(ctx context.Context, store *store.Store, next consensus.Segment) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.mu.closed {
@@ -209,9 +211,9 @@ func (e *Engine) prepare(ctx context.Context, store *consensus.Store, next conse
 	return nil
 }
 
-// Reach implements consensus.Engine. It does not matter which of two members dialled, because
+// Reach implements engine.Engine. It does not matter which of two members dialled, because
 // CometBFT's connections carry messages both ways.
-func (e *Engine) Reach(seg consensus.Segment) []consensus.Link {
+func (e *Engine) Reach(seg consensus.Segment) []engine.Link {
 	e.mu.Lock()
 	l := e.mu.prepared
 	if l == nil || l.seg.Identity != seg.Identity {
@@ -221,9 +223,9 @@ func (e *Engine) Reach(seg consensus.Segment) []consensus.Link {
 	if l != nil && l.seg.Identity != seg.Identity {
 		l = nil
 	}
-	all := make([]consensus.Link, len(seg.Spec.Members))
+	all := make([]engine.Link, len(seg.Spec.Members))
 	for i, m := range seg.Spec.Members {
-		all[i] = consensus.Link{Member: m, Address: e.opts.Address(m, parity(seg.Epoch))}
+		all[i] = engine.Link{Member: m, Address: e.opts.Address(m, parity(seg.Epoch))}
 		switch {
 		case publicOf(e.opts.NodeKey).Equal(m.NodeKey):
 			all[i].Up = true
@@ -306,15 +308,15 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// A loglet is a consensus.Loglet whose members agree by CometBFT.
+// A loglet is a engine.Loglet whose members agree by CometBFT.
 type loglet struct {
 	node // CometBFT and its parts
 
 	opts    Options
 	seg     consensus.Segment // its place in the log is unknown until Open
-	store   *consensus.Store
-	replica *consensus.Replica // nil until Open if the loglet was prepared
-	room    *consensus.ByteLimiter
+	store   *store.Store
+	replica *store.Replica // nil until Open if the loglet was prepared
+	room    *engine.ByteLimiter
 	closing chan struct{} // closed by Close
 	begun   bool          // consensus was started
 	wait    sync.WaitGroup
@@ -337,9 +339,9 @@ type loglet struct {
 }
 
 var _ interface {
-	consensus.Loglet
-	consensus.Drainer
-	consensus.Stopper
+	engine.Loglet
+	engine.Drainer
+	engine.Stopper
 } = (*loglet)(nil)
 
 // An appending is one of this node's appends that waits for its answer.
@@ -355,7 +357,7 @@ type answer struct {
 	err    error
 }
 
-// Append implements consensus.Loglet. If ctx ends after the record was sent to the members, its
+// Append implements engine.Loglet. If ctx ends after the record was sent to the members, its
 // fate is unknown.
 func (l *loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := errors.Join(r.Validate(), ctx.Err()); err != nil {
@@ -395,17 +397,17 @@ func (l *loglet) lookup(r consensus.Record) (in bool, offset consensus.Offset, e
 		offset, err = l.replica.AnswerSealed(r)
 		return true, offset, err
 	}
-	verdicts, err := l.replica.Judge(consensus.Batch{Items: []consensus.Item{{Record: r}}, Started: true})
+	verdicts, err := l.replica.Judge(store.Batch{Items: []store.Item{{Record: r}}, Started: true})
 	if err != nil {
 		return false, 0, err
 	}
 	switch v := verdicts[0]; v.Kind {
-	case consensus.Data:
+	case store.Data:
 		return false, 0, nil
-	case consensus.Started:
+	case store.Started:
 		return false, 0, fmt.Errorf("%w: a Base is the engine's to append", consensus.ErrInvalid)
 	default:
-		offset, err = l.replica.Segment().Answer(v)
+		offset, err = v.Answer(l.replica.Segment())
 		return true, offset, err
 	}
 }
@@ -444,13 +446,13 @@ func (l *loglet) forget(a *appending) {
 
 // blockCommitted answers the appends and barriers of a block. The app calls it on CometBFT's
 // goroutine.
-func (l *loglet) blockCommitted(b block, verdicts []consensus.Verdict) {
+func (l *loglet) blockCommitted(b block, verdicts []store.Verdict) {
 	sealed := l.replica.Position().Sealed
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, v := range verdicts {
-		if v.Kind == consensus.Data || v.Kind == consensus.Duplicate {
-			offset, err := l.replica.Segment().Answer(v)
+		if v.Kind == store.Data || v.Kind == store.Duplicate {
+			offset, err := v.Answer(l.replica.Segment())
 			l.answer(v.Key, answer{offset, err})
 		}
 	}
@@ -507,7 +509,7 @@ type tailRound struct {
 	done  chan struct{} // closed when the barrier is in the log, or the loglet has stopped
 }
 
-// Tail implements consensus.Loglet. A consistent Tail orders a barrier: everything that was
+// Tail implements engine.Loglet. A consistent Tail orders a barrier: everything that was
 // acknowledged before the call, on any node, lies before it. Calls that arrive while a barrier is
 // in flight share the next one.
 func (l *loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tail, error) {
@@ -584,10 +586,10 @@ func (l *loglet) beginRound() {
 	})
 }
 
-// Drained implements consensus.Drainer.
+// Drained implements engine.Drainer.
 func (l *loglet) Drained() <-chan struct{} { return l.drained }
 
-// Stopped implements consensus.Stopper. It returns why the loglet stopped by itself, or nil.
+// Stopped implements engine.Stopper. It returns why the loglet stopped by itself, or nil.
 func (l *loglet) Stopped() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -607,7 +609,7 @@ func (l *loglet) stop(err error) {
 	}
 }
 
-// Close implements consensus.Loglet.
+// Close implements engine.Loglet.
 func (l *loglet) Close() error {
 	l.mu.Lock()
 	first := !l.mu.closed

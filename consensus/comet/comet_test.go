@@ -14,7 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -135,13 +137,13 @@ func harness(members int) logtest.Harness {
 		}
 		return logtest.Cluster{
 			Spec: spec, Freeze: t.freeze,
-			Engine: func(member int) consensus.Engine {
+			Engine: func(member int) engine.Engine {
 				opts := t.options(member)
 				opts.Now = env.Now
 				e, err := New(opts)
 				require.NoError(tb, err)
 				t.engines = append(t.engines, e)
-				return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+				return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 					if err := store.Vouch(1); err != nil {
 						return nil, err
 					}

@@ -8,6 +8,7 @@ import (
 	dbm "github.com/cometbft/cometbft-db"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A database is one of CometBFT's databases, in the engine's area of the node's log store.
@@ -19,7 +20,7 @@ import (
 // Everything is in one write-ahead log, so a crash leaves a prefix of the writes. A database is
 // lazy if a synced write to another database always follows; it then need not sync itself.
 type database struct {
-	area    *consensus.EngineArea
+	area    *store.EngineArea
 	prefix  byte
 	lazy    bool
 	stopped *atomic.Bool
@@ -171,7 +172,7 @@ func (b *dbBatch) write(sync bool) error {
 	if b.d.stopped.Load() {
 		return consensus.ErrClosed
 	}
-	return b.d.area.Write(sync && !b.d.lazy, func(batch *consensus.EngineBatch) error {
+	return b.d.area.Write(sync && !b.d.lazy, func(batch *store.EngineBatch) error {
 		var errs []error
 		for _, op := range b.ops {
 			if op.value == nil {

@@ -60,7 +60,7 @@
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has
 //     its own signer state.
 //  2. A node takes part in an epoch only if its store holds the epoch's identity. The identity is
-//     written once, while the disk is vouched for (consensus.Store.Vouch).
+//     written once, while the disk is vouched for (store.Store.Vouch).
 //  3. The segment's mark never leads CometBFT's block store, and is at most one block behind it.
 //     The block is stored and synced before Commit, and everything is in one write-ahead log, so a
 //     crash leaves a prefix of the writes. CometBFT replays the block that the mark lacks.
@@ -111,7 +111,7 @@
 //
 // In the engine's area of the node's log store (package consensus, EngineArea):
 //
-//	'm'          version = 1 | identity 32 | member 8       see consensus.Replica.Enter
+//	'm'          version = 1 | identity 32 | member 8       see store.Replica.Enter
 //	'v'          version = 1 | height 8 | round 4 | step 1 | signature 64 | the signed message
 //	'n' lsn      height 8       the log's next LSN after the block at that height
 //	'o'          version = 1 | pieces of evidence 8 | height of the last block with evidence 8

@@ -9,7 +9,7 @@ import (
 	"github.com/cometbft/cometbft/p2p"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	sm "github.com/cometbft/cometbft/state"
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
 )
 
@@ -27,7 +27,7 @@ const maxPendingEvidence = 16
 // maxEvidenceBytes bounds it.
 type evidencePool struct {
 	*evidence.Pool
-	blocks *store.BlockStore
+	blocks *cmtstore.BlockStore
 
 	mu struct {
 		// The mutex is held while CometBFT's pool changes, because that pool counts evidence twice
@@ -52,7 +52,7 @@ func placeOf(v *types.Vote) votePlace {
 
 var _ sm.EvidencePool = (*evidencePool)(nil)
 
-func openEvidencePool(db database, states sm.Store, blocks *store.BlockStore) (*evidencePool, error) {
+func openEvidencePool(db database, states sm.Store, blocks *cmtstore.BlockStore) (*evidencePool, error) {
 	cometPool, err := evidence.NewPool(db, states, blocks)
 	if err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func openEvidencePool(db database, states sm.Store, blocks *store.BlockStore) (*
 // replay, and state is that after it. CometBFT replays blocks without a pool. The evidence would
 // stay pending: this node would propose it again, and vote for a block that holds it again. If
 // enough members do, the consensus of each other member ends with a panic.
-func commitReplayed(p *evidence.Pool, state sm.State, blocks *store.BlockStore) {
+func commitReplayed(p *evidence.Pool, state sm.State, blocks *cmtstore.BlockStore) {
 	first := p.State().LastBlockHeight + 1
 	if state.LastBlockHeight < first {
 		return

@@ -14,7 +14,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -151,7 +151,7 @@ func TestEvidenceOfReplayedBlock(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, l.evidence.AddEvidence(proof))
 	committed, crashed := l.app.committed, make(chan *vfs.MemFS, 1)
-	l.app.committed = func(b block, verdicts []consensus.Verdict) {
+	l.app.committed = func(b block, verdicts []store.Verdict) {
 		// CometBFT has not stored its state after the block, nor that the evidence is committed.
 		if len(l.app.decided.misbehavior) > 0 {
 			crashed <- c.Disk(1).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/test/testenv"
 )
@@ -345,7 +346,7 @@ func TestEngineFailure(t *testing.T) {
 	c.Append(1, 1)
 	l := c.Loglet(1)
 	failure := errors.New("planted")
-	l.app.committed = func(block, []consensus.Verdict) { panic(failure) }
+	l.app.committed = func(block, []store.Verdict) { panic(failure) }
 	_, err := l.Append(c.Context(), c.Record())
 	require.ErrorIs(t, err, consensus.ErrEngineFailed)
 	require.ErrorIs(t, err, consensus.ErrUnknownFate)
@@ -438,7 +439,7 @@ func TestStatusWaitsForNobody(t *testing.T) {
 	c.Append(1, 1)
 	l := c.Loglet(1)
 	committed, within, proceed := l.app.committed, make(chan struct{}), make(chan struct{})
-	l.app.committed = func(b block, verdicts []consensus.Verdict) {
+	l.app.committed = func(b block, verdicts []store.Verdict) {
 		close(within)
 		<-proceed
 		committed(b, verdicts)

@@ -7,19 +7,20 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // Kind declares the engine. Its data of a member are two addresses, where the other members dial it
 // in even and in odd epochs: "10.0.0.1:9001,10.0.0.1:9002".
-func Kind() consensus.EngineKind {
-	return consensus.EngineKind{
+func Kind() engine.Kind {
+	return engine.Kind{
 		Name: Name, Faults: consensus.ByzantineFaults, Votes: true, Params: parameters(),
 		New: newEngine, Validate: validate, Verify: Verify,
 		Addresses: 2, EncodeAddresses: encodeAddresses, DecodeAddresses: decodeAddresses,
 	}
 }
 
-func newEngine(s consensus.EngineEnv) (consensus.Engine, error) {
+func newEngine(s engine.Env) (engine.Engine, error) {
 	metrics, err := newMetrics(s.Registerer)
 	if err != nil {
 		return nil, err

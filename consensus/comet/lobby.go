@@ -12,7 +12,7 @@ import (
 	"github.com/cometbft/cometbft/p2p"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/gate"
+	"ledgerd/consensus/peer/floodguard"
 )
 
 // A lobby checks every connection before CometBFT's handshake. The dialler begins with a greeting
@@ -21,13 +21,13 @@ type lobby struct {
 	realm   consensus.Digest             // identity of the epoch
 	self    ed25519.PrivateKey           // node key
 	members map[p2p.ID]ed25519.PublicKey // node keys of the others
-	gate    *gate.Gate
+	gate    *floodguard.Guard
 
 	mu struct {
 		sync.Mutex
-		port    int                    // that this node listens on
-		dialled map[string]p2p.ID      // by address, while dialling
-		visits  map[string]*gate.Visit // of members, by remote address, until the handshake ends
+		port    int                          // that this node listens on
+		dialled map[string]p2p.ID            // by address, while dialling
+		visits  map[string]*floodguard.Visit // of members, by remote address, until the handshake ends
 	}
 }
 
@@ -38,11 +38,11 @@ const (
 )
 
 func newLobby(realm consensus.Digest, self ed25519.PrivateKey, members []consensus.Member) *lobby {
-	l := &lobby{realm: realm, self: self, members: make(map[p2p.ID]ed25519.PublicKey), gate: gate.New()}
+	l := &lobby{realm: realm, self: self, members: make(map[p2p.ID]ed25519.PublicKey), gate: floodguard.New()}
 	for _, m := range members {
 		l.members[peerID(m)] = m.NodeKey
 	}
-	l.mu.dialled, l.mu.visits = make(map[string]p2p.ID), make(map[string]*gate.Visit)
+	l.mu.dialled, l.mu.visits = make(map[string]p2p.ID), make(map[string]*floodguard.Visit)
 	return l
 }
 
@@ -83,14 +83,14 @@ func (l *lobby) filter(_ p2p.ConnSet, c net.Conn, _ []net.IP) error {
 	if !ok {
 		return fmt.Errorf("no member was dialled at %v", c.RemoteAddr())
 	}
-	_, err := c.Write(gate.Greet(l.self, l.realm, key))
+	_, err := c.Write(floodguard.Greet(l.self, l.realm, key))
 	return err
 }
 
 // receive waits for the greeting of an accepted connection. An error closes the connection.
 func (l *lobby) receive(c net.Conn) error {
 	visit := l.gate.Enter(c)
-	greeting := make([]byte, gate.GreetingBytes)
+	greeting := make([]byte, floodguard.GreetingBytes)
 	if err := c.SetReadDeadline(time.Now().Add(greetTimeout)); err != nil {
 		visit.Done()
 		return err
@@ -99,7 +99,7 @@ func (l *lobby) receive(c net.Conn) error {
 		visit.Done()
 		return fmt.Errorf("no greeting: %w", err)
 	}
-	key, ok := gate.Greeter(greeting, l.realm, l.self.Public().(ed25519.PublicKey), l.knows)
+	key, ok := floodguard.Greeter(greeting, l.realm, l.self.Public().(ed25519.PublicKey), l.knows)
 	if !ok {
 		visit.Done()
 		return errors.New("not the greeting of another member of this epoch")
@@ -133,7 +133,7 @@ func (l *lobby) admitted(remote net.Addr) {
 	}
 }
 
-func (l *lobby) end(at string, visit *gate.Visit) {
+func (l *lobby) end(at string, visit *floodguard.Visit) {
 	visit.Done()
 	l.mu.Lock()
 	defer l.mu.Unlock()

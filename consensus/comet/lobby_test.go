@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/gate"
+	"ledgerd/consensus/peer/floodguard"
 )
 
 // besiege opens connections to an address without a key, and holds them until ctx ends. It reopens
@@ -82,11 +82,11 @@ func TestGreetingIsBound(t *testing.T) {
 		greeting []byte
 		ok       bool
 	}{
-		"for this member":     {gate.Greet(key("node", 0), identity, to.NodeKey), true},
-		"for another":         {gate.Greet(key("node", 0), identity, c.town.members[2].NodeKey), false},
-		"of another epoch":    {gate.Greet(key("node", 0), [32]byte{1}, to.NodeKey), false},
-		"of a stranger":       {gate.Greet(key("stranger", 0), identity, to.NodeKey), false},
-		"of the member's own": {gate.Greet(key("node", 1), identity, to.NodeKey), false},
+		"for this member":     {floodguard.Greet(key("node", 0), identity, to.NodeKey), true},
+		"for another":         {floodguard.Greet(key("node", 0), identity, c.town.members[2].NodeKey), false},
+		"of another epoch":    {floodguard.Greet(key("node", 0), [32]byte{1}, to.NodeKey), false},
+		"of a stranger":       {floodguard.Greet(key("stranger", 0), identity, to.NodeKey), false},
+		"of the member's own": {floodguard.Greet(key("node", 1), identity, to.NodeKey), false},
 	} {
 		conn, err := net.Dial("tcp", address(to, 1))
 		require.NoError(t, err)

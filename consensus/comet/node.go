@@ -19,11 +19,13 @@ import (
 	"github.com/cometbft/cometbft/evidence"
 	"github.com/cometbft/cometbft/p2p"
 	sm "github.com/cometbft/cometbft/state"
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
 	"github.com/cometbft/cometbft/version"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -35,9 +37,9 @@ type node struct {
 	self    consensus.Member
 	members []consensus.Member // the others
 
-	area      *consensus.EngineArea
+	area      *store.EngineArea
 	stopped   *atomic.Bool // the databases must no longer be used
-	blocks    *store.BlockStore
+	blocks    *cmtstore.BlockStore
 	states    sm.Store
 	evidence  *evidencePool
 	app       *app
@@ -77,12 +79,12 @@ const (
 const storageVersion = 1
 
 // clean removes the data of an abandoned preparation, which has signed nothing.
-func (e *Engine) clean(s *consensus.Store, next consensus.Segment) error {
+func (e *Engine) clean(s *store.Store, next consensus.Segment) error {
 	area := s.EngineArea(next.Epoch)
 	if member, err := area.Entered(next.Identity, storageVersion); err != nil || member != 0 {
 		return errors.Join(err, fmt.Errorf("%w: epoch %d has begun on this disk", consensus.ErrInvalid, next.Epoch))
 	}
-	err := area.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
+	err := area.Write(false, func(b *store.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
 	return errors.Join(err, wipeWAL(e.walDir(next)))
 }
 
@@ -100,7 +102,7 @@ func (e *Engine) memberOf(seg consensus.Segment) (consensus.Member, error) {
 
 // build assembles and starts everything but the consensus. replica is nil if the epoch is only
 // prepared.
-func (e *Engine) build(ctx context.Context, s *consensus.Store, seg consensus.Segment, replica *consensus.Replica) (_ *loglet, err error) {
+func (e *Engine) build(ctx context.Context, s *store.Store, seg consensus.Segment, replica *store.Replica) (_ *loglet, err error) {
 	if err := validate(seg.Spec); err != nil {
 		return nil, err
 	}
@@ -109,7 +111,7 @@ func (e *Engine) build(ctx context.Context, s *consensus.Store, seg consensus.Se
 		return nil, err
 	}
 	l := &loglet{opts: e.opts, seg: seg, store: s, replica: replica, closing: make(chan struct{}), drained: make(chan struct{})}
-	l.room = consensus.NewByteLimiter(e.opts.MaxQueueBytes, l.closing)
+	l.room = engine.NewByteLimiter(e.opts.MaxQueueBytes, l.closing)
 	l.mu.waiting, l.mu.barriers = map[consensus.RecordKey][]*appending{}, map[nonce]chan struct{}{}
 	n := &l.node
 	n.chainID, n.self, n.area, n.stopped = chainID(seg), self, s.EngineArea(seg.Epoch), new(atomic.Bool)
@@ -165,7 +167,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		return err
 	}
 	n.states = newStates(n.area, n.stopped)
-	n.blocks = store.NewBlockStore(database{n.area, keyBlocks, false, n.stopped})
+	n.blocks = cmtstore.NewBlockStore(database{n.area, keyBlocks, false, n.stopped})
 	l.pruner = pruner{area: n.area, blocks: n.blocks, states: n.states, maxHeld: l.opts.MaxHeldBytes}
 	state, err := n.states.LoadFromDBOrGenesisDoc(doc)
 	if err != nil {
@@ -241,7 +243,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 
 // newStates returns the store of CometBFT's state. The state of a block need not be synced, because
 // the next block is synced later in the same write-ahead log.
-func newStates(area *consensus.EngineArea, stopped *atomic.Bool) sm.Store {
+func newStates(area *store.EngineArea, stopped *atomic.Bool) sm.Store {
 	return sm.NewStore(database{area, keyStates, true, stopped}, sm.StoreOptions{DiscardABCIResponses: true})
 }
 
@@ -398,7 +400,7 @@ func (l *loglet) acceptable(r consensus.Record) error {
 
 // begin starts the consensus of a segment whose place in the log is known. From then on this node
 // votes.
-func (l *loglet) begin(seg consensus.Segment, replica *consensus.Replica) (err error) {
+func (l *loglet) begin(seg consensus.Segment, replica *store.Replica) (err error) {
 	n := &l.node
 	l.replica, n.app.replica, n.app.seg = replica, replica, seg
 	n.ready.Store(true)

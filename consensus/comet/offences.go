@@ -9,12 +9,13 @@ import (
 	abci "github.com/cometbft/cometbft/abci/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // offences is the register of misbehaviour in an epoch. An offence is evidence, in a block, that a
 // member has signed two things for one place.
 type offences struct {
-	area   *consensus.EngineArea
+	area   *store.EngineArea
 	name   func(address []byte) string // of the member with this validator address
 	logger *slog.Logger
 
@@ -28,7 +29,7 @@ type offences struct {
 
 const offencesVersion = 1
 
-func openOffences(area *consensus.EngineArea, name func([]byte) string, logger *slog.Logger) (*offences, error) {
+func openOffences(area *store.EngineArea, name func([]byte) string, logger *slog.Logger) (*offences, error) {
 	o := &offences{area: area, name: name, logger: logger}
 	v, err := area.Get([]byte{keyOffences})
 	if err != nil || v == nil {
@@ -51,7 +52,7 @@ func (o *offences) add(height int64, evidence []abci.Misbehavior) error {
 	if v == nil {
 		return nil
 	}
-	return o.area.Write(false, func(b *consensus.EngineBatch) error { return b.Set([]byte{keyOffences}, v) })
+	return o.area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte{keyOffences}, v) })
 }
 
 // enter returns the value to store, or nil if nothing has changed. It logs the 1st, 2nd, 4th, 8th

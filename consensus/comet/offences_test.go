@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 func misbehavior(height int64) []abci.Misbehavior {
@@ -31,14 +32,14 @@ func TestOffencesBeforeMark(t *testing.T) {
 		require.Contains(t, last, "DUPLICATE_VOTE")
 		return pieces
 	}
-	commit := func(height uint64, items ...consensus.Item) error {
+	commit := func(height uint64, items ...store.Item) error {
 		a.decided.height, a.decided.block, a.decided.misbehavior = int64(height), block{items: items}, misbehavior(1)
 		_, err := a.Commit(t.Context(), nil)
 		return err
 	}
 	foreign := l.replica.Segment()
 	foreign.Base++
-	require.ErrorIs(t, commit(at.Applied+1, consensus.Item{Record: consensus.BaseRecord(foreign)}), consensus.ErrDiverged)
+	require.ErrorIs(t, commit(at.Applied+1, store.Item{Record: consensus.BaseRecord(foreign)}), consensus.ErrDiverged)
 	require.Equal(t, at, l.replica.Position(), "the block is not applied")
 	require.EqualValues(t, 1, stored(), "as if the node had crashed now")
 	require.NoError(t, commit(at.Applied+1))
@@ -49,11 +50,11 @@ func TestOffencesBeforeMark(t *testing.T) {
 
 // TestOffencesFormat: a register is read as it was written, and a malformed one is refused.
 func TestOffencesFormat(t *testing.T) {
-	store := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
-	defer func() { require.NoError(t, store.Close()) }()
-	area := store.EngineArea(1)
+	st := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
+	defer func() { require.NoError(t, st.Close()) }()
+	area := st.EngineArea(1)
 	open := func(v []byte) (*offences, error) {
-		require.NoError(t, area.Write(false, func(b *consensus.EngineBatch) error { return b.Set([]byte{keyOffences}, v) }))
+		require.NoError(t, area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte{keyOffences}, v) }))
 		return openOffences(area, func([]byte) string { return "1" }, slog.New(slog.DiscardHandler))
 	}
 	o, err := open(append([]byte{1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 4}, "member 3"...))

@@ -10,10 +10,11 @@ import (
 	"github.com/cometbft/cometbft/crypto/merkle"
 	cmtcrypto "github.com/cometbft/cometbft/proto/tendermint/crypto"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // The first byte of a proof.
@@ -24,7 +25,7 @@ const (
 
 // prove makes the proof of the log up to the end of the block at a height: the block's header,
 // commit and transactions. ErrCorrupt if the block or its commit is missing.
-func prove(blocks *store.BlockStore, height int64) ([]byte, error) {
+func prove(blocks *cmtstore.BlockStore, height int64) ([]byte, error) {
 	block, b, err := beginProof(proofVersion, blocks, height)
 	if err != nil {
 		return nil, err
@@ -34,7 +35,7 @@ func prove(blocks *store.BlockStore, height int64) ([]byte, error) {
 
 // makeAnchor returns the anchor of a block: the block with its head as the only transaction, and the
 // path from the head to the header. An anchor has no payloads, and proves the log before the LSN next.
-func makeAnchor(blocks *store.BlockStore, height int64) (next consensus.LSN, anchor []byte, err error) {
+func makeAnchor(blocks *cmtstore.BlockStore, height int64) (next consensus.LSN, anchor []byte, err error) {
 	block, b, err := beginProof(anchorVersion, blocks, height)
 	if err != nil {
 		return 0, nil, err
@@ -57,7 +58,7 @@ func appendLink(proof []byte, e consensus.Entry) []byte {
 }
 
 // beginProof returns a block, and the beginning of a proof with its header and commit.
-func beginProof(version byte, blocks *store.BlockStore, height int64) (*types.Block, []byte, error) {
+func beginProof(version byte, blocks *cmtstore.BlockStore, height int64) (*types.Block, []byte, error) {
 	block := blocks.LoadBlock(height)
 	commit := blocks.LoadBlockCommit(height)
 	if commit == nil {
@@ -240,6 +241,6 @@ func (b block) digestAt(seg consensus.Segment, lsn consensus.LSN) (consensus.Dig
 	if lsn < b.head.next || lsn-b.head.next >= consensus.LSN(len(entries)) {
 		return consensus.Digest{}, false
 	}
-	consensus.LinkGroup(b.head.digest, entries)
+	store.LinkGroup(b.head.digest, entries)
 	return entries[lsn-b.head.next].Digest, true
 }

@@ -12,10 +12,11 @@ import (
 
 	"github.com/cometbft/cometbft/evidence"
 	sm "github.com/cometbft/cometbft/state"
-	"github.com/cometbft/cometbft/store"
+	cmtstore "github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A block is a second copy of its entries, and has two uses. A lagging member needs the block to
@@ -32,8 +33,8 @@ const (
 	cutTimeout = 2 * time.Second
 )
 
-// Prune implements consensus.Pruner.
-func (e *Engine) Prune(ctx context.Context, s *consensus.Store, seg consensus.Segment) (shed bool, err error) {
+// Prune implements engine.Pruner.
+func (e *Engine) Prune(ctx context.Context, s *store.Store, seg consensus.Segment) (shed bool, err error) {
 	point := prunePoint{trimmed: s.Trimmed(), shed: s.Shed()}
 	e.mu.Lock()
 	l := e.mu.last[parity(seg.Epoch)]
@@ -52,7 +53,7 @@ func (e *Engine) Prune(ctx context.Context, s *consensus.Store, seg consensus.Se
 	}
 	if p == nil {
 		area, open := s.EngineArea(seg.Epoch), new(atomic.Bool)
-		p = &pruner{area: area, blocks: store.NewBlockStore(database{area, keyBlocks, false, open}), states: newStates(area, open), ended: true}
+		p = &pruner{area: area, blocks: cmtstore.NewBlockStore(database{area, keyBlocks, false, open}), states: newStates(area, open), ended: true}
 		e.ended[seg.Identity] = p
 		if err := wipeWAL(e.walDir(seg)); err != nil {
 			return false, err
@@ -113,8 +114,8 @@ type prunePoint struct{ trimmed, shed consensus.LSN }
 
 // A pruner removes the old blocks of an epoch.
 type pruner struct {
-	area    *consensus.EngineArea
-	blocks  *store.BlockStore
+	area    *store.EngineArea
+	blocks  *cmtstore.BlockStore
 	states  sm.Store
 	maxHeld int64
 	ended   bool // no evidence is judged any more
@@ -242,7 +243,7 @@ func (p *pruner) anchor(below int64, trimmed consensus.LSN) error {
 		}
 		anchors[next] = anchor
 	}
-	return p.area.Write(false, func(b *consensus.EngineBatch) (err error) {
+	return p.area.Write(false, func(b *store.EngineBatch) (err error) {
 		for next, anchor := range anchors {
 			err = errors.Join(err, b.Set(anchorKey(next), anchor))
 		}
@@ -276,7 +277,7 @@ func (p *pruner) sweep(state sm.State) error {
 			break
 		}
 	}
-	return p.area.Write(false, func(b *consensus.EngineBatch) (err error) {
+	return p.area.Write(false, func(b *store.EngineBatch) (err error) {
 		for h := from; h < end; h++ {
 			err = errors.Join(err, b.Delete(fmt.Appendf([]byte{keyBlocks}, "H:%d", h)), b.Delete(fmt.Appendf([]byte{keyBlocks}, "C:%d", h)))
 			if h > 1 && h%validatorsCheckpoint != 0 {

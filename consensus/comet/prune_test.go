@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -84,7 +85,7 @@ func TestPruneShed(t *testing.T) {
 	require.Less(t, len(p.links), 2*anchorEvery)
 	invented := slices.Clone(p.links)
 	for i := range invented {
-		consensus.LinkGroup(append([]consensus.Entry{{Digest: consensus.Digest{1}}}, invented...)[i].Digest, invented[i:i+1])
+		store.LinkGroup(append([]consensus.Entry{{Digest: consensus.Digest{1}}}, invented...)[i].Digest, invented[i:i+1])
 	}
 	p.links = invented
 	require.ErrorContains(t, p.verify(seg, 1, consensus.Digest{1}), "the members ordered")

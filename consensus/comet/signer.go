@@ -17,6 +17,7 @@ import (
 	"github.com/cosmos/gogoproto/proto"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // errConflict means that a message contradicts an earlier signature. To sign it would prove that
@@ -27,7 +28,7 @@ var errConflict = errors.New("conflicts with an earlier signature of this valida
 // before it is returned, so a restart cannot make the member sign two things for one place. The
 // places only move forward: by height, round, and step of the round.
 type signer struct {
-	area *consensus.EngineArea
+	area *store.EngineArea
 	key  cmted25519.PrivKey
 	// repeat is called with this member's last vote if the vote keeps it from signing another one
 	// at the same height, and the vote is no precommit for a block: a member that sends one must
@@ -64,7 +65,7 @@ const (
 )
 
 // openSigner continues after the last signature that the epoch's area holds.
-func openSigner(area *consensus.EngineArea, key ed25519.PrivateKey) (*signer, error) {
+func openSigner(area *store.EngineArea, key ed25519.PrivateKey) (*signer, error) {
 	s := &signer{area: area, key: cmted25519.PrivKey(key)}
 	v, err := area.Get([]byte{keySigned})
 	if err != nil || v == nil {
@@ -174,7 +175,7 @@ func (s *signer) store(n signed) error {
 	b = binary.BigEndian.AppendUint64(b, uint64(n.height))
 	b = binary.BigEndian.AppendUint32(b, uint32(n.round))
 	b = append(append(b, byte(n.step)), n.signature...)
-	return s.area.Write(true, func(batch *consensus.EngineBatch) error { return batch.Set([]byte{keySigned}, append(b, n.message...)) })
+	return s.area.Write(true, func(batch *store.EngineBatch) error { return batch.Set([]byte{keySigned}, append(b, n.message...)) })
 }
 
 // sameButTime decodes two messages. If they differ only in their time, it returns the first one's

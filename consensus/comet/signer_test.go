@@ -14,12 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // newStore opens the log of a node whose members are a town's.
-func newStore(tb testing.TB, fs vfs.FS, spec consensus.Spec) *consensus.Store {
+func newStore(tb testing.TB, fs vfs.FS, spec consensus.Spec) *store.Store {
 	tb.Helper()
-	store, err := consensus.OpenStore(context.Background(), consensus.StoreOptions{
+	store, err := store.Open(context.Background(), store.Options{
 		FS: fs, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: spec, OnFatal: func(err error) { tb.Errorf("store: %v", err) },
 	})
 	require.NoError(tb, err)
@@ -93,14 +94,14 @@ func TestSigner(t *testing.T) {
 
 // TestSignerCorrupt: a malformed last signature is an error, not a missing one.
 func TestSignerCorrupt(t *testing.T) {
-	store := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
-	area := store.EngineArea(1)
+	st := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
+	area := st.EngineArea(1)
 	for v, want := range map[string]error{"": consensus.ErrCorrupt, "\x01\x02\x03": consensus.ErrCorrupt, "\x02": consensus.ErrVersion} {
-		require.NoError(t, area.Write(true, func(b *consensus.EngineBatch) error { return b.Set([]byte{keySigned}, []byte(v)) }))
+		require.NoError(t, area.Write(true, func(b *store.EngineBatch) error { return b.Set([]byte{keySigned}, []byte(v)) }))
 		_, err := openSigner(area, key("votes"))
 		require.ErrorIs(t, err, want)
 	}
-	require.NoError(t, store.Close())
+	require.NoError(t, st.Close())
 }
 
 // TestLostVotes: power fails in the whole network after the members have signed votes for a block,

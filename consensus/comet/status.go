@@ -39,7 +39,7 @@ func (l *loglet) connected() int {
 	return n
 }
 
-// Status implements consensus.Loglet.
+// Status implements engine.Loglet.
 func (l *loglet) Status() consensus.LogletStatus {
 	l.mu.Lock()
 	stopped := l.mu.err

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 )
@@ -38,12 +40,12 @@ func openHousehold(ctx context.Context, t *testing.T, members int, change func(o
 		require.NoError(t, store.Vouch(1))
 		opts := store.Options()
 		require.NoError(t, store.Close())
-		engine, err := New(h.options(i))
+		eng, err := New(h.options(i))
 		require.NoError(t, err)
-		h.engines = append(h.engines, engine)
+		h.engines = append(h.engines, eng)
 		o := virtual.Options{
 			FS: disk, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: h.spec(), Self: key("node", i), Peers: resident{h, i},
-			Engines:      map[string]consensus.Engine{Name: engine},
+			Engines:      map[string]engine.Engine{Name: eng},
 			Attempt:      virtual.AttemptOptions{Connect: 2 * time.Second},
 			BeginTimeout: 500 * time.Millisecond,
 			RecoveryHint: "Give it up",
@@ -100,7 +102,7 @@ func (r resident) Prepare(ctx context.Context, m consensus.Member, p consensus.P
 }
 
 // Admit is virtual.Peers'.
-func (r resident) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
+func (r resident) Admit(ctx context.Context, m consensus.Member, a store.Admission) error {
 	log, err := r.of(m)
 	if err != nil {
 		return err
@@ -160,11 +162,11 @@ func TestClosedPorts(t *testing.T) {
 
 // A lateEngine does something before it opens the second epoch.
 type lateEngine struct {
-	consensus.Engine
+	engine.Engine
 	before func()
 }
 
-func (e lateEngine) Open(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (e lateEngine) Open(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	if seg.Epoch == 2 {
 		e.before()
 	}

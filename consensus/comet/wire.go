@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // The formats are drawn in doc.go.
@@ -78,8 +79,8 @@ func decodeTransaction(tx []byte) (t transaction, err error) {
 // A block is the transactions of a CometBFT block, decoded.
 type block struct {
 	head   head
-	items  []consensus.Item // records, with the head's clock; one group
-	at     []int            // their indexes in the block
+	items  []store.Item // records, with the head's clock; one group
+	at     []int        // their indexes in the block
 	nonces []nonce
 }
 
@@ -99,7 +100,7 @@ func decodeBlock(txs [][]byte) (b block, err error) {
 		case t.barrier != nil:
 			b.nonces = append(b.nonces, *t.barrier)
 		default:
-			b.items, b.at = append(b.items, consensus.Item{UnixMilli: b.head.unixMilli, Record: t.record, More: true}), append(b.at, i+1)
+			b.items, b.at = append(b.items, store.Item{UnixMilli: b.head.unixMilli, Record: t.record, More: true}), append(b.at, i+1)
 		}
 	}
 	if n := len(b.items); n > 0 {

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 func record(n uint64) consensus.Record {
@@ -19,7 +20,7 @@ func TestBlockRoundTrip(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, block{
 		head:  h,
-		items: []consensus.Item{{UnixMilli: 1234, Record: record(1), More: true}, {UnixMilli: 1234, Record: record(2)}},
+		items: []store.Item{{UnixMilli: 1234, Record: record(1), More: true}, {UnixMilli: 1234, Record: record(2)}},
 		at:    []int{1, 3}, nonces: []nonce{{1, 2}},
 	}, b)
 	for name, txs := range map[string][][]byte{

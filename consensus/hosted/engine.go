@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/metric"
 )
@@ -26,10 +27,10 @@ const (
 )
 
 // Kind declares the engine on the hosts of a driver.
-func Kind(d Driver) consensus.EngineKind {
-	return consensus.EngineKind{
+func Kind(d Driver) engine.Kind {
+	return engine.Kind{
 		Name: d.Name, Faults: consensus.CrashFaults, Params: slices.Concat([]string{paramAddress, paramInterval}, d.Params),
-		New:      func(env consensus.EngineEnv) (consensus.Engine, error) { return New(d, env) },
+		New:      func(env engine.Env) (engine.Engine, error) { return New(d, env) },
 		Quorums:  func(consensus.Spec) (consensus.Quorums, error) { return consensus.Quorums{Hosted: true}, nil },
 		Validate: d.validate, Describe: d.describe,
 	}
@@ -72,12 +73,12 @@ func (d Driver) describe(s consensus.Spec) consensus.Terms {
 	return t
 }
 
-// An Engine is a consensus.HostedEngine. Its loglets are *leader.Loglet.
+// An Engine is a engine.Hosted. Its loglets are *leader.Loglet.
 type Engine struct {
 	leader.Engine
 	driver  Driver
 	key     ed25519.PrivateKey
-	env     consensus.EngineEnv
+	env     engine.Env
 	metrics struct {
 		put   prometheus.Histogram
 		lost  prometheus.Counter
@@ -90,10 +91,10 @@ type Engine struct {
 	}
 }
 
-var _ consensus.HostedEngine = (*Engine)(nil)
+var _ engine.Hosted = (*Engine)(nil)
 
 // New returns the engine on a node. The methods for a stopped node need only env.NodeKey and env.Login.
-func New(d Driver, env consensus.EngineEnv) (*Engine, error) {
+func New(d Driver, env engine.Env) (*Engine, error) {
 	d.Poll = cmp.Or(d.Poll, 250*time.Millisecond)
 	e := &Engine{driver: d, key: env.NodeKey, env: env}
 	e.Engine = leader.NewEngine(env, e.NewDriver)

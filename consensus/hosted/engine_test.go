@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/hosted/hostedtest"
+	"ledgerd/consensus/store"
 )
 
 func TestPrepareTestsTheHost(t *testing.T) {
@@ -108,19 +109,19 @@ func TestCheck(t *testing.T) {
 	bubble(t, 1, func(r *rig) {
 		r.Append(1, 9)
 		r.Stop(1)
-		store := r.OpenStore(1)
-		defer store.Close()
-		seg := store.Segments()[0]
-		check := func(store *consensus.Store) (uint64, error) {
+		st := r.OpenStore(1)
+		defer st.Close()
+		seg := st.Segments()[0]
+		check := func(store *store.Store) (uint64, error) {
 			sound, _, err := r.engine(1).Check(r.Context(), store, seg)
 			return sound, err
 		}
-		sound, err := check(store)
+		sound, err := check(st)
 		require.NoError(r, err)
 		require.Equal(r, r.bounds().Next, sound)
 
 		r.edit(func(s *hostedtest.Stored) { s.Frames = s.Frames[:7] })
-		_, err = check(store)
+		_, err = check(st)
 		require.ErrorContains(r, err, "this node has applied more")
 		r.edit(func(s *hostedtest.Stored) { s.Frames[5] = nil })
 		_, err = check(nil)
@@ -162,9 +163,9 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		r.agree(2)
 		r.Stop(1)
 		r.Append(2, 10)
-		engine, store := r.engine(1), r.OpenStore(1)
-		defer store.Close()
-		seg := store.Segments()[0]
+		engine, st := r.engine(1), r.OpenStore(1)
+		defer st.Close()
+		seg := st.Segments()[0]
 
 		for _, first := range []bool{true, false} {
 			placed, err := engine.Fence(r.Context(), seg)
@@ -173,14 +174,14 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		}
 		r.refuses(2, "a recovery has fenced the host")
 
-		replica, err := store.Replica(1)
+		replica, err := st.Replica(1)
 		require.NoError(r, err)
 		defer replica.Close()
-		_, err = replica.Apply(consensus.Batch{Applied: 100, Observed: true}) // an observer counts entries, not frames
+		_, err = replica.Apply(store.Batch{Applied: 100, Observed: true}) // an observer counts entries, not frames
 		require.NoError(r, err)
 
-		var items []consensus.Item
-		page, err := engine.Unapplied(r.Context(), store, seg)
+		var items []store.Item
+		page, err := engine.Unapplied(r.Context(), st, seg)
 		for ; err == nil && page.Rest != nil; page, err = page.Rest() {
 			items = append(items, page.Items...)
 			_, err = replica.Apply(page.Batch(len(page.Items) - 1))
@@ -190,7 +191,7 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		items = append(items, page.Items...)
 		require.Len(r, items, 10)
 		for i, e := range r.Entries(2)[2:] {
-			require.Equal(r, consensus.ItemOf(e), items[i])
+			require.Equal(r, store.ItemOf(e), items[i])
 		}
 
 		require.NoError(r, engine.Release(r.Context(), seg))

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // The format is drawn in doc.go.
@@ -24,7 +25,7 @@ type point struct {
 	Digest consensus.Digest
 }
 
-func pointOf(p consensus.Position) point { return point{p.Next, p.Digest} }
+func pointOf(p store.Position) point { return point{p.Next, p.Digest} }
 
 // A header is the fixed part of a frame.
 type header struct {
@@ -39,7 +40,7 @@ var headerBytes = binary.Size(header{})
 // A frame is a write to the host. A frame without items is a fence.
 type frame struct {
 	header
-	items []consensus.Item
+	items []store.Item
 	raw   []byte
 }
 
@@ -122,7 +123,7 @@ func forked(position uint64, at point) error {
 // after returns the items of f that follow a log. The log may end within the frame, because snapshots
 // and observers know only groups. The caller then verifies the result against f.After. first is the
 // position of Bounds.First.
-func (f *frame) after(at point, first uint64, replica *consensus.Replica) ([]consensus.Item, error) {
+func (f *frame) after(at point, first uint64, replica *store.Replica) ([]store.Item, error) {
 	switch {
 	case len(f.items) == 0:
 		return nil, errFenced
@@ -135,7 +136,7 @@ func (f *frame) after(at point, first uint64, replica *consensus.Replica) ([]con
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(f.items, func(item consensus.Item) bool { return item.Record.Key() == last }); i >= 0 {
+		if i := slices.IndexFunc(f.items, func(item store.Item) bool { return item.Record.Key() == last }); i >= 0 {
 			return f.items[i+1:], nil
 		}
 	}
@@ -143,9 +144,9 @@ func (f *frame) after(at point, first uint64, replica *consensus.Replica) ([]con
 }
 
 // reach returns the end of a log after some verdicts.
-func reach(from point, verdicts []consensus.Verdict) point {
+func reach(from point, verdicts []store.Verdict) point {
 	for _, v := range slices.Backward(verdicts) {
-		if v.Kind == consensus.Data {
+		if v.Kind == store.Data {
 			return point{v.LSN + 1, v.Entry.Digest}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 var (
@@ -21,7 +22,7 @@ func sampleFrame() *frame {
 	f := &frame{header: header{Mark: Mark{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}}
 	for i := range uint64(3) {
 		record := consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: i + 1}, Payload: []byte("payload")}
-		f.items = append(f.items, consensus.Item{Record: record, UnixMilli: 1000, More: i == 0})
+		f.items = append(f.items, store.Item{Record: record, UnixMilli: 1000, More: i == 0})
 	}
 	f.sign(segment, writerKey)
 	return f

@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 const (
@@ -31,8 +32,8 @@ type member struct {
 	engine   *Engine
 	seg      consensus.Segment
 	self     uint64
-	store    *consensus.Store
-	replica  *consensus.Replica
+	store    *store.Store
+	replica  *store.Replica
 	logger   *slog.Logger
 	interval time.Duration
 	act      leader.Actions // of the present step
@@ -65,12 +66,12 @@ type member struct {
 	// At most one of each runs. A connection or a fetch excludes all but a trim.
 	connecting, fetching, reading, putting, trimming, applying bool
 
-	writer   uint64           // that this member follows; 0: none
-	givenUp  uint64           // position at which this member has stopped waiting for the writer
-	proposed []consensus.Item // wait for a put
-	putAt    time.Duration    // start of the last put
-	putTime  time.Duration    // that it took
-	waiting  time.Duration    // since when own appends have waited without a new frame
+	writer   uint64        // that this member follows; 0: none
+	givenUp  uint64        // position at which this member has stopped waiting for the writer
+	proposed []store.Item  // wait for a put
+	putAt    time.Duration // start of the last put
+	putTime  time.Duration // that it took
+	waiting  time.Duration // since when own appends have waited without a new frame
 
 	gossip
 	retention
@@ -85,9 +86,9 @@ type cursor struct {
 
 // NewDriver implements leader.Opener. It needs no host, so that a node can start while the host is away.
 // It needs no vouching either, because a member promises nothing.
-func (e *Engine) NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
-	seg, at, logger := replica.Segment(), replica.Position(), store.Options().Logger
-	_, disk, err := store.Disk()
+func (e *Engine) NewDriver(st *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
+	seg, at, logger := replica.Segment(), replica.Position(), st.Options().Logger
+	_, disk, err := st.Disk()
 	if err != nil {
 		return nil, err
 	}
@@ -96,9 +97,9 @@ func (e *Engine) NewDriver(store *consensus.Store, replica *consensus.Replica, o
 		return nil, err
 	}
 	m := &member{
-		Node: leader.NewNode(seg, replica, opts, nonce, logger), engine: e, seg: seg, self: opts.Self, store: store, replica: replica, logger: logger,
+		Node: leader.NewNode(seg, replica, opts, nonce, logger), engine: e, seg: seg, self: opts.Self, store: st, replica: replica, logger: logger,
 		interval: interval, putAt: -interval, asked: -interval,
-		creates: seg.Epoch == 1 && disk == consensus.DiskNew, problem: errConnecting,
+		creates: seg.Epoch == 1 && disk == store.DiskNew, problem: errConnecting,
 		gossip: gossip{canFetch: opts.Fetcher != nil},
 	}
 	for _, p := range m.Peers {
@@ -180,7 +181,7 @@ func (m *member) recovered() bool {
 }
 
 // advance tells the Node of a new position. The engine's positions count frames.
-func (m *member) advance(at consensus.Position, verdicts []consensus.Verdict) {
+func (m *member) advance(at store.Position, verdicts []store.Verdict) {
 	at.Applied, m.sealed = m.applied.Position, at.Sealed
 	m.Advance(at, verdicts)
 }
@@ -398,7 +399,7 @@ func (m *member) accept(f *frame) {
 	}
 	items, err := f.after(m.queued.point, m.first.Position, m.replica)
 	if err == nil && f.Before != m.queued.point {
-		verdicts, failed := m.replica.Judge(consensus.Batch{Items: items, Started: true})
+		verdicts, failed := m.replica.Judge(store.Batch{Items: items, Started: true})
 		if err = failed; err == nil && reach(m.queued.point, verdicts) != f.After {
 			err = forked(f.Position, m.queued.point)
 		}
@@ -421,7 +422,7 @@ func (m *member) apply() {
 		return
 	}
 	// Batch.Applied must not decrease, so it is only a guess for the next start.
-	b := consensus.Batch{Applied: max(m.queued.Position, m.replica.Applied()), Started: m.applied.Position > 0, Sync: sync}
+	b := store.Batch{Applied: max(m.queued.Position, m.replica.Applied()), Started: m.applied.Position > 0, Sync: sync}
 	for _, f := range m.queue {
 		b.Items = append(b.Items, f.items...)
 	}
@@ -474,7 +475,7 @@ func (m *member) write() error {
 		item.UnixMilli = stamp
 		f.items = append(f.items, item)
 	}
-	verdicts, err := m.replica.Judge(consensus.Batch{Items: f.items, Started: f.Position > 0})
+	verdicts, err := m.replica.Judge(store.Batch{Items: f.items, Started: f.Position > 0})
 	if err != nil {
 		return err
 	}

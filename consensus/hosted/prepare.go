@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -24,10 +25,10 @@ const (
 	racers, probeRounds       = 3, 8
 )
 
-// Prepare implements consensus.Engine. It tests the host, and creates the segment's sequence. The error
+// Prepare implements engine.Engine. It tests the host, and creates the segment's sequence. The error
 // for a host that fails a test is a consensus.ErrUnfit. consensus.ErrUnreachable if this node does not
 // find a majority of the members on the host.
-func (e *Engine) Prepare(ctx context.Context, store *consensus.Store, next consensus.Segment) error {
+func (e *Engine) Prepare(ctx context.Context, store *store.Store, next consensus.Segment) error {
 	if err := e.Engine.Prepare(ctx, store, next); err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (e *Engine) create(ctx context.Context, seg consensus.Segment) error {
 }
 
 // test runs a probe, unless one has just passed. store is nil while this network orders nothing.
-func (e *Engine) test(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+func (e *Engine) test(ctx context.Context, store *store.Store, seg consensus.Segment) error {
 	e.probing.Lock()
 	defer e.probing.Unlock()
 	if e.probing.passed == seg.Identity && e.Options.Now().Sub(e.probing.at).Abs() <= probeTimeout {
@@ -113,7 +114,7 @@ func probeName(seg consensus.Segment, member ed25519.PublicKey) string {
 }
 
 // probe tests a host with a sequence of this node's own, of which one small frame stays.
-func (e *Engine) probe(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+func (e *Engine) probe(ctx context.Context, store *store.Store, seg consensus.Segment) error {
 	if e.env.Login != nil {
 		if _, err := e.env.Login(seg.Spec.Params[paramAddress]); err != nil {
 			return err
@@ -196,7 +197,7 @@ func race(ctx context.Context, hosts []Sequence, prefix []byte) (uint64, error) 
 
 // refuseOwnLog returns an error if a write to the host has appeared in this network's log. Such a host
 // would stop with the Seal, so the next segment could never begin.
-func (e *Engine) refuseOwnLog(ctx context.Context, store *consensus.Store, from consensus.LSN, nonce []byte) error {
+func (e *Engine) refuseOwnLog(ctx context.Context, store *store.Store, from consensus.LSN, nonce []byte) error {
 	if e.env.CatchUp != nil {
 		if err := e.env.CatchUp(ctx); err != nil {
 			return err

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // This file has the engine's work on segments that it does not order: for a recovery, and after their end.
 
-// Create implements consensus.HostedEngine.
+// Create implements engine.Hosted.
 func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
 	if err := e.create(ctx, seg); err != nil {
 		return e.describe(seg, err)
@@ -21,17 +23,17 @@ func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
 	return nil
 }
 
-// Check implements consensus.HostedEngine.
-func (e *Engine) Check(ctx context.Context, store *consensus.Store, seg consensus.Segment) (sound, frames uint64, err error) {
-	at, disk := point{Next: seg.Base}, consensus.DiskUnmarked
-	if store != nil {
-		replica, err := store.Replica(seg.Epoch)
+// Check implements engine.Hosted.
+func (e *Engine) Check(ctx context.Context, st *store.Store, seg consensus.Segment) (sound, frames uint64, err error) {
+	at, disk := point{Next: seg.Base}, store.DiskUnmarked
+	if st != nil {
+		replica, err := st.Replica(seg.Epoch)
 		if err != nil {
 			return 0, 0, err
 		}
 		at = pointOf(replica.Position())
 		replica.Close()
-		if _, disk, err = store.Disk(); err != nil {
+		if _, disk, err = st.Disk(); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -44,7 +46,7 @@ func (e *Engine) Check(ctx context.Context, store *consensus.Store, seg consensu
 			return err
 		}
 		s, err := locate(asking, host, seg, at, 0)
-		if errors.Is(err, ErrLost) && disk == consensus.DiskNew { // the first start creates the sequence
+		if errors.Is(err, ErrLost) && disk == store.DiskNew { // the first start creates the sequence
 			return nil
 		} else if err == nil {
 			frames = s.Next - s.First.Position
@@ -82,11 +84,11 @@ func scrub(ctx context.Context, host Sequence, seg consensus.Segment, b Bounds) 
 	return min(next, b.Next) - b.First.Position, nil
 }
 
-// Unapplied implements consensus.HostedEngine. Each page has a connection of its own.
-func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Unapplied, error) {
-	replica, err := store.Replica(seg.Epoch)
+// Unapplied implements engine.Hosted. Each page has a connection of its own.
+func (e *Engine) Unapplied(ctx context.Context, st *store.Store, seg consensus.Segment) (engine.Unapplied, error) {
+	replica, err := st.Replica(seg.Epoch)
 	if err != nil {
-		return consensus.Unapplied{}, err
+		return engine.Unapplied{}, err
 	}
 	defer replica.Close()
 	at := replica.Position()
@@ -97,11 +99,11 @@ func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg cons
 		return err
 	})
 	if err != nil {
-		return consensus.Unapplied{}, e.describe(seg, err)
+		return engine.Unapplied{}, e.describe(seg, err)
 	}
 	page, err := r.page(ctx)
 	if len(page.Items) > 0 && !at.Started { // the Base may lie before the first frame that was read
-		page.Items = slices.Insert(page.Items, 0, consensus.Item{Record: consensus.BaseRecord(seg)})
+		page.Items = slices.Insert(page.Items, 0, store.Item{Record: consensus.BaseRecord(seg)})
 		page.Indexes = slices.Insert(page.Indexes, 0, page.Indexes[0])
 	}
 	return page, err
@@ -111,14 +113,14 @@ func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg cons
 type rest struct {
 	engine               *Engine
 	seg                  consensus.Segment
-	replica              *consensus.Replica
+	replica              *store.Replica
 	at                   point
 	first, position, end uint64
 	failed               error // of the frame at position
 }
 
 // page returns the next items. The good frames before a bad one have a page of their own.
-func (r *rest) page(ctx context.Context) (u consensus.Unapplied, err error) {
+func (r *rest) page(ctx context.Context) (u engine.Unapplied, err error) {
 	if r.failed == nil && r.position < r.end {
 		r.failed = r.engine.with(ctx, r.seg, func(host Sequence) error { return r.read(ctx, host, &u) })
 	}
@@ -129,12 +131,12 @@ func (r *rest) page(ctx context.Context) (u consensus.Unapplied, err error) {
 		return u, r.engine.describe(r.seg, r.failed)
 	}
 	if u.Index = r.end; r.position < r.end {
-		u.Rest = func() (consensus.Unapplied, error) { return r.page(ctx) }
+		u.Rest = func() (engine.Unapplied, error) { return r.page(ctx) }
 	}
 	return u, nil
 }
 
-func (r *rest) read(ctx context.Context, host Sequence, u *consensus.Unapplied) error {
+func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*callTimeout)
 	defer cancel()
 	frames, err := host.Read(ctx, r.position)
@@ -157,7 +159,7 @@ func (r *rest) read(ctx context.Context, host Sequence, u *consensus.Unapplied) 
 	return err
 }
 
-// Fence implements consensus.HostedEngine. A fence is a frame without records.
+// Fence implements engine.Hosted. A fence is a frame without records.
 func (e *Engine) Fence(ctx context.Context, seg consensus.Segment) (placed bool, err error) {
 	self, member := seg.Spec.Member(e.Key)
 	if !member {
@@ -197,7 +199,7 @@ func (e *Engine) fence(ctx context.Context, host Sequence, seg consensus.Segment
 	}
 }
 
-// Release implements consensus.HostedEngine. The last frame stays, so that nobody can begin the
+// Release implements engine.Hosted. The last frame stays, so that nobody can begin the
 // sequence again (invariant 5).
 func (e *Engine) Release(ctx context.Context, seg consensus.Segment) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/hosted/hostedtest"
 	"ledgerd/consensus/logtest"
@@ -22,7 +23,7 @@ import (
 
 // A rig is a logtest.Rig with a host in memory. Its time is the time of package synctest.
 type rig struct {
-	*logtest.Rig[consensus.Loglet]
+	*logtest.Rig[engine.Loglet]
 	host  *hostedtest.Memory
 	apart map[uint64]*hostedtest.Memory // the hosts of members that do not reach the rig's host
 	ahead [4]atomic.Int64               // the error of each member's clock, by id
@@ -49,7 +50,7 @@ func newRig(t *testing.T, members int, network byte, setups ...func(*rig)) *rig 
 	}
 	spec.Admins = []ed25519.PublicKey{spec.Members[0].NodeKey}
 	r := &rig{apart: map[uint64]*hostedtest.Memory{}}
-	r.Rig = logtest.NewRig[consensus.Loglet](t, spec, r.newEngine)
+	r.Rig = logtest.NewRig[engine.Loglet](t, spec, r.newEngine)
 	r.Options.NetworkID, r.Unvouched, r.Timeout = consensus.NetworkID{network}, true, time.Minute
 	r.host = &hostedtest.Memory{Intercept: func(_ context.Context, request string, do func() error) error {
 		r.mu.Lock()
@@ -76,9 +77,9 @@ func nodeKey(id uint64) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", id))
 }
 
-func (r *rig) newEngine(id uint64) consensus.Engine {
-	engine, err := hosted.New(cmp.Or(r.apart[id], r.host).Driver("memory"), consensus.EngineEnv{
-		Login:   func(string) (consensus.Login, error) { return consensus.Login{}, r.login },
+func (r *rig) newEngine(id uint64) engine.Engine {
+	engine, err := hosted.New(cmp.Or(r.apart[id], r.host).Driver("memory"), engine.Env{
+		Login:   func(string) (engine.Login, error) { return engine.Login{}, r.login },
 		NodeKey: nodeKey(id), Transport: r.Net, Fetcher: r, Now: func() time.Time { return time.Now().Add(time.Duration(r.ahead[id].Load())) },
 	})
 	require.NoError(r, err)
@@ -92,7 +93,7 @@ func (r *rig) next() consensus.Segment {
 	return consensus.Segment{Network: r.Options.NetworkID, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.Spec}
 }
 
-// Fetch implements consensus.Fetcher.
+// Fetch implements engine.Fetcher.
 func (r *rig) Fetch(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 	if store := r.Store(hint); store != nil {
 		return store.Read(ctx, from, end)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // A Sequence is a connection to one array of frames on a host. Each position is written once, without
@@ -91,5 +91,5 @@ type Target struct {
 	Address string
 	Params  map[string]string // of the segment
 	Name    string            // of the sequence: at most 64 characters of a-z, 0-9 and '-'
-	consensus.Login
+	engine.Login
 }

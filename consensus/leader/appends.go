@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // An Append is a record on its way. Record and Done are the caller's to set.
@@ -281,11 +282,11 @@ func (n *Node) forward() {
 }
 
 // ordered answers the own appends of a record that was applied.
-func (n *Node) ordered(v consensus.Verdict) {
+func (n *Node) ordered(v store.Verdict) {
 	delete(n.proposed, v.Key)
 	for _, own := range slices.Clone(n.byKey[v.Key]) {
 		if own.take() {
-			o, err := n.seg.Answer(v)
+			o, err := v.Answer(n.seg)
 			n.finish(own, o, err)
 		}
 	}

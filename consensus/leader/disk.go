@@ -5,27 +5,28 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A Disk is where a Driver stores its promises: an area of the log store, and the file
-// synced-ENGINE-EPOCH beside the store. The file is a consensus.SyncMarker with the number of the
+// synced-ENGINE-EPOCH beside the store. The file is a store.SyncMarker with the number of the
 // last synced write.
 type Disk struct {
-	*consensus.EngineArea
+	*store.EngineArea
 
-	store    *consensus.Store
+	store    *store.Store
 	identity consensus.Digest // of the epoch
 	path     string           // of the marker
-	synced   *consensus.SyncMarker
+	synced   *store.SyncMarker
 	writes   uint64 // number of the last write
 	release  func()
 }
 
 // OpenDisk opens an engine's area for the epoch with an identity. Resume must follow.
-func OpenDisk(store *consensus.Store, engine string, area consensus.Epoch, identity consensus.Digest) (d *Disk, err error) {
-	o := store.Options()
-	d = &Disk{EngineArea: store.EngineArea(area), store: store, identity: identity, path: o.FS.PathJoin(o.Dir, fmt.Sprintf("synced-%s-%d", engine, area))}
-	if d.synced, err = consensus.OpenSyncMarker(o.FS, d.path); err != nil {
+func OpenDisk(st *store.Store, engine string, area consensus.Epoch, identity consensus.Digest) (d *Disk, err error) {
+	o := st.Options()
+	d = &Disk{EngineArea: st.EngineArea(area), store: st, identity: identity, path: o.FS.PathJoin(o.Dir, fmt.Sprintf("synced-%s-%d", engine, area))}
+	if d.synced, err = store.OpenSyncMarker(o.FS, d.path); err != nil {
 		return nil, err
 	}
 	d.release = d.Hold()
@@ -54,13 +55,13 @@ func (d *Disk) Remove() error {
 	err := d.Close()
 	// A marker that remains is harmless, because the epoch is never opened again.
 	_ = d.store.Options().FS.Remove(d.path)
-	return errors.Join(err, d.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) }))
+	return errors.Join(err, d.Write(false, func(b *store.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) }))
 }
 
 // Forget removes the data that a crash or a recovery has left of the epochs before seg, except for
 // running engines. Otherwise an engine removes its own data when it ends. version is as in
 // Replica.Enter.
-func Forget(store *consensus.Store, seg consensus.Segment, version byte) error {
+func Forget(store *store.Store, seg consensus.Segment, version byte) error {
 	chain := store.Segments()
 	for _, old := range chain[:seg.Epoch-1] {
 		area := store.EngineArea(old.Epoch)
@@ -95,11 +96,11 @@ type Write struct {
 	Groups [][]byte // the groups in the batch; their signatures are verified while the disk syncs
 
 	disk *Disk
-	fill func(*consensus.EngineBatch) error
+	fill func(*store.EngineBatch) error
 }
 
 // NewWrite returns the next write. fill puts the changes into the batch, beside Driver.Step.
-func (d *Disk) NewWrite(fill func(*consensus.EngineBatch) error) *Write {
+func (d *Disk) NewWrite(fill func(*store.EngineBatch) error) *Write {
 	d.writes++
 	return &Write{Number: d.writes, disk: d, fill: fill}
 }

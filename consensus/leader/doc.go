@@ -1,6 +1,6 @@
 // Package leader has what engines with one leader and crash faults have in common: packages raft,
 // paxos and hosted. Such an engine supplies a Driver, which decides the order. This package brings records
-// and reads to the leader, gives them their time, and runs the Driver as a consensus.Loglet.
+// and reads to the leader, gives them their time, and runs the Driver as a engine.Loglet.
 //
 // # Model
 //

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A Driver is an engine's protocol as one node takes part in it: a state machine that is given
@@ -62,7 +62,7 @@ type Call struct {
 	Drop    func()                // if not nil, it is called after Perform if no step follows
 }
 
-// A Frame is for consensus.Channel.Send.
+// A Frame is for engine.Channel.Send.
 type Frame struct {
 	To   uint64
 	Data []byte
@@ -71,17 +71,17 @@ type Frame struct {
 // An Apply is a batch of decided items for the replica. Perform it, then give it back in
 // Inputs.Applied.
 type Apply struct {
-	Batch consensus.Batch
+	Batch store.Batch
 	// Then, if not nil, is called by Perform after the batch was applied.
-	Then func(consensus.Position) error
+	Then func(store.Position) error
 
 	// Results of Perform.
-	Verdicts []consensus.Verdict
-	Position consensus.Position
+	Verdicts []store.Verdict
+	Position store.Position
 }
 
 // Perform applies the batch. It may run beside Driver.Step. Errors as in Replica.Apply.
-func (a *Apply) Perform(r *consensus.Replica) (err error) {
+func (a *Apply) Perform(r *store.Replica) (err error) {
 	if a.Verdicts, err = r.Apply(a.Batch); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // A Fetch asks for the entries up to a position, to be verified and applied. Perform it, then give it
@@ -14,20 +16,20 @@ type Fetch struct {
 	Next     consensus.LSN // the first LSN not wanted
 	Digest   consensus.Digest
 	Index    uint64 // the engine's position of the last entry
-	Position consensus.Position
+	Position store.Position
 	Err      error
 }
 
 // Perform brings the entries and applies them. It may run beside Driver.Step. What became of it is
 // in Position and Err; what was applied before an error stays applied.
-func (f *Fetch) Perform(ctx context.Context, r *consensus.Replica, from consensus.Fetcher) {
+func (f *Fetch) Perform(ctx context.Context, r *store.Replica, from engine.Fetcher) {
 	f.Position, f.Err = install(ctx, r, from, f)
 }
 
 // install applies fetched entries up to a Fetch's end. They keep the engine's position
 // that was applied before; only the last one gets the new one. Each entry is verified against its
 // predecessor's digest, and all entries of a chunk before any of them is applied.
-func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetcher, f *Fetch) (consensus.Position, error) {
+func install(ctx context.Context, r *store.Replica, fetcher engine.Fetcher, f *Fetch) (store.Position, error) {
 	for {
 		at := r.Position()
 		var entries []consensus.Entry
@@ -41,7 +43,7 @@ func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetche
 			}
 		}
 		next, digest := at.Next, at.Digest
-		b := consensus.Batch{Applied: at.Applied, Started: true}
+		b := store.Batch{Applied: at.Applied, Started: true}
 		for _, e := range entries {
 			if e.LSN != next || e.Epoch != r.Segment().Epoch || e.LSN >= f.Next {
 				return at, fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)
@@ -50,7 +52,7 @@ func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetche
 				return at, err
 			}
 			next, digest = next+1, e.Digest
-			b.Items = append(b.Items, consensus.ItemOf(e))
+			b.Items = append(b.Items, store.ItemOf(e))
 		}
 		if next == f.Next {
 			if digest != f.Digest {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // The format is drawn in doc.go.
@@ -32,14 +33,14 @@ func appendToGroup(dst []byte, r consensus.Record) []byte {
 
 // DecodeGroup returns the items of an encoded group, at least one. The payloads point
 // into b. The error is ErrInvalid or ErrTooLarge.
-func DecodeGroup(b []byte) ([]consensus.Item, error) {
+func DecodeGroup(b []byte) ([]store.Item, error) {
 	if len(b) <= groupHeaderBytes {
 		return nil, fmt.Errorf("%w: group of %d bytes", consensus.ErrInvalid, len(b))
 	}
 	if b[0] != groupVersion {
 		return nil, fmt.Errorf("%w: group of version %d, want %d", consensus.ErrInvalid, b[0], groupVersion)
 	}
-	var group []consensus.Item
+	var group []store.Item
 	for rest := b[groupHeaderBytes:]; len(rest) > 0; {
 		if len(rest) < lengthBytes || uint64(len(rest)-lengthBytes) < uint64(binary.BigEndian.Uint32(rest)) {
 			return nil, fmt.Errorf("%w: group ends within record %d", consensus.ErrInvalid, len(group))
@@ -49,7 +50,7 @@ func DecodeGroup(b []byte) ([]consensus.Item, error) {
 		if err != nil {
 			return nil, fmt.Errorf("group: %w", err)
 		}
-		group, rest = append(group, consensus.Item{UnixMilli: binary.BigEndian.Uint64(b[1:]), Record: r, More: end < len(rest)}), rest[end:]
+		group, rest = append(group, store.Item{UnixMilli: binary.BigEndian.Uint64(b[1:]), Record: r, More: end < len(rest)}), rest[end:]
 	}
 	return group, nil
 }
@@ -74,8 +75,8 @@ const storedVersion = 0x80 | groupVersion
 
 // StoreGroup returns what an engine stores in place of an encoded group, in the value under a key
 // of its area. The large payloads go into files, which the log's entries then share.
-func StoreGroup(b *consensus.EngineBatch, key, group []byte) ([]byte, error) {
-	if len(group) < consensus.FilePayloadBytes {
+func StoreGroup(b *store.EngineBatch, key, group []byte) ([]byte, error) {
+	if len(group) < store.FilePayloadBytes {
 		return group, nil
 	}
 	items, err := DecodeGroup(group)
@@ -101,7 +102,7 @@ func StoreGroup(b *consensus.EngineBatch, key, group []byte) ([]byte, error) {
 
 // LoadGroup returns the encoded group that StoreGroup was given, in memory of its own. ErrCorrupt if
 // the stored group or a payload's file is damaged.
-func LoadGroup(area *consensus.EngineArea, stored []byte) ([]byte, error) {
+func LoadGroup(area *store.EngineArea, stored []byte) ([]byte, error) {
 	if len(stored) < 5 || stored[0] != storedVersion {
 		return slices.Clone(stored), nil
 	}
@@ -123,7 +124,7 @@ func LoadGroup(area *consensus.EngineArea, stored []byte) ([]byte, error) {
 }
 
 // appendItems appends the encoding of a decoded group.
-func appendItems(dst []byte, items []consensus.Item) []byte {
+func appendItems(dst []byte, items []store.Item) []byte {
 	dst = AppendGroup(dst, items[0].UnixMilli)
 	for _, item := range items {
 		dst = appendToGroup(dst, item.Record)

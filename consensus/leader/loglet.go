@@ -7,14 +7,16 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // An Opener returns the Driver of a member of the replica's segment, which continues where the store
 // stands. nonce is a random number of this process. consensus.ErrNotMember if the disk must not vote
 // (Replica.Enter).
-type Opener func(store *consensus.Store, replica *consensus.Replica, opts Options, nonce uint64) (Driver, error)
+type Opener func(store *store.Store, replica *store.Replica, opts Options, nonce uint64) (Driver, error)
 
-// An Engine is a consensus.Engine whose loglets run a Driver.
+// An Engine is a engine.Engine whose loglets run a Driver.
 type Engine struct {
 	NewDriver Opener
 	Options   Options
@@ -23,7 +25,7 @@ type Engine struct {
 }
 
 // NewEngine returns the Engine on a node.
-func NewEngine(env consensus.EngineEnv, open Opener) Engine {
+func NewEngine(env engine.Env, open Opener) Engine {
 	return Engine{
 		NewDriver: open, Key: env.NodeKey.Public().(ed25519.PublicKey),
 		Options: Options{
@@ -33,9 +35,9 @@ func NewEngine(env consensus.EngineEnv, open Opener) Engine {
 	}
 }
 
-// Open implements consensus.Engine. The result is a *Loglet. Appends before the first election wait
+// Open implements engine.Engine. The result is a *Loglet. Appends before the first election wait
 // for a leader.
-func (e Engine) Open(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (e Engine) Open(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	if e.Key != nil {
 		self, ok := seg.Spec.Member(e.Key)
 		if !ok {
@@ -51,33 +53,33 @@ func (e Engine) Open(_ context.Context, store *consensus.Store, seg consensus.Se
 	if err != nil {
 		return nil, fmt.Errorf("open %s loglet: epoch %d: %w", seg.Spec.Engine, seg.Epoch, err)
 	}
-	return &Loglet{Runner: r, room: consensus.NewByteLimiter(r.opts.MaxQueueBytes, r.closing)}, nil
+	return &Loglet{Runner: r, room: engine.NewByteLimiter(r.opts.MaxQueueBytes, r.closing)}, nil
 }
 
-// Prepare implements consensus.Engine. It lets the transport connect to the next nodes.
-func (e Engine) Prepare(_ context.Context, _ *consensus.Store, next consensus.Segment) error {
+// Prepare implements engine.Engine. It lets the transport connect to the next nodes.
+func (e Engine) Prepare(_ context.Context, _ *store.Store, next consensus.Segment) error {
 	if alone(next) {
 		return nil
 	}
 	return e.Options.Transport.Mesh(next)
 }
 
-// Reach implements consensus.Engine.
-func (e Engine) Reach(seg consensus.Segment) []consensus.Link {
+// Reach implements engine.Engine.
+func (e Engine) Reach(seg consensus.Segment) []engine.Link {
 	if alone(seg) {
-		return consensus.EngineFunc(nil).Reach(seg) // the only member reaches itself
+		return engine.Func(nil).Reach(seg) // the only member reaches itself
 	}
 	return e.Options.Transport.Reach(seg)
 }
 
-// A Loglet is a consensus.Loglet that runs a member's Driver. It is also a consensus.Drainer and a
-// consensus.Stopper.
+// A Loglet is a engine.Loglet that runs a member's Driver. It is also a engine.Drainer and a
+// engine.Stopper.
 type Loglet struct {
 	*Runner
-	room *consensus.ByteLimiter // MaxQueueBytes
+	room *engine.ByteLimiter // MaxQueueBytes
 }
 
-// Append implements consensus.Loglet. It offers the record to the current leader, again and again,
+// Append implements engine.Loglet. It offers the record to the current leader, again and again,
 // until ctx ends.
 func (l *Loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := r.Validate(); err != nil {
@@ -122,7 +124,7 @@ func (l *Loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offs
 	return 0, fmt.Errorf("%w: %w", consensus.ErrUnknownFate, ctx.Err())
 }
 
-// Tail implements consensus.Loglet. A consistent Tail waits until the leader has confirmed with a
+// Tail implements engine.Loglet. A consistent Tail waits until the leader has confirmed with a
 // quorum that it still leads, and this node has applied everything that was committed then.
 // Without a quorum it waits until ctx ends.
 func (l *Loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tail, error) {
@@ -147,7 +149,7 @@ func (l *Loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.T
 	return l.replica.Tail()
 }
 
-// Status implements consensus.Loglet.
+// Status implements engine.Loglet.
 func (l *Loglet) Status() consensus.LogletStatus {
 	d := l.status.Load()
 	l.inbox.Lock()
@@ -178,7 +180,7 @@ const (
 	StateRecovering = "recovering" // this node leads, and first decides the slots of earlier leaders
 )
 
-// Close implements consensus.Loglet.
+// Close implements engine.Loglet.
 func (l *Loglet) Close() error {
 	defer l.replica.Close()
 	return l.Runner.Close()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A Node is the part of a Driver that does not depend on the protocol. A step uses it in this order:
@@ -26,10 +27,10 @@ type Node struct {
 
 	opts     Options
 	seg      consensus.Segment
-	replica  *consensus.Replica // nil on a log server
+	replica  *store.Replica // nil on a log server
 	logger   *slog.Logger
 	nonce    uint64
-	position consensus.Position
+	position store.Position
 	sealed   uint64 // engine's position at which the segment was known to be sealed here; 0: it is not
 
 	leader        uint64 // 0: unknown
@@ -90,7 +91,7 @@ type outgoing struct {
 
 // NewNode returns the Node of opts.Self in a segment. replica is nil on a log server. nonce is a
 // random number of this process. opts must have its defaults.
-func NewNode(seg consensus.Segment, replica *consensus.Replica, opts Options, nonce uint64, logger *slog.Logger) *Node {
+func NewNode(seg consensus.Segment, replica *store.Replica, opts Options, nonce uint64, logger *slog.Logger) *Node {
 	n := &Node{
 		opts: opts, seg: seg, replica: replica, logger: logger, nonce: nonce, clock: newClock(), clocksOff: map[uint64]bool{},
 		byKey: map[consensus.RecordKey][]*Append{}, proposed: map[consensus.RecordKey]struct{}{}, paced: map[string]time.Duration{},
@@ -125,7 +126,7 @@ func (n *Node) Name(id uint64) string {
 }
 
 // Advance takes in the replica's new position, and answers the own appends among the verdicts.
-func (n *Node) Advance(to consensus.Position, verdicts []consensus.Verdict) {
+func (n *Node) Advance(to store.Position, verdicts []store.Verdict) {
 	n.position = to
 	for _, v := range verdicts {
 		n.ordered(v)

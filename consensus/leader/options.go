@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // Options of an engine. Zero means the default.
@@ -16,16 +17,16 @@ type Options struct {
 	// Self is this node's id among the segment's nodes.
 	Self uint64
 	// Transport carries frames to and from the other nodes. May be nil if there are none.
-	Transport consensus.Transport
+	Transport engine.Transport
 	// Fetcher performs a Driver's Fetch, for a member that was away for long. nil: such a member
 	// stays behind, if its engine needs a Fetcher.
-	Fetcher consensus.Fetcher
+	Fetcher engine.Fetcher
 	// Applied returns the LSN up to which the application has applied the log. Default: the end of
 	// the log on this node.
 	Applied func() consensus.LSN
-	// Interval is consensus.EngineEnv.Interval. nil: no records wait for an interval.
+	// Interval is engine.Env.Interval. nil: no records wait for an interval.
 	Interval func(app string) time.Duration
-	// BackedUp is consensus.EngineEnv.BackedUp. Default: always 0.
+	// BackedUp is engine.Env.BackedUp. Default: always 0.
 	BackedUp func() consensus.LSN
 	// Now is this node's wall clock. Default time.Now. It may jump, because the clocks of a quorum
 	// set the log's time.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -21,10 +23,10 @@ import (
 // concurrently.
 type Runner struct {
 	seg     consensus.Segment
-	replica *consensus.Replica // nil on a log server
+	replica *store.Replica // nil on a log server
 	opts    Options
 	logger  *slog.Logger
-	peers   consensus.Channel  // nil in a segment with one node
+	peers   engine.Channel     // nil in a segment with one node
 	begun   time.Time          // origin of Inputs.Elapsed
 	alarm   *time.Timer        // for the first step, and for Actions.Wake
 	closing chan struct{}      // closed by Close
@@ -53,7 +55,7 @@ type Runner struct {
 
 // Run starts the Driver that open returns for the completed options and a random nonce. replica is
 // nil on a log server.
-func Run(store *consensus.Store, seg consensus.Segment, replica *consensus.Replica, opts Options, open func(opts Options, nonce uint64) (Driver, error)) (*Runner, error) {
+func Run(store *store.Store, seg consensus.Segment, replica *store.Replica, opts Options, open func(opts Options, nonce uint64) (Driver, error)) (*Runner, error) {
 	opts.EnsureDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
@@ -250,7 +252,7 @@ func (r *Runner) prefetch(w *Write) {
 	for _, encoded := range w.Groups {
 		group, _ := DecodeGroup(encoded) // empty for a no-op
 		for _, item := range group {
-			if author := item.Record.Author; author != 0 && author != r.opts.Self && len(item.Record.Payload) < consensus.FilePayloadBytes {
+			if author := item.Record.Author; author != 0 && author != r.opts.Self && len(item.Record.Payload) < store.FilePayloadBytes {
 				signed = append(signed, item.Record)
 			}
 		}
@@ -328,11 +330,11 @@ func (r *Runner) stop(d Driver, err error) {
 	refuse(late.Appends, late.Reads, err)
 }
 
-// Drained implements consensus.Drainer. The channel is closed once every member has reported that
+// Drained implements engine.Drainer. The channel is closed once every member has reported that
 // it applied the Seal. From then on nobody needs this engine.
 func (r *Runner) Drained() <-chan struct{} { return r.drained }
 
-// Stopped implements consensus.Stopper. It returns why the Runner stopped by itself, or nil.
+// Stopped implements engine.Stopper. It returns why the Runner stopped by itself, or nil.
 func (r *Runner) Stopped() error {
 	r.inbox.Lock()
 	defer r.inbox.Unlock()

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // sleeper is a Driver that asks to be woken after each step.
@@ -26,7 +27,7 @@ func (sleeper) Close(error) error { return nil }
 
 // TestWake: a Driver is stepped at the time for which it has asked, without a tick or another input.
 func TestWake(t *testing.T) {
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{
+	store, err := store.Open(t.Context(), store.Options{
 		FS: vfs.NewMem(), Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "test"},
 	})
 	require.NoError(t, err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // Status is a node's view of itself and the others. Positions are the engine's: Raft's indexes, or
@@ -33,11 +34,11 @@ type Status struct {
 	// snapshot, which must end before Awaits, unless that is 0.
 	Missing error
 	Awaits  consensus.LSN
-	Keep    consensus.LSN          // as in consensus.LogletStatus
-	Warning string                 // likewise
-	Stored  consensus.ServerStatus // on a log server
-	Meshed  bool                   // every member hears all others, not only the leader
-	Detail  map[string]string      // as in consensus.LogletStatus; nil: the role, the term and the positions
+	Keep    consensus.LSN       // as in consensus.LogletStatus
+	Warning string              // likewise
+	Stored  engine.ServerStatus // on a log server
+	Meshed  bool                // every member hears all others, not only the leader
+	Detail  map[string]string   // as in consensus.LogletStatus; nil: the role, the term and the positions
 }
 
 // RoleLeader is the Role of the leader.

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/virtual"
 )
@@ -66,7 +67,7 @@ func benchmarkAppend(b *testing.B, dir string, size, appenders int) {
 		Dir:       dir,
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
-		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		Engines:   map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(b, err)
 	defer func() { require.NoError(b, v.Close()) }()
@@ -96,7 +97,7 @@ func BenchmarkFollow(b *testing.B) {
 	v, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
-		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		Engines:   map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(b, err)
 	defer func() { require.NoError(b, v.Close()) }()

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -17,10 +19,10 @@ import (
 const Name = "local"
 
 // Kind declares the engine.
-func Kind() consensus.EngineKind {
-	return consensus.EngineKind{
+func Kind() engine.Kind {
+	return engine.Kind{
 		Name: Name, Faults: consensus.CrashFaults, SingleNode: true, Describe: describe,
-		New: func(s consensus.EngineEnv) (consensus.Engine, error) { return Engine(Options{Now: s.Now}), nil },
+		New: func(s engine.Env) (engine.Engine, error) { return Engine(Options{Now: s.Now}), nil },
 	}
 }
 
@@ -65,8 +67,8 @@ func (o *Options) validate() error {
 }
 
 // Engine returns the engine with these options, for virtual.Options.Engines.
-func Engine(opts Options) consensus.Engine {
-	return consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func Engine(opts Options) engine.Engine {
+	return engine.Func(func(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 		l, err := Open(store, seg, opts)
 		if err != nil {
 			return nil, err
@@ -75,14 +77,14 @@ func Engine(opts Options) consensus.Engine {
 	})
 }
 
-// A Loglet is a consensus.Loglet with one member.
+// A Loglet is a engine.Loglet with one member.
 type Loglet struct {
-	replica *consensus.Replica
+	replica *store.Replica
 	opts    Options
-	room    *consensus.ByteLimiter // MaxQueueBytes
-	ready   chan struct{}          // holds a token if the queue may hold something
-	closing chan struct{}          // closed by Close
-	wait    sync.WaitGroup         // for the committer
+	room    *engine.ByteLimiter // MaxQueueBytes
+	ready   chan struct{}       // holds a token if the queue may hold something
+	closing chan struct{}       // closed by Close
+	wait    sync.WaitGroup      // for the committer
 
 	mu struct {
 		sync.Mutex
@@ -93,8 +95,8 @@ type Loglet struct {
 }
 
 var (
-	_ consensus.Loglet  = (*Loglet)(nil)
-	_ consensus.Stopper = (*Loglet)(nil)
+	_ engine.Loglet  = (*Loglet)(nil)
+	_ engine.Stopper = (*Loglet)(nil)
 )
 
 // A pending append. taken and withdrawn are guarded by Loglet.mu, and at most one of them becomes
@@ -113,7 +115,7 @@ type answer struct {
 }
 
 // Open opens the loglet of a segment over the store. The segment has at most one member.
-func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet, error) {
+func Open(st *store.Store, seg consensus.Segment, opts Options) (*Loglet, error) {
 	opts.ensureDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("open local loglet: %w", err)
@@ -121,12 +123,12 @@ func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet,
 	if n := len(seg.Spec.Members); n > 1 {
 		return nil, fmt.Errorf("open local loglet: %w: epoch %d has %d members", consensus.ErrInvalid, seg.Epoch, n)
 	}
-	replica, err := store.Replica(seg.Epoch)
+	replica, err := st.Replica(seg.Epoch)
 	if err != nil {
 		return nil, fmt.Errorf("open local loglet: %w", err)
 	}
 	if !replica.Started() {
-		base := consensus.Batch{Applied: replica.Applied() + 1, Items: []consensus.Item{{Record: consensus.BaseRecord(seg)}}, Sync: true}
+		base := store.Batch{Applied: replica.Applied() + 1, Items: []store.Item{{Record: consensus.BaseRecord(seg)}}, Sync: true}
 		if _, err := replica.Apply(base); err != nil {
 			return nil, fmt.Errorf("open local loglet: %w", err)
 		}
@@ -135,7 +137,7 @@ func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet,
 	l := &Loglet{
 		replica: replica,
 		opts:    opts,
-		room:    consensus.NewByteLimiter(opts.MaxQueueBytes, closing),
+		room:    engine.NewByteLimiter(opts.MaxQueueBytes, closing),
 		ready:   make(chan struct{}, 1),
 		closing: closing,
 	}
@@ -143,7 +145,7 @@ func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet,
 	return l, nil
 }
 
-// Append is consensus.Loglet.Append. A context that ends before the committer has taken the record
+// Append is engine.Loglet.Append. A context that ends before the committer has taken the record
 // takes it back, and its error comes alone.
 func (l *Loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := r.Validate(); err != nil {
@@ -245,17 +247,17 @@ func (l *Loglet) take() (batch []*pending) {
 // commit makes a batch durable and answers its appends. An error means that the storage has failed.
 func (l *Loglet) commit(batch []*pending) error {
 	now := uint64(max(0, l.opts.Now().UnixMilli()))
-	items := make([]consensus.Item, len(batch))
+	items := make([]store.Item, len(batch))
 	for i, p := range batch {
-		items[i] = consensus.Item{UnixMilli: now, Record: p.record, More: i < len(batch)-1}
+		items[i] = store.Item{UnixMilli: now, Record: p.record, More: i < len(batch)-1}
 	}
-	verdicts, err := l.replica.Apply(consensus.Batch{Applied: l.replica.Applied() + uint64(len(items)), Items: items, Sync: true})
+	verdicts, err := l.replica.Apply(store.Batch{Applied: l.replica.Applied() + uint64(len(items)), Items: items, Sync: true})
 	for i, p := range batch {
 		if err != nil {
 			p.answer <- answer{err: fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err)}
 			continue
 		}
-		offset, err := l.replica.Segment().Answer(verdicts[i])
+		offset, err := verdicts[i].Answer(l.replica.Segment())
 		p.answer <- answer{offset, err}
 	}
 	return err
@@ -275,7 +277,7 @@ func (l *Loglet) stop(err error) {
 	l.mu.queue = nil
 }
 
-// Tail is consensus.Loglet.Tail. There is nobody else to ask.
+// Tail is engine.Loglet.Tail. There is nobody else to ask.
 func (l *Loglet) Tail(ctx context.Context, _ consensus.Consistency) (consensus.Tail, error) {
 	if err := ctx.Err(); err != nil {
 		return consensus.Tail{}, err
@@ -283,7 +285,7 @@ func (l *Loglet) Tail(ctx context.Context, _ consensus.Consistency) (consensus.T
 	return l.replica.Tail()
 }
 
-// Stopped is consensus.Stopper's: why the committer stopped by itself, or nil.
+// Stopped is engine.Stopper's: why the committer stopped by itself, or nil.
 func (l *Loglet) Stopped() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -293,7 +295,7 @@ func (l *Loglet) Stopped() error {
 	return l.mu.err
 }
 
-// Status is consensus.Loglet.Status.
+// Status is engine.Loglet.Status.
 func (l *Loglet) Status() consensus.LogletStatus {
 	l.mu.Lock()
 	queued, stopped := len(l.mu.queue), l.mu.err
@@ -304,7 +306,7 @@ func (l *Loglet) Status() consensus.LogletStatus {
 	return s
 }
 
-// Close is consensus.Loglet.Close. The batch that is being committed is finished and acknowledged.
+// Close is engine.Loglet.Close. The batch that is being committed is finished and acknowledged.
 func (l *Loglet) Close() error {
 	l.mu.Lock()
 	first := !l.mu.closed

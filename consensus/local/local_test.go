@@ -6,6 +6,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
 	"ledgerd/test/testenv"
@@ -19,7 +20,7 @@ func harness(opts local.Options) logtest.Harness {
 		opts.Now = env.Now
 		return logtest.Cluster{
 			Spec:   consensus.Spec{Engine: local.Name},
-			Engine: func(int) consensus.Engine { return local.Engine(opts) },
+			Engine: func(int) engine.Engine { return local.Engine(opts) },
 		}
 	}}
 }

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -29,11 +30,11 @@ func (g gate) Now() time.Time {
 }
 
 // openGated returns a loglet whose committer stands at the gate.
-func openGated(t *testing.T, opts local.Options) (*local.Loglet, *consensus.Store, gate) {
+func openGated(t *testing.T, opts local.Options) (*local.Loglet, *store.Store, gate) {
 	t.Helper()
 	g := newGate()
 	opts.Now = g.Now
-	store, err := consensus.OpenStore(context.Background(), consensus.StoreOptions{
+	store, err := store.Open(context.Background(), store.Options{
 		NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: local.Name},
 	})
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// Package logtest is the contract of consensus.Loglet as a test suite, which every engine must
+// Package logtest is the contract of engine.Loglet as a test suite, which every engine must
 // pass, together with the promises of a virtual.Log that rest on it.
 //
 // An engine's test supplies a Harness and calls Run:
@@ -8,7 +8,7 @@
 //			New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 //				return logtest.Cluster{
 //					Spec:   consensus.Spec{Engine: local.Name},
-//					Engine: func(int) consensus.Engine { return local.Engine(local.Options{Now: env.Now}) },
+//					Engine: func(int) engine.Engine { return local.Engine(local.Options{Now: env.Now}) },
 //				}
 //			},
 //		})
@@ -16,7 +16,7 @@
 //
 // The suite owns what makes faults possible: the disks (a file system in memory that can be cloned
 // as a crash would leave it), the wall clock, and the administrators' keys. It opens a
-// consensus.Store for each member and the engine's loglet over it.
+// store.Store for each member and the engine's loglet over it.
 //
 // For the faults that are an engine's own, its tests use a [Rig]: a cluster whose nodes a test
 // starts, stops, crashes and cuts off one by one.

@@ -16,8 +16,10 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -28,10 +30,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestPlantedFaults(t *testing.T) {
 	testenv.NotShort(t)
 	for name, fault := range map[string]struct {
-		plant  func(consensus.Loglet) consensus.Loglet
+		plant  func(engine.Loglet) engine.Loglet
 		caught []string // by each of these
 	}{
-		"none":                             {func(l consensus.Loglet) consensus.Loglet { return l }, nil},
+		"none":                             {func(l engine.Loglet) engine.Loglet { return l }, nil},
 		"acknowledges before it is stored": {plantEager, []string{"Crash", "SwitchCrash"}},
 		"orders a duplicate":               {plantRename, []string{"Duplicates", "DuplicatesAtOnce", "DedupWindow", "Switch"}},
 		"orders one record at a time":      {plantSerial, []string{"Groups"}},
@@ -45,12 +47,12 @@ func TestPlantedFaults(t *testing.T) {
 		"says closed without closing":      {plantOpen, []string{"Close"}},
 	} {
 		h := logtest.Harness{New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
-			engine := local.Engine(local.Options{Now: env.Now})
+			eng := local.Engine(local.Options{Now: env.Now})
 			return logtest.Cluster{
 				Spec: consensus.Spec{Engine: local.Name},
-				Engine: func(int) consensus.Engine {
-					return consensus.EngineFunc(func(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
-						l, err := engine.Open(ctx, s, seg)
+				Engine: func(int) engine.Engine {
+					return engine.Func(func(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
+						l, err := eng.Open(ctx, s, seg)
 						if err != nil {
 							return nil, err
 						}
@@ -84,13 +86,13 @@ func TestPlantedFaults(t *testing.T) {
 func TestForgottenBase(t *testing.T) {
 	testenv.NotShort(t)
 	h := logtest.Harness{Timeout: 2 * time.Second, New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
-		engine := local.Engine(local.Options{Now: env.Now})
+		eng := local.Engine(local.Options{Now: env.Now})
 		return logtest.Cluster{
 			Spec: consensus.Spec{Engine: local.Name},
-			Engine: func(int) consensus.Engine {
-				return consensus.EngineFunc(func(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+			Engine: func(int) engine.Engine {
+				return engine.Func(func(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 					if seg.Epoch == 1 {
-						return engine.Open(ctx, s, seg)
+						return eng.Open(ctx, s, seg)
 					}
 					replica, err := s.Replica(seg.Epoch)
 					return &baseless{replica: replica}, err
@@ -111,19 +113,19 @@ func TestForgottenBase(t *testing.T) {
 
 // baseless orders what it is given, and nothing else.
 type baseless struct {
-	consensus.Loglet // nil: no other method is called
-	replica          *consensus.Replica
-	mu               sync.Mutex
+	engine.Loglet // nil: no other method is called
+	replica       *store.Replica
+	mu            sync.Mutex
 }
 
 func (b *baseless) Append(_ context.Context, r consensus.Record) (consensus.Offset, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	v, err := b.replica.Apply(consensus.Batch{Applied: b.replica.Applied() + 1, Items: []consensus.Item{{Record: r}}, Sync: true})
+	v, err := b.replica.Apply(store.Batch{Applied: b.replica.Applied() + 1, Items: []store.Item{{Record: r}}, Sync: true})
 	if err != nil {
 		return 0, err
 	}
-	return b.replica.Segment().Answer(v[0])
+	return v[0].Answer(b.replica.Segment())
 }
 
 func (b *baseless) Status() consensus.LogletStatus { return b.replica.Status("baseless", nil) }
@@ -186,14 +188,14 @@ func (r *recorder) FailNow() {
 
 // eager acknowledges as soon as it has a place in a queue of its own.
 type eager struct {
-	consensus.Loglet
+	engine.Loglet
 	mu    sync.Mutex
 	next  consensus.Offset
 	queue chan consensus.Record
 	wait  sync.WaitGroup
 }
 
-func plantEager(l consensus.Loglet) consensus.Loglet {
+func plantEager(l engine.Loglet) engine.Loglet {
 	tail, err := l.Tail(context.Background(), consensus.Fast)
 	if err != nil {
 		panic(err)
@@ -236,12 +238,12 @@ func (e *eager) Close() error {
 
 // rename gives every append an id of its own, so that none is a duplicate.
 type rename struct {
-	consensus.Loglet
+	engine.Loglet
 	mu sync.Mutex
 	n  uint64
 }
 
-func plantRename(l consensus.Loglet) consensus.Loglet { return &rename{Loglet: l} }
+func plantRename(l engine.Loglet) engine.Loglet { return &rename{Loglet: l} }
 
 func (f *rename) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	f.mu.Lock()
@@ -253,11 +255,11 @@ func (f *rename) Append(ctx context.Context, r consensus.Record) (consensus.Offs
 
 // serial lets one append in at a time.
 type serial struct {
-	consensus.Loglet
+	engine.Loglet
 	mu sync.Mutex
 }
 
-func plantSerial(l consensus.Loglet) consensus.Loglet { return &serial{Loglet: l} }
+func plantSerial(l engine.Loglet) engine.Loglet { return &serial{Loglet: l} }
 
 func (f *serial) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	f.mu.Lock()
@@ -266,9 +268,9 @@ func (f *serial) Append(ctx context.Context, r consensus.Record) (consensus.Offs
 }
 
 // swap acknowledges an append with the offset of its neighbour.
-type swap struct{ consensus.Loglet }
+type swap struct{ engine.Loglet }
 
-func plantSwap(l consensus.Loglet) consensus.Loglet { return swap{l} }
+func plantSwap(l engine.Loglet) engine.Loglet { return swap{l} }
 
 func (f swap) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	o, err := f.Loglet.Append(ctx, r)
@@ -277,12 +279,12 @@ func (f swap) Append(ctx context.Context, r consensus.Record) (consensus.Offset,
 
 // drop forgets one append in ten, and answers with the tail.
 type drop struct {
-	consensus.Loglet
+	engine.Loglet
 	mu sync.Mutex
 	n  int
 }
 
-func plantDrop(l consensus.Loglet) consensus.Loglet { return &drop{Loglet: l} }
+func plantDrop(l engine.Loglet) engine.Loglet { return &drop{Loglet: l} }
 
 func (f *drop) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	f.mu.Lock()
@@ -298,11 +300,11 @@ func (f *drop) Append(ctx context.Context, r consensus.Record) (consensus.Offset
 
 // deaf does not hear at once that it was sealed.
 type deaf struct {
-	consensus.Loglet
+	engine.Loglet
 	heard atomic.Bool
 }
 
-func plantDeaf(l consensus.Loglet) consensus.Loglet { return &deaf{Loglet: l} }
+func plantDeaf(l engine.Loglet) engine.Loglet { return &deaf{Loglet: l} }
 
 func (f *deaf) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	o, err := f.Loglet.Append(ctx, r)
@@ -313,9 +315,9 @@ func (f *deaf) Append(ctx context.Context, r consensus.Record) (consensus.Offset
 }
 
 // gullible answers to an invalid record as to a valid one.
-type gullible struct{ consensus.Loglet }
+type gullible struct{ engine.Loglet }
 
-func plantGullible(l consensus.Loglet) consensus.Loglet { return gullible{l} }
+func plantGullible(l engine.Loglet) engine.Loglet { return gullible{l} }
 
 func (f gullible) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	o, err := f.Loglet.Append(ctx, r)
@@ -326,9 +328,9 @@ func (f gullible) Append(ctx context.Context, r consensus.Record) (consensus.Off
 }
 
 // denial gives up waiting when the context ends, and claims that nothing happened.
-type denial struct{ consensus.Loglet }
+type denial struct{ engine.Loglet }
 
-func plantDenial(l consensus.Loglet) consensus.Loglet { return denial{l} }
+func plantDenial(l engine.Loglet) engine.Loglet { return denial{l} }
 
 func (f denial) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	o, err := f.Loglet.Append(context.WithoutCancel(ctx), r)
@@ -339,9 +341,9 @@ func (f denial) Append(ctx context.Context, r consensus.Record) (consensus.Offse
 }
 
 // stale remembers an old tail.
-type stale struct{ consensus.Loglet }
+type stale struct{ engine.Loglet }
 
-func plantStale(l consensus.Loglet) consensus.Loglet { return stale{l} }
+func plantStale(l engine.Loglet) engine.Loglet { return stale{l} }
 
 func (f stale) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tail, error) {
 	tail, err := f.Loglet.Tail(ctx, c)
@@ -352,9 +354,9 @@ func (f stale) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tai
 }
 
 // patient returns a consistent tail only when the log has stopped growing.
-type patient struct{ consensus.Loglet }
+type patient struct{ engine.Loglet }
 
-func plantPatient(l consensus.Loglet) consensus.Loglet { return patient{l} }
+func plantPatient(l engine.Loglet) engine.Loglet { return patient{l} }
 
 func (f patient) Tail(ctx context.Context, c consensus.Consistency) (tail consensus.Tail, err error) {
 	for last := (consensus.Tail{}); ; last = tail {
@@ -366,9 +368,9 @@ func (f patient) Tail(ctx context.Context, c consensus.Consistency) (tail consen
 }
 
 // open acknowledges some appends after Close.
-type open struct{ consensus.Loglet }
+type open struct{ engine.Loglet }
 
-func plantOpen(l consensus.Loglet) consensus.Loglet { return open{l} }
+func plantOpen(l engine.Loglet) engine.Loglet { return open{l} }
 
 func (f open) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	o, err := f.Loglet.Append(ctx, r)

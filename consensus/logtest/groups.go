@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // checkGroups: records that are appended at the same time are ordered in groups. All members hold
@@ -74,27 +75,27 @@ func (w *world) sameGroups() {
 // copyGroups copies the log to a new store, as nodes do that cannot get it from their engine.
 func (w *world) copyGroups() {
 	w.Helper()
-	store, err := consensus.OpenStore(w.ctx, consensus.StoreOptions{
+	st, err := store.Open(w.ctx, store.Options{
 		FS: vfs.NewMem(), Dir: dir, NetworkID: network, Genesis: w.cluster.Spec, Window: w.window,
 	})
 	require.NoError(w, err)
-	defer func() { require.NoError(w, store.Close()) }()
-	replica, err := store.Replica(1)
+	defer func() { require.NoError(w, st.Close()) }()
+	replica, err := st.Replica(1)
 	require.NoError(w, err)
 	defer replica.Close()
 	tail := w.tail(0).Offset
 	for at := consensus.Offset(0); at < tail; {
 		entries, err := w.follow(0, at, 0)
 		require.NoError(w, err)
-		batch := consensus.Batch{Started: true, Observed: true}
+		batch := store.Batch{Started: true, Observed: true}
 		for _, e := range entries {
-			batch.Items = append(batch.Items, consensus.ItemOf(e))
+			batch.Items = append(batch.Items, store.ItemOf(e))
 		}
 		_, err = replica.Apply(batch)
 		require.NoError(w, err)
 		at += consensus.Offset(len(entries))
 	}
-	entries, err := store.Read(w.ctx, 1, 1+consensus.LSN(tail))
+	entries, err := st.Read(w.ctx, 1, 1+consensus.LSN(tail))
 	require.NoError(w, err)
 	require.Equal(w, w.all(0, tail), entries)
 }

@@ -18,6 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -68,7 +70,7 @@ type Cluster struct {
 	// the node keys of the members and log servers.
 	Spec consensus.Spec
 	// Engine opens the loglet of a member, from 0. It is called again for a member that restarts.
-	Engine func(member int) consensus.Engine
+	Engine func(member int) engine.Engine
 	// Freeze, if not nil, stops everything that passes between members until thaw is called. The
 	// suite copies the disks of all members one after another; what passes meanwhile could make
 	// copies that hold an effect (a committed entry) without its cause (the entry on a quorum),
@@ -180,8 +182,8 @@ type world struct {
 	clock   clock
 	disks   []*vfs.MemFS
 	folders []string // of members on a real disk; their disks are not used
-	stores  []*consensus.Store
-	loglets []consensus.Loglet
+	stores  []*store.Store
+	loglets []engine.Loglet
 	others  []*virtual.Log // of the members from 1 on, where segments are switched
 	admins  []ed25519.PrivateKey
 	rng     *rand.Rand
@@ -258,7 +260,7 @@ func (w *world) open() {
 	}
 }
 
-func (w *world) openLoglet(member int) consensus.Loglet {
+func (w *world) openLoglet(member int) engine.Loglet {
 	w.Helper()
 	segments := w.stores[member].Segments()
 	loglet, err := w.cluster.Engine(member).Open(w.ctx, w.stores[member], segments[len(segments)-1])
@@ -279,10 +281,10 @@ func (w *world) openMember(member int) {
 	w.loglets[member] = w.openLoglet(member)
 }
 
-func (w *world) openStore(member int) *consensus.Store {
+func (w *world) openStore(member int) *store.Store {
 	w.Helper()
 	fs, dir := w.place(member)
-	store, err := consensus.OpenStore(w.ctx, consensus.StoreOptions{
+	store, err := store.Open(w.ctx, store.Options{
 		FS: fs, Dir: dir, NetworkID: network, Genesis: w.cluster.Spec, Window: w.window,
 		OnFatal: func(err error) { w.Errorf("member %d: %v", member, err) },
 	})

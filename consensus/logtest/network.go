@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
-// A Network is a consensus.Transport in memory that loses, doubles and delays frames at given rates. Its
+// A Network is a engine.Transport in memory that loses, doubles and delays frames at given rates. Its
 // random numbers come from a seed.
 type Network struct {
 	mu      sync.Mutex
@@ -66,8 +67,8 @@ func (n *Network) Close() {
 	n.wait.Wait()
 }
 
-// Join implements consensus.Transport.
-func (n *Network) Join(seg consensus.Segment, self uint64, deliver func([]byte)) (consensus.Channel, error) {
+// Join implements engine.Transport.
+func (n *Network) Join(seg consensus.Segment, self uint64, deliver func([]byte)) (engine.Channel, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := &port{net: n, at: address{seg.Identity, self}, deliver: deliver}
@@ -75,13 +76,13 @@ func (n *Network) Join(seg consensus.Segment, self uint64, deliver func([]byte))
 	return p, nil
 }
 
-// Mesh implements consensus.Transport. There is nothing to connect.
+// Mesh implements engine.Transport. There is nothing to connect.
 func (n *Network) Mesh(consensus.Segment) error { return nil }
 
-// Reach implements consensus.Transport for a node without cut lines, because the network does not
+// Reach implements engine.Transport for a node without cut lines, because the network does not
 // know which node is asking.
-func (n *Network) Reach(seg consensus.Segment) []consensus.Link {
-	return consensus.EngineFunc(nil).Reach(seg)
+func (n *Network) Reach(seg consensus.Segment) []engine.Link {
+	return engine.Func(nil).Reach(seg)
 }
 
 func (p *port) Send(to uint64, frame []byte) { p.net.send(p, to, frame) }

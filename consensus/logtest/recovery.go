@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/test/testenv"
 )
@@ -141,7 +142,7 @@ func checkLargeCrash(tb TB, h Harness) {
 	var want []consensus.Record
 	for i := range 3 {
 		r := w.record()
-		r.Payload = append(r.Payload, make([]byte, consensus.FilePayloadBytes)...)
+		r.Payload = append(r.Payload, make([]byte, store.FilePayloadBytes)...)
 		_, err := w.loglets[i%h.members()].Append(w.ctx, r)
 		require.NoError(tb, err)
 		want = append(want, r)

@@ -18,6 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -34,16 +36,16 @@ import (
 // A test may change the fields until it starts the first node. Methods that start or stop nodes,
 // change disks, or fail the test belong on the test's goroutine. The others may be called
 // concurrently.
-type Rig[L consensus.Loglet] struct {
+type Rig[L engine.Loglet] struct {
 	*testing.T
 	Spec consensus.Spec
-	// Net is the transport for engines that take a consensus.Transport.
+	// Net is the transport for engines that take a engine.Transport.
 	Net *Network
 	// Options are used for each store. The Rig fills in FS and Genesis. Without an OnFatal, a failed
 	// write fails the test.
-	Options consensus.StoreOptions
+	Options store.Options
 	// StartServer starts a log server. It is needed only if the Spec has servers.
-	StartServer func(id uint64, store *consensus.Store) (consensus.LogServer, error)
+	StartServer func(id uint64, store *store.Store) (engine.LogServer, error)
 	// Unvouched leaves the members' disks as they are. Otherwise each start vouches for the disk.
 	Unvouched bool
 	// UnsyncedPercent is the share of the unsynced data that survives a crash.
@@ -53,7 +55,7 @@ type Rig[L consensus.Loglet] struct {
 	// RetryAfter is how long Load waits for one member before it asks the next.
 	RetryAfter time.Duration
 
-	newEngine func(id uint64) consensus.Engine
+	newEngine func(id uint64) engine.Engine
 	rng       *rand.Rand
 	seq       atomic.Uint64
 
@@ -64,22 +66,22 @@ type Rig[L consensus.Loglet] struct {
 	}
 }
 
-type rigNode[L consensus.Loglet] struct {
+type rigNode[L engine.Loglet] struct {
 	disk   *vfs.MemFS
-	onSync func() error     // nil: fsyncs pass
-	engine consensus.Engine // of the last start
-	store  *consensus.Store // nil while the node is down
+	onSync func() error  // nil: fsyncs pass
+	engine engine.Engine // of the last start
+	store  *store.Store  // nil while the node is down
 	loglet L
 	open   bool // the loglet is set
-	server consensus.LogServer
+	server engine.LogServer
 }
 
 // NewRig returns a Rig whose nodes are down and have empty disks. It calls engine at each start of
 // a member, and closes the result at the stop if it is an io.Closer. The test's cleanup stops all
 // nodes.
-func NewRig[L consensus.Loglet](t *testing.T, spec consensus.Spec, engine func(id uint64) consensus.Engine) *Rig[L] {
+func NewRig[L engine.Loglet](t *testing.T, spec consensus.Spec, engine func(id uint64) engine.Engine) *Rig[L] {
 	r := &Rig[L]{
-		T: t, Spec: spec, Net: NewNetwork(1), Options: consensus.StoreOptions{Dir: "log", NetworkID: consensus.NetworkID{1}},
+		T: t, Spec: spec, Net: NewNetwork(1), Options: store.Options{Dir: "log", NetworkID: consensus.NetworkID{1}},
 		Timeout: testenv.Timeout, RetryAfter: testenv.Timeout, newEngine: engine, rng: rand.New(rand.NewPCG(7, 7)),
 	}
 	r.mu.nodes, r.mu.acked = map[uint64]*rigNode[L]{}, map[consensus.RecordID]consensus.Offset{}
@@ -122,13 +124,13 @@ func (r *Rig[L]) Running() []uint64 {
 func (r *Rig[L]) Loglet(id uint64) L { return r.node(id).loglet }
 
 // Server returns a log server, or nil while it is down.
-func (r *Rig[L]) Server(id uint64) consensus.LogServer { return r.node(id).server }
+func (r *Rig[L]) Server(id uint64) engine.LogServer { return r.node(id).server }
 
 // Store returns a node's store, or nil while the node is down.
-func (r *Rig[L]) Store(id uint64) *consensus.Store { return r.node(id).store }
+func (r *Rig[L]) Store(id uint64) *store.Store { return r.node(id).store }
 
 // Engine returns the engine of a member's last start.
-func (r *Rig[L]) Engine(id uint64) consensus.Engine { return r.node(id).engine }
+func (r *Rig[L]) Engine(id uint64) engine.Engine { return r.node(id).engine }
 
 // Disk returns a node's disk.
 func (r *Rig[L]) Disk(id uint64) *vfs.MemFS { return r.node(id).disk }
@@ -178,7 +180,7 @@ func (r *Rig[L]) Open(id uint64) {
 }
 
 // OpenStore opens the store of a node that is down. The caller closes it.
-func (r *Rig[L]) OpenStore(id uint64) *consensus.Store {
+func (r *Rig[L]) OpenStore(id uint64) *store.Store {
 	r.Helper()
 	opts := r.Options
 	opts.Genesis = r.Spec
@@ -193,7 +195,7 @@ func (r *Rig[L]) OpenStore(id uint64) *consensus.Store {
 	if opts.OnFatal == nil {
 		opts.OnFatal = func(err error) { r.Errorf("node %d: %v", id, err) }
 	}
-	store, err := consensus.OpenStore(r.Context(), opts)
+	store, err := store.Open(r.Context(), opts)
 	require.NoError(r, err, "node %d", id)
 	return store
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/virtual"
 )
 
@@ -43,7 +44,7 @@ func (w *world) openLogOf(member int, change func(*virtual.Options)) (*virtual.L
 	fs, dir := w.place(member)
 	opts := virtual.Options{
 		FS: fs, Dir: dir, NetworkID: network, Genesis: w.cluster.Spec, Window: w.window,
-		Engines: map[string]consensus.Engine{w.cluster.Spec.Engine: w.cluster.Engine(member)},
+		Engines: map[string]engine.Engine{w.cluster.Spec.Engine: w.cluster.Engine(member)},
 		OnFatal: func(err error) { w.Errorf("fatal: %v", err) },
 	}
 	if change != nil {

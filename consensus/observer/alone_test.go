@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/store"
 )
 
 // A source is the only other node: it serves entries, and orders nothing.
@@ -55,9 +56,9 @@ func (s *source) Tail(context.Context, []consensus.Member, consensus.Consistency
 }
 
 // sourceOf returns a source with a log of these records, and an empty store of the same network.
-func sourceOf(t *testing.T, spec consensus.Spec, records ...consensus.Record) (*source, *consensus.Store) {
-	open := func() *consensus.Store {
-		s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: network, Genesis: spec})
+func sourceOf(t *testing.T, spec consensus.Spec, records ...consensus.Record) (*source, *store.Store) {
+	open := func() *store.Store {
+		s, err := store.Open(t.Context(), store.Options{NetworkID: network, Genesis: spec})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, s.Close()) })
 		return s
@@ -66,9 +67,9 @@ func sourceOf(t *testing.T, spec consensus.Spec, records ...consensus.Record) (*
 	log, err := full.Replica(1)
 	require.NoError(t, err)
 	defer log.Close()
-	b := consensus.Batch{Applied: 1}
+	b := store.Batch{Applied: 1}
 	for _, r := range records {
-		b.Items = append(b.Items, consensus.Item{Record: r})
+		b.Items = append(b.Items, store.Item{Record: r})
 	}
 	_, err = log.Apply(b)
 	require.NoError(t, err)

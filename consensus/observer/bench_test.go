@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/store"
 )
 
 // BenchmarkCatchUp is how fast an observer that is far behind comes up with the log: over TLS,
@@ -26,7 +27,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			}
 			b.SetBytes(int64(entries) * int64(size))
 			for b.Loop() {
-				store, err := consensus.OpenStore(w.ctx, consensus.StoreOptions{Dir: b.TempDir(), NetworkID: network, Genesis: w.spec, Window: 1024})
+				store, err := store.Open(w.ctx, store.Options{Dir: b.TempDir(), NetworkID: network, Genesis: w.spec, Window: 1024})
 				require.NoError(b, err)
 				l, err := observer.Open(store, store.Segments()[0], observer.Options{Peers: w.peers()})
 				require.NoError(b, err)

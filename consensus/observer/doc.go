@@ -54,7 +54,7 @@
 // If all nodes that are ahead have trimmed the next entry, this node cannot continue. Its state is
 // then "trimmed", and Options.OnStuck gets errNeedsSnapshot. The loglet keeps asking, because a
 // node that is away may still have the entries. The owner can instead close the log, and replace it
-// by a log that is restored from a snapshot (consensus.RejoinStore).
+// by a log that is restored from a snapshot (store.Rejoin).
 //
 // # When the others have dropped payloads
 //
@@ -64,7 +64,7 @@
 //
 // # What a switch does
 //
-// A recovered segment ends where the recovery says (consensus.Replica.Limit). Entries from there on
+// A recovered segment ends where the recovery says (store.Replica.Limit). Entries from there on
 // are ignored.
 //
 // After the Seal the loglet has done its work, and the virtual.Log opens the next segment. There it

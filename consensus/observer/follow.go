@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -191,19 +192,19 @@ func (l *loglet) whole(entries []consensus.Entry) ([]consensus.Entry, error) {
 // verify returns the groups that continue the log from a position (invariant 1), at most up to the
 // end of the segment. sealed reports whether that end is reached. wrong says why the next entry
 // does not continue the log.
-func (l *loglet) verify(at consensus.Position, entries []consensus.Entry) (good []consensus.Entry, sealed bool, wrong error) {
+func (l *loglet) verify(at store.Position, entries []consensus.Entry) (good []consensus.Entry, sealed bool, wrong error) {
 	linked, sealed, wrong := l.linked(at, entries)
 	good = consensus.WholeGroups(linked)
 	if len(good) < len(linked) && wrong == nil {
 		sealed, wrong = false, fmt.Errorf("the group at lsn %d has no end", linked[len(good)].LSN)
 	}
-	verdicts, err := l.replica.Judge(consensus.Batch{Items: itemsOf(good), Started: true})
+	verdicts, err := l.replica.Judge(store.Batch{Items: itemsOf(good), Started: true})
 	if err != nil {
 		return nil, false, fmt.Errorf("%w: %w", errStop, err)
 	}
 	for i, v := range verdicts {
 		switch {
-		case v.Kind != consensus.Data:
+		case v.Kind != store.Data:
 			return consensus.WholeGroups(good[:i]), false, &contradiction{good[i].LSN, fmt.Sprintf("the rules refuse the entry: %v of lsn %d (%v)", v.Kind, v.LSN, v.Err)}
 		case v.Entry.More != good[i].More:
 			return consensus.WholeGroups(good[:i]), false, &contradiction{good[i].LSN, fmt.Sprintf("by the rules its group continues: %v", v.Entry.More)}
@@ -214,16 +215,16 @@ func (l *loglet) verify(at consensus.Position, entries []consensus.Entry) (good 
 	return good, sealed, wrong
 }
 
-func itemsOf(entries []consensus.Entry) []consensus.Item {
-	items := make([]consensus.Item, len(entries))
+func itemsOf(entries []consensus.Entry) []store.Item {
+	items := make([]store.Item, len(entries))
 	for i, e := range entries {
-		items[i] = consensus.ItemOf(e)
+		items[i] = store.ItemOf(e)
 	}
 	return items
 }
 
 // linked is verify without the sequencer's rules.
-func (l *loglet) linked(at consensus.Position, entries []consensus.Entry) (good []consensus.Entry, sealed bool, wrong error) {
+func (l *loglet) linked(at store.Position, entries []consensus.Entry) (good []consensus.Entry, sealed bool, wrong error) {
 	next, digest, millis, limit := at.Next, at.Digest, at.UnixMilli, l.replica.Limit()
 	for i, e := range entries {
 		if limit != 0 && next == limit {
@@ -271,7 +272,7 @@ func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 	last := entries[len(entries)-1]
 	// An observer uses the LSN as the engine's position. If this disk ordered in the epoch earlier,
 	// its position may be higher and must not decrease.
-	b := consensus.Batch{Applied: max(l.replica.Applied(), uint64(last.LSN)), Items: itemsOf(entries), Sync: true, Started: true, Observed: true, Proof: proof}
+	b := store.Batch{Applied: max(l.replica.Applied(), uint64(last.LSN)), Items: itemsOf(entries), Sync: true, Started: true, Observed: true, Proof: proof}
 	verdicts, err := l.replica.Apply(b)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errStop, err)
@@ -280,7 +281,7 @@ func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 		if errors.Is(v.Err, consensus.ErrSealed) { // by a recovery that arrived meanwhile
 			return errSealed
 		}
-		if e := entries[i]; v.Kind != consensus.Data || v.Entry.Digest != e.Digest {
+		if e := entries[i]; v.Kind != store.Data || v.Entry.Digest != e.Digest {
 			return fmt.Errorf("%w: %w: this node's rules refuse the entry at lsn %d (%v: %v)", errStop, consensus.ErrDiverged, e.LSN, v.Kind, v.Err)
 		}
 	}

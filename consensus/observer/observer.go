@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -88,8 +90,8 @@ func (o *Options) validate() error {
 }
 
 // Engine returns an engine with these options. It can open the segments of all engines.
-func Engine(opts Options) consensus.Engine {
-	return consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func Engine(opts Options) engine.Engine {
+	return engine.Func(func(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 		l, err := open(store, seg, opts)
 		if err != nil {
 			return nil, err
@@ -98,10 +100,10 @@ func Engine(opts Options) consensus.Engine {
 	})
 }
 
-// A loglet is a consensus.Loglet on a node that does not order in the segment.
+// A loglet is a engine.Loglet on a node that does not order in the segment.
 type loglet struct {
-	store   *consensus.Store
-	replica *consensus.Replica
+	store   *store.Store
+	replica *store.Replica
 	seg     consensus.Segment
 	opts    Options
 	logger  *slog.Logger
@@ -129,12 +131,12 @@ type loglet struct {
 }
 
 var (
-	_ consensus.Loglet  = (*loglet)(nil)
-	_ consensus.Stopper = (*loglet)(nil)
+	_ engine.Loglet  = (*loglet)(nil)
+	_ engine.Stopper = (*loglet)(nil)
 )
 
 // open opens the loglet of a segment on the store, and starts to follow.
-func open(store *consensus.Store, seg consensus.Segment, opts Options) (*loglet, error) {
+func open(store *store.Store, seg consensus.Segment, opts Options) (*loglet, error) {
 	opts.ensureDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("open observer: %w", err)
@@ -193,7 +195,7 @@ func (l *loglet) bound(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// Append is consensus.Loglet.Append. A member orders r. Append returns when the entry has arrived
+// Append is engine.Loglet.Append. A member orders r. Append returns when the entry has arrived
 // on this node.
 func (l *loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := r.Validate(); err != nil {
@@ -315,7 +317,7 @@ func (l *loglet) await(ctx context.Context, lsn consensus.LSN) (*consensus.Entry
 	return &entries[0], nil
 }
 
-// Tail is consensus.Loglet.Tail. A consistent Tail asks a member, and waits until this node has
+// Tail is engine.Loglet.Tail. A consistent Tail asks a member, and waits until this node has
 // reached the member's tail.
 func (l *loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tail, error) {
 	if err := errors.Join(l.live(), ctx.Err()); err != nil {
@@ -358,7 +360,7 @@ func (l *loglet) live() error {
 
 func (l *loglet) sealed() bool { return l.replica.Position().Sealed }
 
-// Stopped is consensus.Stopper.Stopped: ErrDiverged, or an error of the store.
+// Stopped is engine.Stopper.Stopped: ErrDiverged, or an error of the store.
 func (l *loglet) Stopped() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -372,7 +374,7 @@ func (l *loglet) hear(tail consensus.LSN) {
 	l.mu.heard = max(l.mu.heard, tail)
 }
 
-// Status is consensus.Loglet.Status. The detail has the number of entries that this node is behind,
+// Status is engine.Loglet.Status. The detail has the number of entries that this node is behind,
 // and the member that it follows.
 func (l *loglet) Status() consensus.LogletStatus {
 	p := l.replica.Position()
@@ -409,7 +411,7 @@ func (l *loglet) Status() consensus.LogletStatus {
 	return s
 }
 
-// Close is consensus.Loglet.Close.
+// Close is engine.Loglet.Close.
 func (l *loglet) Close() error {
 	l.mu.Lock()
 	first := !l.mu.closed

@@ -19,10 +19,12 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -94,8 +96,8 @@ func (c *net) peers() *peer.Peers { return c.nodes[0].Peers(func() []consensus.M
 
 // ordering is a bare loglet of the first segment, served as a virtual.Log serves it.
 type ordering struct {
-	consensus.Loglet
-	store *consensus.Store
+	engine.Loglet
+	store *store.Store
 }
 
 func (o ordering) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
@@ -137,14 +139,14 @@ func TestLoglet(t *testing.T) {
 		return logtest.Cluster{
 			// Without members, because the suite's Seals name none.
 			Spec: consensus.Spec{Engine: local.Name},
-			Engine: func(member int) consensus.Engine {
+			Engine: func(member int) engine.Engine {
 				if member == 0 {
-					return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+					return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 						seg.Spec.Members = c.members
 						return observer.Engine(observer.Options{Peers: c.peers(), CheckInterval: quick}).Open(ctx, store, seg)
 					})
 				}
-				return consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+				return engine.Func(func(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 					l, err := local.Open(store, seg, local.Options{Now: env.Now})
 					if err != nil {
 						return nil, err
@@ -173,13 +175,13 @@ type world struct {
 	spec  consensus.Spec
 	log   *virtual.Log // of the members
 	disk  *vfs.MemFS   // of the observer
-	store *consensus.Store
+	store *store.Store
 	seen  *observer.Loglet
 	stuck chan error
 }
 
 // oneDisk orders a log on one disk, whichever members serve it.
-var oneDisk = consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+var oneDisk = engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	seg.Spec.Members = nil
 	return local.Engine(local.Options{}).Open(ctx, store, seg)
 })
@@ -196,9 +198,9 @@ func newWorld(t testing.TB, members uint64) *world {
 	return w
 }
 
-func (w *world) open(disk vfs.FS, engine consensus.Engine) *virtual.Log {
+func (w *world) open(disk vfs.FS, eng engine.Engine) *virtual.Log {
 	w.Helper()
-	opts := virtual.Options{NetworkID: network, Genesis: w.spec, Window: 1024, Engines: map[string]consensus.Engine{local.Name: engine}}
+	opts := virtual.Options{NetworkID: network, Genesis: w.spec, Window: 1024, Engines: map[string]engine.Engine{local.Name: eng}}
 	if disk != nil {
 		opts.FS, opts.Dir = disk, "log"
 	}
@@ -226,7 +228,7 @@ func (w *world) reason() error {
 
 func (w *world) openStore() {
 	w.Helper()
-	store, err := consensus.OpenStore(w.ctx, consensus.StoreOptions{
+	store, err := store.Open(w.ctx, store.Options{
 		FS: w.disk, Dir: "log", NetworkID: network, Genesis: w.spec, Window: 1024, OnFatal: func(err error) { w.Errorf("fatal: %v", err) },
 	})
 	require.NoError(w, err)

@@ -12,10 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -85,7 +87,7 @@ func (w *town) listen(id uint64, address string) {
 // init makes a disk; a member's is vouched for.
 func (w *town) init(id uint64) {
 	w.Helper()
-	store, err := consensus.OpenStore(w.ctx, consensus.StoreOptions{FS: w.nodes[id].disk, Dir: "log", NetworkID: network, Genesis: w.spec})
+	store, err := store.Open(w.ctx, store.Options{FS: w.nodes[id].disk, Dir: "log", NetworkID: network, Genesis: w.spec})
 	require.NoError(w, err)
 	if _, ok := w.spec.Member(public(id)); ok {
 		require.NoError(w, store.Vouch(1))
@@ -100,7 +102,7 @@ func (w *town) open(id uint64) {
 	var err error
 	n.log, err = virtual.Open(w.ctx, virtual.Options{
 		FS: n.disk, Dir: "log", NetworkID: network, Genesis: w.spec, Self: key(id), Peers: peers,
-		Engines:  map[string]consensus.Engine{raft.Name: consensus.EngineFunc(n.raft)},
+		Engines:  map[string]engine.Engine{raft.Name: engine.Func(n.raft)},
 		Observe:  observer.Engine(observer.Options{Peers: peers, CheckInterval: quick}),
 		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond},
 		Attempt:  virtual.AttemptOptions{Grace: w.grace, AwaitNew: true},
@@ -121,7 +123,7 @@ func (w *town) keys() (all []ed25519.PublicKey) {
 }
 
 // raft opens raft as whoever the segment says that this node is.
-func (n *townsman) raft(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (n *townsman) raft(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	self, ok := seg.Spec.Member(public(n.id))
 	if !ok {
 		return nil, consensus.ErrNotMember

@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A member that has missed a chosen value fetches entries from the log of another member. They come
@@ -195,9 +196,9 @@ func (d *driver) fetchedBatch() *leader.Apply {
 		return nil
 	}
 	c.fetched, c.fetching = nil, true
-	a := &leader.Apply{Batch: consensus.Batch{Applied: m.applied, Started: true}}
+	a := &leader.Apply{Batch: store.Batch{Applied: m.applied, Started: true}}
 	for _, e := range m.list {
-		a.Batch.Items = append(a.Batch.Items, consensus.ItemOf(e))
+		a.Batch.Items = append(a.Batch.Items, store.ItemOf(e))
 	}
 	return a
 }
@@ -211,26 +212,26 @@ func (d *driver) indexBefore(a *leader.Apply) {
 	}
 	if c.unindexed += size; c.unindexed > indexBytes && d.position.Started && !c.adrift {
 		before := markOf(d.position)
-		c.unindexed, a.Then = size, func(consensus.Position) error { return d.disk.index(before) }
+		c.unindexed, a.Then = size, func(store.Position) error { return d.disk.index(before) }
 	}
 }
 
-// missingBefore is consensus.EngineKind.MissingBefore. A member may continue from any later snapshot
+// missingBefore is engine.Kind.MissingBefore. A member may continue from any later snapshot
 // of its segment. For that, missingBefore stores an anchor: the slot and the LSN at which the log
 // stands. If the log later has another LSN at the anchor's slot, the member is adrift.
-func missingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
-	replica, err := store.Replica(seg.Epoch)
+func missingBefore(st *store.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+	replica, err := st.Replica(seg.Epoch)
 	if err != nil {
 		return 0, false, err
 	}
 	defer replica.Close()
-	at, area := replica.Position(), store.EngineArea(seg.Epoch)
+	at, area := replica.Position(), st.EngineArea(seg.Epoch)
 	if member, err := area.Entered(seg.Identity, storageVersion); err != nil || member == 0 || at.Observed {
 		return 0, false, err
 	}
 	already, err := adrift(area, at)
 	if anchor := markOf(at); err == nil && !already {
-		err = area.Write(true, func(to *consensus.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
+		err = area.Write(true, func(to *store.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
 	}
 	return math.MaxUint64, err == nil, err
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 )
 
 // A cluster is a logtest.Rig in simulated time, with the default timeouts.
@@ -35,10 +37,10 @@ func inCluster(t *testing.T, s shape, test func(c *cluster)) {
 				nodes[i].NodeKey = fmt.Appendf(nil, "%32d", nodes[i].ID)
 			}
 		}
-		c.Rig = logtest.NewRig[*leader.Loglet](t, spec, func(id uint64) consensus.Engine {
+		c.Rig = logtest.NewRig[*leader.Loglet](t, spec, func(id uint64) engine.Engine {
 			return leader.Engine{NewDriver: NewDriver, Options: c.optionsOf(id)}
 		})
-		c.StartServer = func(id uint64, store *consensus.Store) (consensus.LogServer, error) {
+		c.StartServer = func(id uint64, store *store.Store) (engine.LogServer, error) {
 			return startServer(store, 1, store.Segments()[0], c.optionsOf(id))
 		}
 		c.Options.MaxWrite, c.Timeout = time.Hour, time.Minute

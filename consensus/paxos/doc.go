@@ -56,7 +56,7 @@
 //  2. A dropped slot never looks empty. An acceptor reports up to where it has dropped slots, and
 //     a proposer proposes nothing for them.
 //  3. An acceptor never forgets. A member votes only with a disk that is vouched for
-//     (consensus.Replica.Enter). A log server's key lies on the disk with its votes.
+//     (store.Replica.Enter). A log server's key lies on the disk with its votes.
 //  4. No ballot is used twice. A ballot contains a random number of its process, because the
 //     acceptors that elect a restarted member may never have heard of its earlier ballot.
 //  5. A promise or an acceptance leaves an acceptor only after an fsync.
@@ -75,7 +75,7 @@
 // In the engine's area of the log store. A number is a varint; a ballot is round, member's place in
 // the spec, nonce; a flag is the number 0 or 1; bytes follow their length.
 //
-//	'm'         version = 1 | identity 32 | member 8      only on members: consensus.Replica.Enter
+//	'm'         version = 1 | identity 32 | member 8      only on members: store.Replica.Enter
 //	'h'         version = 1 | identity 32 | number of the write | promised ballot | dropped
 //	            | highest slot with a vote | number of votes | bytes of their values
 //	'v' slot 8  ballot | value bytes                      a vote; the value as from leader.StoreGroup

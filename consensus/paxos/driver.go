@@ -6,7 +6,9 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A driver is the leader.Driver of a member or a log server. It connects the protocol with frames,
@@ -19,11 +21,11 @@ type driver struct {
 	nodes []consensus.Member // Spec.Nodes
 	peers []*leader.Peer     // by place; nil for this node
 
-	store      *consensus.Store
+	store      *store.Store
 	disk       *storage
 	writeBegun uint64 // tick of the write in progress
 
-	position consensus.Position // of the log; zero on a log server
+	position store.Position // of the log; zero on a log server
 	applying bool
 	appLag   uint64 // Inputs.Lag
 
@@ -37,7 +39,7 @@ type driver struct {
 }
 
 // NewDriver is the engine's leader.Opener.
-func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
+func NewDriver(store *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
 	seg := replica.Segment()
 	if _, err := replica.Enter(opts.Self, storageVersion, false); err != nil { // invariant 3
 		return nil, err
@@ -62,7 +64,7 @@ func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.O
 // NewServerDriver returns the driver of the log server opts.Self, with its votes in
 // store.EngineArea(area). nonce is a random number of this process. consensus.ErrNotMember if the
 // segment has no such server.
-func NewServerDriver(store *consensus.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options, nonce uint64) (leader.Driver, error) {
+func NewServerDriver(store *store.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options, nonce uint64) (leader.Driver, error) {
 	if !slices.ContainsFunc(seg.Spec.Servers, func(m consensus.Member) bool { return m.ID == opts.Self }) {
 		return nil, fmt.Errorf("%w: epoch %d has no log server with id %d", consensus.ErrNotMember, seg.Epoch, opts.Self)
 	}
@@ -73,7 +75,7 @@ func NewServerDriver(store *consensus.Store, area consensus.Epoch, seg consensus
 	return d, nil
 }
 
-func newDriver(store *consensus.Store, area consensus.Epoch, seg consensus.Segment, replica *consensus.Replica, opts leader.Options, nonce uint64) (*driver, error) {
+func newDriver(store *store.Store, area consensus.Epoch, seg consensus.Segment, replica *store.Replica, opts leader.Options, nonce uint64) (*driver, error) {
 	opts.EnsureDefaults()
 	preferred, err := preferred(seg.Spec)
 	if err != nil {
@@ -265,7 +267,7 @@ func (d *driver) nextApply() *leader.Apply {
 }
 
 func (d *driver) chosenBatch() *leader.Apply {
-	b, size := consensus.Batch{Applied: d.position.Applied}, 0
+	b, size := store.Batch{Applied: d.position.Applied}, 0
 	for {
 		value, ok := d.learner.value(b.Applied + 1)
 		if size += len(value); !ok || len(b.Items) > 0 && size > d.opts.MaxMessageBytes {
@@ -285,7 +287,7 @@ func (d *driver) chosenBatch() *leader.Apply {
 }
 
 // advance takes in the log's new position.
-func (d *driver) advance(to consensus.Position, verdicts []consensus.Verdict) {
+func (d *driver) advance(to store.Position, verdicts []store.Verdict) {
 	d.position = to
 	d.applied(to.Applied)
 	d.node.Advance(to, verdicts)
@@ -307,7 +309,7 @@ func (d *driver) Status() *leader.Status {
 	s.Term, s.Committed, s.Elections = d.acceptor.promised.round, max(d.learner.chosen, d.position.Applied), d.election.campaigns
 	s.Installing, s.Missing = d.catchUp.adrift || len(d.catchUp.trimmed) > 0, d.missing()
 	s.Keep, s.Warning = d.catchUp.keep, d.warning
-	s.Stored = consensus.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
+	s.Stored = engine.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {
 	case d.election.leader == d.self:
 		s.Role, s.Recovering = leader.RoleLeader, d.recovering()

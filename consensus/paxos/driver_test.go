@@ -11,20 +11,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A bench steps the driver of one node of two members and a log server, with frames made by hand.
 type bench struct {
 	testing.TB
 	*driver
-	replica *consensus.Replica
+	replica *store.Replica
 }
 
 func newBench(t testing.TB, disk vfs.FS, self uint64) (*bench, error) {
 	spec := witness.spec(t)
 	spec.Members[0].NodeKey, spec.Members[1].NodeKey, spec.Servers[0].NodeKey = bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32), bytes.Repeat([]byte{3}, 32)
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{FS: disk, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: spec})
+	store, err := store.Open(t.Context(), store.Options{FS: disk, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: spec})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	b := &bench{TB: t}
@@ -152,7 +154,7 @@ func TestAnswersAreDurable(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, more)
 	require.Equal(t, []vote{{4, second, value}}, votes)
-	require.Equal(t, consensus.ServerStatus{Slots: 1, Bytes: uint64(len(value))}, again.Status().Stored)
+	require.Equal(t, engine.ServerStatus{Slots: 1, Bytes: uint64(len(value))}, again.Status().Stored)
 }
 
 // TestRottenVotes: a server does not take part if it has lost a synced write, and stops if a vote is
@@ -164,7 +166,7 @@ func TestRottenVotes(t *testing.T) {
 	old := b.disk.head
 	require.NoError(t, b.hear(2, encode(nil, &accept{vote{2, second, value}, 0})))
 	set := func(key, value []byte) {
-		require.NoError(t, b.disk.Write(true, func(to *consensus.EngineBatch) error { return to.Set(key, value) }))
+		require.NoError(t, b.disk.Write(true, func(to *store.EngineBatch) error { return to.Set(key, value) }))
 	}
 	set([]byte{keyHead}, encode(nil, &old))
 	_, err := newBench(t, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))}), 3)

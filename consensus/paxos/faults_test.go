@@ -11,8 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -131,7 +133,7 @@ func TestWitness(t *testing.T) {
 			require.Less(c, got[3], n*size/100)
 			time.Sleep(time.Second)
 			require.Equal(c, c.last(2).LSN+1, c.Loglet(2).Status().Keep)
-			require.Equal(c, consensus.ServerStatus{Leader: c.leaderAt(1)}, c.Server(3).Status())
+			require.Equal(c, engine.ServerStatus{Leader: c.leaderAt(1)}, c.Server(3).Status())
 		}
 		quiet()
 		for _, id := range []uint64{2, 1} {
@@ -348,7 +350,7 @@ func TestRejoin(t *testing.T) {
 		require.True(c, ok)
 		opts := old.Options()
 		opts.FS = disk
-		require.NoError(c, consensus.RejoinStore(c.Context(), opts, state, old, true))
+		require.NoError(c, store.Rejoin(c.Context(), opts, state, old, true))
 		require.NoError(c, old.Close())
 		c.SetDisk(3, disk)
 		c.Crash(1)
@@ -373,28 +375,28 @@ func TestRecovery(t *testing.T) {
 		require.NoError(c, err)
 		c.Wipe(1)
 
-		store := c.OpenStore(1)
-		defer store.Close()
-		seg := store.Segments()[0]
+		st := c.OpenStore(1)
+		defer st.Close()
+		seg := st.Segments()[0]
 		for _, id := range []uint64{3, 4, 2} {
 			var votes bytes.Buffer
 			require.NoError(c, exportVotes(c.Store(id).EngineArea(1), seg, 0, &votes))
 			damaged := bytes.Clone(votes.Bytes())
 			damaged[len(damaged)/2]++
-			require.ErrorIs(c, importVotes(store, seg, bytes.NewReader(damaged)), consensus.ErrInvalid)
-			require.ErrorIs(c, importVotes(store, seg, bytes.NewReader(votes.Bytes()[:votes.Len()-1])), consensus.ErrInvalid)
-			require.NoError(c, importVotes(store, seg, &votes))
+			require.ErrorIs(c, importVotes(st, seg, bytes.NewReader(damaged)), consensus.ErrInvalid)
+			require.ErrorIs(c, importVotes(st, seg, bytes.NewReader(votes.Bytes()[:votes.Len()-1])), consensus.ErrInvalid)
+			require.NoError(c, importVotes(st, seg, &votes))
 		}
-		replica, err := store.Replica(1)
+		replica, err := st.Replica(1)
 		require.NoError(c, err)
 		defer replica.Close()
 		for {
-			tail, err := unapplied(store, seg)
+			tail, err := unapplied(st, seg)
 			require.NoError(c, err)
 			if len(tail.Items) == 0 {
 				break
 			}
-			_, err = replica.Apply(consensus.Batch{Applied: tail.Indexes[len(tail.Indexes)-1], Items: tail.Items})
+			_, err = replica.Apply(store.Batch{Applied: tail.Indexes[len(tail.Indexes)-1], Items: tail.Items})
 			require.NoError(c, err)
 		}
 		require.Equal(c, want, replica.Position().Digest)

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // Name is the engine's name in a consensus.Spec.
@@ -24,10 +26,10 @@ const (
 )
 
 // Kind declares the engine.
-func Kind() consensus.EngineKind {
-	return consensus.EngineKind{
+func Kind() engine.Kind {
+	return engine.Kind{
 		Name: Name, Faults: consensus.CrashFaults, Params: []string{paramAcceptors, paramCopies, paramPrefer, paramZones},
-		New:   func(env consensus.EngineEnv) (consensus.Engine, error) { return leader.NewEngine(env, NewDriver), nil },
+		New:   func(env engine.Env) (engine.Engine, error) { return leader.NewEngine(env, NewDriver), nil },
 		Serve: serve, Quorums: quorums,
 		Validate: func(s consensus.Spec) error {
 			_, err := preferred(s)
@@ -41,7 +43,7 @@ func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w: engine %s: %s", consensus.ErrInvalid, Name, fmt.Sprintf(format, args...))
 }
 
-// quorums is consensus.EngineKind.Quorums.
+// quorums is engine.Kind.Quorums.
 func quorums(s consensus.Spec) (q consensus.Quorums, err error) {
 	acceptors := s.Nodes()
 	switch value, set := s.Params[paramAcceptors]; {
@@ -98,8 +100,8 @@ func preferred(s consensus.Spec) (places []int, err error) {
 	return places, nil
 }
 
-// serve is consensus.EngineKind.Serve.
-func serve(env consensus.EngineEnv, store *consensus.Store, area consensus.Epoch, seg consensus.Segment) (consensus.LogServer, error) {
+// serve is engine.Kind.Serve.
+func serve(env engine.Env, store *store.Store, area consensus.Epoch, seg consensus.Segment) (engine.LogServer, error) {
 	key := env.NodeKey.Public().(ed25519.PublicKey)
 	i := slices.IndexFunc(seg.Spec.Servers, func(m consensus.Member) bool { return key.Equal(m.NodeKey) })
 	if i < 0 {
@@ -109,7 +111,7 @@ func serve(env consensus.EngineEnv, store *consensus.Store, area consensus.Epoch
 }
 
 // startServer starts the log server opts.Self of a segment, with its votes in store.EngineArea(area).
-func startServer(store *consensus.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options) (consensus.LogServer, error) {
+func startServer(store *store.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options) (engine.LogServer, error) {
 	r, err := leader.Run(store, seg, nil, opts, func(opts leader.Options, nonce uint64) (leader.Driver, error) {
 		return NewServerDriver(store, area, seg, opts, nonce)
 	})
@@ -119,15 +121,15 @@ func startServer(store *consensus.Store, area consensus.Epoch, seg consensus.Seg
 	return server{r, store, area, seg.Identity}, nil
 }
 
-// A server is a consensus.LogServer.
+// A server is a engine.LogServer.
 type server struct {
 	*leader.Runner
-	store    *consensus.Store
+	store    *store.Store
 	area     consensus.Epoch
 	identity consensus.Digest
 }
 
-func (s server) Status() consensus.ServerStatus { return s.DriverStatus().Stored }
+func (s server) Status() engine.ServerStatus { return s.DriverStatus().Stored }
 
 func (s server) Remove() error {
 	err := s.Close()

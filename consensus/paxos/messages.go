@@ -6,6 +6,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A ballot names one campaign of one member. The zero ballot is below all others.
@@ -230,7 +231,7 @@ func validVotes(votes []vote, from uint64) error {
 }
 
 // itemsOf decodes the value of a slot.
-func itemsOf(value []byte) ([]consensus.Item, error) {
+func itemsOf(value []byte) ([]store.Item, error) {
 	if len(value) == 0 {
 		return nil, nil
 	}

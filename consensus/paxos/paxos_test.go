@@ -12,8 +12,10 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -89,21 +91,21 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 		net := logtest.NewNetwork(1)
 		net.Set(f)
 		tb.Cleanup(net.Close)
-		open := func(ctx context.Context, id uint64, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		open := func(ctx context.Context, id uint64, st *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 			if len(seg.Spec.Members) == 0 { // the suite seals with a spec without members
 				seg.Spec = shape{members: 1}.spec(tb)
 			}
 			opts := opts
 			opts.Self, opts.Now, opts.Transport = id, env.Now, net
-			require.NoError(tb, store.Vouch(1))
-			loglet, err := leader.Engine{NewDriver: NewDriver, Options: opts}.Open(ctx, store, seg)
+			require.NoError(tb, st.Vouch(1))
+			loglet, err := leader.Engine{NewDriver: NewDriver, Options: opts}.Open(ctx, st, seg)
 			if err != nil || id != uint64(s.members) {
 				return loglet, err
 			}
 			l := &withServers{Loglet: loglet.(*leader.Loglet)}
 			for _, m := range seg.Spec.Servers {
-				o := store.Options()
-				own, err := consensus.OpenStore(ctx, consensus.StoreOptions{FS: o.FS, Dir: fmt.Sprint(m.Name, "-", seg.Epoch), NetworkID: o.NetworkID, Genesis: o.Genesis})
+				o := st.Options()
+				own, err := store.Open(ctx, store.Options{FS: o.FS, Dir: fmt.Sprint(m.Name, "-", seg.Epoch), NetworkID: o.NetworkID, Genesis: o.Genesis})
 				if err != nil { // the log may close while it opens a segment
 					return nil, errors.Join(err, l.Close())
 				}
@@ -114,8 +116,8 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 			}
 			return l, nil
 		}
-		return logtest.Cluster{Spec: s.spec(tb), Freeze: net.Freeze, Engine: func(member int) consensus.Engine {
-			return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		return logtest.Cluster{Spec: s.spec(tb), Freeze: net.Freeze, Engine: func(member int) engine.Engine {
+			return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 				return open(ctx, uint64(member)+1, store, seg)
 			})
 		}}

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // A recovery collects the votes of all surviving acceptors on one stopped member, as phase 1 would.
@@ -32,8 +34,8 @@ const (
 	maxExportPage   = exportPageBytes + 2*consensus.MaxRecordBytes
 )
 
-// exportVotes is consensus.EngineKind.Export: it writes the votes with a slot above after.
-func exportVotes(area *consensus.EngineArea, seg consensus.Segment, after uint64, to io.Writer) error {
+// exportVotes is engine.Kind.Export: it writes the votes with a slot above after.
+func exportVotes(area *store.EngineArea, seg consensus.Segment, after uint64, to io.Writer) error {
 	if _, err := readHead(area, seg); err != nil {
 		return err
 	}
@@ -77,9 +79,9 @@ func readExportPage(from io.Reader, seg consensus.Segment) (page exportPage, err
 	return page, validVotes(page.votes, 1)
 }
 
-// importVotes is consensus.EngineKind.Import: for each slot, the vote with the highest ballot stays. That
+// importVotes is engine.Kind.Import: for each slot, the vote with the highest ballot stays. That
 // is safe even if the segment goes on after all, because phase 1 may be told of any proposal.
-func importVotes(store *consensus.Store, seg consensus.Segment, from io.Reader) (err error) {
+func importVotes(store *store.Store, seg consensus.Segment, from io.Reader) (err error) {
 	s, err := openStorage(store, seg.Epoch, seg)
 	if err != nil {
 		return err
@@ -111,10 +113,10 @@ func importVotes(store *consensus.Store, seg consensus.Segment, from io.Reader) 
 	return store.Probe()
 }
 
-// unapplied is consensus.EngineKind.Unapplied: the values of a stopped member's votes, from the end of
+// unapplied is engine.Kind.Unapplied: the values of a stopped member's votes, from the end of
 // its log up to the first hole. Nothing after a hole was acknowledged, unless all copies of that slot
 // are lost.
-func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
+func unapplied(store *store.Store, seg consensus.Segment) (tail engine.Unapplied, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return tail, err
@@ -140,17 +142,17 @@ func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 	}
 	slot, item, err := lastEntry(s.EngineArea, replica)
 	if err != nil || slot == 0 {
-		return consensus.Unapplied{Unplaced: s.head.votes > 0}, err
+		return engine.Unapplied{Unplaced: s.head.votes > 0}, err
 	}
 	return unappliedFrom(s.EngineArea, slot, item+1)
 }
 
 // unappliedAt returns the items from a slot on. If the members are too few, the log servers have all
 // slots that the backup lacks. So a missing slot means that the member's log is too old.
-func unappliedAt(area *consensus.EngineArea, seg consensus.Segment, slot uint64) (consensus.Unapplied, error) {
+func unappliedAt(area *store.EngineArea, seg consensus.Segment, slot uint64) (engine.Unapplied, error) {
 	votes, _, err := pages(area, 1)(slot)
 	if err != nil || len(votes) > 0 && votes[0].slot > slot && !seg.Spec.MembersSuffice() {
-		return consensus.Unapplied{Unplaced: true}, err
+		return engine.Unapplied{Unplaced: true}, err
 	}
 	return unappliedFrom(area, slot, 0)
 }
@@ -159,7 +161,7 @@ func unappliedAt(area *consensus.EngineArea, seg consensus.Segment, slot uint64)
 const unappliedPageBytes = 4 << 20
 
 // unappliedFrom returns the items from a slot on, without the first skip of them.
-func unappliedFrom(area *consensus.EngineArea, slot uint64, skip int) (tail consensus.Unapplied, err error) {
+func unappliedFrom(area *store.EngineArea, slot uint64, skip int) (tail engine.Unapplied, err error) {
 	votes, more, err := pages(area, unappliedPageBytes)(slot)
 	if err != nil {
 		return tail, err
@@ -177,7 +179,7 @@ func unappliedFrom(area *consensus.EngineArea, slot uint64, skip int) (tail cons
 		tail.Term, tail.Index, slot = max(tail.Term, v.ballot.round), slot, slot+1
 	}
 	if more {
-		tail.Rest = func() (consensus.Unapplied, error) { return unappliedFrom(area, slot, 0) }
+		tail.Rest = func() (engine.Unapplied, error) { return unappliedFrom(area, slot, 0) }
 	}
 	return tail, nil
 }
@@ -185,7 +187,7 @@ func unappliedFrom(area *consensus.EngineArea, slot uint64, skip int) (tail cons
 // lastEntry finds the item that became the last entry of a log from a snapshot or an observer, which
 // does not know its slot. slot is 0 if no vote has the item. Several slots may have the record, because
 // it was proposed again. The entry has the time of its own item, or a later one.
-func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uint64, item int, err error) {
+func lastEntry(area *store.EngineArea, replica *store.Replica) (slot uint64, item int, err error) {
 	key, err := replica.LastKey()
 	if err != nil {
 		return 0, 0, err
@@ -205,7 +207,7 @@ func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uin
 			if len(items) == 0 || items[0].UnixMilli > at.UnixMilli || slot != 0 && items[0].UnixMilli <= newest {
 				continue
 			}
-			if i := slices.IndexFunc(items, func(item consensus.Item) bool { return item.Record.Key() == key }); i >= 0 {
+			if i := slices.IndexFunc(items, func(item store.Item) bool { return item.Record.Key() == key }); i >= 0 {
 				slot, item, newest = v.slot, i, items[0].UnixMilli
 			}
 		}
@@ -213,7 +215,7 @@ func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uin
 	return slot, item, nil
 }
 
-func storedItems(v vote) ([]consensus.Item, error) {
+func storedItems(v vote) ([]store.Item, error) {
 	items, err := itemsOf(v.value)
 	if err != nil {
 		return nil, fmt.Errorf("%w: vote for slot %d: %v", consensus.ErrCorrupt, v.slot, err)

@@ -7,19 +7,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A stoppedNode is the store of a node that has survived.
 type stoppedNode struct {
-	*consensus.Store
+	*store.Store
 	t   *testing.T
 	seg consensus.Segment
 }
 
 func newStoppedNode(t *testing.T) stoppedNode {
 	spec := consensus.Spec{Engine: Name, Members: []consensus.Member{{ID: 1}, {ID: 2}, {ID: 3}}}
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: consensus.NetworkID{1}, Genesis: spec})
+	store, err := store.Open(t.Context(), store.Options{NetworkID: consensus.NetworkID{1}, Genesis: spec})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 	return stoppedNode{store, t, store.Segments()[0]}
@@ -86,13 +88,13 @@ func TestCopiedLogFindsItsSlot(t *testing.T) {
 	replica, err := s.Replica(1)
 	require.NoError(t, err)
 	defer replica.Close()
-	_, err = replica.Apply(consensus.Batch{Applied: 2, Observed: true, Items: []consensus.Item{{UnixMilli: 12, Record: largeRecord(1)}, {UnixMilli: 13, Record: largeRecord(2)}}})
+	_, err = replica.Apply(store.Batch{Applied: 2, Observed: true, Items: []store.Item{{UnixMilli: 12, Record: largeRecord(1)}, {UnixMilli: 13, Record: largeRecord(2)}}})
 	require.NoError(t, err)
 
 	s.merge(voteFor(14, 1, 3), voteFor(15, 1, 2), voteFor(16, 1, 4))
 	page, err := Kind().Unapplied(s.Store, s.seg)
 	require.NoError(t, err)
-	require.Equal(t, consensus.Unapplied{Unplaced: true}, page)
+	require.Equal(t, engine.Unapplied{Unplaced: true}, page)
 
 	s.merge(voteFor(11, 1, 2), voteFor(12, 1, 1), voteFor(13, 1, 2))
 	seqs, _ := s.unapplied()

@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // Keys in the engine's area; doc.go draws them with their values.
@@ -40,7 +41,7 @@ func (h *head) code(c *codec) {
 }
 
 // readHead returns the head in an area. An area without data of the epoch has an empty head.
-func readHead(area *consensus.EngineArea, seg consensus.Segment) (h head, err error) {
+func readHead(area *store.EngineArea, seg consensus.Segment) (h head, err error) {
 	b, err := area.Get([]byte{keyHead})
 	if err != nil || len(b) == 0 {
 		return head{identity: seg.Identity}, err
@@ -64,7 +65,7 @@ var errEnough = errors.New("enough")
 
 // scanVotes calls take with the stored votes for the slots in [from, end), until take returns false.
 // The values are as leader.StoreGroup has returned them, and valid only during the call.
-func scanVotes(area *consensus.EngineArea, from, end uint64, take func(vote) bool) error {
+func scanVotes(area *store.EngineArea, from, end uint64, take func(vote) bool) error {
 	err := area.Scan(slotKey(keyVote, from), slotKey(keyVote, end), func(k, b []byte) error {
 		v := storedVote{slot: binary.BigEndian.Uint64(k[1:])}
 		if err := decode(b, &v); err != nil {
@@ -85,7 +86,7 @@ func scanVotes(area *consensus.EngineArea, from, end uint64, take func(vote) boo
 const voteOverhead = 32
 
 // pages returns a pageReader whose pages end with the first vote that reaches maxBytes.
-func pages(area *consensus.EngineArea, maxBytes int) pageReader {
+func pages(area *store.EngineArea, maxBytes int) pageReader {
 	return func(from uint64) (votes []vote, more bool, err error) {
 		size, failed := 0, error(nil)
 		err = scanVotes(area, from, everything, func(v vote) bool {
@@ -106,7 +107,7 @@ type storage struct {
 	next head // as of the write in progress, which fills it in
 }
 
-func openStorage(store *consensus.Store, area consensus.Epoch, seg consensus.Segment) (*storage, error) {
+func openStorage(store *store.Store, area consensus.Epoch, seg consensus.Segment) (*storage, error) {
 	disk, err := leader.OpenDisk(store, Name, area, seg.Identity)
 	if err != nil {
 		return nil, err
@@ -124,7 +125,7 @@ func openStorage(store *consensus.Store, area consensus.Epoch, seg consensus.Seg
 // begin returns the action that stores a batch. Only one write may be in progress.
 func (s *storage) begin(b *batch) *leader.Write {
 	lazy := b.asked() && s.head.votes < lazyVotes && s.head.bytes < lazyBytes
-	w := s.NewWrite(func(to *consensus.EngineBatch) (err error) {
+	w := s.NewWrite(func(to *store.EngineBatch) (err error) {
 		if !lazy {
 			err = s.sweep(to)
 		}
@@ -154,7 +155,7 @@ const (
 )
 
 // sweep deletes votes for dropped slots.
-func (s *storage) sweep(to *consensus.EngineBatch) error {
+func (s *storage) sweep(to *store.EngineBatch) error {
 	h, size := &s.next, 0
 	from := h.swept + 1
 	if h.swept = h.dropped; h.votes == 0 || from > h.dropped {
@@ -174,7 +175,7 @@ func (s *storage) sweep(to *consensus.EngineBatch) error {
 }
 
 // store stores the last vote for each slot that is not dropped.
-func (s *storage) store(to *consensus.EngineBatch, votes []vote) error {
+func (s *storage) store(to *store.EngineBatch, votes []vote) error {
 	h, stored := &s.next, make(map[uint64]bool, len(votes))
 	for _, v := range slices.Backward(votes) {
 		if v.slot <= h.dropped || stored[v.slot] {
@@ -208,13 +209,13 @@ type mark struct {
 	next consensus.LSN
 }
 
-func markOf(p consensus.Position) mark { return mark{p.Applied, p.Next} }
+func markOf(p store.Position) mark { return mark{p.Applied, p.Next} }
 
 func (m *mark) code(c *codec) { c.number(&m.slot).lsn(&m.next) }
 
 // index stores a mark, without an fsync.
 func (s *storage) index(m mark) error {
-	return s.Write(false, func(to *consensus.EngineBatch) error { return to.Set(slotKey(keyIndex, m.slot), encode(nil, &m)) })
+	return s.Write(false, func(to *store.EngineBatch) error { return to.Set(slotKey(keyIndex, m.slot), encode(nil, &m)) })
 }
 
 // markAfter returns the first indexed mark that has a later slot than m, and no earlier LSN; false if
@@ -236,7 +237,7 @@ func (s *storage) markAfter(m mark) (found mark, ok bool, err error) {
 }
 
 // adrift reports whether a snapshot has moved the log ahead of the applied slot (missingBefore).
-func adrift(area *consensus.EngineArea, at consensus.Position) (bool, error) {
+func adrift(area *store.EngineArea, at store.Position) (bool, error) {
 	b, err := area.Get([]byte{keyAnchor})
 	if err != nil || b == nil {
 		return false, err

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // BenchmarkRoundTrip is a frame there and a frame back: two ways through queue, HTTP/2 and TLS.
@@ -18,7 +19,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
 			c := newCluster(b, 2, func(o *Options) { o.LinkPingInterval = time.Hour })
 			back := make(chan struct{}, 1)
-			var echo consensus.Channel
+			var echo engine.Channel
 			m, err := c.nodes[1].Join(c.seg, 1, func([]byte) { back <- struct{}{} })
 			require.NoError(b, err)
 			ready := make(chan struct{})

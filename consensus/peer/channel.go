@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/peer/peerpb"
 )
 
@@ -62,7 +63,7 @@ type channel struct {
 //
 // ErrInvalid if self does not have this node's key, if a node has no key, or if the epoch was joined
 // before; ErrClosed after Node.Close.
-func (n *Node) Join(seg consensus.Segment, self uint64, deliver func(frame []byte)) (consensus.Channel, error) {
+func (n *Node) Join(seg consensus.Segment, self uint64, deliver func(frame []byte)) (engine.Channel, error) {
 	named := false
 	for _, node := range seg.Spec.Nodes() {
 		if _, ok := keyOf(node.NodeKey); !ok {
@@ -248,13 +249,13 @@ func (n *Node) carries(key publicKey) (ended func()) {
 // Reach returns the connections to the nodes of an epoch that this node has joined or meshed, in the
 // order of Spec.Nodes. A node is reached if frames can pass both ways, at its address in that epoch,
 // directly or through a relay. Only the epoch's own nodes count as relays, because others may leave.
-func (n *Node) Reach(seg consensus.Segment) []consensus.Link {
+func (n *Node) Reach(seg consensus.Segment) []engine.Link {
 	nodes := seg.Spec.Nodes()
-	all := make([]consensus.Link, len(nodes))
+	all := make([]engine.Link, len(nodes))
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	for i, m := range nodes {
-		all[i] = consensus.Link{Member: m, Address: n.opts.Resolve(m)}
+		all[i] = engine.Link{Member: m, Address: n.opts.Resolve(m)}
 		key, ok := keyOf(m.NodeKey)
 		l := n.mu.links[place{key, all[i].Address}]
 		switch {

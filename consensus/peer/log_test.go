@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
@@ -30,7 +31,7 @@ func openLog(t testing.TB) *virtual.Log {
 	t.Helper()
 	v, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: testNetwork, Genesis: consensus.Spec{Engine: local.Name}, Window: 16,
-		Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, v.Close()) })

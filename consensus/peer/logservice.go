@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -23,7 +24,7 @@ import (
 //	Begun(ctx, consensus.Epoch) (consensus.Begun, error)
 //	Attest(ctx, consensus.LSN) ([]byte, error)
 //	Prepare(ctx, consensus.Prepare) (consensus.Ready, error)
-//	Admit(ctx, ed25519.PublicKey, consensus.Admission) error
+//	Admit(ctx, ed25519.PublicKey, store.Admission) error
 //	Health() consensus.Health
 //	DigestAt(ctx, consensus.LSN) (consensus.Digest, error)
 //
@@ -57,7 +58,7 @@ type (
 	}
 	healthReporter interface{ Health() consensus.Health }
 	admitter       interface {
-		Admit(ctx context.Context, member ed25519.PublicKey, a consensus.Admission) error
+		Admit(ctx context.Context, member ed25519.PublicKey, a store.Admission) error
 	}
 )
 
@@ -521,7 +522,7 @@ func (s logService) Admit(ctx context.Context, req *connect.Request[peerpb.Admit
 		if !ok {
 			return fmt.Errorf("%w: this node admits nobody", ErrNotServing)
 		}
-		a := consensus.Admission{Bind: req.Msg.GetBind()}
+		a := store.Admission{Bind: req.Msg.GetBind()}
 		if len(req.Msg.GetDisk()) != len(a.Disk) {
 			return fmt.Errorf("%w: a disk's name of %d bytes", consensus.ErrInvalid, len(req.Msg.GetDisk()))
 		}

@@ -22,7 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/gate"
+	"ledgerd/consensus/peer/floodguard"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
 	"ledgerd/consensus/wait"
 )
@@ -147,7 +147,7 @@ type Node struct {
 	cert    tls.Certificate
 	metrics *metrics
 	conns   conns
-	gate    *gate.Gate // for accepted connections
+	gate    *floodguard.Guard // for accepted connections
 	server  *http.Server
 
 	closing chan struct{}
@@ -200,7 +200,7 @@ func Listen(opts Options) (*Node, error) {
 	key := publicKey(opts.Key.Public().(ed25519.PublicKey))
 	n := &Node{
 		opts: opts, key: key, name: serverName(opts.Network, key), cert: cert, metrics: m,
-		closing: make(chan struct{}), gate: gate.New(),
+		closing: make(chan struct{}), gate: floodguard.New(),
 	}
 	n.mu.joined = make(map[consensus.Digest]*channel)
 	n.mu.links, n.mu.carriers = make(map[place]*link), make(map[publicKey]int)
@@ -374,7 +374,7 @@ func (n *Node) readGreeting(c *conn, hello *tls.ClientHelloInfo) (otherVersion b
 		if rest, ok := strings.CutPrefix(protocol, greetingPrefix); ok {
 			version, greeting, _ := strings.Cut(rest, ":")
 			known := func(key ed25519.PublicKey) bool { return !n.opts.Roster.Rights(key).stranger() }
-			if key, ok := gate.Greeter([]byte(greeting), n.opts.Network, n.key[:], known); ok {
+			if key, ok := floodguard.Greeter([]byte(greeting), n.opts.Network, n.key[:], known); ok {
 				c.visit.Greeted(key)
 			}
 			return version != fmt.Sprint(n.opts.version)
@@ -391,7 +391,7 @@ func (n *Node) clientTLS(want publicKey, protocol string) *tls.Config {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &n.cert, nil
 		},
-		NextProtos:         []string{protocol, fmt.Sprintf("%s%d:%s", greetingPrefix, n.opts.version, gate.Greet(n.opts.Key, n.opts.Network, want[:]))},
+		NextProtos:         []string{protocol, fmt.Sprintf("%s%d:%s", greetingPrefix, n.opts.version, floodguard.Greet(n.opts.Key, n.opts.Network, want[:]))},
 		InsecureSkipVerify: true, // VerifyConnection pins the key instead
 
 		DynamicRecordSizingDisabled: true,
@@ -692,7 +692,7 @@ type conns struct {
 type conn struct {
 	net.Conn
 	set   *conns
-	visit *gate.Visit               // of an accepted connection; nil if it was dialled
+	visit *floodguard.Visit         // of an accepted connection; nil if it was dialled
 	key   atomic.Pointer[publicKey] // nil until the handshake has proved it
 
 	dialled  place  // zero for an accepted connection

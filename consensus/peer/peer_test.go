@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/test/testenv"
 )
@@ -120,7 +121,7 @@ func (i *inbox) has(frame string) func() bool {
 	}
 }
 
-func (c *cluster) join(t testing.TB, id uint64, seg consensus.Segment) (consensus.Channel, *inbox) {
+func (c *cluster) join(t testing.TB, id uint64, seg consensus.Segment) (engine.Channel, *inbox) {
 	t.Helper()
 	in := &inbox{}
 	m, err := c.nodes[id].Join(seg, id, in.deliver)
@@ -130,7 +131,7 @@ func (c *cluster) join(t testing.TB, id uint64, seg consensus.Segment) (consensu
 
 // reach sends until something arrives: before the first connection, and around a broken one, frames
 // may be lost.
-func reach(t testing.TB, from consensus.Channel, to uint64, in *inbox, text string) {
+func reach(t testing.TB, from engine.Channel, to uint64, in *inbox, text string) {
 	t.Helper()
 	testenv.Eventually(t, "reach member with "+text, func() bool {
 		from.Send(to, []byte(text))
@@ -144,7 +145,7 @@ func (c *cluster) dropped(id uint64, reason string) float64 {
 
 func TestFramesBothDirections(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	channels, inboxes := map[uint64]consensus.Channel{}, map[uint64]*inbox{}
+	channels, inboxes := map[uint64]engine.Channel{}, map[uint64]*inbox{}
 	for id := uint64(1); id <= 3; id++ {
 		channels[id], inboxes[id] = c.join(t, id, c.seg)
 	}
@@ -517,7 +518,7 @@ func TestReach(t *testing.T) {
 	next := c.seg
 	next.Epoch, next.Identity = 2, identity(2)
 	c.directory.Set(View{Segments: []consensus.Segment{c.seg}, Prepared: []consensus.Segment{next}})
-	first := func(seg consensus.Segment) consensus.Link { return c.nodes[1].Reach(seg)[1] }
+	first := func(seg consensus.Segment) engine.Link { return c.nodes[1].Reach(seg)[1] }
 	require.Equal(t, "it was not dialled", first(next).Err)
 	require.NoError(t, c.nodes[1].Mesh(next))
 	testenv.Eventually(t, "one direction is not enough", func() bool { return first(next).Err == "it has no connection to this node" })

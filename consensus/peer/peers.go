@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/consensus/store"
 )
 
 // Peers calls particular nodes, for reconfigurations and observers. Use a LogClient where any
@@ -134,7 +135,7 @@ func (p *Peers) Begun(ctx context.Context, m consensus.Member, seg consensus.Seg
 	return begun, nil
 }
 
-// Attest asks a node for a proof of the log up to an LSN (consensus.Attester). The caller must
+// Attest asks a node for a proof of the log up to an LSN (engine.Attester). The caller must
 // verify the proof.
 func (p *Peers) Attest(ctx context.Context, m consensus.Member, lsn consensus.LSN) (proof []byte, err error) {
 	err = p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
@@ -184,7 +185,7 @@ func (p *Peers) Segments(ctx context.Context, m consensus.Member) (segments []co
 
 // Admit asks a member of the first segment whether it has seen this node with another disk
 // (virtual.Log.Admit). ErrOtherDisk if so; other errors leave it open.
-func (p *Peers) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
+func (p *Peers) Admit(ctx context.Context, m consensus.Member, a store.Admission) error {
 	err := p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		_, err := log.Admit(ctx, connect.NewRequest(&peerpb.AdmitRequest{Disk: a.Disk[:], Bind: a.Bind}))
 		return err

@@ -14,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 )
 
@@ -47,12 +49,12 @@ func (l *taking) Status() consensus.Status {
 func sealedLog(t testing.TB, members []consensus.Member) (*virtual.Log, consensus.Request, consensus.SegmentEnd) {
 	t.Helper()
 	spec := consensus.Spec{Engine: local.Name, Members: members, Admins: []ed25519.PublicKey{publicOf(90)}, Threshold: 1}
-	alone := consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+	alone := engine.Func(func(_ context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 		seg.Spec.Members = nil // it is one disk that orders, whoever serves it
 		return local.Open(store, seg, local.Options{})
 	})
 	v, err := virtual.Open(context.Background(), virtual.Options{
-		NetworkID: testNetwork, Genesis: spec, Engines: map[string]consensus.Engine{local.Name: alone},
+		NetworkID: testNetwork, Genesis: spec, Engines: map[string]engine.Engine{local.Name: alone},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, v.Close()) })

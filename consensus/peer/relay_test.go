@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/test/testenv"
 )
 
@@ -24,14 +25,14 @@ type wired struct {
 	*cluster
 	t        *testing.T
 	proxies  map[[2]uint64]*proxy // by dialler and listener
-	channels map[uint64]consensus.Channel
+	channels map[uint64]engine.Channel
 	inboxes  map[uint64]*inbox
 }
 
 // newWired returns n nodes that have not joined yet. They give a silent connection up after
 // timeout.
 func newWired(t *testing.T, n int, timeout time.Duration) *wired {
-	w := &wired{t: t, proxies: map[[2]uint64]*proxy{}, channels: map[uint64]consensus.Channel{}, inboxes: map[uint64]*inbox{}}
+	w := &wired{t: t, proxies: map[[2]uint64]*proxy{}, channels: map[uint64]engine.Channel{}, inboxes: map[uint64]*inbox{}}
 	var id uint64
 	w.cluster = newCluster(t, n, func(o *Options) {
 		id++

@@ -12,13 +12,14 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
 // renew gives a node that is off an empty disk, initialised as by `ledgerd init`.
 func (n *villager) renew() {
 	n.disk = vfs.NewCrashableMem()
-	n.offline(func(s *consensus.Store) { require.NoError(n.village, s.MarkNew()) })
+	n.offline(func(s *store.Store) { require.NoError(n.village, s.MarkNew()) })
 }
 
 // newFreshVillage makes a village in which every member has a new disk. All nodes are off.
@@ -134,7 +135,7 @@ func TestLostDiskInFirstElection(t *testing.T) {
 		first := v.nodes[0]
 		var answers atomic.Int64
 		reached := make(chan struct{})
-		first.admits = func(a consensus.Admission, err error) error {
+		first.admits = func(a store.Admission, err error) error {
 			if err != nil || a.Bind != tt.bind {
 				return err
 			}
@@ -152,7 +153,7 @@ func TestLostDiskInFirstElection(t *testing.T) {
 		<-reached
 		first.stop()
 		admitted := false
-		first.offline(func(s *consensus.Store) {
+		first.offline(func(s *store.Store) {
 			var err error
 			admitted, err = s.Vouched(2) // from the first epoch on, or since it entered that epoch
 			require.NoError(t, err)

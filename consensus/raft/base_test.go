@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // successors returns the stores of three members that begin a second epoch. The last entry of the
@@ -32,12 +33,12 @@ func successors(t *testing.T, astray ...uint64) []*actor {
 	}
 	var actors []*actor
 	for _, m := range spec.Members {
-		store, err := consensus.OpenStore(context.Background(), consensus.StoreOptions{
+		st, err := store.Open(context.Background(), store.Options{
 			FS: vfs.NewMem(), Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: spec,
 		})
 		require.NoError(t, err)
-		require.NoError(t, store.Vouch(1))
-		replica, err := store.Replica(1)
+		require.NoError(t, st.Vouch(1))
+		replica, err := st.Replica(1)
 		require.NoError(t, err)
 		r := consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: []byte("the same")}
 		for _, id := range astray {
@@ -45,11 +46,11 @@ func successors(t *testing.T, astray ...uint64) []*actor {
 				r.Payload = []byte("another")
 			}
 		}
-		_, err = replica.Apply(consensus.Batch{Applied: 2, Items: []consensus.Item{{Record: r}, {Record: seal.Record()}}})
+		_, err = replica.Apply(store.Batch{Applied: 2, Items: []store.Item{{Record: r}, {Record: seal.Record()}}})
 		require.NoError(t, err)
-		next, err := store.Replica(2)
+		next, err := st.Replica(2)
 		require.NoError(t, err)
-		actors = append(actors, &actor{id: m.ID, store: store, replica: next})
+		actors = append(actors, &actor{id: m.ID, store: st, replica: next})
 	}
 	return actors
 }

@@ -14,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 )
 
 // One body for all engines: durable appends of 1 KiB on one disk. Each appender waits for its
@@ -44,7 +46,7 @@ func benchmarkAppend(b *testing.B, members, appenders int, memory bool) {
 	payload := make([]byte, 1<<10)
 	_, err := rand.Read(payload)
 	require.NoError(b, err)
-	appendOne := func(l consensus.Loglet, n uint64) error {
+	appendOne := func(l engine.Loglet, n uint64) error {
 		_, err := l.Append(context.Background(), consensus.Record{App: "bench", ID: consensus.RecordID{Session: 1, Seq: n}, Payload: payload})
 		return err
 	}
@@ -69,19 +71,19 @@ func benchmarkAppend(b *testing.B, members, appenders int, memory bool) {
 }
 
 // openBench opens a loglet on each member; no members means the local engine.
-func openBench(b *testing.B, net *logtest.Network, members int, memory bool) []consensus.Loglet {
-	var loglets []consensus.Loglet
+func openBench(b *testing.B, net *logtest.Network, members int, memory bool) []engine.Loglet {
+	var loglets []engine.Loglet
 	genesis := spec(members)
 	if members == 0 {
 		genesis.Engine = local.Name
 	}
 	dir := b.TempDir()
 	for i := range max(1, members) {
-		opts := consensus.StoreOptions{Dir: filepath.Join(dir, fmt.Sprint(i)), NetworkID: testNetwork, Genesis: genesis}
+		opts := store.Options{Dir: filepath.Join(dir, fmt.Sprint(i)), NetworkID: testNetwork, Genesis: genesis}
 		if memory {
 			opts.FS = vfs.NewMem()
 		}
-		store, err := consensus.OpenStore(context.Background(), opts)
+		store, err := store.Open(context.Background(), opts)
 		require.NoError(b, err)
 		engine := local.Engine(local.Options{})
 		if members > 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
 )
 
@@ -24,7 +25,7 @@ var testNetwork = consensus.NetworkID{1, 2, 3}
 // newCluster makes a cluster whose members are down.
 func newCluster(t *testing.T, members int, options func(uint64, *Options)) *cluster {
 	c := &cluster{options: options}
-	c.Rig = logtest.NewRig[*Loglet](t, spec(members), func(id uint64) consensus.Engine { return newEngine(c.optionsOf(id)) })
+	c.Rig = logtest.NewRig[*Loglet](t, spec(members), func(id uint64) engine.Engine { return newEngine(c.optionsOf(id)) })
 	c.Options.NetworkID, c.UnsyncedPercent, c.RetryAfter = testNetwork, 50, 500*time.Millisecond
 	return c
 }
@@ -59,7 +60,7 @@ func (c *cluster) optionsOf(id uint64) Options {
 	return o
 }
 
-// Fetch implements consensus.Fetcher. It asks any member that is up, the hint first.
+// Fetch implements engine.Fetcher. It asks any member that is up, the hint first.
 func (c *cluster) Fetch(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 	others := c.Others(hint)
 	for _, id := range append(c.Others(others...), others...) {

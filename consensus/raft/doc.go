@@ -13,7 +13,7 @@
 //  1. A vote, or the acknowledgement of an entry, leaves a node only after the promised state has
 //     been synced. (Messages wait for their Write.)
 //  2. A node takes part in a segment only if its store holds the segment's identity. The identity
-//     is written once, while the disk is vouched for (consensus.Store.Vouch), so a wiped disk does
+//     is written once, while the disk is vouched for (store.Store.Vouch), so a wiped disk does
 //     not vote with an empty past. A node that has followed the segment as an observer never takes
 //     part in it again, because its raft log lacks the observed entries.
 //  3. Members are static: raft's log holds no configuration changes, and a message with one is
@@ -73,7 +73,7 @@
 // In the engine's area of the node's log store (package consensus, EngineArea), so in the same
 // write-ahead log as the entries:
 //
-//	'm'         version = 2 | identity 32 | member 8      see consensus.Replica.Enter
+//	'm'         version = 2 | identity 32 | member 8      see store.Replica.Enter
 //	'h'         term 8 | vote 8 | commit 8 | number 8     hard state, and the number of its write
 //	'c'         index 8 | term 8                          raft entries up to this index are removed
 //	'p'         index 8 | term 8 | snapshot's data        a snapshot that is being installed, and

@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // A driver is the leader.Driver of Raft. The same inputs give the same actions, but for the election
@@ -66,7 +67,7 @@ type apply struct {
 }
 
 // NewDriver is the engine's leader.Opener.
-func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
+func NewDriver(store *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
 	opts.EnsureDefaults()
 	log, err := openStorage(store, replica, opts.Self, opts.CacheBytes)
 	if err != nil {
@@ -467,7 +468,7 @@ func (d *driver) applied(a *apply) {
 			end++
 		}
 		verdicts := a.Verdicts[first:end]
-		void := func(v consensus.Verdict) bool { return v.Kind != consensus.Data }
+		void := func(v store.Verdict) bool { return v.Kind != store.Data }
 		if slices.ContainsFunc(verdicts, void) { // the log does not hold the whole group
 			d.log.whole = append(d.log.whole, whole{e.GetIndex(), a.Position.Next - 1})
 		} else {

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 
 	"cmp"
 	"context"
@@ -81,8 +82,8 @@ type stage struct {
 type actor struct {
 	id      uint64
 	keep    int // KeepEntries, if it differs from the stage's
-	store   *consensus.Store
-	replica *consensus.Replica
+	store   *store.Store
+	replica *store.Replica
 	driver  *driver
 	write   *write
 	apply   *apply
@@ -188,7 +189,7 @@ func (s *stage) answer(err error, format string, args ...any) {
 	}
 }
 
-func newDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (*driver, error) {
+func newDriver(store *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (*driver, error) {
 	d, err := NewDriver(store, replica, opts, nonce)
 	own, _ := d.(*driver)
 	return own, err
@@ -202,7 +203,7 @@ func (s *stage) start(members, keep int) {
 		spec.Members = append(spec.Members, consensus.Member{ID: uint64(i) + 1})
 	}
 	for i := range members {
-		store, err := consensus.OpenStore(context.Background(), consensus.StoreOptions{NetworkID: consensus.NetworkID{1}, Genesis: spec})
+		store, err := store.Open(context.Background(), store.Options{NetworkID: consensus.NetworkID{1}, Genesis: spec})
 		require.NoError(s.t, err)
 		require.NoError(s.t, store.Vouch(1))
 		a := &actor{id: uint64(i) + 1, store: store}
@@ -290,7 +291,7 @@ func (s *stage) fetch(a, from *actor, upto consensus.LSN) {
 }
 
 type reader struct {
-	log  *consensus.Store
+	log  *store.Store
 	upto consensus.LSN // 0: no limit
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/store"
 )
 
 // TestLeaderCrash: the leader's power fails several times, under appends. No acknowledged record is
@@ -103,7 +104,7 @@ func TestDamagedVote(t *testing.T) {
 		var files []string
 		for len(files) == 0 { // the member proposes only while it takes itself for the leader
 			r := c.Record()
-			r.Payload = make([]byte, consensus.FilePayloadBytes)
+			r.Payload = make([]byte, store.FilePayloadBytes)
 			_, err := c.Try(old, r, 100*time.Millisecond)
 			require.Error(c, err)
 			if files, _ = disk.List("log/payloads"); len(files) == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // incoming is a snapshot that this node is fetching. Raft learns of the snapshot only after all
@@ -151,7 +152,7 @@ func (d *driver) fetched(f *leader.Fetch) {
 	i := d.install
 	i.fetch = false
 	before := d.log.position
-	if f.Position != (consensus.Position{}) {
+	if f.Position != (store.Position{}) {
 		d.log.position = f.Position
 		d.node.Advance(f.Position, nil)
 	}

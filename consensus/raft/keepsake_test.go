@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // TestRejoinRemembers: a member's log is replaced by one that is restored from a snapshot. The
@@ -58,8 +59,8 @@ func TestRejoinRemembers(t *testing.T) {
 	rejoin := func(keep bool) (*driver, error) {
 		opts := away.store.Options()
 		opts.FS = vfs.NewMem()
-		require.NoError(t, consensus.RejoinStore(context.Background(), opts, state, away.store, keep))
-		store, err := consensus.OpenStore(context.Background(), opts)
+		require.NoError(t, store.Rejoin(context.Background(), opts, state, away.store, keep))
+		store, err := store.Open(context.Background(), opts)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, store.Close()) })
 		replica, err := store.Replica(1)
@@ -88,5 +89,5 @@ func TestRejoinRemembers(t *testing.T) {
 	opts.FS = vfs.NewMem()
 	early, err := first.store.Snapshot(context.Background(), 1)
 	require.NoError(t, err)
-	require.ErrorIs(t, consensus.RejoinStore(context.Background(), opts, early, away.store, true), consensus.ErrInvalid)
+	require.ErrorIs(t, store.Rejoin(context.Background(), opts, early, away.store, true), consensus.ErrInvalid)
 }

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 )
 
@@ -9,9 +10,9 @@ import (
 const Name = "raft"
 
 // Kind declares the engine.
-func Kind() consensus.EngineKind {
-	return consensus.EngineKind{
+func Kind() engine.Kind {
+	return engine.Kind{
 		Name: Name, Faults: consensus.CrashFaults, Unapplied: unapplied, MissingBefore: missingBefore,
-		New: func(env consensus.EngineEnv) (consensus.Engine, error) { return leader.NewEngine(env, NewDriver), nil },
+		New: func(env engine.Env) (engine.Engine, error) { return leader.NewEngine(env, NewDriver), nil },
 	}
 }

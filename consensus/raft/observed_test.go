@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // TestObserved: an engine does not know the entries that its node has observed. It would order them
@@ -21,7 +22,7 @@ func TestObserved(t *testing.T) {
 	d, err := newDriver(a.store, a.replica, leader.Options{Self: 1}, 1)
 	require.NoError(t, err)
 	require.NoError(t, d.Close(errCrashed))
-	_, err = a.replica.Apply(consensus.Batch{Applied: 100, Observed: true, Sync: true, Items: []consensus.Item{
+	_, err = a.replica.Apply(store.Batch{Applied: 100, Observed: true, Sync: true, Items: []store.Item{
 		{Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: 2}}},
 	}})
 	require.NoError(t, err)
@@ -30,7 +31,7 @@ func TestObserved(t *testing.T) {
 
 	require.NoError(t, a.store.Close()) // the disk remembers it
 	o := a.store.Options()
-	store, err := consensus.OpenStore(context.Background(), o)
+	store, err := store.Open(context.Background(), o)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
 	replica, err := store.Replica(2)

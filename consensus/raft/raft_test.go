@@ -9,9 +9,11 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
@@ -25,11 +27,11 @@ type (
 
 const stateInstalling = leader.StateInstalling
 
-func newEngine(opts Options) consensus.Engine {
+func newEngine(opts Options) engine.Engine {
 	return leader.Engine{NewDriver: raft.NewDriver, Options: opts}
 }
 
-func open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet, error) {
+func open(store *store.Store, seg consensus.Segment, opts Options) (*Loglet, error) {
 	l, err := newEngine(opts).Open(context.Background(), store, seg)
 	own, _ := l.(*Loglet)
 	return own, err
@@ -49,9 +51,9 @@ func spec(members int) consensus.Spec {
 	return s
 }
 
-// engine is the engine of a member that was initialised.
-func engine(opts Options) consensus.Engine {
-	return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+// initialised is the engine of a member that was initialised.
+func initialised(opts Options) engine.Engine {
+	return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 		if err := store.Vouch(1); err != nil {
 			return nil, err
 		}
@@ -70,10 +72,10 @@ func harness(members int, opts Options, f logtest.Faults) logtest.Harness {
 		return logtest.Cluster{
 			Spec:   spec(members),
 			Freeze: n.Freeze,
-			Engine: func(member int) consensus.Engine {
+			Engine: func(member int) engine.Engine {
 				opts := opts
 				opts.Self, opts.Now, opts.Transport = uint64(member)+1, env.Now, n
-				return engine(opts)
+				return initialised(opts)
 			},
 		}
 	}}

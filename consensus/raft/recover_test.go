@@ -9,14 +9,15 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
 )
 
 // offline opens the store of a node that is off.
-func (n *villager) offline(f func(*consensus.Store)) {
+func (n *villager) offline(f func(*store.Store)) {
 	v := n.village
 	v.Helper()
-	store, err := consensus.OpenStore(v.ctx, consensus.StoreOptions{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: v.spec})
+	store, err := store.Open(v.ctx, store.Options{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: v.spec})
 	require.NoError(v, err)
 	f(store)
 	require.NoError(v, store.Close())
@@ -25,7 +26,7 @@ func (n *villager) offline(f func(*consensus.Store)) {
 // survive makes the recovery that keeps exactly one node's log.
 func (n *villager) survive(members ...uint64) (r consensus.SignedRecovery) {
 	v := n.village
-	n.offline(func(s *consensus.Store) {
+	n.offline(func(s *store.Store) {
 		segments := s.Segments()
 		replica, err := s.Replica(segments[len(segments)-1].Epoch)
 		require.NoError(v, err)
@@ -40,8 +41,8 @@ func (n *villager) survive(members ...uint64) (r consensus.SignedRecovery) {
 }
 
 // apply applies a recovery to a node that is off.
-func (n *villager) apply(r consensus.SignedRecovery) (plan consensus.RecoveryPlan) {
-	n.offline(func(s *consensus.Store) {
+func (n *villager) apply(r consensus.SignedRecovery) (plan store.RecoveryPlan) {
+	n.offline(func(s *store.Store) {
 		var err error
 		plan, err = s.Recover(r)
 		require.NoError(n.village, err)
@@ -159,7 +160,7 @@ func TestRecoverUnderRunningNodes(t *testing.T) {
 	r := v.nodes[0].survive(1, 4)
 	v.nodes[0].apply(r)
 	// The recovery makes this observer a member.
-	v.nodes[3].offline(func(s *consensus.Store) { require.NoError(t, s.Vouch(2)) })
+	v.nodes[3].offline(func(s *store.Store) { require.NoError(t, s.Vouch(2)) })
 	v.nodes[3].apply(r)
 	v.nodes[3].start()
 	v.nodes[0].start()

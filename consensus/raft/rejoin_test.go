@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 )
 
 // TestRejoin: a member whose next entry all others have trimmed reports it. It continues as the
@@ -54,7 +55,7 @@ func TestRejoin(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	opts := old.Options()
 	opts.FS = disk
-	require.NoError(t, consensus.RejoinStore(c.Context(), opts, state, old, true))
+	require.NoError(t, store.Rejoin(c.Context(), opts, state, old, true))
 	require.EqualValues(t, held+1, old.Next(), "nothing has happened to the old one")
 	require.NoError(t, old.Close())
 

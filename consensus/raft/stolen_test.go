@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 )
 
 // append appends a record through each of the nodes.
@@ -84,12 +85,12 @@ func TestRecoverSealedIntoNothing(t *testing.T) {
 		seal.Ready = append(seal.Ready, consensus.SignReady(n.key, q.Hash(), 1, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone()))
 	}
 	r := v.nodes[0].survive(1, 2)
-	sealed := func(s *consensus.Store) { // the last entry that the members have ordered
+	sealed := func(s *store.Store) { // the last entry that the members have ordered
 		replica, err := s.Replica(1)
 		require.NoError(t, err)
 		defer replica.Close()
 		p := replica.Position()
-		verdicts, err := replica.Apply(consensus.Batch{Applied: p.Applied, Items: []consensus.Item{{UnixMilli: p.UnixMilli, Record: seal.Record()}}, Sync: true, Observed: true})
+		verdicts, err := replica.Apply(store.Batch{Applied: p.Applied, Items: []store.Item{{UnixMilli: p.UnixMilli, Record: seal.Record()}}, Sync: true, Observed: true})
 		require.NoError(t, err)
 		require.NoError(t, verdicts[0].Err)
 		require.Len(t, s.Segments(), 2)

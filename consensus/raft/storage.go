@@ -12,7 +12,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // Keys in the engine's area; doc.go draws them with their values.
@@ -60,9 +62,9 @@ type hardState struct{ term, vote, commit uint64 }
 // Only the driver touches the image. Write.Persist writes to the disk only; the driver adds the
 // write to the image afterwards. So the image never leads the disk.
 type storage struct {
-	store   *consensus.Store
-	area    *consensus.EngineArea
-	replica *consensus.Replica
+	store   *store.Store
+	area    *store.EngineArea
+	replica *store.Replica
 	logger  *slog.Logger
 	members []uint64
 
@@ -77,7 +79,7 @@ type storage struct {
 	bytes     int              // of their data
 	maxBytes  int              // of the cache
 	pending   *pendingSnapshot // being installed
-	position  consensus.Position
+	position  store.Position
 }
 
 // pendingSnapshot is a snapshot that is being installed: some of its entries are missing here.
@@ -88,7 +90,7 @@ type pendingSnapshot struct {
 }
 
 // openStorage checks that this disk may take part, and loads the image.
-func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64, cacheBytes int) (*storage, error) {
+func openStorage(store *store.Store, replica *store.Replica, self uint64, cacheBytes int) (*storage, error) {
 	seg := replica.Segment()
 	s := &storage{
 		store: store, area: store.EngineArea(seg.Epoch), replica: replica, logger: store.Options().Logger, maxBytes: cacheBytes,
@@ -186,10 +188,10 @@ func (s *storage) loadMarks() error {
 
 // missingBefore returns the LSN before which a stopped member lacks entries, because it is installing a
 // snapshot. The member may get some of them from a log state instead of a Fetcher
-// (consensus.RejoinStore): the state's LSN must be below the returned one, and the engine's area
+// (store.Rejoin): the state's LSN must be below the returned one, and the engine's area
 // must be kept. ok is false if the member waits for nothing, and if this store's node is no member
 // or observes the segment by now.
-func missingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+func missingBefore(store *store.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return 0, false, err
@@ -213,7 +215,7 @@ func missingBefore(store *consensus.Store, seg consensus.Segment) (before consen
 // committed. There are no items if the node is no member of the segment. Nor are there any during
 // the installation of a snapshot, because the raft log then does not continue the log. The error is
 // ErrCorrupt if the stored data is damaged.
-func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
+func unapplied(store *store.Store, seg consensus.Segment) (tail engine.Unapplied, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return tail, err
@@ -342,7 +344,7 @@ func (s *storage) begin(w *write) *leader.Write {
 	return w.Write
 }
 
-func (w *write) fill(b *consensus.EngineBatch) error {
+func (w *write) fill(b *store.EngineBatch) error {
 	var errs []error
 	add := func(err error) { errs = append(errs, err) }
 	if w.rebased != (mark{}) {

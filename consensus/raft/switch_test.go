@@ -17,10 +17,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -59,7 +61,7 @@ type villager struct {
 	sound    func() bool // false: the application has no fingerprint yet
 	diverged chan error  // holds the reason if the node must stop
 	// admits changes the answers to Peers.Admit that the node gets. nil: no change.
-	admits func(consensus.Admission, error) error
+	admits func(store.Admission, error) error
 
 	mu  sync.Mutex
 	log *virtual.Log // nil while the node is off
@@ -105,7 +107,7 @@ func (v *village) specOf(engine string, members ...uint64) consensus.Spec {
 
 // init makes a home. The disk of a member is vouched for.
 func (n *villager) init(member bool) {
-	store, err := consensus.OpenStore(n.village.ctx, consensus.StoreOptions{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: n.village.spec, Window: n.village.window})
+	store, err := store.Open(n.village.ctx, store.Options{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: n.village.spec, Window: n.village.window})
 	require.NoError(n.village, err)
 	if member {
 		require.NoError(n.village, store.Vouch(1))
@@ -126,7 +128,7 @@ func (n *villager) open() error {
 		Remedy:      func(consensus.Segment, consensus.Member) string { return v.remedy },
 
 		FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: v.spec, Window: v.window,
-		Engines: map[string]consensus.Engine{
+		Engines: map[string]engine.Engine{
 			raft.Name:  memberEngine{n},
 			local.Name: memberEngine{n},
 		},
@@ -189,7 +191,7 @@ func (n *villager) on() (*virtual.Log, error) {
 // memberEngine is raft or local, with this node's id in the segment.
 type memberEngine struct{ n *villager }
 
-func (e memberEngine) Open(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func (e memberEngine) Open(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	self, ok := seg.Spec.Member(e.n.key.Public().(ed25519.PublicKey))
 	if !ok {
 		return nil, consensus.ErrNotMember
@@ -202,13 +204,13 @@ func (e memberEngine) Open(ctx context.Context, s *consensus.Store, seg consensu
 	return newEngine(o).Open(ctx, s, seg)
 }
 
-func (memberEngine) Prepare(context.Context, *consensus.Store, consensus.Segment) error { return nil }
+func (memberEngine) Prepare(context.Context, *store.Store, consensus.Segment) error { return nil }
 
 // Reach returns the members that are on and connected to this one in both directions.
-func (e memberEngine) Reach(seg consensus.Segment) []consensus.Link {
-	v, links := e.n.village, make([]consensus.Link, len(seg.Spec.Members))
+func (e memberEngine) Reach(seg consensus.Segment) []engine.Link {
+	v, links := e.n.village, make([]engine.Link, len(seg.Spec.Members))
 	for i, m := range seg.Spec.Members {
-		links[i] = consensus.Link{Member: m, Address: fmt.Sprintf("house %d", m.ID)}
+		links[i] = engine.Link{Member: m, Address: fmt.Sprintf("house %d", m.ID)}
 		_, _, off := v.by(m)
 		cut := v.net.IsCut(e.n.id, m.ID) || v.net.IsCut(m.ID, e.n.id)
 		if links[i].Up = off == nil && !cut; cut {
@@ -283,7 +285,7 @@ func (n *villager) Prepare(ctx context.Context, m consensus.Member, p consensus.
 }
 
 // Admit implements virtual.Peers.
-func (n *villager) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
+func (n *villager) Admit(ctx context.Context, m consensus.Member, a store.Admission) error {
 	other, log, err := n.village.by(m)
 	if err != nil {
 		return err
@@ -365,7 +367,7 @@ func (n *villager) Tail(ctx context.Context, among []consensus.Member, c consens
 	return 0, digest, err
 }
 
-// Fetch implements consensus.Fetcher.
+// Fetch implements engine.Fetcher.
 func (n *villager) Fetch(ctx context.Context, _ uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 	for _, other := range n.village.nodes {
 		if log, err := other.on(); err == nil && other != n && log.Status().Tail >= end {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // TestUnapplied: the acknowledged but unapplied entries of a stopped member can be read, and are
@@ -42,12 +42,12 @@ func TestUnapplied(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []uint64{1, survivor.driver.log.last}, []uint64{tail.Term, tail.Index})
 	require.Len(t, tail.Indexes, len(tail.Items))
-	var last consensus.Verdict
+	var last store.Verdict
 	data := 0
-	verdicts, err := survivor.replica.Judge(consensus.Batch{Items: tail.Items})
+	verdicts, err := survivor.replica.Judge(store.Batch{Items: tail.Items})
 	require.NoError(t, err)
 	for _, v := range verdicts {
-		if v.Kind == consensus.Data {
+		if v.Kind == store.Data {
 			last, data = v, data+1
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // disk is a node's file system. It can be copied as a crash would leave it: with all synced data,
@@ -192,7 +193,7 @@ const (
 func (l loss) String() string { return [...]string{"none", "some", "most"}[l] }
 
 // after returns the disk as a crash leaves it.
-func (d *disk) after(store *consensus.Store, l loss, dice uint64) *disk {
+func (d *disk) after(st *store.Store, l loss, dice uint64) *disk {
 	if l == most || d.lying() {
 		return newDisk(d.mem.CrashClone(vfs.CrashCloneCfg{}), d.dir)
 	}
@@ -202,7 +203,7 @@ func (d *disk) after(store *consensus.Store, l loss, dice uint64) *disk {
 	d.mu.Unlock()
 	if !caught {
 		d.arm(nil)
-		err = store.EngineArea(noEpoch).Write(true, func(b *consensus.EngineBatch) error { return b.Set([]byte("crash")) })
+		err = st.EngineArea(noEpoch).Write(true, func(b *store.EngineBatch) error { return b.Set([]byte("crash")) })
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

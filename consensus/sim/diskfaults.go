@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // This file has the disk faults that lose no synced data: the disk hangs, an fsync fails, or the
@@ -77,7 +78,7 @@ func (n *node) failing(write func() error) bool {
 		return true
 	}
 	// The write may have succeeded if it needed no fsync. The next one needs an fsync.
-	probe := func(b *consensus.EngineBatch) error { return b.Set([]byte("crash"), []byte("1")) }
+	probe := func(b *store.EngineBatch) error { return b.Set([]byte("crash"), []byte("1")) }
 	for range 2 {
 		if err := n.store.EngineArea(noEpoch).Write(true, probe); !errors.Is(err, consensus.ErrFailed) {
 			w.fail("%v writes after an fsync has failed: %v", n, err)
@@ -106,7 +107,7 @@ func (n *node) openFull() {
 		runtime.Goexit() // ends the process; pebble would retry for ever
 	}
 	go func() {
-		store, err := consensus.OpenStore(context.Background(), opts)
+		store, err := store.Open(context.Background(), opts)
 		if err == nil {
 			err = store.Close()
 		}

@@ -13,7 +13,7 @@
 //	│ append, tail, prepare, attempts (log.go)             │ ◄──► │ network │ ◄──► other nodes
 //	│ Appending · Switcher · Attempt · Claimant     app    │      └─────────┘
 //	│ leader.Driver per epoch    │ observer        (toy)   │      ┌──────┐
-//	│ consensus.Store over pebble                          │ ◄──► │ host │
+//	│ store.Store over pebble                          │ ◄──► │ host │
 //	└───────────────┬──────────────────────────────────────┘      └──────┘
 //	                ▼            every entry that a store takes, every answer that a client gets
 //	     disk: what is synced, what is not  ─────────────────────────────────────────────► checker

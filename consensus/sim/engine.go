@@ -7,17 +7,19 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 )
 
 const engineTick = 100 * time.Millisecond
 
 // engines has what the simulation needs of each engine, by name.
 var engines = map[string]struct {
-	consensus.EngineKind
+	engine.Kind
 	open leader.Opener // nil: node.openHosted
 }{
 	raft.Name:  {raft.Kind(), raft.NewDriver},
@@ -25,13 +27,13 @@ var engines = map[string]struct {
 	hostedName: {hosted.Kind(hosted.Driver{Name: hostedName}), nil},
 }
 
-// engine runs a leader.Driver as leader.Runner does, but the seed decides when the driver's requests
+// A runner runs a leader.Driver as leader.Runner does, but the seed decides when the driver's requests
 // are done, and when the driver learns of it.
-type engine struct {
+type runner struct {
 	n       *node
 	seg     consensus.Segment
 	self    uint64
-	replica *consensus.Replica // nil on a log server
+	replica *store.Replica // nil on a log server
 	driver  leader.Driver
 	status  *leader.Status
 
@@ -50,7 +52,7 @@ type offer struct {
 	answer   func(consensus.Offset, error)
 }
 
-func newEngine(n *node, seg consensus.Segment) (*engine, error) {
+func newEngine(n *node, seg consensus.Segment) (*runner, error) {
 	m, ok := seg.Spec.Member(n.public())
 	if !ok {
 		return nil, fmt.Errorf("%w: %v", consensus.ErrNotMember, n)
@@ -83,23 +85,23 @@ func (n *node) engineOptions(self uint64) leader.Options {
 }
 
 // run starts to step a driver.
-func (n *node) run(seg consensus.Segment, self uint64, replica *consensus.Replica, d leader.Driver) *engine {
-	e := &engine{n: n, seg: seg, self: self, replica: replica, driver: d, status: d.Status()}
+func (n *node) run(seg consensus.Segment, self uint64, replica *store.Replica, d leader.Driver) *runner {
+	e := &runner{n: n, seg: seg, self: self, replica: replica, driver: d, status: d.Status()}
 	n.every(engineTick, e.tick)
 	e.wake()
 	return e
 }
 
 // engineOf returns the node's running engine for a segment's epoch, or nil.
-func (n *node) engineOf(seg consensus.Segment) *engine {
+func (n *node) engineOf(seg consensus.Segment) *runner {
 	if d := n.duty(seg); d != nil {
 		return d.engine
 	}
-	e, _ := n.engines[seg.Epoch].(*engine)
+	e, _ := n.engines[seg.Epoch].(*runner)
 	return e
 }
 
-func (e *engine) tick() {
+func (e *runner) tick() {
 	if e.closing == nil {
 		e.in.Ticks++
 		e.wake()
@@ -107,14 +109,14 @@ func (e *engine) tick() {
 }
 
 // wake schedules a step of the driver, with all inputs that arrive until then.
-func (e *engine) wake() {
+func (e *runner) wake() {
 	if !e.stepping && e.closing == nil {
 		e.stepping = true
 		e.n.after(e.n.w.about(500*time.Microsecond), e.step)
 	}
 }
 
-func (e *engine) step() {
+func (e *runner) step() {
 	e.stepping = false
 	if e.closing != nil {
 		return
@@ -159,7 +161,7 @@ func (e *engine) step() {
 	}
 }
 
-func (e *engine) note() {
+func (e *runner) note() {
 	was := e.status
 	e.status = e.driver.Status()
 	if was.Leader != e.status.Leader || was.Term != e.status.Term {
@@ -183,7 +185,7 @@ func (e *engine) note() {
 
 // perform does something after a while, completely or not at all, and reports it after another
 // while. It finishes even if the engine closes meanwhile.
-func (e *engine) perform(mean time.Duration, do func() error, report func()) {
+func (e *runner) perform(mean time.Duration, do func() error, report func()) {
 	e.busy++
 	e.n.onDisk(e.n.w.disk(mean), func() {
 		if e.n.torn(do) {
@@ -206,14 +208,14 @@ func (e *engine) perform(mean time.Duration, do func() error, report func()) {
 	})
 }
 
-func (e *engine) write(w *leader.Write) {
+func (e *runner) write(w *leader.Write) {
 	if e.n.w.opts.Plant == SkipSync {
 		w.Sync = false
 	}
 	e.perform(e.n.w.mix.write, w.Persist, func() { e.in.Written = w })
 }
 
-func (e *engine) apply(a *leader.Apply) {
+func (e *runner) apply(a *leader.Apply) {
 	skips := e.n.w.opts.Plant == SkipSync && e.seg.Spec.Quorums.Hosted && a.Batch.Sync
 	e.perform(e.n.w.mix.apply, func() error {
 		a.Batch.Sync = a.Batch.Sync && !skips
@@ -227,7 +229,7 @@ func (e *engine) apply(a *leader.Apply) {
 	})
 }
 
-func (e *engine) fetch(f *leader.Fetch) {
+func (e *runner) fetch(f *leader.Fetch) {
 	e.perform(20*e.n.w.mix.apply, func() error {
 		e.n.w.stats.Fetches++
 		err := e.n.applies(func() error { f.Perform(context.Background(), e.replica, fetcher{e.n}); return nil })
@@ -260,7 +262,7 @@ func (f fetcher) Fetch(_ context.Context, _ uint64, from, end consensus.LSN) ([]
 }
 
 // send hands a frame to the network.
-func (e *engine) send(f leader.Frame) {
+func (e *runner) send(f leader.Frame) {
 	to := e.n.w.operator.node(consensus.Member{ID: f.To})
 	data := f.Data
 	e.n.w.net.send(e.n, to, func() {
@@ -274,7 +276,7 @@ func (e *engine) send(f leader.Frame) {
 	})
 }
 
-func (e *engine) append(r consensus.Record, done func(consensus.Offset, error)) func() {
+func (e *runner) append(r consensus.Record, done func(consensus.Offset, error)) func() {
 	o := &offer{}
 	o.record = &leader.Append{Record: r, Done: func(at consensus.Offset, err error) { e.answer(o, at, err) }}
 	if !e.offer(o, done) {
@@ -293,7 +295,7 @@ func (e *engine) append(r consensus.Record, done func(consensus.Offset, error)) 
 	}
 }
 
-func (e *engine) tail(done func(consensus.Tail, error)) func() {
+func (e *runner) tail(done func(consensus.Tail, error)) func() {
 	o := &offer{}
 	told := func(_ consensus.Offset, err error) {
 		if err != nil {
@@ -314,7 +316,7 @@ func (e *engine) tail(done func(consensus.Tail, error)) func() {
 }
 
 // offer accepts an append or a read, unless the engine is closed.
-func (e *engine) offer(o *offer, done func(consensus.Offset, error)) bool {
+func (e *runner) offer(o *offer, done func(consensus.Offset, error)) bool {
 	o.answer = done
 	if e.closing != nil {
 		e.answer(o, 0, consensus.ErrClosed)
@@ -333,7 +335,7 @@ func (e *engine) offer(o *offer, done func(consensus.Offset, error)) bool {
 
 // answer answers an offer once. It does so a moment later, because the driver is in the middle of a
 // step.
-func (e *engine) answer(o *offer, at consensus.Offset, err error) {
+func (e *runner) answer(o *offer, at consensus.Offset, err error) {
 	if !o.answered {
 		o.answered = true
 		e.n.after(e.n.w.about(100*time.Microsecond), func() { o.answer(at, err) })
@@ -343,14 +345,14 @@ func (e *engine) answer(o *offer, at consensus.Offset, err error) {
 // unknown marks the error of an append whose record may be in the log.
 func unknown(err error) error { return fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err) }
 
-func (e *engine) close(done func()) {
+func (e *runner) close(done func()) {
 	e.closing = done
 	e.hangUp()
 	e.end()
 }
 
 // end does the work of leader.Runner when it stops, once nothing is in progress.
-func (e *engine) end() {
+func (e *runner) end() {
 	if e.busy > 0 {
 		return
 	}
@@ -364,14 +366,14 @@ func (e *engine) end() {
 	e.n.after(0, e.closing)
 }
 
-func (e *engine) lost() bool {
+func (e *runner) lost() bool {
 	return e.status.Leader == 0 && !e.replica.Position().Sealed
 }
 
-func (e *engine) drained() bool { return e.status.Drained }
+func (e *runner) drained() bool { return e.status.Drained }
 
 // discard ends the engine with its process. Nobody hears an answer.
-func (e *engine) discard() {
+func (e *runner) discard() {
 	for _, o := range e.offers {
 		o.answered = true
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 )
 
@@ -68,7 +69,7 @@ func (f Fault) lsn(n *node, seg consensus.Segment, lsn consensus.LSN) consensus.
 func (o Options) rot() bool { return o.Plant == Rot || o.Plant == BaseUnchecked }
 
 // rot changes an entry that the last node stores while it observes.
-func (n *node) rot(seg consensus.Segment, item consensus.Item) consensus.Item {
+func (n *node) rot(seg consensus.Segment, item store.Item) store.Item {
 	if !n.w.opts.rot() || n.index != len(n.w.nodes)-1 || n.rotten != 0 || item.Record.App == consensus.AppLog {
 		return item
 	}

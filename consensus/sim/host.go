@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/hosted/hostedtest"
 	"ledgerd/consensus/leader"
+	"ledgerd/consensus/store"
 )
 
 // This file has the host of the hosted segments, and the way of the members' requests to it.
@@ -90,13 +92,13 @@ func (n *node) hosted(seg consensus.Segment) *hosted.Engine {
 		}
 		return dial(ctx, t)
 	}
-	e, err := hosted.New(d, consensus.EngineEnv{NodeKey: n.key, Now: n.mono})
+	e, err := hosted.New(d, engine.Env{NodeKey: n.key, Now: n.mono})
 	n.w.must(err, "%v makes its engine", n)
 	return e
 }
 
 // openHosted is the leader.Opener of hosted segments.
-func (n *node) openHosted(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
+func (n *node) openHosted(store *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
 	opts.ElectionTicks = int(2 * time.Second / engineTick) // as on a real node
 	opts.EnsureDefaults()
 	return n.hosted(replica.Segment()).NewDriver(store, replica, opts, nonce)
@@ -142,7 +144,7 @@ type caller struct {
 }
 
 // call begins to perform a call of the driver.
-func (e *engine) call(call *leader.Call) {
+func (e *runner) call(call *leader.Call) {
 	c := &caller{n: e.n}
 	next, stop := iter.Pull(func(yield func(struct{}) bool) {
 		c.suspend = yield
@@ -167,7 +169,7 @@ func (e *engine) call(call *leader.Call) {
 }
 
 // hangUp ends the engine's calls. Their requests may still reach the host.
-func (e *engine) hangUp() {
+func (e *runner) hangUp() {
 	for _, c := range e.callers {
 		c.stop()
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 )
 
@@ -63,7 +64,7 @@ type node struct {
 	offset time.Duration // of its wall clock, relative to the true time
 	right  time.Duration // when its wall clock was last corrected
 
-	store    *consensus.Store
+	store    *store.Store
 	app      *app
 	seen     consensus.LSN // the first one that the checker has not seen
 	looked   int           // number of its segments that the checker has seen
@@ -84,7 +85,7 @@ type link struct {
 	loglet loglet
 }
 
-// loglet is the part of consensus.Loglet that needs more than the store. Its methods call back
+// loglet is the part of engine.Loglet that needs more than the store. Its methods call back
 // instead of waiting. append and tail return a function that cancels the call.
 type loglet interface {
 	append(r consensus.Record, done func(consensus.Offset, error)) (cancel func())
@@ -200,13 +201,13 @@ func (n *node) open() {
 
 // openStore opens the log of a node that is down.
 func (n *node) openStore() {
-	store, err := consensus.OpenStore(context.Background(), n.storeOptions())
+	store, err := store.Open(context.Background(), n.storeOptions())
 	n.w.must(err, "%v opens its store", n)
 	n.store, n.fresh = store, false
 }
 
-func (n *node) storeOptions() consensus.StoreOptions {
-	return consensus.StoreOptions{
+func (n *node) storeOptions() store.Options {
+	return store.Options{
 		FS: n.disk.fs, Dir: n.disk.dir, NetworkID: n.w.operator.network, Genesis: n.w.operator.genesis, Window: n.w.mix.window,
 		// The simulation ends the process itself, where the write returns.
 		OnFatal: func(error) {},
@@ -259,7 +260,7 @@ func (n *node) discard() {
 		c.fail(errCrashed)
 	}
 	for epoch := consensus.Epoch(1); epoch <= n.epoch; epoch++ {
-		if e, ok := n.engines[epoch].(*engine); ok {
+		if e, ok := n.engines[epoch].(*runner); ok {
 			e.discard()
 		}
 	}

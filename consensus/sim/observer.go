@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // observer serves a segment that its node does not order. It follows the other nodes' stores,
@@ -13,7 +14,7 @@ import (
 type observer struct {
 	n        *node
 	seg      consensus.Segment
-	replica  *consensus.Replica
+	replica  *store.Replica
 	asking   bool
 	closed   bool
 	outdated bool     // other nodes have a later segment
@@ -62,7 +63,7 @@ func (o *observer) apply(entries []consensus.Entry) {
 		return
 	}
 	at, limit := o.replica.Position(), o.replica.Limit()
-	b := consensus.Batch{Sync: true, Started: true, Observed: true}
+	b := store.Batch{Sync: true, Started: true, Observed: true}
 	next, digest := at.Next, at.Digest
 	for _, e := range entries {
 		if e.LSN != next || e.Epoch != o.seg.Epoch || limit != 0 && next >= limit {
@@ -76,7 +77,7 @@ func (o *observer) apply(entries []consensus.Entry) {
 			o.n.w.fail("%v observes lsn %d: %v", o.n, e.LSN, err)
 		}
 		next, digest = next+1, e.Digest
-		b.Items = append(b.Items, o.n.rot(o.seg, consensus.ItemOf(e)))
+		b.Items = append(b.Items, o.n.rot(o.seg, store.ItemOf(e)))
 	}
 	if len(b.Items) == 0 {
 		return
@@ -216,7 +217,7 @@ func (o *observer) drained() bool { return false }
 // copied serves an ended segment from this node's copy, as virtual.Log's stored loglet does.
 type copied struct {
 	n       *node
-	replica *consensus.Replica
+	replica *store.Replica
 }
 
 func (c copied) append(r consensus.Record, done func(consensus.Offset, error)) func() {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // This file destroys a quorum, and recovers the log as the operator does with `ledgerd log
@@ -58,11 +60,11 @@ func (w *world) disaster() {
 // survivor is a stopped node that still has its disk.
 type survivor struct {
 	n        *node
-	store    *consensus.Store
+	store    *store.Store
 	segments []consensus.Segment
-	at       consensus.Position
-	tail     consensus.Unapplied // items that its engine has promised but not applied
-	verdicts []consensus.Verdict
+	at       store.Position
+	tail     engine.Unapplied // items that its engine has promised but not applied
+	verdicts []store.Verdict
 }
 
 // recover recovers the log from the nodes that the operator reaches. No node runs meanwhile.
@@ -147,7 +149,7 @@ func (o *operator) survey(n *node) *survivor {
 
 // promised returns the items that a stopped member's engine has promised but not applied, up to a
 // Seal.
-func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus.Verdict) {
+func (n *node) promised(seg consensus.Segment) (engine.Unapplied, []store.Verdict) {
 	tail, err := n.unapplied(seg)
 	n.w.must(err, "%v reads its promises", n)
 	if len(tail.Items) == 0 {
@@ -155,7 +157,7 @@ func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus
 	}
 	replica, err := n.store.Replica(seg.Epoch)
 	n.w.must(err, "%v reads its promises", n)
-	verdicts, err := replica.Judge(consensus.Batch{Items: tail.Items})
+	verdicts, err := replica.Judge(store.Batch{Items: tail.Items})
 	n.w.must(err, "%v judges its promises", n)
 	for i, v := range verdicts {
 		if v.Next != nil {
@@ -167,7 +169,7 @@ func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus
 
 // unapplied is EngineKind.Unapplied. For a hosted segment it returns the host's further items, as far
 // as the host supplies them.
-func (n *node) unapplied(seg consensus.Segment) (all consensus.Unapplied, err error) {
+func (n *node) unapplied(seg consensus.Segment) (all engine.Unapplied, err error) {
 	if !seg.Spec.Quorums.Hosted {
 		return engines[seg.Spec.Engine].Unapplied(n.store, seg)
 	}
@@ -188,7 +190,7 @@ func (n *node) unapplied(seg consensus.Segment) (all consensus.Unapplied, err er
 func (s *survivor) reach() consensus.LSN {
 	next := s.at.Next
 	for _, v := range s.verdicts {
-		if v.Kind == consensus.Data {
+		if v.Kind == store.Data {
 			next = v.LSN + 1
 		}
 	}
@@ -215,7 +217,7 @@ func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *su
 		return &survivor{}
 	}
 	most := slices.MaxFunc(members, func(a, b *survivor) int { return cmp.Compare(a.at.Applied, b.at.Applied) })
-	take := func(from *node, area *consensus.EngineArea) {
+	take := func(from *node, area *store.EngineArea) {
 		var votes bytes.Buffer
 		w.must(kind.Export(area, dead, most.at.Applied, &votes), "%v exports its votes", from)
 		w.must(kind.Import(most.store, dead, &votes), "%v imports the votes of %v", most.n, from)
@@ -276,7 +278,7 @@ func (o *operator) propose(reached []*survivor, all bool) consensus.SignedRecove
 	continues := most.at.Next == r.Base
 	for _, v := range most.verdicts {
 		switch {
-		case v.Kind != consensus.Data:
+		case v.Kind != store.Data:
 		case v.LSN+1 == best.at.Next:
 			continues = v.Entry.Digest == best.at.Digest
 		case v.LSN >= r.Base && continues:
@@ -349,13 +351,13 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 }
 
 // salvageable returns the promised items with which a stopped member reaches a recovery's base.
-func (n *node) salvageable(r consensus.Recovery, plan consensus.RecoveryPlan) (b consensus.Batch, ok bool) {
+func (n *node) salvageable(r consensus.Recovery, plan store.RecoveryPlan) (b store.Batch, ok bool) {
 	if !plan.Pending || plan.Cuts() {
 		return b, false
 	}
 	tail, verdicts := n.promised(plan.Dead)
 	for i, v := range verdicts {
-		if v.Kind == consensus.Data && v.LSN+1 == r.Base {
+		if v.Kind == store.Data && v.LSN+1 == r.Base {
 			same := v.Entry.Digest == r.Digest && v.Entry.UnixMilli == r.UnixMilli
 			return tail.Batch(i), same
 		}

@@ -19,7 +19,7 @@ const serverTick = 300 * time.Millisecond
 type duty struct {
 	seg    consensus.Segment
 	area   consensus.Epoch
-	engine *engine // nil while the server is down, and after the duty has ended
+	engine *runner // nil while the server is down, and after the duty has ended
 	ended  bool
 }
 

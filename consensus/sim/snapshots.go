@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/paxos"
+	"ledgerd/consensus/store"
 )
 
 // This file trims logs, and lets nodes join and rejoin by snapshots, as cmd/ledgerd does. The
@@ -15,7 +16,7 @@ import (
 
 // A snapshot is the state of a node's log and application at one LSN. It is on the node's disk.
 type snapshot struct {
-	log consensus.LogState
+	log store.LogState
 	app app
 }
 
@@ -82,7 +83,7 @@ func (n *node) watchBehind(trimmed, served bool) {
 }
 
 // offered returns another node's snapshot that this node can use, or nil.
-func (n *node) offered(useful func(consensus.LogState) bool) *snapshot {
+func (n *node) offered(useful func(store.LogState) bool) *snapshot {
 	w := n.w
 	for _, i := range w.rng.Perm(len(w.nodes)) {
 		other := w.nodes[i]
@@ -105,7 +106,7 @@ func (n *node) rejoin() {
 		before, waits, err = missing(n.store, last)
 		w.must(err, "%v rejoins", n)
 	}
-	s := n.offered(func(log consensus.LogState) bool {
+	s := n.offered(func(log store.LogState) bool {
 		return log.LSN >= next && (!waits || log.LSN < before || len(log.Segments) != len(segments))
 	})
 	if s == nil {
@@ -117,11 +118,11 @@ func (n *node) rejoin() {
 	n.say("rejoins by a snapshot of lsn %d, goes on as a member: %v", s.log.LSN, engine)
 	w.stats.Rejoins++
 	n.stop()
-	old, err := consensus.OpenStore(context.Background(), n.storeOptions())
+	old, err := store.Open(context.Background(), n.storeOptions())
 	w.must(err, "%v opens its old store", n)
 	to := n.storeOptions()
 	to.Dir += "+"
-	err = consensus.RejoinStore(context.Background(), to, s.log, old, engine)
+	err = store.Rejoin(context.Background(), to, s.log, old, engine)
 	w.must(old.Close(), "%v closes its old store", n)
 	if errors.Is(err, consensus.ErrDiverged) && (w.operator.recovery != nil || n.rotten != 0) {
 		n.say("goes on without a snapshot: %v", err)
@@ -138,13 +139,13 @@ func (n *node) rejoin() {
 
 // join makes the log of a node with an empty disk from a snapshot, if there is one.
 func (n *node) join() {
-	s := n.offered(func(consensus.LogState) bool { return true })
+	s := n.offered(func(store.LogState) bool { return true })
 	if s == nil {
 		return
 	}
 	n.w.stats.Joins++
 	n.say("joins by a snapshot of lsn %d", s.log.LSN)
-	n.w.must(consensus.RestoreStore(context.Background(), n.storeOptions(), s.log), "%v joins", n)
+	n.w.must(store.Restore(context.Background(), n.storeOptions(), s.log), "%v joins", n)
 	n.app.restore(s)
 }
 

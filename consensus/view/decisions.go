@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/wait"
 )
@@ -95,7 +96,7 @@ func openDecisions(env AppEnv) (App, error) {
 	d.mu.tally, d.mu.seen = make(votes.Tally), make(map[consensus.LSN]time.Time)
 	f, err := env.FS.Open(d.path())
 	if errors.Is(err, fs.ErrNotExist) {
-		return d, errors.Join(env.FS.MkdirAll(env.Dir, 0o755), consensus.SyncDir(env.FS, env.FS.PathDir(env.Dir)))
+		return d, errors.Join(env.FS.MkdirAll(env.Dir, 0o755), disk.SyncDir(env.FS, env.FS.PathDir(env.Dir)))
 	} else if err != nil {
 		return nil, err
 	}
@@ -153,7 +154,7 @@ func (d *decisions) store() error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("write %s: %w: %w", next, consensus.ErrFailed, err)
 	}
-	if err := errors.Join(files.Rename(next, d.path()), consensus.SyncDir(files, d.env.Dir)); err != nil {
+	if err := errors.Join(files.Rename(next, d.path()), disk.SyncDir(files, d.env.Dir)); err != nil {
 		return err
 	}
 	d.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // PebbleOptions returns the options for an application that keeps its state in pebble. fatal is
@@ -28,7 +29,7 @@ func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 		fatal(err)
 	}
 	return &pebble.Options{
-		MaxOpenFiles:       consensus.StoreFiles(),
+		MaxOpenFiles:       disk.StoreFiles(),
 		FS:                 fs,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		Logger:             pebbleLogger{},

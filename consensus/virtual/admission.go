@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -21,7 +23,7 @@ import (
 // authenticated the member's key. nil: this node has not seen the member with another disk.
 // ErrOtherDisk: this node has. ErrNotMember: this node cannot know. ErrSealed: the first segment
 // has ended.
-func (v *Log) Admit(_ context.Context, member ed25519.PublicKey, a consensus.Admission) error {
+func (v *Log) Admit(_ context.Context, member ed25519.PublicKey, a store.Admission) error {
 	if err := v.live(); err != nil {
 		return err
 	}
@@ -76,10 +78,10 @@ func (v *Log) apply(ctx context.Context) {
 		return
 	}
 	disk, is, err := v.store.Disk()
-	if err == nil && is == consensus.DiskNew {
+	if err == nil && is == store.DiskNew {
 		is, err = v.applyFor(ctx, seg, disk)
 	}
-	if err == nil && is == consensus.DiskAdmitted {
+	if err == nil && is == store.DiskAdmitted {
 		err = v.tellOthers(ctx, seg, disk)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -88,7 +90,7 @@ func (v *Log) apply(ctx context.Context) {
 }
 
 // applyFor asks the other members until enough have stored the disk's name or refused it.
-func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensus.Disk) (consensus.DiskState, error) {
+func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk store.Disk) (store.DiskState, error) {
 	others, want := v.others(seg), seg.Spec.Witnesses()
 	told, witnesses := false, "members"
 	if len(seg.Spec.Servers) > 0 {
@@ -97,18 +99,18 @@ func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensu
 	for pause := minBackoff; ; {
 		// Ask without Bind until enough members are up. So a disk that is abandoned before the
 		// network begins leaves no trace.
-		got := v.askAdmission(ctx, others, want, consensus.Admission{Disk: disk})
+		got := v.askAdmission(ctx, others, want, store.Admission{Disk: disk})
 		if got.granted >= want {
-			got = v.askAdmission(ctx, others, want, consensus.Admission{Disk: disk, Bind: true})
+			got = v.askAdmission(ctx, others, want, store.Admission{Disk: disk, Bind: true})
 		}
 		switch _, is, err := v.store.Disk(); {
-		case err != nil || is != consensus.DiskNew: // the segment has ended, and this node follows the log
+		case err != nil || is != store.DiskNew: // the segment has ended, and this node follows the log
 			return is, err
 		case got.granted >= want:
-			return consensus.DiskAdmitted, v.decideDisk(seg, consensus.DiskAdmitted)
+			return store.DiskAdmitted, v.decideDisk(seg, store.DiskAdmitted)
 		case got.refused > seg.Spec.MaxByzantine():
 			v.logger.Error("the other members know this node with another disk; this one must not vote", "disk", disk, "err", errors.Join(got.errs...))
-			return consensus.DiskRefused, v.decideDisk(seg, consensus.DiskRefused)
+			return store.DiskRefused, v.decideDisk(seg, store.DiskRefused)
 		}
 		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other %s must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
 			want, witnesses, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
@@ -118,14 +120,14 @@ func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensu
 			v.logger.Warn("waiting to be admitted", "segment", seg.Epoch, "err", waits)
 		}
 		if !v.applicant.next(ctx, &pause, maxApplyPause) {
-			return consensus.DiskNew, ctx.Err()
+			return store.DiskNew, ctx.Err()
 		}
 	}
 }
 
 // decideDisk stores the result of an application, and reopens the segment's loglet: the engine, if
 // the disk was admitted.
-func (v *Log) decideDisk(seg consensus.Segment, is consensus.DiskState) error {
+func (v *Log) decideDisk(seg consensus.Segment, is store.DiskState) error {
 	if err := v.store.SetDiskState(is); err != nil {
 		return err
 	}
@@ -139,13 +141,13 @@ func (v *Log) decideDisk(seg consensus.Segment, is consensus.DiskState) error {
 
 // tellOthers asks the other members to store the disk's name, until all have. Each member that has
 // stored it helps to keep out another disk of this node.
-func (v *Log) tellOthers(ctx context.Context, seg consensus.Segment, disk consensus.Disk) error {
+func (v *Log) tellOthers(ctx context.Context, seg consensus.Segment, disk store.Disk) error {
 	others := v.others(seg)
 	for pause := minBackoff; ; {
-		got := v.askAdmission(ctx, others, len(others), consensus.Admission{Disk: disk, Bind: true})
+		got := v.askAdmission(ctx, others, len(others), store.Admission{Disk: disk, Bind: true})
 		others = slices.DeleteFunc(others, func(m consensus.Member) bool { return slices.Contains(got.by, m.ID) })
 		if len(others) == 0 {
-			return v.store.SetDiskState(consensus.DiskKnown)
+			return v.store.SetDiskState(store.DiskKnown)
 		}
 		if len(v.store.Segments()) > 1 || !v.applicant.next(ctx, &pause, maxTellPause) {
 			return nil
@@ -167,7 +169,7 @@ type admissionAnswers struct {
 
 // askAdmission asks members at the same time. It returns when enough members have granted, all have
 // answered, or askTimeout has passed.
-func (v *Log) askAdmission(ctx context.Context, members []consensus.Member, enough int, a consensus.Admission) (got admissionAnswers) {
+func (v *Log) askAdmission(ctx context.Context, members []consensus.Member, enough int, a store.Admission) (got admissionAnswers) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	type answer struct {
@@ -198,22 +200,22 @@ func (v *Log) askAdmission(ctx context.Context, members []consensus.Member, enou
 // A lobby serves the first segment while this node's disk waits to be admitted. Appends wait too,
 // until the engine replaces the lobby.
 type lobby struct {
-	*consensus.Replica
+	*store.Replica
 	applicant *applicant
 }
 
 // openLobby returns a lobby if this node's disk must be admitted before it may order in the
 // segment, otherwise nil. ErrNotMember if the disk was refused.
-func (v *Log) openLobby(seg consensus.Segment) (consensus.Loglet, error) {
+func (v *Log) openLobby(seg consensus.Segment) (engine.Loglet, error) {
 	if seg.Epoch != 1 || v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
 		return nil, nil
 	}
 	switch _, is, err := v.store.Disk(); {
 	case err != nil:
 		return nil, err
-	case is == consensus.DiskRefused:
+	case is == store.DiskRefused:
 		return nil, fmt.Errorf("%w: the other members have seen this node with another disk; this disk must not vote, because it lacks the node's earlier votes", consensus.ErrNotMember)
-	case is != consensus.DiskNew:
+	case is != store.DiskNew:
 		return nil, nil
 	}
 	r, err := v.store.Replica(seg.Epoch)

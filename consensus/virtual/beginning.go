@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // This file reports a new segment whose members do not begin to order. They reached each other when
@@ -64,7 +65,7 @@ func (v *Log) watchBeginning(ctx context.Context) {
 }
 
 // notBegun returns why a segment does not begin, as this member sees it.
-func (v *Log) notBegun(seg consensus.Segment, links []consensus.Link) error {
+func (v *Log) notBegun(seg consensus.Segment, links []engine.Link) error {
 	c := connectionsOf(seg.Spec, v.self, links)
 	if seg.Spec.MayElect(c.up) && seg.Spec.MayWrite(c.up) {
 		return v.beginningError(seg, fmt.Errorf("this node is connected to enough nodes (%s); check the other nodes", seg.Spec.Names(c.up)))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // This file carries out the Switcher's decisions.
@@ -26,7 +27,7 @@ func (v *Log) openLast(ctx, running context.Context) error {
 	opts.Alone = v.opts.Peers == nil || v.opts.Observe == nil
 	opts.Self = v.self
 	s := &v.switching
-	s.switcher, s.engines, s.events = NewSwitcher(opts), map[consensus.Epoch]consensus.Loglet{}, make(chan func(*SwitchInputs), 16)
+	s.switcher, s.engines, s.events = NewSwitcher(opts), map[consensus.Epoch]engine.Loglet{}, make(chan func(*SwitchInputs), 16)
 	v.announce()
 	v.wait.Go(func() { v.apply(running) })
 	for event := func(*SwitchInputs) {}; ; {
@@ -192,7 +193,7 @@ func (v *Log) open(ctx context.Context, o Opening) error {
 		return err
 	}
 	v.switching.engines[o.Segment.Epoch] = loglet
-	if d, ok := loglet.(consensus.Drainer); ok && o.Role == consensus.Orders {
+	if d, ok := loglet.(engine.Drainer); ok && o.Role == consensus.Orders {
 		v.wait.Go(func() { v.watchDrained(o.Segment.Epoch, d.Drained()) })
 	}
 	v.metrics.epoch.Set(float64(o.Segment.Epoch))
@@ -203,7 +204,7 @@ func (v *Log) open(ctx context.Context, o Opening) error {
 	return nil
 }
 
-func (v *Log) openLoglet(ctx context.Context, o Opening) (consensus.Loglet, error) {
+func (v *Log) openLoglet(ctx context.Context, o Opening) (engine.Loglet, error) {
 	engine, name := v.opts.Observe, "observer"
 	if o.Role == consensus.Orders {
 		if waits, err := v.openLobby(o.Segment); err != nil || waits != nil {
@@ -333,7 +334,7 @@ func (v *Log) watchEngine() (lost bool) {
 	if loglet == nil || !s.switcher.Running() {
 		return false
 	}
-	if stopper, ok := loglet.(consensus.Stopper); ok {
+	if stopper, ok := loglet.(engine.Stopper); ok {
 		switch err := stopper.Stopped(); {
 		case errors.Is(err, consensus.ErrDiverged) && !s.explaining:
 			seg := s.switcher.seg

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 func TestLandmark(t *testing.T) {
@@ -137,12 +138,12 @@ func TestInbox(t *testing.T) {
 func TestFloodOfClaims(t *testing.T) {
 	const history, flood = 500, 5 * maxClaims
 	own, other := consensus.Digest{1}, consensus.Digest{2}
-	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "test"}})
+	s, err := store.Open(t.Context(), store.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "test"}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()
-	batch := consensus.Batch{Applied: 1}
+	batch := store.Batch{Applied: 1}
 	for i := range uint64(history) {
-		batch.Items = append(batch.Items, consensus.Item{Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: i}}})
+		batch.Items = append(batch.Items, store.Item{Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: i}}})
 	}
 	replica, err := s.Replica(1)
 	require.NoError(t, err)

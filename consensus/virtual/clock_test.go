@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/virtual"
 )
@@ -23,7 +23,7 @@ func TestClock(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// All is done in one goroutine, except Watch, which begins and ends in between.
 				var ahead time.Duration
-				clock := consensus.NewClock(func() time.Time { return time.Now().Add(ahead) }, slog.New(slog.DiscardHandler))
+				clock := engine.NewClock(func() time.Time { return time.Now().Add(ahead) }, slog.New(slog.DiscardHandler))
 				v := open(t, func(o *virtual.Options) {
 					o.Engines[local.Name] = local.Engine(local.Options{Now: clock.Now})
 				})

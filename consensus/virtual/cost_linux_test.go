@@ -16,10 +16,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 )
 
@@ -34,7 +36,7 @@ import (
 //
 //	go test -run '^$' -bench 'Cost/.*/512KiB' -benchtime 1000x ./consensus/virtual
 func BenchmarkCost(b *testing.B) {
-	for _, kind := range []consensus.EngineKind{local.Kind(), raft.Kind(), paxos.Kind()} {
+	for _, kind := range []engine.Kind{local.Kind(), raft.Kind(), paxos.Kind()} {
 		for _, load := range []struct{ kib, appenders int }{{1, 1}, {1, 64}, {64, 4}, {512, 4}} {
 			b.Run(fmt.Sprintf("%s/%dKiB/appenders=%d", kind.Name, load.kib, load.appenders), func(b *testing.B) {
 				measureCost(b, openCostLogs(b, kind), load.kib<<10, load.appenders)
@@ -128,10 +130,10 @@ func settle() {
 }
 
 // openCostLogs opens a network with its default settings: three members, or one node without a key.
-func openCostLogs(b *testing.B, kind consensus.EngineKind) (logs []*virtual.Log) {
+func openCostLogs(b *testing.B, kind engine.Kind) (logs []*virtual.Log) {
 	network, spec := consensus.NetworkID{1}, consensus.Spec{Engine: kind.Name, Faults: kind.Faults}
 	var opts []virtual.Options
-	var envs []consensus.EngineEnv
+	var envs []engine.Env
 	members := func() []consensus.Member { return spec.Members }
 	for id := uint64(1); id <= 3 && !kind.SingleNode; id++ {
 		key, directory := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(id)}, ed25519.SeedSize)), peer.NewDirectory()
@@ -139,23 +141,23 @@ func openCostLogs(b *testing.B, kind consensus.EngineKind) (logs []*virtual.Log)
 		require.NoError(b, err)
 		b.Cleanup(func() { require.NoError(b, node.Close()) })
 		spec.Members = append(spec.Members, consensus.Member{ID: id, NodeKey: key.Public().(ed25519.PublicKey), PeerAddress: node.Addr().String()})
-		envs = append(envs, consensus.EngineEnv{NodeKey: key, Transport: node, Fetcher: node.LogClient(members)})
+		envs = append(envs, engine.Env{NodeKey: key, Transport: node, Fetcher: node.LogClient(members)})
 		opts = append(opts, virtual.Options{Self: key, Peers: node.Peers(members), OnChain: func(chain, prepared []consensus.Segment) {
 			directory.Set(peer.View{Segments: chain, Prepared: prepared})
 		}})
 	}
 	if kind.SingleNode {
-		opts, envs = make([]virtual.Options, 1), make([]consensus.EngineEnv, 1)
+		opts, envs = make([]virtual.Options, 1), make([]engine.Env, 1)
 	}
 	for i, o := range opts {
 		o.Dir, o.NetworkID, o.Genesis = b.TempDir(), network, spec
-		store, err := consensus.OpenStore(b.Context(), consensus.StoreOptions{Dir: o.Dir, NetworkID: network, Genesis: spec})
+		store, err := store.Open(b.Context(), store.Options{Dir: o.Dir, NetworkID: network, Genesis: spec})
 		require.NoError(b, err)
 		require.NoError(b, store.Vouch(1))
 		require.NoError(b, store.Close())
-		engine, err := kind.New(envs[i])
+		eng, err := kind.New(envs[i])
 		require.NoError(b, err)
-		o.Engines = map[string]consensus.Engine{kind.Name: engine}
+		o.Engines = map[string]engine.Engine{kind.Name: eng}
 		log, err := virtual.Open(b.Context(), o)
 		require.NoError(b, err)
 		b.Cleanup(func() { require.NoError(b, log.Close()) })

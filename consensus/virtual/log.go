@@ -15,6 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
 
@@ -28,12 +30,12 @@ type Options struct {
 	Version   string              // of the program, for Status
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
-	Engines map[string]consensus.Engine
+	Engines map[string]engine.Engine
 	// Terms returns the words of a spec's engine (EngineKind.Terms). Default Spec.Terms.
 	Terms func(consensus.Spec) consensus.Terms
 	// Observe opens the loglets of segments that this node does not order. nil: only members can
 	// open the log (ErrNotMember).
-	Observe consensus.Engine
+	Observe engine.Engine
 
 	// Self is the node key. nil: this node orders every segment, and can neither prepare for an
 	// epoch nor sign records.
@@ -87,7 +89,7 @@ type Options struct {
 type Log struct {
 	opts    Options
 	self    ed25519.PublicKey // of opts.Self; nil without one
-	store   *consensus.Store
+	store   *store.Store
 	logger  *slog.Logger
 	metrics *metrics
 	claims  *claims
@@ -107,7 +109,7 @@ type Log struct {
 	// switching belongs to Open, and then to the switching goroutine.
 	switching struct {
 		switcher *Switcher
-		engines  map[consensus.Epoch]consensus.Loglet // open loglets, except the stored copies
+		engines  map[consensus.Epoch]engine.Loglet // open loglets, except the stored copies
 		events   chan func(*SwitchInputs)
 
 		explaining bool // an engine stopped with ErrDiverged
@@ -142,7 +144,7 @@ type Log struct {
 // segment.
 type link struct {
 	seg    consensus.Segment
-	loglet consensus.Loglet
+	loglet engine.Loglet
 }
 
 // Bounds of the pause before an append is repeated or an engine is opened again.
@@ -170,7 +172,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 		v.self = opts.Self.Public().(ed25519.PublicKey)
 	}
 	v.claims = newClaims(v)
-	v.store, err = consensus.OpenStore(ctx, consensus.StoreOptions{
+	v.store, err = store.Open(ctx, store.Options{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
 		Checkpoint: opts.Checkpoint, Chain: opts.Chain,
 		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
@@ -424,7 +426,7 @@ func (v *Log) Reclaim(ctx context.Context) error {
 	}
 	pruned := false
 	for _, seg := range v.store.Segments() {
-		if engine, ok := v.opts.Engines[seg.Spec.Engine].(consensus.Pruner); ok {
+		if engine, ok := v.opts.Engines[seg.Spec.Engine].(engine.Pruner); ok {
 			shed, err := engine.Prune(ctx, v.store, seg)
 			if err != nil {
 				return fmt.Errorf("reclaim space of epoch %d: %w", seg.Epoch, err)
@@ -453,15 +455,15 @@ func (v *Log) DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest
 func (v *Log) Segments() []consensus.Segment { return v.store.Segments() }
 
 // Snapshot is Store.Snapshot.
-func (v *Log) Snapshot(ctx context.Context, lsn consensus.LSN) (consensus.LogState, error) {
+func (v *Log) Snapshot(ctx context.Context, lsn consensus.LSN) (store.LogState, error) {
 	if err := errors.Join(v.live(), ctx.Err()); err != nil {
-		return consensus.LogState{}, fmt.Errorf("log state at lsn %d: %w", lsn, err)
+		return store.LogState{}, fmt.Errorf("log state at lsn %d: %w", lsn, err)
 	}
 	return v.store.Snapshot(ctx, lsn)
 }
 
 // EngineArea is Store.EngineArea.
-func (v *Log) EngineArea(epoch consensus.Epoch) *consensus.EngineArea {
+func (v *Log) EngineArea(epoch consensus.Epoch) *store.EngineArea {
 	return v.store.EngineArea(epoch)
 }
 

@@ -19,7 +19,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
@@ -29,7 +31,7 @@ func open(t *testing.T, change func(*virtual.Options)) *virtual.Log {
 	opts := virtual.Options{
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
-		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		Engines:   map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	}
 	if change != nil {
 		change(&opts)
@@ -47,7 +49,7 @@ func newRecord(n uint64) consensus.Record {
 // A flaky loglet does not know what became of two appends in three: one of these is in, the other
 // is not.
 type flaky struct {
-	consensus.Loglet
+	engine.Loglet
 	n atomic.Uint64
 }
 
@@ -65,7 +67,7 @@ func (f *flaky) Append(ctx context.Context, r consensus.Record) (consensus.Offse
 	}
 }
 
-func flakyEngine(ctx context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+func flakyEngine(ctx context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	l, err := local.Open(s, seg, local.Options{})
 	return &flaky{Loglet: l}, err
 }
@@ -74,7 +76,7 @@ func flakyEngine(ctx context.Context, s *consensus.Store, seg consensus.Segment)
 func TestAppendUnknownFate(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	v := open(t, func(o *virtual.Options) {
-		o.Engines[local.Name] = consensus.EngineFunc(flakyEngine)
+		o.Engines[local.Name] = engine.Func(flakyEngine)
 		o.Registerer = reg
 	})
 	const n = 12
@@ -112,7 +114,7 @@ func metric(t *testing.T, reg *prometheus.Registry, name string) float64 {
 
 // lost loses every append, as an engine without a quorum does.
 type lost struct {
-	consensus.Loglet
+	engine.Loglet
 	tried chan struct{}
 }
 
@@ -129,7 +131,7 @@ func (l lost) Append(context.Context, consensus.Record) (consensus.Offset, error
 func TestAppendEnds(t *testing.T) {
 	tried := make(chan struct{})
 	v := open(t, func(o *virtual.Options) {
-		o.Engines[local.Name] = consensus.EngineFunc(func(_ context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		o.Engines[local.Name] = engine.Func(func(_ context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 			l, err := local.Open(s, seg, local.Options{})
 			return lost{l, tried}, err
 		})
@@ -240,7 +242,7 @@ func Example() {
 	log, err := virtual.Open(ctx, virtual.Options{ // no Dir: in memory
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
-		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		Engines:   map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	if err != nil {
 		panic(err)
@@ -267,7 +269,7 @@ func Example() {
 
 // stopping is a loglet that stops by itself when it is told to.
 type stopping struct {
-	consensus.Loglet
+	engine.Loglet
 	err atomic.Pointer[error]
 }
 
@@ -284,7 +286,7 @@ func TestEngineFailed(t *testing.T) {
 	var loglet stopping
 	halts := make(chan error, 8)
 	v := open(t, func(o *virtual.Options) {
-		o.Engines[local.Name] = consensus.EngineFunc(func(_ context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		o.Engines[local.Name] = engine.Func(func(_ context.Context, s *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 			l, err := local.Open(s, seg, local.Options{})
 			loglet.Loglet = l
 			return &loglet, err

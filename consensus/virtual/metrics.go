@@ -35,7 +35,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	}, set.Err()
 }
 
-// SyncTimes returns the consensus.StoreOptions.OnSync for the metric ledgerd_log_sync_seconds. The
+// SyncTimes returns the store.Options.OnSync for the metric ledgerd_log_sync_seconds. The
 // component of set must be "log".
 func SyncTimes(set *metric.Set) func(time.Duration) {
 	times := set.Histogram("sync_seconds", "Time of a synced write to the log's store, under every engine.", prometheus.ExponentialBuckets(100e-6, 2, 16)) // to 3.3 s

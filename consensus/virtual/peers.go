@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // Peers is how a Log calls the other nodes of the network. Package peer implements it. The
@@ -22,7 +23,7 @@ type Peers interface {
 	Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error)
 	// Admit calls Log.Admit on a member of the first segment, or asks one of its log servers, with
 	// this node's key: has that node seen this node with another disk?
-	Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error
+	Admit(ctx context.Context, m consensus.Member, a store.Admission) error
 	// Status calls Log.Status on a member.
 	Status(ctx context.Context, m consensus.Member) (consensus.Status, error)
 }

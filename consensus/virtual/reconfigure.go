@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // Bounds of Reconfigure and Prepare: the poll interval, and the time for a question to a peer.
@@ -73,9 +74,9 @@ func (v *Log) attempt(q consensus.Request, signatures []consensus.Signature) (*A
 }
 
 // addresses returns a function for AttemptOptions.Address.
-func addresses(links []consensus.Link) func(consensus.Member) string {
+func addresses(links []engine.Link) func(consensus.Member) string {
 	return func(m consensus.Member) string {
-		if i := slices.IndexFunc(links, func(l consensus.Link) bool { return l.Member.ID == m.ID }); i >= 0 {
+		if i := slices.IndexFunc(links, func(l engine.Link) bool { return l.Member.ID == m.ID }); i >= 0 {
 			return links[i].Address
 		}
 		return m.PeerAddress
@@ -286,7 +287,7 @@ func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready
 		return consensus.Ready{}, err
 	}
 	next := q.Segment()
-	reach, err := connect(ctx, v.closing, v.opts.Attempt, q.Spec, v.self, func() []consensus.Link { return v.opts.Engines[q.Spec.Engine].Reach(next) })
+	reach, err := connect(ctx, v.closing, v.opts.Attempt, q.Spec, v.self, func() []engine.Link { return v.opts.Engines[q.Spec.Engine].Reach(next) })
 	if err != nil {
 		return consensus.Ready{}, err
 	}
@@ -297,11 +298,11 @@ func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready
 // and then for half of opts.Grace to give the other nodes time to connect. It returns the Reach of
 // the node's Ready. links returns one Link for each of next.Spec.Nodes. ErrUnreachable if too few
 // are connected after opts.Connect. A log server calls Connect; Log.Prepare does the same.
-func Connect(ctx context.Context, opts AttemptOptions, next consensus.Segment, self ed25519.PublicKey, links func() []consensus.Link) (consensus.MemberSet, error) {
+func Connect(ctx context.Context, opts AttemptOptions, next consensus.Segment, self ed25519.PublicKey, links func() []engine.Link) (consensus.MemberSet, error) {
 	return connect(ctx, nil, opts, next.Spec, self, links)
 }
 
-func connect(ctx context.Context, closing <-chan struct{}, opts AttemptOptions, spec consensus.Spec, self ed25519.PublicKey, links func() []consensus.Link) (consensus.MemberSet, error) {
+func connect(ctx context.Context, closing <-chan struct{}, opts AttemptOptions, spec consensus.Spec, self ed25519.PublicKey, links func() []engine.Link) (consensus.MemberSet, error) {
 	opts.ensureDefaults()
 	var c connections
 	begun, enough := time.Now(), time.Time{}
@@ -330,10 +331,10 @@ func connect(ctx context.Context, closing <-chan struct{}, opts AttemptOptions, 
 type connections struct {
 	up      consensus.MemberSet
 	usable  consensus.MemberSet // up, or no connection is needed
-	missing []consensus.Link    // the others
+	missing []engine.Link       // the others
 }
 
-func connectionsOf(spec consensus.Spec, self ed25519.PublicKey, links []consensus.Link) (c connections) {
+func connectionsOf(spec consensus.Spec, self ed25519.PublicKey, links []engine.Link) (c connections) {
 	own := spec.Place(self)
 	for place, l := range links {
 		switch {
@@ -442,7 +443,7 @@ func (v *Log) Attest(_ context.Context, lsn consensus.LSN) ([]byte, error) {
 	} else if ended && end.Seal.LSN == lsn && len(end.Proof) > 0 {
 		return end.Proof, nil
 	}
-	a, ok := v.opts.Engines[seg.Spec.Engine].(consensus.Attester)
+	a, ok := v.opts.Engines[seg.Spec.Engine].(engine.Attester)
 	if !ok {
 		return nil, fmt.Errorf("attest lsn %d: %w: engine %q has no proofs", lsn, consensus.ErrInvalid, seg.Spec.Engine)
 	}

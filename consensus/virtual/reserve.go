@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
+	"ledgerd/consensus/store"
 )
 
 // A reserve is disk space that appends leave free. Members' disks fill up at about the same time,
@@ -32,7 +33,7 @@ type reserve struct {
 	min       uint64                 // bytes; 0: nothing is checked
 	free      func() (uint64, error) // of the log's disk
 	essential []string
-	store     *consensus.Store
+	store     *store.Store
 	refused   atomic.Pointer[refusals]
 
 	// Only check uses these.
@@ -54,7 +55,7 @@ const (
 	diskPerPayload = 3
 )
 
-func newReserve(o Options, s *consensus.Store) *reserve {
+func newReserve(o Options, s *store.Store) *reserve {
 	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace, essential: o.Essential, store: s}
 	if r.free == nil {
 		r.free = func() (uint64, error) {

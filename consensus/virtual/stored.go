@@ -4,11 +4,12 @@ import (
 	"context"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 )
 
 // A stored loglet answers for a sealed segment from this node's copy, while the next segment's
 // engine opens.
-type stored struct{ *consensus.Replica }
+type stored struct{ *store.Replica }
 
 func (l stored) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := ctx.Err(); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/wait"
 	"ledgerd/vm"
 )
@@ -287,7 +288,7 @@ func (j *journal) rewrite() error {
 		err = opts.FS.Rename(j.path+".new", j.path)
 	}
 	if err == nil {
-		err = consensus.SyncDir(opts.FS, opts.Dir)
+		err = disk.SyncDir(opts.FS, opts.Dir)
 	}
 	if err != nil {
 		return errors.Join(err, file.Close())

@@ -16,8 +16,9 @@ import (
 	"filippo.io/age"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/s3"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 )
@@ -37,7 +38,7 @@ type Place struct {
 	KeyFile string // with a hybrid identity of age; "": the backup is not encrypted
 	Region  string // for the signatures of S3; "": us-east-1
 	// Login returns the credentials for the URL of a bucket.
-	Login func(address string) (consensus.Login, error)
+	Login func(address string) (engine.Login, error)
 }
 
 // PlaceOf returns the place in a node's settings.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/node/snapshot"
 )
 

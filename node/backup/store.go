@@ -16,8 +16,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"ledgerd/consensus"
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/disk"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/node/home"
 )
 
@@ -68,7 +68,7 @@ func (f folder) put(_ context.Context, name string, data []byte) error {
 		dir := f.path(name[:end])
 		err := os.Mkdir(dir, 0o700)
 		if err == nil {
-			err = consensus.SyncDir(vfs.Default, filepath.Dir(dir))
+			err = disk.SyncDir(vfs.Default, filepath.Dir(dir))
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err

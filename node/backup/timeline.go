@@ -10,7 +10,7 @@ import (
 	"sort"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/view"
 )
 

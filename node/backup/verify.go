@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/hosted/s3"
 )
 
 // A Report is the result of Verify.

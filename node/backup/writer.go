@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/s3"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )

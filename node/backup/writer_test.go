@@ -17,9 +17,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/s3"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/snapshot"
@@ -117,7 +118,7 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 
 func (w *world) newLog() {
 	log, err := virtual.Open(w.t.Context(), virtual.Options{
-		NetworkID: w.genesis.ID, Genesis: w.genesis.Spec(), Window: 1024, Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		NetworkID: w.genesis.ID, Genesis: w.genesis.Spec(), Window: 1024, Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() { require.NoError(w.t, log.Close()) })

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // hostTable is the name of the tables with the credentials for a host of the log.
@@ -105,28 +106,28 @@ func (c *Config) HostSecrets(own string) (files []string) {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
-// Login implements consensus.EngineEnv.Login with the tables of the last Reload. Each call reads the
+// Login implements engine.Env.Login with the tables of the last Reload. Each call reads the
 // files again.
-func (c *Config) Login(address string) (consensus.Login, error) {
+func (c *Config) Login(address string) (engine.Login, error) {
 	hosts := c.Now().hosts
 	for _, h := range hosts {
 		if h.address == address {
 			login, err := h.login()
 			if err != nil {
-				return consensus.Login{}, fmt.Errorf("[[host]] in config.toml: %w", err)
+				return engine.Login{}, fmt.Errorf("[[host]] in config.toml: %w", err)
 			}
 			return login, nil
 		}
 	}
 	if len(hosts) > 0 {
-		return consensus.Login{}, fmt.Errorf("%w: each [[host]] in config.toml has another one; spell it exactly alike, "+
+		return engine.Login{}, fmt.Errorf("%w: each [[host]] in config.toml has another one; spell it exactly alike, "+
 			"or add a table with only the address to connect without a login", consensus.ErrNoLogin)
 	}
-	return consensus.Login{}, nil
+	return engine.Login{}, nil
 }
 
-func (h host) login() (consensus.Login, error) {
-	login := consensus.Login{User: h.user, Password: h.password}
+func (h host) login() (engine.Login, error) {
+	login := engine.Login{User: h.user, Password: h.password}
 	if h.passwordFile != "" {
 		text, err := os.ReadFile(h.passwordFile)
 		if err != nil {

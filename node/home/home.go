@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/gofrs/flock"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 var (
@@ -150,7 +150,7 @@ func (h Home) Make() (*Lock, error) {
 func (h Home) MakeDataDir() error {
 	err := os.MkdirAll(h.DataDir(), FolderMode())
 	if err == nil {
-		err = consensus.SyncDir(vfs.Default, string(h))
+		err = disk.SyncDir(vfs.Default, string(h))
 	}
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", ErrCannotCreate, h.DataDir(), unwrapPath(err))
@@ -240,7 +240,7 @@ func WriteFileWith(path string, mode fs.FileMode, write func(io.Writer) error) (
 	if err = os.Rename(f.Name(), path); err != nil {
 		return err
 	}
-	return consensus.SyncDir(vfs.Default, filepath.Dir(path))
+	return disk.SyncDir(vfs.Default, filepath.Dir(path))
 }
 
 // unwrapPath removes the path from an *fs.PathError, because the messages here already contain it.

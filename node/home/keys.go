@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // Names of the files that `ledgerd card` and `ledgerd init` add to a home. The package comment
@@ -45,7 +45,7 @@ func (h Home) Next() Home { return Home(h.File("next")) }
 // NextKeys returns the keys of the pending rotation. Without one, it makes them, durably.
 func (h Home) NextKeys() (node, votes ed25519.PrivateKey, err error) {
 	next, open := h.Next(), EnsureKey
-	if err := errors.Join(os.MkdirAll(string(next), 0o700), consensus.SyncDir(vfs.Default, string(h))); err != nil {
+	if err := errors.Join(os.MkdirAll(string(next), 0o700), disk.SyncDir(vfs.Default, string(h))); err != nil {
 		return nil, nil, fmt.Errorf("%w %s: %w", ErrCannotCreate, next, err)
 	}
 	if absent(next.NodeKey()) != nil {
@@ -64,7 +64,7 @@ func (h Home) UseNextKeys() error {
 		if err := os.Rename(file(h.Next()), file(h)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := errors.Join(consensus.SyncDir(vfs.Default, string(h)), consensus.SyncDir(vfs.Default, string(h.Next()))); err != nil {
+		if err := errors.Join(disk.SyncDir(vfs.Default, string(h)), disk.SyncDir(vfs.Default, string(h.Next()))); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/node"
 	"ledgerd/node/home"
 )
@@ -28,11 +29,11 @@ const (
 	diskVersion = 2
 )
 
-// A disk is the store of a server, with the server's own state in it. Writes must not overlap.
-type disk struct {
-	store  *consensus.Store
-	own    *consensus.EngineArea
-	synced *consensus.SyncMarker
+// A serverStore is the store of a server, with the server's own state in it. Writes must not overlap.
+type serverStore struct {
+	store  *store.Store
+	own    *store.EngineArea
+	synced *store.SyncMarker
 	writes uint64
 }
 
@@ -52,27 +53,27 @@ func partKey(kind byte, seg consensus.Segment) []byte {
 	return append([]byte{kind}, seg.Identity[:]...)
 }
 
-func newDisk(ctx context.Context, opts consensus.StoreOptions) (*disk, error) {
-	store, err := consensus.OpenStore(ctx, opts)
+func newDisk(ctx context.Context, opts store.Options) (*serverStore, error) {
+	st, err := store.Open(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
-	synced, err := consensus.OpenSyncMarker(store.Options().FS, markerPath(opts.Dir))
+	synced, err := store.OpenSyncMarker(st.Options().FS, markerPath(opts.Dir))
 	if err != nil {
-		return nil, errors.Join(err, store.Close())
+		return nil, errors.Join(err, st.Close())
 	}
-	return &disk{store: store, own: store.EngineArea(0), synced: synced}, nil
+	return &serverStore{store: st, own: st.EngineArea(0), synced: synced}, nil
 }
 
 // createDisk makes the store of a key.
-func createDisk(ctx context.Context, opts consensus.StoreOptions, owner ed25519.PublicKey) error {
+func createDisk(ctx context.Context, opts store.Options, owner ed25519.PublicKey) error {
 	d, err := newDisk(ctx, opts)
 	if err != nil {
 		return err
 	}
 	// A new disk may witness the disks of the first segment's members.
 	if err = d.store.MarkNew(); err == nil {
-		err = d.write(func(b *consensus.EngineBatch) error { return b.Set([]byte{keyOwner}, []byte{diskVersion}, owner) })
+		err = d.write(func(b *store.EngineBatch) error { return b.Set([]byte{keyOwner}, []byte{diskVersion}, owner) })
 	}
 	if err == nil {
 		err = home.WriteFile(markerPath(opts.Dir), nil, 0o644) // the file must outlast a power failure
@@ -82,7 +83,7 @@ func createDisk(ctx context.Context, opts consensus.StoreOptions, owner ed25519.
 
 // openDisk opens the store in a server's home, and returns it with the server's key. ErrNotMember if
 // the two do not belong together, ErrCorrupt if the store has lost writes.
-func openDisk(ctx context.Context, opts node.Options, synced func(time.Duration)) (*disk, ed25519.PrivateKey, error) {
+func openDisk(ctx context.Context, opts node.Options, synced func(time.Duration)) (*serverStore, ed25519.PrivateKey, error) {
 	h := opts.Home
 	if err := complete(h); err != nil {
 		return nil, nil, err
@@ -119,7 +120,7 @@ func complete(h home.Home) error {
 }
 
 // check verifies that the store belongs to a key, and has all synced writes of the own area.
-func (d *disk) check(key ed25519.PublicKey) error {
+func (d *serverStore) check(key ed25519.PublicKey) error {
 	owner, err := d.own.Get([]byte{keyOwner})
 	if err != nil {
 		return err
@@ -145,9 +146,9 @@ func (d *disk) check(key ed25519.PublicKey) error {
 }
 
 // write changes the own area, atomically and synced.
-func (d *disk) write(fill func(*consensus.EngineBatch) error) error {
+func (d *serverStore) write(fill func(*store.EngineBatch) error) error {
 	d.writes++
-	err := d.own.Write(true, func(b *consensus.EngineBatch) error {
+	err := d.own.Write(true, func(b *store.EngineBatch) error {
 		return errors.Join(fill(b), b.Set([]byte{keyWrites}, binary.BigEndian.AppendUint64(nil, d.writes)))
 	})
 	if err != nil {
@@ -161,7 +162,7 @@ func (d *disk) write(fill func(*consensus.EngineBatch) error) error {
 }
 
 // scan calls read with a copy of each value of a kind. An error of read becomes an ErrCorrupt.
-func (d *disk) scan(kind byte, read func([]byte) error) error {
+func (d *serverStore) scan(kind byte, read func([]byte) error) error {
 	return d.own.Scan([]byte{kind}, []byte{kind + 1}, func(k, v []byte) error {
 		if err := read(bytes.Clone(v)); err != nil {
 			return fmt.Errorf("%w: key %x of the log server: %v", consensus.ErrCorrupt, k, err)
@@ -171,7 +172,7 @@ func (d *disk) scan(kind byte, read func([]byte) error) error {
 }
 
 // chain reads the chain.
-func (d *disk) chain() (chain, error) {
+func (d *serverStore) chain() (chain, error) {
 	c := chain{segments: d.store.Segments()}
 	err := d.scan(keyEnd, func(v []byte) error {
 		end, err := consensus.DecodeSegmentEnd(v)
@@ -187,15 +188,15 @@ func (d *disk) chain() (chain, error) {
 }
 
 // setEnd stores the end of a segment, and drops all later ends.
-func (d *disk) setEnd(epoch consensus.Epoch, end consensus.SegmentEnd) error {
-	return d.write(func(b *consensus.EngineBatch) error {
+func (d *serverStore) setEnd(epoch consensus.Epoch, end consensus.SegmentEnd) error {
+	return d.write(func(b *store.EngineBatch) error {
 		return errors.Join(b.DeleteRange(endKey(epoch), []byte{keyEnd + 1}), b.Set(endKey(epoch), end.Encode()))
 	})
 }
 
 // parts returns the segments of the stored parts. It completes removals that a crash has
 // interrupted.
-func (d *disk) parts() (kept []consensus.Segment, err error) {
+func (d *serverStore) parts() (kept []consensus.Segment, err error) {
 	var all []consensus.Segment
 	err = d.scan(keyPart, func(v []byte) error {
 		seg, err := consensus.DecodeSegment(v)
@@ -210,7 +211,7 @@ func (d *disk) parts() (kept []consensus.Segment, err error) {
 		if removed {
 			area := d.store.EngineArea(areaOf(seg))
 			err = d.remove(seg, func() error {
-				return area.Write(true, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
+				return area.Write(true, func(b *store.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
 			})
 		} else {
 			kept = append(kept, seg)
@@ -222,24 +223,24 @@ func (d *disk) parts() (kept []consensus.Segment, err error) {
 	return kept, nil
 }
 
-func (d *disk) add(seg consensus.Segment) error {
-	return d.write(func(b *consensus.EngineBatch) error { return b.Set(partKey(keyPart, seg), seg.Encode()) })
+func (d *serverStore) add(seg consensus.Segment) error {
+	return d.write(func(b *store.EngineBatch) error { return b.Set(partKey(keyPart, seg), seg.Encode()) })
 }
 
 // remove marks a part as removed for good (invariant 5), before it calls erase to delete the data.
-func (d *disk) remove(seg consensus.Segment, erase func() error) error {
-	if err := d.write(func(b *consensus.EngineBatch) error { return b.Set(partKey(keyRemoved, seg)) }); err != nil {
+func (d *serverStore) remove(seg consensus.Segment, erase func() error) error {
+	if err := d.write(func(b *store.EngineBatch) error { return b.Set(partKey(keyRemoved, seg)) }); err != nil {
 		return err
 	}
 	if err := erase(); err != nil {
 		return err
 	}
-	return d.write(func(b *consensus.EngineBatch) error { return b.Delete(partKey(keyPart, seg)) })
+	return d.write(func(b *store.EngineBatch) error { return b.Delete(partKey(keyPart, seg)) })
 }
 
-func (d *disk) removed(seg consensus.Segment) (bool, error) {
+func (d *serverStore) removed(seg consensus.Segment) (bool, error) {
 	v, err := d.own.Get(partKey(keyRemoved, seg))
 	return v != nil, err
 }
 
-func (d *disk) close() error { return errors.Join(d.synced.Close(), d.store.Close()) }
+func (d *serverStore) close() error { return errors.Join(d.synced.Close(), d.store.Close()) }

@@ -1,5 +1,5 @@
 // Package logserver runs a log server: a process without applications that stores an engine's slots
-// (consensus.EngineKind.Serve). It has no copy of the log, so it learns the chain of segments from
+// (engine.Kind.Serve). It has no copy of the log, so it learns the chain of segments from
 // the members.
 //
 // A part is the server's role in one segment. Each part has its own area in the store, named by the
@@ -29,10 +29,10 @@
 //
 // # Store
 //
-// The server's own state is the area of epoch 0 in a consensus.Store:
+// The server's own state is the area of epoch 0 in a store.Store:
 //
 //	'k'            version = 2 | public key 32
-//	'n'            number of writes 8; the file `synced-server` is its consensus.SyncMarker
+//	'n'            number of writes 8; the file `synced-server` is its store.SyncMarker
 //	'z' epoch 8    the segment's end
 //	'p' identity   segment of a part, as it was requested
 //	'r' identity   empty: the part was removed

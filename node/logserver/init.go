@@ -11,7 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
@@ -88,11 +90,11 @@ func bind(ctx context.Context, h home.Home, g *network.Genesis, key ed25519.Priv
 	if err := os.Rename(unusedKey(h), h.ServerKey()); err != nil {
 		return err
 	}
-	return consensus.SyncDir(vfs.Default, h.DataDir())
+	return disk.SyncDir(vfs.Default, h.DataDir())
 }
 
-func storeOptions(h home.Home, g *network.Genesis) consensus.StoreOptions {
-	return consensus.StoreOptions{Dir: h.LogDir(), NetworkID: g.ID, Genesis: g.Spec(), Window: 1, Small: true} // it has no entries
+func storeOptions(h home.Home, g *network.Genesis) store.Options {
+	return store.Options{Dir: h.LogDir(), NetworkID: g.ID, Genesis: g.Spec(), Window: 1, Small: true} // it has no entries
 }
 
 // incomplete is the consensus.ErrNotMember of a data folder.

@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // A part is the server's role in one segment.
 type part struct {
-	consensus.LogServer
+	engine.LogServer
 	seg       consensus.Segment // may lack its base
 	connected bool
 }
@@ -23,7 +24,7 @@ func (s *Server) serves(seg consensus.Segment) bool {
 }
 
 // engine returns the engine of a segment with log servers.
-func (s *Server) engine(seg consensus.Segment) (consensus.EngineKind, error) {
+func (s *Server) engine(seg consensus.Segment) (engine.Kind, error) {
 	kind, err := s.opts.Program.Catalog().Engine(seg.Spec.Engine)
 	if err == nil && kind.Serve == nil {
 		err = fmt.Errorf("%w: engine %s has no log servers", consensus.ErrInvalid, kind.Name)
@@ -38,7 +39,7 @@ func (s *Server) start(seg consensus.Segment) error {
 		return err
 	}
 	p := part{seg: seg, connected: s.node != nil && s.now().live(seg)}
-	env := consensus.EngineEnv{NodeKey: s.key, Now: time.Now, Transport: offline{}, Logger: s.logger}
+	env := engine.Env{NodeKey: s.key, Now: time.Now, Transport: offline{}, Logger: s.logger}
 	if p.connected {
 		env.Transport, env.Registerer = s.node, s.registry
 	}
@@ -154,10 +155,10 @@ func (s *Server) reclaim(ctx context.Context) error {
 // offline is the transport of a part that only keeps its slots.
 type offline struct{}
 
-func (offline) Join(consensus.Segment, uint64, func([]byte)) (consensus.Channel, error) {
+func (offline) Join(consensus.Segment, uint64, func([]byte)) (engine.Channel, error) {
 	return offline{}, nil
 }
-func (offline) Mesh(consensus.Segment) error             { return nil }
-func (offline) Reach(consensus.Segment) []consensus.Link { return nil }
-func (offline) Send(uint64, []byte)                      {}
-func (offline) Close() error                             { return nil }
+func (offline) Mesh(consensus.Segment) error          { return nil }
+func (offline) Reach(consensus.Segment) []engine.Link { return nil }
+func (offline) Send(uint64, []byte)                   {}
+func (offline) Close() error                          { return nil }

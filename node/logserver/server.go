@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/virtual"
@@ -30,7 +31,7 @@ type Server struct {
 	registry   *prometheus.Registry
 	checkpoint consensus.Checkpoint
 	key        ed25519.PrivateKey
-	disk       *disk
+	disk       *serverStore
 	directory  *peer.Directory
 	node       *peer.Node // nil if the server only reads its disk
 	peers      *peer.Peers
@@ -82,7 +83,7 @@ func (st *state) prepared() (all []consensus.Segment) {
 }
 
 // held returns the sum of all parts' slots.
-func (st *state) held() (sum consensus.ServerStatus) {
+func (st *state) held() (sum engine.ServerStatus) {
 	for _, p := range st.parts {
 		status := p.Status()
 		sum.Slots, sum.Bytes = sum.Slots+status.Slots, sum.Bytes+status.Bytes

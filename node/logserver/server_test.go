@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/paxos"
 	"ledgerd/node"
@@ -30,7 +31,7 @@ func public(n byte) ed25519.PublicKey { return key(n).Public().(ed25519.PublicKe
 // newHome makes the server of a network whose two members never run.
 func newHome(t *testing.T) node.Options {
 	opts := node.Options{
-		Program: node.Program{Engines: []consensus.EngineKind{paxos.Kind()}}, Config: config.ForServer(), Home: home.Home(t.TempDir()),
+		Program: node.Program{Engines: []engine.Kind{paxos.Kind()}}, Config: config.ForServer(), Home: home.Home(t.TempDir()),
 		Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
 	}
 	opts.Config.Peer.Listen, opts.Config.Metrics.Listen = "127.0.0.1:0", ""

@@ -11,7 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 )
@@ -59,7 +61,7 @@ func (s service) Health() consensus.Health {
 }
 
 // Admit is virtual.Log.Admit: the server is a witness of the disks of the first segment's members.
-func (s service) Admit(_ context.Context, member ed25519.PublicKey, a consensus.Admission) error {
+func (s service) Admit(_ context.Context, member ed25519.PublicKey, a store.Admission) error {
 	st := s.now()
 	m, ok := st.segments[0].Spec.Member(member)
 	switch {
@@ -79,7 +81,7 @@ func (s service) Prepare(ctx context.Context, p consensus.Prepare) (consensus.Re
 	var reach consensus.MemberSet
 	err := s.prepare(ctx, p)
 	if err == nil {
-		reach, err = virtual.Connect(ctx, virtual.AttemptOptions{}, next, self, func() []consensus.Link { return s.node.Reach(next) })
+		reach, err = virtual.Connect(ctx, virtual.AttemptOptions{}, next, self, func() []engine.Link { return s.node.Reach(next) })
 	}
 	if err != nil {
 		return consensus.Ready{}, fmt.Errorf("prepare epoch %d: %w", next.Epoch, err)

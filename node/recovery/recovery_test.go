@@ -12,9 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
@@ -26,7 +28,7 @@ func key(n int) ed25519.PrivateKey {
 
 func public(n int) ed25519.PublicKey { return key(n).Public().(ed25519.PublicKey) }
 
-var catalog = specs.Catalog{Engines: []consensus.EngineKind{local.Kind(), raft.Kind()}, Apps: []view.AppKind{{Name: "test"}}}
+var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind(), raft.Kind()}, Apps: []view.AppKind{{Name: "test"}}}
 
 var networkID = consensus.NetworkID{1}
 
@@ -40,9 +42,9 @@ func spec() consensus.Spec {
 }
 
 // node is a store of a node that holds n entries of a session.
-func node(t *testing.T, session, n uint64) *consensus.Store {
+func node(t *testing.T, session, n uint64) *store.Store {
 	t.Helper()
-	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: networkID, Genesis: spec(), Window: 16})
+	s, err := store.Open(t.Context(), store.Options{NetworkID: networkID, Genesis: spec(), Window: 16})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	require.NoError(t, s.Vouch(1))
@@ -51,21 +53,21 @@ func node(t *testing.T, session, n uint64) *consensus.Store {
 }
 
 // fill appends records to the last segment.
-func fill(t *testing.T, s *consensus.Store, session, from, to uint64) {
+func fill(t *testing.T, s *store.Store, session, from, to uint64) {
 	t.Helper()
 	r, err := s.Replica(consensus.Epoch(len(s.Segments())))
 	require.NoError(t, err)
 	defer r.Close()
-	b := consensus.Batch{Applied: to, Sync: true, Started: true}
+	b := store.Batch{Applied: to, Sync: true, Started: true}
 	for seq := from; seq <= to; seq++ {
-		b.Items = append(b.Items, consensus.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
+		b.Items = append(b.Items, store.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
 	}
 	_, err = r.Apply(b)
 	require.NoError(t, err)
 }
 
 // status goes through a file.
-func status(t *testing.T, s *consensus.Store, id int, at ...consensus.LSN) Status {
+func status(t *testing.T, s *store.Store, id int, at ...consensus.LSN) Status {
 	t.Helper()
 	st, err := ReadStatus(s, s.Segments()[len(s.Segments())-1], public(id), at...)
 	require.NoError(t, err)
@@ -95,7 +97,7 @@ func TestPropose(t *testing.T) {
 		require.Contains(t, said, "fence "+id)
 	}
 	require.Len(t, p.Warnings, 4)
-	for _, s := range []*consensus.Store{long, short} {
+	for _, s := range []*store.Store{long, short} {
 		_, err := s.Recover(sign(p.Recovery))
 		require.NoError(t, err)
 	}
@@ -161,17 +163,17 @@ func TestProposeAgain(t *testing.T) {
 
 // promised returns the status of a node with further entries in its raft log that it has not
 // applied.
-func promised(t *testing.T, s *consensus.Store, id int, session, to, term uint64) Status {
+func promised(t *testing.T, s *store.Store, id int, session, to, term uint64) Status {
 	t.Helper()
 	st := status(t, s, id)
 	r, err := s.Replica(1)
 	require.NoError(t, err)
 	defer r.Close()
-	var items []consensus.Item
+	var items []store.Item
 	for seq := uint64(st.Tail); seq <= to; seq++ {
-		items = append(items, consensus.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
+		items = append(items, store.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
 	}
-	verdicts, err := r.Judge(consensus.Batch{Items: items})
+	verdicts, err := r.Judge(store.Batch{Items: items})
 	require.NoError(t, err)
 	st.GoOn(verdicts, term, to)
 	text, err := json.Marshal(st)
@@ -190,7 +192,7 @@ func TestProposeRepeated(t *testing.T) {
 	_, err = first.Recover(sign(p.Recovery))
 	require.NoError(t, err)
 	fill(t, first, 2, 11, 100)
-	repeating := func(s *consensus.Store, id int) Status {
+	repeating := func(s *store.Store, id int) Status {
 		st, err := ReadStatus(s, p.Dead, public(id))
 		require.NoError(t, err)
 		st.Repeats = 1
@@ -289,7 +291,7 @@ func TestDamagedFileOfSlots(t *testing.T) {
 		damaged[i] ^= 1
 		read, err := ReadFile(bytes.NewReader(damaged), int64(len(damaged)))
 		if err == nil {
-			err = read.Import(consensus.EngineKind{Import: func(_ *consensus.Store, _ consensus.Segment, from io.Reader) error {
+			err = read.Import(engine.Kind{Import: func(_ *store.Store, _ consensus.Segment, from io.Reader) error {
 				_, err := io.ReadFull(from, got)
 				return err
 			}}, nil, seg)

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 )
 
 // A Source is a log server or a stopped member whose slots another node merges into its own. The
@@ -20,7 +22,7 @@ import (
 //	tunnel   the reader sends 32 bytes: zeros for the inventory, or an identity for its slots
 type Source struct {
 	Inventory
-	// Copy writes the slots of a segment in the inventory, as consensus.EngineKind.Export does.
+	// Copy writes the slots of a segment in the inventory, as engine.Kind.Export does.
 	Copy func(identity consensus.Digest, to io.Writer) error
 }
 
@@ -160,7 +162,7 @@ func (p patient) Write(b []byte) (int, error) {
 }
 
 // Import merges the source's slots of a segment into a store, if it has some.
-func (s Source) Import(kind consensus.EngineKind, store *consensus.Store, seg consensus.Segment) error {
+func (s Source) Import(kind engine.Kind, store *store.Store, seg consensus.Segment) error {
 	if _, has := s.Segments[seg.Identity]; !has {
 		return nil
 	}

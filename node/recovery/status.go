@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 )
 
 const statusFormat = "ledgerd recovery status 4"
@@ -58,7 +59,7 @@ type Merged struct {
 	// Ahead has the log servers that know an end of the segment, which the node cannot
 	// reach.
 	Ahead []Named `json:"ahead,omitempty"`
-	// Unplaced: the slots do not continue the node's log (consensus.Unapplied).
+	// Unplaced: the slots do not continue the node's log (engine.Unapplied).
 	Unplaced bool `json:"unplaced,omitempty"`
 }
 
@@ -100,7 +101,7 @@ type Unapplied struct {
 	Tail      consensus.LSN    `json:"tail"`
 	Digest    consensus.Digest `json:"digest"`
 	UnixMilli uint64           `json:"unixMilli"`
-	Term      uint64           `json:"term"` // as in consensus.Unapplied
+	Term      uint64           `json:"term"` // as in engine.Unapplied
 	Index     uint64           `json:"index"`
 	Digests   []At             `json:"digests"`
 }
@@ -123,7 +124,7 @@ type At struct {
 
 // ReadStatus returns the status of a store's log up to the end of its segment last. at has further
 // LSNs whose digests it includes. consensus.ErrTrimmed if the store cannot return to that end.
-func ReadStatus(store *consensus.Store, last consensus.Segment, node ed25519.PublicKey, at ...consensus.LSN) (Status, error) {
+func ReadStatus(store *store.Store, last consensus.Segment, node ed25519.PublicKey, at ...consensus.LSN) (Status, error) {
 	replica, err := store.Replica(last.Epoch)
 	if err != nil {
 		return Status{}, err
@@ -167,14 +168,14 @@ func ReadStatus(store *consensus.Store, last consensus.Segment, node ed25519.Pub
 }
 
 // GoOn continues Unapplied with the verdicts on the next unapplied items. term and index are as in
-// consensus.Unapplied. It returns false at a Seal, because only the members of the next segment know
+// engine.Unapplied. It returns false at a Seal, because only the members of the next segment know
 // whether that Seal was committed.
-func (s *Status) GoOn(verdicts []consensus.Verdict, term, index uint64) bool {
+func (s *Status) GoOn(verdicts []store.Verdict, term, index uint64) bool {
 	for _, v := range verdicts {
 		if v.Next != nil {
 			return false
 		}
-		if v.Kind != consensus.Data {
+		if v.Kind != store.Data {
 			continue
 		}
 		if s.Unapplied == nil {

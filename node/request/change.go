@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 	"ledgerd/node/config"
@@ -169,7 +170,7 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 
 // nodes returns the members and the log servers of the next segment, which an engine of this kind
 // orders.
-func (c Change) nodes(chain []consensus.Segment, kind consensus.EngineKind, ids *memberIDs) (members, servers []consensus.Member, err error) {
+func (c Change) nodes(chain []consensus.Segment, kind engine.Kind, ids *memberIDs) (members, servers []consensus.Member, err error) {
 	servers = slices.Clone(chain[len(chain)-1].Spec.Servers)
 	ofMembers, ofServers := c.split(servers)
 	if members, err = ofMembers.members(chain, ids); err != nil {

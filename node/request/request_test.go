@@ -18,16 +18,18 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node/specs"
 )
 
 var catalog = specs.Catalog{
-	Engines: []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
+	Engines: []engine.Kind{comet.Kind(), local.Kind(), raft.Kind()},
 	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
 }
 
@@ -388,9 +390,9 @@ func TestRecoveryFile(t *testing.T) {
 
 // withServers is the catalog with an engine that has log servers and the parameter copies.
 func withServers() specs.Catalog {
-	kind := consensus.EngineKind{
+	kind := engine.Kind{
 		Name: "striped", Params: []string{"copies"},
-		Serve: func(consensus.EngineEnv, *consensus.Store, consensus.Epoch, consensus.Segment) (consensus.LogServer, error) {
+		Serve: func(engine.Env, *store.Store, consensus.Epoch, consensus.Segment) (engine.LogServer, error) {
 			return nil, errors.ErrUnsupported
 		},
 		Quorums: func(s consensus.Spec) (consensus.Quorums, error) {

@@ -64,7 +64,7 @@ func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
 
 func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 	terms := catalog.Terms(s)
-	lines := []Line{{"engine", engine(s)}, {"needs", terms.Needs}, {"survives", terms.Survives}}
+	lines := []Line{{"engine", engineWords(s)}, {"needs", terms.Needs}, {"survives", terms.Survives}}
 	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
 		lines = append(lines, Line{"parameter", parameter(name, s.Params[name])})
 	}
@@ -97,7 +97,7 @@ func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 // Compare lists the differences between two specs.
 func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	if last.Engine != next.Engine || last.Faults != next.Faults {
-		lines = append(lines, Line{"engine", engine(last) + " -> " + engine(next)})
+		lines = append(lines, Line{"engine", engineWords(last) + " -> " + engineWords(next)})
 	}
 	lines = append(lines, compareParams(last.Params, next.Params)...)
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
@@ -145,7 +145,7 @@ func Administrator(s consensus.Spec, key ed25519.PublicKey) string {
 	return fmt.Sprintf("key %x", []byte(key))
 }
 
-func engine(s consensus.Spec) string {
+func engineWords(s consensus.Spec) string {
 	return fmt.Sprintf("%s (tolerates %s faults)", s.Engine, s.Faults)
 }
 

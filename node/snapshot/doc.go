@@ -2,7 +2,7 @@
 // replaces all entries of the log up to an LSN. A new node starts from it, because the other nodes
 // may have trimmed the beginning of the log.
 //
-//	log           Store.Snapshot ─┐                           ┌─► consensus.RestoreStore
+//	log           Store.Snapshot ─┐                           ┌─► store.Restore
 //	                              ├─► file ──► another node ──┤
 //	applications  Host.Capture ───┘   (Manager) or a backup   └─► App.Restore
 //

@@ -22,7 +22,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
@@ -52,10 +54,10 @@ const lengthBytes = len(magic) + 4
 // Info describes a snapshot file: the LSN of its last entry, its size, and its hash.
 type Info = peer.SnapshotInfo
 
-// Log returns the state of the log for a snapshot. *virtual.Log and *consensus.Store
+// Log returns the state of the log for a snapshot. *virtual.Log and *store.Store
 // implement it.
 type Log interface {
-	Snapshot(ctx context.Context, lsn consensus.LSN) (consensus.LogState, error)
+	Snapshot(ctx context.Context, lsn consensus.LSN) (store.LogState, error)
 }
 
 // Source makes snapshots from a log and its applications.
@@ -127,7 +129,7 @@ type part struct {
 	at int64 // offset in the file
 }
 
-func (s Source) writeParts(ctx context.Context, out *sumWriter, state consensus.LogState, parts []view.Part) error {
+func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogState, parts []view.Part) error {
 	t := table{Parts: make([]part, len(parts))}
 	// Members forget old fingerprints, so they are asked while the file is written.
 	var proving sync.WaitGroup
@@ -208,7 +210,7 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string, 
 			err = errors.Join(fmt.Errorf("make a snapshot: %w", err), ignoreMissing(os.Remove(f.Name())))
 		}
 	}()
-	c, err = s.write(ctx, consensus.NewBulkFile(f), apps...)
+	c, err = s.write(ctx, disk.NewBulkFile(f), apps...)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -218,7 +220,7 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string, 
 	if err = os.Rename(f.Name(), filepath.Join(dir, name(c))); err != nil {
 		return c, err
 	}
-	return c, consensus.SyncDir(vfs.Default, dir)
+	return c, disk.SyncDir(vfs.Default, dir)
 }
 
 func ignoreMissing(err error) error {
@@ -232,7 +234,7 @@ func ignoreMissing(err error) error {
 // verified yet. The caller must close it.
 type File struct {
 	Info
-	State consensus.LogState // of the log at LSN
+	State store.LogState // of the log at LSN
 
 	file    *os.File
 	table   table
@@ -376,7 +378,7 @@ func (f *File) decode(n int64) (err error) {
 	if _, err := f.file.ReadAt(state, int64(lengthBytes)); err != nil {
 		return err
 	}
-	if f.State, err = consensus.DecodeLogState(state); err != nil {
+	if f.State, err = store.DecodeLogState(state); err != nil {
 		return fmt.Errorf("%w: %w", ErrBad, err)
 	}
 	f.LSN = f.State.LSN
@@ -397,5 +399,5 @@ func (f *File) Close() error { return f.file.Close() }
 
 // Keep moves the file into the folder of a Manager, which finds it when it is opened.
 func (f *File) Keep(dir string) error {
-	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), consensus.SyncDir(vfs.Default, dir))
+	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), disk.SyncDir(vfs.Default, dir))
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 )
 
@@ -26,7 +27,7 @@ type Statement struct {
 // fileState is the State of the statement by which a maker signs its file.
 const fileState = "/file"
 
-func statementOf(log consensus.LogState, state string, fingerprint consensus.Digest) Statement {
+func statementOf(log store.LogState, state string, fingerprint consensus.Digest) Statement {
 	return Statement{log.Network, log.LSN, log.Digest(), state, fingerprint}
 }
 

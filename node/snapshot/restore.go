@@ -14,7 +14,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/metric"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
@@ -24,14 +26,14 @@ import (
 type Target struct {
 	Dir string // of a node's data
 	// Log opens the node's log. Restore puts the last element of its Dir into the new directory.
-	Log consensus.StoreOptions
+	Log store.Options
 	// Catalog has the applications of the node's program.
 	Catalog specs.Catalog
 	// OpenApp opens a new application in the directory that will replace Dir.
 	OpenApp func(dir, name string, chain []consensus.Segment) (view.App, error)
 
-	// MakeLog makes the log. nil: consensus.RestoreStore.
-	MakeLog func(context.Context, consensus.StoreOptions, consensus.LogState) error
+	// MakeLog makes the log. nil: store.Restore.
+	MakeLog func(context.Context, store.Options, store.LogState) error
 	// Finish is called with the new directory when it is complete and verified. An error ends the
 	// restore. It may be nil.
 	Finish func(dir string) error
@@ -73,7 +75,7 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 func (f *File) restore(ctx context.Context, t Target, fresh string, progress func(done, total uint64)) (head *view.Head, err error) {
 	t.Log.Dir = filepath.Join(fresh, filepath.Base(t.Log.Dir))
 	if t.MakeLog == nil {
-		t.MakeLog = consensus.RestoreStore
+		t.MakeLog = store.Restore
 	}
 	if err := t.MakeLog(ctx, t.Log, f.State); errors.Is(err, consensus.ErrInvalid) {
 		return nil, fmt.Errorf("%w: %w", ErrBad, err)
@@ -167,10 +169,10 @@ func exchangeSteps(fresh, dir string, keep bool) []func() error {
 	}
 	return []func() error{
 		func() error { return CleanUp(dir, fresh) },
-		func() error { return consensus.SyncDir(vfs.Default, fresh) },
+		func() error { return disk.SyncDir(vfs.Default, fresh) },
 		func() error { return ignoreMissing(os.Rename(dir, old)) },
 		func() error { return os.Rename(fresh, dir) },
-		func() error { return consensus.SyncDir(vfs.Default, filepath.Dir(dir)) },
+		func() error { return disk.SyncDir(vfs.Default, filepath.Dir(dir)) },
 		func() error { return CleanUp(dir) },
 	}
 }
@@ -197,7 +199,7 @@ func CleanUp(dir string, but ...string) error {
 		default:
 			err = os.RemoveAll(old)
 		}
-		if err = errors.Join(err, consensus.SyncDir(vfs.Default, filepath.Dir(dir))); err != nil {
+		if err = errors.Join(err, disk.SyncDir(vfs.Default, filepath.Dir(dir))); err != nil {
 			return fmt.Errorf("clean up after a restore of %s: %w", dir, err)
 		}
 	}

@@ -25,8 +25,10 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
@@ -40,7 +42,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const window = 16
 
-var catalog = specs.Catalog{Engines: []consensus.EngineKind{local.Kind()}, Apps: []view.AppKind{ledger.Kind(), {Name: "other"}}}
+var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind()}, Apps: []view.AppKind{ledger.Kind(), {Name: "other"}}}
 
 func testGenesis() *genesis.Genesis {
 	g := genesis.Dev(1337, devkeys.Addresses())
@@ -52,7 +54,7 @@ func testGenesis() *genesis.Genesis {
 
 // item is the n-th of a history of transfers, with an entry of another application after each
 // fourth.
-func item(n uint64) consensus.Item {
+func item(n uint64) store.Item {
 	r := consensus.Record{App: "other", ID: consensus.RecordID{Session: 1, Seq: n}, Payload: []byte("nothing to the ledger")}
 	if n%5 != 0 {
 		accounts := devkeys.Accounts()
@@ -65,13 +67,13 @@ func item(n uint64) consensus.Item {
 		}
 		r.App, r.Payload = ledger.App, batch.Encode([][]byte{raw})
 	}
-	return consensus.Item{UnixMilli: 1_700_000_000_000 + n, Record: r}
+	return store.Item{UnixMilli: 1_700_000_000_000 + n, Record: r}
 }
 
 // A twin is a log with the ledger that is made of it, without an engine.
 type twin struct {
 	t      testing.TB
-	store  *consensus.Store
+	store  *store.Store
 	ledger *ledger.Ledger
 }
 
@@ -80,7 +82,7 @@ func openTwin(t testing.TB, dir string) *twin {
 	g := testGenesis()
 	id, err := g.NetworkID()
 	require.NoError(t, err)
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{Dir: filepath.Join(dir, "log"), NetworkID: id, Genesis: g.Network.Spec(), Window: window})
+	store, err := store.Open(t.Context(), store.Options{Dir: filepath.Join(dir, "log"), NetworkID: id, Genesis: g.Network.Spec(), Window: window})
 	require.NoError(t, err)
 	l, err := ledger.Open(filepath.Join(dir, "ledger"), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
@@ -101,7 +103,7 @@ func (w *twin) play(n uint64) {
 	require.NoError(w.t, err)
 	defer r.Close()
 	for next := uint64(w.store.Next()); next <= n; next++ {
-		verdicts, err := r.Apply(consensus.Batch{Applied: next, Items: []consensus.Item{item(next)}, Sync: true})
+		verdicts, err := r.Apply(store.Batch{Applied: next, Items: []store.Item{item(next)}, Sync: true})
 		require.NoError(w.t, err)
 		require.Equal(w.t, consensus.LSN(next), verdicts[0].LSN)
 	}
@@ -154,7 +156,7 @@ func target(t testing.TB, dir string, g *genesis.Genesis) Target {
 	require.NoError(t, err)
 	return Target{
 		Dir: dir, Catalog: catalog,
-		Log: consensus.StoreOptions{Dir: "log", NetworkID: file.ID, Genesis: file.Spec(), Window: int(file.DedupWindow)},
+		Log: store.Options{Dir: "log", NetworkID: file.ID, Genesis: file.Spec(), Window: int(file.DedupWindow)},
 		OpenApp: func(dir, name string, _ []consensus.Segment) (view.App, error) {
 			return ledger.Kind().Open(view.AppEnv{Dir: filepath.Join(dir, name), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20}})
 		},
@@ -302,7 +304,7 @@ func TestDamagedFile(t *testing.T) {
 }
 
 // forge changes the content of a valid file and corrects its checksum.
-func forge(t testing.TB, path string, change func(state *consensus.LogState, ledger []byte) []byte) string {
+func forge(t testing.TB, path string, change func(state *store.LogState, ledger []byte) []byte) string {
 	t.Helper()
 	f, err := OpenFile(t.Context(), path, noProgress)
 	require.NoError(t, err)
@@ -335,31 +337,31 @@ func TestForgedFile(t *testing.T) {
 	otherLedger, err := io.ReadAll(other.part(ledger.App))
 	require.NoError(t, err)
 	for name, tc := range map[string]struct {
-		change  func(*consensus.LogState, []byte) []byte
+		change  func(*store.LogState, []byte) []byte
 		genesis func(*genesis.Genesis)
 		err     error
 	}{
-		"the log of another lsn":    {func(s *consensus.LogState, l []byte) []byte { *s = other.State; return l }, nil, ErrBad},
-		"the ledger of another lsn": {func(_ *consensus.LogState, _ []byte) []byte { return otherLedger }, nil, ErrBad},
-		"a ledger that lies about its lsn": {func(s *consensus.LogState, _ []byte) []byte {
+		"the log of another lsn":    {func(s *store.LogState, l []byte) []byte { *s = other.State; return l }, nil, ErrBad},
+		"the ledger of another lsn": {func(_ *store.LogState, _ []byte) []byte { return otherLedger }, nil, ErrBad},
+		"a ledger that lies about its lsn": {func(s *store.LogState, _ []byte) []byte {
 			l := slices.Clone(otherLedger)
 			binary.BigEndian.PutUint64(l[ledgerHeader-8:], uint64(s.LSN))
 			sum := sha256.Sum256(l[:len(l)-sha256.Size])
 			return append(l[:len(l)-sha256.Size], sum[:]...)
 		}, nil, ErrBad},
-		"another digest at the head": {func(s *consensus.LogState, l []byte) []byte { s.Last[window-1].Digest[0]++; return l }, nil, ErrBad},
-		"a record twice":             {func(s *consensus.LogState, l []byte) []byte { s.Last[0].Key = s.Last[1].Key; return l }, nil, ErrBad},
-		"an earlier clock":           {func(s *consensus.LogState, l []byte) []byte { s.UnixMilli = 1; return l }, nil, ErrBad},
-		"another window":             {func(_ *consensus.LogState, l []byte) []byte { return l }, func(g *genesis.Genesis) { g.Network.DedupWindow = 32 }, consensus.ErrWrongNetwork},
-		"another chain":              {func(_ *consensus.LogState, l []byte) []byte { return l }, func(g *genesis.Genesis) { g.Coinbase[0]++ }, consensus.ErrWrongNetwork},
-		"a state of another root": {func(_ *consensus.LogState, l []byte) []byte {
+		"another digest at the head": {func(s *store.LogState, l []byte) []byte { s.Last[window-1].Digest[0]++; return l }, nil, ErrBad},
+		"a record twice":             {func(s *store.LogState, l []byte) []byte { s.Last[0].Key = s.Last[1].Key; return l }, nil, ErrBad},
+		"an earlier clock":           {func(s *store.LogState, l []byte) []byte { s.UnixMilli = 1; return l }, nil, ErrBad},
+		"another window":             {func(_ *store.LogState, l []byte) []byte { return l }, func(g *genesis.Genesis) { g.Network.DedupWindow = 32 }, consensus.ErrWrongNetwork},
+		"another chain":              {func(_ *store.LogState, l []byte) []byte { return l }, func(g *genesis.Genesis) { g.Coinbase[0]++ }, consensus.ErrWrongNetwork},
+		"a state of another root": {func(_ *store.LogState, l []byte) []byte {
 			at := bytes.LastIndex(l, devkeysAccount())
 			require.Positive(t, at)
 			l[at+len(devkeysAccount())+4]++ // the balance
 			sum := sha256.Sum256(l[:len(l)-sha256.Size])
 			return append(l[:len(l)-sha256.Size], sum[:]...)
 		}, nil, ledger.ErrBadSnapshot},
-		"a ledger that is cut off": {func(_ *consensus.LogState, l []byte) []byte { return l[:len(l)-100] }, nil, ledger.ErrBadSnapshot},
+		"a ledger that is cut off": {func(_ *store.LogState, l []byte) []byte { return l[:len(l)-100] }, nil, ledger.ErrBadSnapshot},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 )
@@ -17,7 +18,7 @@ var ErrUnknown = errors.New("this program has no")
 
 // A Catalog has the engines and applications of a program.
 type Catalog struct {
-	Engines []consensus.EngineKind
+	Engines []engine.Kind
 	Apps    []view.AppKind
 }
 
@@ -38,11 +39,11 @@ func (c Catalog) AppNames() (names []string) {
 }
 
 // Engine returns the engine with a name, or ErrUnknown.
-func (c Catalog) Engine(name string) (consensus.EngineKind, error) {
-	if i := slices.IndexFunc(c.Engines, func(k consensus.EngineKind) bool { return k.Name == name }); i >= 0 {
+func (c Catalog) Engine(name string) (engine.Kind, error) {
+	if i := slices.IndexFunc(c.Engines, func(k engine.Kind) bool { return k.Name == name }); i >= 0 {
 		return c.Engines[i], nil
 	}
-	return consensus.EngineKind{}, fmt.Errorf("%w engine %q; it has %s", ErrUnknown, name, strings.Join(c.EngineNames(), ", "))
+	return engine.Kind{}, fmt.Errorf("%w engine %q; it has %s", ErrUnknown, name, strings.Join(c.EngineNames(), ", "))
 }
 
 // App returns the application with a name, or ErrUnknown.

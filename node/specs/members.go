@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 )
 
 // EngineData returns a member's data (consensus.Member.EngineData) from the addresses of its
@@ -44,7 +45,7 @@ func (c Catalog) EngineAddresses(data map[string]string) (map[string][]string, e
 }
 
 // withAddresses returns an engine whose members need addresses for it.
-func (c Catalog) withAddresses(engine string) (consensus.EngineKind, error) {
+func (c Catalog) withAddresses(engine string) (engine.Kind, error) {
 	k, err := c.Engine(engine)
 	if err == nil && k.Addresses == 0 {
 		err = fmt.Errorf("engine %s needs no addresses of its own", engine)

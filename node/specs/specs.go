@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/node/config"
 )
 
@@ -88,7 +89,7 @@ func among(params []string) string {
 
 // incomplete returns an error if members lack keys or addresses that the engine needs. The error
 // says how to get them.
-func incomplete(s consensus.Spec, kind consensus.EngineKind) error {
+func incomplete(s consensus.Spec, kind engine.Kind) error {
 	var names []string
 	for _, m := range s.Members {
 		if kind.Votes && len(m.ConsensusKey) == 0 || kind.Addresses > 0 && m.EngineData[kind.Name] == "" {

@@ -10,6 +10,7 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
@@ -17,7 +18,7 @@ import (
 )
 
 var catalog = Catalog{
-	Engines: []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
+	Engines: []engine.Kind{comet.Kind(), local.Kind(), raft.Kind()},
 	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
 }
 

@@ -15,8 +15,8 @@ import (
 
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
@@ -32,7 +32,7 @@ import (
 
 var (
 	program = node.Program{
-		Engines:  []consensus.EngineKind{local.Kind()},
+		Engines:  []engine.Kind{local.Kind()},
 		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind()},
 		Services: []node.Service{ethrpc.Service(), Service()},
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"ledgerd/consensus"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 )
 
@@ -74,7 +74,7 @@ func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registe
 			Name: "ledgerd_port_memory_evicted_total", Help: "Requests that held memory, and were ended because their client was slow.",
 		}, func() float64 { return float64(budget.Stats().Evicted) })
 	}
-	n := consensus.FileLimit()
+	n := disk.FileLimit()
 	share := max(min(n/8*5, n-reservedFiles), n/4)
 	f.mu.limit, f.mu.ports = counts{stranger: max(share/5, 1), established: share / 5 * 4}, make(map[*Port]struct{})
 	f.warnFiles = sync.OnceFunc(func() {

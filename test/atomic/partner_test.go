@@ -12,7 +12,7 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
 	"ledgerd/node"
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 		return pausing{c}, err
 	}
 	cli.Main(node.Program{
-		Name: "pausing", Engines: []consensus.EngineKind{raft.Kind()},
+		Name: "pausing", Engines: []engine.Kind{raft.Kind()},
 		Apps: []view.AppKind{kind, etcd.Kind(), sqlport.Postgres()}, Services: []node.Service{sqlport.Service()},
 	})
 }

@@ -14,11 +14,13 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
@@ -67,7 +69,7 @@ func newSite(t testing.TB, engine string, now func() time.Time) *site {
 		s.spec.Members[0].ConsensusKey = public(consensusKey)
 		s.spec.Members[0].EngineData = map[string]string{comet.Name: comet.Kind().EncodeAddresses([]string{testenv.FreeAddress(t), testenv.FreeAddress(t)})}
 	}
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{FS: s.disk, Dir: "log", NetworkID: s.network, Genesis: s.spec})
+	store, err := store.Open(t.Context(), store.Options{FS: s.disk, Dir: "log", NetworkID: s.network, Genesis: s.spec})
 	require.NoError(t, err)
 	require.NoError(t, store.Vouch(1))
 	require.NoError(t, store.Close())
@@ -111,7 +113,7 @@ func (s *site) observe(member *virtual.Log) (log *virtual.Log, closeLog func()) 
 
 func (s *site) options(self ed25519.PrivateKey, disk vfs.FS) virtual.Options {
 	return virtual.Options{
-		FS: disk, Dir: "log", NetworkID: s.network, Genesis: s.spec, Self: self, Engines: map[string]consensus.Engine{},
+		FS: disk, Dir: "log", NetworkID: s.network, Genesis: s.spec, Self: self, Engines: map[string]engine.Engine{},
 		OnFatal: func(err error) { s.t.Errorf("%s: %v", s.engine, err) },
 		OnHalt:  func(err error) { s.t.Errorf("%s: %v", s.engine, err) },
 	}
@@ -168,7 +170,7 @@ func (o orderer) Prepare(context.Context, consensus.Member, consensus.Prepare) (
 	return consensus.Ready{}, consensus.ErrInvalid // nobody asks for another segment
 }
 
-func (o orderer) Admit(context.Context, consensus.Member, consensus.Admission) error {
+func (o orderer) Admit(context.Context, consensus.Member, store.Admission) error {
 	return consensus.ErrInvalid // nobody asks to be a member
 }
 

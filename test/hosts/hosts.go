@@ -4,7 +4,7 @@
 package hosts
 
 import (
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 )
 
@@ -16,7 +16,7 @@ type Host struct {
 	Driver  hosted.Driver     // Driver.Name is the engine
 	Address string            // the parameter "address"
 	Params  map[string]string // the further parameters
-	consensus.Login
+	engine.Login
 	Servers
 }
 
@@ -42,5 +42,5 @@ func (h *Host) Target(name string) hosted.Target {
 }
 
 func newHost(d hosted.Driver, address string, s Servers) *Host {
-	return &Host{Driver: d, Address: address, Params: map[string]string{}, Login: consensus.Login{User: user, Password: password}, Servers: s}
+	return &Host{Driver: d, Address: address, Params: map[string]string{}, Login: engine.Login{User: user, Password: password}, Servers: s}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
@@ -25,7 +26,7 @@ import (
 func prepare(t *testing.T, h *Host) error {
 	public, key, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
-	engine, err := hosted.New(h.Driver, consensus.EngineEnv{NodeKey: key, Login: func(string) (consensus.Login, error) { return h.Login, nil }})
+	engine, err := hosted.New(h.Driver, engine.Env{NodeKey: key, Login: func(string) (engine.Login, error) { return h.Login, nil }})
 	require.NoError(t, err)
 	spec := consensus.Spec{Engine: h.Driver.Name, Params: maps.Clone(h.Params), Members: []consensus.Member{{ID: 1, NodeKey: public}}}
 	spec.Params["address"] = h.Address

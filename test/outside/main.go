@@ -10,7 +10,7 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
@@ -55,6 +55,6 @@ func kind() view.AppKind {
 func main() {
 	cli.Main(node.Program{
 		Name: "votesd", Apps: []view.AppKind{kind(), counter.Kind()},
-		Engines: []consensus.EngineKind{local.Kind(), raft.Kind(), soloKind()},
+		Engines: []engine.Kind{local.Kind(), raft.Kind(), soloKind()},
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
 	"ledgerd/node"
@@ -35,7 +35,7 @@ var builds = map[string]func(*node.Program){
 
 func TestMain(m *testing.M) {
 	if change := builds[os.Args[0]]; change != nil {
-		p := node.Program{Name: "votesd", Engines: []consensus.EngineKind{soloKind(), raft.Kind()}, Apps: []view.AppKind{kind(), counter.Kind()}}
+		p := node.Program{Name: "votesd", Engines: []engine.Kind{soloKind(), raft.Kind()}, Apps: []view.AppKind{kind(), counter.Kind()}}
 		change(&p)
 		cli.Main(p)
 	}

@@ -8,28 +8,30 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // soloKind declares the simplest engine: one node orders records by a lock, and syncs each of them.
-func soloKind() consensus.EngineKind {
-	return consensus.EngineKind{
+func soloKind() engine.Kind {
+	return engine.Kind{
 		Name: "solo", Faults: consensus.CrashFaults, SingleNode: true,
 		Describe: func(consensus.Spec) consensus.Terms {
 			return consensus.Terms{Needs: "the node that holds the lock", Survives: "a power failure"}
 		},
-		New: func(env consensus.EngineEnv) (consensus.Engine, error) { return soloEngine(env.Now), nil },
+		New: func(env engine.Env) (engine.Engine, error) { return soloEngine(env.Now), nil },
 	}
 }
 
-func soloEngine(now func() time.Time) consensus.EngineFunc {
-	return func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
-		replica, err := store.Replica(seg.Epoch)
+func soloEngine(now func() time.Time) engine.Func {
+	return func(ctx context.Context, st *store.Store, seg consensus.Segment) (engine.Loglet, error) {
+		replica, err := st.Replica(seg.Epoch)
 		if err != nil {
 			return nil, err
 		}
 		if !replica.Started() { // an engine begins its segment with the Base
-			base := []consensus.Item{{Record: consensus.BaseRecord(seg)}}
-			if _, err := replica.Apply(consensus.Batch{Applied: replica.Applied() + 1, Items: base, Sync: true}); err != nil {
+			base := []store.Item{{Record: consensus.BaseRecord(seg)}}
+			if _, err := replica.Apply(store.Batch{Applied: replica.Applied() + 1, Items: base, Sync: true}); err != nil {
 				return nil, err
 			}
 		}
@@ -37,9 +39,9 @@ func soloEngine(now func() time.Time) consensus.EngineFunc {
 	}
 }
 
-// solo is a consensus.Loglet. The Replica gives records their positions, drops duplicates, and seals.
+// solo is a engine.Loglet. The Replica gives records their positions, drops duplicates, and seals.
 type solo struct {
-	replica *consensus.Replica
+	replica *store.Replica
 	now     func() time.Time
 	turn    sync.Mutex // held during an append
 }
@@ -51,12 +53,12 @@ func (s *solo) Append(ctx context.Context, r consensus.Record) (consensus.Offset
 	if err := cmp.Or(r.Validate(), err); err != nil {
 		return 0, err
 	}
-	items := []consensus.Item{{UnixMilli: uint64(max(0, s.now().UnixMilli())), Record: r}}
-	verdicts, err := s.replica.Apply(consensus.Batch{Applied: s.replica.Applied() + 1, Items: items, Sync: true})
+	items := []store.Item{{UnixMilli: uint64(max(0, s.now().UnixMilli())), Record: r}}
+	verdicts, err := s.replica.Apply(store.Batch{Applied: s.replica.Applied() + 1, Items: items, Sync: true})
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err)
 	}
-	return s.replica.Segment().Answer(verdicts[0])
+	return verdicts[0].Answer(s.replica.Segment())
 }
 
 func (s *solo) Tail(ctx context.Context, _ consensus.Consistency) (consensus.Tail, error) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/view/viewtest"
 )
@@ -16,6 +17,6 @@ func TestApplication(t *testing.T) {
 
 func TestEngine(t *testing.T) {
 	logtest.Run(t, logtest.Harness{Ungrouped: true, New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
-		return logtest.Cluster{Spec: consensus.Spec{Engine: "solo"}, Engine: func(int) consensus.Engine { return soloEngine(env.Now) }}
+		return logtest.Cluster{Spec: consensus.Spec{Engine: "solo"}, Engine: func(int) engine.Engine { return soloEngine(env.Now) }}
 	}})
 }

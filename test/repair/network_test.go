@@ -20,7 +20,7 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
 	"ledgerd/node"
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
 		return faulty{c}, err
 	}
-	cli.Main(node.Program{Name: "planted", Engines: []consensus.EngineKind{raft.Kind()}, Apps: []view.AppKind{kind, etcd.Kind()}})
+	cli.Main(node.Program{Name: "planted", Engines: []engine.Kind{raft.Kind()}, Apps: []view.AppKind{kind, etcd.Kind()}})
 }
 
 // faulty are counters that fail at the names "error", "hang" and "exit". With DRIFT in its

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus"
 	genesis "ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -154,10 +154,10 @@ func forgetEnds(t *testing.T, s *process.Server) {
 	require.NoError(t, err)
 	g, err := genesis.Parse(text)
 	require.NoError(t, err)
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{Dir: filepath.Join(s.Home, "data", "log"), NetworkID: g.ID, Genesis: g.Spec(), Window: 1})
+	st, err := store.Open(t.Context(), store.Options{Dir: filepath.Join(s.Home, "data", "log"), NetworkID: g.ID, Genesis: g.Spec(), Window: 1})
 	require.NoError(t, err)
-	require.NoError(t, store.EngineArea(0).Write(true, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte("z"), []byte("{")) }))
-	require.NoError(t, store.Close())
+	require.NoError(t, st.EngineArea(0).Write(true, func(b *store.EngineBatch) error { return b.DeleteRange([]byte("z"), []byte("{")) }))
+	require.NoError(t, st.Close())
 }
 
 // TestSurvivorCannotElect: of two members and two servers, one member was away for long. Then the

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/node"
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
@@ -57,7 +58,7 @@ AWS_SECRET_ACCESS_KEY. Without a home, AWS_REGION is the bucket's region.`
 
 // find opens the backup of a home. If opts has no home, it opens that of the flags alone.
 func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *backup.Backup, err error) {
-	place := backup.Place{Region: c.Getenv("AWS_REGION"), Login: func(string) (consensus.Login, error) { return consensus.Login{}, nil }}
+	place := backup.Place{Region: c.Getenv("AWS_REGION"), Login: func(string) (engine.Login, error) { return engine.Login{}, nil }}
 	if opts.Genesis != nil {
 		place, f.network = backup.PlaceOf(opts.Config), opts.Genesis.ID.String()
 	}
@@ -73,7 +74,7 @@ func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *
 		return nil, Usagef("--from: %w", err)
 	}
 	ofHome := place.Login
-	place.Login = func(address string) (consensus.Login, error) {
+	place.Login = func(address string) (engine.Login, error) {
 		login, err := ofHome(address)
 		if user := c.Getenv("AWS_ACCESS_KEY_ID"); user != "" && login.User == "" && (err == nil || errors.Is(err, consensus.ErrNoLogin)) {
 			login.User, login.Password, err = user, c.Getenv("AWS_SECRET_ACCESS_KEY"), nil

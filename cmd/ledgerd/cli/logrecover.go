@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/node"
 	"ledgerd/node/home"
 	"ledgerd/node/logserver"
@@ -295,7 +296,7 @@ find out which acknowledged writes were lost.`,
 				return usageError{err}
 			}
 			defer file.Close()
-			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, explainedEntry{Entry: logapi.NewEntry(e)}) })
+			return store.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, explainedEntry{Entry: logapi.NewEntry(e)}) })
 		},
 	}
 	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON, one entry per line")

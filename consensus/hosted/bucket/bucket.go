@@ -19,15 +19,15 @@ import (
 	"strings"
 	"time"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
-	"ledgerd/consensus/s3"
+	"ledgerd/consensus/hosted/s3"
 )
 
 const paramRegion = "region" // in signatures; default us-east-1
 
 // Kind declares the engine "bucket".
-func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
+func Kind() engine.Kind { return hosted.Kind(Driver()) }
 
 // Driver returns the driver for buckets.
 func Driver() hosted.Driver {

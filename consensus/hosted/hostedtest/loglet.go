@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/logtest"
 )
@@ -29,10 +30,10 @@ func RunLoglet(t *testing.T, driver hosted.Driver, target hosted.Target, members
 		for i := range members {
 			spec.Members = append(spec.Members, consensus.Member{ID: uint64(i + 1), Name: fmt.Sprint("node", i), NodeKey: env.NodeKey(i).Public().(ed25519.PublicKey)})
 		}
-		return logtest.Cluster{Spec: spec, Freeze: network.Freeze, Engine: func(member int) consensus.Engine {
-			engine, err := hosted.New(driver, consensus.EngineEnv{
+		return logtest.Cluster{Spec: spec, Freeze: network.Freeze, Engine: func(member int) engine.Engine {
+			engine, err := hosted.New(driver, engine.Env{
 				NodeKey: env.NodeKey(member), Now: env.Now, Transport: network,
-				Login: func(string) (consensus.Login, error) { return target.Login, nil },
+				Login: func(string) (engine.Login, error) { return target.Login, nil },
 			})
 			require.NoError(tb, err)
 			return engine

@@ -18,7 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 )
 
@@ -26,7 +26,7 @@ import (
 const paramAsync = "async_standbys"
 
 // Kind declares the engine "postgres".
-func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
+func Kind() engine.Kind { return hosted.Kind(Driver()) }
 
 // Driver returns the driver for PostgreSQL.
 func Driver() hosted.Driver {

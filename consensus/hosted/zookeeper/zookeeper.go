@@ -26,7 +26,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted"
 )
 
@@ -37,7 +37,7 @@ const (
 )
 
 // Kind declares the engine "zookeeper".
-func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
+func Kind() engine.Kind { return hosted.Kind(Driver()) }
 
 // Driver returns the driver for ZooKeeper.
 func Driver() hosted.Driver {
@@ -95,7 +95,7 @@ func (s *sequence) connect(socket net.Conn) (err error) {
 }
 
 // logIn also chooses the ACL of new nodes.
-func (s *sequence) logIn(root string, login consensus.Login) error {
+func (s *sequence) logIn(root string, login engine.Login) error {
 	if s.acl = zk.WorldACL(zk.PermAll); login.User != "" {
 		s.acl = zk.AuthACL(zk.PermAll)
 		if err := s.conn.AddAuth("digest", []byte(login.User+":"+login.Password)); err != nil {

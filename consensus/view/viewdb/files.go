@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 )
 
@@ -140,7 +141,7 @@ func (f *folder) sync(ids map[int64]bool) error {
 			return errors.Join(open.SyncData(), open.Close())
 		})
 	}
-	return errors.Join(syncs.Wait(), consensus.SyncDir(f.fs, f.dir))
+	return errors.Join(syncs.Wait(), disk.SyncDir(f.fs, f.dir))
 }
 
 // Pin keeps a file until DB.Unpin. The caller must see the file in a state that no update changes
@@ -230,7 +231,7 @@ func (f *folder) match() error {
 			return err
 		}
 	}
-	return errors.Join(consensus.SyncDir(f.fs, f.dir), consensus.SyncDir(f.fs, f.fs.PathDir(f.dir)))
+	return errors.Join(disk.SyncDir(f.fs, f.dir), disk.SyncDir(f.fs, f.fs.PathDir(f.dir)))
 }
 
 // settle keeps, renames or removes one file of the folder.
@@ -308,7 +309,7 @@ func (f *folder) stage(ctx context.Context, r io.Reader) (map[int64]Extent, erro
 			return nil, err
 		}
 		if header.ID == 0 && header.Size == 0 {
-			return staged, consensus.SyncDir(f.fs, f.dir)
+			return staged, disk.SyncDir(f.fs, f.dir)
 		}
 		if _, twice := staged[header.ID]; twice || header.ID <= 0 || header.Size <= 0 || header.Size > MaxFileBytes {
 			return nil, fmt.Errorf("%w: the snapshot has a file %d of %d bytes", consensus.ErrCorrupt, header.ID, header.Size)

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/view"
 )
 
@@ -51,7 +52,7 @@ func makeDir(files vfs.FS, dir string) error {
 	if err := errors.Join(makeDir(files, parent), files.MkdirAll(dir, 0o755)); err != nil {
 		return err
 	}
-	return consensus.SyncDir(files, parent)
+	return disk.SyncDir(files, parent)
 }
 
 // A prefix precedes the image and the journal in a checkpoint.
@@ -137,7 +138,7 @@ func (a *app[M]) replaceFile(b []byte) error {
 	if err := a.env.FS.Rename(fresh, a.path()); err != nil {
 		return err
 	}
-	return consensus.SyncDir(a.env.FS, a.env.Dir)
+	return disk.SyncDir(a.env.FS, a.env.Dir)
 }
 
 // Capture implements view.App.

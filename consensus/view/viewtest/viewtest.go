@@ -33,6 +33,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/view"
 	"ledgerd/test/testenv"
 )
@@ -497,7 +498,7 @@ func (l *Log) Put(group ...consensus.Record) consensus.LSN {
 		}
 		l.entries = append(l.entries, e)
 	}
-	consensus.LinkGroup(l.before(first), l.entries[first:])
+	store.LinkGroup(l.before(first), l.entries[first:])
 	close(l.grown)
 	l.grown = make(chan struct{})
 	return consensus.LSN(len(l.entries))
@@ -520,7 +521,7 @@ func (l *Log) regroup(rng *rand.Rand) {
 		for i := range l.entries[first:end] {
 			l.entries[first+i].UnixMilli = l.entries[first].UnixMilli
 		}
-		consensus.LinkGroup(l.before(first), l.entries[first:end])
+		store.LinkGroup(l.before(first), l.entries[first:end])
 	}
 }
 
