@@ -230,7 +230,7 @@ type Spec struct {
 	// segment's base (nil: none). The log does not interpret them. Records of other applications
 	// are void. A spec without Apps accepts all records.
 	Apps map[string][]byte
-	// Rules has the version of each application's rules (view.AppKind.Rules), by the names in Apps.
+	// Rules has the version of each application's rules (apps.Kind.Rules), by the names in Apps.
 	// Only a program with these versions may play the segment. An absent name has version 0.
 	Rules map[string]uint32
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/test/testenv"
@@ -31,7 +31,7 @@ func forwarderCode() []byte {
 // expected for each account.
 type accountHistory struct {
 	forwarder common.Address
-	log       *viewtest.Log
+	log       *apptest.Log
 	nonces    [accounts]uint64
 	records   int
 	rng       *rand.Rand
@@ -45,7 +45,7 @@ type accountHistory struct {
 func newAccountHistory(t testing.TB) *accountHistory {
 	return &accountHistory{
 		forwarder: crypto.CreateAddress(address(0), 0),
-		log:       viewtest.NewLog(networkID(t)),
+		log:       apptest.NewLog(networkID(t)),
 		rng:       rand.New(rand.NewPCG(11, 12)),
 		within:    map[common.Address][]ledger.TransactionPlace{},
 		sent:      map[common.Address][]ledger.TransactionPlace{},
@@ -71,7 +71,7 @@ func (h *accountHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 		entries, err := h.log.Follow(context.Background(), l.Applied()+1, h.records)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
+			_, err := l.Apply(context.Background(), apptest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}
@@ -236,7 +236,7 @@ func TestAccountIndexTravels(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
 	h.grow(t, l, 60)
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &snapshot)
+	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
 	l = open(t, t.TempDir(), ledger.Options{})
 	require.NoError(t, l.Restore(t.Context(), &snapshot))
@@ -251,7 +251,7 @@ func BenchmarkApply(b *testing.B) {
 	for _, perBlock := range []int{1, 200} {
 		b.Run(fmt.Sprintf("txs=%d", perBlock), func(b *testing.B) {
 			l := open(b, b.TempDir(), ledger.Options{})
-			log := viewtest.NewLog(networkID(b))
+			log := apptest.NewLog(networkID(b))
 			nonce := uint64(0)
 			for i := range b.N {
 				var raws [][]byte
@@ -266,7 +266,7 @@ func BenchmarkApply(b *testing.B) {
 			require.NoError(b, err)
 			b.ResetTimer()
 			for _, e := range entries {
-				if _, err := l.Apply(context.Background(), viewtest.Unbatched(e)); err != nil {
+				if _, err := l.Apply(context.Background(), apptest.Unbatched(e)); err != nil {
 					b.Fatal(err)
 				}
 			}

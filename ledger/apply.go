@@ -12,8 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/keyhint"
@@ -116,11 +116,11 @@ func (l *Ledger) decode(p *preparation, r consensus.Record) (raws [][]byte, err 
 	return p.command.Transactions(), nil
 }
 
-// Apply implements view.App. The commands are batches of transactions that were ordered together.
+// Apply implements apps.App. The commands are batches of transactions that were ordered together.
 // Apply executes them on the newest block, as one block or several (space), and hands the outcome
 // to the writer. It does not end with the context, because a block that is executed but not written
 // would be missing after a clean stop.
-func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	prepared := l.takePreparations(b.Entries)
 	l.exec.Lock()
 	defer l.exec.Unlock()
@@ -290,7 +290,7 @@ func (l *Ledger) commit(block *types.Block, number uint64, commitState func(para
 	return nil
 }
 
-// Advance implements view.App. A skipped entry may be a Seal, after which other parameters may
+// Advance implements apps.App. A skipped entry may be a Seal, after which other parameters may
 // apply.
 func (l *Ledger) Advance(_ context.Context, lsn consensus.LSN) error {
 	l.exec.Lock()

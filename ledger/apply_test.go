@@ -16,8 +16,8 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/txpool"
@@ -27,7 +27,7 @@ import (
 // applyBatch applies the next entry, with these transactions, and returns the receipts of the head.
 func applyBatch(t *testing.T, l *ledger.Ledger, raws ...[]byte) types.Receipts {
 	e := consensus.Entry{LSN: l.Applied() + 1, Epoch: 1, Record: consensus.Record{App: ledger.App, Payload: batch.Encode(raws)}}
-	_, err := l.Apply(t.Context(), viewtest.Unbatched(e))
+	_, err := l.Apply(t.Context(), apptest.Unbatched(e))
 	require.NoError(t, err)
 	require.NoError(t, l.Drain(t.Context()))
 	return l.ReceiptsByHash(l.CurrentHeader().Hash())

@@ -15,8 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 )
@@ -59,7 +59,7 @@ func transferToken(i int) *types.DynamicFeeTx {
 
 // catchUp plays b.N blocks.
 func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i int) *types.DynamicFeeTx) {
-	log := viewtest.NewLog(networkID(b))
+	log := apptest.NewLog(networkID(b))
 	for block := range b.N {
 		var raws [][]byte
 		for i := block * transactions; i < (block+1)*transactions; i++ {
@@ -78,11 +78,11 @@ func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i in
 }
 
 // timePlay times how a ledger plays a log of b.N blocks, and returns the processor time of all cores.
-func timePlay(b *testing.B, l *ledger.Ledger, log *viewtest.Log) time.Duration {
+func timePlay(b *testing.B, l *ledger.Ledger, log *apptest.Log) time.Duration {
 	var before, after syscall.Rusage
 	b.ResetTimer()
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
-	player, stop := viewtest.Play(b, log, ledger.App, l, true)
+	player, stop := apptest.Start(b, log, ledger.App, l, true)
 	require.NoError(b, player.WaitApplied(b.Context(), consensus.LSN(b.N)))
 	require.NoError(b, l.Drain(b.Context()))
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
@@ -112,7 +112,7 @@ func BenchmarkGrowth(b *testing.B) {
 			defer func() { require.NoError(b, l.Close()) }()
 			id, err := g.NetworkID()
 			require.NoError(b, err)
-			log, rng, sender, signer := viewtest.NewLog(id), rand.New(rand.NewPCG(1, 2)), key(0), types.LatestSignerForChainID(big.NewInt(1337))
+			log, rng, sender, signer := apptest.NewLog(id), rand.New(rand.NewPCG(1, 2)), key(0), types.LatestSignerForChainID(big.NewInt(1337))
 			for n := range b.N {
 				raws := make([][]byte, transfers)
 				for i := range raws {

@@ -15,8 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -66,8 +66,8 @@ func TestAcrossTheBorder(t *testing.T) {
 			id, err := g.NetworkID()
 			require.NoError(t, err)
 			user := crypto.ToECDSAUnsafe(common.FromHex("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"))
-			logOf := func(values ...int64) *viewtest.Log {
-				log := viewtest.NewLog(id)
+			logOf := func(values ...int64) *apptest.Log {
+				log := apptest.NewLog(id)
 				nonce := nonceAt(t, l, border.Block, crypto.PubkeyToAddress(user.PublicKey))
 				for i, value := range values {
 					raw, err := types.MustSignNewTx(user, l.Executor().Signer(), &types.DynamicFeeTx{
@@ -113,7 +113,7 @@ func TestAcrossTheBorder(t *testing.T) {
 }
 
 // readable is a log of the ledger's entries as a ledger.LogReader.
-type readable struct{ *viewtest.Log }
+type readable struct{ *apptest.Log }
 
 func (r readable) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
 	return r.FollowApp(ctx, ledger.App, lo, int(hi-lo))

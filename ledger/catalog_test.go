@@ -16,8 +16,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/test/testenv"
@@ -32,7 +32,7 @@ func tokenCode() []byte {
 
 // catalogHistory is a chain of creations and transfers of tokens, with what the catalog must show.
 type catalogHistory struct {
-	log       *viewtest.Log
+	log       *apptest.Log
 	rng       *rand.Rand
 	nonce     uint64
 	blocks    int
@@ -43,7 +43,7 @@ type catalogHistory struct {
 }
 
 func newCatalogHistory(t testing.TB) *catalogHistory {
-	return &catalogHistory{log: viewtest.NewLog(networkID(t)), rng: rand.New(rand.NewPCG(5, 6)), holders: make(map[common.Address][]common.Address)}
+	return &catalogHistory{log: apptest.NewLog(networkID(t)), rng: rand.New(rand.NewPCG(5, 6)), holders: make(map[common.Address][]common.Address)}
 }
 
 func (h *catalogHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
@@ -64,7 +64,7 @@ func (h *catalogHistory) play(t testing.TB, l *ledger.Ledger) {
 		entries, err := h.log.Follow(context.Background(), l.Applied()+1, h.blocks)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
+			_, err := l.Apply(context.Background(), apptest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
@@ -36,12 +36,12 @@ func cheatGenesis() *genesis.Genesis {
 type devChain struct {
 	*ledger.Ledger
 	t    testing.TB
-	log  *viewtest.Log
+	log  *apptest.Log
 	stop func()
 }
 
 // runDev runs the development chain in dir on a log, which has what is not applied yet.
-func runDev(t testing.TB, dir string, log *viewtest.Log, opts ledger.Options) *devChain {
+func runDev(t testing.TB, dir string, log *apptest.Log, opts ledger.Options) *devChain {
 	t.Helper()
 	opts.CacheBytes = 16 << 20
 	l, err := ledger.Open(dir, cheatGenesis(), opts)
@@ -65,10 +65,10 @@ func runDev(t testing.TB, dir string, log *viewtest.Log, opts ledger.Options) *d
 	return d
 }
 
-func newDevLog(t testing.TB) *viewtest.Log {
+func newDevLog(t testing.TB) *apptest.Log {
 	id, err := cheatGenesis().NetworkID()
 	require.NoError(t, err)
-	return viewtest.NewLog(id)
+	return apptest.NewLog(id)
 }
 
 func (d *devChain) do(c cheat.Command) ledger.CheatResult {

@@ -19,8 +19,8 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/cheat"
 	"ledgerd/vm"
 )
@@ -224,7 +224,7 @@ func (l *Ledger) Cheat(ctx context.Context, c *cheat.Command) (CheatResult, erro
 	}
 	player := l.player.Load()
 	if player == nil {
-		return CheatResult{}, view.ErrStopped
+		return CheatResult{}, apps.ErrStopped
 	}
 	out, err := player.Propose(ctx, c.Encode())
 	if err != nil {

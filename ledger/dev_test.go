@@ -70,7 +70,7 @@ func TestABillionBlocks(t *testing.T) {
 	var asking sync.WaitGroup
 	asking.Go(func() {
 		for d.CurrentHeader().Number.Uint64() < many && t.Context().Err() == nil {
-			digest, err := d.Fingerprint(lsn)
+			digest, err := d.StateHashAt(lsn)
 			assert.NoError(t, err)
 			assert.Equal(t, before, common.Hash(digest))
 		}

@@ -30,7 +30,7 @@
 //  3. The state is in the same batch (package statestore). After a crash, the store therefore ends
 //     with a whole block and its state, and the log has the rest.
 //  4. If the state does not have the root in the head's header, the ledger does not open
-//     (view.ErrDivergence).
+//     (apply.ErrDivergence).
 //  5. No block is synced on its own, because the log is the write-ahead log. The store is synced
 //     every few seconds; Durable() then advances and bounds how far the log may be trimmed.
 //  6. A read never mixes states, and never waits for the writer. go-ethereum records errors aside,

@@ -25,8 +25,8 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -159,7 +159,7 @@ func (f *fixture) applyTransactions(t *testing.T, name string) {
 			raws = append(raws, raw)
 		}
 		e := consensus.Entry{LSN: consensus.LSN(i + 1), Epoch: 1, UnixMilli: 1000 * block.Time(), Record: consensus.Record{App: ledger.App, Payload: batch.Encode(raws)}}
-		_, err = l.Apply(t.Context(), viewtest.Unbatched(e))
+		_, err = l.Apply(t.Context(), apptest.Unbatched(e))
 		require.NoError(t, err, name)
 	}
 	require.NoError(t, l.Drain(t.Context()), name)

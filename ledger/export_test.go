@@ -9,8 +9,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/keyhint"
 )
 
@@ -30,7 +30,7 @@ func (l *Ledger) CanonicalHash(number uint64) common.Hash { return l.canonicalHa
 func (l *Ledger) Sync(ctx context.Context) error {
 	player := l.player.Load()
 	if player == nil {
-		return view.ErrStopped
+		return apps.ErrStopped
 	}
 	if _, err := player.Sync(ctx); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/test/testenv"
 )
@@ -48,17 +48,17 @@ func TestFingerprint(t *testing.T) {
 
 	check := func(t *testing.T, l *ledger.Ledger) {
 		for lsn, w := range want {
-			got, err := l.Fingerprint(consensus.LSN(lsn))
+			got, err := l.StateHashAt(consensus.LSN(lsn))
 			require.NoError(t, err)
 			require.Equal(t, w, got, "lsn %d", lsn)
 		}
-		_, err := l.Fingerprint(l.Applied() + 1)
+		_, err := l.StateHashAt(l.Applied() + 1)
 		require.ErrorIs(t, err, consensus.ErrUnwritten)
 	}
 	t.Run("Running", func(t *testing.T) { check(t, l) })
 
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &snapshot)
+	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
 	t.Run("OpenedAgain", func(t *testing.T) {
 		l := open(t, dir, ledger.Options{})
@@ -67,7 +67,7 @@ func TestFingerprint(t *testing.T) {
 	})
 	t.Run("Restored", func(t *testing.T) {
 		l := open(t, filepath.Join(t.TempDir(), "restored"), ledger.Options{})
-		empty, err := l.Fingerprint(0)
+		empty, err := l.StateHashAt(0)
 		require.NoError(t, err)
 		require.Equal(t, want[0], empty)
 		require.NoError(t, l.Restore(context.Background(), &snapshot))
@@ -97,7 +97,7 @@ func TestFingerprintWhileRunning(t *testing.T) {
 			for {
 				applied := l.Applied()
 				lsn := applied - min(applied, consensus.LSN(i*30))
-				got, err := l.Fingerprint(lsn)
+				got, err := l.StateHashAt(lsn)
 				if before, ok := answers[i][lsn]; err == nil && ok && before != got {
 					err = fmt.Errorf("lsn %d had fingerprint %v, and now has %v", lsn, before, got)
 				}
@@ -134,7 +134,7 @@ func BenchmarkFingerprint(b *testing.B) {
 	for _, behind := range []consensus.LSN{0, 1, 100, 3999} {
 		b.Run(fmt.Sprintf("behind=%d", behind), func(b *testing.B) {
 			for b.Loop() {
-				if _, err := l.Fingerprint(records - behind); err != nil {
+				if _, err := l.StateHashAt(records - behind); err != nil {
 					b.Fatal(err)
 				}
 			}

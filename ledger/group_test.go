@@ -7,15 +7,15 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 )
 
 // groupLog is a log of groups, each of batches whose transactions have these gas limits.
 func groupLog(t *testing.T, groups [][]uint64) entries {
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	to, seq := address(0), uint64(0)
 	for _, gas := range groups {
 		var records []consensus.Record
@@ -49,7 +49,7 @@ func applyGroups(t *testing.T, l *ledger.Ledger, log entries) (results []*ledger
 		if group = append(group, e); e.More {
 			continue
 		}
-		out, err := l.Apply(t.Context(), viewtest.Unbatched(group...))
+		out, err := l.Apply(t.Context(), apptest.Unbatched(group...))
 		require.NoError(t, err)
 		for _, r := range out {
 			results = append(results, r.(*ledger.BatchResult))
@@ -117,7 +117,7 @@ func TestSkippedOfGroup(t *testing.T) {
 	tx := func(from int, nonce uint64) []byte {
 		return sign(from, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonce, Gas: 21_000, GasFeeCap: big.NewInt(1), GasTipCap: big.NewInt(1), To: &to})
 	}
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	payloads := [][]byte{batch.Encode([][]byte{tx(1, 0), tx(1, 7)}), []byte("no batch"), batch.Encode([][]byte{tx(1, 0)}), batch.Encode([][]byte{tx(2, 0), tx(1, 1), tx(2, 0)})}
 	var records []consensus.Record
 	for i, payload := range payloads {

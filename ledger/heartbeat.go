@@ -6,6 +6,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
@@ -39,7 +40,7 @@ func milliOf(h *types.Header) uint64 {
 
 // beat appends heartbeats at this node's turn, until ctx ends. It first applies the log, because
 // a lagging node does not know the age of the head.
-func (l *Ledger) beat(ctx context.Context, log Log) {
+func (l *Ledger) beat(ctx context.Context, log apps.LogReader) {
 	for pause, turn := time.Duration(0), false; wait.Sleep(ctx, pause) == nil; {
 		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {
 			continue
@@ -59,7 +60,7 @@ func (l *Ledger) beat(ctx context.Context, log Log) {
 }
 
 // reachTail waits until the entries that this node holds now are published.
-func (l *Ledger) reachTail(ctx context.Context, log Log) error {
+func (l *Ledger) reachTail(ctx context.Context, log apps.LogReader) error {
 	tail, err := log.Tail(ctx, consensus.Fast)
 	if err != nil {
 		return err

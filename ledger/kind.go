@@ -10,8 +10,9 @@ import (
 
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/txpool"
@@ -21,11 +22,11 @@ import (
 const format = 2
 
 // Kind declares the ledger to a program. Its settings are an *Options.
-func Kind() view.AppKind {
-	return view.AppKind{
+func Kind() apps.Kind {
+	return apps.Kind{
 		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
 		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
-		Parts: &view.PartKind{Make: makePart, Describe: describePart},
+		Parts: &apps.PartKind{Make: makePart, Describe: describePart},
 		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
 			o := &Options{Catalog: true, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
@@ -39,22 +40,22 @@ func Kind() view.AppKind {
 // app is a ledger as a node plays it.
 type app struct {
 	*Ledger
-	log       Log
+	log       apps.LogReader
 	ownsForks bool
 }
 
 var _ interface {
-	view.Worker
-	view.Finisher
-	view.PeerServer
-	view.Blockchain
-	view.RegistrySource
+	apps.Worker
+	apps.Finisher
+	apps.PeerServer
+	apply.Blockchain
+	apply.RegistrySource
 } = (*app)(nil)
 
 // Of returns the ledger of an application that Kind has opened.
-func Of(a view.App) *Ledger { return a.(*app).Ledger }
+func Of(a apps.App) *Ledger { return a.(*app).Ledger }
 
-func openApp(env view.AppEnv) (view.App, error) {
+func openApp(env apps.Env) (apps.App, error) {
 	g, err := genesis.Parse(env.Genesis)
 	if err != nil {
 		return nil, err
@@ -84,7 +85,7 @@ func openApp(env view.AppEnv) (view.App, error) {
 
 // heartbeatTurn implements Options.Turn. The members of the last segment take turns in the order of
 // its spec, one for each block. Observers and stopped nodes append no heartbeats.
-func heartbeatTurn(env view.AppEnv, block uint64) (others int, ok bool) {
+func heartbeatTurn(env apps.Env, block uint64) (others int, ok bool) {
 	if env.Offline {
 		return 0, false
 	}
@@ -97,14 +98,14 @@ func heartbeatTurn(env view.AppEnv, block uint64) (others int, ok bool) {
 	return (self + len(members) - int(block%uint64(len(members)))) % len(members), self >= 0
 }
 
-// Attach implements view.Worker. It checks that the ledger was made from log.
-func (a *app) Attach(ctx context.Context, log Log) error {
+// Attach implements apps.Worker. It checks that the ledger was made from log.
+func (a *app) Attach(ctx context.Context, log apps.LogReader) error {
 	if err := a.checkBorder(a.CurrentHeader()); err != nil {
 		return err
 	}
 	err := a.compare(ctx, log)
 	if back := (*rollbackTarget)(nil); errors.As(err, &back) {
-		return view.NewRollback(back, back.LSN, func() error { return a.prepareRollback(back) })
+		return apply.NewRollback(back, back.LSN, func() error { return a.prepareRollback(back) })
 	} else if err != nil {
 		return err
 	}
@@ -112,10 +113,12 @@ func (a *app) Attach(ctx context.Context, log Log) error {
 	return a.enterChain(ctx, log, a.Applied())
 }
 
-// Work implements view.Worker.
-func (a *app) Work(ctx context.Context, p *view.Player) error { return a.work(ctx, p, a.log) }
+// Work implements apps.Worker.
+func (a *app) Work(ctx context.Context, p apps.Log) error {
+	return a.work(ctx, p.(*apply.Applier), a.log)
+}
 
-// Close implements view.App.
+// Close implements apps.App.
 func (a *app) Close() error {
 	err := a.Ledger.Close()
 	if a.ownsForks {
@@ -124,17 +127,17 @@ func (a *app) Close() error {
 	return err
 }
 
-// Head implements view.Blockchain.
-func (a *app) Head() view.Head { return headOf(a.CurrentHeader()) }
+// Head implements apply.Blockchain.
+func (a *app) Head() apply.Head { return headOf(a.CurrentHeader()) }
 
-func headOf(h *types.Header) view.Head {
+func headOf(h *types.Header) apply.Head {
 	p, _ := PositionOf(h)
-	return view.Head{Block: h.Number.Uint64(), Hash: consensus.Digest(h.Hash()), LSN: p.LSN, UnixMilli: p.UnixMilli}
+	return apply.Head{Block: h.Number.Uint64(), Hash: consensus.Digest(h.Hash()), LSN: p.LSN, UnixMilli: p.UnixMilli}
 }
 
-// Replica implements view.Blockchain. It compares the stored accounts and slots with the head, whose
+// Replica implements apply.Blockchain. It compares the stored accounts and slots with the head, whose
 // hash covers them.
-func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
+func (a *app) Replica(ctx context.Context, dir string) (apps.App, error) {
 	if err := a.checkBorder(a.CurrentHeader()); err != nil {
 		return nil, err
 	}
@@ -148,9 +151,9 @@ func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
 	return &app{Ledger: l}, nil
 }
 
-// FirstDifference implements view.Blockchain. Each block contains the hash of its parent, so all
+// FirstDifference implements apply.Blockchain. Each block contains the hash of its parent, so all
 // later blocks differ too, and a binary search finds the first.
-func (a *app) FirstDifference(replica view.App) view.Head {
+func (a *app) FirstDifference(replica apps.App) apply.Head {
 	first := uint64(sort.Search(int(a.Head().Block), func(i int) bool {
 		stored, replayed := a.HeaderByNumber(uint64(i)), Of(replica).HeaderByNumber(uint64(i))
 		return (stored == nil) != (replayed == nil) || stored != nil && stored.Hash() != replayed.Hash()
@@ -158,10 +161,10 @@ func (a *app) FirstDifference(replica view.App) view.Head {
 	if h := a.HeaderByNumber(first); h != nil {
 		return headOf(h)
 	}
-	return view.Head{Block: first}
+	return apply.Head{Block: first}
 }
 
-// describeParams implements view.AppKind.DescribeParams.
+// describeParams implements apps.Kind.DescribeParams.
 func describeParams(raw []byte) (lines [][2]string) {
 	c, err := decodeParameterChange(raw)
 	if err != nil {
@@ -190,7 +193,7 @@ func describeParams(raw []byte) (lines [][2]string) {
 	return lines
 }
 
-// outcome implements view.AppKind.Outcome. The root of the receipts covers the status, the gas and the
+// outcome implements apps.Kind.Outcome. The root of the receipts covers the status, the gas and the
 // logs of each transaction in the block.
 func outcome(result any) string {
 	r, ok := result.(*batchResult)

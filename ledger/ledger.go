@@ -19,8 +19,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
@@ -78,7 +79,7 @@ func (o *Options) ensureDefaults() {
 // OffHeap returns the bytes of pebble's blocks and of trie nodes, which Go's collector does not see.
 func (o *Options) OffHeap() int64 { return int64(o.CacheBytes + o.CacheBytes/4) }
 
-// Ledger is the EVM ledger. Open returns an application for a view.Host; Run plays a log into it
+// Ledger is the EVM ledger. Open returns an application for a apply.Dispatcher; Run plays a log into it
 // and accepts transactions. The read methods may be called concurrently and see the published head.
 type Ledger struct {
 	dir      string
@@ -94,8 +95,8 @@ type Ledger struct {
 	metrics  *metrics
 	dev      *devChain // nil, except in a development chain
 
-	player atomic.Pointer[view.Player]  // set while Run runs
-	head   atomic.Pointer[types.Header] // the published head
+	player atomic.Pointer[apply.Applier] // set while Run runs
+	head   atomic.Pointer[types.Header]  // the published head
 	// The newest executed block: a copy of exec.head that can be read without exec.
 	newest  atomic.Pointer[types.Header]
 	applied atomic.Uint64              // LSN; written under exec, after newest
@@ -124,15 +125,15 @@ type Ledger struct {
 }
 
 var _ interface {
-	view.App
-	view.Historian
-	view.Paced
-	view.Prefetcher
+	apps.App
+	apps.HashHistory
+	apply.BatchInterval
+	apply.Prefetcher
 } = (*Ledger)(nil)
 
 // Open opens or creates the ledger in dir, at the newest stored block. Errors:
 // consensus.ErrWrongNetwork if dir holds another genesis, consensus.ErrLocked if another process
-// has it open, view.ErrDivergence if the state does not match the newest block.
+// has it open, apply.ErrDivergence if the state does not match the newest block.
 func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 	opts.ensureDefaults()
 	if err := opts.Pool.Validate(); err != nil {
@@ -186,15 +187,15 @@ func (l *Ledger) open() (err error) {
 
 // Run plays log into the ledger with a host of its own, and appends the pool's transactions to the
 // log. It returns when ctx ends or after a permanent failure of the log, the store or this replica
-// (a *view.StopError, possibly caused by view.ErrDivergence). It returns a *rollbackTarget if the log was
+// (a *apply.StopError, possibly caused by apply.ErrDivergence). It returns a *rollbackTarget if the log was
 // recovered without the newest blocks.
 func (l *Ledger) Run(ctx context.Context, log Log) error {
-	host, err := view.NewHost(log, view.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
+	host, err := apply.NewDispatcher(log, apply.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
 	defer l.player.Store(nil) // the next Run may be on another log
-	player, err := host.Add(App, &app{Ledger: l}, view.AppOptions{Unbatched: true})
+	player, err := host.Add(App, &app{Ledger: l}, apply.AppOptions{Unbatched: true})
 	if err != nil {
 		return err
 	}
@@ -208,7 +209,7 @@ func (l *Ledger) Run(ctx context.Context, log Log) error {
 }
 
 // work appends the pool's transactions to the log, and runs the other background tasks.
-func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
+func (l *Ledger) work(ctx context.Context, player *apply.Applier, log apps.LogReader) error {
 	l.player.Store(player)
 	batching := l.opts.Batcher
 	batching.Pace = func() (time.Duration, bool) {
@@ -241,11 +242,11 @@ func ignoreEnd(ctx context.Context, err error) error {
 }
 
 // Log is the part of the shared log that the ledger uses. *virtual.Log implements it.
-type Log = view.Log
+type Log = apply.SharedLog
 
 // enterChain applies the parameters in the log's chain of segments, from the entry after applied
 // on.
-func (l *Ledger) enterChain(ctx context.Context, log Log, applied consensus.LSN) error {
+func (l *Ledger) enterChain(ctx context.Context, log apps.LogReader, applied consensus.LSN) error {
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	l.exec.segments = log.Segments
@@ -348,8 +349,8 @@ func (l *Ledger) Close() error {
 	return errors.Join(err, l.store.close())
 }
 
-// Anchor implements view.App. A block's header holds the log digest at the block's entry.
-func (l *Ledger) Anchor() (consensus.LSN, consensus.Digest) {
+// LastEntry implements apps.App. A block's header holds the log digest at the block's entry.
+func (l *Ledger) LastEntry() (consensus.LSN, consensus.Digest) {
 	head := l.newest.Load()
 	position, ok := l.positionOf(head)
 	if !ok {
@@ -358,18 +359,18 @@ func (l *Ledger) Anchor() (consensus.LSN, consensus.Digest) {
 	return position.LSN, consensus.Digest(*head.ParentBeaconRoot)
 }
 
-// Digest implements view.App. The hash of the newest executed block covers the state and the whole
+// StateHash implements apps.App. The hash of the newest executed block covers the state and the whole
 // history.
-func (l *Ledger) Digest() (consensus.Digest, error) {
+func (l *Ledger) StateHash() (consensus.Digest, error) {
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	return consensus.Digest(l.exec.head.Hash()), nil
 }
 
-// Applied implements view.App.
+// Applied implements apps.App.
 func (l *Ledger) Applied() consensus.LSN { return consensus.LSN(l.applied.Load()) }
 
-// Durable implements view.App.
+// Durable implements apps.App.
 func (l *Ledger) Durable() consensus.LSN { return consensus.LSN(l.durable.Load()) }
 
 // ChainConfig returns the rules of the chain.

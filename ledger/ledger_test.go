@@ -22,9 +22,10 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -132,7 +133,7 @@ func open(t testing.TB, dir string, opts ledger.Options) *ledger.Ledger {
 // play applies the records [l.Applied(), n) of h.
 func play(t testing.TB, l *ledger.Ledger, h *history, n int) {
 	t.Helper()
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	for i := range n {
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: h.payload(i)})
 	}
@@ -146,7 +147,7 @@ func play(t testing.TB, l *ledger.Ledger, h *history, n int) {
 			l.Prefetch(entries[i : i+1])
 		}
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
+			_, err := l.Apply(context.Background(), apptest.Unbatched(e))
 			require.NoError(t, err)
 		}
 		from += consensus.LSN(len(entries))
@@ -176,7 +177,7 @@ type replica struct {
 	open *ledger.Ledger
 }
 
-func (r *replica) Open(t testing.TB) view.App {
+func (r *replica) Open(t testing.TB) apps.App {
 	r.open = open(t, r.dir, ledger.Options{})
 	return r.open
 }
@@ -216,22 +217,22 @@ func copyDir(t testing.TB, from string) string {
 func TestLedgerIsAView(t *testing.T) {
 	testenv.NotShort(t)
 	h := new(history)
-	viewtest.Run(t, viewtest.Harness{
+	apptest.Run(t, apptest.Harness{
 		App:       ledger.App,
 		Unbatched: true,
-		New:       func(t testing.TB) viewtest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
+		New:       func(t testing.TB) apptest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
 		Payload:   h.payload,
 		Parts:     ledger.Kind().Parts,
 		Part: func(i int) []byte { // each of another sender, who pays no fee
 			return sign(accounts+i, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Gas: 100_000, Data: common.FromHex([]string{"00", "00", "5f5ffd"}[i%3])})
 		},
-		Hostile: func(d viewtest.Dice) []byte { return hostileBatch(t, d) },
+		Hostile: func(d apptest.Dice) []byte { return hostileBatch(t, d) },
 	})
 }
 
 // hostileBatch is the grammar of a lying batcher: the gas limits need not fit into a block, and the
 // transactions loop, grow the memory, or fill the state and the logs.
-func hostileBatch(t *testing.T, d viewtest.Dice) []byte {
+func hostileBatch(t *testing.T, d apptest.Dice) []byte {
 	var raws [][]byte
 	l, nonces := d.App.(*ledger.Ledger), make([]uint64, accounts)
 	require.NoError(t, l.Drain(t.Context()))
@@ -241,10 +242,10 @@ func hostileBatch(t *testing.T, d viewtest.Dice) []byte {
 		}
 		return nil
 	}))
-	for n, size := d.Size(viewtest.Pick(d, 3, 3, 3, testenv.Size(50, 50, batch.MaxTransactions))), 0; n > 0 && size < batch.MaxBytes-60_000; n-- {
-		from, loop := d.IntN(accounts), viewtest.Pick(d, "", "5a5a55", "59595952", "595fa0", "5f5f5ff050", "595f2050")
-		code := append(common.FromHex("5b"+loop+"5f56"), d.Text(viewtest.Pick(d, 0, 0, 50_000))...) // JUMPDEST … PUSH0 JUMP
-		gas := viewtest.Pick(d, 100_000, 100_000, uint64(d.Size(testenv.Size(1<<18, 1<<18, 1<<24))), uint64(d.Number()))
+	for n, size := d.Size(apptest.Pick(d, 3, 3, 3, testenv.Size(50, 50, batch.MaxTransactions))), 0; n > 0 && size < batch.MaxBytes-60_000; n-- {
+		from, loop := d.IntN(accounts), apptest.Pick(d, "", "5a5a55", "59595952", "595fa0", "5f5f5ff050", "595f2050")
+		code := append(common.FromHex("5b"+loop+"5f56"), d.Text(apptest.Pick(d, 0, 0, 50_000))...) // JUMPDEST … PUSH0 JUMP
+		gas := apptest.Pick(d, 100_000, 100_000, uint64(d.Size(testenv.Size(1<<18, 1<<18, 1<<24))), uint64(d.Number()))
 		raw := sign(from, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonces[from], Gas: gas, GasFeeCap: big.NewInt(1e10), Data: code})
 		raws, size = append(raws, raw), size+len(raw)
 		nonces[from]++
@@ -435,7 +436,7 @@ func TestDivergenceStops(t *testing.T) {
 	require.NoError(t, kv.Close())
 
 	_, err = ledger.Open(crashed, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
-	require.ErrorIs(t, err, view.ErrDivergence)
+	require.ErrorIs(t, err, apply.ErrDivergence)
 	require.ErrorContains(t, err, "stateRoot")
 }
 
@@ -459,7 +460,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 // TestHeader checks what a header takes from the log.
 func TestHeader(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	h := new(history)
 	for i := range 3 {
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: h.payload(i)})
@@ -468,7 +469,7 @@ func TestHeader(t *testing.T) {
 	require.NoError(t, err)
 	parent := l.HeaderByNumber(0)
 	for _, e := range entries {
-		out, err := l.Apply(context.Background(), viewtest.Unbatched(e))
+		out, err := l.Apply(context.Background(), apptest.Unbatched(e))
 		require.NoError(t, err)
 		header := out[0].(*ledger.BatchResult).Header
 		position, ok := ledger.PositionOf(header)
@@ -546,20 +547,20 @@ func TestRunRefusesAnotherLog(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
 	play(t, l, h, 20)
-	require.ErrorIs(t, l.Run(context.Background(), viewtest.NewLog(networkID(t))), view.ErrLogBehind)
+	require.ErrorIs(t, l.Run(context.Background(), apptest.NewLog(networkID(t))), apply.ErrLogBehind)
 
-	other := viewtest.NewLog(consensus.NetworkID{0xbad & 0xff})
+	other := apptest.NewLog(consensus.NetworkID{0xbad & 0xff})
 	for i := range 30 {
 		other.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: h.payload(i)})
 	}
-	require.ErrorIs(t, l.Run(context.Background(), other), view.ErrDivergence)
+	require.ErrorIs(t, l.Run(context.Background(), other), apply.ErrDivergence)
 	require.NoError(t, l.Close())
 }
 
 // TestRun sends transactions through pool, batcher, log and player.
 func TestRun(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx, log) }()
@@ -597,7 +598,7 @@ func TestSnapshotOfAnotherNetworkIsRefused(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
 	play(t, l, new(history), 10)
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &snapshot)
+	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
 
 	g := testGenesis()
@@ -616,7 +617,7 @@ func TestSnapshotTwice(t *testing.T) {
 	snapshot := func() {
 		t.Helper()
 		last.Reset()
-		viewtest.WriteSnapshot(t, l, &last)
+		apptest.WriteSnapshot(t, l, &last)
 	}
 	snapshot() // of the genesis
 	play(t, l, h, 10)
@@ -644,14 +645,14 @@ func TestRunEndedAtOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	for range 20 {
-		require.NoError(t, l.Run(ctx, viewtest.NewLog(networkID(t))))
+		require.NoError(t, l.Run(ctx, apptest.NewLog(networkID(t))))
 	}
 }
 
 // TestIntervalUnderLoad: only blocks with several transactions make the ledger ask for an interval.
 func TestIntervalUnderLoad(t *testing.T) {
-	log, l := viewtest.NewLog(networkID(t)), open(t, t.TempDir(), ledger.Options{})
-	player, stop := viewtest.Play(t, log, ledger.App, l, true)
+	log, l := apptest.NewLog(networkID(t)), open(t, t.TempDir(), ledger.Options{})
+	player, stop := apptest.Start(t, log, ledger.App, l, true)
 	for i, senders := range [][]int{{0}, {1, 2}} {
 		var raws [][]byte
 		for _, from := range senders {

@@ -41,5 +41,5 @@ func (p *pace) observe(transactions int, latency time.Duration) {
 	p.interval.Store(int64(interval))
 }
 
-// Interval implements view.Paced. It counts from the last group, so a quiet network has no delay.
+// Interval implements apply.BatchInterval. It counts from the last group, so a quiet network has no delay.
 func (l *Ledger) Interval() time.Duration { return time.Duration(l.pace.interval.Load()) }

@@ -15,7 +15,6 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/genesis"
 	"ledgerd/vm"
 )
@@ -102,7 +101,7 @@ func decodeParameterChange(raw []byte) (ParameterChange, error) {
 }
 
 func parseParameters(raw []byte) (c ParameterChange, err error) {
-	params, err := view.DecodeParams(raw)
+	params, err := consensus.DecodeParams(raw)
 	if err != nil {
 		return c, err
 	}

@@ -18,12 +18,11 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
@@ -52,7 +51,7 @@ func TestDecodeParameterChange(t *testing.T) {
 		require.NoError(t, err, good.raw)
 		require.Equal(t, good.want, got, good.raw)
 		require.NoError(t, ledger.ValidateParams([]byte(good.raw)))
-		again, err := ledger.DecodeParameterChange(view.EncodeParams(got.Params()))
+		again, err := ledger.DecodeParameterChange(consensus.EncodeParams(got.Params()))
 		require.NoError(t, err, good.raw)
 		require.Equal(t, got, again)
 	}
@@ -103,7 +102,7 @@ func FuzzDecodeParameterChange(f *testing.F) {
 			require.Zero(t, change)
 			return
 		}
-		again, err := ledger.DecodeParameterChange(view.EncodeParams(change.Params()))
+		again, err := ledger.DecodeParameterChange(consensus.EncodeParams(change.Params()))
 		require.NoError(t, err)
 		require.Equal(t, change, again)
 	})
@@ -257,7 +256,7 @@ func TestParametersBySegment(t *testing.T) {
 	})
 	t.Run("Snapshot", func(t *testing.T) {
 		var snapshot bytes.Buffer
-		viewtest.WriteSnapshot(t, watching, &snapshot)
+		apptest.WriteSnapshot(t, watching, &snapshot)
 		l := s.open(filepath.Join(t.TempDir(), "restored"), ledger.Options{})
 		require.NoError(t, l.Restore(context.Background(), &snapshot))
 		require.Equal(t, hashes, headers(l))
@@ -392,10 +391,10 @@ func TestEntryOfUnknownSegment(t *testing.T) {
 	entries, err := s.log.Read(context.Background(), 1, 4)
 	require.NoError(t, err)
 	l := s.open(t.TempDir(), ledger.Options{})
-	_, err = l.Apply(context.Background(), viewtest.Unbatched(entries[0]))
+	_, err = l.Apply(context.Background(), apptest.Unbatched(entries[0]))
 	require.NoError(t, err)
 	require.NoError(t, l.Advance(t.Context(), entries[1].LSN))
-	_, err = l.Apply(context.Background(), viewtest.Unbatched(entries[2]))
+	_, err = l.Apply(context.Background(), apptest.Unbatched(entries[2]))
 	require.ErrorContains(t, err, "no segment after epoch 1 is known")
 	require.NoError(t, l.Drain(context.Background()))
 	require.Equal(t, uint64(1), l.CurrentHeader().Number.Uint64())

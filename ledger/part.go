@@ -15,9 +15,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
 	"ledgerd/vm"
@@ -32,11 +33,11 @@ import (
 //
 // The included parts of an entry make one block.
 
-// makePart implements view.PartKind.Make. The request is the transaction in hexadecimal.
-func makePart(ctx context.Context, a view.App, _ *view.Player, request []byte) ([]byte, error) {
+// makePart implements apps.PartKind.Make. The request is the transaction in hexadecimal.
+func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]byte, error) {
 	l := Of(a)
 	var raw hexutil.Bytes
-	if err := cmp.Or(access.ClientOf(ctx).CheckMethod("eth_sendRawTransaction"), view.DecodeRequest(request, &raw)); err != nil {
+	if err := cmp.Or(access.ClientOf(ctx).CheckMethod("eth_sendRawTransaction"), apps.DecodeRequest(request, &raw)); err != nil {
 		return nil, err
 	}
 	tx, err := vm.DecodeTransaction(raw)
@@ -44,7 +45,7 @@ func makePart(ctx context.Context, a view.App, _ *view.Player, request []byte) (
 		err = l.checkPart(tx)
 	}
 	if err != nil {
-		return nil, view.Classify(consensus.ErrInvalid, err)
+		return nil, apps.Classify(consensus.ErrInvalid, err)
 	}
 	if l.genesis.Ledger.StrictTimestamps && l.dev == nil { // otherwise timestamps would run ahead of the clock
 		err = wait.Sleep(ctx, time.Until(time.Unix(int64(l.CurrentHeader().Time), 0)))
@@ -68,15 +69,15 @@ func transactionsIn(r consensus.Record) ([][]byte, error) {
 	if !consensus.IsAtomic(r.App) {
 		return batch.Decode(r.Payload, batch.Limits{})
 	}
-	parts, err := view.PartsOf(r)
+	parts, err := apply.PartsOf(r)
 	return parts[App], err
 }
 
 // applyParts is Apply for an atomic entry. The caller holds exec.
-func (l *Ledger) applyParts(ctx context.Context, b view.Batch, p *preparation) ([]any, error) {
+func (l *Ledger) applyParts(ctx context.Context, b apps.Batch, p *preparation) ([]any, error) {
 	v := &voter{commands: b.Commands, prepared: p, gas: l.newSpace(l.exec.parameters.GasLimit).limit}
 	if l.dev != nil && l.dev.forked.Load() != nil { // it repeats an execution until the upstream has answered
-		v.refusal = view.Classify(consensus.ErrInvalid, errors.New("a fork of another chain takes no part in atomic commits"))
+		v.refusal = apps.Classify(consensus.ErrInvalid, errors.New("a fork of another chain takes no part in atomic commits"))
 	}
 	if p.voter = v; len(b.Commands) == 0 || v.refusal != nil {
 		p = new(preparation)
@@ -104,7 +105,7 @@ func (l *Ledger) applyParts(ctx context.Context, b view.Batch, p *preparation) (
 
 // A voter is the vm.Referee of an atomic entry.
 type voter struct {
-	commands []view.Command
+	commands []apps.Command
 	prepared *preparation
 	gas      uint64 // of a block
 	refusal  error  // of all parts, or nil
@@ -119,14 +120,14 @@ var errAborted = errors.New("another part of the atomic commit was refused")
 // refuseUpTo votes on the commands that are not executed.
 func (v *voter) refuseUpTo(end int) error {
 	for ; v.next < end; v.next++ {
-		if err := v.commands[v.next].Ballot.Cast(cmp.Or(v.refusal, errNoTransaction)); err != nil {
+		if err := v.commands[v.next].Vote.Cast(cmp.Or(v.refusal, errNoTransaction)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-var errNoTransaction = view.Classify(consensus.ErrInvalid, errors.New("the part is no transaction"))
+var errNoTransaction = apps.Classify(consensus.ErrInvalid, errors.New("the part is no transaction"))
 
 // Admit implements vm.Referee.
 func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
@@ -137,10 +138,10 @@ func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
 	// A log without authors has one node.
 	if nodes, _ := vm.Binding(tx); len(nodes) > 0 && c.Author != "" {
 		if sender := cmp.Or(c.Origin, c.Author); !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
-			return view.Classify(access.ErrDenied, fmt.Errorf("the access list binds the transaction to other nodes than %s", sender)), nil
+			return apps.Classify(access.ErrDenied, fmt.Errorf("the access list binds the transaction to other nodes than %s", sender)), nil
 		}
 	}
-	if agree, err := c.Ballot.Others(); !agree {
+	if agree, err := c.Vote.AwaitOthers(); !agree {
 		return errAborted, err
 	}
 	return nil, nil
@@ -157,9 +158,9 @@ func (v *voter) Done(i int, included bool, failure error) error {
 	case errors.Is(failure, errAborted):
 		failure = nil // so the votes name only the cause
 	case errors.Is(failure, core.ErrGasLimitReached) && tx.Gas() <= v.gas:
-		failure = view.Classify(view.ErrPostponed, failure)
+		failure = apps.Classify(apps.ErrPostponed, failure)
 	}
-	err := v.commands[v.next].Ballot.Cast(failure)
+	err := v.commands[v.next].Vote.Cast(failure)
 	if v.next++; err == nil && i == len(v.prepared.txs)-1 { // all votes precede the block
 		err = v.refuseUpTo(len(v.commands))
 	}
@@ -184,10 +185,10 @@ type partResult struct {
 	Caution         string         `json:"warning,omitempty"`
 }
 
-// Warning is as in view.Committed.
+// Warning is as in apply.Committed.
 func (r partResult) Warning() string { return r.Caution }
 
-// AwaitPublished implements view.Published.
+// AwaitPublished implements apply.Published.
 func (r partResult) AwaitPublished(ctx context.Context) { r.published.await(ctx) }
 
 // A revert is the refusal by a transaction that has a receipt.
@@ -198,7 +199,7 @@ type revert struct {
 
 func (r revert) Unwrap() error { return r.error }
 
-// AwaitPublished implements view.Published.
+// AwaitPublished implements apply.Published.
 func (r revert) AwaitPublished(ctx context.Context) { r.published.await(ctx) }
 
 // A bindingGuard is the vm.Referee of batches. It skips bound transactions if it returns true.

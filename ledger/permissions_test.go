@@ -12,8 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/permissions"
 	"ledgerd/ledger"
@@ -23,7 +23,7 @@ import (
 
 // heldLog completes appends only when the test allows it, in the order of the calls.
 type heldLog struct {
-	*viewtest.Log
+	*apptest.Log
 	arrived chan struct{}
 	release chan struct{}
 }
@@ -56,7 +56,7 @@ func TestRevokedWhilePooled(t *testing.T) {
 	require.NoError(t, err)
 	l, err := ledger.Open(filepath.Join(t.TempDir(), "ledger"), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
-	log := &heldLog{Log: viewtest.NewLog(id), arrived: make(chan struct{}), release: make(chan struct{})}
+	log := &heldLog{Log: apptest.NewLog(id), arrived: make(chan struct{}), release: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	ended := make(chan error, 1)

@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/txpool"
 )
@@ -16,7 +16,7 @@ import (
 // This file connects the pool with the node: its journal, the other nodes, the start and the stop.
 
 // placePool gives the pool the journal and the network of a node that serves the ledger.
-func placePool(opts *txpool.Options, env view.AppEnv) {
+func placePool(opts *txpool.Options, env apps.Env) {
 	opts.FS, opts.Dir, opts.Fatal = env.FS, env.LocalDir, env.Fatal
 	if env.LocalDir != "" && env.NodeKey != nil {
 		opts.Network = poolNetwork{env}
@@ -24,7 +24,7 @@ func placePool(opts *txpool.Options, env view.AppEnv) {
 }
 
 // poolNetwork implements txpool.Network.
-type poolNetwork struct{ env view.AppEnv }
+type poolNetwork struct{ env apps.Env }
 
 func (n poolNetwork) spec() consensus.Spec {
 	segments := n.env.Segments()
@@ -54,12 +54,12 @@ func (n poolNetwork) Dial(ctx context.Context, key ed25519.PublicKey) (net.Conn,
 	return n.env.Dial(ctx, m)
 }
 
-// ServePeer implements view.PeerServer.
+// ServePeer implements apps.PeerServer.
 func (a *app) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicKey) {
 	a.pool.ServePeer(ctx, conn, from)
 }
 
-// Finish implements view.Finisher.
+// Finish implements apps.Finisher.
 func (a *app) Finish(ctx context.Context) {
 	if player := a.player.Load(); player != nil {
 		a.pool.HandOver(ctx, player.Quorum() == nil)
@@ -69,7 +69,7 @@ func (a *app) Finish(ctx context.Context) {
 // runBatcher appends the pool's transactions until ctx ends. Transactions from the journal may have
 // been ordered, replaced or dropped since, so the node first catches up with the log and the other
 // pools.
-func (l *Ledger) runBatcher(ctx context.Context, player *view.Player, opts txpool.BatcherOptions) error {
+func (l *Ledger) runBatcher(ctx context.Context, player apps.Log, opts txpool.BatcherOptions) error {
 	if l.pool.Restored() {
 		for pause := 20 * time.Millisecond; ; wait.Backoff(ctx, nil, &pause, time.Second) {
 			if _, err := player.Sync(ctx); err == nil || ctx.Err() != nil {

@@ -34,7 +34,7 @@ type readAhead struct {
 	open    *stretch // not started; nil: none
 }
 
-// Prefetch implements view.Prefetcher. While earlier blocks are executed, it decodes batches and finds
+// Prefetch implements apply.Prefetcher. While earlier blocks are executed, it decodes batches and finds
 // the senders of their transactions on all cores.
 func (l *Ledger) Prefetch(entries []consensus.Entry) {
 	a := &l.ahead

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/keyhint"
@@ -93,7 +93,7 @@ func TestHintsChangeNoBlock(t *testing.T) {
 			}
 			same.Prefetch(group)
 			for e := range slices.Chunk(group, 1) {
-				_, err := same.Apply(t.Context(), viewtest.Unbatched(e...))
+				_, err := same.Apply(t.Context(), apptest.Unbatched(e...))
 				require.NoError(t, err)
 			}
 			require.NoError(t, same.Drain(t.Context()))

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // firstBlock returns the number of the first block with transactions that the store may have.
@@ -48,7 +48,7 @@ func (l *Ledger) recover() error {
 	if number, root := l.store.state.Head(); number != after {
 		return fmt.Errorf("ledger: %w: the state is that of block %d, the head is block %d", consensus.ErrCorrupt, number, head.Number)
 	} else if root != wanted {
-		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", view.ErrDivergence, number, wanted, root)
+		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", apply.ErrDivergence, number, wanted, root)
 	}
 	l.setNewest(head)
 	if err := l.openCatalog(head.Number.Uint64()); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/contracts"
 )
@@ -27,9 +27,9 @@ func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	}
 }
 
-// RegistryBlock implements view.AppEnv.Registry for an LSN to that the ledger has applied.
+// RegistryBlock implements apps.Env.Registry for an LSN to that the ledger has applied.
 // Transactions that failed have no logs, so they change nothing here.
-func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
+func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error) {
 	if l.lsnOf(l.newest.Load()) < from {
 		return b, false, nil
 	}
@@ -72,10 +72,10 @@ func (l *Ledger) numberAt(lsn consensus.LSN) (uint64, error) {
 }
 
 // registryChanges decodes logs at the address of the Registry contract.
-func registryChanges(logs []*types.Log) (changes []view.RegistryChange) {
+func registryChanges(logs []*types.Log) (changes []apps.RegistryChange) {
 	for _, log := range logs {
 		if owner, key, value, ok := contracts.ParseRegistryLog(log); ok {
-			changes = append(changes, view.RegistryChange{Owner: owner, Key: key, Value: value})
+			changes = append(changes, apps.RegistryChange{Owner: owner, Key: key, Value: value})
 		}
 	}
 	return changes

@@ -7,8 +7,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/registry"
 	"ledgerd/ledger"
@@ -19,7 +19,7 @@ import (
 // Transactions that failed count as none.
 func TestRegistryBlock(t *testing.T) {
 	const records = 40
-	h, want := new(history), make(map[consensus.LSN][]view.RegistryChange)
+	h, want := new(history), make(map[consensus.LSN][]apps.RegistryChange)
 	for i := range records {
 		gas := uint64(200_000)
 		if i%3 == 0 {
@@ -35,7 +35,7 @@ func TestRegistryBlock(t *testing.T) {
 			raws = append(raws, sign(from, &types.LegacyTx{Nonce: uint64(i), To: to, Data: data, Gas: gas, GasPrice: big.NewInt(1)}))
 			if i%5 != 0 && i%3 != 0 {
 				lsn := consensus.LSN(i + 1)
-				want[lsn] = append(want[lsn], view.RegistryChange{Owner: address(from), Key: []byte("key"), Value: value})
+				want[lsn] = append(want[lsn], apps.RegistryChange{Owner: address(from), Key: []byte("key"), Value: value})
 			}
 		}
 		h.payloads = append(h.payloads, batch.Encode(raws))

@@ -14,8 +14,9 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/statestore"
 )
 
@@ -58,9 +59,9 @@ func (r *rollbackTarget) Error() string {
 }
 
 // compare checks that the log still holds everything applied. It returns a rollbackTarget if the log was
-// recovered and some blocks are not from it. A difference without a recovery is view.ErrLogBehind
-// or view.ErrDivergence.
-func (l *Ledger) compare(ctx context.Context, log Log) error {
+// recovered and some blocks are not from it. A difference without a recovery is apply.ErrLogBehind
+// or apply.ErrDivergence.
+func (l *Ledger) compare(ctx context.Context, log apps.LogReader) error {
 	head, applied := l.CurrentHeader(), l.Applied()
 	tail, err := log.Tail(ctx, consensus.Fast)
 	if err == nil && tail <= applied && !l.cutOff(head, log.Segments()) {
@@ -80,7 +81,7 @@ func (l *Ledger) compare(ctx context.Context, log Log) error {
 	}
 	if same && l.dev != nil && tail <= applied {
 		return fmt.Errorf("ledger: %w: applied up to lsn %d, the log ends before lsn %d. Commands cannot be repeated: move %s away, and the node rebuilds the ledger from the log",
-			view.ErrLogBehind, applied, tail, l.dir)
+			apply.ErrLogBehind, applied, tail, l.dir)
 	}
 	if same {
 		l.repeatFrom(max(l.lsnOf(head), log.Trimmed()), tail, log.Segments())
@@ -98,18 +99,18 @@ func (l *Ledger) compare(ctx context.Context, log Log) error {
 
 // unexplained returns the error for a head that is not from the log although the log was never
 // recovered.
-func (l *Ledger) unexplained(ctx context.Context, log Log, tail consensus.LSN, head *types.Header) error {
+func (l *Ledger) unexplained(ctx context.Context, log apps.LogReader, tail consensus.LSN, head *types.Header) error {
 	position, _ := l.positionOf(head)
 	if position.LSN >= tail {
 		return fmt.Errorf("ledger: %w: block %d is from lsn %d, the log ends before lsn %d. Restore the log. If its end is lost for good, move %s away, "+
-			"and the node rebuilds the ledger from the log", view.ErrLogBehind, head.Number, position.LSN, tail, l.dir)
+			"and the node rebuilds the ledger from the log", apply.ErrLogBehind, head.Number, position.LSN, tail, l.dir)
 	}
 	digest, err := log.DigestAt(ctx, position.LSN)
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
 	return fmt.Errorf("ledger: %w: at lsn %d the log has digest %v, block %d was made from %x",
-		view.ErrDivergence, position.LSN, digest, head.Number, *head.ParentBeaconRoot)
+		apply.ErrDivergence, position.LSN, digest, head.Number, *head.ParentBeaconRoot)
 }
 
 // recoveredAfter reports whether a recovery may have changed the log's entries after an LSN.
@@ -128,7 +129,7 @@ func (l *Ledger) cutOff(h *types.Header, chain []consensus.Segment) bool {
 
 // isFrom reports whether a block was made from the log, which ends before tail. A block from a
 // trimmed entry counts as the log's.
-func (l *Ledger) isFrom(ctx context.Context, log Log, tail consensus.LSN, h *types.Header) (bool, error) {
+func (l *Ledger) isFrom(ctx context.Context, log apps.LogReader, tail consensus.LSN, h *types.Header) (bool, error) {
 	position, ok := l.positionOf(h)
 	if !ok || position.LSN <= log.Trimmed() {
 		return true, nil
@@ -145,7 +146,7 @@ func (l *Ledger) isFrom(ctx context.Context, log Log, tail consensus.LSN, h *typ
 
 // newestFrom returns the newest block that was made from the log. All blocks before it are from the
 // log too, since a digest covers the past.
-func (l *Ledger) newestFrom(ctx context.Context, log Log, tail consensus.LSN) (*types.Header, error) {
+func (l *Ledger) newestFrom(ctx context.Context, log apps.LogReader, tail consensus.LSN) (*types.Header, error) {
 	var failed error
 	border := l.border()
 	other := sort.Search(int(l.CurrentHeader().Number.Uint64()-border), func(i int) bool {

@@ -9,15 +9,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/test/testenv"
 )
 
 // recoveredLog is a log whose first segment was recovered.
 type recoveredLog struct {
-	*viewtest.Log
+	*apptest.Log
 	base consensus.LSN // of the segment that the recovery began; 0: no recovery
 }
 
@@ -30,8 +30,8 @@ func (l recoveredLog) Segments() []consensus.Segment {
 }
 
 // logWith returns a log of batches.
-func logWith(t *testing.T, payloads [][]byte) *viewtest.Log {
-	log := viewtest.NewLog(networkID(t))
+func logWith(t *testing.T, payloads [][]byte) *apptest.Log {
+	log := apptest.NewLog(networkID(t))
 	for i, payload := range payloads {
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: payload})
 	}
@@ -75,7 +75,7 @@ func runTo(t *testing.T, l *ledger.Ledger, log ledger.Log) error {
 func stored(t *testing.T, l *ledger.Ledger) []byte {
 	t.Helper()
 	var all bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &all)
+	apptest.WriteSnapshot(t, l, &all)
 	return all.Bytes()
 }
 

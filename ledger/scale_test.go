@@ -11,8 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/test/testenv"
@@ -69,8 +69,8 @@ func TestLongChain(t *testing.T) {
 
 // extend applies n records of one logging transaction each; topic gives the second topic of the
 // i-th.
-func extend(t testing.TB, l *ledger.Ledger, n int, topic func(i int) uint64) *viewtest.Log {
-	log := viewtest.NewLog(networkID(t))
+func extend(t testing.TB, l *ledger.Ledger, n int, topic func(i int) uint64) *apptest.Log {
+	log := apptest.NewLog(networkID(t))
 	for i := range n {
 		raw := sign(i%accounts, &types.DynamicFeeTx{
 			ChainID: big.NewInt(1337), Nonce: uint64(i / accounts), Gas: 100_000, GasFeeCap: new(big.Int), GasTipCap: new(big.Int),
@@ -84,7 +84,7 @@ func extend(t testing.TB, l *ledger.Ledger, n int, topic func(i int) uint64) *vi
 }
 
 // replay applies the entries of log that l has not applied.
-func replay(t testing.TB, l *ledger.Ledger, log *viewtest.Log) {
+func replay(t testing.TB, l *ledger.Ledger, log *apptest.Log) {
 	for {
 		tail, err := log.Tail(context.Background(), consensus.Fast)
 		require.NoError(t, err)
@@ -94,7 +94,7 @@ func replay(t testing.TB, l *ledger.Ledger, log *viewtest.Log) {
 		entries, err := log.Follow(context.Background(), l.Applied()+1, 256)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err = l.Apply(context.Background(), viewtest.Unbatched(e))
+			_, err = l.Apply(context.Background(), apptest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view/viewtest"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/ledger"
 )
 
@@ -36,7 +36,7 @@ func TestStoredSenders(t *testing.T) {
 	l := open(t, dir, ledger.Options{})
 	play(t, l, new(history), 10)
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &snapshot)
+	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
 	known, all := cached(open(t, dir, ledger.Options{}))
 	require.Positive(t, all)

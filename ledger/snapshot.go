@@ -15,8 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/ethdb"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/statestore"
 )
 
@@ -44,7 +44,7 @@ const (
 // ErrBadSnapshot means that a snapshot is damaged or from another network.
 var ErrBadSnapshot = fmt.Errorf("%w: bad snapshot", consensus.ErrCorrupt)
 
-// capture is the state of a ledger at one moment. It implements view.Snapshot.
+// capture is the state of a ledger at one moment. It implements apps.Snapshot.
 type capture struct {
 	iters   [2]ethdb.Iterator // over the store at that moment, before and after the old states
 	network consensus.NetworkID
@@ -52,14 +52,14 @@ type capture struct {
 	applied consensus.LSN
 }
 
-// Release implements view.Snapshot.
+// Release implements apps.Snapshot.
 func (c *capture) Release() {
 	for _, iter := range c.iters {
 		iter.Release()
 	}
 }
 
-// Write implements view.Snapshot.
+// Write implements apps.Snapshot.
 func (c *capture) Write(ctx context.Context, w io.Writer) error {
 	sum := sha256.New()
 	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<20)
@@ -91,9 +91,9 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-// Capture implements view.App. It waits until the executed blocks are written, and opens an
+// Capture implements apps.App. It waits until the executed blocks are written, and opens an
 // iterator over the store at that moment.
-func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
+func (l *Ledger) Capture(ctx context.Context) (apps.Snapshot, error) {
 	if l.dev != nil {
 		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its folder")
 	}
@@ -116,7 +116,7 @@ func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
 	return &capture{iters, id, l.exec.head.Hash(), l.Applied()}, nil
 }
 
-// Restore implements view.App. The ledger must be at its genesis. Restore writes the snapshot
+// Restore implements apps.App. The ledger must be at its genesis. Restore writes the snapshot
 // beside the empty ledger and verifies it: the checksum, the network, the hash of the head block,
 // that block's state root, which is computed from the accounts, slots and codes, and all earlier blocks
 // with their receipts. Only then the snapshot replaces the ledger. The indexes are not verified.

@@ -11,7 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view/viewtest"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/ledger"
 )
 
@@ -38,7 +38,7 @@ func TestForgedSnapshot(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
 	play(t, l, new(history), 10)
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &snapshot)
+	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
 
 	code := append([]byte("c"), crypto.Keccak256(emitterCode)...)

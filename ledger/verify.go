@@ -11,8 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/trie"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
@@ -24,7 +24,7 @@ import (
 type BadBlockError struct {
 	Number uint64
 	Hash   common.Hash // the chain's hash for this number; zero if the chain has none
-	// consensus.ErrCorrupt: the stored data is inconsistent; view.ErrDivergence: execution gives another
+	// consensus.ErrCorrupt: the stored data is inconsistent; apply.ErrDivergence: execution gives another
 	// result.
 	Err error
 }
@@ -105,7 +105,7 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		hash := rawdb.ReadCanonicalHash(l.store.db, n)
 		header, err := check.block(ctx, &v, n, hash)
 		switch {
-		case errors.Is(err, consensus.ErrCorrupt) || errors.Is(err, view.ErrDivergence):
+		case errors.Is(err, consensus.ErrCorrupt) || errors.Is(err, apply.ErrDivergence):
 			return v, &BadBlockError{n, hash, err}
 		case err != nil:
 			return v, fmt.Errorf("verify block %d: %w", n, err)
@@ -397,7 +397,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	case ctx.Err() != nil:
 		return false, false, ctx.Err()
 	}
-	return false, false, fmt.Errorf("%w: %w", view.ErrDivergence, err)
+	return false, false, fmt.Errorf("%w: %w", apply.ErrDivergence, err)
 }
 
 // receipts executes a block on a state without its trie, and checks the receipts.

@@ -14,9 +14,9 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/statestore"
 	"ledgerd/test/testenv"
@@ -36,7 +36,7 @@ func (e entries) Read(_ context.Context, lo, hi consensus.LSN) ([]consensus.Entr
 }
 
 func logOf(t *testing.T, h *history, n int) entries {
-	log := viewtest.NewLog(networkID(t))
+	log := apptest.NewLog(networkID(t))
 	for i := range n {
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: h.payload(i)})
 	}
@@ -167,7 +167,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			rawdb.WriteBody(db, header.Hash(), 40, block.Body())
 			rawdb.WriteReceipts(db, header.Hash(), 40, receipts)
 			rawdb.WriteCanonicalHash(db, header.Hash(), 40)
-		}, "stateRoot", view.ErrDivergence},
+		}, "stateRoot", apply.ErrDivergence},
 		{"entry", func(_ ethdb.Database, log *entries) {
 			at, _ := ledger.PositionOf(block.Header())
 			log.list[at.LSN-1].Record.Payload = []byte("something else")

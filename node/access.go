@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/clients"
 	"ledgerd/node/home"
@@ -26,7 +26,7 @@ type doorkeeper struct {
 		sync.Mutex
 		// player's table counts once it has applied the log up to tail. An older table may have
 		// clients that were revoked while this node was down.
-		player *view.Player
+		player *apply.Applier
 		tail   consensus.LSN
 
 		given   version         // to the guard
@@ -69,7 +69,7 @@ func (n *Node) Guard() *access.Guard { return n.door.guard }
 func (d *doorkeeper) follow(ctx context.Context) error {
 	tick := time.NewTicker(100 * time.Millisecond) // for a new segment, and a stopped application
 	defer tick.Stop()
-	var followed *view.Player
+	var followed *apply.Applier
 	for {
 		changed, _ := d.refresh()
 		if _, player := d.node.App(access.App); player != nil && player != followed {
@@ -86,7 +86,7 @@ func (d *doorkeeper) follow(ctx context.Context) error {
 }
 
 // begin decides from when a new player's table counts. Without a quorum, this node's log must do.
-func (d *doorkeeper) begin(ctx context.Context, player *view.Player) {
+func (d *doorkeeper) begin(ctx context.Context, player *apply.Applier) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
 	tail, err := d.node.log.Tail(ctx, consensus.Consistent)
@@ -109,10 +109,10 @@ func (d *doorkeeper) refresh() (changed <-chan struct{}, known bool) {
 	app, player := d.node.App(access.App)
 	now := version{segment: last.Identity}
 	if known = player != nil && player == d.mu.player && player.Err() == nil && player.Checked() && player.Applied()+1 >= d.mu.tail; known {
-		now.table, _ = app.Digest() // viewmem has no error
+		now.table, _ = app.StateHash() // viewmem has no error
 	}
 	if now != d.mu.given {
-		s := access.State{Enforced: enforced, Params: view.Params(chain, access.App, last.Epoch), Node: d.name(last.Spec)}
+		s := access.State{Enforced: enforced, Params: consensus.Params(chain, access.App, last.Epoch), Node: d.name(last.Spec)}
 		for _, m := range last.Spec.Members {
 			s.Members = append(s.Members, m.Name)
 		}

@@ -10,19 +10,20 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 )
 
 // This file chooses the folder of an application's state. Its name says which log the state comes
 // from, so a state of another one is never continued. The folder has the file VERSION, with the
-// application's view.AppKind.Format, and the application's own files below "state".
+// application's apps.Kind.Format, and the application's own files below "state".
 
 // appDir returns the directory of an application's state.
 func (n *Node) appDir(chain []consensus.Segment, name string) string {
-	return filepath.Join(n.at.apps, view.StateName(chain, name))
+	return filepath.Join(n.at.apps, apply.StateName(chain, name))
 }
 
 // firstDir returns the directory of an application of the genesis, before any skip.
@@ -30,8 +31,8 @@ func (n *Node) firstDir(name string) string { return filepath.Join(n.at.apps, na
 
 // stateBase returns the base of the segment that gave an application's state its name.
 func stateBase(chain []consensus.Segment, name string) consensus.LSN {
-	state := view.StateName(chain, name)
-	for len(chain) > 1 && view.StateName(chain[:len(chain)-1], name) == state {
+	state := apply.StateName(chain, name)
+	for len(chain) > 1 && apply.StateName(chain[:len(chain)-1], name) == state {
 		chain = chain[:len(chain)-1]
 	}
 	return chain[len(chain)-1].Base
@@ -71,12 +72,12 @@ func (n *Node) adopt(chain []consensus.Segment, name string) error {
 		if err != nil {
 			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
-		anchor, _ := app.Anchor()
+		anchor, _ := app.LastEntry()
 		applied := max(app.Applied(), anchor) // the state may hold a part of the next batch
 		if err := app.Close(); err != nil {
 			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
-		if applied >= slices.Min(view.Skipped(chain, name)[len(view.Skipped(before, name)):]) {
+		if applied >= slices.Min(apply.Skipped(chain, name)[len(apply.Skipped(before, name)):]) {
 			return errRebuild
 		}
 		return errors.Join(n.at.fs.Rename(old, dir), disk.SyncDir(n.at.fs, n.at.apps))
@@ -91,7 +92,7 @@ func versionText(format uint32) string {
 
 // checkFormat returns a consensus.ErrVersion if dir has a state of another format. exists is false
 // if dir has no state.
-func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err error) {
+func (n *Node) checkFormat(kind apps.Kind, dir string) (exists bool, err error) {
 	if _, err := n.at.fs.Stat(filepath.Join(dir, "state")); err != nil {
 		return false, nil
 	}
@@ -118,7 +119,7 @@ func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err erro
 //
 // Only the node's user may enter dir. An application may run a program as another user in a folder
 // below dir, as postgres does. That program must not climb from there to the other applications.
-func (n *Node) prepareDir(kind view.AppKind, dir string) error {
+func (n *Node) prepareDir(kind apps.Kind, dir string) error {
 	if exists, err := n.checkFormat(kind, dir); exists {
 		if err == nil {
 			n.warnExposed(home.ProtectFolder(dir))
@@ -138,8 +139,8 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 		disk.SyncDir(n.at.fs, dir), disk.SyncDir(n.at.fs, parent), disk.SyncDir(n.at.fs, filepath.Dir(parent)))
 }
 
-// localDir makes the view.AppEnv.LocalDir of an application that the node serves.
-func (n *Node) localDir(kind view.AppKind) (string, error) {
+// localDir makes the apps.Env.LocalDir of an application that the node serves.
+func (n *Node) localDir(kind apps.Kind) (string, error) {
 	if n.opts.Home == "" || n.stopped || !kind.Local {
 		return "", nil
 	}
@@ -182,7 +183,7 @@ func (n *Node) supports(chain []consensus.Segment) error {
 // tooNew returns advice if this program has dropped rules that a spec has, and otherwise "".
 func (n *Node) tooNew(s consensus.Spec) string {
 	for _, kind := range n.catalog.Apps {
-		if s.Plays(kind.Name) && s.Rules[kind.Name] < kind.Range().Oldest {
+		if s.Plays(kind.Name) && s.Rules[kind.Name] < apply.RulesOf(kind).Oldest {
 			return ` (if the network has been upgraded since, start from a later snapshot: node.join = "snapshot")`
 		}
 	}

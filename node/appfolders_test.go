@@ -12,16 +12,17 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kv"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // skipping is a log whose administrators have skipped a record of the key-value store.
 type skipping struct {
-	*viewtest.Log
+	*apptest.Log
 	lsn consensus.LSN
 }
 
@@ -30,7 +31,7 @@ func (s skipping) Segments() []consensus.Segment {
 	first.Spec.Apps = map[string][]byte{kv.App: nil}
 	next := first
 	next.Epoch, next.Base = 2, 100
-	next.Spec.Apps = map[string][]byte{kv.App: view.EncodeParams(map[string]string{view.SkipParam: fmt.Sprint(uint64(s.lsn))})}
+	next.Spec.Apps = map[string][]byte{kv.App: consensus.EncodeParams(map[string]string{apps.SkipParam: fmt.Sprint(uint64(s.lsn))})}
 	return []consensus.Segment{first, next}
 }
 
@@ -47,7 +48,7 @@ func kvRecord(t *testing.T, seq uint64, requests ...*etcdserverpb.InternalRaftRe
 
 // interruptKV leaves in dir the key-value store of a node that crashed after it had added a role.
 // The log's next command must put a key below /evm/, for which the store asks for the segments.
-func interruptKV(t *testing.T, log *viewtest.Log, dir string) {
+func interruptKV(t *testing.T, log *apptest.Log, dir string) {
 	live := t.TempDir()
 	var s *kv.Store
 	s, err := kv.Open(live, kv.Options{CommitInterval: time.Hour, Segments: func() []consensus.Segment {
@@ -62,12 +63,12 @@ func interruptKV(t *testing.T, log *viewtest.Log, dir string) {
 }
 
 // playKV plays a log to its end, closes the application and returns its digest.
-func playKV(t *testing.T, log view.Log, app view.App) consensus.Digest {
-	p, stop := viewtest.Play(t, log, kv.App, app, false)
+func playKV(t *testing.T, log apply.SharedLog, app apps.App) consensus.Digest {
+	p, stop := apptest.Start(t, log, kv.App, app, false)
 	_, err := p.Sync(t.Context())
 	require.NoError(t, err)
 	stop()
-	digest, err := app.Digest()
+	digest, err := app.StateHash()
 	require.NoError(t, err)
 	require.NoError(t, app.Close())
 	return digest
@@ -81,7 +82,7 @@ func TestSkipInStoredBatch(t *testing.T) {
 	put := func(key string) *etcdserverpb.InternalRaftRequest {
 		return &etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte(key)}}
 	}
-	log := viewtest.NewLog(consensus.NetworkID{1})
+	log := apptest.NewLog(consensus.NetworkID{1})
 	log.Put(kvRecord(t, 1, put("a")))
 	log.Put(kvRecord(t, 2, role, put("/evm/b")), kvRecord(t, 3, put("c")))
 
@@ -117,7 +118,7 @@ func TestSkipInStoredBatch(t *testing.T) {
 func TestStoredBatchOfOtherLog(t *testing.T) {
 	role := &etcdserverpb.InternalRaftRequest{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}}
 	put := &etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte("/evm/b")}}
-	log, recovered := viewtest.NewLog(consensus.NetworkID{1}), viewtest.NewLog(consensus.NetworkID{1})
+	log, recovered := apptest.NewLog(consensus.NetworkID{1}), apptest.NewLog(consensus.NetworkID{1})
 	log.Put(kvRecord(t, 1, role, put))
 	recovered.Put(kvRecord(t, 2, put))
 	dir := filepath.Join(t.TempDir(), "kv")
@@ -125,7 +126,7 @@ func TestStoredBatchOfOtherLog(t *testing.T) {
 
 	s, err := kv.Open(dir, kv.Options{})
 	require.NoError(t, err)
-	p, stop := viewtest.Play(t, recovered, kv.App, s, false)
+	p, stop := apptest.Start(t, recovered, kv.App, s, false)
 	require.ErrorIs(t, p.WaitApplied(t.Context(), 1), consensus.ErrDiverged)
 	stop()
 	require.NoError(t, s.Close())

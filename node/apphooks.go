@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -28,7 +28,7 @@ func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)
 		}
-		if err := view.CheckWriters(next.Spec, kind.Name, view.Params(chain, kind.Name, next.Epoch)); err != nil {
+		if err := apps.CheckWriters(next.Spec, kind.Name, consensus.Params(chain, kind.Name, next.Epoch)); err != nil {
 			return err
 		}
 		if kind.Fit == nil || !next.Spec.Plays(kind.Name) {
@@ -47,7 +47,7 @@ func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 	return nil
 }
 
-// dialer returns the view.AppEnv.Dial of an application.
+// dialer returns the apps.Env.Dial of an application.
 func (n *Node) dialer(app string) func(context.Context, consensus.Member) (net.Conn, error) {
 	return func(ctx context.Context, to consensus.Member) (net.Conn, error) {
 		if n.peers == nil {
@@ -57,7 +57,7 @@ func (n *Node) dialer(app string) func(context.Context, consensus.Member) (net.C
 	}
 }
 
-// mayAppend implements view.AppEnv.MayAppend.
+// mayAppend implements apps.Env.MayAppend.
 func (n *Node) mayAppend(key ed25519.PublicKey) bool {
 	return n.peers != nil && n.peers.directory.Rights(key).MayAppend()
 }
@@ -73,7 +73,7 @@ func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.Public
 		return
 	}
 	app, player := n.App(name)
-	if server, ok := app.(view.PeerServer); ok {
+	if server, ok := app.(apps.PeerServer); ok {
 		ctx, cancel := wait.Until(ctx, player.Done())
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -81,14 +81,14 @@ func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.Public
 	}
 }
 
-// finishApps calls each view.Finisher. They get half of node.stop_timeout.
+// finishApps calls each apps.Finisher. They get half of node.stop_timeout.
 func (n *Node) finishApps(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.opts.Config.Node.StopTimeout/2)
 	defer cancel()
 	var finishing sync.WaitGroup
-	for _, p := range n.host.Players() {
+	for _, p := range n.host.Appliers() {
 		app, _ := n.App(p.Name())
-		if f, ok := app.(view.Finisher); ok && p.Problem() == nil {
+		if f, ok := app.(apps.Finisher); ok && p.Problem() == nil {
 			finishing.Go(func() { f.Finish(ctx) })
 		}
 	}

@@ -16,9 +16,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
@@ -59,13 +60,13 @@ type failure struct {
 }
 
 type running struct {
-	kind    view.AppKind
-	app     view.App
-	player  *view.Player
+	kind    apps.Kind
+	app     apps.App
+	player  *apply.Applier
 	from    consensus.LSN // the first LSN of the application
 	epochs  int           // of the chain with which it was opened
 	dir     string
-	handler func() http.Handler // of a view.Server; made at the first call
+	handler func() http.Handler // of a apps.Server; made at the first call
 	marker  *marker             // nil: none
 
 	// earlier has the folders of former states. They are deleted when the application has applied
@@ -84,14 +85,14 @@ func (r running) applied() consensus.LSN {
 
 // App returns a running application and its player, or nil. Unless the application is essential,
 // the node may close it at any time after the player has stopped.
-func (n *Node) App(name string) (view.App, *view.Player) {
+func (n *Node) App(name string) (apps.App, *apply.Applier) {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
 	return n.apps.running[name].app, n.apps.running[name].player
 }
 
 // Players returns the players of the open applications, by ascending name.
-func (n *Node) Players() []*view.Player { return n.host.Players() }
+func (n *Node) Players() []*apply.Applier { return n.host.Appliers() }
 
 // followChain starts and ends applications when the last segment of the log changes, until ctx
 // ends. It ends the node if this program cannot play the network's newest segment.
@@ -230,7 +231,7 @@ func (n *Node) start(chain []consensus.Segment, name string) {
 		return
 	}
 	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, epochs: r.epochs, seen: r.caughtUp + 1, foreign: unplayed != nil}
-	if errors.Is(err, errWithout) || errors.Is(err, errRebuild) || errors.Is(err, view.ErrStopped) {
+	if errors.Is(err, errWithout) || errors.Is(err, errRebuild) || errors.Is(err, apps.ErrStopped) {
 		f.err = fmt.Errorf("application %s does not run: %w", name, err)
 	}
 	if n.setApp(name, nil, &f); unplayed == nil && (r.kind.Essential || errors.Is(err, consensus.ErrVersion)) {
@@ -256,7 +257,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	if err != nil {
 		return err
 	}
-	opts := kind.Options()
+	opts := apply.OptionsOf(kind)
 	opts.Chain = chain
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
@@ -270,8 +271,8 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	if err != nil {
 		return errors.Join(err, r.marker.close())
 	}
-	server, serves := r.app.(view.Server)
-	if _, listens := r.app.(view.Listener); serves != (kind.Path != "") || listens != (kind.Port != nil) {
+	server, serves := r.app.(apps.Server)
+	if _, listens := r.app.(apps.Listener); serves != (kind.Path != "") || listens != (kind.Port != nil) {
 		err = errors.New("set AppKind.Path exactly for a view.Server, and AppKind.Port exactly for a view.Listener")
 	} else if r.app.Applied() < r.from-1 {
 		err = r.app.Advance(context.Background(), r.from-1)
@@ -289,15 +290,15 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 }
 
 // openApp opens the state of an application in a prepared folder. local is its
-// view.AppEnv.LocalDir. damaged gets the damage that a non-essential application finds later.
-func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.Registerer, damaged func(error)) (_ view.App, err error) {
+// apps.Env.LocalDir. damaged gets the damage that a non-essential application finds later.
+func (n *Node) openApp(kind apps.Kind, dir, local string, metrics prometheus.Registerer, damaged func(error)) (_ apps.App, err error) {
 	defer contain(kind, &err)
 	env := n.appEnv(kind, dir, metrics, damaged)
 	env.LocalDir = local
 	return kind.Open(env)
 }
 
-func (n *Node) appEnv(kind view.AppKind, dir string, metrics prometheus.Registerer, damaged func(error)) view.AppEnv {
+func (n *Node) appEnv(kind apps.Kind, dir string, metrics prometheus.Registerer, damaged func(error)) apps.Env {
 	fatal := func(err error) {
 		if errors.Is(err, consensus.ErrCorrupt) && !kind.Essential {
 			damaged(err)
@@ -305,10 +306,10 @@ func (n *Node) appEnv(kind view.AppKind, dir string, metrics prometheus.Register
 			n.opts.Fatal(err)
 		}
 	}
-	env := view.AppEnv{
+	env := apps.Env{
 		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
 		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Copy: n.isCopy, Name: n.opts.Config.Node.Name,
-		Params:    func(epoch consensus.Epoch) map[string]string { return view.Params(n.segments(), kind.Name, epoch) },
+		Params:    func(epoch consensus.Epoch) map[string]string { return consensus.Params(n.segments(), kind.Name, epoch) },
 		Registry:  n.registryBlock,
 		Status:    func() consensus.Status { return n.log.Status() },
 		Segments:  n.segments,
@@ -333,7 +334,7 @@ func (n *Node) segments() []consensus.Segment {
 }
 
 // openAside opens a state that the node does not serve, with metrics of its own.
-func (n *Node) openAside(name, dir string) (view.App, error) {
+func (n *Node) openAside(name, dir string) (apps.App, error) {
 	kind, err := n.catalog.App(name)
 	if err == nil {
 		err = n.prepareDir(kind, dir)
@@ -356,9 +357,9 @@ func essential[T any](n *Node) (app T, r running, ok bool) {
 	return app, r, false
 }
 
-// registryBlock implements view.AppEnv.Registry. A network without a chain has no such blocks.
-func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
-	source, r, ok := essential[view.RegistrySource](n)
+// registryBlock implements apps.Env.Registry. A network without a chain has no such blocks.
+func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error) {
+	source, r, ok := essential[apply.RegistrySource](n)
 	switch {
 	case !ok:
 		return b, false, nil
@@ -384,7 +385,7 @@ func (n *Node) retire(r running) {
 	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), r.epochs, n.log.Status().Tail, true, false}
 	if f.err == nil { // the host has not begun to play
 		n.host.Remove(name)
-		f.err = view.ErrStopped
+		f.err = apps.ErrStopped
 	}
 	n.setApp(name, nil, &f)
 	closed := make(chan error, 1)
@@ -401,7 +402,7 @@ func (n *Node) retire(r running) {
 
 // close closes an application that the host no longer plays, unless its Apply may still run.
 func (r running) close() (err error) {
-	if errors.Is(r.player.Err(), view.ErrHangs) {
+	if errors.Is(r.player.Err(), apply.ErrHangs) {
 		return nil
 	}
 	defer contain(r.kind, &err)
@@ -423,7 +424,7 @@ func (n *Node) closeApps() error {
 
 // contain is deferred. It turns a panic of an application into a consensus.ErrCorrupt, because stores
 // panic on damaged files. The panic of an essential application goes on, to guard.
-func contain(kind view.AppKind, err *error) {
+func contain(kind apps.Kind, err *error) {
 	if kind.Essential {
 		return
 	}
@@ -433,7 +434,7 @@ func contain(kind view.AppKind, err *error) {
 }
 
 // watchEssential returns the error with which an essential application stops, or nil when ctx ends.
-// After a view.Rollback, it prepares the application's return, and the caller opens the node again.
+// After a apply.Rollback, it prepares the application's return, and the caller opens the node again.
 func (n *Node) watchEssential(ctx context.Context, r running) error {
 	select {
 	case <-r.player.Done():
@@ -442,7 +443,7 @@ func (n *Node) watchEssential(ctx context.Context, r running) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	back, ok := errors.AsType[*view.Rollback](r.player.Err())
+	back, ok := errors.AsType[*apply.Rollback](r.player.Err())
 	if !ok {
 		return r.player.Err()
 	}

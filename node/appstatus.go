@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
 )
@@ -88,7 +88,7 @@ func (n *Node) appStates() (all []logapi.AppStatus) {
 	open, failed := n.appsNow()
 	for name, r := range open {
 		s := logapi.AppStatus{Name: name, Applied: r.player.Applied(), Err: r.player.Problem()}
-		if supervisor, ok := r.app.(view.Supervisor); ok && s.Err == nil {
+		if supervisor, ok := r.app.(apply.Supervisor); ok && s.Err == nil {
 			s.Err = supervisor.Trouble()
 		}
 		all = append(all, s)
@@ -152,9 +152,9 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 
 // watchHangs logs each entry at which an application hangs or waits, until ctx ends.
 func (n *Node) watchHangs(ctx context.Context) error {
-	told := make(map[*view.Player]consensus.LSN)
+	told := make(map[*apply.Applier]consensus.LSN)
 	for range wait.Ticks(ctx, time.Second) {
-		for _, p := range n.host.Players() {
+		for _, p := range n.host.Appliers() {
 			if err, at := p.Problem(), p.Applied()+1; p.Err() == nil && err != nil && told[p] != at {
 				told[p] = at
 				if w := n.waitOf(p); w != nil {
@@ -186,7 +186,7 @@ func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
 		return all, fmt.Errorf("%w: %w", errUnchecked, consensus.ErrUnwritten)
 	}
 	for _, r := range n.essentials() {
-		digest, err := r.player.Fingerprint(lsn)
+		digest, err := r.player.StateHashAt(lsn)
 		if err != nil {
 			return consensus.Digest{}, err
 		}
@@ -199,7 +199,7 @@ func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
 // anchor returns the LSN of the last entry that has changed the result of fingerprint.
 func (n *Node) anchor() (last consensus.LSN) {
 	for _, r := range n.essentials() {
-		lsn, _ := r.app.Anchor()
+		lsn, _ := r.app.LastEntry()
 		last = max(last, lsn)
 	}
 	return last

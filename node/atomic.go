@@ -11,10 +11,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apply/votes"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
 )
@@ -25,7 +26,7 @@ import (
 // Without its votes, the node follows the decisions in the log.
 func (n *Node) openVotes() (err error) {
 	dir := filepath.Join(n.at.apps, "votes")
-	open := func() (*pebble.DB, error) { return view.OpenPebble(dir, view.PebbleOptions(n.at.fs, n.failVotes)) }
+	open := func() (*pebble.DB, error) { return disk.OpenPebble(dir, disk.PebbleOptions(n.at.fs, n.failVotes)) }
 	n.votes, err = votes.Open(open, n.exists(dir), n.opts.Fatal)
 	if errors.Is(err, consensus.ErrCorrupt) {
 		n.opts.Logger.Warn("the votes on atomic entries are damaged; the node follows the decisions in the log", "err", err)
@@ -54,7 +55,7 @@ func (n *Node) failVotes(err error) {
 // epochs of chain.
 func (n *Node) owesVotes(chain []consensus.Segment, name string, epochs int) bool {
 	for i := epochs; i < len(chain); i++ {
-		if view.Replaces(chain, i, name) {
+		if apply.Replaces(chain, i, name) {
 			return n.host.Undecided(name, chain[i].Base)
 		}
 	}
@@ -63,17 +64,17 @@ func (n *Node) owesVotes(chain []consensus.Segment, name string, epochs int) boo
 
 // lingers reports whether a replaced state has to go on, because it owes votes and can cast them.
 func (n *Node) lingers(chain []consensus.Segment, r running) bool {
-	return n.owesVotes(chain, r.kind.Name, r.epochs) && !errors.Is(r.player.Problem(), view.ErrHangs)
+	return n.owesVotes(chain, r.kind.Name, r.epochs) && !errors.Is(r.player.Problem(), apply.ErrHangs)
 }
 
 // untried reports whether a state has not got to its entries, because it is left out or cannot be opened.
-func (f failure) untried() bool { return !f.closed && !errors.Is(f.err, view.ErrStopped) }
+func (f failure) untried() bool { return !f.closed && !errors.Is(f.err, apps.ErrStopped) }
 
-// keptState implements view.Options.Kept.
+// keptState implements apply.Options.Kept.
 func (n *Node) keptState(name string) consensus.Epoch {
 	chain := n.log.Segments()
 	for i := len(chain); i > 0; i-- {
-		last := i == len(chain) && chain[i-1].Spec.Plays(name) || i < len(chain) && view.Replaces(chain, i, name)
+		last := i == len(chain) && chain[i-1].Spec.Plays(name) || i < len(chain) && apply.Replaces(chain, i, name)
 		if last && n.exists(n.appDir(chain[:i], name)) {
 			return consensus.Epoch(i)
 		}
@@ -152,7 +153,7 @@ func (n *Node) endWaits(ctx context.Context) error {
 }
 
 // waitOf returns the missing partners of a waiting application, with advice; nil: there is no wait.
-func (n *Node) waitOf(p *view.Player) *logapi.Wait {
+func (n *Node) waitOf(p *apply.Applier) *logapi.Wait {
 	w, waits := p.Waits()
 	if !waits {
 		return nil
@@ -176,8 +177,8 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	if r, runs := open[name]; runs {
 		problem = r.player.Problem()
 	}
-	stop, stopped := errors.AsType[*view.StopError](problem)
-	replaced := view.ReplacedAt(n.log.Segments(), name, lsn) != 0
+	stop, stopped := errors.AsType[*apply.StopError](problem)
+	replaced := apply.ReplacedAt(n.log.Segments(), name, lsn) != 0
 	switch {
 	case errors.Is(problem, errWithout):
 		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
@@ -185,12 +186,12 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
-	case problem == nil, errors.Is(problem, view.ErrWaits):
+	case problem == nil, errors.Is(problem, apply.ErrWaits):
 		return ""
 	case stopped:
-		return fmt.Sprintf("if %s has stopped on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, view.SkipParam, stop.LSN)
-	case errors.Is(problem, view.ErrHangs):
-		return fmt.Sprintf("if %s hangs on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, view.SkipParam, open[name].player.Hangs())
+		return fmt.Sprintf("if %s has stopped on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, stop.LSN)
+	case errors.Is(problem, apply.ErrHangs):
+		return fmt.Sprintf("if %s hangs on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, open[name].player.Hangs())
 	}
 	return fmt.Sprintf("if %s runs on no node and cannot be mended, `ledgerd log reconfigure --apps -%[1]s` removes it with its data", name)
 }

@@ -19,11 +19,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/memstate"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewmem"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -70,13 +71,13 @@ func (p *payer) raw(tx *types.Transaction) []byte {
 }
 
 // pay commits tx if the counter has a value.
-func (p *payer) pay(tx *types.Transaction, value int) (view.Committed, error) {
+func (p *payer) pay(tx *types.Transaction, value int) (apply.Committed, error) {
 	parts, err := p.host.MakeParts(p.Context(), map[string]json.RawMessage{
 		ledger.App: fmt.Appendf(nil, `"%#x"`, p.raw(tx)), counter.App: fmt.Appendf(nil, `{"name":"paid","if":%d}`, value),
 		kv.App: []byte(`{"success":[{"request_put":{"key":"aw=="}}]}`),
 	})
 	if err != nil {
-		return view.Committed{}, err
+		return apply.Committed{}, err
 	}
 	return p.host.Commit(p.Context(), parts)
 }
@@ -100,7 +101,7 @@ func TestLedgerPart(t *testing.T) {
 	p := newPayer(t, "true")
 	l, first := ledgerOf(p.Node), signed(0, 100_000, "")
 	_, err := p.pay(first, 5)
-	require.ErrorIs(t, err, view.ErrConflict)
+	require.ErrorIs(t, err, apps.ErrConflict)
 	require.Equal(t, -1, p.status(first))
 
 	bound := l.Pool().Add(first)
@@ -128,7 +129,7 @@ func TestLedgerPart(t *testing.T) {
 
 	// A liar's entry: the second transaction finds no room in the block, and the others are no transactions.
 	add := []byte(`{"name":"other","add":1}`)
-	app, payload := view.EncodeParts(map[string][][]byte{
+	app, payload := apply.EncodeParts(map[string][][]byte{
 		ledger.App:  {[]byte("junk"), p.raw(signed(2, 900_000, "fe")), p.raw(signed(3, 900_000, "")), []byte("junk")},
 		counter.App: {add, add, add, add},
 	})
@@ -161,7 +162,7 @@ func TestLedgerStaysOut(t *testing.T) {
 	require.ErrorContains(t, err, "--app-param atomic.ledger=true")
 	_, counters := p.App(counter.App)
 	counters.Stop(errWithout)
-	app, payload := view.EncodeParts(map[string][][]byte{ledger.App: {p.raw(tx)}, counter.App: {[]byte(`{"name":"paid","add":1}`)}})
+	app, payload := apply.EncodeParts(map[string][][]byte{ledger.App: {p.raw(tx)}, counter.App: {[]byte(`{"name":"paid","add":1}`)}})
 	lsn, err := p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
 	require.NoError(t, err)
 	_, chain := p.App(ledger.App)
@@ -174,7 +175,7 @@ func TestLedgerStaysOut(t *testing.T) {
 // mute counters stop at their first part, without a vote.
 type mute struct{ *counter.Counter }
 
-func (mute) Apply(context.Context, view.Batch) ([]any, error) { return nil, errors.New("planted") }
+func (mute) Apply(context.Context, apps.Batch) ([]any, error) { return nil, errors.New("planted") }
 
 // TestWaitWithinAnEntry: the ledger and another application wait for a vote while they hold their locks. The node
 // still reports that, and stops in time.
@@ -183,23 +184,23 @@ func TestWaitWithinAnEntry(t *testing.T) {
 		g.Network.Add(counter.App, consensus.AppAtomic, kv.App)
 		g.Network.Applications[consensus.AppAtomic][ledger.App] = "true"
 	})
-	failing, locking := counter.Kind(), view.AppKind{Name: kv.App, Rules: kv.Rules, Format: 1, Parts: &view.PartKind{}}
-	failing.Open = func(env view.AppEnv) (view.App, error) {
+	failing, locking := counter.Kind(), apps.Kind{Name: kv.App, Rules: kv.Rules, Format: 1, Parts: &apps.PartKind{}}
+	failing.Open = func(env apps.Env) (apps.App, error) {
 		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
 		return mute{c}, err
 	}
 	var read func()
-	locking.Open = func(env view.AppEnv) (view.App, error) {
-		app, err := viewmem.Open(env, func(view.AppEnv) stateless { return stateless{} })
-		read = func() { _ = viewmem.Read(app, func(stateless) {}) }
+	locking.Open = func(env apps.Env) (apps.App, error) {
+		app, err := memstate.Open(env, func(apps.Env) stateless { return stateless{} })
+		read = func() { _ = memstate.Read(app, func(stateless) {}) }
 		env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "locked"}, func() float64 { read(); return 1 }))
 		return app, err
 	}
-	opts.Program.Apps = []view.AppKind{failing, locking, ledger.Kind()}
+	opts.Program.Apps = []apps.Kind{failing, locking, ledger.Kind()}
 	opts.Finish = func(context.Context, *Node) error { read(); return nil } // as a port's last request
 	p := &payer{T: t, opts: opts}
 	p.start()
-	app, payload := view.EncodeParts(map[string][][]byte{ledger.App: {p.raw(signed(0, 100_000, ""))}, counter.App: {{1}}, kv.App: {{1}}})
+	app, payload := apply.EncodeParts(map[string][][]byte{ledger.App: {p.raw(signed(0, 100_000, ""))}, counter.App: {{1}}, kv.App: {{1}}})
 	_, err := p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
 	require.NoError(t, err)
 	testenv.Eventually(t, "the node is not ready", func() bool { return strings.Contains(fmt.Sprint(p.ready(t.Context(), "")), "ledger waits at lsn") })
@@ -211,7 +212,7 @@ func TestWaitWithinAnEntry(t *testing.T) {
 
 type stateless struct{}
 
-func (stateless) Apply(view.Command) any { return nil }
+func (stateless) Apply(apps.Command) any { return nil }
 func (stateless) Save(io.Writer) error   { return nil }
 func (stateless) Load(io.Reader) error   { return nil }
 
@@ -220,7 +221,7 @@ func TestDamagedVotes(t *testing.T) {
 	p := newPayer(t, "true")
 	refused, paid := signed(0, 100_000, "00"), signed(0, 100_000, "")
 	_, err := p.pay(refused, 5)
-	require.ErrorIs(t, err, view.ErrConflict)
+	require.ErrorIs(t, err, apps.ErrConflict)
 	done, err := p.pay(paid, 0)
 	require.NoError(t, err)
 	testenv.Eventually(t, "the decisions are in the log", func() bool { return !p.host.Undecided("", done.LSN+1) })

@@ -191,7 +191,7 @@ func (a archive) DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Dig
 // fromGenesis is an archive for a replay. The caller has checked that it has the first entry.
 type fromGenesis struct{ archive }
 
-// Trimmed implements view.Log.
+// Trimmed implements apply.SharedLog.
 func (fromGenesis) Trimmed() consensus.LSN { return 0 }
 
 // servedLog is an archive for the other nodes.

@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // capturePatience is how long a snapshot of all applications waits for one that lags.
@@ -17,7 +18,7 @@ const capturePatience = 10 * time.Second
 
 // capture implements snapshot.Source.Capture. The host is running. Without names, a running node
 // leaves out the non-essential applications that fail or lag, so that they hold up no other.
-func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []view.Part, error) {
+func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []apply.Part, error) {
 	if !n.checked() {
 		return 0, nil, errUnchecked
 	}
@@ -30,7 +31,7 @@ func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []v
 		}
 		lsn, parts, err := n.host.Capture(ctx, chosen...)
 		lacks := func(r running) bool {
-			return !slices.ContainsFunc(parts, func(p view.Part) bool { return p.App == r.kind.Name })
+			return !slices.ContainsFunc(parts, func(p apply.Part) bool { return p.App == r.kind.Name })
 		}
 		if err != nil && lenient && len(parts) > 0 && ctx.Err() == nil && !slices.ContainsFunc(n.essentials(), lacks) {
 			n.opts.Logger.Warn("the snapshot lacks an application", "err", err)
@@ -50,7 +51,7 @@ func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []v
 
 // toCapture returns the players for a snapshot, once they have caught up with the node and stand
 // after their last skip.
-func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names []string, lenient bool) (chosen []*view.Player, err error) {
+func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names []string, lenient bool) (chosen []*apply.Applier, err error) {
 	if len(names) == 0 {
 		names = slices.DeleteFunc(slices.Sorted(maps.Keys(chain[len(chain)-1].Spec.Apps)), func(name string) bool {
 			return slices.Contains(n.opts.Without, name)
@@ -65,7 +66,7 @@ func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names [
 	reached := min(n.executed(), n.log.Status().Tail-1)
 	for _, name := range names {
 		r, runs := open[name]
-		why := cmp.Or(failed[name].err, fmt.Errorf("%w: application %s is not open", view.ErrStopped, name))
+		why := cmp.Or(failed[name].err, fmt.Errorf("%w: application %s is not open", apps.ErrStopped, name))
 		if runs {
 			if why = r.player.Problem(); why == nil {
 				why = r.player.WaitApplied(ctx, max(reached, stateBase(chain, name)-1))

@@ -6,7 +6,7 @@
 //
 //	ports and services                 ┌─► ports and services      1. finish the running requests
 //	        ▲                          │
-//	applications                       └─► view.Host.Run           2. host
+//	applications                       └─► apply.Dispatcher.Run           2. host
 //	        ▲                                                      3. applications
 //	virtual.Open: log and engine
 //	        ▲                                                      4. log service for the peers

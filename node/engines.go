@@ -9,12 +9,12 @@ import (
 	"io/fs"
 	"time"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
@@ -76,7 +76,7 @@ func (n *Node) engineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
 // interval implements engine.Env.Interval.
 func (n *Node) interval(name string) time.Duration {
 	app, _ := n.App(name)
-	if paced, ok := app.(view.Paced); ok {
+	if paced, ok := app.(apply.BatchInterval); ok {
 		return paced.Interval()
 	}
 	return 0

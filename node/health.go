@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -39,11 +39,11 @@ type vitals struct {
 // watchVitals renews Node.vitals until ctx ends.
 func (n *Node) watchVitals(ctx context.Context) error {
 	const window = int(consensus.RateWindow / vitalsTick)
-	var counts [window]map[*view.Player]uint64 // of the last ticks
+	var counts [window]map[*apply.Applier]uint64 // of the last ticks
 	var files map[string]uint64
 	for tick := 0; ctx.Err() == nil; tick++ {
 		open, _ := n.appsNow()
-		before, now := counts[tick%window], make(map[*view.Player]uint64)
+		before, now := counts[tick%window], make(map[*apply.Applier]uint64)
 		v := &vitals{commands: make(map[string]uint64), files: make(map[string]uint64)}
 		for name, r := range open {
 			now[r.player] = r.player.Commands()

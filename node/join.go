@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/snapshot"
@@ -75,7 +75,7 @@ func (n *Node) joinOnce(ctx context.Context, from *fetcher) error {
 
 // whole reports whether a node can begin with a snapshot, because it has the essential applications.
 func (n *Node) whole(i snapshot.Info) bool {
-	return !slices.ContainsFunc(n.catalog.Apps, func(k view.AppKind) bool {
+	return !slices.ContainsFunc(n.catalog.Apps, func(k apps.Kind) bool {
 		return k.Essential && n.opts.Genesis.Spec().Plays(k.Name) && !i.Has(k.Name)
 	})
 }

@@ -8,8 +8,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // A marker is a file with the LSN that an application applies at this moment. The process may end
@@ -36,7 +37,7 @@ const (
 )
 
 // openMarker counts the last end of the process, and marks that the application is being opened.
-// After maxEnds it returns a view.StopError for an entry, and a consensus.ErrCorrupt for the opening.
+// After maxEnds it returns a apply.StopError for an entry, and a consensus.ErrCorrupt for the opening.
 func openMarker(dir, app, version string) (*marker, error) {
 	path, owner := filepath.Join(dir, markerFile), filepath.Base(dir)+" "+version
 	var last consensus.LSN
@@ -53,8 +54,8 @@ func openMarker(dir, app, version string) (*marker, error) {
 	case ends == maxEnds && last == opening:
 		return nil, fmt.Errorf("%w: the process has ended twice while it opened the state", consensus.ErrCorrupt)
 	case ends == maxEnds:
-		return nil, &view.StopError{App: app, LSN: last, Err: fmt.Errorf(
-			"the process has ended twice at this entry; skip it with `--app-param %s.%s=%d`, or delete %s to try again", app, view.SkipParam, last, path)}
+		return nil, &apply.StopError{App: app, LSN: last, Err: fmt.Errorf(
+			"the process has ended twice at this entry; skip it with `--app-param %s.%s=%d`, or delete %s to try again", app, apps.SkipParam, last, path)}
 	}
 	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(opening)), uint64(last))
 	file, err := os.Create(path)
@@ -77,7 +78,7 @@ func (m *marker) opened() {
 	}
 }
 
-// set implements view.AppOptions.Applying. A failed write only makes the count of ends wrong.
+// set implements apply.AppOptions.Applying. A failed write only makes the count of ends wrong.
 func (m *marker) set(lsn consensus.LSN) {
 	binary.BigEndian.PutUint64(m.buffer[:], uint64(lsn))
 	_, _ = m.file.WriteAt(m.buffer[:], 0)

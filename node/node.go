@@ -20,11 +20,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apply/votes"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/backup"
@@ -87,7 +88,7 @@ type Node struct {
 	at       places
 	peers    *peers // nil if the genesis has no members
 	log      *virtual.Log
-	host     *view.Host // plays the log for the applications
+	host     *apply.Dispatcher // plays the log for the applications
 	votes    *votes.Local
 	apps     applications
 	vitals   atomic.Pointer[vitals] // nil before Run
@@ -108,7 +109,7 @@ type Node struct {
 	rehearsals rehearsals
 
 	ports   map[string]*listen.Port // the open ports for clients, by section
-	budget  *view.Memory            // of their requests
+	budget  *port.Memory            // of their requests
 	door    *doorkeeper
 	rpc     *jsonrpc.Server
 	logAPI  *logapi.Service
@@ -116,7 +117,7 @@ type Node struct {
 	closers []func() error
 }
 
-// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, a view.Rollback or a
+// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, a apply.Rollback or a
 // rotation of its keys. It calls opened once before the node serves, and started once when the node
 // has caught up. Both may be nil. Errors: as of Open and Run.
 func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)) error {
@@ -145,7 +146,7 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 			n.opts.Logger.Info("stopped")
 		}
 		opts.Rejoin = nil
-		if _, back := errors.AsType[*view.Rollback](err); !back && !errors.Is(err, errNewKeys) && !errors.As(err, &opts.Rejoin) {
+		if _, back := errors.AsType[*apply.Rollback](err); !back && !errors.Is(err, errNewKeys) && !errors.As(err, &opts.Rejoin) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -325,7 +326,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	if err := n.openVotes(); err != nil {
 		return err
 	}
-	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
+	n.host, err = apply.NewDispatcher(n.log, apply.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}
@@ -345,7 +346,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 }
 
 // Run serves clients until ctx ends or a part fails, and closes the node. It returns nil after a
-// clean stop, or the cause of the failure (invariant 3). After a Rejoin or a view.Rollback, the
+// clean stop, or the cause of the failure (invariant 3). After a Rejoin or a apply.Rollback, the
 // caller must open the node again. If started is not nil, Run calls it once, when the node has
 // applied the entries that the log had at the start.
 func (n *Node) Run(ctx context.Context, started func()) error {
@@ -485,7 +486,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
-	if chain, _, ok := essential[view.Blockchain](n); ok {
+	if chain, _, ok := essential[apply.Blockchain](n); ok {
 		if err := chain.Drain(ctx); err != nil { // applied is not yet published
 			return fmt.Errorf("catch up: %w", err)
 		}

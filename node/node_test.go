@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/consensus"
@@ -21,7 +22,6 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/home"
@@ -32,7 +32,7 @@ import (
 
 var testProgram = Program{
 	Engines: []engine.Kind{local.Kind(), raft.Kind()},
-	Apps:    []view.AppKind{counter.Kind(), etcd.Kind(), ledger.Kind()},
+	Apps:    []apps.Kind{counter.Kind(), etcd.Kind(), ledger.Kind()},
 }
 
 // fileOf completes a genesis as `init` does, but allows a small window.

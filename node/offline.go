@@ -9,11 +9,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 )
 
@@ -39,7 +39,7 @@ func (n *Node) sameEngine(eng engine.Func) map[string]engine.Engine {
 
 // A Stopped node is in the hands of a command, which holds the lock of its home.
 type Stopped struct {
-	App view.App
+	App apps.App
 	n   *Node
 }
 

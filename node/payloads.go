@@ -37,7 +37,7 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 		bytes: func(after consensus.LSN) int64 { return n.log.PayloadBytes(name, after) },
 		time:  func(lsn consensus.LSN) time.Time { return n.timeOf(ctx, lsn) },
 	}
-	if p.last, _ = r.app.Anchor(); p.last <= p.gone {
+	if p.last, _ = r.app.LastEntry(); p.last <= p.gone {
 		return nil
 	}
 	for _, old := range p.outdated() {

@@ -13,9 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/card"
 	"ledgerd/node/config"
@@ -171,11 +172,11 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 
 // fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer
 // turns to the next one.
-func (p *peers) fromObserver(chain []consensus.Segment, apps string, observer ed25519.PublicKey) error {
-	for _, app := range consensus.AppsOf(apps) {
+func (p *peers) fromObserver(chain []consensus.Segment, names string, observer ed25519.PublicKey) error {
+	for _, app := range consensus.AppsOf(names) {
 		kind, err := p.catalog.App(app)
 		if err == nil && !kind.Unbatched {
-			err = cmp.Or(view.MayWrite(chain, app, observer), view.MayWrite(chain, app, p.publicKey()))
+			err = cmp.Or(apps.MayWrite(chain, app, observer), apps.MayWrite(chain, app, p.publicKey()))
 		}
 		if err != nil {
 			return err
@@ -232,13 +233,13 @@ func (l sharedLog) Applications() []logapi.AppStatus { return l.apps() }
 // Describe implements logapi.SharedLog.
 func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
 	if app == consensus.AppClock {
-		return []string{view.DescribeTick(payload)}, 0
+		return []string{apply.DescribeTick(payload)}, 0
 	}
 	kind, err := l.catalog.App(app)
 	if err != nil {
 		return []string{err.Error()}, 0
 	}
-	return kind.DescribeRecord(payload, most)
+	return apply.DescribeRecord(kind, payload, most)
 }
 
 // askLeader is the time for which Status waits for the leader's status.

@@ -11,8 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewhttp"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/httpapi"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/rpc/listen"
@@ -34,7 +36,7 @@ func (n *Node) openPorts(ctx context.Context) error {
 			return &config.Error{Key: "apps.expose", Reason: err.Error()}
 		}
 	}
-	n.budget = view.NewMemory(c.RequestBudget())
+	n.budget = port.NewMemory(c.RequestBudget())
 	front := listen.New(n.budget, n.opts.Logger.With("part", "ports"), n.registry)
 	front.SetGuard(n.door.guard)
 	n.ports = make(map[string]*listen.Port)
@@ -58,7 +60,7 @@ func (n *Node) openPorts(ctx context.Context) error {
 }
 
 // port returns the port of a section, or nil if it has no address.
-func (n *Node) port(name string) view.Port {
+func (n *Node) port(name string) port.Port {
 	p := n.ports[name]
 	if p == nil {
 		return nil
@@ -121,12 +123,12 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 }
 
 // requestTime is the deadline of a request on the ports "apps" and "metrics". A stream of
-// viewhttp.Events has it for each write.
+// httpapi.Events has it for each write.
 const requestTime = 30 * time.Second
 
 func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) error {
 	return port.ServeWeb(ctx, &http.Server{
-		Handler:        viewhttp.Deadline(handler, requestTime),
+		Handler:        httpapi.Deadline(handler, requestTime),
 		WriteTimeout:   requestTime,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 16 << 10,
@@ -180,7 +182,7 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 	}
 	for ctx.Err() == nil {
 		running, player := n.App(name)
-		app, ok := running.(view.Listener)
+		app, ok := running.(apps.Listener)
 		if !ok || player.Err() != nil {
 			refuse(100 * time.Millisecond)
 			continue
@@ -192,7 +194,7 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 	}
 }
 
-func serveWhilePlayed(ctx context.Context, app view.Listener, p *view.Player, port view.Port) error {
+func serveWhilePlayed(ctx context.Context, app apps.Listener, p *apply.Applier, port port.Port) error {
 	ctx, cancel := wait.Until(ctx, p.Done())
 	defer cancel()
 	return app.Serve(ctx, port, p)

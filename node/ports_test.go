@@ -11,10 +11,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -22,16 +24,16 @@ import (
 
 // greeter is an application whose interface fails once, and then greets each client.
 type greeter struct {
-	view.App
+	apps.App
 	failed bool
 }
 
-func (g *greeter) Serve(ctx context.Context, port view.Port, _ *view.Player) error {
+func (g *greeter) Serve(ctx context.Context, ln port.Port, _ *apply.Applier) error {
 	if !g.failed {
 		g.failed = true
 		return errors.New("not yet")
 	}
-	port.Serve(ctx, func(c view.Conn) { _, _ = c.Write([]byte("hello")) })
+	ln.Serve(ctx, func(c port.Conn) { _, _ = c.Write([]byte("hello")) })
 	return nil
 }
 
@@ -40,7 +42,7 @@ func (g *greeter) Serve(ctx context.Context, port view.Port, _ *view.Player) err
 func TestFailedInterface(t *testing.T) {
 	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
-	player, stopHost := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
+	player, stopHost := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
 	port := listentest.Open(t, listen.Options{})
 	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}, ports: map[string]*listen.Port{"greeter": port.Port}}
 	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, player: player}}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus/wait"
 )
 

@@ -12,8 +12,8 @@ import (
 	"os"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/store"
 	"ledgerd/node/specs"

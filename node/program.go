@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 	"ledgerd/node/clients"
 	"ledgerd/node/config"
 	"ledgerd/node/specs"
@@ -22,7 +24,7 @@ import (
 type Program struct {
 	Name     string // of the binary, for messages
 	Engines  []engine.Kind
-	Apps     []view.AppKind
+	Apps     []apps.Kind
 	Services []Service // opened in this order
 }
 
@@ -30,14 +32,14 @@ type Program struct {
 type Service struct {
 	// Name is its section in config.toml. It may extend the section of an application or of the node.
 	Name string
-	// Doc, Settings and Port are as in view.AppKind. A service with a port is opened only if the
+	// Doc, Settings and Port are as in apps.Kind. A service with a port is opened only if the
 	// port has an address, or if it works for an application (PortKind.App).
 	Doc      string
 	Settings func() any
-	Port     *view.PortKind
+	Port     *apps.PortKind
 	// Open is called after the applications and ports are open. port is nil without an address. Open may
 	// return a nil Runner if the service has nothing to do in this network.
-	Open func(n *Node, port view.Port) (Runner, error)
+	Open func(n *Node, port port.Port) (Runner, error)
 }
 
 // A Runner is an open Service. If it is an io.Closer, it is closed before the applications.
@@ -48,7 +50,7 @@ type Runner interface {
 
 // Catalog returns the engines and applications, with the applications access and atomic.
 func (p Program) Catalog() specs.Catalog {
-	return specs.Catalog{Engines: p.Engines, Apps: append(slices.Clip(p.Apps), clients.Kind(), view.Decisions(p.Apps...))}
+	return specs.Catalog{Engines: p.Engines, Apps: append(slices.Clip(p.Apps), clients.Kind(), apply.Decisions(p.Apps...))}
 }
 
 // Validate returns all mistakes in the lists, joined, such as two applications of one name.
@@ -114,8 +116,8 @@ func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error
 
 // Ports returns the ports of the applications and services, by the names of their sections. Each
 // has a Name.
-func (p Program) Ports() map[string]view.PortKind {
-	ports := make(map[string]view.PortKind)
+func (p Program) Ports() map[string]apps.PortKind {
+	ports := make(map[string]apps.PortKind)
 	for _, s := range p.sections() {
 		if s.Port != nil {
 			port := *s.Port

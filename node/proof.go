@@ -13,7 +13,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -58,7 +57,7 @@ func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (
 		if err != nil {
 			return s, fmt.Errorf("%w: %v", peer.ErrNotServing, err)
 		}
-		if s.Fingerprint, err = r.player.Fingerprint(lsn); err == nil {
+		if s.Fingerprint, err = r.player.StateHashAt(lsn); err == nil {
 			s.Digest, err = n.log.DigestAt(ctx, lsn)
 		}
 		return s, err
@@ -159,7 +158,7 @@ func (n *Node) prove(ctx context.Context, f *snapshot.File, chain []consensus.Se
 			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
 		}
 		if kind, _ := n.catalog.App(app); kind.Trusts != nil {
-			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(view.Params(chain, app, now.Epoch), m.String()) {
+			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(consensus.Params(chain, app, now.Epoch), m.String()) {
 				return fmt.Errorf("%w: %s takes snapshots only from the members that it trusts", snapshot.ErrUnproven, app)
 			}
 		}

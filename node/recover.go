@@ -243,7 +243,7 @@ func (n *Node) setAside(snapshots []string) error {
 // recoveryFile lies in an application's folder in networks that were recovered.
 const recoveryFile = "RECOVERY"
 
-// A recoveryNote is a view.RecoveryNote in a file, in hexadecimal. Its errors only make the next start
+// A recoveryNote is a apply.RecoveryNote in a file, in hexadecimal. Its errors only make the next start
 // compare the state with the log again.
 type recoveryNote string
 

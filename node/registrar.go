@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/node/clients"
 )
 

@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
 )
@@ -18,7 +18,7 @@ func TestResources(t *testing.T) {
 	opts := snapshotOptions(t, func(g *genesis.Genesis) { g.Network.Add(counter.App, access.App) })
 	kind := counter.Kind()
 	kind.Resources = []string{"counter"}
-	opts.Program.Apps, opts.Config.Apps.Listen = []view.AppKind{kind, ledger.Kind()}, "127.0.0.1:0"
+	opts.Program.Apps, opts.Config.Apps.Listen = []apps.Kind{kind, ledger.Kind()}, "127.0.0.1:0"
 	n, err := Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := run(t, n)

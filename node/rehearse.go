@@ -12,8 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
 )
@@ -66,7 +67,7 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 		return nil
 	}
 	s := stage{running: r, last: r.player.Applied()}
-	fingerprint, err := r.player.Fingerprint(s.last)
+	fingerprint, err := r.player.StateHashAt(s.last)
 	if err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 	}
 
 	history := make(map[consensus.LSN]applied)
-	reached, replayed, err := n.replayAside(ctx, s, 0, func(b view.Batch, a applied) { history[b.LSN()] = a })
+	reached, replayed, err := n.replayAside(ctx, s, 0, func(b apps.Batch, a applied) { history[b.LSN()] = a })
 	if err == nil && reached == s.last && replayed != fingerprint {
 		err = fmt.Errorf("the fingerprint after lsn %d is %v, and the node has %v", reached, replayed, fingerprint)
 	}
@@ -88,10 +89,10 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 	}
 	end := s.last
 	s.last = reached
-	reached, _, err = n.replayAside(ctx, s, rules, func(b view.Batch, a applied) { compareBatch(report, b, history[b.LSN()], a) })
+	reached, _, err = n.replayAside(ctx, s, rules, func(b apps.Batch, a applied) { compareBatch(report, b, history[b.LSN()], a) })
 	report.To = logapi.Quantity(reached)
-	switch stop, stopped := errors.AsType[*view.StopError](err); {
-	case stopped && errors.Is(err, view.ErrOtherVote):
+	switch stop, stopped := errors.AsType[*apply.StopError](err); {
+	case stopped && errors.Is(err, apply.ErrOtherVote):
 		report.Differing++
 		report.Differences = append(report.Differences, logapi.Difference{LSN: logapi.Quantity(stop.LSN), Was: "its vote on an atomic commit", Would: "the opposite vote"})
 		report.Note = "the replay ends at this commit, which would have changed other applications too"
@@ -104,7 +105,7 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 }
 
 // compareBatch adds the differences of one batch to a report.
-func compareBatch(report *logapi.RehearsedApp, b view.Batch, was, would applied) {
+func compareBatch(report *logapi.RehearsedApp, b apps.Batch, was, would applied) {
 	if was.fingerprint != would.fingerprint && report.StateDiffers == nil {
 		report.StateDiffers = new(logapi.Quantity(b.LSN()))
 	}
@@ -153,7 +154,7 @@ func (n *Node) setStage(ctx context.Context, s *stage) (note string, err error) 
 
 // beginsEmpty reports whether the log alone rebuilds an application. An imported chain needs its files too.
 func (n *Node) beginsEmpty(r running) bool {
-	if _, isChain := r.app.(view.Blockchain); !isChain {
+	if _, isChain := r.app.(apply.Blockchain); !isChain {
 		return true
 	}
 	defer n.remove(r.kind.Name, n.rehearsalDir())
@@ -162,8 +163,8 @@ func (n *Node) beginsEmpty(r running) bool {
 		return false
 	}
 	defer empty.Close()
-	first, err := r.player.Fingerprint(r.from - 1)
-	digest, failed := empty.Digest()
+	first, err := r.player.StateHashAt(r.from - 1)
+	digest, failed := empty.StateHash()
 	return err == nil && failed == nil && digest == first
 }
 
@@ -179,7 +180,7 @@ func (n *Node) roomToRehearse(dir string) error {
 }
 
 // openReplica opens an empty state beside the running one. It sees a stopped node with a chain of segments.
-func (n *Node) openReplica(kind view.AppKind, chain func() []consensus.Segment, damaged func(error)) (_ view.App, err error) {
+func (n *Node) openReplica(kind apps.Kind, chain func() []consensus.Segment, damaged func(error)) (_ apps.App, err error) {
 	defer contain(kind, &err)
 	if err := n.prepareDir(kind, n.rehearsalDir()); err != nil {
 		return nil, err
@@ -192,18 +193,18 @@ func (n *Node) openReplica(kind view.AppKind, chain func() []consensus.Segment, 
 
 // replayAside plays a stage into a new state: under the rules of the log, or else under rules. It calls
 // observe after each batch. It returns the LSN that it has reached in rehearsalTime, and the fingerprint there.
-func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe func(view.Batch, applied)) (reached consensus.LSN, fingerprint consensus.Digest, err error) {
+func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe func(apps.Batch, applied)) (reached consensus.LSN, fingerprint consensus.Digest, err error) {
 	defer n.remove(s.kind.Name, n.rehearsalDir())
 	defer contain(s.kind, &err)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	log := prefix{Log: n.log, last: s.last, app: s.kind.Name, rules: rules}
+	log := prefix{SharedLog: n.log, last: s.last, app: s.kind.Name, rules: rules}
 	replica, err := n.openReplica(s.kind, log.Segments, fail)
 	if err != nil {
 		return 0, fingerprint, err
 	}
 	defer func() {
-		if !errors.Is(err, view.ErrHangs) { // else its Apply may still run
+		if !errors.Is(err, apply.ErrHangs) { // else its Apply may still run
 			err = errors.Join(err, replica.Close())
 		}
 	}()
@@ -215,25 +216,25 @@ func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe f
 	if err != nil {
 		return 0, fingerprint, err
 	}
-	opts := s.kind.Options()
-	opts.Observe = func(b view.Batch, results []any) (err error) {
+	opts := apply.OptionsOf(s.kind)
+	opts.Observe = func(b apps.Batch, results []any) (err error) {
 		var a applied
 		for _, result := range results {
 			a.outcomes = append(a.outcomes, unique.Make(s.kind.OutcomeOf(result)))
 		}
-		a.fingerprint, err = replica.Digest()
+		a.fingerprint, err = replica.StateHash()
 		observe(b, a)
 		return err
 	}
 	playing, cancel := context.WithTimeout(ctx, rehearsalTime)
 	defer cancel()
-	if err = n.replay(playing, s.kind.Name, replica, opts, log, func(uint64, uint64) {}); errors.Is(err, view.ErrHangs) {
+	if err = n.replay(playing, s.kind.Name, replica, opts, log, func(uint64, uint64) {}); errors.Is(err, apply.ErrHangs) {
 		return 0, fingerprint, err
 	} else if playing.Err() != nil {
 		err = context.Cause(ctx) // nil if only the time is over
 	}
 	if err == nil {
-		fingerprint, err = replica.Digest()
+		fingerprint, err = replica.StateHash()
 	}
 	return replica.Applied(), fingerprint, err
 }

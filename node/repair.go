@@ -10,10 +10,11 @@ import (
 	"syscall"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
@@ -28,7 +29,7 @@ import (
 //
 // A damaged or diverged state can continue from any source. An application that has failed at an
 // entry needs a snapshot from after it. If it has failed on every node there is none, and the
-// administrators skip the entry (view.SkipParam). The old state stays on the disk until the new one
+// administrators skip the entry (apps.SkipParam). The old state stays on the disk until the new one
 // has caught up.
 
 const (
@@ -54,7 +55,7 @@ func (n *Node) repairApps(ctx context.Context) error {
 // A repairer repairs one application.
 type repairer struct {
 	node    *Node
-	kind    view.AppKind
+	kind    apps.Kind
 	used    map[repairSource]time.Time
 	fetcher fetcher
 }
@@ -97,18 +98,18 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 	is := func(targets ...error) bool {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.err, target) })
 	}
-	stop, stopped := errors.AsType[*view.StopError](f.err)
+	stop, stopped := errors.AsType[*apply.StopError](f.err)
 	inLog, logDamaged := errors.AsType[*consensus.CorruptError](f.err)
 	switch {
 	case logDamaged:
 		return inLog.LSN, true
-	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, view.ErrDivergence, view.ErrLogBehind):
+	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence, apply.ErrLogBehind):
 		return 0, true
 	case is(errWithout, consensus.ErrVersion, specs.ErrUnknown, fs.ErrPermission, syscall.ENOSPC, syscall.EMFILE):
 		return 0, false
 	case stopped:
 		return max(stop.LSN, f.applied+1), true
-	case is(view.ErrStopped):
+	case is(apps.ErrStopped):
 		return f.applied + 1, true
 	}
 	return 0, true // the state cannot be opened, and not all damage is reported as such
@@ -119,7 +120,7 @@ func (n *Node) playableFrom(app string) (consensus.LSN, error) {
 	dropped, err := n.log.Dropped(app)
 	kind, _ := n.catalog.App(app)
 	chain := n.log.Segments()
-	return max(dropped, n.log.Trimmed(), consensus.FirstOf(chain, app)-1, kind.Range().PlayableFrom(chain, app)), err
+	return max(dropped, n.log.Trimmed(), consensus.FirstOf(chain, app)-1, apply.RulesOf(kind).ReplayableFrom(chain, app)), err
 }
 
 // repair starts the application with a state at LSN least or later.
@@ -149,7 +150,7 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 	}
 	chain, tail := n.log.Segments(), n.log.Status().Tail
 	suits := func(i snapshot.Info) bool {
-		return i.Has(name) && i.LSN >= least && i.LSN < tail && view.Continues(chain, name, i.LSN) && unused(i.SHA256)
+		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(chain, name, i.LSN) && unused(i.SHA256)
 	}
 	err = r.fetcher.fetch(ctx, n, "repairing-"+name, suits, func(file *snapshot.File) error {
 		if err := n.ofThisLog(ctx, file); err != nil {

@@ -36,7 +36,7 @@ type RestoreOptions struct {
 // An AppState describes an application at the end of a restored log.
 type AppState struct {
 	Name    string           `json:"name"`
-	Digest  consensus.Digest `json:"digest"`            // view.App.Digest
+	Digest  consensus.Digest `json:"digest"`            // apps.App.StateHash
 	Problem string           `json:"problem,omitempty"` // why the application has not reached the end
 }
 
@@ -258,7 +258,7 @@ func playRestored(ctx context.Context, opts Options, last consensus.LSN, progres
 			s, err := AppState{Name: name}, failed[name].err
 			if r, runs := open[name]; runs {
 				if err = r.player.WaitApplied(ctx, last); err == nil {
-					s.Digest, err = r.app.Digest()
+					s.Digest, err = r.app.StateHash()
 				}
 			}
 			if err != nil {

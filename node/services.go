@@ -7,9 +7,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/peer"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
@@ -54,12 +55,12 @@ func (n *Node) openServer(context.Context) (err error) {
 
 // atomicLog adapts the host to logapi.Atomic.
 type atomicLog struct {
-	*view.Host
+	*apply.Dispatcher
 	catalog specs.Catalog
 }
 
 // Verdicts implements logapi.Atomic.
-func (l atomicLog) Verdicts() logapi.Verdicts { return l.Host.Verdicts() }
+func (l atomicLog) Verdicts() logapi.Verdicts { return l.Dispatcher.Verdicts() }
 
 // DescribePart implements logapi.Atomic.
 func (l atomicLog) DescribePart(app string, command []byte) string {
@@ -73,7 +74,7 @@ func (l atomicLog) DescribePart(app string, command []byte) string {
 func (n *Node) openServices(context.Context) error {
 	n.runners = make(map[string]Runner)
 	for _, s := range n.opts.Program.Services {
-		var port view.Port
+		var port port.Port
 		if s.Port != nil {
 			if port = n.port(s.Name); port == nil && s.Port.App == "" {
 				continue
@@ -104,7 +105,7 @@ func (n *Node) Log() *virtual.Log { return n.log }
 func (n *Node) RPC() (*jsonrpc.Server, *logapi.Service) { return n.rpc, n.logAPI }
 
 // Memory returns the memory of the requests on all ports.
-func (n *Node) Memory() *view.Memory { return n.budget }
+func (n *Node) Memory() *port.Memory { return n.budget }
 
 // Metrics returns the registry of the node's metrics.
 func (n *Node) Metrics() prometheus.Registerer { return n.registry }

@@ -6,15 +6,16 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/node/snapshot"
 )
 
 // canSkip returns why this node could not carry out a skip that the last segment of chain adds.
 func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app string) error {
-	skipped := view.Skipped(chain, app)
-	if len(skipped) <= len(view.Skipped(chain[:len(chain)-1], app)) {
+	skipped := apply.Skipped(chain, app)
+	if len(skipped) <= len(apply.Skipped(chain[:len(chain)-1], app)) {
 		return nil
 	}
 	lsn := skipped[len(skipped)-1]
@@ -27,9 +28,9 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	if anchor < lsn { // the state is still before the record
 		return nil
 	}
-	if forced := strings.HasSuffix(view.Params(chain, app, chain[len(chain)-1].Epoch)[view.SkipParam], view.ForceSuffix); anchor > lsn && !forced {
+	if forced := strings.HasSuffix(consensus.Params(chain, app, chain[len(chain)-1].Epoch)[apps.SkipParam], apps.ForceSuffix); anchor > lsn && !forced {
 		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
-			lsn, anchor, view.SkipParam, view.ForceSuffix)
+			lsn, anchor, apps.SkipParam, apps.ForceSuffix)
 	}
 	playable, err := n.playableFrom(app)
 	if err != nil || playable < consensus.FirstOf(chain, app) {
@@ -57,7 +58,7 @@ func (n *Node) anchorOf(name string) consensus.LSN {
 	r, runs := open[name]
 	switch {
 	case runs && r.player.Problem() == nil:
-		anchor, _ := r.app.Anchor()
+		anchor, _ := r.app.LastEntry()
 		return anchor
 	case runs: // a call might block
 		return r.player.Applied()
@@ -68,7 +69,7 @@ func (n *Node) anchorOf(name string) consensus.LSN {
 	if err != nil {
 		return n.log.Status().Tail - 1
 	}
-	anchor, _ := app.Anchor()
+	anchor, _ := app.LastEntry()
 	_ = app.Close() // the next opening reports a failure
 	return anchor
 }

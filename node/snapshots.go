@@ -11,9 +11,10 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
@@ -39,7 +40,7 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 }
 
 func (n *Node) openManager(source snapshot.Source) (*snapshot.Manager, error) {
-	usable := func(app string, lsn consensus.LSN) bool { return view.Continues(n.log.Segments(), app, lsn) }
+	usable := func(app string, lsn consensus.LSN) bool { return apply.Continues(n.log.Segments(), app, lsn) }
 	return snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, usable, n.opts.Logger.With("part", "snapshot"))
 }
 
@@ -96,11 +97,11 @@ type Head struct {
 	Hash  string `json:"head"` // with 0x
 }
 
-func newHead(h view.Head) *Head { return &Head{h.Block, "0x" + h.Hash.String()} }
+func newHead(h apply.Head) *Head { return &Head{h.Block, "0x" + h.Hash.String()} }
 
 // Head returns the newest block, or nil in a network without a chain.
 func (n *Node) Head() *Head {
-	if chain, _, ok := essential[view.Blockchain](n); ok {
+	if chain, _, ok := essential[apply.Blockchain](n); ok {
 		return newHead(chain.Head())
 	}
 	return nil
@@ -129,7 +130,7 @@ func MakeSnapshot(ctx context.Context, opts Options, out string, written func(by
 			return err
 		})
 	}
-	if errors.Is(err, view.ErrLogBehind) {
+	if errors.Is(err, apply.ErrLogBehind) {
 		err = fmt.Errorf("%w (after a crash, start the node once)", err)
 	}
 	return m, err
@@ -155,7 +156,7 @@ func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes 
 		return m, err
 	}
 	if applied := n.executed(); info.LSN > applied {
-		return m, fmt.Errorf("%s is at lsn %d, but the node has applied only %d: %w", out, info.LSN, applied, view.ErrLogBehind)
+		return m, fmt.Errorf("%s is at lsn %d, but the node has applied only %d: %w", out, info.LSN, applied, apply.ErrLogBehind)
 	}
 	return Made{File: out, LSN: info.LSN, Head: n.Head(), Size: info.Size, SHA256: info.SHA256}, nil
 }
@@ -223,7 +224,7 @@ func (n *Node) restore(ctx context.Context, f *snapshot.File, progress func(done
 func (n *Node) restoreTarget() snapshot.Target {
 	t := snapshot.Target{Dir: n.opts.Home.DataDir(), Log: storeOptions(n.opts.Genesis, n.at), Catalog: n.catalog}
 	t.Log.Logger = n.opts.Logger.With("part", "log")
-	t.OpenApp = func(data, name string, chain []consensus.Segment) (view.App, error) {
+	t.OpenApp = func(data, name string, chain []consensus.Segment) (apps.App, error) {
 		return n.openAside(name, filepath.Join(data, filepath.Base(n.at.apps), filepath.Base(n.appDir(chain, name))))
 	}
 	return t
@@ -245,7 +246,7 @@ func (n *Node) unused(ctx context.Context) error {
 			return err
 		}
 		what, number := "lsn", uint64(app.Applied())
-		if chain, ok := app.(view.Blockchain); ok && number == 0 {
+		if chain, ok := app.(apply.Blockchain); ok && number == 0 {
 			what, number = "block", chain.Head().Block
 		}
 		if err := cmp.Or(app.Close(), n.used(what, number)); err != nil {

@@ -164,7 +164,7 @@ func (n *Node) spare(upTo consensus.LSN) consensus.LSN {
 // each trim costs a sync and a range deletion.
 func trimStep(retain uint64) consensus.LSN { return consensus.LSN(max(retain/100, 1)) }
 
-// orders implements view.Options.Ordering.
+// orders implements apply.Options.Ordering.
 func (n *Node) orders(app string) bool {
 	return !n.isCopy && n.log.SpaceFor(app) == nil && n.log.Ordering() == nil
 }

@@ -13,8 +13,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 )
 
@@ -38,7 +39,7 @@ type Verification struct {
 // with the stored one. The results are in the order of the applications' names. The home must not
 // be in use. Verify calls progress with an application, its current LSN and its last one. Errors:
 // consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one; those of
-// Open; consensus.ErrTrimmed if neither the log nor the backup has the beginning; view.ErrLogBehind if the
+// Open; consensus.ErrTrimmed if neither the log nor the backup has the beginning; apply.ErrLogBehind if the
 // end of the log is missing.
 func Verify(ctx context.Context, opts Options, progress func(app string, done, total uint64)) (all []Verification, err error) {
 	n, err := openStopped(ctx, opts)
@@ -94,7 +95,7 @@ func (n *Node) wholeLog(ctx context.Context) error {
 	}
 	for name, r := range n.apps.running {
 		if applied := r.app.Applied(); applied >= tail {
-			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d (after a crash, start the node once)", name, view.ErrLogBehind, applied, tail)
+			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d (after a crash, start the node once)", name, apply.ErrLogBehind, applied, tail)
 		}
 	}
 	return nil
@@ -103,8 +104,8 @@ func (n *Node) wholeLog(ctx context.Context) error {
 // verifyApp replays an application in the directory dir.
 func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progress func(done, total uint64)) (v Verification, err error) {
 	v = Verification{App: stored.kind.Name, LSN: stored.app.Applied()} // the log may have further entries
-	var replica view.App
-	chain, isChain := stored.app.(view.Blockchain)
+	var replica apps.App
+	chain, isChain := stored.app.(apply.Blockchain)
 	if isChain {
 		replica, err = chain.Replica(ctx, dir)
 	} else {
@@ -117,14 +118,14 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 	if err := replica.Advance(ctx, stored.from-1); err != nil {
 		return v, err
 	}
-	if err := n.replay(ctx, v.App, replica, stored.kind.Options(), prefix{Log: fromGenesis{n.archive()}, last: v.LSN}, progress); err != nil {
+	if err := n.replay(ctx, v.App, replica, apply.OptionsOf(stored.kind), prefix{SharedLog: fromGenesis{n.archive()}, last: v.LSN}, progress); err != nil {
 		return v, err
 	}
-	was, err := stored.app.Digest()
-	is, failed := replica.Digest()
+	was, err := stored.app.StateHash()
+	is, failed := replica.StateHash()
 	v.Stored, v.Replayed, v.Equal = "0x"+was.String(), "0x"+is.String(), was == is
 	if isChain {
-		v.Block, err = new(chain.Head().Block), errors.Join(err, replica.(view.Blockchain).Drain(ctx))
+		v.Block, err = new(chain.Head().Block), errors.Join(err, replica.(apply.Blockchain).Drain(ctx))
 	}
 	if isChain && !v.Equal {
 		first := chain.FirstDifference(replica)
@@ -135,21 +136,21 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 
 // A prefix is a log whose readers get no entries after an LSN. It accepts no appends.
 type prefix struct {
-	view.Log
+	apply.SharedLog
 	last consensus.LSN
 
 	app   string
 	rules uint32 // unless it is 0, the rules of app in all segments
 }
 
-// Append implements view.Log.
+// Append implements apply.SharedLog.
 func (prefix) Append(context.Context, consensus.Record) (consensus.LSN, error) {
 	return 0, consensus.ErrClosed
 }
 
-// Segments implements view.Log.
+// Segments implements apply.SharedLog.
 func (p prefix) Segments() []consensus.Segment {
-	chain := slices.Clone(p.Log.Segments())
+	chain := slices.Clone(p.SharedLog.Segments())
 	for i := range chain {
 		if spec := &chain[i].Spec; p.rules != 0 && spec.Plays(p.app) {
 			spec.Rules = maps.Clone(spec.Rules)
@@ -159,13 +160,13 @@ func (p prefix) Segments() []consensus.Segment {
 	return chain
 }
 
-// FollowApp implements view.Log.
+// FollowApp implements apply.SharedLog.
 func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
 	if from > p.last {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	entries, err := p.Log.FollowApp(ctx, app, from, limit)
+	entries, err := p.SharedLog.FollowApp(ctx, app, from, limit)
 	if count := int(p.last - from + 1); len(entries) >= count {
 		entries = slices.Clone(entries[:count])
 		entries[count-1].More = false
@@ -174,8 +175,8 @@ func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, l
 }
 
 // replay plays a whole prefix into an application.
-func (n *Node) replay(ctx context.Context, name string, app view.App, opts view.AppOptions, log prefix, progress func(done, total uint64)) error {
-	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: fromGenesis{n.archive()}, Ordering: func(string) bool { return false }})
+func (n *Node) replay(ctx context.Context, name string, app apps.App, opts apply.AppOptions, log prefix, progress func(done, total uint64)) error {
+	host, err := apply.NewDispatcher(log, apply.Options{Votes: n.votes, Verify: fromGenesis{n.archive()}, Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}
@@ -193,7 +194,7 @@ func (n *Node) replay(ctx context.Context, name string, app view.App, opts view.
 	progress(uint64(player.Applied()), uint64(log.last))
 	err = player.Err()
 	stop()
-	if ended := g.Wait(); errors.Is(player.Err(), view.ErrHangs) {
+	if ended := g.Wait(); errors.Is(player.Err(), apply.ErrHangs) {
 		return player.Err()
 	} else if ended != nil {
 		return ended

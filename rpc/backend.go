@@ -78,8 +78,8 @@ type Backend interface {
 	TransactionStatus(hash common.Hash) ledger.TransactionStatus
 	// Outcome returns what an applied entry did to the ledger.
 	Outcome(e consensus.Entry) ledger.Outcome
-	// Fingerprint returns the hash of the newest block from lsn or an earlier entry.
-	Fingerprint(lsn consensus.LSN) (consensus.Digest, error)
+	// StateHashAt returns the hash of the newest block from lsn or an earlier entry.
+	StateHashAt(lsn consensus.LSN) (consensus.Digest, error)
 	// Verify checks stored blocks. A bad block is a *ledger.BadBlockError. When ctx ends, Verify
 	// returns ctx's error and its result so far.
 	Verify(ctx context.Context, q ledger.VerifyQuery) (ledger.Verified, error)

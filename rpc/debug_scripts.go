@@ -17,7 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/holiman/uint256"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
@@ -135,7 +135,7 @@ func (n *node) runScript(ctx context.Context, st *state.StateDB, job scriptJob) 
 	if job.Timeout, err = n.traceTimeout(&job.Config.TraceConfig); err != nil {
 		return nil, err
 	}
-	if err := view.AccountOf(ctx).Await(ctx, job.Memory); err != nil {
+	if err := port.ReservationOf(ctx).Await(ctx, job.Memory); err != nil {
 		return nil, limitExceeded("%v", err)
 	}
 	program, err := os.Executable()

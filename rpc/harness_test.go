@@ -28,10 +28,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/port"
 	logconsensus "ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
@@ -138,7 +139,7 @@ type testChain struct {
 
 // epochLog is a log whose segments change the ledger's parameters.
 type epochLog struct {
-	*viewtest.Log
+	*apptest.Log
 	segments []logconsensus.Segment
 }
 
@@ -154,13 +155,13 @@ func newChain(tb testing.TB, archive bool) *testChain {
 	}
 	file, err := g.File()
 	require.NoError(tb, err)
-	app, err := ledger.Kind().Open(view.AppEnv{
+	app, err := ledger.Kind().Open(apps.Env{
 		Dir: tb.TempDir(), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20, ArchiveProofs: archive, Catalog: true},
 	})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, app.Close()) })
-	log := &epochLog{viewtest.NewLog(logconsensus.NetworkID{}), []logconsensus.Segment{{Epoch: 1, Base: 1}}}
-	require.NoError(tb, app.(view.Worker).Attach(tb.Context(), log))
+	log := &epochLog{apptest.NewLog(logconsensus.NetworkID{}), []logconsensus.Segment{{Epoch: 1, Base: 1}}}
+	require.NoError(tb, app.(apps.Worker).Attach(tb.Context(), log))
 	return &testChain{Ledger: ledger.Of(app), tb: tb, log: log}
 }
 
@@ -178,7 +179,7 @@ func (c *testChain) apply(txs ...*types.Transaction) {
 	entries, err := c.log.Follow(context.Background(), lsn, 1)
 	require.NoError(c.tb, err)
 	entries[0].Epoch = logconsensus.Epoch(len(c.log.segments))
-	_, err = c.Apply(context.Background(), viewtest.Unbatched(entries[0]))
+	_, err = c.Apply(context.Background(), apptest.Unbatched(entries[0]))
 	require.NoError(c.tb, err)
 }
 
@@ -513,7 +514,7 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	if l == nil {
 		l = loopback(t)
 	}
-	port, err := listen.New(view.NewMemory(1<<30), nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
+	port, err := listen.New(port.NewMemory(1<<30), nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)

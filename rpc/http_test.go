@@ -11,8 +11,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )

@@ -23,7 +23,7 @@ func (logChain) App() string { return ledger.App }
 func (c logChain) Head() logapi.Block { return newLogBlock(c.CurrentHeader()) }
 
 func (c logChain) BlockAt(lsn consensus.LSN) (block logapi.Block, ok bool) {
-	hash, err := c.Fingerprint(lsn)
+	hash, err := c.StateHashAt(lsn)
 	if err != nil {
 		return block, false
 	}

@@ -1,7 +1,7 @@
 package rpc
 
 import (
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 )

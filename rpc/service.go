@@ -9,7 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
@@ -170,6 +170,6 @@ func (n *node) acquireLong(ctx context.Context) (_ context.Context, release func
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, n.opts.TraceTimeout, errTraceTimeout)
-	account := view.AccountOf(ctx).Another() // of the work; the server reserves for the result
-	return view.WithAccount(ctx, account), func() { account.Close(); cancel(); leave() }, nil
+	account := port.ReservationOf(ctx).Another() // of the work; the server reserves for the result
+	return port.WithReservation(ctx, account), func() { account.Close(); cancel(); leave() }, nil
 }

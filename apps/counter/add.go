@@ -8,10 +8,10 @@ import (
 	"regexp"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
 )
 
 const (
@@ -60,7 +60,7 @@ func describe(command []byte) string {
 // play performs one command, and returns a Result. The result depends only on the command and the store, so it is the
 // same on all nodes. A faulty node may have put anything into the log, so play checks the command
 // again.
-func play(tx *viewdb.Tx, command view.Command) any {
+func play(tx *diskstate.Tx, command apps.Command) any {
 	var a add
 	if len(command.Payload) > maxBody || json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
 		return refuse(command, consensus.ErrInvalid, Result{Refused: "invalid command"})
@@ -77,7 +77,7 @@ func play(tx *viewdb.Tx, command view.Command) any {
 	case owned && owner != command.Author:
 		return refuse(command, access.ErrDenied, Result{Value: value, Refused: "only " + owner + " adds to this counter"})
 	case a.If != nil && *a.If != value:
-		return refuse(command, view.ErrConflict, Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)})
+		return refuse(command, apps.ErrConflict, Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)})
 	case a.Add > maxValue-value:
 		return refuse(command, consensus.ErrInvalid, Result{Value: value, Refused: fmt.Sprintf("the numbers end at %d", uint64(maxValue))})
 	}
@@ -90,7 +90,7 @@ func play(tx *viewdb.Tx, command view.Command) any {
 }
 
 // remember stores the answer to a request in the place of the oldest one.
-func remember(tx *viewdb.Tx, request []byte, value uint64) {
+func remember(tx *diskstate.Tx, request []byte, value uint64) {
 	requests := number(tx.Get(requestsKey))
 	slot := recentPrefix + string(bytes8(requests%maxRequests))
 	if oldest := tx.Get(slot); oldest != nil {

@@ -6,23 +6,23 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
 )
 
 // App is the name of the application in the log.
 const App = "counter"
 
 // Kind declares the application to a program.
-func Kind() view.AppKind {
-	return view.AppKind{
-		Name: App, Rules: 3, Format: 3, Path: "/counters/", Describe: describe, Parts: &view.PartKind{Make: makePart},
-		Open: func(s view.AppEnv) (view.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
+func Kind() apps.Kind {
+	return apps.Kind{
+		Name: App, Rules: 3, Format: 3, Path: "/counters/", Describe: describe, Parts: &apps.PartKind{Make: makePart},
+		Open: func(s apps.Env) (apps.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
 	}
 }
 
-// A Counter is the state machine. The DB keeps its keys, and has all methods of view.App but Apply.
-type Counter struct{ *viewdb.DB }
+// A Counter is the state machine. The DB keeps its keys, and has all methods of apps.App but Apply.
+type Counter struct{ *diskstate.DB }
 
 // The keys of the state.
 const (
@@ -33,17 +33,17 @@ const (
 )
 
 // Open opens the counters in a directory, which it creates if there is none. For fatal, see
-// view.PebbleOptions.
+// disk.PebbleOptions.
 func Open(fs vfs.FS, dir string, fatal func(error)) (*Counter, error) {
-	db, err := viewdb.Open(dir, viewdb.Options{FS: fs, Fatal: fatal})
+	db, err := diskstate.Open(dir, diskstate.Options{FS: fs, Fatal: fatal})
 	if err != nil {
 		return nil, err
 	}
 	return &Counter{db}, nil
 }
 
-// Apply implements view.App. The DB charges the meter, and enforces the quota.
-func (c *Counter) Apply(_ context.Context, b view.Batch) ([]any, error) { return c.Play(b, play) }
+// Apply implements apps.App. The DB charges the meter, and enforces the quota.
+func (c *Counter) Apply(_ context.Context, b apps.Batch) ([]any, error) { return c.ApplyBatch(b, play) }
 
 func bytes8(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 

@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
-	"ledgerd/consensus/view/viewtest"
 )
 
 func open(t testing.TB) *Counter {
@@ -22,10 +22,10 @@ func open(t testing.TB) *Counter {
 // TestContract runs the suite that every application must pass. The history is long enough for the
 // counters to sync on the way.
 func TestContract(t *testing.T) {
-	viewtest.Run(t, viewtest.Harness{
+	apptest.Run(t, apptest.Harness{
 		App:     App,
 		Records: 300,
-		New:     viewtest.InMemory(Kind()),
+		New:     apptest.InMemory(Kind()),
 		Parts:   Kind().Parts,
 		Payload: func(i int) []byte {
 			switch i % 7 {
@@ -36,9 +36,9 @@ func TestContract(t *testing.T) {
 			}
 			return fmt.Appendf(nil, `{"name":"c%d","add":%d}`, i%4, i+1)
 		},
-		Hostile: func(d viewtest.Dice) []byte {
-			return fmt.Appendf(nil, `{"name":"c%d%s","add":%d,"if":%s,"request":"%d%s"}`, d.Size(1<<30), d.Text(60), viewtest.Pick(d, 1, d.Number()),
-				viewtest.Pick(d, "null", "null", "0"), d.Size(1<<30), d.Text(viewtest.Pick(d, 60, 60, 1<<20)))
+		Hostile: func(d apptest.Dice) []byte {
+			return fmt.Appendf(nil, `{"name":"c%d%s","add":%d,"if":%s,"request":"%d%s"}`, d.Size(1<<30), d.Text(60), apptest.Pick(d, 1, d.Number()),
+				apptest.Pick(d, "null", "null", "0"), d.Size(1<<30), d.Text(apptest.Pick(d, 60, 60, 1<<20)))
 		},
 	})
 }
@@ -66,7 +66,7 @@ func TestCommands(t *testing.T) {
 		{`{"name":"a/b","add":1}`, Result{Refused: "invalid command"}},
 		{``, Result{Refused: "invalid command"}},
 	} {
-		require.Equal(t, []any{step.want}, viewtest.Apply(t, c, step.command), step.command)
+		require.Equal(t, []any{step.want}, apptest.Apply(t, c, step.command), step.command)
 	}
 }
 
@@ -75,13 +75,13 @@ func TestRequestsAreForgotten(t *testing.T) {
 	c := open(t)
 	defer c.Close()
 	first, second := `{"name":"a","add":1,"request":"1"}`, `{"name":"a","add":1,"request":"2"}`
-	viewtest.Apply(t, c, first, second)
-	require.NoError(t, c.Update(view.Batch{Entries: []consensus.Entry{{LSN: 2}}}, func(tx *viewdb.Tx) {
+	apptest.Apply(t, c, first, second)
+	require.NoError(t, c.Update(apps.Batch{Entries: []consensus.Entry{{LSN: 2}}}, func(tx *diskstate.Tx) {
 		tx.Set(requestsKey, bytes8(65536)) // as after so many; the slots between are empty
 	}))
-	require.Equal(t, []any{Result{Value: 1}}, viewtest.Apply(t, c, first), "the oldest of 65,536")
-	viewtest.Apply(t, c, `{"name":"a","add":1,"request":"3"}`)
-	require.Equal(t, []any{Result{Value: 2}, Result{Value: 4}}, viewtest.Apply(t, c, second, first), "only the oldest is forgotten")
+	require.Equal(t, []any{Result{Value: 1}}, apptest.Apply(t, c, first), "the oldest of 65,536")
+	apptest.Apply(t, c, `{"name":"a","add":1,"request":"3"}`)
+	require.Equal(t, []any{Result{Value: 2}, Result{Value: 4}}, apptest.Apply(t, c, second, first), "only the oldest is forgotten")
 }
 
 // TestOwnedCounters: only the member after the @ adds to a counter.
@@ -89,9 +89,9 @@ func TestOwnedCounters(t *testing.T) {
 	c := open(t)
 	defer c.Close()
 	payload := []byte(`{"name":"invoices@bank-a","add":1}`)
-	b := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
+	b := apps.Batch{Entries: []consensus.Entry{{LSN: 1}}}
 	for _, author := range []string{"bank-a", "bank-b", "", "bank-a"} {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: payload, Author: author})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: payload, Author: author})
 	}
 	results, err := c.Apply(t.Context(), b)
 	require.NoError(t, err)

@@ -6,9 +6,9 @@ import (
 	"io"
 	"net/http"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/httpapi"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewhttp"
 )
 
 const maxBody = 1 << 10 // bytes of a request
@@ -16,12 +16,12 @@ const maxBody = 1 << 10 // bytes of a request
 // A server is the network interface of a Counter.
 type server struct {
 	counter *Counter
-	player  *view.Player
+	player  apps.Log
 }
 
 // Handler returns the network interface of the counters that p plays. The node checks the rights of
 // the clients.
-func (c *Counter) Handler(p *view.Player) http.Handler {
+func (c *Counter) Handler(p apps.Log) http.Handler {
 	s := server{c, p}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /counters/{name}", s.value)
@@ -33,17 +33,17 @@ func (c *Counter) Handler(p *view.Player) http.Handler {
 // number that was handed out before the request, on any node.
 func (s server) value(w http.ResponseWriter, r *http.Request) {
 	var value []byte
-	err := viewhttp.Sync(r, s.player)
+	err := httpapi.Sync(r, s.player)
 	if err == nil {
 		value, err = s.counter.Get(counterPrefix + r.PathValue("name"))
 	}
 	switch {
 	case err != nil:
-		viewhttp.Unavailable(w, err)
+		httpapi.Unavailable(w, err)
 	case value == nil:
-		viewhttp.Fail(w, http.StatusNotFound, "no such counter; the first add creates it")
+		httpapi.Fail(w, http.StatusNotFound, "no such counter; the first add creates it")
 	default:
-		viewhttp.Answer(w, http.StatusOK, Result{Value: number(value)})
+		httpapi.Answer(w, http.StatusOK, Result{Value: number(value)})
 	}
 }
 
@@ -51,29 +51,29 @@ func (s server) value(w http.ResponseWriter, r *http.Request) {
 func (s server) add(w http.ResponseWriter, r *http.Request) {
 	command, err := readAdd(http.MaxBytesReader(w, r.Body, maxBody), r.PathValue("name"))
 	if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
-		viewhttp.Fail(w, http.StatusRequestEntityTooLarge, err.Error())
+		httpapi.Fail(w, http.StatusRequestEntityTooLarge, err.Error())
 		return
 	}
 	if err != nil {
-		viewhttp.Fail(w, http.StatusBadRequest, err.Error())
+		httpapi.Fail(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	outcome, err := viewhttp.Propose(r, s.player, command)
+	outcome, err := httpapi.Propose(r, s.player, command)
 	if errors.Is(err, consensus.ErrUnknownFate) {
-		viewhttp.Fail(w, http.StatusGatewayTimeout, "the add may have been applied, or may be applied later; "+
+		httpapi.Fail(w, http.StatusGatewayTimeout, "the add may have been applied, or may be applied later; "+
 			"if it names a request, it is safe to send it again")
 		return
 	}
 	if err != nil {
-		viewhttp.Unavailable(w, err)
+		httpapi.Unavailable(w, err)
 		return
 	}
 	result := outcome.(Result)
 	if result.Refused != "" {
-		viewhttp.Answer(w, http.StatusConflict, result)
+		httpapi.Answer(w, http.StatusConflict, result)
 		return
 	}
-	viewhttp.Answer(w, http.StatusOK, result)
+	httpapi.Answer(w, http.StatusOK, result)
 }
 
 // readAdd returns the command in the body of a request. An empty body adds 1.

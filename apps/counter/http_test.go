@@ -13,16 +13,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/httpapi"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewhttp"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // node starts a node with counters of its own, and returns its network interface.
-func node(t *testing.T, log view.Log) (handler http.Handler, stop func()) {
+func node(t *testing.T, log apply.SharedLog) (handler http.Handler, stop func()) {
 	c := open(t)
-	p, stopHost := viewtest.Play(t, log, App, c, false)
+	p, stopHost := apptest.Start(t, log, App, c, false)
 	stop = sync.OnceFunc(func() {
 		stopHost()
 		require.NoError(t, c.Close())
@@ -31,7 +32,7 @@ func node(t *testing.T, log view.Log) (handler http.Handler, stop func()) {
 	return c.Handler(p), stop
 }
 
-func newLog() *viewtest.Log { return viewtest.NewLog(consensus.NetworkID{1}) }
+func newLog() *apptest.Log { return apptest.NewLog(consensus.NetworkID{1}) }
 
 // ask sends a request to a handler, and returns the status and the body of the answer.
 func ask(handler http.Handler, method, target, body string) (status int, answer string) {
@@ -132,7 +133,7 @@ func TestAnswers(t *testing.T) {
 
 // refusingLog takes no records.
 type refusingLog struct {
-	*viewtest.Log
+	*apptest.Log
 	err error
 }
 
@@ -142,7 +143,7 @@ func (l refusingLog) Append(context.Context, consensus.Record) (consensus.LSN, e
 
 func TestLogRefuses(t *testing.T) {
 	for err, want := range map[error]int{
-		view.ErrBusy:             429,
+		apps.ErrBusy:             429,
 		consensus.ErrNoSpace:     503,
 		consensus.ErrRefused:     503,
 		consensus.ErrUnknownFate: 504,
@@ -167,7 +168,7 @@ func TestUnknownFate(t *testing.T) {
 		status, answer := ask(handler, "POST", "/counters/a", `{"request":"8d1f0c52"}`)
 		require.Equal(t, 504, status)
 		require.Contains(t, answer, "may have been applied")
-		require.Equal(t, viewhttp.Timeout, time.Since(begin))
+		require.Equal(t, httpapi.Timeout, time.Since(begin))
 
 		close(log.Hang)
 		for range 2 {

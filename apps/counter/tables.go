@@ -4,17 +4,17 @@ import (
 	"context"
 	"iter"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
 )
 
-// Tables implements view.TableSource.
-func (*Counter) Tables() []view.Table {
-	return []view.Table{{Name: "counters", Columns: []view.Column{{Name: "name", Type: "text"}, {Name: "value", Type: "bigint"}}}}
+// Tables implements apps.TableSource.
+func (*Counter) Tables() []apps.Table {
+	return []apps.Table{{Name: "counters", Columns: []apps.Column{{Name: "name", Type: "text"}, {Name: "value", Type: "bigint"}}}}
 }
 
-// ReadTables implements view.TableSource.
-func (c *Counter) ReadTables(context.Context) (view.TableReader, error) {
+// ReadTables implements apps.TableSource.
+func (c *Counter) ReadTables(context.Context) (apps.TableReader, error) {
 	r, err := c.Read()
 	if err != nil {
 		return nil, err
@@ -22,10 +22,10 @@ func (c *Counter) ReadTables(context.Context) (view.TableReader, error) {
 	return tableReader{r}, nil
 }
 
-type tableReader struct{ *viewdb.Reader }
+type tableReader struct{ *diskstate.Reader }
 
-// Rows implements view.TableReader. There is only one table.
-func (r tableReader) Rows(ctx context.Context, _ string, in view.KeyRange) iter.Seq2[[]any, error] {
+// Rows implements apps.TableReader. There is only one table.
+func (r tableReader) Rows(ctx context.Context, _ string, in apps.KeyRange) iter.Seq2[[]any, error] {
 	return r.Table(ctx, counterPrefix, in, func(name string, value []byte) ([]any, error) {
 		return []any{name, int64(number(value))}, nil
 	})

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 )
 
 // UserOf returns the user that a client is while the store has users. An anonymous client is the empty
@@ -33,9 +33,9 @@ func (s *Store) isRoot(user *auth.AuthInfo) bool {
 	return s.users.IsAuthEnabled() && s.users.IsAdminPermitted(user) == nil
 }
 
-// checkRestricted refuses what a view.Command.Restricted must not do. It looks at all fields, because
+// checkRestricted refuses what a apps.Command.Restricted must not do. It looks at all fields, because
 // a lying member can set several. Each node compacts as root.
-func (s *Store) checkRestricted(m *view.Meter, r *etcdserverpb.InternalRaftRequest) error {
+func (s *Store) checkRestricted(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) error {
 	if err := m.Charge(0, s.checkCost(r.Header.GetUsername())); err != nil {
 		return err
 	}
@@ -59,17 +59,17 @@ func administers(field protoreflect.Name, root bool) bool {
 }
 
 // readableBy returns a test for the ranges of keys that the roles of a client's user may read, or a
-// view.ErrRestricted. A nil end means one key.
+// apps.ErrRestricted. A nil end means one key.
 func (s *Store) readableBy(c *access.Client) (func(key, end []byte) bool, error) {
 	if !s.users.IsAuthEnabled() {
 		return func(_, _ []byte) bool { return true }, nil
 	}
 	user, err := s.UserOf(c)
 	if err != nil {
-		return nil, fmt.Errorf("%w: the user %s has the role root, so its client needs %s:admin", view.ErrRestricted, c.Name(), App)
+		return nil, fmt.Errorf("%w: the user %s has the role root, so its client needs %s:admin", apps.ErrRestricted, c.Name(), App)
 	}
 	if err := s.users.IsAdminPermitted(user); err != nil && !errors.Is(err, auth.ErrPermissionDenied) {
-		return nil, fmt.Errorf("%w: the store has users, and %s is not among them", view.ErrRestricted, c.Name())
+		return nil, fmt.Errorf("%w: the store has users, and %s is not among them", apps.ErrRestricted, c.Name())
 	}
 	user.Revision = math.MaxUint64 // a change of another user must not hide rows
 	return func(key, end []byte) bool { return s.users.IsRangePermitted(user, key, end) == nil }, nil

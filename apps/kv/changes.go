@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // A Change is an event of a watch on all keys. The store knows neither its time nor its LSN.
@@ -36,13 +36,13 @@ func versionOf(kv *mvccpb.KeyValue) *Version {
 	return &Version{readable(kv.Key), readable(kv.Value), kv.ModRevision, kv.CreateRevision, kv.Version, kv.Lease}
 }
 
-// MayReadAll returns a view.ErrRestricted unless the roles of the client of ctx cover all keys.
+// MayReadAll returns a apps.ErrRestricted unless the roles of the client of ctx cover all keys.
 func (s *Store) MayReadAll(ctx context.Context) error {
 	return s.whileOpen(ctx, func() error {
 		client := access.ClientOf(ctx)
 		permitted, err := s.readableBy(client)
 		if err == nil && !permitted([]byte{0}, []byte{0}) {
-			err = fmt.Errorf("%w: the roles of %s do not cover all keys", view.ErrRestricted, client.Name())
+			err = fmt.Errorf("%w: the roles of %s do not cover all keys", apps.ErrRestricted, client.Name())
 		}
 		return err
 	})

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps/kit/statehash"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // contents has the hashes of everything that clients can read or that commands depend on. They are a
@@ -26,7 +26,7 @@ import (
 // a chain: the hash of the last link, the version, and the version that it replaces. The chain from the
 // last compaction on thus covers every version that a read can return.
 type contents struct {
-	hash     view.SetHash
+	hash     statehash.Set
 	elements map[[16]byte]consensus.Digest // by the hash of what identifies them
 	head     link
 }
@@ -73,7 +73,7 @@ func present(value []byte) []byte {
 // load reads everything from a database, and adds the versions of the keys to an index. tx returns
 // values with their seals.
 func (c *contents) load(tx backend.UnsafeReader, sizes *index) error {
-	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
+	c.hash, c.elements = statehash.Set{}, make(map[[16]byte]consensus.Digest)
 	compacted, _ := mvcc.UnsafeReadScheduledCompact(tx)
 	versions := lineage{compacted: max(compacted, 1), newest: make(map[[16]byte]version)}
 	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, slots, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {

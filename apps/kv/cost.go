@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // etcd's applier can neither stop half-way nor undo a command. So this file charges a command in
@@ -52,7 +52,7 @@ func (Unfinished) Error() string { return "ledgerd: more keys are left to delete
 
 // chargeDecoding pays for Unmarshal and Check. Check copies the keys of an inner transaction for
 // each transaction around it.
-func chargeDecoding(m *view.Meter, message []byte, of protoreflect.MessageDescriptor, depth int) error {
+func chargeDecoding(m *apps.Meter, message []byte, of protoreflect.MessageDescriptor, depth int) error {
 	for len(message) > 0 && m.Err() == nil {
 		number, kind, n := protowire.ConsumeField(message)
 		if n < 0 || kind == protowire.StartGroupType {
@@ -81,7 +81,7 @@ type indexed struct {
 
 // A bill adds up the costs of a command. The meter keeps its first error, so the methods return none.
 type bill struct {
-	*view.Meter
+	*apps.Meter
 	keys    mvcc.KV
 	index   *index
 	shorten bool      // the command may do a part of its range
@@ -96,9 +96,9 @@ type bill struct {
 
 // charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
 // that is too large, and rest is then an Unfinished.
-func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+func (s *Store) charge(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
 	b := bill{Meter: m, keys: s.keys, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
-	b.unswept = int(min(s.db.tx.next.Unswept, view.Budget/4/tombstoneCost)) * tombstoneCost
+	b.unswept = int(min(s.db.tx.next.Unswept, apps.Budget/4/tombstoneCost)) * tombstoneCost
 	b.pay(0, b.check)
 	switch { // in the order of etcd's applier
 	case r.Put != nil:
@@ -128,7 +128,7 @@ func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest
 	case r.Alarm != nil:
 		b.pay(commitSteps, 0)
 		if r.Alarm.Action == etcdserverpb.AlarmRequest_ACTIVATE && m.Err() == nil && len(s.Alarms()) >= maxAlarms {
-			return nil, view.ErrQuota
+			return nil, apps.ErrQuota
 		}
 	case r.Authenticate != nil:
 		b.pay(loginSteps, s.checkCost(r.Authenticate.Name))
@@ -141,7 +141,7 @@ func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest
 	return nil, m.Resize(s.stateSize(), s.stateSize()+b.growth)
 }
 
-func (s *Store) chargeRevocation(m *view.Meter, r *etcdserverpb.InternalRaftRequest, check int) (rest, err error) {
+func (s *Store) chargeRevocation(m *apps.Meter, r *etcdserverpb.InternalRaftRequest, check int) (rest, err error) {
 	if err := s.leasesPermitted(m, r, check); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (s *Store) chargeRevocation(m *view.Meter, r *etcdserverpb.InternalRaftRequ
 }
 
 func (b *bill) pay(steps, bytes int) bool {
-	cost := steps*view.StepBytes + bytes
+	cost := steps*apps.StepBytes + bytes
 	covered := min(cost, b.credit)
 	b.total, b.credit = b.total+cost, b.credit-covered
 	return b.Charge(0, cost-covered) == nil
@@ -195,12 +195,12 @@ func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
 	}
 	skipped := 0
 	b.index.eachDeleted(key, end, func(deleted []byte) bool {
-		if b.shorten && skipped > view.Budget/4 {
+		if b.shorten && skipped > apps.Budget/4 {
 			end, next = deleted, deleted
 			return false
 		}
 		skipped += tombstoneCost + len(deleted)/8
-		return skipped <= view.Budget
+		return skipped <= apps.Budget
 	})
 	if !b.pay(0, b.unswept+skipped) {
 		return nil

@@ -16,24 +16,24 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"go.etcd.io/etcd/server/v3/lease"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/test/testenv"
 )
 
 // hostile is etcd's grammar for viewtest. The commands of dice reach the odd cases; these are large.
-type hostile struct{ viewtest.Dice }
+type hostile struct{ apptest.Dice }
 
 func (d hostile) key() []byte {
-	return fmt.Append(d.Text(viewtest.Pick(d.Dice, 1, 1, 1, 1, 100)), d.Size(viewtest.Pick(d.Dice, 10, 1<<30)))
+	return fmt.Append(d.Text(apptest.Pick(d.Dice, 1, 1, 1, 1, 100)), d.Size(apptest.Pick(d.Dice, 10, 1<<30)))
 }
 
 func (d hostile) span() (key, end []byte) {
-	return viewtest.Pick(d.Dice, []byte{0}, d.key()), viewtest.Pick(d.Dice, nil, []byte{0}, d.key())
+	return apptest.Pick(d.Dice, []byte{0}, d.key()), apptest.Pick(d.Dice, nil, []byte{0}, d.key())
 }
 
 func (d hostile) name() string {
-	return viewtest.Pick(d.Dice, "root", fmt.Sprint(d.Size(5000)), string(d.Text(40_000)))
+	return apptest.Pick(d.Dice, "root", fmt.Sprint(d.Size(5000)), string(d.Text(40_000)))
 }
 
 func (d hostile) lease() int64 {
@@ -75,11 +75,11 @@ func (d hostile) txn(room, size int) *etcdserverpb.TxnRequest {
 		key, end := d.span()
 		r.Compare = append(r.Compare, &etcdserverpb.Compare{Key: key, RangeEnd: end, Result: etcdserverpb.Compare_NOT_EQUAL, Target: etcdserverpb.Compare_CompareTarget(d.IntN(5))})
 	}
-	kind, branch := d.IntN(5), viewtest.Pick(d.Dice, &r.Success, &r.Failure)
+	kind, branch := d.IntN(5), apptest.Pick(d.Dice, &r.Success, &r.Failure)
 	for i := range n {
 		key, end := d.span()
 		op := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{
-			Key: key, RangeEnd: end, Limit: d.Number(), Revision: viewtest.Pick(d.Dice, 0, d.revision()), KeysOnly: d.Rarely(4), CountOnly: d.Rarely(4),
+			Key: key, RangeEnd: end, Limit: d.Number(), Revision: apptest.Pick(d.Dice, 0, d.revision()), KeysOnly: d.Rarely(4), CountOnly: d.Rarely(4),
 			SortOrder: etcdserverpb.RangeRequest_SortOrder(d.IntN(3)), SortTarget: etcdserverpb.RangeRequest_SortTarget(d.IntN(5)),
 		}}}
 		switch {
@@ -104,21 +104,21 @@ func (d hostile) revision() int64 {
 
 func (d hostile) request() *request {
 	s := d.App.(*Store)
-	r := &request{Header: &etcdserverpb.RequestHeader{Username: viewtest.Pick(d.Dice, "root", "root", "1"), AuthRevision: s.Users().Revision()}}
+	r := &request{Header: &etcdserverpb.RequestHeader{Username: apptest.Pick(d.Dice, "root", "root", "1"), AuthRevision: s.Users().Revision()}}
 	switch n := d.IntN(40); {
 	case n < 8:
-		r.Put = d.put(viewtest.Pick(d.Dice, 1000, view.MaxCommandBytes-1000))
+		r.Put = d.put(apptest.Pick(d.Dice, 1000, apps.MaxCommandBytes-1000))
 	case n < 16:
 		r.Txn = d.load()
 	case n < 26:
-		r.Txn = d.txn(defaultTxnOps, viewtest.Pick(d.Dice, 1000, 2<<20))
+		r.Txn = d.txn(defaultTxnOps, apptest.Pick(d.Dice, 1000, 2<<20))
 	case n < 27:
 		key, end := d.span()
 		r.DeleteRange = &etcdserverpb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: d.Rarely(2)}
 	case n < 28:
 		r.Compaction = &etcdserverpb.CompactionRequest{Revision: d.revision()}
 	case n < 31:
-		r.LeaseGrant = grant(int64(d.Size(1<<30)), viewtest.Pick(d.Dice, 2, 300, d.Number())).LeaseGrant
+		r.LeaseGrant = grant(int64(d.Size(1<<30)), apptest.Pick(d.Dice, 2, 300, d.Number())).LeaseGrant
 	case n < 32:
 		r.LeaseRevoke = &etcdserverpb.LeaseRevokeRequest{ID: d.lease()}
 	case n < 33:
@@ -161,7 +161,7 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	}
 	refused := func(name string, txn *etcdserverpb.TxnRequest) {
 		before := s.Keys().Rev()
-		require.ErrorIs(t, perform(t, s, &request{Txn: txn})[0].Err, view.ErrBudget, name)
+		require.ErrorIs(t, perform(t, s, &request{Txn: txn})[0].Err, apps.ErrBudget, name)
 		require.Equal(t, before, s.Keys().Rev(), name)
 	}
 	refused("comparisons", &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte{0}, RangeEnd: []byte{0}}}, defaultTxnOps)})
@@ -176,7 +176,7 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	overTombstones := &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}})}
 	refused("reads of deleted keys", overTombstones)
 	results := perform(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: s.Keys().Rev()}}, &request{Txn: overTombstones})
-	require.ErrorIs(t, results[1].Err, view.ErrBudget, "the indexes still have the tombstones")
+	require.ErrorIs(t, results[1].Err, apps.ErrBudget, "the indexes still have the tombstones")
 	require.NoError(t, perform(t, s, &request{Txn: overTombstones})[0].Err)
 	require.Zero(t, s.Size())
 }
@@ -231,9 +231,9 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 		fill(t, s, "a", 20, nil, 1)
 	}
 	large := &request{Put: &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}}
-	late := func(s *Store) view.Batch {
+	late := func(s *Store) apps.Batch {
 		b := record(t, s, large, large, large, large)
-		clock := make([]byte, view.ClockBytes)
+		clock := make([]byte, apps.ClockBytes)
 		binary.BigEndian.PutUint64(clock, uint64(time.Hour.Milliseconds()))
 		require.NoError(t, b.Clock.UnmarshalBinary(clock))
 		return b
@@ -242,7 +242,7 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 	for ; len(steady.leases.leases) > 0; entries++ {
 		results, err := steady.Apply(t.Context(), late(steady))
 		require.NoError(t, err)
-		require.ErrorIs(t, results[3].(*apply.Result).Err, view.ErrPostponed)
+		require.ErrorIs(t, results[3].(*apply.Result).Err, apps.ErrPostponed)
 		require.Nil(t, steady.Leases().Lookup(1), "the lease ends with its first keys")
 
 		commands, crashed := 0, t.TempDir()

@@ -15,9 +15,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.uber.org/zap"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
 )
 
 // A database is etcd's storage backend. Each of its commits also stores the position that the
@@ -46,7 +46,7 @@ type position struct {
 	Unswept   uint64                // compacted tombstones that ranges still pay for; see sweepEach
 	Anchor    consensus.LSN         // the last entry that changed the state; above Applied within a batch
 	LogDigest consensus.Digest      // the log's digest at Anchor
-	Clock     [view.ClockBytes]byte // the encoded view.Clock of the last batch
+	Clock     [apps.ClockBytes]byte // the encoded apps.Clock of the last batch
 	Block     consensus.LSN         // the first LSN whose block is not shown below /evm/; 0: clients own these keys
 	Backlog   bool                  // the blocks from before the parameter evm are shown in part
 }

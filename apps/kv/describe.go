@@ -8,10 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"ledgerd/consensus/view/viewimport"
+	"ledgerd/apps/kit/importer"
 )
 
-// Outcome implements view.AppKind.Outcome.
+// Outcome implements apps.Kind.Outcome.
 func Outcome(result any) string {
 	r, ok := result.(*apply.Result)
 	if !ok {
@@ -36,8 +36,8 @@ func Outcome(result any) string {
 // Describe returns a line for people about a command. It shows keys but neither values nor
 // passwords.
 func Describe(command []byte) string {
-	if viewimport.IsCommand(command) {
-		return viewimport.Describe(command)
+	if importer.IsCommand(command) {
+		return importer.Describe(command)
 	}
 	var r etcdserverpb.InternalRaftRequest
 	if proto.Unmarshal(command, &r) != nil {

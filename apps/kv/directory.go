@@ -36,7 +36,7 @@ func loadDirectory(db *database) *directory {
 }
 
 // Announce returns a command with which a member tells the URLs for its clients. A member can only
-// announce its own, because the log has its name (view.Command.Author).
+// announce its own, because the log has its name (apps.Command.Author).
 func Announce(urls []string) []byte {
 	payload, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{
 		ClusterMemberAttrSet: &membershippb.ClusterMemberAttrSetRequest{MemberAttributes: &membershippb.Attributes{ClientUrls: urls}},

@@ -9,12 +9,12 @@
 // # What differs from etcd
 //
 //   - A lease expires at a position of the log (lessor), so it expires on all replicas at once. No
-//     node owns it. The time of a lease is view.Clock, which stands still while nothing is ordered.
+//     node owns it. The time of a lease is apps.Clock, which stands still while nothing is ordered.
 //   - A keep-alive is a command. A client that has an answer knows that a quorum has the new
 //     deadline.
 //   - Each replica checks each command again (Check), because a faulty member may have put anything
 //     into the log.
-//   - A command pays in advance (view.Meter), and a deletion beyond its budget takes several commands.
+//   - A command pays in advance (apps.Meter), and a deletion beyond its budget takes several commands.
 //     The quota counts the versions of the keys and not the file, so all replicas refuse alike.
 //
 // # Storage

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // This file shows the entries of the ledger's Registry contract as keys:
@@ -46,7 +46,7 @@ func (s *Store) evmFrom() consensus.LSN {
 	s.evm.segments, s.evm.from = len(chain), 0
 	first := consensus.FirstOf(chain, App)
 	for _, seg := range chain {
-		params, err := view.DecodeParams(seg.Spec.Apps[App])
+		params, err := consensus.DecodeParams(seg.Spec.Apps[App])
 		if seg.Base >= first && err == nil && params[evmParam] == "true" {
 			s.evm.from = seg.Base
 			break
@@ -113,7 +113,7 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 	return nil
 }
 
-func (s *Store) nextBlock(ctx context.Context, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
+func (s *Store) nextBlock(ctx context.Context, to consensus.LSN) (b apps.RegistryBlock, found bool, err error) {
 	b, found, err = s.opts.Registry(ctx, s.db.tx.next.Block, to)
 	if err != nil {
 		err = fmt.Errorf("read the Registry contract up to lsn %d: %w", to, err)
@@ -122,7 +122,7 @@ func (s *Store) nextBlock(ctx context.Context, to consensus.LSN) (b view.Registr
 }
 
 // show writes the changes of a block. A key has one value for each revision, the last.
-func (s *Store) show(changes []view.RegistryChange) {
+func (s *Store) show(changes []apps.RegistryChange) {
 	keys, last := make([]string, len(changes)), make(map[string]int)
 	for i, c := range changes {
 		keys[i] = fmt.Sprintf("%s0x%x/%s", evmFirst, c.Owner, c.Key)

@@ -12,27 +12,27 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
 // A chain is a log with records of the store and of a ledger. In each group, the ledger's records
 // make one block, which changes the Registry contract.
 type chain struct {
-	*viewtest.Log
+	*apptest.Log
 	evmFrom consensus.LSN // base of the segment that sets the parameter evm
 	entries []consensus.Entry
-	blocks  []view.RegistryBlock
+	blocks  []apps.RegistryBlock
 }
 
 // newChain returns a log of random groups. Its clients write to the store, also below /evm/.
 func newChain(t *testing.T, evmFrom consensus.LSN) chain {
-	clients := viewtest.NewLog(consensus.NetworkID{1})
+	clients := apptest.NewLog(consensus.NetworkID{1})
 	author := open(t, t.TempDir())
-	p, stop := viewtest.Play(t, clients, App, author, false)
-	log, rng := viewtest.NewLog(consensus.NetworkID{1}), rand.New(rand.NewPCG(1, 2))
+	p, stop := apptest.Start(t, clients, App, author, false)
+	log, rng := apptest.NewLog(consensus.NetworkID{1}), rand.New(rand.NewPCG(1, 2))
 	for i := range 100 {
 		r := new(etcdserverpb.InternalRaftRequest)
 		switch i % 5 {
@@ -75,13 +75,13 @@ func (c chain) Segments() []consensus.Segment {
 }
 
 // blocksOf returns the blocks of a log. Each changes two entries, one of them twice.
-func blocksOf(entries []consensus.Entry) (blocks []view.RegistryBlock) {
+func blocksOf(entries []consensus.Entry) (blocks []apps.RegistryBlock) {
 	for i, e := range entries {
 		if e.Record.App == App || moreOfBlock(entries[i:]) {
 			continue
 		}
 		owner := [20]byte{0xAB, byte(e.LSN % 3)}
-		blocks = append(blocks, view.RegistryBlock{LSN: e.LSN, Digest: e.Digest, Changes: []view.RegistryChange{
+		blocks = append(blocks, apps.RegistryBlock{LSN: e.LSN, Digest: e.Digest, Changes: []apps.RegistryChange{
 			{Owner: owner, Key: []byte("lsn"), Value: []byte("replaced in the same block")},
 			{Owner: owner, Key: fmt.Append(nil, e.LSN%7), Value: []byte{1}[:e.LSN%2]},
 			{Owner: owner, Key: []byte("lsn"), Value: fmt.Append(nil, "block ", e.LSN)},
@@ -100,8 +100,8 @@ func moreOfBlock(entries []consensus.Entry) bool {
 	return false
 }
 
-// registry implements view.AppEnv.Registry.
-func (c chain) registry(from, to consensus.LSN) (b view.RegistryBlock, found bool) {
+// registry implements apps.Env.Registry.
+func (c chain) registry(from, to consensus.LSN) (b apps.RegistryBlock, found bool) {
 	for _, b := range c.blocks {
 		if b.LSN >= from {
 			return b, b.LSN <= to
@@ -112,7 +112,7 @@ func (c chain) registry(from, to consensus.LSN) (b view.RegistryBlock, found boo
 
 // open opens the store of an instance. before is called before each read of the contract.
 func (c chain) open(t *testing.T, i *instance, before func() error) *Store {
-	s, err := Open(i.dir, Options{Segments: c.Segments, Registry: func(_ context.Context, from, to consensus.LSN) (view.RegistryBlock, bool, error) {
+	s, err := Open(i.dir, Options{Segments: c.Segments, Registry: func(_ context.Context, from, to consensus.LSN) (apps.RegistryBlock, bool, error) {
 		b, found := c.registry(from, to)
 		return b, found, before()
 	}})
@@ -123,14 +123,14 @@ func (c chain) open(t *testing.T, i *instance, before func() error) *Store {
 
 // play plays the log to its end, unless the store stops before. It returns the reason.
 func (c chain) play(t *testing.T, s *Store) error {
-	p, stop := viewtest.Play(t, c, App, s, false)
+	p, stop := apptest.Start(t, c, App, s, false)
 	defer stop()
 	return p.WaitApplied(t.Context(), consensus.LSN(len(c.entries)))
 }
 
 // state returns a value for all that clients can see of a store, with its history.
 func state(t *testing.T, s *Store) string {
-	digest, err := s.Digest()
+	digest, err := s.StateHash()
 	require.NoError(t, err)
 	hash, revision, err := s.Keys().HashStorage().HashByRev(0)
 	require.NoError(t, err)
@@ -153,7 +153,7 @@ func TestEVM(t *testing.T) {
 		}
 		var digests []consensus.Digest // by LSN
 		for lsn := range consensus.LSN(len(c.entries) + 1) {
-			digest, err := whole.Fingerprint(lsn)
+			digest, err := whole.StateHashAt(lsn)
 			require.NoError(t, err)
 			digests = append(digests, digest)
 		}
@@ -179,7 +179,7 @@ func TestEVM(t *testing.T) {
 			require.NoError(t, c.play(t, s))
 			require.Equal(t, want, state(t, s), at)
 			for lsn, want := range digests {
-				if digest, err := s.Fingerprint(consensus.LSN(lsn)); err == nil {
+				if digest, err := s.StateHashAt(consensus.LSN(lsn)); err == nil {
 					require.Equal(t, want, digest, "lsn %d after a crash at %d", lsn, at)
 				} else {
 					require.ErrorIs(t, err, consensus.ErrTrimmed) // from before the crash

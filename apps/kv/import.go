@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewimport"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/importer"
 )
 
 // An import may be larger than the memory, so it takes several commits:
@@ -35,9 +35,9 @@ type target struct {
 	installed *imported         // nil: the command installs nothing
 }
 
-func (s *Store) playImport(c view.Command) viewimport.Result {
+func (s *Store) playImport(c apps.Command) importer.Result {
 	t := &target{Store: s, ownsEVM: s.ownsEVM(c.Entry.LSN), changed: make(map[uint32][]byte)}
-	result := viewimport.Play(t, c)
+	result := importer.Apply(t, c)
 	s.db.tx.next.Spent += uint64(c.Meter.Used())
 	if t.store(); t.installed != nil && s.db.tx.commit() {
 		s.users.Recover(schema.NewAuthBackend(s.log, s.db)) // first, because the users protect the keys
@@ -53,7 +53,7 @@ func (s *Store) Imports() int64 { return s.imports.Load() }
 
 func slotKey(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 
-// Slot implements viewimport.Target.
+// Slot implements importer.Target.
 func (t *target) Slot(n uint32) []byte {
 	t.db.tx.LockOutsideApply()
 	defer t.db.tx.Unlock()
@@ -63,20 +63,20 @@ func (t *target) Slot(n uint32) []byte {
 	return nil
 }
 
-// SetSlot implements viewimport.Target.
+// SetSlot implements importer.Target.
 func (t *target) SetSlot(n uint32, value []byte) { t.changed[n] = value }
 
-// Vacant implements viewimport.Target. A deleted key counts too, because its revisions would get a
+// Vacant implements importer.Target. A deleted key counts too, because its revisions would get a
 // second meaning.
 func (t *target) Vacant(int64) error {
 	if t.keys.Rev() > 1 || t.keys.FirstRev() >= 0 || len(t.leases.leases) > 0 || t.users.Revision() > 1 {
-		return fmt.Errorf("%w: it has revisions, leases, users or roles", viewimport.ErrUsed)
+		return fmt.Errorf("%w: it has revisions, leases, users or roles", importer.ErrUsed)
 	}
 	return nil
 }
 
-// Install implements viewimport.Target, with steps 1 and 2.
-func (t *target) Install(items viewimport.Items, quota int64) error {
+// Install implements importer.Target, with steps 1 and 2.
+func (t *target) Install(items importer.Items, quota int64) error {
 	in := newImported(quota)
 	in.evm = t.ownsEVM
 	if err := items(in.add); err != nil {
@@ -91,7 +91,7 @@ func (t *target) Install(items viewimport.Items, quota int64) error {
 
 // putVersions writes the checked versions, and leaves the position as it is. It fails only together
 // with the store.
-func (t *batchTx) putVersions(items viewimport.Items) error {
+func (t *batchTx) putVersions(items importer.Items) error {
 	t.LockOutsideApply()
 	t.UnsafePut(own, installingKey, []byte{1})
 	t.Unlock()

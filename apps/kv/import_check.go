@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // The first byte of an item of an import, and what follows it. Items come in this order.
@@ -96,7 +96,7 @@ func (in *imported) add(item []byte) (err error) {
 		err = errItem
 	}
 	if in.sizes.size()+leaseOverhead*int64(len(in.leases)) > in.quota {
-		return fmt.Errorf("%w: raise kv.quota, or compact etcd before the snapshot", view.ErrQuota)
+		return fmt.Errorf("%w: raise kv.quota, or compact etcd before the snapshot", apps.ErrQuota)
 	}
 	return err
 }

@@ -19,20 +19,20 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // Import declares the import from etcd 3.4 or later.
-func Import() *view.ImportKind {
-	return &view.ImportKind{
+func Import() *apps.ImportKind {
+	return &apps.ImportKind{
 		Args: "FILE", Example: "snapshot.db", Short: "Install a snapshot of etcd in an empty key-value store", Read: readEtcd,
 		Long: "FILE comes from `etcdctl snapshot save`. The store gets its keys with all revisions since the last compaction, its\n" +
 			"leases, and its users and roles. Stop all writers before the snapshot, because later writes do not come over.",
 	}
 }
 
-func readEtcd(ctx context.Context, paths []string, add func(item []byte) error) (facts []view.Fact, err error) {
+func readEtcd(ctx context.Context, paths []string, add func(item []byte) error) (facts []apps.Fact, err error) {
 	if len(paths) != 1 {
 		return nil, fmt.Errorf("want one snapshot of etcd, have %d paths", len(paths))
 	}
@@ -53,12 +53,12 @@ func readEtcd(ctx context.Context, paths []string, add func(item []byte) error) 
 	if err = cmp.Or(file.err(), err, in.end()); err != nil {
 		return nil, fmt.Errorf("%s: %w", paths[0], err)
 	}
-	facts = []view.Fact{
+	facts = []apps.Fact{
 		{Name: "revision", Value: max(in.versions.last.Main, in.versions.compacted)}, {Name: "keys", Value: len(in.sizes.sizes)},
 		{Name: "leases", Value: len(in.leases)}, {Name: "users", Value: len(in.users)}, {Name: "roles", Value: len(in.roles)},
 	}
 	if in.AuthEnabled {
-		facts = append(facts, view.Fact{Name: "note", Value: in.neededClients()})
+		facts = append(facts, apps.Fact{Name: "note", Value: in.neededClients()})
 	}
 	return facts, nil
 }

@@ -16,10 +16,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewimport"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
@@ -53,7 +53,7 @@ func readItems(t *testing.T, snapshot []byte) (items [][]byte, err error) {
 }
 
 // reopen checks that the digest follows from the file.
-func (i *instance) reopen(t *testing.T) view.App {
+func (i *instance) reopen(t *testing.T) apps.App {
 	before := digestOf(t, i.store)
 	require.NoError(t, i.store.Close())
 	i.Open(t)
@@ -69,7 +69,7 @@ func TestImport(t *testing.T) {
 	require.NoError(t, err)
 	to := &instance{dir: t.TempDir()}
 	to.Open(t)
-	require.NoError(t, viewtest.Import(t, func() view.App {
+	require.NoError(t, apptest.Import(t, func() apps.App {
 		require.EqualValues(t, 1, to.store.Keys().Rev())
 		to.reopen(t)
 		require.NoError(t, to.store.Restore(t.Context(), forged(t, to.store, func(forgery) {})))
@@ -89,7 +89,7 @@ func TestImport(t *testing.T) {
 		to.reopen(t)
 	}
 	require.NoError(t, to.store.Close())
-	require.ErrorIs(t, viewtest.Import(t, func() view.App { return from }, items...), viewimport.ErrUsed)
+	require.ErrorIs(t, apptest.Import(t, func() apps.App { return from }, items...), importer.ErrUsed)
 }
 
 // TestCrashInInstallation: a start removes the versions that an unfinished command has committed.
@@ -105,10 +105,10 @@ func TestCrashInInstallation(t *testing.T) {
 	}
 	to := &instance{dir: t.TempDir()}
 	to.Open(t)
-	require.ErrorIs(t, (&target{Store: to.store}).Install(all, 600), view.ErrQuota)
+	require.ErrorIs(t, (&target{Store: to.store}).Install(all, 600), apps.ErrQuota)
 	require.NoError(t, (&target{Store: to.store}).Install(all, math.MaxInt64))
 	require.ErrorContains(t, to.store.Export(t.Context(), nil), "installing")
-	require.NoError(t, viewtest.Import(t, func() view.App { return to.reopen(t) }, items...))
+	require.NoError(t, apptest.Import(t, func() apps.App { return to.reopen(t) }, items...))
 	require.EqualValues(t, 9, to.store.Keys().Rev())
 	require.NoError(t, to.reopen(t).Close())
 }
@@ -140,7 +140,7 @@ func TestImportOfLiar(t *testing.T) {
 		}
 		to := &instance{dir: t.TempDir()}
 		to.Open(t)
-		if viewtest.Import(t, func() view.App { return to.store }, items...) != nil {
+		if apptest.Import(t, func() apps.App { return to.store }, items...) != nil {
 			require.NoError(t, (&target{Store: to.store}).Vacant(0), seed)
 		}
 		perform(t, to.store, putting("a", "x"), putting("b", "x"), &request{Compaction: &etcdserverpb.CompactionRequest{Revision: to.store.Keys().Rev()}})

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
 	"ledgerd/consensus/queue"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 	AnswerTime = 500 * time.Millisecond
 	// grace is added to each deadline, for the answer and for one jump of the log's clock. With the
 	// wait for the next tick, a lease expires less than 2 s late.
-	grace = AnswerTime + view.MaxStep
+	grace = AnswerTime + apps.MaxStep
 	// MaxExtra is the most time that a Renewal adds for a slow answer.
 	MaxExtra = 10 * time.Second
 )
@@ -47,7 +47,7 @@ type lessor struct {
 	}
 
 	mu      sync.RWMutex
-	now     time.Duration // view.Clock.Now of the last batch
+	now     time.Duration // apps.Clock.Now of the last batch
 	leases  map[lease.LeaseID]*held
 	keys    map[string]lease.LeaseID  // attached keys
 	byLease *btree.BTreeG[attachment] // the same keys
@@ -227,7 +227,7 @@ func (l *lessor) keysOf(id lease.LeaseID, wanted func(key string) bool) (keys []
 
 // plan pays for the next Revoke, with as many keys as the meter allows. It returns false if the meter
 // allows no progress.
-func (l *lessor) plan(id lease.LeaseID, m *view.Meter) bool {
+func (l *lessor) plan(id lease.LeaseID, m *apps.Meter) bool {
 	if m.Charge(leaseSteps, 0) != nil {
 		return false
 	}
@@ -264,7 +264,7 @@ func (l *lessor) Revoke(id lease.LeaseID) error {
 
 // expire sets the clock and revokes the leases whose deadlines have passed, as far as the meter
 // allows.
-func (l *lessor) expire(now time.Duration, m *view.Meter) {
+func (l *lessor) expire(now time.Duration, m *apps.Meter) {
 	l.mu.Lock()
 	l.now = now
 	l.mu.Unlock()

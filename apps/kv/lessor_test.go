@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 func grant(id, ttl int64) *request {
@@ -43,11 +43,11 @@ func TestLifeOfLease(t *testing.T) {
 		for _, at := range []time.Duration{10 * time.Millisecond, 2510 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
 				var ahead atomic.Int64
-				log := viewtest.NewLog(consensus.NetworkID{1})
+				log := apptest.NewLog(consensus.NetworkID{1})
 				log.Now = func() uint64 { return uint64(time.Now().UnixMilli() + ahead.Load()) }
 				s, err := Open(t.TempDir(), Options{})
 				require.NoError(t, err)
-				p, stop := viewtest.Play(t, log, App, s, false)
+				p, stop := apptest.Start(t, log, App, s, false)
 				defer s.Close()
 				defer stop()
 				_, err = p.Propose(t.Context(), encode(t, grant(1, 5)))
@@ -71,12 +71,12 @@ func TestLifeOfLease(t *testing.T) {
 // the whole time of its lease for a keep-alive, and the lease expires soon after that time.
 func TestLeaseInOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := viewtest.NewLog(consensus.NetworkID{1})
+		log := apptest.NewLog(consensus.NetworkID{1})
 		log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
 		s, err := Open(t.TempDir(), Options{CommitInterval: time.Minute})
 		require.NoError(t, err)
 		defer s.Close()
-		p, stop := viewtest.Play(t, log, App, s, false)
+		p, stop := apptest.Start(t, log, App, s, false)
 		_, err = p.Propose(t.Context(), encode(t, grant(1, 60)))
 		require.NoError(t, err)
 		time.Sleep(time.Second) // the node begins to tick
@@ -85,7 +85,7 @@ func TestLeaseInOutage(t *testing.T) {
 		stop()
 		time.Sleep(time.Hour)
 
-		p, stop = viewtest.Play(t, log, App, s, false)
+		p, stop = apptest.Start(t, log, App, s, false)
 		defer stop()
 		back := time.Now()
 		_, err = p.Propose(t.Context(), nil)
@@ -124,13 +124,13 @@ func TestCrashAfterExpiry(t *testing.T) {
 	i.Open(t)
 	perform(t, i.store, grant(7, 5))
 	granted := i.store.Applied()
-	var late view.Clock
+	var late apps.Clock
 	encoded, err := late.MarshalBinary()
 	require.NoError(t, err)
 	binary.BigEndian.PutUint64(encoded, uint64(time.Hour.Milliseconds()))
 	require.NoError(t, late.UnmarshalBinary(encoded))
-	batch := view.Batch{Entries: []consensus.Entry{{LSN: granted + 3}}, Clock: late}
-	batch.Commands = []view.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthStatus: new(etcdserverpb.AuthStatusRequest)})}}
+	batch := apps.Batch{Entries: []consensus.Entry{{LSN: granted + 3}}, Clock: late}
+	batch.Commands = []apps.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthStatus: new(etcdserverpb.AuthStatusRequest)})}}
 
 	// The file gets the position that a commit between the expiry and the command would store.
 	var expired position
@@ -147,7 +147,7 @@ func TestCrashAfterExpiry(t *testing.T) {
 	require.Equal(t, granted, i.store.Applied())
 	require.NoError(t, i.store.Advance(t.Context(), granted+2))
 	for _, lsn := range []consensus.LSN{granted, granted + 2} {
-		_, err = i.store.Fingerprint(lsn)
+		_, err = i.store.StateHashAt(lsn)
 		require.Error(t, err)
 	}
 	_, err = i.store.Apply(t.Context(), batch)

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"go.uber.org/zap"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // longRoles gives each new role a name that Check would have refused.
@@ -34,8 +34,8 @@ func TestFatalCommand(t *testing.T) {
 	s, err := Open(dir, Options{CommitInterval: time.Hour, Fatal: func(err error) { t.Error("the process ends:", err) }})
 	require.NoError(t, err)
 	s.applier = longRoles{s.applier}
-	batch := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
-	batch.Commands = []view.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}})}}
+	batch := apps.Batch{Entries: []consensus.Entry{{LSN: 1}}}
+	batch.Commands = []apps.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}})}}
 	_, err = s.Apply(t.Context(), batch)
 	require.ErrorIs(t, err, consensus.ErrFailed)
 	require.ErrorIs(t, s.Close(), consensus.ErrFailed)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strconv"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // The parameters for etcd's flags --max-txn-ops and --max-request-bytes. They are in the log, because
@@ -25,10 +25,10 @@ const (
 // maxTxnOps is about the number of small puts that the budget of a command pays for.
 const maxTxnOps = 2048
 
-// ValidateParams implements view.AppKind.ValidateParams.
+// ValidateParams implements apps.Kind.ValidateParams.
 func ValidateParams(raw []byte) error {
 	var l Limits
-	return view.CheckParams(App, raw, map[string]func(string) error{
+	return apps.CheckParams(App, raw, map[string]func(string) error{
 		txnOpsParam: l.setTxnOps, requestBytesParam: l.setRequestBytes,
 		evmParam: func(value string) error {
 			if value != "true" {
@@ -47,7 +47,7 @@ type Limits struct {
 
 // LimitsIn returns the limits in an epoch of a chain.
 func LimitsIn(chain []consensus.Segment, epoch consensus.Epoch) Limits {
-	l, params := Limits{defaultTxnOps, defaultRequestBytes}, view.Params(chain, App, epoch)
+	l, params := Limits{defaultTxnOps, defaultRequestBytes}, consensus.Params(chain, App, epoch)
 	_, _ = l.setTxnOps(params[txnOpsParam]), l.setRequestBytes(params[requestBytesParam]) // absent: the default stays
 	return l
 }
@@ -62,9 +62,9 @@ func (l *Limits) setTxnOps(value string) error {
 }
 
 func (l *Limits) setRequestBytes(value string) error {
-	n, err := view.ParseByteSize(value)
-	if err != nil || n < 1<<10 || n > view.MaxCommandBytes {
-		return fmt.Errorf("want a size from 1KiB to %v, which fills a record of the log; have %q", view.ByteSize(view.MaxCommandBytes), value)
+	n, err := apps.ParseByteSize(value)
+	if err != nil || n < 1<<10 || n > apps.MaxCommandBytes {
+		return fmt.Errorf("want a size from 1KiB to %v, which fills a record of the log; have %q", apps.ByteSize(apps.MaxCommandBytes), value)
 	}
 	l.RequestBytes = int(n)
 	return nil

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // The store's part of an atomic commit is a Txn without a failure branch. etcd cannot undo a write. So
@@ -32,11 +32,11 @@ import (
 
 var (
 	errNoTxn   = errors.New("want a transaction with compare and success; a false compare refuses the whole commit, so there is no failure")
-	errCompare = view.Classify(view.ErrConflict, errors.New("a compare is false: the key has changed"))
+	errCompare = apps.Classify(apps.ErrConflict, errors.New("a compare is false: the key has changed"))
 )
 
-// MakePart implements view.PartKind.Make. The request is a TxnRequest in the JSON of etcd's gateway.
-func (s *Store) MakePart(ctx context.Context, p *view.Player, request []byte) ([]byte, error) {
+// MakePart implements apps.PartKind.Make. The request is a TxnRequest in the JSON of etcd's gateway.
+func (s *Store) MakePart(ctx context.Context, p apps.Log, request []byte) ([]byte, error) {
 	r := &etcdserverpb.InternalRaftRequest{Txn: new(etcdserverpb.TxnRequest)}
 	if err := protojson.Unmarshal(request, r.Txn); err != nil {
 		return nil, fmt.Errorf("%w: %.200v", consensus.ErrInvalid, err)
@@ -96,7 +96,7 @@ func checkPart(r *etcdserverpb.InternalRaftRequest) error {
 	return nil
 }
 
-// DescribePart implements view.PartKind.Describe. It names the first write.
+// DescribePart implements apps.PartKind.Describe. It names the first write.
 func DescribePart(command []byte) string {
 	var r etcdserverpb.InternalRaftRequest
 	if proto.Unmarshal(command, &r) != nil || checkPart(&r) != nil {
@@ -120,7 +120,7 @@ func DescribePart(command []byte) string {
 }
 
 // tryPart votes on a part, and returns its request if all applications accept it.
-func (s *Store) tryPart(c view.Command) (*etcdserverpb.InternalRaftRequest, error) {
+func (s *Store) tryPart(c apps.Command) (*etcdserverpb.InternalRaftRequest, error) {
 	r := new(etcdserverpb.InternalRaftRequest)
 	_, refusal := s.prepare(c, r)
 	if s.db.tx.next.Spent += uint64(c.Meter.Used()); refusal == nil {
@@ -134,14 +134,14 @@ func (s *Store) tryPart(c view.Command) (*etcdserverpb.InternalRaftRequest, erro
 	if err := s.health.err(); err != nil { // a damaged file looks empty
 		return nil, err
 	}
-	if commit, err := c.Ballot.Vote(classify(refusal)); !commit {
+	if commit, err := c.Vote.Decide(classify(refusal)); !commit {
 		return nil, err
 	}
 	return r, nil
 }
 
 // commitPart performs a part that tryPart has returned.
-func (s *Store) commitPart(c view.Command, r *etcdserverpb.InternalRaftRequest) (partResult, error) {
+func (s *Store) commitPart(c apps.Command, r *etcdserverpb.InternalRaftRequest) (partResult, error) {
 	done := s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: !c.Awaited}, membership.ApplyBoth)
 	response, _ := done.Resp.(*etcdserverpb.TxnResponse)
 	return partResult{response}, done.Err
@@ -161,21 +161,21 @@ func classify(err error) error {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
 	switch {
-	case is(nil, errCompare, view.ErrQuota, view.ErrBudget, view.ErrPostponed):
+	case is(nil, errCompare, apps.ErrQuota, apps.ErrBudget, apps.ErrPostponed):
 		return err
 	case is(auth.ErrPermissionDenied, auth.ErrUserEmpty, auth.ErrUserNotFound):
 		class = access.ErrDenied
 	case is(auth.ErrAuthOldRevision):
-		class = view.ErrConflict
+		class = apps.ErrConflict
 	case is(etcderrors.ErrNoSpace):
-		class = view.ErrQuota
+		class = apps.ErrQuota
 	case is(rpctypes.ErrGRPCRequestTooLarge, rpctypes.ErrGRPCTooManyOps):
 		class = consensus.ErrTooLarge
 	}
 	if status.Code(err) == codes.PermissionDenied {
 		class = access.ErrDenied
 	}
-	return view.Classify(class, errors.New(status.Convert(err).Message()))
+	return apps.Classify(class, errors.New(status.Convert(err).Message()))
 }
 
 // trialKeys are the keys as etcd's applier sees them.

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/test/testenv"
 )
 
@@ -31,7 +31,7 @@ func FuzzCommands(f *testing.F) {
 		d := dice{rand.New(rand.NewPCG(seed, 0))}
 		steady, shaky := open(t, t.TempDir()), &instance{dir: t.TempDir()}
 		shaky.Open(t)
-		var batches []view.Batch
+		var batches []apps.Batch
 		var millis uint64
 		quota := pick[int64](d, 3000, 1<<30)
 		for range 100 {
@@ -41,7 +41,7 @@ func FuzzCommands(f *testing.F) {
 			}
 			b := record(t, steady, requests...)
 			millis += d.Uint64N(700)
-			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, view.ClockBytes-8)...)))
+			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, apps.ClockBytes-8)...)))
 			batches = append(batches, b)
 			b.SetMeters(quota)
 			got, err := shaky.store.Apply(t.Context(), b)

@@ -7,11 +7,11 @@ import (
 
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
-// recoveryKey has the last view.Batch.Recovery in the bucket own. It is absent before the first one.
+// recoveryKey has the last apps.Batch.Recovery in the bucket own. It is absent before the first one.
 var recoveryKey = []byte("recovery")
 
 // storedRecovery returns the value of recoveryKey.
@@ -35,7 +35,7 @@ func (s *Store) skipRevisions(recovery uint64, lsn consensus.LSN, digest consens
 	if tx.next.Anchor < lsn { // the new revision is a part of the entry
 		tx.next.Anchor, tx.next.LogDigest = lsn, digest
 	}
-	revision := s.keys.Rev() + int64(recovery-s.recovery)*view.RecoveryGap
+	revision := s.keys.Rev() + int64(recovery-s.recovery)*apps.RecoveryGap
 	s.recovery = recovery
 	tx.LockInsideApply()
 	tx.UnsafePut(own, recoveryKey, binary.BigEndian.AppendUint64(nil, recovery))
@@ -47,8 +47,8 @@ func (s *Store) skipRevisions(recovery uint64, lsn consensus.LSN, digest consens
 }
 
 // skipBefore is skipRevisions for a block of the ledger, which may come before the first batch.
-func (s *Store) skipBefore(b view.RegistryBlock) {
-	s.skipRevisions(view.RecoveryAt(s.opts.Segments(), App, b.LSN), b.LSN, b.Digest)
+func (s *Store) skipBefore(b apps.RegistryBlock) {
+	s.skipRevisions(apps.RecoveryAt(s.opts.Segments(), App, b.LSN), b.LSN, b.Digest)
 }
 
 // reloadKeys lets etcd read the committed file again, as it does after a snapshot from its leader.

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/test/testenv"
 )
 
@@ -31,7 +31,7 @@ func TestRecoverySkipsRevisions(t *testing.T) {
 	history := []uint64{0, 1, 1, 3}
 	for i, recovery := range history {
 		put(steady, recovery)
-		require.EqualValues(t, recovery*view.RecoveryGap+uint64(i)+2, steady.Keys().Rev())
+		require.EqualValues(t, recovery*apps.RecoveryGap+uint64(i)+2, steady.Keys().Rev())
 
 		put(crashing.store, recovery)
 		crashing.Crash(t)
@@ -41,8 +41,8 @@ func TestRecoverySkipsRevisions(t *testing.T) {
 		require.Equal(t, steady.Keys().Rev(), crashing.store.Keys().Rev())
 		require.Equal(t, digestOf(t, steady), digestOf(t, crashing.store))
 	}
-	require.GreaterOrEqual(t, testenv.Receive(t, watch.Chan()).CompactRevision, int64(view.RecoveryGap))
-	_, err = steady.Keys().Range(t.Context(), []byte("k"), nil, mvcc.RangeOptions{Rev: view.RecoveryGap + 4})
+	require.GreaterOrEqual(t, testenv.Receive(t, watch.Chan()).CompactRevision, int64(apps.RecoveryGap))
+	_, err = steady.Keys().Range(t.Context(), []byte("k"), nil, mvcc.RangeOptions{Rev: apps.RecoveryGap + 4})
 	require.ErrorIs(t, err, mvcc.ErrCompacted)
 	watch.Close()
 	require.NoError(t, errors.Join(steady.Close(), crashing.store.Close()))
@@ -65,7 +65,7 @@ func TestRecoveryBeforeABlock(t *testing.T) {
 		require.NoError(t, c.play(t, s))
 		r, err := s.Keys().Range(t.Context(), []byte{0}, []byte{}, mvcc.RangeOptions{Rev: s.Keys().FirstRev()})
 		require.NoError(t, err)
-		require.Greater(t, s.Keys().FirstRev(), int64(view.RecoveryGap))
+		require.Greater(t, s.Keys().FirstRev(), int64(apps.RecoveryGap))
 		for _, one := range r.KVs {
 			require.NotEqual(t, block.Changes[2].Value, one.Value, "the block has a revision of the abandoned history")
 		}

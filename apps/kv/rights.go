@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // Admit returns the error with which Apply would now refuse a checked command because of its user or
@@ -33,7 +33,7 @@ func (s *Store) Admit(r *etcdserverpb.InternalRaftRequest, quota int64) error {
 		growth = leaseOverhead
 	}
 	if growth > 0 && s.Size()+int64(growth) > quota {
-		return view.ErrQuota
+		return apps.ErrQuota
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func eachTxnPut(r *etcdserverpb.TxnRequest, visit func(*etcdserverpb.PutRequest)
 // leasesPermitted checks that the user may write all keys of the leases that a command revokes or
 // attaches keys to. etcd's applier would do so without a bound, so the lessor shows it no keys. check
 // is the cost for one key.
-func (s *Store) leasesPermitted(m *view.Meter, r *etcdserverpb.InternalRaftRequest, check int) error {
+func (s *Store) leasesPermitted(m *apps.Meter, r *etcdserverpb.InternalRaftRequest, check int) error {
 	if m.Err() != nil || !s.users.IsAuthEnabled() {
 		return m.Err()
 	}
@@ -126,7 +126,7 @@ func (s *Store) leasesPermitted(m *view.Meter, r *etcdserverpb.InternalRaftReque
 }
 
 // maxUsersCost bounds userCosts.all. The rest of the budget is for a command that deletes a user.
-const maxUsersCost = view.Budget * 5 / 8
+const maxUsersCost = apps.Budget * 5 / 8
 
 var errTooManyUsers = status.Error(codes.ResourceExhausted, "ledgerd: too many users, roles and permissions")
 
@@ -140,9 +140,9 @@ type userCosts struct {
 
 // Parts of userCosts.all, beside the bytes of the records.
 const (
-	userCost       = 8 * view.StepBytes
-	roleCost       = 4 * view.StepBytes
-	permissionCost = 2 * view.StepBytes
+	userCost       = 8 * apps.StepBytes
+	roleCost       = 4 * apps.StepBytes
+	permissionCost = 2 * apps.StepBytes
 )
 
 // costOfUsers returns the userCosts, which it computes after each change.
@@ -180,12 +180,12 @@ func (s *Store) checkCost(user string) int {
 	if !s.users.IsAuthEnabled() {
 		return 0
 	}
-	return 4*view.StepBytes + s.costOfUsers().check[user]
+	return 4*apps.StepBytes + s.costOfUsers().check[user]
 }
 
 // chargeUsers pays for a command about users or roles. These commands cost more with each user and
 // role. It refuses a command that would make later ones too expensive for their budget.
-func (s *Store) chargeUsers(m *view.Meter, r *etcdserverpb.InternalRaftRequest) error {
+func (s *Store) chargeUsers(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) error {
 	c, size, growth := s.costOfUsers(), 2*proto.Size(r), 0
 	if r.AuthUserAdd != nil || r.AuthRoleAdd != nil || r.AuthUserChangePassword != nil {
 		growth += userCost + size
@@ -201,7 +201,7 @@ func (s *Store) chargeUsers(m *view.Meter, r *etcdserverpb.InternalRaftRequest) 
 	}
 	limit := maxUsersCost
 	if r.AuthUserChangePassword != nil { // a full store can still replace a password
-		limit += view.Budget / 16
+		limit += apps.Budget / 16
 	}
 	if growth > 0 && c.all+growth > limit {
 		return errTooManyUsers

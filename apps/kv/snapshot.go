@@ -16,9 +16,9 @@ import (
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
 )
 
 // A snapshot has the stored pairs in their order, and not the file. So it has no free pages with
@@ -49,8 +49,8 @@ func (db *database) Snapshot() backend.Snapshot {
 	return s
 }
 
-// Capture implements view.App.
-func (s *Store) Capture(context.Context) (view.Snapshot, error) {
+// Capture implements apps.App.
+func (s *Store) Capture(context.Context) (apps.Snapshot, error) {
 	if err := s.usable(); err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (s snapshot) scan(visit func(bucket, key, stored []byte) error) error {
 	return err
 }
 
-// Write implements view.Snapshot.
+// Write implements apps.Snapshot.
 func (s snapshot) Write(ctx context.Context, w io.Writer) error {
 	sum := sha256.New()
 	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<16)
@@ -102,10 +102,10 @@ func (s snapshot) Close() error {
 	return s.Snapshot.Close()
 }
 
-// Release implements view.Snapshot.
+// Release implements apps.Snapshot.
 func (s snapshot) Release() { _ = s.Close() }
 
-// Restore implements view.App. No client is served meanwhile.
+// Restore implements apps.App. No client is served meanwhile.
 func (s *Store) Restore(ctx context.Context, r io.Reader) error {
 	if err := s.usable(); err != nil {
 		return err

@@ -32,15 +32,16 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/importer"
+	"ledgerd/apps/kit/statehash"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewimport"
 )
 
 // App is the name of the application in the log.
 const App = "kv"
 
-// The versions of view.AppKind.
+// The versions of apps.Kind.
 const (
 	Rules  = 6 // of what Apply does with a command
 	Format = 4 // of the file and of snapshots
@@ -65,10 +66,10 @@ type Options struct {
 	// Logger receives the messages of etcd's packages. Nil discards them.
 	Logger *slog.Logger
 
-	// Segments returns the chain of the log, and Registry is view.AppEnv.Registry. Without them,
+	// Segments returns the chain of the log, and Registry is apps.Env.Registry. Without them,
 	// the parameters have no effect.
 	Segments func() []consensus.Segment
-	Registry func(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error)
+	Registry func(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error)
 }
 
 // A Store is the state machine: it plays the log's commands on etcd's storage.
@@ -93,8 +94,8 @@ type Store struct {
 		segments int // of the chain that it comes from
 		from     consensus.LSN
 	}
-	history *view.History // of the digest
-	reading sync.RWMutex  // read-locked by whileOpen; locked before mu
+	history *statehash.History // of the digest
+	reading sync.RWMutex       // read-locked by whileOpen; locked before mu
 
 	exporting chan struct{} // full during Export
 	imports   atomic.Int64  // see Imports
@@ -106,7 +107,7 @@ type Store struct {
 		position  position // after the last batch or Advance
 		revisions revisions
 		digest    consensus.Digest
-		clock     view.Clock
+		clock     apps.Clock
 		closed    bool
 	}
 }
@@ -162,7 +163,7 @@ func (s *Store) load() (err error) {
 		return err
 	}
 	at := db.tx.at
-	var clock view.Clock
+	var clock apps.Clock
 	if at.Clock != (position{}).Clock {
 		if err := clock.UnmarshalBinary(at.Clock[:]); err != nil {
 			return errors.Join(err, db.Close())
@@ -208,7 +209,7 @@ func (s *Store) load() (err error) {
 	s.noteSize()
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
 	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.db.tx.contents.digest(s.mu.revisions, s.Size(), at)
-	s.history = new(view.History)
+	s.history = new(statehash.History)
 	if at.whole() {
 		s.history.Add(at.Applied, s.mu.digest)
 	} else {
@@ -255,7 +256,7 @@ func (s *Store) LeaseKeys(id lease.LeaseID) []string {
 	return keys
 }
 
-// Remaining returns the time to live that a lease has left, in whole seconds. now is view.Player.Now.
+// Remaining returns the time to live that a lease has left, in whole seconds. now is apply.Applier.Now.
 func (s *Store) Remaining(id lease.LeaseID, now time.Duration) (seconds int64, ok bool) {
 	return s.leases.remaining(id, now)
 }
@@ -274,9 +275,9 @@ func (s *Store) Clients(member string) []string { return s.members.get(member) }
 // Backend returns the database file.
 func (s *Store) Backend() backend.Backend { return s.db }
 
-// Apply implements view.App. The result of a command is an *apply.Result, or a viewimport.Result.
+// Apply implements apps.App. The result of a command is an *apply.Result, or a importer.Result.
 // The result of a part is a value for encoding/json.
-func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err error) {
+func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err error) {
 	if err := s.usable(); err != nil {
 		return nil, err
 	}
@@ -328,9 +329,9 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 }
 
 // perform performs any command. done is its number in the batch, from 1 on.
-func (s *Store) perform(c view.Command, done uint64) (result any, err error) {
+func (s *Store) perform(c apps.Command, done uint64) (result any, err error) {
 	var part *etcdserverpb.InternalRaftRequest
-	if c.Ballot != nil {
+	if c.Vote != nil {
 		if part, err = s.tryPart(c); part == nil {
 			return nil, err
 		}
@@ -340,7 +341,7 @@ func (s *Store) perform(c view.Command, done uint64) (result any, err error) {
 	switch {
 	case part != nil:
 		return s.commitPart(c, part)
-	case viewimport.IsCommand(c.Payload):
+	case importer.IsCommand(c.Payload):
 		return s.playImport(c), nil
 	}
 	return s.play(c), nil
@@ -357,7 +358,7 @@ func (s *Store) notePanic(err *error) {
 }
 
 // play performs one command.
-func (s *Store) play(c view.Command) *apply.Result {
+func (s *Store) play(c apps.Command) *apply.Result {
 	var r etcdserverpb.InternalRaftRequest
 	rest, err := s.prepare(c, &r)
 	if s.db.tx.next.Spent += uint64(c.Meter.Used()); err != nil {
@@ -379,14 +380,14 @@ func (s *Store) play(c view.Command) *apply.Result {
 }
 
 // prepare decodes a command into r, checks it and pays for it. The results are those of charge.
-func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
 	if err := cmp.Or(c.Meter.Charge(commandSteps, 0), chargeDecoding(c.Meter, c.Payload, r.ProtoReflect().Descriptor(), 0)); err != nil {
 		return nil, err
 	}
 	if proto.Unmarshal(c.Payload, r) != nil {
 		return nil, errInvalid
 	}
-	if c.Ballot != nil && checkPart(r) != nil {
+	if c.Vote != nil && checkPart(r) != nil {
 		return nil, errNoTxn
 	}
 	if r.ClusterMemberAttrSet != nil {
@@ -449,13 +450,13 @@ func (s *Store) Revisions() (compacted, newest int64) {
 // KeyCount returns the number of keys with a value. It does not block.
 func (s *Store) KeyCount() int64 { return s.keyCount.Load() }
 
-// Size implements view.Sized. It counts the leases, and the versions that are not compacted.
+// Size implements apps.Sized. It counts the leases, and the versions that are not compacted.
 func (s *Store) Size() int64 { return s.size.Load() }
 
-// DefaultQuota implements view.Sized. It is etcd's default.
+// DefaultQuota implements apps.Sized. It is etcd's default.
 func (*Store) DefaultQuota() int64 { return 2 << 30 }
 
-// Advance implements view.App. It stops at each block of the ledger that it shows, because the
+// Advance implements apps.App. It stops at each block of the ledger that it shows, because the
 // digest changes there.
 func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) (err error) {
 	if err := s.usable(); err != nil {
@@ -476,7 +477,7 @@ func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) (err error) {
 }
 
 // moveTo ends a batch, unless the store has failed during it.
-func (s *Store) moveTo(next position, clock view.Clock) error {
+func (s *Store) moveTo(next position, clock apps.Clock) error {
 	if err := s.health.err(); err != nil {
 		return err
 	}
@@ -520,41 +521,41 @@ func (s *Store) now() position {
 	return s.mu.position
 }
 
-// Applied implements view.App. It does not count a batch of which only a part is stored.
+// Applied implements apps.App. It does not count a batch of which only a part is stored.
 func (s *Store) Applied() consensus.LSN { return s.now().Applied }
 
-// Durable implements view.App.
+// Durable implements apps.App.
 func (s *Store) Durable() consensus.LSN { return consensus.LSN(s.db.durable.Load()) }
 
-// Anchor implements view.App. If a part of a batch is stored, it names the last entry of that part.
-func (s *Store) Anchor() (consensus.LSN, consensus.Digest) {
+// LastEntry implements apps.App. If a part of a batch is stored, it names the last entry of that part.
+func (s *Store) LastEntry() (consensus.LSN, consensus.Digest) {
 	at := s.now()
 	return at.Anchor, at.LogDigest
 }
 
-// Digest implements view.App.
-func (s *Store) Digest() (consensus.Digest, error) {
+// StateHash implements apps.App.
+func (s *Store) StateHash() (consensus.Digest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.digest, nil
 }
 
-// Fingerprint implements view.Historian.
-func (s *Store) Fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
-	return s.history.Fingerprint(lsn)
+// StateHashAt implements apps.HashHistory.
+func (s *Store) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
+	return s.history.StateHashAt(lsn)
 }
 
-// Clock implements view.Timed.
-func (s *Store) Clock() view.Clock {
+// Clock implements apps.Timed.
+func (s *Store) Clock() apps.Clock {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.clock
 }
 
-// Deadline implements view.Timed.
+// Deadline implements apps.Timed.
 func (s *Store) Deadline() (time.Duration, bool) { return s.leases.next() }
 
-// Close implements view.App. The file of a failed store stays open and locked until the process ends.
+// Close implements apps.App. The file of a failed store stays open and locked until the process ends.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	closed := s.mu.closed

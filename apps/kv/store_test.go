@@ -17,9 +17,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // instance keeps a Store in a directory of its own.
@@ -28,7 +28,7 @@ type instance struct {
 	store *Store
 }
 
-func (i *instance) Open(t testing.TB) view.App {
+func (i *instance) Open(t testing.TB) apps.App {
 	i.store = open(t, i.dir)
 	return i.store
 }
@@ -72,10 +72,10 @@ func TestContract(t *testing.T) {
 	put := func(key, value string, id int64) *etcdserverpb.PutRequest {
 		return &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: id}
 	}
-	viewtest.Run(t, viewtest.Harness{
+	apptest.Run(t, apptest.Harness{
 		App:     App,
 		Records: 200,
-		Parts:   &view.PartKind{},
+		Parts:   &apps.PartKind{},
 		Part: func(i int) []byte {
 			key, id := []byte(fmt.Sprint("key-", i%7)), int64(i%3*(i/50+1)) // some leases are gone
 			txn := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{
@@ -89,7 +89,7 @@ func TestContract(t *testing.T) {
 			require.NoError(t, err)
 			return command
 		},
-		New: func(t testing.TB) viewtest.Instance { return &instance{dir: t.TempDir()} },
+		New: func(t testing.TB) apptest.Instance { return &instance{dir: t.TempDir()} },
 		Payload: func(i int) []byte {
 			r := new(etcdserverpb.InternalRaftRequest)
 			id := int64(i/20 + 1) // a new lease every 20 commands; it expires within 10
@@ -126,16 +126,16 @@ func TestContract(t *testing.T) {
 			}
 			return encode(t, r)
 		},
-		Hostile: func(d viewtest.Dice) []byte { return encode(t, hostile{d}.request()) },
+		Hostile: func(d apptest.Dice) []byte { return encode(t, hostile{d}.request()) },
 	})
 }
 
 // TestCrashInBatch: bbolt also commits between two commands of a batch. After a crash there, the
 // rest of the batch is applied, and nothing twice.
 func TestCrashInBatch(t *testing.T) {
-	var commands []view.Command
+	var commands []apps.Command
 	add := func(r *etcdserverpb.InternalRaftRequest) {
-		commands = append(commands, view.Command{Payload: encode(t, r)})
+		commands = append(commands, apps.Command{Payload: encode(t, r)})
 	}
 	put := func(key string, lease int64) *etcdserverpb.PutRequest {
 		return &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: lease}
@@ -150,7 +150,7 @@ func TestCrashInBatch(t *testing.T) {
 	add(&etcdserverpb.InternalRaftRequest{ClusterMemberAttrSet: &membershippb.ClusterMemberAttrSetRequest{MemberAttributes: &membershippb.Attributes{ClientUrls: []string{"http://x"}}}})
 	add(&etcdserverpb.InternalRaftRequest{Put: put("c", 0)})
 
-	batch := view.Batch{Entries: []consensus.Entry{{LSN: 1}}, Commands: commands}
+	batch := apps.Batch{Entries: []consensus.Entry{{LSN: 1}}, Commands: commands}
 	for i := range commands {
 		commands[i].Entry = &batch.Entries[0]
 	}
@@ -173,7 +173,7 @@ func TestCrashInBatch(t *testing.T) {
 		for _, r := range results[crashed:] {
 			require.NoError(t, r.(*apply.Result).Err, crashed)
 		}
-		got, err := i.store.Digest()
+		got, err := i.store.StateHash()
 		require.NoError(t, err)
 		if crashed == 0 {
 			want, revision = got, i.store.Keys().Rev()
@@ -213,10 +213,10 @@ func TestIdleStoreIsDurable(t *testing.T) {
 type request = etcdserverpb.InternalRaftRequest
 
 // record returns the batch of one record with commands, after those that a store has applied.
-func record(t testing.TB, s *Store, requests ...*request) view.Batch {
-	b := view.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Clock: s.Clock()}
+func record(t testing.TB, s *Store, requests ...*request) apps.Batch {
+	b := apps.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Clock: s.Clock()}
 	for _, r := range requests {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: encode(t, r)})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: encode(t, r)})
 	}
 	b.SetMeters(s.DefaultQuota())
 	return b
@@ -238,7 +238,7 @@ type lastResult struct {
 	result *apply.Result
 }
 
-func (s *lastResult) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+func (s *lastResult) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	results, err := s.Store.Apply(ctx, b)
 	for _, r := range results {
 		s.result = r.(*apply.Result)
@@ -248,7 +248,7 @@ func (s *lastResult) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 
 // TestRangesOfTxn: only the node with the client reads the ranges of a transaction.
 func TestRangesOfTxn(t *testing.T) {
-	log := viewtest.NewLog(consensus.NetworkID{1})
+	log := apptest.NewLog(consensus.NetworkID{1})
 	key := []byte("k")
 	txn := &etcdserverpb.TxnRequest{Success: ops{
 		opPut(&etcdserverpb.PutRequest{Key: key}),
@@ -257,7 +257,7 @@ func TestRangesOfTxn(t *testing.T) {
 	var digests []consensus.Digest
 	for _, proposes := range []bool{true, false} {
 		s := &lastResult{Store: open(t, t.TempDir())}
-		p, stop := viewtest.Play(t, log, App, s, false)
+		p, stop := apptest.Start(t, log, App, s, false)
 		if proposes {
 			_, err := p.Propose(t.Context(), encode(t, &request{Txn: txn}))
 			require.NoError(t, err)
@@ -273,7 +273,7 @@ func TestRangesOfTxn(t *testing.T) {
 }
 
 func digestOf(t testing.TB, s *Store) consensus.Digest {
-	digest, err := s.Digest()
+	digest, err := s.StateHash()
 	require.NoError(t, err)
 	return digest
 }

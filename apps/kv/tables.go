@@ -13,19 +13,19 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // tables are what SQL clients see. The history begins after the last compaction. The value of a
 // deletion is NULL.
-var tables = []view.Table{
-	{Name: "current", Columns: []view.Column{
+var tables = []apps.Table{
+	{Name: "current", Columns: []apps.Column{
 		{Name: "key", Type: "text"}, {Name: "value", Type: "text"}, {Name: "revision", Type: "bigint"},
 		{Name: "created", Type: "bigint"}, {Name: "version", Type: "bigint"}, {Name: "lease", Type: "bigint"},
 	}},
-	{Name: "history", KeyColumns: 2, Columns: []view.Column{
+	{Name: "history", KeyColumns: 2, Columns: []apps.Column{
 		{Name: "revision", Type: "bigint"}, {Name: "key", Type: "text"}, {Name: "value", Type: "text"},
 		{Name: "created", Type: "bigint"}, {Name: "version", Type: "bigint"}, {Name: "lease", Type: "bigint"},
 	}},
@@ -37,11 +37,11 @@ type revisions struct {
 	changed         consensus.LSN // that made them
 }
 
-// Tables implements view.TableSource.
-func (*Store) Tables() []view.Table { return tables }
+// Tables implements apps.TableSource.
+func (*Store) Tables() []apps.Table { return tables }
 
-// ReadTables implements view.TableSource.
-func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
+// ReadTables implements apps.TableSource.
+func (s *Store) ReadTables(context.Context) (apps.TableReader, error) {
 	if err := s.usable(); err != nil {
 		return nil, err
 	}
@@ -56,10 +56,10 @@ type tableReader struct {
 	revisions
 }
 
-// Changed implements view.TableReader.
+// Changed implements apps.TableReader.
 func (r *tableReader) Changed() consensus.LSN { return r.changed }
 
-// Release implements view.TableReader.
+// Release implements apps.TableReader.
 func (*tableReader) Release() {}
 
 // tablePage is the number of keys, or of revisions, that are read at a time.
@@ -83,8 +83,8 @@ func (p *page) keep(permitted func(key, end []byte) bool) {
 	p.rows, p.keys = rows, nil
 }
 
-// Rows implements view.TableReader. It leaves out the keys that the client's roles do not cover.
-func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) iter.Seq2[[]any, error] {
+// Rows implements apps.TableReader. It leaves out the keys that the client's roles do not cover.
+func (r *tableReader) Rows(ctx context.Context, table string, in apps.KeyRange) iter.Seq2[[]any, error] {
 	next := r.current(keyRange(in))
 	if table == "history" {
 		next = r.history(r.revisionRange(in))
@@ -117,7 +117,7 @@ func (r *tableReader) read(ctx context.Context, next func(context.Context) (page
 		return err
 	})
 	if errors.Is(err, mvcc.ErrCompacted) {
-		err = fmt.Errorf("%w: they were compacted", view.ErrPassed)
+		err = fmt.Errorf("%w: they were compacted", apps.ErrPassed)
 	}
 	return p, err
 }
@@ -172,7 +172,7 @@ func bytesOf(revision int64) []byte {
 }
 
 // revisionRange returns the first and the last revision in a range.
-func (r *tableReader) revisionRange(in view.KeyRange) (first, last int64) {
+func (r *tableReader) revisionRange(in apps.KeyRange) (first, last int64) {
 	first, last = max(r.compacted+1, 0), r.last
 	if from, ok := in.From.(int64); ok {
 		first = max(first, from)
@@ -197,7 +197,7 @@ func readable(b []byte) string {
 
 // keyRange returns the range of etcd for the keys whose texts are in a range. The keys that are no
 // texts may be anywhere, so all are read if the range has texts such as \x00.
-func keyRange(in view.KeyRange) (from, end []byte) {
+func keyRange(in apps.KeyRange) (from, end []byte) {
 	low, hasLow := in.From.(string)
 	high, hasHigh := in.To.(string)
 	if (!hasHigh || high >= binaryPrefix) && (!hasLow || low <= binaryPrefix+"g") {

@@ -12,26 +12,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
 // An App is the application on one node: the store, and the supervisor of the node's server.
 type App struct {
 	*store
-	env      view.AppEnv
+	env      apps.Env
 	settings options
 	service  string // of the Embedded
 	home     string // the server's folder, beside the store's
 
-	log      interface{ Sync() error }   // set by Attach; may be nil
-	player   atomic.Pointer[view.Player] // set by Work
-	endpoint atomic.Pointer[endpoint]    // nil: this node's server admits no clients
-	leading  atomic.Uint64               // the term that this node claims or writes in; 0: none
-	wanted   atomic.Bool                 // a client has asked for a database
-	problem  atomic.Pointer[error]       // the last failure since the server has worked
+	log      interface{ Sync() error }     // set by Attach; may be nil
+	player   atomic.Pointer[apply.Applier] // set by Work
+	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
+	leading  atomic.Uint64                 // the term that this node claims or writes in; 0: none
+	wanted   atomic.Bool                   // a client has asked for a database
+	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
 	staged  atomic.Pointer[staged]
 	pins    atomic.Int32  // snapshots that need the WAL to stay
@@ -41,7 +42,7 @@ type App struct {
 	supervised chan struct{} // closed when the supervisor has ended
 }
 
-func open(env view.AppEnv, service string) (view.App, error) {
+func open(env apps.Env, service string) (apps.App, error) {
 	s, err := openStore(env)
 	if err != nil {
 		return nil, err
@@ -52,15 +53,15 @@ func open(env view.AppEnv, service string) (view.App, error) {
 	}, nil
 }
 
-// Attach implements view.Worker.
-func (a *App) Attach(_ context.Context, log view.Log) error {
+// Attach implements apps.Worker.
+func (a *App) Attach(_ context.Context, log apps.LogReader) error {
 	a.log, _ = log.(interface{ Sync() error })
 	return nil
 }
 
-// Work implements view.Worker. Only a failure of the store ends it early (invariant 3).
-func (a *App) Work(ctx context.Context, p *view.Player) error {
-	a.player.Store(p)
+// Work implements apps.Worker. Only a failure of the store ends it early (invariant 3).
+func (a *App) Work(ctx context.Context, p apps.Log) error {
+	a.player.Store(p.(*apply.Applier)) // the writer also commits through its Dispatcher
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return a.keepSynced(ctx) })
 	g.Go(func() error {
@@ -79,7 +80,7 @@ func (a *App) Work(ctx context.Context, p *view.Player) error {
 	return g.Wait()
 }
 
-// Finish implements view.Finisher. A writer shuts its server down and resigns, so the next writer
+// Finish implements apps.Finisher. A writer shuts its server down and resigns, so the next writer
 // does not wait for a lease, and this directory needs no pg_rewind.
 func (a *App) Finish(ctx context.Context) {
 	close(a.finishing)
@@ -150,7 +151,7 @@ func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
 		return "", true
 	}
 	m, member := spec.Member(key)
-	return m.String(), member && view.MemberWrites(params, m.String())
+	return m.String(), member && apps.MemberWrites(params, m.String())
 }
 
 // mayWrite reports whether this node is a member that may write. Only such a node can vouch for a
@@ -180,15 +181,15 @@ func (a *App) installation(ctx context.Context) (installation, error) {
 	return findInstallation(ctx, a.settings, a.status().state, params, spec)
 }
 
-// Tables implements view.TableSource.
-func (*App) Tables() []view.Table {
-	return []view.Table{{Name: "writer", Public: true, Columns: []view.Column{
+// Tables implements apps.TableSource.
+func (*App) Tables() []apps.Table {
+	return []apps.Table{{Name: "writer", Public: true, Columns: []apps.Column{
 		{Name: "term", Type: "bigint"}, {Name: "member", Type: "text"}, {Name: "timeline", Type: "bigint"}, {Name: "version", Type: "bigint"},
 	}}}
 }
 
-// ReadTables implements view.TableSource. The table has one row while a member holds a term.
-func (a *App) ReadTables(context.Context) (view.TableReader, error) {
+// ReadTables implements apps.TableSource. The table has one row while a member holds a term.
+func (a *App) ReadTables(context.Context) (apps.TableReader, error) {
 	return writerTable{a.status().state, a.env.Name}, nil
 }
 
@@ -200,7 +201,7 @@ type writerTable struct {
 func (t writerTable) Changed() consensus.LSN { return t.now.Changed }
 func (writerTable) Release()                 {}
 
-func (t writerTable) Rows(context.Context, string, view.KeyRange) iter.Seq2[[]any, error] {
+func (t writerTable) Rows(context.Context, string, apps.KeyRange) iter.Seq2[[]any, error] {
 	return func(yield func([]any, error) bool) {
 		if s := t.now; !s.vacant() {
 			yield([]any{int64(s.Term), cmp.Or(s.Writer, t.node), int64(len(s.Timelines)), int64(s.Cluster.Major)}, nil)

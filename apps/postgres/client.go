@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 )
 
@@ -61,7 +61,7 @@ func (a *App) Vouches(startup *pgproto3.StartupMessage) bool {
 // Forward serves a client that has sent its first message, until either side ends the session. It
 // passes the bytes to the writer, or to this node's standby. Errors go to the client. who is nil
 // unless this node Vouches, and anonymous for a local client of an open network.
-func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.StartupMessage, who *access.Client) {
+func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.StartupMessage, who *access.Client) {
 	params := startup.Parameters
 	r, denied := sessionRequest(params, who)
 	standby, valid := wantsStandby(params)
@@ -290,7 +290,7 @@ type link struct {
 	net.Conn
 	ended  <-chan struct{} // closed when the server's role ends
 	writer *writer         // holds the answers; nil unless this node is the writer
-	login  view.Conn       // is held when the server accepts the login; may be nil
+	login  port.Conn       // is held when the server accepts the login; may be nil
 
 	// Of a server on this node.
 	endpoint *endpoint

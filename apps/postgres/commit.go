@@ -15,8 +15,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -39,12 +40,12 @@ const (
 // A flight is a transaction that this writer is committing atomically.
 type flight struct {
 	database, gid string
-	parts         view.Transaction
+	parts         apply.Transaction
 	part          part
 	deadline      time.Time // of visibilityTimeout
 
 	done   chan struct{} // closed when the transaction is finished
-	result view.Committed
+	result apply.Committed
 	err    error
 }
 
@@ -63,7 +64,7 @@ type commits struct {
 	}
 }
 
-func (a *App) host() *view.Host { return a.player.Load().Host() }
+func (a *App) host() *apply.Dispatcher { return a.player.Load().Dispatcher() }
 
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
@@ -84,7 +85,7 @@ func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 
 // launch prepares a transaction, and commits it with its parts in the background. run sends a text to
 // the transaction's session. It returns the text's last value, or no error if only that is missing.
-func (w *writer) launch(database, xid, nonce string, parts view.Transaction, run func(string) (string, error)) (_ *flight, err error) {
+func (w *writer) launch(database, xid, nonce string, parts apply.Transaction, run func(string) (string, error)) (_ *flight, err error) {
 	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, done: make(chan struct{})}
 	if f.part.Xid, err = strconv.ParseUint(xid, 10, 64); err != nil {
 		return nil, err
@@ -116,7 +117,7 @@ func (w *writer) decide(ctx context.Context, f *flight, flushed string) error {
 	if f.part.At, f.err = parsePosition(flushed); f.err == nil {
 		f.err = w.awaitShipped(ctx, f.part.At)
 	}
-	for again := f.err == nil; again; again = errors.Is(f.err, view.ErrPostponed) {
+	for again := f.err == nil; again; again = errors.Is(f.err, apps.ErrPostponed) {
 		w.commits.list(f, true)
 		f.parts[Name] = f.part.encode()
 		f.result, f.err = w.host().Commit(ctx, f.parts)

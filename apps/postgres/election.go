@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/consensus/wait"
 )
 
@@ -58,13 +58,13 @@ func (a *App) propose(ctx context.Context, command []byte) error {
 	outcome, err := a.player.Load().Propose(ctx, command)
 	if refusal, refused := outcome.Result.(error); refused {
 		return refusedError{refusal}
-	} else if errors.Is(err, view.ErrNotWriter) {
+	} else if errors.Is(err, apps.ErrNotWriter) {
 		return refusedError{err}
 	}
 	return err
 }
 
-// Resigns implements view.Resigner.
+// Resigns implements apps.RoleHolder.
 func (*App) Resigns(command []byte) bool { return len(command) > 0 && command[0] == kindResign }
 
 // writerGone waits while the writer of a term answers, and reports whether the term is vacant or the

@@ -13,8 +13,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 )
 
 // Each database shows the tables of the embedded database:
@@ -45,7 +45,7 @@ type Embedded interface {
 // names may come from a contract's ABI, and are not trusted.
 type ForeignTable struct {
 	Schema, Name string
-	Columns      []view.Column
+	Columns      []apps.Column
 }
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // TestPlanOfImport: a table that PostgreSQL would refuse, or whose name a user has, is left out and
@@ -16,7 +16,7 @@ func TestPlanOfImport(t *testing.T) {
 	table := func(schema, name string, columns ...string) ForeignTable {
 		one := ForeignTable{Schema: schema, Name: name}
 		for _, column := range columns {
-			one.Columns = append(one.Columns, view.Column{Name: column, Type: "text"})
+			one.Columns = append(one.Columns, apps.Column{Name: column, Type: "text"})
 		}
 		return one
 	}
@@ -30,7 +30,7 @@ func TestPlanOfImport(t *testing.T) {
 		table("theirs", "t", "a"), table("ours", "users", "a"), table("ours", "needed", "a"), table("ours", "changed", "a"),
 		table("new", "t", "a"), table("new", "t", "b"), table("new", "twice", "a", "a"), table("new", "empty"), table("new", "zero\x00", "a"),
 		table("new", "long", strings.Repeat("a", 64)), table("pg_new", "t", "a"), table(foreignSchema, "t", "a"),
-		{Schema: "new", Name: "type", Columns: []view.Column{{Name: "a", Type: "text); --"}}},
+		{Schema: "new", Name: "type", Columns: []apps.Column{{Name: "a", Type: "text); --"}}},
 	})
 	require.Equal(t, []string{`DROP VIEW "ours"."changed" RESTRICT`, `CREATE VIEW "ours"."changed" ("a")`, `CREATE SCHEMA "new";`, `CREATE VIEW "new"."t" ("a")`},
 		regexp.MustCompile(`DROP VIEW \S+ RESTRICT|CREATE VIEW \S+ \S+|CREATE SCHEMA \S+`).FindAllString(script.String(), -1))

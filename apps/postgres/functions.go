@@ -17,9 +17,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"golang.org/x/crypto/sha3"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // This file is the node's side of the functions in atomic.sql.
@@ -79,7 +80,7 @@ func mergeParts(lines []byte) (requests map[string]json.RawMessage, err error) {
 	for i, line := range all {
 		if app := fmt.Sprint(line[0]); line[1] == nil || last[fmt.Sprint(line[:2])] == i {
 			if merged[app], err = merge(merged[app], line[2]); err != nil {
-				return nil, &view.PartError{App: app, Err: err}
+				return nil, &apply.PartError{App: app, Err: err}
 			}
 		}
 	}
@@ -130,12 +131,12 @@ func (e *endpoint) permitParts(ctx context.Context, client *access.Client, role 
 }
 
 // makeParts returns the parts of a client, if they fit into a record.
-func (a *App) makeParts(ctx context.Context, client *access.Client, requests map[string]json.RawMessage) (view.Transaction, error) {
+func (a *App) makeParts(ctx context.Context, client *access.Client, requests map[string]json.RawMessage) (apply.Transaction, error) {
 	parts, err := a.host().MakeParts(access.WithClient(ctx, client), requests)
 	size := 256 // for the lengths and this application's part
 	for app, command := range parts {
-		if size += len(command); size > view.MaxCommandBytes {
-			return nil, &view.PartError{App: app, Err: consensus.ErrTooLarge}
+		if size += len(command); size > apps.MaxCommandBytes {
+			return nil, &apply.PartError{App: app, Err: consensus.ErrTooLarge}
 		}
 	}
 	return parts, err
@@ -145,9 +146,9 @@ var states = []struct {
 	class error
 	code  string
 }{
-	{view.ErrConflict, "40001"}, {access.ErrDenied, "42501"}, {access.ErrLogin, "42501"}, {view.ErrNotWriter, "42501"},
-	{view.ErrExists, "23505"}, {view.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {view.ErrBusy, "53000"},
-	{view.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {view.ErrStopped, "57P03"},
+	{apps.ErrConflict, "40001"}, {access.ErrDenied, "42501"}, {access.ErrLogin, "42501"}, {apps.ErrNotWriter, "42501"},
+	{apps.ErrExists, "23505"}, {apps.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {apps.ErrBusy, "53000"},
+	{apps.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {apps.ErrStopped, "57P03"},
 }
 
 func errorResponse(err error) *pgproto3.ErrorResponse {
@@ -161,7 +162,7 @@ func errorResponse(err error) *pgproto3.ErrorResponse {
 		m.Code = r.code
 	} else if code := stateOf(err); code != "" {
 		m.Code = code
-	} else if p, ok := errors.AsType[*view.PartError](err); ok && p.LSN != 0 {
+	} else if p, ok := errors.AsType[*apply.PartError](err); ok && p.LSN != 0 {
 		m.Detail = fmt.Sprintf("The refused commit is at LSN %d of the log.", p.LSN)
 	}
 	return m

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // Name is the name of the application in the log.
@@ -18,13 +18,13 @@ const Name = "postgres"
 
 // Kind declares the application to a program. Its Open returns an *App. service names the node's
 // service that is an Embedded; without such a service, the databases have no foreign tables.
-func Kind(service string) view.AppKind {
-	return view.AppKind{
-		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: view.MemberWrites,
-		Parts:    &view.PartKind{Casts: true, Describe: describePart},
+func Kind(service string) apps.Kind {
+	return apps.Kind{
+		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: apps.MemberWrites,
+		Parts:    &apps.PartKind{Casts: true, Describe: describePart},
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },
-		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },
+		Open:     func(env apps.Env) (apps.App, error) { return open(env, service) },
 	}
 }
 
@@ -60,8 +60,8 @@ func splitSetting(line string) (name, value string) {
 const paramVersion = "version"
 
 func validateParams(raw []byte) error {
-	return view.CheckParams(Name, raw, map[string]func(string) error{
-		view.QuotaParam: func(string) error {
+	return apps.CheckParams(Name, raw, map[string]func(string) error{
+		apps.QuotaParam: func(string) error {
 			return errors.New("PostgreSQL has no quota, because replicas see its WAL and not its tables; postgres.rate bounds its growth")
 		},
 		paramVersion: func(version string) error {
@@ -78,13 +78,13 @@ func wantedMajor(params map[string]string) int {
 	return major
 }
 
-// fit implements view.AppKind.Fit.
-func fit(ctx context.Context, chain []consensus.Segment, settings any, app view.App) error {
+// fit implements apps.Kind.Fit.
+func fit(ctx context.Context, chain []consensus.Segment, settings any, app apps.App) error {
 	next := chain[len(chain)-1]
-	params := view.Params(chain, Name, next.Epoch)
+	params := consensus.Params(chain, Name, next.Epoch)
 	for _, m := range next.Spec.Observers {
-		if view.MayWrite(chain, Name, m.NodeKey) == nil {
-			return fmt.Errorf("%s names the observer %v, but only a member can run the writing server", view.WritersParam, m)
+		if apps.MayWrite(chain, Name, m.NodeKey) == nil {
+			return fmt.Errorf("%s names the observer %v, but only a member can run the writing server", apps.WritersParam, m)
 		}
 	}
 	var now state
@@ -92,7 +92,7 @@ func fit(ctx context.Context, chain []consensus.Segment, settings any, app view.
 		now = a.status().state
 	}
 	_, err := findInstallation(ctx, *settings.(*options), now, params, next.Spec)
-	unchanged := maps.Equal(params, view.Params(chain, Name, next.Epoch-1))
+	unchanged := maps.Equal(params, consensus.Params(chain, Name, next.Epoch-1))
 	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {
 		return nil // the network has done without PostgreSQL so far
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -84,7 +84,7 @@ func (w *writer) wake(q queue) {
 			case err == nil:
 				c.blocked.Delete(q)
 				limit, pause = min(limit+1, maxDrained), time.Second
-			case count > 1 && (errors.Is(err, consensus.ErrTooLarge) || errors.Is(err, consensus.ErrInvalid) || errors.Is(err, view.ErrBudget)):
+			case count > 1 && (errors.Is(err, consensus.ErrTooLarge) || errors.Is(err, consensus.ErrInvalid) || errors.Is(err, apps.ErrBudget)):
 				limit = count / 2 // the topic may take fewer, or the ones before a bad one
 			case q.topic != "" && ctx.Err() == nil: // to skip a message would break the order
 				c.blocked.Store(q, nil)

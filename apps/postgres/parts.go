@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -34,7 +34,7 @@ func decodePart(command []byte) (p part, ok bool) {
 	return p, err == nil
 }
 
-// describePart implements view.PartKind.Describe.
+// describePart implements apps.PartKind.Describe.
 func describePart(command []byte) string {
 	if p, ok := decodePart(command); ok {
 		return fmt.Sprintf("term %d: commit the prepared transaction %d", p.Term, p.Xid)
@@ -61,7 +61,7 @@ const (
 const maxPending = 1024
 
 // vote returns why a part is refused, or notes it as pending (invariant 9).
-func (s *state) vote(c view.Command, index int) error {
+func (s *state) vote(c apps.Command, index int) error {
 	if err := c.Meter.Charge(8+len(s.Pending)/4, len(c.Payload)); err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (s *state) vote(c view.Command, index int) error {
 		}
 	}
 	if len(kept) >= maxPending {
-		return fmt.Errorf("%w: %d atomic commits wait behind an unfinished one", view.ErrQuota, maxPending)
+		return fmt.Errorf("%w: %d atomic commits wait behind an unfinished one", apps.ErrQuota, maxPending)
 	}
 	s.Pending = append(kept, pending{part: p, LSN: c.Entry.LSN, Index: uint32(index)})
 	return nil
@@ -107,9 +107,9 @@ func (a *App) outcomeOf(ctx context.Context, p pending) (outcome, error) {
 	if p.Outcome != unknown {
 		return p.Outcome, nil
 	} else if player == nil {
-		return unknown, view.ErrStopped
+		return unknown, apps.ErrStopped
 	}
-	switch yes, err := player.Host().Outcome(ctx, p.LSN, int(p.Index)); {
+	switch yes, err := player.Dispatcher().Outcome(ctx, p.LSN, int(p.Index)); {
 	case err != nil:
 		return unknown, fmt.Errorf("the outcome of the atomic commit at lsn %d: %w", p.LSN, err)
 	case yes:

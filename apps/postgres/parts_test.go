@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
@@ -18,7 +18,7 @@ import (
 func (r *replica) vote(author string, command []byte) (refusal error) {
 	origin := map[string]string{"observer": "branch"}[author]
 	require.NoError(r.t, r.update(func(c *change) {
-		refusal = c.next.vote(view.Command{Entry: &consensus.Entry{LSN: 9}, Payload: command, Author: author, Origin: origin}, 0)
+		refusal = c.next.vote(apps.Command{Entry: &consensus.Entry{LSN: 9}, Payload: command, Author: author, Origin: origin}, 0)
 	}))
 	return refusal
 }
@@ -49,9 +49,9 @@ func TestVote(t *testing.T) {
 	require.ErrorContains(t, r.vote("anna", newCommand(kindResign, 1, nil)), "malformed", "a command as a part")
 	r.refuses("anna", first.encode(), "a command of kind")
 
-	unused, _ := r.Digest()
+	unused, _ := r.StateHash()
 	require.NoError(t, r.vote("anna", first.encode()))
-	used, _ := r.Digest()
+	used, _ := r.StateHash()
 	require.NotEqual(t, unused, used)
 	refuses("anna", first, "repeated")
 	require.NoError(t, r.vote("anna", part{Term: 1, Serial: 3, Finished: 1}.encode()))
@@ -86,15 +86,15 @@ func TestOutcomesInSnapshot(t *testing.T) {
 	_, err := r.Capture(t.Context())
 	require.Error(t, err, "a snapshot lacks an outcome")
 
-	before, _ := r.Digest()
+	before, _ := r.StateHash()
 	require.NoError(t, r.update(func(c *change) {
 		c.next.Pending = []pending{c.next.Pending[0]}
 		c.next.Pending[0].Outcome = committed
 	}))
 	var snapshot bytes.Buffer
-	viewtest.WriteSnapshot(t, r, &snapshot)
+	apptest.WriteSnapshot(t, r, &snapshot)
 	require.NoError(t, restored.Restore(t.Context(), &snapshot))
-	after, _ := restored.Digest()
+	after, _ := restored.StateHash()
 	require.Equal(t, before, after)
 
 	var stored status

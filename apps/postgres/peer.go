@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/wait"
 )
 
@@ -99,7 +99,7 @@ func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error)
 	return conn, nil
 }
 
-// ServePeer implements view.PeerServer. Every node that may read the log may copy the server, because
+// ServePeer implements apps.PeerServer. Every node that may read the log may copy the server, because
 // it could make the same files of the WAL.
 func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicKey) {
 	var r request

@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // This file keeps PostgreSQL's roles inside the rights of the network's clients. A client is the role

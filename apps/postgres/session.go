@@ -19,8 +19,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // A session relays the messages of a client at the writer's node. It turns the COMMIT of a transaction
@@ -507,7 +507,7 @@ func (s *session) prepare(ctx context.Context, database, xid, nonce string, line
 		err = s.endpoint.permitParts(ctx, s.named, s.role)
 		s.permitted = err == nil
 	}
-	var parts view.Transaction
+	var parts apply.Transaction
 	if err == nil {
 		parts, err = s.writer.makeParts(ctx, s.named, requests)
 	}

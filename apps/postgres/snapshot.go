@@ -12,9 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -25,7 +25,7 @@ import (
 //	0 4
 //	a tar archive
 //
-// The directory is copied before the store is captured (view.Stager). So the captured WAL reaches
+// The directory is copied before the store is captured (apply.SnapshotPreparer). So the captured WAL reaches
 // from the start of the copy to its end and beyond, and the snapshot needs nothing else.
 
 // A staged copy of a data directory waits for Capture.
@@ -37,8 +37,8 @@ type staged struct {
 // stageTimeout is how long a snapshot waits for a server that it can copy.
 const stageTimeout = 30 * time.Second
 
-// Stage implements view.Stager.
-func (a *App) Stage(ctx context.Context) (release func(), err error) {
+// PrepareSnapshot implements apply.SnapshotPreparer.
+func (a *App) PrepareSnapshot(ctx context.Context) (release func(), err error) {
 	a.pins.Add(1)
 	release = func() {
 		if s := a.staged.Swap(nil); s != nil {
@@ -111,8 +111,8 @@ func (a *App) archiveRunning(ctx context.Context, to *os.File) (begin position, 
 	return begin, nil
 }
 
-// Capture implements view.App.
-func (a *App) Capture(ctx context.Context) (view.Snapshot, error) {
+// Capture implements apps.App.
+func (a *App) Capture(ctx context.Context) (apps.Snapshot, error) {
 	if err := a.copyOutcomes(ctx); err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ type snapshot struct {
 	copy  *staged // nil: the pairs have the image
 }
 
-// Write implements view.Snapshot.
+// Write implements apps.Snapshot.
 func (s *snapshot) Write(ctx context.Context, w io.Writer) error {
 	out := compress(w)
 	pair := func(key, value []byte) error {
@@ -170,7 +170,7 @@ func (s *snapshot) Write(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// Release implements view.Snapshot.
+// Release implements apps.Snapshot.
 func (s *snapshot) Release() {
 	if s.pairs != nil {
 		_ = s.store.use(s.pairs.Close) // closing the store has released it
@@ -180,7 +180,7 @@ func (s *snapshot) Release() {
 	}
 }
 
-// Restore implements view.App, for an application without WAL. The node restores into a new one.
+// Restore implements apps.App, for an application without WAL. The node restores into a new one.
 func (a *App) Restore(ctx context.Context, r io.Reader) error {
 	if a.status().Term != 0 {
 		return errors.New("restore: the application is not empty")

@@ -11,8 +11,8 @@ import (
 
 	"github.com/golang/snappy"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // A command is its kind, the term in 8 bytes, and a body. Numbers are big-endian.
@@ -49,7 +49,7 @@ func walCommand(term uint64, timeline int, at position, wal []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(b, uint64(at)), snappy.Encode(nil, wal)...)
 }
 
-// describe implements view.AppKind.Describe.
+// describe implements apps.Kind.Describe.
 func describe(command []byte) string {
 	if len(command) < commandHeaderBytes || command[0] < kindClaim || command[0] > kindWAL {
 		return "invalid command"
@@ -148,7 +148,7 @@ type files interface {
 }
 
 // apply plays a command. A refused command changes nothing, and the error is its result.
-func (s *state) apply(c view.Command, params map[string]string, to files) error {
+func (s *state) apply(c apps.Command, params map[string]string, to files) error {
 	if err := c.Meter.Charge(8+len(s.Timelines)/4, 2*len(c.Payload)); err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func (s *state) addImage(part []byte, to files) error {
 	return nil
 }
 
-func (s *state) addWAL(body []byte, m *view.Meter, to files) error {
+func (s *state) addWAL(body []byte, m *apps.Meter, to files) error {
 	if len(body) < walHeaderBytes || !s.exists() && !s.creating() {
 		return errors.New("no WAL is due")
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 const begin position = 2 * segmentBytes
@@ -101,7 +101,7 @@ type replica struct {
 
 func newReplica(t testing.TB) *replica {
 	r := &replica{t: t, params: make(map[string]string)}
-	app, err := Kind("").Open(view.AppEnv{
+	app, err := Kind("").Open(apps.Env{
 		FS: vfs.NewMem(), Dir: t.TempDir() + "/state", Settings: Kind("").Settings(), Offline: true, Logger: slog.New(slog.DiscardHandler),
 		Params: func(consensus.Epoch) map[string]string { return r.params },
 	})
@@ -115,7 +115,7 @@ func newReplica(t testing.TB) *replica {
 func (r *replica) apply(author string, command []byte) any {
 	e := consensus.Entry{LSN: r.Applied() + 1}
 	origin := map[string]string{"observer": "branch"}[author]
-	results, err := r.Apply(r.t.Context(), view.Batch{Entries: []consensus.Entry{e}, Commands: []view.Command{{Entry: &e, Payload: command, Author: author, Origin: origin}}})
+	results, err := r.Apply(r.t.Context(), apps.Batch{Entries: []consensus.Entry{e}, Commands: []apps.Command{{Entry: &e, Payload: command, Author: author, Origin: origin}}})
 	require.NoError(r.t, err)
 	return results[0]
 }
@@ -227,9 +227,9 @@ func TestTrim(t *testing.T) {
 		r.accepts("anna", walCommand(1, 1, at, part))
 		at += position(len(part))
 	}
-	before, _ := r.Digest()
+	before, _ := r.StateHash()
 	require.NoError(t, r.trim(s.end()))
-	after, _ := r.Digest()
+	after, _ := r.StateHash()
 	require.Equal(t, before, after)
 	_, err := r.readWAL(begin, begin+100)
 	require.ErrorIs(t, err, errTrimmed)
@@ -255,15 +255,15 @@ func TestContract(t *testing.T) {
 		}
 	}
 	kind := Kind("")
-	kind.Open = func(env view.AppEnv) (view.App, error) {
+	kind.Open = func(env apps.Env) (apps.App, error) {
 		env.Offline = true // starts no server
 		return open(env, "")
 	}
-	viewtest.Run(t, viewtest.Harness{App: Name, New: viewtest.InMemory(kind), Payload: func(i int) []byte { return commands[i] }, Hostile: hostile})
+	apptest.Run(t, apptest.Harness{App: Name, New: apptest.InMemory(kind), Payload: func(i int) []byte { return commands[i] }, Hostile: hostile})
 }
 
 // hostile is the grammar of a lying writer. It makes many timelines, and WAL that compresses well.
-func hostile(d viewtest.Dice) []byte {
+func hostile(d apptest.Dice) []byte {
 	now := d.App.(*App).status()
 	switch {
 	case now.vacant() || d.Rarely(20):
@@ -271,13 +271,13 @@ func hostile(d viewtest.Dice) []byte {
 	case !now.exists() && !now.creating():
 		return createCommand(now.Term, begin+1)
 	case !now.exists() && now.ImageParts == 0, d.Rarely(20):
-		return newCommand(viewtest.Pick[byte](d, kindImage, kindImage, kindCreate, kindResign), now.Term, d.Text(2<<20))
+		return newCommand(apptest.Pick[byte](d, kindImage, kindImage, kindCreate, kindResign), now.Term, d.Text(2<<20))
 	}
 	s, id := stream{begin: now.WAL.Whole}, len(now.Timelines)
 	if now.exists() && (now.WAL.End != now.WAL.Whole || d.Rarely(2)) {
 		id += 1 + d.Size(maxTimelineStep-1)
 	}
-	for size, record := d.Size(viewtest.Pick(d, 100, 100, maxWALBytes)), viewtest.Pick(d, 0, 0, 50_000); len(s.wal) <= size; {
+	for size, record := d.Size(apptest.Pick(d, 100, 100, maxWALBytes)), apptest.Pick(d, 0, 0, 50_000); len(s.wal) <= size; {
 		s.record(d.Size(record), 0)
 	}
 	return walCommand(now.Term, id, s.begin, s.wal[:min(len(s.wal), maxWALBytes)])

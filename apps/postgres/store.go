@@ -13,8 +13,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/golang/snappy"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/wait"
 )
 
@@ -46,7 +47,7 @@ type status struct {
 // hasImage reports whether the store has the first image, with all WAL after it.
 func (s *status) hasImage() bool { return s.Begin == s.Cluster.Begin }
 
-// A store keeps the state, the first image and the recent WAL. It has the methods of view.App that
+// A store keeps the state, the first image and the recent WAL. It has the methods of apps.App that
 // need no server. Package viewdb does not fit, because each node trims the WAL by itself.
 type store struct {
 	db     *pebble.DB
@@ -66,10 +67,10 @@ type store struct {
 	}
 }
 
-func openStore(env view.AppEnv) (*store, error) {
-	opts := view.PebbleOptions(env.FS, env.Fatal)
+func openStore(env apps.Env) (*store, error) {
+	opts := disk.PebbleOptions(env.FS, env.Fatal)
 	opts.FlushDelayDeleteRange = 10 * time.Second // an idle node frees the disk too
-	db, err := view.OpenPebble(env.Dir, opts)
+	db, err := disk.OpenPebble(env.Dir, opts)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", env.Dir, err)
 	}
@@ -205,15 +206,15 @@ func (s *store) update(edit func(*change)) error {
 	})
 }
 
-// Apply implements view.App. The result of a command is nil, or the reason for its refusal.
-func (s *store) Apply(_ context.Context, b view.Batch) ([]any, error) {
+// Apply implements apps.App. The result of a command is nil, or the reason for its refusal.
+func (s *store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	results, last := make([]any, len(b.Commands)), b.Entries[len(b.Entries)-1]
 	params := s.params(last.Epoch)
 	defer wait.Notify(s.dirty)
 	return results, s.update(func(c *change) {
 		for i, command := range b.Commands {
-			if command.Ballot != nil {
-				c.err = errors.Join(c.err, command.Ballot.Cast(c.next.vote(command, command.Ballot.Index())))
+			if command.Vote != nil {
+				c.err = errors.Join(c.err, command.Vote.Cast(c.next.vote(command, command.Vote.Index())))
 			} else if err := c.next.apply(command, params, c); err != nil {
 				results[i] = err
 			} else if command.Payload[0] == kindCreate {
@@ -227,7 +228,7 @@ func (s *store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 // syncEvery is the number of other applications' entries after which Durable follows.
 const syncEvery = 256
 
-// Advance implements view.App.
+// Advance implements apps.App.
 func (s *store) Advance(_ context.Context, lsn consensus.LSN) error {
 	s.write.Lock()
 	defer s.write.Unlock()
@@ -277,29 +278,29 @@ func (s *store) synced() (status, <-chan struct{}) {
 	return s.mu.synced, s.mu.resynced
 }
 
-// Applied implements view.App.
+// Applied implements apps.App.
 func (s *store) Applied() consensus.LSN { return s.status().Applied }
 
-// Durable implements view.App.
+// Durable implements apps.App.
 func (s *store) Durable() consensus.LSN {
 	synced, _ := s.synced()
 	return synced.Applied
 }
 
-// Anchor implements view.App.
-func (s *store) Anchor() (consensus.LSN, consensus.Digest) {
+// LastEntry implements apps.App.
+func (s *store) LastEntry() (consensus.LSN, consensus.Digest) {
 	now := s.status()
 	return now.Anchor, now.LogDigest
 }
 
-// Digest implements view.App. It covers the image and all WAL, but not the pages that a server has
+// StateHash implements apps.App. It covers the image and all WAL, but not the pages that a server has
 // made of them.
-func (s *store) Digest() (consensus.Digest, error) {
+func (s *store) StateHash() (consensus.Digest, error) {
 	now := s.status()
 	return now.digest(), nil
 }
 
-// Close implements view.App.
+// Close implements apps.App.
 func (s *store) Close() error {
 	if err := s.sync(); err != nil {
 		return err

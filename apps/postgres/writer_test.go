@@ -20,16 +20,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/memstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewmem"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
 // A stallingLog is a log whose appends, or whose consistent reads, a test can hold up.
 type stallingLog struct {
-	*viewtest.Log
+	*apptest.Log
 	appends, reads atomic.Bool // they wait
 	wal, parts     atomic.Bool // the appends of this application alone wait; those of atomic records
 }
@@ -54,18 +55,18 @@ func (l *stallingLog) Tail(ctx context.Context, c consensus.Consistency) (consen
 type single struct {
 	*App
 	log      *stallingLog
-	counters view.App
+	counters apps.App
 }
 
 // A count is a partner in atomic commits. It counts its parts.
 type count struct{ N int }
 
-func (c *count) Apply(view.Command) any { c.N++; return c.N }
+func (c *count) Apply(apps.Command) any { c.N++; return c.N }
 func (c *count) Save(w io.Writer) error { return json.NewEncoder(w).Encode(c) }
 func (c *count) Load(r io.Reader) error { return json.NewDecoder(r).Decode(c) }
 
 func (s single) counted(t *testing.T) (n int) {
-	require.NoError(t, viewmem.Read(s.counters, func(c *count) { n = c.N }))
+	require.NoError(t, memstate.Read(s.counters, func(c *count) { n = c.N }))
 	return n
 }
 
@@ -74,21 +75,21 @@ func startSingle(t *testing.T) single {
 	if _, err := findPrograms(t.Context(), "", 0); err != nil {
 		testenv.Missing(t, "%v", err)
 	}
-	log := &stallingLog{Log: viewtest.NewLog(consensus.NetworkID{1})}
+	log := &stallingLog{Log: apptest.NewLog(consensus.NetworkID{1})}
 	log.Apps = map[string][]byte{Name: nil, "counter": nil, consensus.AppAtomic: nil}
-	app, err := Kind("").Open(view.AppEnv{
+	app, err := Kind("").Open(apps.Env{
 		FS: vfs.NewMem(), Dir: t.TempDir() + "/state", Settings: Kind("").Settings(), Segments: log.Segments, Service: func(string) any { return nil },
 		Params: func(consensus.Epoch) map[string]string { return nil }, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	require.NoError(t, err)
-	counters, err := viewmem.Open(view.AppEnv{FS: vfs.NewMem(), Dir: "counters"}, func(view.AppEnv) *count { return new(count) })
+	counters, err := memstate.Open(apps.Env{FS: vfs.NewMem(), Dir: "counters"}, func(apps.Env) *count { return new(count) })
 	require.NoError(t, err)
-	host, err := view.NewHost(log, view.Options{})
+	host, err := apply.NewDispatcher(log, apply.Options{})
 	require.NoError(t, err)
-	_, err = host.Add(Name, app, Kind("").Options())
+	_, err = host.Add(Name, app, apply.OptionsOf(Kind("")))
 	require.NoError(t, err)
-	_, err = host.Add("counter", counters, view.AppOptions{Parts: &view.PartKind{
-		Make: func(_ context.Context, _ view.App, _ *view.Player, request []byte) ([]byte, error) {
+	_, err = host.Add("counter", counters, apply.AppOptions{Parts: &apps.PartKind{
+		Make: func(_ context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte, error) {
 			return request, nil
 		},
 	}})
@@ -206,7 +207,7 @@ func TestStrangeRequests(t *testing.T) {
 	r.env.Segments = func() []consensus.Segment {
 		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: members}}}
 	}
-	r.params[view.WritersParam] = "anna"
+	r.params[apps.WritersParam] = "anna"
 	r.leading.Store(4)
 	r.endpoint.Store(&endpoint{writer: &writer{term: 4}})
 	for _, c := range []struct {
@@ -241,7 +242,7 @@ func TestFit(t *testing.T) {
 	used.mu.now.Cluster.Arch = runtime.GOARCH
 	for _, c := range []struct {
 		bin    string
-		app    view.App
+		app    apps.App
 		params string
 		want   string // "": no error
 	}{

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
@@ -21,7 +21,7 @@ type stream struct {
 	*testing.T
 	*rand.Rand
 	Partition
-	log     *viewtest.Log
+	log     *apptest.Log
 	now     atomic.Int64
 	writers []*writer
 	open    map[*writer][]Message
@@ -29,11 +29,11 @@ type stream struct {
 }
 
 func newStream(t *testing.T, seed uint64, options ...string) *stream {
-	s := &stream{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), log: viewtest.NewLog(consensus.NetworkID{1}), open: map[*writer][]Message{}, want: map[int64]Message{}}
+	s := &stream{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), log: apptest.NewLog(consensus.NetworkID{1}), open: map[*writer][]Message{}, want: map[int64]Message{}}
 	s.now.Store(beginning)
 	s.log.Now = func() uint64 { return uint64(s.now.Load()) }
 	w := newWorld(t)
-	player, stop := viewtest.Play(t, s.log, App, w.Store, false)
+	player, stop := apptest.Start(t, s.log, App, w.Store, false)
 	t.Cleanup(stop)
 	s.request = w.NewRequest(player, nil)
 	s.Topic = s.do(creation("a", 1, options...)).Topic
@@ -147,11 +147,11 @@ func TestCompaction(t *testing.T) {
 		}))
 
 		replica := newWorld(t)
-		player, stop := viewtest.Play(t, s.log, App, replica.Store, false)
+		player, stop := apptest.Start(t, s.log, App, replica.Store, false)
 		_, err := player.Sync(t.Context())
 		stop()
 		require.NoError(t, err)
-		want, _ := s.request.Digest()
+		want, _ := s.request.StateHash()
 		require.Equal(t, want, replica.digest())
 		replica.restart()
 	}

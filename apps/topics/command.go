@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // An Op is an atomic change of the state, such as a *Produce (invariant 2). A command in the log is
@@ -99,7 +99,7 @@ func decodeCommand(command []byte) (client string, ops []Op, items int, err erro
 }
 
 // begin returns the operations of a command, and pays for their decoding.
-func (m *machine) begin(c view.Command) ([]Op, error) {
+func (m *machine) begin(c apps.Command) ([]Op, error) {
 	m.meter, m.restricted = c.Meter, c.Restricted
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
 		return nil, err
@@ -110,8 +110,8 @@ func (m *machine) begin(c view.Command) ([]Op, error) {
 }
 
 // play applies a command, and returns an error or a Result for each operation.
-func (m *machine) play(c view.Command) any {
-	if c.Ballot != nil {
+func (m *machine) play(c apps.Command) any {
+	if c.Vote != nil {
 		return m.playPart(c)
 	}
 	ops, err := m.begin(c)
@@ -127,7 +127,7 @@ func (m *machine) play(c view.Command) any {
 	return results
 }
 
-// Describe implements view.AppKind.Describe with the first operation's type and first field.
+// Describe implements apps.Kind.Describe with the first operation's type and first field.
 func Describe(command []byte) string {
 	_, ops, _, err := decodeCommand(command)
 	switch {
@@ -175,7 +175,7 @@ func printable(names ...string) bool {
 	})
 }
 
-// Outcome implements view.AppKind.Outcome.
+// Outcome implements apps.Kind.Outcome.
 func Outcome(result any) string {
 	results, _ := result.([]Result)
 	for i, r := range results {

@@ -26,7 +26,7 @@
 //  4. Apply never decompresses. The accepting node inspects a batch. For compaction, a single node
 //     reads the segments and proposes the edits.
 //  5. A lagging node catches up before reporting an unknown topic, offset or member.
-//  6. Sessions and transactions time out on the view.Clock, and so survive an outage and a change
+//  6. Sessions and transactions time out on the apps.Clock, and so survive an outage and a change
 //     of the engine. Retention follows the time of the entries.
 //  7. Without clients, the only commands delete expired segments and finish compaction.
 //

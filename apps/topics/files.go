@@ -6,15 +6,15 @@ import (
 
 	"golang.org/x/crypto/blake2b"
 
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewdb"
 )
 
 // indexBytes is the distance between two marks of an index.
 const indexBytes = 16 << 10
 
 // files reads the segment files. A segment file holds only batches.
-type files struct{ *viewdb.DB }
+type files struct{ *diskstate.DB }
 
 // content identifies the bytes of a segment.
 type content struct {
@@ -30,7 +30,7 @@ func (c *content) add(b Batch) {
 	c.size += int64(len(b))
 }
 
-// hashFile implements viewdb.Options.HashFile. Bytes that are not whole batches have the zero hash.
+// hashFile implements diskstate.Options.HashFile. Bytes that are not whole batches have the zero hash.
 func hashFile(data []byte) consensus.Digest {
 	var c content
 	for b := range batches(data) {
@@ -44,7 +44,7 @@ func hashFile(data []byte) consensus.Digest {
 
 // A file is shared by the state and the readers of a segment.
 type file struct {
-	viewdb.File
+	diskstate.File
 	index struct { // built by readers, on demand
 		sync.Mutex
 		content // covered by the marks

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // A GroupState is a state of Kafka's classic group protocol:
@@ -38,7 +38,7 @@ const (
 	maxProtocols     = 16      // of a member
 	maxGroupBytes    = 3 << 20 // so that the meter of one entry can always pay for a timeout
 	// grace is added to a session, because nodes report heartbeats late.
-	grace = int64((view.MaxStep + 2*renewPoll) / time.Millisecond)
+	grace = int64((apps.MaxStep + 2*renewPoll) / time.Millisecond)
 	// emptyExpiry is how long a group without members and offsets stays.
 	emptyExpiry = int64(10 * time.Minute / time.Millisecond)
 )
@@ -55,7 +55,7 @@ type Group struct {
 	Members                []Member // in the order of their arrival
 
 	invited  []invitation
-	deadline int64 // of the rebalance, on the view.Clock
+	deadline int64 // of the rebalance, on the apps.Clock
 	emptied  int64 // log time when the last member left
 	offsets  map[Position]*offset
 }
@@ -70,7 +70,7 @@ type Member struct {
 	Assignment                     []byte
 
 	joined   bool  // waits for the rebalance, and does not expire meanwhile
-	deadline int64 // of the session, on the view.Clock
+	deadline int64 // of the session, on the apps.Clock
 }
 
 // A Protocol is a partition assignment strategy, with a member's metadata for the leader.
@@ -239,7 +239,7 @@ func (g *Group) setDeadline(m *machine) {
 	for _, one := range g.Members {
 		longest = max(longest, one.RebalanceMillis)
 	}
-	g.deadline = m.now + int64(longest) + view.MaxStep.Milliseconds()
+	g.deadline = m.now + int64(longest) + apps.MaxStep.Milliseconds()
 }
 
 // nextGeneration completes a rebalance. At least one member has joined, or there are no members.

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // The topics' part of an atomic commit is a command with only Produce operations, without producer ids.
@@ -46,16 +46,16 @@ func (p publication) message(unixMilli int64) (Message, error) {
 	return m, nil
 }
 
-var errLargePart = fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, view.ByteSize(commandBytes))
+var errLargePart = fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, apps.ByteSize(commandBytes))
 
-// MakePart implements view.PartKind.Make. The request is a list of messages. An unknown topic is created
+// MakePart implements apps.PartKind.Make. The request is a list of messages. An unknown topic is created
 // with so many partitions, unless they are 0. It stays if the commit is refused.
 func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32) ([]byte, error) {
 	var all []publication
-	if err := view.DecodeRequest(request, &all); err != nil {
+	if err := apps.DecodeRequest(request, &all); err != nil {
 		return nil, err
 	} else if len(all) == 0 {
-		return nil, view.Classify(consensus.ErrInvalid, errors.New("want a list of messages"))
+		return nil, apps.Classify(consensus.ErrInvalid, errors.New("want a list of messages"))
 	}
 	names := make(map[string]bool)
 	for _, p := range all {
@@ -69,7 +69,7 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 	for _, p := range all {
 		m, err := p.message(now)
 		if err != nil {
-			return nil, view.Classify(consensus.ErrInvalid, err)
+			return nil, apps.Classify(consensus.ErrInvalid, err)
 		}
 		to, found := known[p.Topic]
 		if !found {
@@ -142,9 +142,9 @@ func classify(topic string, err error) error {
 	case errors.Is(err, kerr.MessageTooLarge):
 		class = consensus.ErrTooLarge
 	case errors.Is(err, kerr.PolicyViolation):
-		class = view.ErrQuota
+		class = apps.ErrQuota
 	}
-	return view.Classify(class, fmt.Errorf("topic %.250q: %w", topic, err))
+	return apps.Classify(class, fmt.Errorf("topic %.250q: %w", topic, err))
 }
 
 // appended is the result of a part for one partition.
@@ -155,10 +155,10 @@ type appended struct {
 }
 
 // playPart votes on a part, and appends its batches if all applications accept it.
-func (m *machine) playPart(c view.Command) (results []appended) {
+func (m *machine) playPart(c apps.Command) (results []appended) {
 	growth := m.growth
 	ops, refusal := m.checkPart(c)
-	if !m.tx.Vote(c.Ballot, refusal) {
+	if !m.tx.Vote(c.Vote, refusal) {
 		m.growth = growth
 		return nil
 	}
@@ -171,9 +171,9 @@ func (m *machine) playPart(c view.Command) (results []appended) {
 	return results
 }
 
-var errNotPlain = view.Classify(consensus.ErrInvalid, errors.New("want batches without a producer id"))
+var errNotPlain = apps.Classify(consensus.ErrInvalid, errors.New("want batches without a producer id"))
 
-func (m *machine) checkPart(c view.Command) ([]Op, error) {
+func (m *machine) checkPart(c apps.Command) ([]Op, error) {
 	ops, err := m.begin(c)
 	if err != nil || len(ops) == 0 {
 		return nil, cmp.Or(m.meter.Err(), errNotPlain)
@@ -198,7 +198,7 @@ func (m *machine) checkPart(c view.Command) ([]Op, error) {
 	return ops, nil
 }
 
-// DescribePart implements view.PartKind.Describe. A command has the ids of its topics, and not their names.
+// DescribePart implements apps.PartKind.Describe. A command has the ids of its topics, and not their names.
 func DescribePart(command []byte) string {
 	_, ops, _, err := decodeCommand(command)
 	messages := 0

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sort"
 
-	"ledgerd/consensus/view/viewdb"
+	"ledgerd/apps/kit/diskstate"
 )
 
 // A PartitionID names a partition.
@@ -118,8 +118,8 @@ type extent struct {
 	opened, written int64 // log time of the first and the last append
 }
 
-func (e extent) described() viewdb.Extent {
-	return viewdb.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
+func (e extent) described() diskstate.Extent {
+	return diskstate.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
 }
 
 // fileBytes is the quota overhead of a segment or an abort. The overhead bounds memory and inodes.
@@ -245,7 +245,7 @@ func (p *partition) append(m *machine, b Batch) {
 
 func (m *machine) newFile() *file {
 	m.serial++
-	return &file{File: viewdb.File{ID: m.serial}}
+	return &file{File: diskstate.File{ID: m.serial}}
 }
 
 // due returns when the first segment or abort expires. Retention counts from the log time of the

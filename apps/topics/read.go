@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // A Partition reads a partition for a Request. After the topic's deletion, the methods return
@@ -99,8 +99,8 @@ type Slice struct {
 	More    bool    // the partition has further batches now
 }
 
-// Read returns batches, and reserves twice their memory in view.AccountOf(ctx). Errors:
-// kerr.OffsetOutOfRange with the Slice's Bounds, and view.ErrNoMemory.
+// Read returns batches, and reserves twice their memory in port.ReservationOf(ctx). Errors:
+// kerr.OffsetOutOfRange with the Slice's Bounds, and port.ErrNoMemory.
 func (p Partition) Read(ctx context.Context, q Query) (s Slice, err error) {
 	read := p.readStored
 	if p.Source != nil {
@@ -174,7 +174,7 @@ func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found [
 	if !q.AtLeastOne && to-from > int64(q.MaxBytes)+2*indexBytes { // the next batch is too large
 		return nil, q.From, nil
 	}
-	if err := view.AccountOf(ctx).Await(ctx, 2*int(to-from)); err != nil {
+	if err := port.ReservationOf(ctx).Await(ctx, 2*int(to-from)); err != nil {
 		return nil, 0, err
 	}
 	data, err := f.ReadFile(&e.file.File, from, to)
@@ -285,7 +285,7 @@ func (p Partition) Messages(ctx context.Context, from int64, maxBytes int) (_ []
 		return nil, max(from, s.Stable), s.Bounds, nil
 	}
 	messages, next, size := visible(s.Batches, indexAborts(s.Aborted), from, maxBytes)
-	return messages, next, s.Bounds, view.AccountOf(ctx).Reserve(size)
+	return messages, next, s.Bounds, port.ReservationOf(ctx).Reserve(size)
 }
 
 // visible decodes about maxBytes of batches like a read_committed consumer. Malformed batches are

@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -34,14 +34,14 @@ const logTimeout = 30 * time.Second
 type Request struct {
 	*Store
 	Client *access.Client
-	player *view.Player
+	player apps.Log
 
 	synced    map[string]error // the results of Sync: "" for the topics, else by the name of a Source
 	sourceIDs map[TopicID]string
 }
 
 // NewRequest begins a request. p is the store's player.
-func (s *Store) NewRequest(p *view.Player, client *access.Client) *Request {
+func (s *Store) NewRequest(p apps.Log, client *access.Client) *Request {
 	return &Request{Store: s, Client: client, player: p}
 }
 
@@ -119,10 +119,10 @@ func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 		if err != nil {
 			done = slices.Repeat([]Result{{Err: err}}, n)
 		}
-		if unpaid := slices.IndexFunc(done, func(r Result) bool { return errors.Is(r.Err, view.ErrBudget) }); unpaid > 0 {
+		if unpaid := slices.IndexFunc(done, func(r Result) bool { return errors.Is(r.Err, apps.ErrBudget) }); unpaid > 0 {
 			done = done[:unpaid] // the next command has a new budget
 		} else if unpaid == 0 {
-			done = []Result{{Err: Refuse(kerr.PolicyViolation, "%v", view.ErrBudget)}}
+			done = []Result{{Err: Refuse(kerr.PolicyViolation, "%v", apps.ErrBudget)}}
 		}
 		results = append(results, done...)
 	}
@@ -149,11 +149,11 @@ func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error)
 			return results, nil
 		case err == nil:
 			return nil, out.Result.(error)
-		case errors.Is(err, view.ErrNotWriter):
+		case errors.Is(err, apps.ErrNotWriter):
 			return nil, denial{kerr.ClusterAuthorizationFailed, err}
 		case errors.Is(err, consensus.ErrTooLarge):
 			return nil, Refuse(kerr.MessageTooLarge, "the request is too large for the log")
-		case !errors.Is(err, view.ErrBusy) || wait.Sleep(ctx, 50*time.Millisecond) != nil:
+		case !errors.Is(err, apps.ErrBusy) || wait.Sleep(ctx, 50*time.Millisecond) != nil:
 			return nil, err
 		}
 	}
@@ -225,7 +225,7 @@ func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t
 // unavailable Source passes unchanged, because an authorization error would stop the consumer.
 func (r *Request) checkSource(ctx context.Context, s Source) error {
 	err := s.Check(access.WithClient(ctx, r.Client))
-	if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, view.ErrRestricted) {
+	if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, apps.ErrRestricted) {
 		return denial{kerr.TopicAuthorizationFailed, err}
 	}
 	return err

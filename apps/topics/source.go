@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // A Message is a record of a partition.
@@ -35,7 +35,7 @@ type Header struct {
 }
 
 // Sources lists the topics without a producer. The node provides Sources as a service
-// (view.AppEnv.Service), because applications import neither the ledger nor each other.
+// (apps.Env.Service), because applications import neither the ledger nor each other.
 type Sources interface {
 	// Names returns the names of all sources, ascending. The slice is read-only.
 	Names() []string
@@ -87,7 +87,7 @@ func (p Partition) readSource(ctx context.Context, q Query) (s Slice, err error)
 	if err := p.request.checkSource(ctx, p.Source); err != nil {
 		return s, err
 	}
-	account := view.AccountOf(ctx)
+	account := port.ReservationOf(ctx)
 	if err := account.Await(ctx, 3*q.MaxBytes); err != nil {
 		return s, err
 	}

@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
 )
 
 // state is everything but the messages, kept in memory. Each object is also a pair in viewdb.
@@ -31,7 +31,7 @@ type state struct {
 	scratch []byte // a copy of the batch being appended
 }
 
-// meta is viewdb.Tx.Meta.
+// meta is diskstate.Tx.Meta.
 type meta struct {
 	changed     int64 // the LSN of the last entry
 	serial      int64 // the last file id
@@ -79,7 +79,7 @@ func after(t, duration int64) int64 { return t + min(duration, never-t) }
 type line int8
 
 const (
-	timeouts  line = iota // on the view.Clock, paused during an outage; the host ticks when due
+	timeouts  line = iota // on the apps.Clock, paused during an outage; the host ticks when due
 	retention             // on log time; a node appends an empty command when due
 	idle                  // on log time; waits for the next entry, and so costs no entry
 	producers             // as idle; the first may go early to make room
@@ -90,7 +90,7 @@ const (
 type pool int8
 
 const (
-	messagePool  pool = iota // segments and aborted transactions; limited by view.QuotaParam
+	messagePool  pool = iota // segments and aborted transactions; limited by apps.QuotaParam
 	topicPool                // topics and partitions
 	groupPool                // groups and offsets
 	producerPool             // sequence numbers and transactions
@@ -118,7 +118,7 @@ type row struct {
 	object      object
 	name        string           // the key
 	client      string           // the object's creator; "": none, or anonymous
-	pairHash    consensus.Digest // for viewdb.Tx.Replace
+	pairHash    consensus.Digest // for diskstate.Tx.Replace
 	weight      int64            // in the pool, in bytes
 	at          int64            // the due time
 	line        line
@@ -168,12 +168,12 @@ func (s *state) next(l line) int64 {
 // A machine applies one entry to the state.
 type machine struct {
 	*state
-	tx *viewdb.Tx
+	tx *diskstate.Tx
 
-	now, unix       int64 // milliseconds on the view.Clock, and of the entry
+	now, unix       int64 // milliseconds on the apps.Clock, and of the entry
 	offsetRetention int64 // in milliseconds
-	meter           *view.Meter
-	restricted      bool   // as in view.Command
+	meter           *apps.Meter
+	restricted      bool   // as in apps.Command
 	client          string // of the command
 
 	dirty   []*row
@@ -251,16 +251,16 @@ func (m *machine) reserve(p pool, bytes, limit int64) error {
 	case m.used[p]+growth > limit && p == messagePool:
 		return errQuota
 	case m.used[p]+growth > limit:
-		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, view.ByteSize(m.limit(p)))
+		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, apps.ByteSize(m.limit(p)))
 	case own+growth > limit/2 && m.client != "" && p != messagePool:
-		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, view.ByteSize(m.limit(p)/2))
+		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, apps.ByteSize(m.limit(p)/2))
 	default:
 		m.growth[p] = growth
 	}
 	return nil
 }
 
-var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, view.QuotaParam)
+var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, apps.QuotaParam)
 
 // administer refuses an administrative operation if the command's node lacks the right.
 func (m *machine) administer() error {
@@ -270,7 +270,7 @@ func (m *machine) administer() error {
 	return nil
 }
 
-// An image loads a state. It implements viewdb.FileImage.
+// An image loads a state. It implements diskstate.FileImage.
 type image struct {
 	*state
 	store *Store
@@ -278,7 +278,7 @@ type image struct {
 	sizes []int // of the rows' values
 }
 
-// Put implements viewdb.Image.
+// Put implements diskstate.Image.
 func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
 	var o object
 	switch key[:min(len(key), 1)] {
@@ -315,7 +315,7 @@ const (
 	windowKey, transactionKey                    = "p", "t"
 )
 
-// Finish implements viewdb.Image.
+// Finish implements diskstate.Image.
 func (i *image) Finish(meta []byte) error {
 	if len(meta) > 0 && !decode(meta, &i.meta) {
 		return fmt.Errorf("%w: the counters of the topics", consensus.ErrCorrupt)
@@ -327,8 +327,8 @@ func (i *image) Finish(meta []byte) error {
 	return nil
 }
 
-// Files implements viewdb.FileImage.
-func (i *image) Files() (all []viewdb.Extent) {
+// Files implements diskstate.FileImage.
+func (i *image) Files() (all []diskstate.Extent) {
 	for _, id := range sortedKeys(i.byID, TopicID.compare) {
 		for _, p := range i.byID[id].partitions {
 			for _, s := range p.segments {
@@ -339,7 +339,7 @@ func (i *image) Files() (all []viewdb.Extent) {
 	return all
 }
 
-// Show implements viewdb.Image.
+// Show implements diskstate.Image.
 func (i *image) Show() {
 	i.store.mu.Lock()
 	defer i.store.mu.Unlock()

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
 	"ledgerd/consensus/wait"
 )
 
-// The name and the versions of the application, for its view.AppKind.
+// The name and the versions of the application, for its apps.Kind.
 const (
 	App    = "topics"
 	Rules  = 2
@@ -25,9 +25,9 @@ const (
 	defaultOffsetRetention = 7 * 24 * time.Hour
 )
 
-// ValidateParams implements view.AppKind.ValidateParams.
+// ValidateParams implements apps.Kind.ValidateParams.
 func ValidateParams(raw []byte) error {
-	return view.CheckParams(App, raw, map[string]func(string) error{offsetRetentionParam: func(value string) error {
+	return apps.CheckParams(App, raw, map[string]func(string) error{offsetRetentionParam: func(value string) error {
 		_, err := parseOffsetRetention(value)
 		return err
 	}})
@@ -41,10 +41,10 @@ func parseOffsetRetention(value string) (time.Duration, error) {
 	return d, nil
 }
 
-// A Store is the state machine. The concurrency rules of view.App apply.
+// A Store is the state machine. The concurrency rules of apps.App apply.
 type Store struct {
-	*viewdb.DB
-	env        view.AppEnv
+	*diskstate.DB
+	env        apps.Env
 	source     string // the name of the service that has the Sources
 	files      files
 	heartbeats *heartbeats
@@ -66,12 +66,12 @@ type Store struct {
 
 // Open opens or creates the state in env.Dir. Missing or short segment files give a
 // consensus.ErrCorrupt. sources names the node's Sources service, if any.
-func Open(env view.AppEnv, sources string) (_ *Store, err error) {
+func Open(env apps.Env, sources string) (_ *Store, err error) {
 	s := &Store{env: env, source: sources, heartbeats: newHeartbeats()}
 	s.watchers.byKey = make(map[string]map[*chan<- struct{}]bool)
-	s.DB, err = viewdb.Open(env.Dir, viewdb.Options{
+	s.DB, err = diskstate.Open(env.Dir, diskstate.Options{
 		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, HashFile: hashFile,
-		NewImage: func() viewdb.Image { return &image{state: newState(), store: s} },
+		NewImage: func() diskstate.Image { return &image{state: newState(), store: s} },
 	})
 	if err != nil {
 		return nil, err
@@ -80,13 +80,13 @@ func Open(env view.AppEnv, sources string) (_ *Store, err error) {
 	return s, nil
 }
 
-// Apply implements view.App. The result of a command is an error, or a []Result.
-func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
+// Apply implements apps.App. The result of a command is an error, or a []Result.
+func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
 	s.enter(entry.Epoch)
 	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), offsetRetention: s.epoch.offsetRetention.Milliseconds()}
 	results := make([]any, len(b.Commands))
-	err := s.Update(b, func(tx *viewdb.Tx) {
+	err := s.Update(b, func(tx *diskstate.Tx) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		m.state, m.tx = s.mu.state, tx
@@ -120,7 +120,7 @@ func (s *Store) enter(epoch consensus.Epoch) {
 	}
 }
 
-// Size implements view.Sized.
+// Size implements apps.Sized.
 func (s *Store) Size() (size int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -130,7 +130,7 @@ func (s *Store) Size() (size int64) {
 	return size
 }
 
-// Deadline implements view.Timed.
+// Deadline implements apps.Timed.
 func (s *Store) Deadline() (time.Duration, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

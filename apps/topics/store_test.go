@@ -16,11 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
@@ -49,18 +49,18 @@ func history(i int) []byte {
 
 // TestContract runs the suite that every application must pass.
 func TestContract(t *testing.T) {
-	viewtest.Run(t, viewtest.Harness{
-		App: App, New: viewtest.InMemory(kind()), Payload: history, Records: 240, Parts: &view.PartKind{},
+	apptest.Run(t, apptest.Harness{
+		App: App, New: apptest.InMemory(kind()), Payload: history, Records: 240, Parts: &apps.PartKind{},
 		Part: func(i int) []byte {
 			return command(&Produce{Partition: at("t0", 0), Batch: plainBatch(fmt.Sprint(i))}, &Produce{Partition: at(fmt.Sprint("t", i%4), 1), Batch: plainBatch("x")})
 		},
-		Hostile: func(d viewtest.Dice) []byte { return hostile{d, d.App.(*Store).mu.state}.command() },
+		Hostile: func(d apptest.Dice) []byte { return hostile{d, d.App.(*Store).mu.state}.command() },
 	})
 }
 
 // hostile is a lying member that knows the state.
 type hostile struct {
-	viewtest.Dice
+	apptest.Dice
 	*state
 }
 
@@ -85,7 +85,7 @@ func some[K comparable, V any](h hostile, m map[K]*V, compare func(K, K) int) *V
 	if len(m) == 0 || h.Rarely(20) {
 		return new(V)
 	}
-	return m[viewtest.Pick(h.Dice, sortedKeys(m, compare)...)]
+	return m[apptest.Pick(h.Dice, sortedKeys(m, compare)...)]
 }
 
 func several[T any](h hostile, most int, one func() T) (all []T) {
@@ -99,12 +99,12 @@ func (h hostile) op() Op {
 	t, g, tx := some(h, h.byID, TopicID.compare), some(h, h.groups, cmp.Compare), some(h, h.transactions, cmp.Compare)
 	anywhere := func() PartitionID { return PartitionID{t.ID, int32(h.Size(max(int(t.Partitions)-1, 0)))} }
 	id := anywhere()
-	p, who := cmp.Or(h.parent(id), new(partition)), Caller{Group: cmp.Or(g.Name, h.name()), Generation: viewtest.Pick(h.Dice, g.Generation, -1)}
+	p, who := cmp.Or(h.parent(id), new(partition)), Caller{Group: cmp.Or(g.Name, h.name()), Generation: apptest.Pick(h.Dice, g.Generation, -1)}
 	if len(g.Members) > 0 {
-		who.Member = viewtest.Pick(h.Dice, g.Leader, g.Members[h.IntN(len(g.Members))].ID)
+		who.Member = apptest.Pick(h.Dice, g.Leader, g.Members[h.IntN(len(g.Members))].ID)
 	}
 	changes := several(h, 3, func() Change {
-		return Change{viewtest.Pick(h.Dice, options...).Name, viewtest.Pick(h.Dice, "compact", "delete", "LogAppendTime", "14", fmt.Sprint(h.Number())), kmsg.IncrementalAlterConfigOp(h.Size(4))}
+		return Change{apptest.Pick(h.Dice, options...).Name, apptest.Pick(h.Dice, "compact", "delete", "LogAppendTime", "14", fmt.Sprint(h.Number())), kmsg.IncrementalAlterConfigOp(h.Size(4))}
 	})
 	offsets := func() Commit {
 		metadata := string(h.Text(64))
@@ -112,13 +112,13 @@ func (h hostile) op() Op {
 	}
 	switch h.IntN(24) {
 	case 0, 1:
-		return &CreateTopic{h.name(), h.name(), int32(h.Size(maxPartitions + 1)), viewtest.Pick(h.Dice, nil, changes, []Change{{Name: "cleanup.policy", Value: "compact"}}), false}
+		return &CreateTopic{h.name(), h.name(), int32(h.Size(maxPartitions + 1)), apptest.Pick(h.Dice, nil, changes, []Change{{Name: "cleanup.policy", Value: "compact"}}), false}
 	case 2:
-		return viewtest.Pick[Op](h.Dice, &DeleteTopic{t.ID}, &AddPartitions{t.ID, int32(h.Size(maxPartitions)), false}, &DeleteRecords{id, h.Number()})
+		return apptest.Pick[Op](h.Dice, &DeleteTopic{t.ID}, &AddPartitions{t.ID, int32(h.Size(maxPartitions)), false}, &DeleteRecords{id, h.Number()})
 	case 3:
 		return &Configure{t.ID, changes, h.Rarely(2), false}
 	case 4, 5:
-		return &InitProducer{viewtest.Pick(h.Dice, h.name(), tx.Name, ""), int32(h.Size(maxTransactionMillis)), viewtest.Pick(h.Dice, noProducer, tx.Producer, tx.previous)}
+		return &InitProducer{apptest.Pick(h.Dice, h.name(), tx.Name, ""), int32(h.Size(maxTransactionMillis)), apptest.Pick(h.Dice, noProducer, tx.Producer, tx.previous)}
 	case 6:
 		return &AddToTransaction{tx.Name, tx.Producer, several(h, maxPartitionsInOne, anywhere), several(h, maxGroupsInOne, h.name)}
 	case 7:
@@ -126,14 +126,14 @@ func (h hostile) op() Op {
 	case 8:
 		return &EndTransaction{tx.Name, tx.Producer, h.Rarely(2), h.Rarely(2)}
 	case 9, 10, 11:
-		op := joining(who.Group, viewtest.Pick(h.Dice, "", "", who.Member), h.name())
-		op.Invites, op.Member.Instance, op.Member.RebalanceMillis = h.Rarely(4), viewtest.Pick(h.Dice, "", h.name()), int32(h.Number())
+		op := joining(who.Group, apptest.Pick(h.Dice, "", "", who.Member), h.name())
+		op.Invites, op.Member.Instance, op.Member.RebalanceMillis = h.Rarely(4), apptest.Pick(h.Dice, "", h.name()), int32(h.Number())
 		op.Member.Protocols = append(op.Member.Protocols, several(h, maxProtocols, func() Protocol { return Protocol{h.name(), h.Text(64 << 10)} })...)
 		return op
 	case 12:
 		return &Assign{who, several(h, 8, func() Assignment { return Assignment{who.Member, h.Text(128 << 10)} })}
 	case 13:
-		return viewtest.Pick[Op](h.Dice, &Leave{who}, &DeleteGroup{who.Group}, &renew{who.Group, several(h, maxMembers, func() heard { return heard{who.Member, int32(h.Number())} })})
+		return apptest.Pick[Op](h.Dice, &Leave{who}, &DeleteGroup{who.Group}, &renew{who.Group, several(h, maxMembers, func() heard { return heard{who.Member, int32(h.Number())} })})
 	case 14:
 		return new(offsets())
 	case 15:
@@ -144,11 +144,11 @@ func (h hostile) op() Op {
 			op.Files = append(op.Files, s.file.ID)
 		}
 		op.Edits = several(h, 100, func() edit {
-			return edit{h.Int64N(p.end + 1), viewtest.Pick(h.Dice, h.Int64N(p.end+2), h.Number()), viewtest.Pick(h.Dice, nil, nil, []byte(plainBatch("x")), h.Text(100))}
+			return edit{h.Int64N(p.end + 1), apptest.Pick(h.Dice, h.Int64N(p.end+2), h.Number()), apptest.Pick(h.Dice, nil, nil, []byte(plainBatch("x")), h.Text(100))}
 		})
 		return op
 	case 18:
-		return &finishCleaning{id, p.cleaning, viewtest.Pick(h.Dice, p.stable(), h.Number()), h.Rarely(2), h.Rarely(2)}
+		return &finishCleaning{id, p.cleaning, apptest.Pick(h.Dice, p.stable(), h.Number()), h.Rarely(2), h.Rarely(2)}
 	}
 	b := plainBatch(string(h.Text(1 << 20)))
 	if h.Rarely(4) { // the counts lie
@@ -156,7 +156,7 @@ func (h hostile) op() Op {
 		order.PutUint32(b[57:], count)
 		order.PutUint32(b[23:], count-1)
 	}
-	producer := viewtest.Pick(h.Dice, noProducer, tx.Producer, tx.Producer, Producer{h.Int64(), 0})
+	producer := apptest.Pick(h.Dice, noProducer, tx.Producer, tx.Producer, Producer{h.Int64(), 0})
 	return &Produce{Partition: id, Batch: b.from(producer, int32(h.Size(2)), producer == tx.Producer), Transaction: tx.Name, Adds: true}
 }
 
@@ -319,7 +319,7 @@ func TestReaderKeepsFiles(t *testing.T) {
 	require.Equal(t, 1, w.fileCount())
 	var rows [][]any
 	for _, table := range w.Tables() {
-		for row, err := range reader.Rows(t.Context(), table.Name, view.KeyRange{}) {
+		for row, err := range reader.Rows(t.Context(), table.Name, apps.KeyRange{}) {
 			require.NoError(t, err)
 			rows = append(rows, row)
 		}
@@ -503,7 +503,7 @@ func TestTablesFollowRights(t *testing.T) {
 	defer reader.Release()
 	var seen []any
 	for _, table := range w.Tables() {
-		for row, err := range reader.Rows(access.WithClient(t.Context(), clients.Named("app")), table.Name, view.KeyRange{}) {
+		for row, err := range reader.Rows(access.WithClient(t.Context(), clients.Named("app")), table.Name, apps.KeyRange{}) {
 			require.NoError(t, err)
 			seen = append(seen, row[:2]...)
 		}

@@ -8,24 +8,24 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
-// Tables implements view.TableSource. messages has the read_committed messages, without Sources.
+// Tables implements apps.TableSource. messages has the read_committed messages, without Sources.
 // groups has a row for each committed offset, and partitions one for each partition, without Sources.
-func (*Store) Tables() []view.Table {
-	return []view.Table{
-		{Name: "messages", KeyColumns: 3, Columns: []view.Column{
+func (*Store) Tables() []apps.Table {
+	return []apps.Table{
+		{Name: "messages", KeyColumns: 3, Columns: []apps.Column{
 			{Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "offset", Type: "bigint"}, {Name: "time", Type: "timestamptz"},
 			{Name: "key", Type: "bytea"}, {Name: "value", Type: "bytea"}, {Name: "headers", Type: "text"},
 		}},
-		{Name: "groups", KeyColumns: 3, Columns: []view.Column{
+		{Name: "groups", KeyColumns: 3, Columns: []apps.Column{
 			{Name: "name", Type: "text"}, {Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "offset", Type: "bigint"},
 			{Name: "lag", Type: "bigint"}, {Name: "state", Type: "text"}, {Name: "members", Type: "bigint"},
 		}},
-		{Name: "partitions", KeyColumns: 2, Columns: []view.Column{
+		{Name: "partitions", KeyColumns: 2, Columns: []apps.Column{
 			{Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "first_offset", Type: "bigint"},
 			{Name: "next_offset", Type: "bigint"}, {Name: "bytes", Type: "bigint"},
 		}},
@@ -58,8 +58,8 @@ func (s *state) progress() (all []progress) {
 	return all
 }
 
-// ReadTables implements view.TableSource.
-func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
+// ReadTables implements apps.TableSource.
+func (s *Store) ReadTables(context.Context) (apps.TableReader, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r := &tableReader{files: s.files, changed: consensus.LSN(s.mu.changed), offsets: s.mu.progress()}
@@ -88,10 +88,10 @@ type partitionRow struct {
 	start, end, bytes int64
 }
 
-// Changed implements view.TableReader.
+// Changed implements apps.TableReader.
 func (r *tableReader) Changed() consensus.LSN { return r.changed }
 
-// Release implements view.TableReader.
+// Release implements apps.TableReader.
 func (r *tableReader) Release() {
 	for _, p := range r.partitions {
 		r.files.unpin(p.segments)
@@ -99,8 +99,8 @@ func (r *tableReader) Release() {
 	r.partitions = nil
 }
 
-// Rows implements view.TableReader. Topics and groups hidden from the client are omitted.
-func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) iter.Seq2[[]any, error] {
+// Rows implements apps.TableReader. Topics and groups hidden from the client are omitted.
+func (r *tableReader) Rows(ctx context.Context, table string, in apps.KeyRange) iter.Seq2[[]any, error] {
 	may := func(resource, name string) bool {
 		return access.ClientOf(ctx).CheckResource(App, access.Read, resource, name) == nil
 	}

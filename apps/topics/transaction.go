@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // A TransactionState is Kafka's state of a transactional id. There are no prepare states, because a
@@ -53,7 +53,7 @@ type transaction struct {
 	// previous is the producer before the last epoch bump, or noProducer after fencing. This
 	// producer may retry the bumping request, and may recover from a timeout (KIP-360).
 	previous Producer
-	deadline int64 // of the open transaction, on the view.Clock
+	deadline int64 // of the open transaction, on the apps.Clock
 	used     int64 // the log's time of the last change
 	groups   []string
 	offsets  []pendingOffset // ascending
@@ -165,7 +165,7 @@ func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) er
 
 func (t *transaction) begin(m *machine) {
 	if t.State != ongoing {
-		t.State, t.Started, t.deadline = ongoing, m.unix, m.now+int64(t.TimeoutMillis)+view.MaxStep.Milliseconds()
+		t.State, t.Started, t.deadline = ongoing, m.unix, m.now+int64(t.TimeoutMillis)+apps.MaxStep.Milliseconds()
 	}
 	t.used = m.unix
 	m.touch(t)

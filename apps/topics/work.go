@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -21,11 +21,11 @@ const (
 	cleanerPause   = time.Minute      // after a failed pass
 )
 
-// Attach implements view.Worker.
-func (*Store) Attach(context.Context, view.Log) error { return nil }
+// Attach implements apps.Worker.
+func (*Store) Attach(context.Context, apps.LogReader) error { return nil }
 
-// Work implements view.Worker: renews group members, and proposes retention and compaction.
-func (s *Store) Work(ctx context.Context, p *view.Player) error {
+// Work implements apps.Worker: renews group members, and proposes retention and compaction.
+func (s *Store) Work(ctx context.Context, p apps.Log) error {
 	if s.env.Offline {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (r *Request) rank() (rank time.Duration, writes bool) {
 	chain := r.env.Segments()
 	members := chain[len(chain)-1].Spec.Members
 	i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(r.env.NodeKey) })
-	return time.Duration(i), i >= 0 && view.MayWrite(chain, App, r.env.NodeKey) == nil && r.player.Quorum() == nil
+	return time.Duration(i), i >= 0 && apps.MayWrite(chain, App, r.env.NodeKey) == nil && r.player.Quorum() == nil
 }
 
 // retain proposes an empty command when a segment has expired, because Apply knows only the time of

@@ -12,15 +12,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 const beginning = 1_700_000_000_000 // of the log's time in tests
 
-func kind() view.AppKind {
-	return view.AppKind{Name: App, Open: func(env view.AppEnv) (view.App, error) {
+func kind() apps.Kind {
+	return apps.Kind{Name: App, Open: func(env apps.Env) (apps.App, error) {
 		env.Offline = true // the tests do the background work themselves
 		return Open(env, "")
 	}}
@@ -51,7 +51,7 @@ func newWorld(t testing.TB) *world {
 }
 
 func (w *world) open() (err error) {
-	w.Store, err = Open(view.AppEnv{
+	w.Store, err = Open(apps.Env{
 		FS: w.fs, Dir: "apps/topics", Offline: true, Logger: slog.New(slog.DiscardHandler),
 		Params: func(consensus.Epoch) map[string]string { return w.params }, Segments: func() []consensus.Segment { return w.chain },
 		Fatal: func(err error) { w.fatal.Store(&err) },
@@ -69,7 +69,7 @@ func (w *world) restart() {
 }
 
 func (w *world) digest() consensus.Digest {
-	d, err := w.Digest()
+	d, err := w.StateHash()
 	require.NoError(w, err)
 	return d
 }
@@ -77,10 +77,10 @@ func (w *world) digest() consensus.Digest {
 // play applies an entry with commands.
 func (w *world) play(commands ...[]byte) []any {
 	w.Helper()
-	b := view.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.chain[len(w.chain)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
+	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.chain[len(w.chain)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
 	require.NoError(w, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, uint64(w.millis)), make([]byte, 8)...)))
 	for _, c := range commands {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited})
 	}
 	b.SetMeters(w.quota)
 	results, err := w.Apply(w.Context(), b)
@@ -172,7 +172,7 @@ func (w *world) checkpoint() error {
 
 func (w *world) snapshot() []byte {
 	var b bytes.Buffer
-	viewtest.WriteSnapshot(w, w.Store, &b)
+	apptest.WriteSnapshot(w, w.Store, &b)
 	return b.Bytes()
 }
 

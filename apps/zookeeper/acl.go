@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/access"
 )
 
 // The schemes of ids.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view/viewimport"
 )
 
 // The commands in the log. Their fields are encoded as in ZooKeeper's protocol.
@@ -174,8 +174,8 @@ func Describe(command []byte) string {
 	if len(command) == 0 {
 		return "invalid command"
 	}
-	if viewimport.IsCommand(command) {
-		return viewimport.Describe(command)
+	if importer.IsCommand(command) {
+		return importer.Describe(command)
 	}
 	r := jute.NewReader(command[1:])
 	switch command[0] {
@@ -224,7 +224,7 @@ func DescribeRequest(session int64, op jute.Op, record []byte) string {
 	return fmt.Sprintf("%s %q", verb, r.String())
 }
 
-// Outcome implements view.AppKind.Outcome. It has ZooKeeper's error codes.
+// Outcome implements apps.Kind.Outcome. It has ZooKeeper's error codes.
 func Outcome(result any) string {
 	switch r := result.(type) {
 	case bool:

@@ -3,8 +3,8 @@ package zookeeper
 import (
 	"strings"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
 )
 
 // Limits that keep the deletion of any node within the budget of a command, and the check of a
@@ -56,7 +56,7 @@ func ValidIDs(ids []jute.ID) bool {
 	return len(ids) <= maxIDs && bytes <= maxIDBytes
 }
 
-// Size implements view.Sized. It is about the memory of the nodes.
+// Size implements apps.Sized. It is about the memory of the nodes.
 func (s *Store) Size() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -96,7 +96,7 @@ func (s *Store) Refusal(session int64, ids []jute.ID, op jute.Op, record []byte,
 	if op == jute.OpCloseSession || len(record) < largeRequest && !s.doubtful(ids, op, record, quota) {
 		return r, false
 	}
-	b := view.Batch{Commands: make([]view.Command, 1)}
+	b := apps.Batch{Commands: make([]apps.Command, 1)}
 	b.SetMeters(quota)
 	s.mu.Lock()
 	defer s.mu.Unlock()

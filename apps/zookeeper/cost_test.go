@@ -14,17 +14,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
 // strict is a Store that stops after a request has panicked, so that the suite notices.
 type strict struct{ *Store }
 
-func (s strict) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+func (s strict) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	all, err := s.Store.Apply(ctx, b)
 	for _, one := range all {
 		results, _ := one.([]Result)
@@ -36,7 +36,7 @@ func (s strict) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 }
 
 // hostile is ZooKeeper's grammar for viewtest.
-type hostile struct{ viewtest.Dice }
+type hostile struct{ apptest.Dice }
 
 func (d hostile) tree() *tree { return d.App.(strict).mu.tree }
 
@@ -54,8 +54,8 @@ func (d hostile) acl(room int) []jute.ACL {
 	if !d.Rarely(5) {
 		return openACL
 	}
-	id := viewtest.Pick(d.Dice, anyone, jute.ID{Scheme: schemeAuth}, jute.ID{Scheme: schemeIP, ID: "10.0.0.0/8"})
-	all := make([]jute.ACL, d.Size(min(room/32, viewtest.Pick(d.Dice, 1000, 1<<20))))
+	id := apptest.Pick(d.Dice, anyone, jute.ID{Scheme: schemeAuth}, jute.ID{Scheme: schemeIP, ID: "10.0.0.0/8"})
+	all := make([]jute.ACL, d.Size(min(room/32, apptest.Pick(d.Dice, 1000, 1<<20))))
 	for i := range all {
 		all[i] = jute.ACL{Perms: int32(32*i + jute.PermAll), ID: id}
 	}
@@ -70,13 +70,13 @@ func (d hostile) change(op jute.Op, room int) jute.Change {
 	}
 	c.Path, c.Mode = fmt.Sprint(d.existing(), "/", d.IntN(1000)), d.Int32N(jute.Container+1)
 	if op == jute.OpCreateTTL {
-		c.Mode, c.TTL = viewtest.Pick[int32](d.Dice, jute.PersistentTTL, jute.PersistentSequentialTTL), viewtest.Pick(d.Dice, 1, maxTTL, d.Number())
+		c.Mode, c.TTL = apptest.Pick[int32](d.Dice, jute.PersistentTTL, jute.PersistentSequentialTTL), apptest.Pick(d.Dice, 1, maxTTL, d.Number())
 	}
 	switch d.IntN(12) {
 	case 0:
 		c.Path += string(d.Text(min(room, 100_000)))
 	case 1:
-		c.Path = quotas + d.existing() + viewtest.Pick(d.Dice, "", limitsName, statsName)
+		c.Path = quotas + d.existing() + apptest.Pick(d.Dice, "", limitsName, statsName)
 	case 2:
 		c.Path = orRoot(d.existing())
 	}
@@ -84,10 +84,10 @@ func (d hostile) change(op jute.Op, room int) jute.Change {
 }
 
 func (d hostile) ids() []jute.ID {
-	all := make([]jute.ID, d.Size(viewtest.Pick(d.Dice, 2, 2, maxIDs, maxIDs+1)))
+	all := make([]jute.ID, d.Size(apptest.Pick(d.Dice, 2, 2, maxIDs, maxIDs+1)))
 	for i := range all {
-		all[i] = viewtest.Pick(d.Dice, jute.ID{Scheme: schemeIP, ID: fmt.Sprint("11.0.0.", i)}, jute.ID{Scheme: schemeSuper},
-			jute.ID{Scheme: schemeDigest, ID: fmt.Sprintf("u%s:%d", d.Text(viewtest.Pick(d.Dice, 100, 100, 100, 900_000)/len(all)), i)})
+		all[i] = apptest.Pick(d.Dice, jute.ID{Scheme: schemeIP, ID: fmt.Sprint("11.0.0.", i)}, jute.ID{Scheme: schemeSuper},
+			jute.ID{Scheme: schemeDigest, ID: fmt.Sprintf("u%s:%d", d.Text(apptest.Pick(d.Dice, 100, 100, 100, 900_000)/len(all)), i)})
 	}
 	return all
 }
@@ -105,7 +105,7 @@ func (d hostile) command() []byte {
 	session, server := 1+d.Int64N(3), uint64(d.Size(1<<30))
 	switch n := d.IntN(20); {
 	case d.tree().sessions.all[session] == nil:
-		return OpenSession(session, viewtest.Pick(d.Dice, 4*time.Second, time.Hour), Secret{}, server, 1)
+		return OpenSession(session, apptest.Pick(d.Dice, 4*time.Second, time.Hour), Secret{}, server, 1)
 	case n == 0:
 		return OpenSession(d.Int64(), time.Duration(d.Number())*time.Millisecond, Secret{}, server, 1)
 	case n == 1:
@@ -113,14 +113,14 @@ func (d hostile) command() []byte {
 	case n == 2:
 		return Renew(server, time.Duration(d.Number())*time.Millisecond, slices.Repeat([]Heard{{session, 1, time.Duration(d.Number())}}, d.Size(100_000)))
 	}
-	b, requests, room := NewBatch(session, 1, d.ids()), 1+d.Size(viewtest.Pick(d.Dice, 0, 3, 10_000)), viewtest.Pick(d.Dice, 1000, 1000, 2<<20)
+	b, requests, room := NewBatch(session, 1, d.ids()), 1+d.Size(apptest.Pick(d.Dice, 0, 3, 10_000)), apptest.Pick(d.Dice, 1000, 1000, 2<<20)
 	inMulti := []jute.Op{jute.OpCreate, jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL, jute.OpSetData, jute.OpDelete, jute.OpCheck}
 	for i := 0; i < requests && b.Len() < 1<<20; i++ {
-		switch op := viewtest.Pick(d.Dice, append(inMulti, jute.OpSetACL, jute.OpMulti)...); {
+		switch op := apptest.Pick(d.Dice, append(inMulti, jute.OpSetACL, jute.OpMulti)...); {
 		case i == requests-1 && d.Rarely(20):
 			b.Add(jute.OpCloseSession, nil)
 		case op == jute.OpMulti:
-			part := d.change(viewtest.Pick(d.Dice, inMulti...), 100)
+			part := d.change(apptest.Pick(d.Dice, inMulti...), 100)
 			if part.Op == jute.OpCreate {
 				part.Mode = jute.EphemeralSequential
 			}
@@ -135,7 +135,7 @@ func (d hostile) command() []byte {
 func openWithSession(t *testing.T) *Store {
 	s := open(t, vfs.NewMem())
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
+	apptest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	return s
 }
 
@@ -159,12 +159,12 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 		for _, c := range changes {
 			b := NewBatch(1, 1, ids)
 			b.Add(c.Op, record(c))
-			require.Equal(t, want, viewtest.Apply(t, s, b.Command())[0].([]Result)[0].Err, c.Path)
+			require.Equal(t, want, apptest.Apply(t, s, b.Command())[0].([]Result)[0].Err, c.Path)
 		}
 	}
 	b := NewBatch(1, 1, nil)
 	b.Add(jute.OpMulti, multi(slices.Repeat([]jute.Change{{Op: jute.OpCreate, Path: "/n", ACL: openACL, Mode: jute.PersistentSequential}}, 10_000)...))
-	parts := viewtest.Apply(t, s, b.Command())[0].([]Result)[0].Multi
+	parts := apptest.Apply(t, s, b.Command())[0].([]Result)[0].Multi
 	require.True(t, slices.ContainsFunc(parts, func(r Result) bool { return r.Err == jute.BadArguments }))
 	require.Equal(t, before, s.Size())
 }
@@ -172,7 +172,7 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 // fill creates nodes below the root with sequential names.
 func fill(t *testing.T, s *Store, thousands int, c jute.Change) {
 	for range thousands {
-		results := viewtest.Apply(t, s, request(1, slices.Repeat([]jute.Change{c}, 1000)...))[0].([]Result)
+		results := apptest.Apply(t, s, request(1, slices.Repeat([]jute.Change{c}, 1000)...))[0].([]Result)
 		require.Len(t, results, 1000)
 		require.Equal(t, jute.OK, results[999].Err)
 	}
@@ -185,7 +185,7 @@ func TestRemovalTakesSeveralEntries(t *testing.T) {
 	for name, prepare := range map[string]func(*Store){
 		"closed session": func(s *Store) {
 			fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", ACL: openACL, Mode: jute.EphemeralSequential})
-			results := viewtest.Apply(t, s, request(1, jute.Change{Op: jute.OpCloseSession}), AttachSession(1, Secret{}, 1, 1))
+			results := apptest.Apply(t, s, request(1, jute.Change{Op: jute.OpCloseSession}), AttachSession(1, Secret{}, 1, 1))
 			require.Equal(t, jute.OK, results[0].([]Result)[0].Err)
 			require.Nil(t, s.mu.sessions.living(1))
 		},
@@ -194,17 +194,17 @@ func TestRemovalTakesSeveralEntries(t *testing.T) {
 		},
 		"dead server": func(s *Store) {
 			for id := range int64(5000) {
-				viewtest.Apply(t, s, OpenSession(2+id, time.Minute, Secret{}, 1, 1))
+				apptest.Apply(t, s, OpenSession(2+id, time.Minute, Secret{}, 1, 1))
 			}
 		},
 	} {
 		s := openWithSession(t)
 		prepare(s)
-		clock, entries := make([]byte, view.ClockBytes), 0
+		clock, entries := make([]byte, apps.ClockBytes), 0
 		binary.BigEndian.PutUint64(clock, uint64(time.Hour.Milliseconds()))
 		for ; len(s.mu.nodes) > 4 || len(s.mu.sessions.all) > 0; entries++ {
 			require.Less(t, entries, 20, name)
-			b := view.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}}
+			b := apps.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}}
 			require.NoError(t, b.Clock.UnmarshalBinary(clock))
 			b.SetMeters(defaultQuota)
 			_, err := s.Apply(t.Context(), b)
@@ -225,10 +225,10 @@ func TestSizeCoversMemory(t *testing.T) {
 		runtime.ReadMemStats(&stats)
 		return int64(stats.HeapAlloc)
 	}
-	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
+	apptest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", Data: []byte{1}, ACL: openACL, Mode: jute.EphemeralSequential})
 	for i := range 20 {
-		viewtest.Apply(t, s, request(1, jute.Change{Op: jute.OpCreate, Path: fmt.Sprint("/small", i), Data: []byte{1}, ACL: openACL},
+		apptest.Apply(t, s, request(1, jute.Change{Op: jute.OpCreate, Path: fmt.Sprint("/small", i), Data: []byte{1}, ACL: openACL},
 			jute.Change{Op: jute.OpSetData, Path: "/absent", Data: make([]byte, 1<<20)}))
 	}
 	size, with := s.Size(), heap()

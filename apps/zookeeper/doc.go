@@ -14,7 +14,7 @@
 //
 //  1. Zxids are dense from 1, or from an import on. Each request in the log takes one, even if the
 //     request fails, and so do the opening, closing and expiry of a session. A recovery of the log
-//     skips view.RecoveryGap zxids, and ends all sessions.
+//     skips apps.RecoveryGap zxids, and ends all sessions.
 //  2. A session belongs to the connection that the log has named last. Requests of any other
 //     connection are refused.
 //  3. A session expires at the same entry on every replica, by the log's clock, with all its

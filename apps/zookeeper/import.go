@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
-	"ledgerd/consensus/view/viewimport"
 )
 
 // The first byte of an item of an import, and what follows it. Items come in this order.
@@ -22,7 +22,7 @@ const (
 const (
 	maxZxid = 1 << 62 // leaves room, so that no zxid overflows
 	// maxImportBytes lets the parts fit into a batch of pebble beside the largest tree.
-	maxImportBytes = viewdb.MaxSize / 4
+	maxImportBytes = diskstate.MaxSize / 4
 )
 
 var errItem = errors.New("a record of the import is malformed or out of order")
@@ -38,7 +38,7 @@ type imported struct {
 }
 
 func newImported(quota int64) *imported {
-	return &imported{sessions: make(map[int64]sessionState), nodes: make(map[string]*node), room: min(quota, viewdb.MaxSize)}
+	return &imported{sessions: make(map[int64]sessionState), nodes: make(map[string]*node), room: min(quota, diskstate.MaxSize)}
 }
 
 func (in *imported) add(item []byte) error {
@@ -72,7 +72,7 @@ func (in *imported) addNode(path string, encoded []byte) error {
 		return fmt.Errorf("node %.200q: %w", path, err)
 	}
 	if in.room -= int64(n.size(path)); in.room < 0 {
-		return fmt.Errorf("%w: raise zookeeper.quota", view.ErrQuota)
+		return fmt.Errorf("%w: raise zookeeper.quota", apps.ErrQuota)
 	}
 	in.nodes[path], in.paths = n, append(in.paths, path)
 	return nil
@@ -110,12 +110,12 @@ func checkStoredACL(acl []jute.ACL) error {
 
 // slots has the slots of package viewimport during a batch. They are only in the DB.
 type slots struct {
-	db      *viewdb.DB
+	db      *diskstate.DB
 	changed map[uint32][]byte
 	err     error // of the first failed read; it stops the application
 }
 
-// Slot implements viewimport.Target.
+// Slot implements importer.Target.
 func (s *slots) Slot(n uint32) []byte {
 	if value, found := s.changed[n]; found {
 		return value
@@ -125,7 +125,7 @@ func (s *slots) Slot(n uint32) []byte {
 	return value
 }
 
-// SetSlot implements viewimport.Target.
+// SetSlot implements importer.Target.
 func (s *slots) SetSlot(n uint32, value []byte) {
 	if s.changed == nil {
 		s.changed = make(map[uint32][]byte)
@@ -133,27 +133,27 @@ func (s *slots) SetSlot(n uint32, value []byte) {
 	s.changed[n] = value
 }
 
-func (s *slots) storeSlots(tx *viewdb.Tx) {
+func (s *slots) storeSlots(tx *diskstate.Tx) {
 	for n, value := range s.changed {
 		tx.Set(idKey(keySlot, uint64(n)), value)
 	}
 }
 
-// Vacant implements viewimport.Target. Sessions may exist.
+// Vacant implements importer.Target. Sessions may exist.
 func (p *player) Vacant(size int64) error {
 	if size > maxImportBytes {
-		return fmt.Errorf("the import has %d bytes, the limit is %v", size, view.ByteSize(maxImportBytes))
+		return fmt.Errorf("the import has %d bytes, the limit is %v", size, apps.ByteSize(maxImportBytes))
 	}
 	for path := range p.nodes {
 		if !isSpecial(path) {
-			return viewimport.ErrUsed
+			return importer.ErrUsed
 		}
 	}
 	return nil
 }
 
-// Install implements viewimport.Target. Timeouts and times to live begin anew.
-func (p *player) Install(items viewimport.Items, quota int64) error {
+// Install implements importer.Target. Timeouts and times to live begin anew.
+func (p *player) Install(items importer.Items, quota int64) error {
 	in := newImported(quota)
 	if err := items(in.add); err != nil {
 		return err

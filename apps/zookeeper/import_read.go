@@ -19,21 +19,21 @@ import (
 
 	"github.com/klauspost/compress/snappy/xerial"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // Import declares the import from ZooKeeper.
-func Import() *view.ImportKind {
-	return &view.ImportKind{
+func Import() *apps.ImportKind {
+	return &apps.ImportKind{
 		Args: "DATADIR [DATALOGDIR]", Example: "/var/lib/zookeeper", Short: "Install the files of a ZooKeeper server in an empty tree", Read: readZooKeeper,
 		Long: "Reads the newest snapshot and the transaction logs of a stopped server, as ZooKeeper does at its start. The tree gets all\n" +
 			"nodes with their zxids, versions and ACLs, and all sessions. Compare the printed zxid with the leader's answer to `srvr`.",
 	}
 }
 
-func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) error) ([]view.Fact, error) {
+func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) error) ([]apps.Fact, error) {
 	var f folder
 	for _, dir := range dirs {
 		if err := f.list(dir); err != nil {
@@ -48,11 +48,11 @@ func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) err
 		return nil, err
 	}
 	from.countQuotas()
-	facts := []view.Fact{
+	facts := []apps.Fact{
 		{Name: "zxid", Value: fmt.Sprintf("%#x", from.zxid)}, {Name: "nodes", Value: len(from.nodes)}, {Name: "sessions", Value: len(from.timeouts)},
 	}
 	if from.jumps != nil {
-		facts = append(facts, view.Fact{Name: "warning", Value: "no digest shows whether transactions are missing " + strings.Join(from.jumps, ", or ") +
+		facts = append(facts, apps.Fact{Name: "warning", Value: "no digest shows whether transactions are missing " + strings.Join(from.jumps, ", or ") +
 			"; make sure that the folder is the leader's and has all its files"})
 	}
 	return facts, from.items(add)

@@ -10,9 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // lockItems returns the items of a tree with a lock, after a change. test/zookeeper reads real files.
@@ -31,11 +31,11 @@ func lockItems(change func(*source)) (items [][]byte) {
 func TestImport(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
-	reopen := func() view.App {
-		before, _ := s.Digest()
+	reopen := func() apps.App {
+		before, _ := s.StateHash()
 		require.NoError(t, s.Close())
 		s = open(t, fs)
-		after, _ := s.Digest()
+		after, _ := s.StateHash()
 		require.Equal(t, before, after)
 		return s
 	}
@@ -49,11 +49,11 @@ func TestImport(t *testing.T) {
 		"reserved id":         func(s *source) { s.timeouts[-1] = 1 },
 		`scheme "own"`:        func(s *source) { s.nodes["/lock"].acl = []jute.ACL{{ID: jute.ID{Scheme: "own"}}} },
 	} {
-		require.ErrorContains(t, viewtest.Import(t, func() view.App { return s }, lockItems(change)...), want)
+		require.ErrorContains(t, apptest.Import(t, func() apps.App { return s }, lockItems(change)...), want)
 		require.Len(t, s.mu.nodes, 4)
 		require.Zero(t, s.mu.content.Zxid)
 	}
-	require.NoError(t, viewtest.Import(t, reopen, lockItems(func(*source) {})...))
+	require.NoError(t, apptest.Import(t, reopen, lockItems(func(*source) {})...))
 	defer reopen().Close()
 	require.EqualValues(t, 9, s.mu.content.Zxid)
 	deadline, _ := s.Deadline()

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/test/testenv"
 )
 
@@ -91,8 +91,8 @@ func TestModel(t *testing.T) {
 			lsn := consensus.LSN(0)
 			apply := func(command []byte) any {
 				lsn++
-				b := view.Batch{Entries: []consensus.Entry{{LSN: lsn}}}
-				b.Commands = []view.Command{{Entry: &b.Entries[0], Payload: command}}
+				b := apps.Batch{Entries: []consensus.Entry{{LSN: lsn}}}
+				b.Commands = []apps.Command{{Entry: &b.Entries[0], Payload: command}}
 				results, err := s.Apply(t.Context(), b)
 				require.NoError(t, err)
 				return results[0]

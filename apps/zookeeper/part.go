@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // The tree's part of an atomic commit is a multi request without a session, so it has no ephemeral nodes.
@@ -33,19 +33,19 @@ type operation struct {
 	} `json:"acl"` // of a new node; nil: open to all
 }
 
-// MakePart implements view.PartKind.Make. The request is a list of operations.
-func MakePart(ctx context.Context, _ view.App, _ *view.Player, request []byte) ([]byte, error) {
+// MakePart implements apps.PartKind.Make. The request is a list of operations.
+func MakePart(ctx context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte, error) {
 	var ops []operation
-	if err := view.DecodeRequest(request, &ops); err != nil {
+	if err := apps.DecodeRequest(request, &ops); err != nil {
 		return nil, err
 	} else if len(ops) == 0 {
-		return nil, view.Classify(consensus.ErrInvalid, errNoOperation)
+		return nil, apps.Classify(consensus.ErrInvalid, errNoOperation)
 	}
 	var reads, multi jute.Writer
 	count := int32(0)
 	for _, op := range ops {
 		if err := op.check(); err != nil {
-			return nil, view.Classify(consensus.ErrInvalid, fmt.Errorf("%.16s %.200q: %w", op.Op, op.Path, err))
+			return nil, apps.Classify(consensus.ErrInvalid, fmt.Errorf("%.16s %.200q: %w", op.Op, op.Path, err))
 		}
 		if op.Mzxid == nil {
 			op.encode(&multi)
@@ -148,7 +148,7 @@ func decodePart(command []byte) (ids []jute.ID, reads []read, changes []jute.Cha
 	return ids, reads, changes, err
 }
 
-// DescribePart implements view.PartKind.Describe.
+// DescribePart implements apps.PartKind.Describe.
 func DescribePart(command []byte) string {
 	_, reads, changes, err := decodePart(command)
 	if err != nil {
@@ -173,10 +173,10 @@ type changed struct {
 }
 
 // playPart performs a part, and undoes it unless all applications accept it. Only then do watches fire.
-func (p *player) playPart(c view.Command) ([]changed, error) {
+func (p *player) playPart(c apps.Command) ([]changed, error) {
 	untouched, t := len(p.touched) == 0, p.begin()
 	results, refusal := t.part(c)
-	commit, err := c.Ballot.Vote(refusal)
+	commit, err := c.Vote.Decide(refusal)
 	if commit {
 		p.watches.trigger(t.zxid, t.events)
 		return results, nil
@@ -189,10 +189,10 @@ func (p *player) playPart(c view.Command) ([]changed, error) {
 }
 
 // part performs a part. After an error, the caller rolls the transaction back.
-func (t *transaction) part(c view.Command) (results []changed, err error) {
+func (t *transaction) part(c apps.Command) (results []changed, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
-			err = view.Panic{Value: cause}
+			err = apps.Panic{Value: cause}
 		}
 		err = cmp.Or(t.meter.Err(), err)
 	}()
@@ -201,7 +201,7 @@ func (t *transaction) part(c view.Command) (results []changed, err error) {
 	}
 	ids, reads, changes, err := decodePart(c.Payload)
 	if err != nil {
-		return nil, view.Classify(consensus.ErrInvalid, err)
+		return nil, apps.Classify(consensus.ErrInvalid, err)
 	}
 	t.ids = permitted(ids, c.Restricted)
 	for _, r := range reads {
@@ -245,12 +245,12 @@ func refusalOf(op jute.Op, path string, code jute.Code) error {
 	case jute.NoAuth:
 		class, reason = access.ErrDenied, "the ACL does not permit it"
 	case jute.BadVersion:
-		class, reason = view.ErrConflict, "the node has changed"
+		class, reason = apps.ErrConflict, "the node has changed"
 	case jute.NodeExists:
-		class, reason = view.ErrExists, "the node exists"
+		class, reason = apps.ErrExists, "the node exists"
 	case jute.QuotaExceeded:
-		class, reason = view.ErrQuota, view.ErrQuota.Error()
+		class, reason = apps.ErrQuota, apps.ErrQuota.Error()
 	default:
 	}
-	return view.Classify(class, fmt.Errorf("%s %.200q: %s", verbs[op], path, reason))
+	return apps.Classify(class, fmt.Errorf("%s %.200q: %s", verbs[op], path, reason))
 }

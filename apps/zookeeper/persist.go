@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewdb"
 )
 
 // The keys in the DB. Parents come before their children. The DB's metadata is a content.
@@ -67,7 +67,7 @@ func decodeNode(b []byte) (*node, error) {
 }
 
 // store writes the content, and what has changed in the tree since the last call.
-func (t *tree) store(tx *viewdb.Tx, c content) {
+func (t *tree) store(tx *diskstate.Tx, c content) {
 	tx.Meta = encode(c)
 	for path, before := range t.touched {
 		t.schedule(path)
@@ -103,7 +103,7 @@ type image struct {
 	of      *Store
 }
 
-// Put implements viewdb.Image.
+// Put implements diskstate.Image.
 func (m *image) Put(key string, value []byte, element consensus.Digest) (err error) {
 	switch {
 	case strings.HasPrefix(key, keyNode):
@@ -141,7 +141,7 @@ func (m *image) putNode(path string, value []byte, element consensus.Digest) err
 	return nil
 }
 
-// Finish implements viewdb.Image.
+// Finish implements diskstate.Image.
 func (m *image) Finish(meta []byte) error {
 	if _, err := binary.Decode(meta, binary.BigEndian, &m.content); err != nil || m.get(root) == nil {
 		return fmt.Errorf("%w: the tree has no root or no zxid", consensus.ErrCorrupt)
@@ -155,7 +155,7 @@ func (m *image) Finish(meta []byte) error {
 	return nil
 }
 
-// Show implements viewdb.Image.
+// Show implements diskstate.Image.
 func (m *image) Show() {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"math"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -218,7 +218,7 @@ func (s *sessions) end(one *session) {
 }
 
 // bury takes servers for dead that have not renewed for some time, as far as the meter allows.
-func (s *sessions) bury(now time.Duration, m *view.Meter) {
+func (s *sessions) bury(now time.Duration, m *apps.Meter) {
 	for len(s.byUntil) > 0 && now-s.byUntil[0].Until >= serverQuiet && m.Charge(changeSteps+storeSteps, 0) == nil {
 		dead := s.byUntil[0]
 		s.touchServer(dead.id)

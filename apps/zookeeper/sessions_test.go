@@ -8,9 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // TestDeadlines runs in fake time. A server that renews needs no ticks, and neither does a container
@@ -19,11 +19,11 @@ import (
 func TestDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 30 * time.Second
-		log := viewtest.NewLog(consensus.NetworkID{1})
+		log := apptest.NewLog(consensus.NetworkID{1})
 		log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
 		s := open(t, vfs.NewMem())
 		defer s.Close()
-		p, stop := viewtest.Play(t, log, App, s, false)
+		p, stop := apptest.Start(t, log, App, s, false)
 		defer stop()
 		propose := func(command []byte) consensus.LSN {
 			out, err := p.Propose(t.Context(), command)

@@ -7,17 +7,17 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
-	"ledgerd/consensus/view/viewimport"
 )
 
 // App is the name of the application in the log.
 const App = "zookeeper"
 
-// The versions of view.AppKind.
+// The versions of apps.Kind.
 const (
 	Rules  = 6 // of what Apply does with a command
 	Format = 5 // of the files and of snapshots
@@ -33,7 +33,7 @@ const defaultQuota = 256 << 20
 // A Store is the state machine: it plays the log's commands on a tree in memory, and keeps a copy
 // of the tree in the DB.
 type Store struct {
-	*viewdb.DB
+	*diskstate.DB
 	watches watches
 
 	mu struct {
@@ -48,18 +48,18 @@ type content struct {
 	Zxid    int64         // of the last transaction
 	Swept   time.Duration // log's clock when the tree was last swept
 	Changed consensus.LSN // the last entry that has changed a node
-	// Recovery is the last view.Batch.Recovery.
+	// Recovery is the last apps.Batch.Recovery.
 	Recovery uint64
 }
 
 // Open opens the tree in a directory, which it creates if there is none. For fatal, see
-// view.PebbleOptions.
+// disk.PebbleOptions.
 func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 	s := new(Store)
 	s.watches.init()
-	db, err := viewdb.Open(dir, viewdb.Options{
+	db, err := diskstate.Open(dir, diskstate.Options{
 		FS: fs, Fatal: fatal, Seed: seed, Quota: defaultQuota,
-		NewImage: func() viewdb.Image { return &image{of: s, tree: newTree()} },
+		NewImage: func() diskstate.Image { return &image{of: s, tree: newTree()} },
 	})
 	if err != nil {
 		return nil, err
@@ -68,8 +68,8 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 	return s, nil
 }
 
-// Apply implements view.App. Clients see the tree before a batch or after it.
-func (s *Store) Apply(_ context.Context, b view.Batch) (_ []any, err error) {
+// Apply implements apps.App. Clients see the tree before a batch or after it.
+func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
@@ -77,7 +77,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) (_ []any, err error) {
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
-		if c.Ballot == nil {
+		if c.Vote == nil {
 			results[i] = p.play(c)
 		} else if results[i], err = p.playPart(c); err != nil {
 			return nil, err
@@ -92,13 +92,13 @@ func (s *Store) Apply(_ context.Context, b view.Batch) (_ []any, err error) {
 		p.Changed = b.LSN()
 	}
 	s.mu.content = p.content
-	return results, s.Update(b, func(tx *viewdb.Tx) {
+	return results, s.Update(b, func(tx *diskstate.Tx) {
 		p.store(tx, p.content)
 		p.storeSlots(tx)
 	})
 }
 
-// Deadline implements view.Timed.
+// Deadline implements apps.Timed.
 func (s *Store) Deadline() (time.Duration, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -116,7 +116,7 @@ type player struct {
 	slots
 	now     time.Duration // log's clock after the batch
 	unix    int64         // milliseconds, of the entry
-	meter   *view.Meter   // of the command, or of the batch
+	meter   *apps.Meter   // of the command, or of the batch
 	watches *watches
 }
 
@@ -126,7 +126,7 @@ func (p *player) recover(recovery uint64) {
 	if recovery <= p.Recovery {
 		return
 	}
-	p.Zxid, p.Recovery = p.Zxid+int64(recovery-p.Recovery)*view.RecoveryGap, recovery
+	p.Zxid, p.Recovery = p.Zxid+int64(recovery-p.Recovery)*apps.RecoveryGap, recovery
 	for id, one := range p.sessions.all { // the result does not depend on their order
 		p.sessions.end(one)
 		p.watches.moved(id, 0)
@@ -136,10 +136,10 @@ func (p *player) recover(recovery uint64) {
 // play performs one command. The result depends only on the command and the state, so it is the
 // same on all nodes. A faulty node may have put anything into the log: the result of a malformed
 // command is nil.
-func (p *player) play(c view.Command) any {
+func (p *player) play(c apps.Command) any {
 	command := c.Payload
-	if viewimport.IsCommand(command) {
-		return viewimport.Play(p, c)
+	if importer.IsCommand(command) {
+		return importer.Apply(p, c)
 	}
 	if p.meter.Charge(changeSteps, len(command)) != nil || len(command) == 0 {
 		return nil

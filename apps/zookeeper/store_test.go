@@ -8,10 +8,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 )
 
 func open(t testing.TB, fs vfs.FS) *Store {
@@ -55,18 +55,18 @@ func request(session int64, all ...jute.Change) []byte {
 // TestContract runs the suite that every application must pass. The history has all kinds of
 // commands, and sessions that expire on the way.
 func TestContract(t *testing.T) {
-	viewtest.Run(t, viewtest.Harness{
+	apptest.Run(t, apptest.Harness{
 		App:     App,
 		Records: 400,
-		Parts:   &view.PartKind{},
+		Parts:   &apps.PartKind{},
 		Part: func(i int) []byte {
 			command, err := MakePart(t.Context(), nil, nil, fmt.Appendf(nil, `[{"op":"create","path":"/part-","sequential":true},
 				{"op":"check","path":"/p%d","mzxid":0}, {"op":%q,"path":"/p%d"}]`, i%11, []string{"create", "set", "delete"}[i%3], i%5))
 			require.NoError(t, err)
 			return command
 		},
-		Hostile: func(d viewtest.Dice) []byte { return hostile{d}.command() },
-		New: viewtest.InMemory(view.AppKind{Name: App, Open: func(e view.AppEnv) (view.App, error) {
+		Hostile: func(d apptest.Dice) []byte { return hostile{d}.command() },
+		New: apptest.InMemory(apps.Kind{Name: App, Open: func(e apps.Env) (apps.App, error) {
 			s, err := Open(e.FS, e.Dir, e.Fatal)
 			return strict{s}, err
 		}}),
@@ -107,7 +107,7 @@ func TestContract(t *testing.T) {
 func TestQuota(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	defer s.Close()
-	apply := func(command []byte) any { return viewtest.Apply(t, s, command)[0] }
+	apply := func(command []byte) any { return apptest.Apply(t, s, command)[0] }
 	require.Equal(t, true, apply(OpenSession(1, time.Minute, Secret{}, 1, 1)))
 	change := func(op jute.Op, path, data string) {
 		r := apply(request(1, jute.Change{Op: op, Path: path, Data: []byte(data), ACL: openACL, Version: -1}))
@@ -138,23 +138,23 @@ func TestRecovery(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	create := func(session int64, path string, recovery uint64) Result {
-		b := view.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Recovery: recovery}
-		b.Commands = []view.Command{{Entry: &b.Entries[0], Awaited: true,
+		b := apps.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Recovery: recovery}
+		b.Commands = []apps.Command{{Entry: &b.Entries[0], Awaited: true,
 			Payload: request(session, jute.Change{Op: jute.OpCreate, Path: path, ACL: openACL, Mode: jute.Ephemeral})}}
 		b.SetMeters(s.DefaultQuota())
 		results, err := s.Apply(t.Context(), b)
 		require.NoError(t, err)
 		return results[0].([]Result)[0]
 	}
-	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
+	apptest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	require.EqualValues(t, 2, create(1, "/lock", 0).Zxid)
 	require.Equal(t, jute.SessionExpired, create(1, "/late", 2).Err)
 	deadline, _ := s.Deadline()
 	require.Equal(t, grace, deadline, "the session's nodes wait for its timeout")
 
-	viewtest.Apply(t, s, OpenSession(2, time.Minute, Secret{}, 1, 1))
+	apptest.Apply(t, s, OpenSession(2, time.Minute, Secret{}, 1, 1))
 	first := create(2, "/new", 2).Zxid
-	require.InDelta(t, 2*view.RecoveryGap+4, first, 2)
+	require.InDelta(t, 2*apps.RecoveryGap+4, first, 2)
 	require.NoError(t, s.Close())
 	s = open(t, fs)
 	require.Equal(t, first+1, create(2, "/other", 2).Zxid)

@@ -8,24 +8,24 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
 )
 
-// Tables implements view.TableSource.
-func (*Store) Tables() []view.Table {
-	return []view.Table{{Name: "nodes", Columns: []view.Column{
+// Tables implements apps.TableSource.
+func (*Store) Tables() []apps.Table {
+	return []apps.Table{{Name: "nodes", Columns: []apps.Column{
 		{Name: "path", Type: "text"}, {Name: "data", Type: "text"}, {Name: "version", Type: "bigint"},
 		{Name: "czxid", Type: "bigint"}, {Name: "mzxid", Type: "bigint"},
 		{Name: "created", Type: "timestamptz"}, {Name: "modified", Type: "timestamptz"}, {Name: "session", Type: "bigint"},
 	}}}
 }
 
-// ReadTables implements view.TableSource.
-func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
+// ReadTables implements apps.TableSource.
+func (s *Store) ReadTables(context.Context) (apps.TableReader, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r, err := s.Read()
@@ -37,16 +37,16 @@ func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 
 // A tableReader reads the stored nodes.
 type tableReader struct {
-	*viewdb.Reader
+	*diskstate.Reader
 	changed consensus.LSN
 }
 
-// Changed implements view.TableReader. The renewal of a session changes no row.
+// Changed implements apps.TableReader. The renewal of a session changes no row.
 func (r tableReader) Changed() consensus.LSN { return r.changed }
 
-// Rows implements view.TableReader. There is only one table. It has the paths that are View.Visible
+// Rows implements apps.TableReader. There is only one table. It has the paths that are View.Visible
 // for the client.
-func (r tableReader) Rows(ctx context.Context, _ string, in view.KeyRange) iter.Seq2[[]any, error] {
+func (r tableReader) Rows(ctx context.Context, _ string, in apps.KeyRange) iter.Seq2[[]any, error] {
 	return func(yield func([]any, error) bool) {
 		s := scan{Reader: r.Reader, ids: IDsOf(access.ClientOf(ctx))}
 		rows := r.Table(ctx, keyNode, in, func(path string, value []byte) ([]any, error) {
@@ -66,7 +66,7 @@ func (r tableReader) Rows(ctx context.Context, _ string, in view.KeyRange) iter.
 
 // A scan checks the ACLs above each row. The paths ascend, so it keeps the last result for each depth.
 type scan struct {
-	*viewdb.Reader
+	*diskstate.Reader
 	ids   []jute.ID
 	above []listing
 }
@@ -96,7 +96,7 @@ func (s *scan) visible(ctx context.Context, path string) (bool, error) {
 }
 
 func (s *scan) mayList(ctx context.Context, path string) (permitted bool, err error) {
-	for _, err = range s.Table(ctx, keyNode, view.KeyRange{From: path, To: path}, func(_ string, value []byte) ([]any, error) {
+	for _, err = range s.Table(ctx, keyNode, apps.KeyRange{From: path, To: path}, func(_ string, value []byte) ([]any, error) {
 		n, err := decodeNode(value)
 		permitted = err == nil && Permits(n.acl, jute.PermRead, s.ids)
 		return nil, err

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewdb"
 )
 
 // A Result is what Apply returns for a request.
@@ -24,7 +24,7 @@ type Result struct {
 // A transaction changes the tree for one request. Its changes have the same zxid.
 type transaction struct {
 	*tree
-	meter   *view.Meter
+	meter   *apps.Meter
 	zxid    int64
 	unix    int64         // milliseconds, of the entry
 	now     time.Duration // on the log's clock
@@ -39,7 +39,7 @@ type transaction struct {
 func (t *transaction) request(op jute.Op, record []byte) (result Result) {
 	defer func() {
 		if cause := recover(); cause != nil {
-			result = Result{Op: op, Err: jute.SystemError, Panic: view.Panic{Value: cause}}
+			result = Result{Op: op, Err: jute.SystemError, Panic: apps.Panic{Value: cause}}
 		}
 		if result.Err != jute.OK {
 			t.rollBack()
@@ -81,7 +81,7 @@ func (t *transaction) run(c jute.Change) Result {
 	switch {
 	case t.meter.Err() != nil:
 		return Result{Op: c.Op, Err: jute.BadArguments}
-	case r.Err == jute.OK && c.Op != jute.OpDelete && (t.meter.Resize(before, t.size) != nil || t.size > max(before, viewdb.MaxSize)):
+	case r.Err == jute.OK && c.Op != jute.OpDelete && (t.meter.Resize(before, t.size) != nil || t.size > max(before, diskstate.MaxSize)):
 		return Result{Op: c.Op, Err: jute.QuotaExceeded}
 	}
 	return r

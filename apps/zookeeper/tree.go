@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"time"
 
+	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
-	"ledgerd/consensus/view/viewdb"
 )
 
 // Values of stat.Owner that are no sessions. A TTL node has its time to live in the other bytes.
@@ -79,7 +79,7 @@ func newTree() *tree {
 }
 
 // seed stores the nodes that every tree has.
-func seed(tx *viewdb.Tx) {
+func seed(tx *diskstate.Tx) {
 	t := newTree()
 	for _, path := range []string{root, system, quotas, configNode} {
 		n := &node{data: []byte{}, acl: openACL}

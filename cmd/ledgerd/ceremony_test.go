@@ -10,11 +10,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/paxos"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/node/home"
 	"ledgerd/test/testenv"
@@ -129,7 +129,7 @@ func TestInitMakesAnAdministrator(t *testing.T) {
 func TestCeremonyOfAnotherProgram(t *testing.T) {
 	var out strings.Builder
 	c := cli.Console{
-		Program: node.Program{Name: "tally", Engines: []engine.Kind{paxos.Kind()}, Apps: []view.AppKind{counter.Kind()}},
+		Program: node.Program{Name: "tally", Engines: []engine.Kind{paxos.Kind()}, Apps: []apps.Kind{counter.Kind()}},
 		Stdout:  &out, Stderr: &out, Getenv: func(string) string { return "" },
 	}
 	h, file := home.Home(t.TempDir()), filepath.Join(t.TempDir(), "genesis.json")

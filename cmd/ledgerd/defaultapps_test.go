@@ -10,12 +10,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/node/home"
 )
@@ -25,7 +25,7 @@ import (
 func TestDefaultApps(t *testing.T) {
 	var stderr bytes.Buffer
 	c := cli.Console{
-		Program: node.Program{Name: "countd", Apps: []view.AppKind{counter.Kind()}, Engines: []engine.Kind{local.Kind(), raft.Kind()}},
+		Program: node.Program{Name: "countd", Apps: []apps.Kind{counter.Kind()}, Engines: []engine.Kind{local.Kind(), raft.Kind()}},
 		Stdout:  io.Discard, Stderr: &stderr, Getenv: func(string) string { return "" },
 	}
 	single, net := filepath.Join(t.TempDir(), "node"), filepath.Join(t.TempDir(), "net")

@@ -6,6 +6,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/apps/topics/kafka"
@@ -20,7 +21,6 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
@@ -34,7 +34,7 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
+		Apps:     []apps.Kind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}
 }

@@ -97,7 +97,7 @@ type Env struct {
 	Logger       *slog.Logger
 	Registerer   prometheus.Registerer
 
-	// Interval returns the time that an application wants between two of its groups now (view.Paced);
+	// Interval returns the time that an application wants between two of its groups now (apply.BatchInterval);
 	// 0: none. An engine may ignore it. It does not block, and may be nil.
 	Interval func(app string) time.Duration
 	// Login returns the node's credentials for another system at an address, or the zero Login. They are

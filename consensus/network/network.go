@@ -39,7 +39,6 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -129,7 +128,7 @@ func (c *Config) Spec() consensus.Spec {
 	SetAdministrators(&spec, c.Administrators)
 	spec.Apps = make(map[string][]byte)
 	for name, params := range c.Applications {
-		spec.Apps[name] = view.EncodeParams(params)
+		spec.Apps[name] = consensus.EncodeParams(params)
 	}
 	return spec
 }

@@ -23,21 +23,21 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
+	"ledgerd/consensus/disk"
 )
 
 // Options configure a DB. Zero means pebble's default.
 type Options struct {
 	FS       vfs.FS
 	CacheMiB int         // for blocks of tables and for memtables
-	Fatal    func(error) // after a failed flush or compaction; see view.PebbleOptions
+	Fatal    func(error) // after a failed flush or compaction; see disk.PebbleOptions
 }
 
 // maxMemTable bounds a memtable, and so what a start after a crash reads and sorts again.
 const maxMemTable = 32 << 20
 
 func (o Options) pebble() *pebble.Options {
-	p := view.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
+	p := disk.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
 	if o.Fatal != nil {
 		p.Logger = fatalLogger{p.Logger, o.Fatal}
 	}

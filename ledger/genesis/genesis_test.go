@@ -15,7 +15,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
 )
@@ -171,7 +170,7 @@ func TestApplications(t *testing.T) {
 	again, err := genesis.Parse(text)
 	require.NoError(t, err)
 	require.Equal(t, g.Network, again.Network)
-	require.Equal(t, map[string][]byte{"ledger": nil, "counter": nil, "kv": view.EncodeParams(map[string]string{"a": "1", "b": "<2>"})}, again.Network.Spec().Apps)
+	require.Equal(t, map[string][]byte{"ledger": nil, "counter": nil, "kv": consensus.EncodeParams(map[string]string{"a": "1", "b": "<2>"})}, again.Network.Spec().Apps)
 }
 
 // TestRefusals checks that the error names every mistake.

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sort"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted/s3"
-	"ledgerd/consensus/view"
 )
 
 // A Timeline is the part of a backup that belongs to one chain of segments, as of one listing. Its
@@ -162,7 +162,7 @@ func (t *Timeline) lastChunk() (last Position) {
 func (t *Timeline) usable(chain []consensus.Segment) []saved {
 	return slices.DeleteFunc(slices.Clone(t.snapshots), func(s saved) bool {
 		for app := range chain[len(chain)-1].Spec.Apps {
-			if consensus.FirstOf(chain, app) <= s.LSN && !view.Continues(chain, app, s.LSN) {
+			if consensus.FirstOf(chain, app) <= s.LSN && !apply.Continues(chain, app, s.LSN) {
 				return true
 			}
 		}

@@ -16,12 +16,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/snapshot"
 	"ledgerd/test/testenv"
@@ -130,7 +130,7 @@ func (w *world) backup() *Backup { return &Backup{url: "place", store: w.memory,
 // writer runs a writer of the current log, which makes a snapshot each 5 minutes.
 func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
 	log, dir := w.log, w.t.TempDir()
-	source := snapshot.Source{Log: log, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []view.Part, error) {
+	source := snapshot.Source{Log: log, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []apply.Part, error) {
 		tail, err := log.Tail(ctx, consensus.Fast)
 		return tail - 1, nil, err
 	}}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"strings"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // ClientName returns the name of the first client of the card's organisation.

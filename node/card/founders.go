@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus/network"
 	"ledgerd/node/specs"
 )

@@ -14,16 +14,16 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/memstate"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewmem"
 )
 
 // Kind declares the application.
-func Kind() view.AppKind {
-	kind := view.AppKind{Name: access.App, Rules: 3, Format: 3, Outcome: viewmem.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
-	kind.Open = func(env view.AppEnv) (view.App, error) {
+func Kind() apps.Kind {
+	kind := apps.Kind{Name: access.App, Rules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
+	kind.Open = func(env apps.Env) (apps.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
 		if env.Segments != nil && consensus.FirstOf(env.Segments(), access.App) == 1 {
@@ -32,7 +32,7 @@ func Kind() view.AppKind {
 				return nil, err
 			}
 		}
-		return viewmem.Open(env, func(env view.AppEnv) *machine { return &machine{maps.Clone(first), env.Params, changed} })
+		return memstate.Open(env, func(env apps.Env) *machine { return &machine{maps.Clone(first), env.Params, changed} })
 	}
 	return kind
 }
@@ -56,14 +56,14 @@ func OfGenesis(genesis []byte) (access.Table, error) {
 
 func validateParams(raw []byte) error {
 	own := map[string]func(string) error{}
-	params, _ := view.DecodeParams(raw) // CheckParams reports the error
+	params, _ := consensus.DecodeParams(raw) // CheckParams reports the error
 	for name := range params {
 		if name == access.AllowParam || strings.HasPrefix(name, access.AllowParam+".") {
 			own[name] = func(value string) error { return new(access.Rights).UnmarshalText([]byte(value)) }
 		}
 	}
-	own[view.WritersParam] = func(string) error { return errors.New("every member manages its own clients, within access.allow") }
-	return view.CheckParams(access.App, raw, own)
+	own[apps.WritersParam] = func(string) error { return errors.New("every member manages its own clients, within access.allow") }
+	return apps.CheckParams(access.App, raw, own)
 }
 
 // validateSpec refuses the allowance of an unknown node. After a misspelled name, the intended node
@@ -87,7 +87,7 @@ func describe(command []byte) string {
 	return fmt.Sprintf("%.16q of the client %.80q by %.80q", c.Op, c.Name, c.By)
 }
 
-// A machine implements viewmem.Machine.
+// A machine implements memstate.Machine.
 type machine struct {
 	table   access.Table
 	params  func(consensus.Epoch) map[string]string
@@ -101,7 +101,7 @@ const (
 
 var errTooLarge = fmt.Errorf("a change of a client has at most %d bytes", maxCommandBytes)
 
-func (m *machine) Apply(c view.Command) any {
+func (m *machine) Apply(c apps.Command) any {
 	if len(c.Payload) > maxCommandBytes {
 		return errTooLarge
 	}
@@ -131,18 +131,18 @@ func (m *machine) Load(r io.Reader) error {
 }
 
 // Read returns a copy of the application's table. One receiver of changed wakes after a later change.
-func Read(app view.App) (table access.Table, changed <-chan struct{}, err error) {
-	err = viewmem.Read(app, func(m *machine) { table, changed = maps.Clone(m.table), m.changed })
+func Read(app apps.App) (table access.Table, changed <-chan struct{}, err error) {
+	err = memstate.Read(app, func(m *machine) { table, changed = maps.Clone(m.table), m.changed })
 	return table, changed, err
 }
 
 // Propose sends a change through the log, and returns the changed record. The error is the refusal
-// of access.Table.Apply as a text, or one of view.Player.Propose.
-func Propose(ctx context.Context, p *view.Player, c access.Change) (r access.Record, err error) {
+// of access.Table.Apply as a text, or one of apply.Applier.Propose.
+func Propose(ctx context.Context, p apps.Log, c access.Change) (r access.Record, err error) {
 	command, _ := json.Marshal(c) // all fields can be encoded
 	if len(command) > maxCommandBytes {
 		return r, errTooLarge
 	}
-	err = viewmem.Propose(ctx, p, command, &r)
+	err = memstate.Propose(ctx, p, command, &r)
 	return r, err
 }

@@ -6,12 +6,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view/viewtest"
+	"ledgerd/apps/kit/apptest"
 )
 
 func TestContract(t *testing.T) {
-	viewtest.Run(t, viewtest.Harness{
-		App: "access", Records: 100, New: viewtest.InMemory(Kind()),
+	apptest.Run(t, apptest.Harness{
+		App: "access", Records: 100, New: apptest.InMemory(Kind()),
 		Payload: func(i int) []byte {
 			return fmt.Appendf(nil, `{"op":%q,"name":"c%d","rights":%q,"credentials":[{"certificate":"%d"}]}`,
 				[]string{"add", "set", "set", "revoke"}[i%4], i%7, []string{"kv:read", "rpc:eth", "*:raw,rpc:net"}[i%3], i)

@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted/s3"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 )
@@ -266,7 +266,7 @@ func (c *Config) Add(name, doc string, settings any) {
 }
 
 // AddPort adds the keys of a port, which is switched off, to a section.
-func (c *Config) AddPort(name, doc string, kind view.PortKind) {
+func (c *Config) AddPort(name, doc string, kind apps.PortKind) {
 	p := new(newPort("", kind.MaxConnections, kind.MaxClientConnections))
 	c.ports[name] = p
 	c.declare(c.section(name, doc), reflect.ValueOf(&p.Options).Elem())
@@ -352,7 +352,7 @@ func (c *Config) Validate() error {
 		in("node")("name", "must be 1 to 64 letters, digits, dots, dashes or underscores, is %q", c.Node.Name)
 	}
 	if heap := c.HeapBudget(); heap < minHeap {
-		in("node")("memory", "must be at least %v with the caches of the applications, is %v", view.ByteSize(c.Node.Memory+minHeap-heap), view.ByteSize(c.Node.Memory))
+		in("node")("memory", "must be at least %v with the caches of the applications, is %v", apps.ByteSize(c.Node.Memory+minHeap-heap), apps.ByteSize(c.Node.Memory))
 	}
 	for _, k := range c.keys {
 		if reason := k.outOfRange(); reason != "" {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 var nodeKey = strings.Repeat("ab", 32)
@@ -65,16 +65,16 @@ func TestPeers(t *testing.T) {
 }
 
 func TestByteSize(t *testing.T) {
-	for text, want := range map[string]view.ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
-		got, err := view.ParseByteSize(text)
+	for text, want := range map[string]apps.ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
+		got, err := apps.ParseByteSize(text)
 		require.NoError(t, err, text)
 		require.Equal(t, want, got)
-		again, err := view.ParseByteSize(got.String())
+		again, err := apps.ParseByteSize(got.String())
 		require.NoError(t, err)
 		require.Equal(t, want, again)
 	}
 	for _, text := range []string{"", "5", "MiB", "-1MiB", "1.5MiB", "5mib", "5 MB", "9223372036854775807KiB"} {
-		_, err := view.ParseByteSize(text)
+		_, err := apps.ParseByteSize(text)
 		require.Error(t, err, text)
 	}
 }

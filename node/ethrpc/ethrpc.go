@@ -11,7 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
@@ -42,7 +43,7 @@ type Options struct {
 // CheckConfig refuses traces that are larger than an answer.
 func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
 	if most := c.RPC.Server.MaxResponseBytes; o.MaxTraceBytes >= most {
-		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", view.ByteSize(o.MaxTraceBytes), view.ByteSize(most))
+		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", apps.ByteSize(o.MaxTraceBytes), apps.ByteSize(most))
 	}
 }
 
@@ -72,7 +73,7 @@ func Of(n *node.Node) *Server {
 	return s
 }
 
-func open(n *node.Node, _ view.Port) (_ node.Runner, err error) {
+func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	app, _ := n.App(ledger.App)
 	if app == nil {
 		return nil, nil

@@ -11,13 +11,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
@@ -28,7 +28,7 @@ func key(n int) ed25519.PrivateKey {
 
 func public(n int) ed25519.PublicKey { return key(n).Public().(ed25519.PublicKey) }
 
-var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind(), raft.Kind()}, Apps: []view.AppKind{{Name: "test"}}}
+var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind(), raft.Kind()}, Apps: []apps.Kind{{Name: "test"}}}
 
 var networkID = consensus.NetworkID{1}
 

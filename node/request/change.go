@@ -13,7 +13,6 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 	"ledgerd/node/config"
 	"ledgerd/node/specs"
 )
@@ -163,7 +162,7 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 		if _, there := apps[name]; !there {
 			return nil, fmt.Errorf("the network has no application %s to set parameters of", name)
 		}
-		apps[name] = view.EncodeParams(c.AppParams[name])
+		apps[name] = consensus.EncodeParams(c.AppParams[name])
 	}
 	return apps, nil
 }

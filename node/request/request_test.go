@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
@@ -23,14 +24,13 @@ import (
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node/specs"
 )
 
 var catalog = specs.Catalog{
 	Engines: []engine.Kind{comet.Kind(), local.Kind(), raft.Kind()},
-	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
+	Apps:    []apps.Kind{counter.Kind(), ledger.Kind()},
 }
 
 var rules = map[string]uint32{ledger.App: ledger.Kind().Rules}

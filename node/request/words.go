@@ -9,9 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/node/specs"
 )
 
@@ -332,7 +331,7 @@ func appLines(catalog specs.Catalog, apps map[string][]byte) (lines []Line) {
 			continue
 		}
 		about := "parameter of " + plain(app)
-		params, err := view.DecodeParams(apps[app])
+		params, err := consensus.DecodeParams(apps[app])
 		if err != nil {
 			lines = append(lines, Line{about, fmt.Sprintf("invalid parameters %x: %v", apps[app], err)})
 		}

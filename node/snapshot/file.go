@@ -21,11 +21,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 )
@@ -64,7 +64,7 @@ type Log interface {
 type Source struct {
 	Log Log
 	// Capture returns snapshots of applications at one LSN. No names mean all applications that run.
-	Capture func(ctx context.Context, apps ...string) (consensus.LSN, []view.Part, error)
+	Capture func(ctx context.Context, apps ...string) (consensus.LSN, []apply.Part, error)
 	// Prove returns the members' signatures of a statement, as many as it can get. Key signs the file.
 	// Both are nil in a network without members.
 	Prove   func(context.Context, Statement) []Signature
@@ -76,8 +76,8 @@ type Source struct {
 }
 
 // write writes a snapshot of applications, which continue meanwhile. Errors: errEmpty;
-// view.ErrLogBehind if the applications are ahead of the log; consensus.ErrTrimmed if the log has
-// trimmed entries that the snapshot needs; view.ErrStopped if an application has stopped.
+// apply.ErrLogBehind if the applications are ahead of the log; consensus.ErrTrimmed if the log has
+// trimmed entries that the snapshot needs; apps.ErrStopped if an application has stopped.
 func (s Source) write(ctx context.Context, w io.Writer, apps ...string) (Info, error) {
 	lsn, parts, err := s.Capture(ctx, apps...)
 	defer func() {
@@ -100,7 +100,7 @@ func (s Source) write(ctx context.Context, w io.Writer, apps ...string) (Info, e
 	}
 	state, err := s.Log.Snapshot(ctx, lsn)
 	if errors.Is(err, consensus.ErrUnwritten) {
-		err = fmt.Errorf("%w: %w", view.ErrLogBehind, err)
+		err = fmt.Errorf("%w: %w", apply.ErrLogBehind, err)
 	}
 	if err != nil {
 		return Info{}, err
@@ -129,7 +129,7 @@ type part struct {
 	at int64 // offset in the file
 }
 
-func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogState, parts []view.Part) error {
+func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogState, parts []apply.Part) error {
 	t := table{Parts: make([]part, len(parts))}
 	// Members forget old fingerprints, so they are asked while the file is written.
 	var proving sync.WaitGroup
@@ -138,7 +138,7 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 		proving.Go(func() { t.LogSignatures = s.Prove(ctx, statementOf(state, consensus.AppLog, state.Fingerprint())) })
 		for i, p := range parts {
 			proving.Go(func() {
-				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, view.StateName(state.Segments, p.App), p.Fingerprint))
+				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, apply.StateName(state.Segments, p.App), p.Fingerprint))
 			})
 		}
 	}

@@ -74,7 +74,7 @@ func After(dir string, lsn consensus.LSN) (names []string, err error) {
 // OpenManager opens the directory, which need not exist. It removes incomplete snapshots of a
 // crashed process, and no other files. The manager removes a snapshot when keep newer ones, at least
 // one, have all of its applications. usable reports whether a state of an application at an LSN is
-// still of use (view.Continues).
+// still of use (apply.Continues).
 func OpenManager(dir string, keep int, source Source, usable func(app string, lsn consensus.LSN) bool, logger *slog.Logger) (*Manager, error) {
 	m := &Manager{dir: dir, keep: max(keep, 1), source: source, usable: usable, logger: logger, making: make(chan struct{}, 1)}
 	files, err := os.ReadDir(dir)

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"slices"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 )
 
 // ErrUnproven means that too few members have signed a state, or that an application does not trust
@@ -20,7 +20,7 @@ type Statement struct {
 	Network     consensus.NetworkID
 	LSN         consensus.LSN
 	Digest      consensus.Digest // of the log at LSN
-	State       string           // a view.StateName, or consensus.AppLog for the log's own state
+	State       string           // a apply.StateName, or consensus.AppLog for the log's own state
 	Fingerprint consensus.Digest
 }
 
@@ -72,7 +72,7 @@ func (f *File) Statement(app string) (Statement, []Signature) {
 	if app == consensus.AppLog {
 		return statementOf(f.State, app, f.State.Fingerprint()), f.table.LogSignatures
 	}
-	return statementOf(f.State, view.StateName(f.State.Segments, app), p.Fingerprint), p.Signatures
+	return statementOf(f.State, apply.StateName(f.State.Segments, app), p.Fingerprint), p.Signatures
 }
 
 // Maker returns the key of the node that has signed the file's bytes, or nil.

@@ -13,11 +13,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 )
@@ -30,7 +31,7 @@ type Target struct {
 	// Catalog has the applications of the node's program.
 	Catalog specs.Catalog
 	// OpenApp opens a new application in the directory that will replace Dir.
-	OpenApp func(dir, name string, chain []consensus.Segment) (view.App, error)
+	OpenApp func(dir, name string, chain []consensus.Segment) (apps.App, error)
 
 	// MakeLog makes the log. nil: store.Restore.
 	MakeLog func(context.Context, store.Options, store.LogState) error
@@ -43,13 +44,13 @@ type Target struct {
 }
 
 // Restore replaces the target's directory by the log and the applications of the file. It returns
-// the head of the view.Blockchain among them, or nil. It calls progress with the position in the
+// the head of the apply.Blockchain among them, or nil. It calls progress with the position in the
 // file. Errors: consensus.ErrWrongNetwork, consensus.ErrVersion, specs.ErrUnknown, ErrBad; those of
 // MakeLog, of the applications and of the disk.
 //
 // Restore makes and verifies everything in another directory and then exchanges the two. After an
 // error or a crash, the old directory is unchanged once CleanUp has returned.
-func (f *File) Restore(ctx context.Context, t Target, progress func(done, total uint64)) (*view.Head, error) {
+func (f *File) Restore(ctx context.Context, t Target, progress func(done, total uint64)) (*apply.Head, error) {
 	fresh := t.Dir + restoringSuffix
 	err := os.RemoveAll(fresh)
 	if err == nil {
@@ -72,7 +73,7 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 }
 
 // restore makes the log and the applications in the directory fresh.
-func (f *File) restore(ctx context.Context, t Target, fresh string, progress func(done, total uint64)) (head *view.Head, err error) {
+func (f *File) restore(ctx context.Context, t Target, fresh string, progress func(done, total uint64)) (head *apply.Head, err error) {
 	t.Log.Dir = filepath.Join(fresh, filepath.Base(t.Log.Dir))
 	if t.MakeLog == nil {
 		t.MakeLog = store.Restore
@@ -101,7 +102,7 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 			return nil, err
 		}
 		err = f.RestoreApp(ctx, kind, app, progress)
-		if chain, ok := app.(view.Blockchain); ok && err == nil {
+		if chain, ok := app.(apply.Blockchain); ok && err == nil {
 			head = new(chain.Head())
 		}
 		if err := errors.Join(err, app.Close()); err != nil {
@@ -117,7 +118,7 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 // RestoreApp restores one application, and compares it with the state of the log and with its
 // Statement. app is new.
 // Errors: ErrBad, consensus.ErrVersion, and the application's.
-func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, progress func(done, total uint64)) error {
+func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, progress func(done, total uint64)) error {
 	name := kind.Name
 	part, has := f.parts[name]
 	if !has {
@@ -130,14 +131,14 @@ func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, 
 	if err := app.Restore(ctx, in); err != nil {
 		return fmt.Errorf("application %s: %w", name, err)
 	}
-	anchor, digest := app.Anchor()
+	anchor, digest := app.LastEntry()
 	if at := app.Applied(); at != f.LSN || anchor > f.LSN {
 		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, max(at, anchor), f.LSN)
 	}
 	if known, ok := f.State.DigestAt(anchor); anchor > 0 && ok && known != digest { // 0: it has had no entry
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, anchor, digest, known)
 	}
-	if have, err := app.Digest(); err != nil || have != part.Fingerprint {
+	if have, err := app.StateHash(); err != nil || have != part.Fingerprint {
 		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.Fingerprint))
 	}
 	return nil

@@ -24,13 +24,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -42,7 +43,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const window = 16
 
-var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind()}, Apps: []view.AppKind{ledger.Kind(), {Name: "other"}}}
+var catalog = specs.Catalog{Engines: []engine.Kind{local.Kind()}, Apps: []apps.Kind{ledger.Kind(), {Name: "other"}}}
 
 func testGenesis() *genesis.Genesis {
 	g := genesis.Dev(1337, devkeys.Addresses())
@@ -114,7 +115,7 @@ func (w *twin) play(n uint64) {
 			require.NoError(w.t, w.ledger.Advance(w.t.Context(), e.LSN))
 			continue
 		}
-		_, err := w.ledger.Apply(w.t.Context(), viewtest.Unbatched(e))
+		_, err := w.ledger.Apply(w.t.Context(), apptest.Unbatched(e))
 		require.NoError(w.t, err)
 	}
 	require.NoError(w.t, w.ledger.Drain(w.t.Context()))
@@ -124,13 +125,13 @@ func (w *twin) source() Source { return w.with(w.store) }
 
 // with returns a source of the ledger with another log.
 func (w *twin) with(log Log) Source {
-	return Source{Log: log, Catalog: catalog, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []view.Part, error) {
+	return Source{Log: log, Catalog: catalog, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []apply.Part, error) {
 		s, err := w.ledger.Capture(ctx)
 		if err != nil {
 			return 0, nil, err
 		}
-		fingerprint, err := w.ledger.Digest()
-		return w.ledger.Applied(), []view.Part{{App: ledger.App, Fingerprint: fingerprint, Snapshot: s}}, err
+		fingerprint, err := w.ledger.StateHash()
+		return w.ledger.Applied(), []apply.Part{{App: ledger.App, Fingerprint: fingerprint, Snapshot: s}}, err
 	}}
 }
 
@@ -157,8 +158,8 @@ func target(t testing.TB, dir string, g *genesis.Genesis) Target {
 	return Target{
 		Dir: dir, Catalog: catalog,
 		Log: store.Options{Dir: "log", NetworkID: file.ID, Genesis: file.Spec(), Window: int(file.DedupWindow)},
-		OpenApp: func(dir, name string, _ []consensus.Segment) (view.App, error) {
-			return ledger.Kind().Open(view.AppEnv{Dir: filepath.Join(dir, name), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20}})
+		OpenApp: func(dir, name string, _ []consensus.Segment) (apps.App, error) {
+			return ledger.Kind().Open(apps.Env{Dir: filepath.Join(dir, name), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20}})
 		},
 	}
 }
@@ -395,11 +396,11 @@ func TestWriteRefuses(t *testing.T) {
 	behind := openTwin(t, t.TempDir())
 	behind.play(29)
 	_, err = w.with(behind.store).write(t.Context(), io.Discard)
-	require.ErrorIs(t, err, view.ErrLogBehind)
+	require.ErrorIs(t, err, apply.ErrLogBehind)
 
 	dir := t.TempDir()
 	_, err = w.with(behind.store).CreateFile(t.Context(), filepath.Join(dir, "f"))
-	require.ErrorIs(t, err, view.ErrLogBehind)
+	require.ErrorIs(t, err, apply.ErrLogBehind)
 	require.Empty(t, names(t, dir), "nothing is left of what could not be made")
 
 	require.NoError(t, w.store.Trim(30-window)) // what is W above it has all its ids
@@ -446,14 +447,14 @@ func TestSnapshotsOfSingleApplications(t *testing.T) {
 	w := openTwin(t, t.TempDir())
 	w.play(10)
 	at, removed := consensus.LSN(0), ""
-	source := Source{Log: w.store, Capture: func(_ context.Context, apps ...string) (_ consensus.LSN, parts []view.Part, _ error) {
+	source := Source{Log: w.store, Capture: func(_ context.Context, apps ...string) (_ consensus.LSN, parts []apply.Part, _ error) {
 		for _, app := range apps {
-			parts = append(parts, view.Part{App: app, Snapshot: text(app)})
+			parts = append(parts, apply.Part{App: app, Snapshot: text(app)})
 		}
 		at++
 		return at, parts, nil
 	}}
-	source.Catalog.Apps = []view.AppKind{{Name: "a"}, {Name: "b"}}
+	source.Catalog.Apps = []apps.Kind{{Name: "a"}, {Name: "b"}}
 	dir, usable := t.TempDir(), func(app string, _ consensus.LSN) bool { return app != removed }
 	makeAll := func(sets ...string) (m *Manager, kept string) {
 		for _, apps := range sets {

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 )
 
 // ErrUnknown is returned for an engine or application that a program lacks.
@@ -19,7 +20,7 @@ var ErrUnknown = errors.New("this program has no")
 // A Catalog has the engines and applications of a program.
 type Catalog struct {
 	Engines []engine.Kind
-	Apps    []view.AppKind
+	Apps    []apps.Kind
 }
 
 // EngineNames returns the names of the engines, sorted.
@@ -47,21 +48,21 @@ func (c Catalog) Engine(name string) (engine.Kind, error) {
 }
 
 // App returns the application with a name, or ErrUnknown.
-func (c Catalog) App(name string) (view.AppKind, error) {
-	if i := slices.IndexFunc(c.Apps, func(k view.AppKind) bool { return k.Name == name }); i >= 0 {
+func (c Catalog) App(name string) (apps.Kind, error) {
+	if i := slices.IndexFunc(c.Apps, func(k apps.Kind) bool { return k.Name == name }); i >= 0 {
 		return c.Apps[i], nil
 	}
-	return view.AppKind{}, fmt.Errorf("%w application %q; it has %s", ErrUnknown, name, strings.Join(c.AppNames(), ", "))
+	return apps.Kind{}, fmt.Errorf("%w application %q; it has %s", ErrUnknown, name, strings.Join(c.AppNames(), ", "))
 }
 
 // Plays returns the application with a name if this program follows the rules that a spec has for
 // it. Errors: ErrUnknown, consensus.ErrVersion.
-func (c Catalog) Plays(s consensus.Spec, name string) (view.AppKind, error) {
+func (c Catalog) Plays(s consensus.Spec, name string) (apps.Kind, error) {
 	kind, err := c.App(name)
 	if err != nil {
 		return kind, err
 	}
-	return kind, kind.Range().Check("the network's rule set for application "+name, s.Rules[name])
+	return kind, apply.RulesOf(kind).Check("the network's rule set for application "+name, s.Rules[name])
 }
 
 // Supports returns an error unless this program has the engine of a spec, and Plays all of its
@@ -151,10 +152,10 @@ func (c Catalog) validateApps(s consensus.Spec) error {
 		case kind.ValidateParams != nil:
 			errs = append(errs, kind.ValidateParams(s.Apps[name]))
 		default:
-			errs = append(errs, view.CheckParams(name, s.Apps[name], nil))
+			errs = append(errs, apps.CheckParams(name, s.Apps[name], nil))
 		}
-		params, _ := view.DecodeParams(s.Apps[name]) // reported above
-		errs = append(errs, view.CheckWriters(s, name, params))
+		params, _ := consensus.DecodeParams(s.Apps[name]) // reported above
+		errs = append(errs, apps.CheckWriters(s, name, params))
 		if kind.ValidateSpec != nil {
 			errs = append(errs, kind.ValidateSpec(s, params))
 		}

@@ -7,19 +7,19 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 )
 
 var catalog = Catalog{
 	Engines: []engine.Kind{comet.Kind(), local.Kind(), raft.Kind()},
-	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
+	Apps:    []apps.Kind{counter.Kind(), ledger.Kind()},
 }
 
 var rules = map[string]uint32{ledger.App: ledger.Kind().Rules}

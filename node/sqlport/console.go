@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/server"
-	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 

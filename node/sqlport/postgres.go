@@ -8,20 +8,22 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/server"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
 // Postgres declares the application postgres, whose foreign tables come from Service.
-func Postgres() view.AppKind { return postgres.Kind(name) }
+func Postgres() apps.Kind { return postgres.Kind(name) }
 
 // databases adapts the application postgres to server.Databases.
 type databases struct {
 	*postgres.App
-	player *view.Player
+	player *apply.Applier
 }
 
 // others implements server.Options.Others.
@@ -33,7 +35,7 @@ func (s *service) others() server.Databases {
 }
 
 // Forward implements server.Databases. A session ends with the application.
-func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, who *access.Client) {
+func (d databases) Forward(ctx context.Context, client port.Conn, first *pgproto3.StartupMessage, who *access.Client) {
 	if d.player.Err() != nil {
 		refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: "the application postgres has stopped on this node; use another node"}).Encode(nil)
 		_, _ = client.Write(refusal) // the session ends anyway

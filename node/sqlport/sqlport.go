@@ -15,12 +15,13 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/node"
@@ -55,7 +56,7 @@ func Service() node.Service {
 	return node.Service{
 		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
 		Settings: func() any { return &Options{Options: server.DefaultOptions()} },
-		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, CheckLimit: server.CheckLimit, App: postgres.Name},
+		Port:     &apps.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, CheckLimit: server.CheckLimit, App: postgres.Name},
 		Open:     open,
 	}
 }
@@ -65,10 +66,10 @@ type service struct {
 	ledger chain.Ledger // nil without a chain
 	server *server.Server
 	gate   *access.Gate // for the sessions that do not come through port
-	port   view.Port    // nil: only the foreign tables are served
+	port   port.Port    // nil: only the foreign tables are served
 }
 
-func open(n *node.Node, port view.Port) (node.Runner, error) {
+func open(n *node.Node, port port.Port) (node.Runner, error) {
 	s := &service{node: n, port: port, gate: n.Guard().Gate(access.GateOptions{})}
 	opts := n.Options().Config.Settings(name).(*Options).Options
 	sources := chain.Sources{Log: n.Log(), Applications: s.tableSources}
@@ -97,7 +98,7 @@ func (s *service) Run(ctx context.Context) error {
 
 // tableSources returns the applications that have tables, by ascending name.
 func (s *service) tableSources() (all []chain.Application) {
-	private := func(t view.Table) bool { return !t.Public }
+	private := func(t apps.Table) bool { return !t.Public }
 	for _, p := range s.node.Players() {
 		switch tables := p.Tables(); {
 		case !s.gate.Enforced() && slices.ContainsFunc(tables, private) && !s.node.Options().Config.Apps.Exposes(p.Name()):
@@ -114,12 +115,12 @@ func (s *service) tableSources() (all []chain.Application) {
 type unexposed struct{ chain.Application }
 
 // TablesAt implements chain.Application.
-func (u unexposed) TablesAt(context.Context, consensus.LSN) (view.TableReader, error) {
-	return nil, fmt.Errorf("%w: this node does not expose the application %s (apps.expose)", view.ErrRestricted, u.Name())
+func (u unexposed) TablesAt(context.Context, consensus.LSN) (apps.TableReader, error) {
+	return nil, fmt.Errorf("%w: this node does not expose the application %s (apps.expose)", apps.ErrRestricted, u.Name())
 }
 
 // TablesSince implements chain.Application.
-func (u unexposed) TablesSince(ctx context.Context, lsn consensus.LSN) (view.TableReader, error) {
+func (u unexposed) TablesSince(ctx context.Context, lsn consensus.LSN) (apps.TableReader, error) {
 	return u.TablesAt(ctx, lsn)
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/node"

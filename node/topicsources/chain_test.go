@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
 	"ledgerd/ledger"
 	"ledgerd/node/config"
 	"ledgerd/node/devkeys"

@@ -11,10 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kv"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node"
 )
@@ -33,14 +34,14 @@ type store interface {
 }
 
 // with calls f with the running store, and gives f's error a code for Kafka's clients.
-func (c *changes) with(f func(store, *view.Player) error) error {
+func (c *changes) with(f func(store, *apply.Applier) error) error {
 	app, player := c.node.App(kv.App)
 	s, ok := app.(store)
 	if !ok || player.Err() != nil {
 		return errUnavailable
 	}
 	switch err := f(s, player); {
-	case err == nil || errors.Is(err, view.ErrRestricted):
+	case err == nil || errors.Is(err, apps.ErrRestricted):
 		return err
 	case errors.Is(err, mvcc.ErrCompacted):
 		return fmt.Errorf("%w: %w", kerr.OffsetOutOfRange, err)
@@ -61,9 +62,9 @@ func (c *changes) Check(ctx context.Context) error {
 	}
 	// In an open network, only local clients have Raw, and only for the exposed applications.
 	if !c.node.Guard().Enforced() && client.Check(kv.App, access.Raw) != nil {
-		return fmt.Errorf("%w: only local clients may read %s, and only with apps.expose", view.ErrRestricted, kv.App)
+		return fmt.Errorf("%w: only local clients may read %s, and only with apps.expose", apps.ErrRestricted, kv.App)
 	}
-	return c.with(func(s store, player *view.Player) error {
+	return c.with(func(s store, player *apply.Applier) error {
 		// During a rebuild, the store has outdated users.
 		if received := c.node.Log().Status().Tail - 1; player.Applied() < received {
 			bounded, cancel := context.WithTimeout(ctx, catchUpTime)
@@ -78,7 +79,7 @@ func (c *changes) Check(ctx context.Context) error {
 
 // Sync implements topics.Source.
 func (c *changes) Sync(ctx context.Context) error {
-	return c.with(func(_ store, player *view.Player) error {
+	return c.with(func(_ store, player *apply.Applier) error {
 		_, err := player.Sync(ctx)
 		return err
 	})
@@ -87,7 +88,7 @@ func (c *changes) Sync(ctx context.Context) error {
 // Bounds implements topics.Source.
 func (c *changes) Bounds(ctx context.Context) (start, end int64, err error) {
 	var first, next mvcc.Revision
-	err = c.with(func(s store, _ *view.Player) (err error) {
+	err = c.with(func(s store, _ *apply.Applier) (err error) {
 		first, next, err = s.ChangeBounds(ctx)
 		return err
 	})
@@ -114,7 +115,7 @@ type envelope struct {
 // neither.
 func (c *changes) Read(ctx context.Context, from int64, maxBytes int) ([]topics.Message, error) {
 	var found []kv.Change
-	err := c.with(func(s store, _ *view.Player) (err error) {
+	err := c.with(func(s store, _ *apply.Applier) (err error) {
 		if from < 0 {
 			return mvcc.ErrCompacted
 		}
@@ -159,7 +160,7 @@ func (c *changes) Watch(wake chan<- struct{}) (stop func()) {
 	_, seen, _ := c.Bounds(context.Background())
 	return watch(func(ctx context.Context) {
 		for ctx.Err() == nil {
-			err := c.with(func(_ store, player *view.Player) error {
+			err := c.with(func(_ store, player *apply.Applier) error {
 				applied := player.Applied()
 				if _, end, _ := c.Bounds(ctx); end != seen && ctx.Err() == nil {
 					seen = end

@@ -14,12 +14,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/apps/kv"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node/config"
 	"ledgerd/test/testenv"
@@ -170,11 +170,11 @@ func TestStoreComesAndGoes(t *testing.T) {
 func TestRightsOfChanges(t *testing.T) {
 	const remote, local = "192.0.2.1:1", "127.0.0.1:1"
 	f := start(t, nil, kv.App)
-	require.ErrorIs(t, f.Source(changesName).Check(f.from(local)), view.ErrRestricted, "not exposed")
+	require.ErrorIs(t, f.Source(changesName).Check(f.from(local)), apps.ErrRestricted, "not exposed")
 	f = start(t, func(c *config.Config) { c.Apps.Expose = []string{kv.App} }, kv.App)
 	s := f.Source(changesName)
 	require.NoError(t, s.Check(f.from(local)))
-	require.ErrorIs(t, s.Check(f.from(remote)), view.ErrRestricted)
+	require.ErrorIs(t, s.Check(f.from(remote)), apps.ErrRestricted)
 
 	c, ctx := f.etcd(), t.Context()
 	must := func(_ any, err error) { t.Helper(); require.NoError(t, err) }
@@ -187,7 +187,7 @@ func TestRightsOfChanges(t *testing.T) {
 		}
 	}
 	must(c.AuthEnable(ctx))
-	require.ErrorIs(t, s.Check(f.from(local)), view.ErrRestricted, "the store has users")
+	require.ErrorIs(t, s.Check(f.from(local)), apps.ErrRestricted, "the store has users")
 
 	// An open network has no named clients, so these get kv:raw in place of apps.expose.
 	clients := accesstest.New(t)
@@ -196,7 +196,7 @@ func TestRightsOfChanges(t *testing.T) {
 		want         error
 	}{
 		{"all", "kv:read", nil}, {"root", "kv:admin", nil}, {"all", "ledger:admin", access.ErrDenied},
-		{"some", "kv:admin", view.ErrRestricted}, {"root", "kv:read", view.ErrRestricted}, {"stranger", "kv:admin", view.ErrRestricted},
+		{"some", "kv:admin", apps.ErrRestricted}, {"root", "kv:read", apps.ErrRestricted}, {"stranger", "kv:admin", apps.ErrRestricted},
 	} {
 		clients.Token(tc.name, tc.rights+",kv:raw")
 		require.ErrorIs(t, s.Check(access.WithClient(ctx, clients.Named(tc.name))), tc.want, "%+v", tc)

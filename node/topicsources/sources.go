@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/kv"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
 	"ledgerd/node/sqlport"
@@ -44,7 +44,7 @@ type service struct {
 
 var _ topics.Sources = (*service)(nil)
 
-func open(n *node.Node, _ view.Port) (node.Runner, error) {
+func open(n *node.Node, _ port.Port) (node.Runner, error) {
 	s := &service{node: n, changes: &changes{node: n}, eth: ethrpc.Of(n)}
 	if s.eth != nil {
 		s.known = sqlport.EventsOf(s.eth.Contracts)

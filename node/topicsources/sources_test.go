@@ -13,13 +13,13 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node"
@@ -33,7 +33,7 @@ import (
 var (
 	program = node.Program{
 		Engines:  []engine.Kind{local.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind()},
+		Apps:     []apps.Kind{ledger.Kind(), etcd.Kind()},
 		Services: []node.Service{ethrpc.Service(), Service()},
 	}
 	administrator = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))

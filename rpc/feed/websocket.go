@@ -11,7 +11,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/feed/protocol"
 )
@@ -39,7 +39,7 @@ type socket struct {
 	*websocket.Conn
 	feed    *Feed
 	peer    *peer
-	account *view.Account
+	account *port.Reservation
 }
 
 func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +53,7 @@ func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Upgrade has answered
 	}
-	s := socket{conn, f, peer, view.AccountOf(r.Context())}
+	s := socket{conn, f, peer, port.ReservationOf(r.Context())}
 	defer s.Close()
 	ctx, cancel := wait.Until(r.Context(), f.stopping)
 	defer cancel()
@@ -172,7 +172,7 @@ func (s socket) unread(err error) *protocol.Error {
 	switch {
 	case errors.Is(err, websocket.ErrReadLimit):
 		return protocol.Errorf(protocol.CodeLimitExceeded, "a message is too long; a request may have %d bytes, another message %d", s.feed.opts.MaxRequestBytes, maxGrantBytes)
-	case errors.Is(err, view.ErrNoMemory):
+	case errors.Is(err, port.ErrNoMemory):
 		return protocol.Errorf(protocol.CodeOverloaded, "%v", err)
 	case errors.As(err, &slow) && slow.Timeout():
 		select {

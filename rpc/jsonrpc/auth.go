@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // Require sets the right that clients need for namespaces, for methods, or for the patterns of

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"testing"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 )
 
 // startSecured starts a node with one client, and returns the client's token.

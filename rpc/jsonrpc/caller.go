@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/netip"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // A Caller is the origin of a request. The zero Caller is this process.

@@ -20,7 +20,7 @@
 //  2. A panic in a method is a -32603 for that call. The server keeps running.
 //  3. The cost of a request is bounded: its bytes, its calls, its time and the size of its answer.
 //     So is the work in progress: HTTP requests, unanswered messages of a websocket, subscriptions
-//     and heavy calls. Each request and each subscription has a view.Account for its memory.
+//     and heavy calls. Each request and each subscription has a port.Reservation for its memory.
 //  4. The context of a call ends when the client disconnects.
 //  5. If a secret is set, clients without a token or a session get only the files and the node's
 //     health. A session is only good for pages of the node's own origin.

@@ -16,8 +16,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
 )
@@ -89,7 +89,7 @@ func startNode(t *testing.T, opts Options) *testNode {
 		server.Handle(pattern, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, pattern) }))
 	}
 	web := listen.HTTPOptions{Hosts: []string{"localhost"}, CORS: []string{"https://dapp.example"}}
-	port, err := listen.New(view.NewMemory(1<<30), nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0"}, web)
+	port, err := listen.New(port.NewMemory(1<<30), nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0"}, web)
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(t.Context(), port) }()

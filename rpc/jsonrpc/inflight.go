@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 )
 
@@ -89,10 +89,10 @@ func (s *Server) limitAnswer(r *request, answer []byte) []byte {
 // Reserve reserves memory that a method is about to allocate, until its answer is sent. The error
 // has the code CodeLimitExceeded.
 func Reserve(ctx context.Context, bytes int) error {
-	return noMemory(view.AccountOf(ctx).Reserve(bytes))
+	return noMemory(port.ReservationOf(ctx).Reserve(bytes))
 }
 
-// noMemory adds the code to an error of a view.Account.
+// noMemory adds the code to an error of a port.Reservation.
 func noMemory(err error) error {
 	if err == nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/test/testenv"
 )
 
@@ -162,12 +162,12 @@ func TestRequestsInFlight(t *testing.T) {
 // TestAnswersNeedMemory: without memory, an error with the same id replaces a long answer. Short
 // answers are not affected.
 func TestAnswersNeedMemory(t *testing.T) {
-	s, budget := startNode(t, Options{}).server, view.NewMemory(8<<20)
+	s, budget := startNode(t, Options{}).server, port.NewMemory(8<<20)
 	answer := func(size int) string {
 		return post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			account := budget.Open("", nil)
 			defer account.Close()
-			s.ServeHTTP(w, r.WithContext(view.WithAccount(r.Context(), account)))
+			s.ServeHTTP(w, r.WithContext(port.WithReservation(r.Context(), account)))
 		}), "10.0.0.1:1", fmt.Sprintf(`{"jsonrpc":"2.0","id":"two","method":"test_answer","params":[%d]}`, size)).Body.String()
 	}
 	require.Greater(t, len(answer(2<<20)), 2<<20)

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // observe counts a call that has ended.
@@ -36,7 +36,7 @@ func outcomeOf(err error) metric.Outcome {
 	if e, ok := errors.AsType[*Error](err); ok && (e.Code == CodeInternal || e.Code == CodeTimeout || e.Busy) {
 		return metric.Failed
 	}
-	for _, failure := range []error{context.DeadlineExceeded, ErrStopping, view.ErrStopped, view.ErrBusy, consensus.ErrUnknownFate, consensus.ErrNoSpace, consensus.ErrClosed, consensus.ErrCorrupt} {
+	for _, failure := range []error{context.DeadlineExceeded, ErrStopping, apps.ErrStopped, apps.ErrBusy, consensus.ErrUnknownFate, consensus.ErrNoSpace, consensus.ErrClosed, consensus.ErrCorrupt} {
 		if errors.Is(err, failure) {
 			return metric.Failed
 		}

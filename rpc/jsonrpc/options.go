@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"ledgerd/consensus/access"
-
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/apps/kit/access"
 )
 
 // Options select what a Server serves, and its limits. Zero means the default. The tagged fields

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // timeoutMargin is the time for sending the error of a timeout before net/http closes the
@@ -66,7 +66,7 @@ func (s *Server) readRequest(r *http.Request) *request {
 		return s.parse(body)
 	case err == nil && len(bytes.TrimSpace(body)) == 0:
 		return new(request)
-	case errors.Is(err, view.ErrNoMemory):
+	case errors.Is(err, port.ErrNoMemory):
 		return refused(noMemory(err))
 	case os.IsTimeout(err):
 		return refused(Errorf(CodeParse, "read timeout"))

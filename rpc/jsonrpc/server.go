@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // maxStreams bounds the concurrent requests on one HTTP/2 connection.
@@ -111,7 +111,7 @@ func (s *Server) Go(f func(context.Context)) error {
 // Serve serves the clients of a port until ctx ends. Then it gives requests in progress up to
 // ShutdownTimeout, closes all connections, and waits for websockets and for the functions of Go.
 // The port stays open; nil means that there are no clients. Serve may be called only once.
-func (s *Server) Serve(ctx context.Context, port view.Port) error {
+func (s *Server) Serve(ctx context.Context, port port.Port) error {
 	serving, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	server := &http.Server{

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // Browsers cannot send a token with a page, a websocket or an EventSource. So a page of this node

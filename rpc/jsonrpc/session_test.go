@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/test/testenv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // A Subscription sends notifications to a websocket. A method NewFoo that returns a Subscription is
@@ -67,8 +67,8 @@ func (s *Server) subscribe(ctx context.Context, r *request, c call) (id string, 
 		return "", err
 	}
 	id = newSubscriptionID()
-	account := view.AccountOf(ctx).Another() // the subscription outlives the request
-	ctx, cancel := context.WithCancel(view.WithAccount(context.WithoutCancel(ctx), account))
+	account := port.ReservationOf(ctx).Another() // the subscription outlives the request
+	ctx, cancel := context.WithCancel(port.WithReservation(context.WithoutCancel(ctx), account))
 	sock.cancels.Store(id, cancel)
 	begin := fmt.Appendf(nil, `{"jsonrpc":"2.0","method":"%s_subscription","params":{"subscription":"%s","result":`, namespace, id)
 	r.subscribed = append(r.subscribed, func(connected context.Context) {

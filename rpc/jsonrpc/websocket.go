@@ -12,7 +12,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 )
 
@@ -84,7 +84,7 @@ func (s *socket) read(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		account := view.AccountOf(ctx).Another()
+		account := port.ReservationOf(ctx).Another()
 		message, err := io.ReadAll(account.Receive(ctx, frames, -1))
 		if err == nil && !s.ending.Load() && valid(message) {
 			s.window.begin()
@@ -93,8 +93,8 @@ func (s *socket) read(ctx context.Context) {
 		}
 		account.Close()
 		switch {
-		case errors.Is(err, view.ErrNoMemory): // the id is unknown, so an answer would not reach the caller
-			Disconnect(ctx, view.ErrNoMemory.Error())
+		case errors.Is(err, port.ErrNoMemory): // the id is unknown, so an answer would not reach the caller
+			Disconnect(ctx, port.ErrNoMemory.Error())
 		case err != nil:
 			return
 		case !s.ending.Load():
@@ -106,7 +106,7 @@ func (s *socket) read(ctx context.Context) {
 
 // incoming is a message that is valid JSON, with its account.
 type incoming struct {
-	account *view.Account
+	account *port.Reservation
 	message []byte
 }
 
@@ -137,7 +137,7 @@ func (s *socket) answer(ctx context.Context, in *incoming) {
 	account, r := in.account, s.server.parse(in.message)
 	in.message = nil // an idle goroutine must not keep it
 	defer account.Close()
-	s.server.answer(view.WithAccount(ctx, account), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
+	s.server.answer(port.WithReservation(ctx, account), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
 		if answer = s.server.limitAnswer(r, answer); len(answer) > 0 {
 			_ = s.send(account, answer) // a client that is gone misses nothing
 		}
@@ -149,7 +149,7 @@ func (s *socket) answer(ctx context.Context, in *incoming) {
 }
 
 // send writes a message.
-func (s *socket) send(account *view.Account, message []byte) error {
+func (s *socket) send(account *port.Reservation, message []byte) error {
 	err := account.Send(len(message), func() error {
 		s.writing.Lock()
 		defer s.writing.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/test/testenv"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
-// A conn implements view.Conn.
+// A conn implements port.Conn.
 type conn struct {
 	net.Conn // the socket, or a *tls.Conn on it
 	socket   *socket
@@ -32,7 +32,7 @@ func (c conn) TLS() *tls.ConnectionState {
 	return nil
 }
 
-func (c conn) StartTLS() (view.Conn, error) { return c.handshake(nil) }
+func (c conn) StartTLS() (port.Conn, error) { return c.handshake(nil) }
 
 // handshake starts TLS, and offers the protocols in the order of preference (ALPN).
 func (c conn) handshake(protocols []string) (conn, error) {

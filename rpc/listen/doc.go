@@ -17,6 +17,6 @@
 //  3. All ports of a Front together use at most 5/8 of the process's file descriptors. They leave
 //     512 to the rest of the process, or 3/4 if that is less.
 //  4. A port accepts connections until it is closed, whatever errors the system reports.
-//  5. An HTTP request has a view.Account. Its body and its answer are reserved there, and all ports
-//     share one view.Memory.
+//  5. An HTTP request has a port.Reservation. Its body and its answer are reserved there, and all ports
+//     share one port.Memory.
 package listen

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 )
 
@@ -20,7 +20,7 @@ import (
 func TestDrainAnswersAcceptedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := addressed{&pipes{next: make(chan func() (net.Conn, error))}}
-		port, err := listen.New(view.NewMemory(1<<20), nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
+		port, err := listen.New(port.NewMemory(1<<20), nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
 		require.NoError(t, err)
 		ctx, stop := context.WithCancel(t.Context())
 		served := make(chan error, 1)

@@ -8,14 +8,14 @@ import (
 	"net/http"
 	"sync"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // An exchange is an HTTP request with its answer. It charges both to the request's account.
 type exchange struct {
 	http.ResponseWriter
 	socket  *socket
-	account *view.Account
+	account *port.Reservation
 	body    body
 	status  int  // 0: the handler has set none
 	streams bool // the handler has flushed, or has taken the connection
@@ -39,7 +39,7 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 		n, err = x.ResponseWriter.Write(p)
 		return err
 	})
-	if errors.Is(err, view.ErrNoMemory) {
+	if errors.Is(err, port.ErrNoMemory) {
 		x.socket.Close()
 	}
 	return n, err
@@ -77,7 +77,7 @@ func (b *body) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
 	if b.left -= int64(n); b.left == 0 || errors.Is(err, io.EOF) {
 		b.arrived()
-	} else if errors.Is(err, view.ErrNoMemory) {
+	} else if errors.Is(err, port.ErrNoMemory) {
 		b.refused = true
 	}
 	return n, err

@@ -17,16 +17,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
-// ServeWeb implements view.Port.
+// ServeWeb implements port.Port.
 func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error {
-	return p.serveWeb(ctx, server, grpc, func(view.Conn) (func(), error) { return nil, nil })
+	return p.serveWeb(ctx, server, grpc, func(port.Conn) (func(), error) { return nil, nil })
 }
 
 // A grpcLogin admits a connection of gRPC. logout is called when the connection closes, and may be nil.
-type grpcLogin func(view.Conn) (logout func(), err error)
+type grpcLogin func(port.Conn) (logout func(), err error)
 
 func (p *Port) serveWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error, login grpcLogin) error {
 	server.Handler, server.ReadTimeout = p.guard(server.Handler), cmp.Or(server.ReadTimeout, strangerTimeout)
@@ -185,7 +185,7 @@ func (p *Port) guard(next http.Handler) http.Handler {
 		defer c.Release()
 		x := &exchange{ResponseWriter: w, socket: c.socket, account: p.front.budget.Open(c.Client(), c.socket)}
 		defer x.account.Close()
-		r = r.WithContext(view.WithAccount(r.Context(), x.account)) // a copy: net/http looks at the original's body later
+		r = r.WithContext(port.WithReservation(r.Context(), x.account)) // a copy: net/http looks at the original's body later
 		if state, ok := r.Context().Value(tlsKey{}).(*tls.ConnectionState); ok {
 			r.TLS = state
 		}

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -46,11 +46,11 @@ func (r remote) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(r.ip
 // serve serves a protocol whose commands are h (hold), r (release) and p (panic).
 func serve(t *testing.T, opts listen.Options) *pipes {
 	l := &pipes{next: make(chan func() (net.Conn, error))}
-	port, err := listen.New(nil, nil, nil).Adopt("test", l, opts, listen.HTTPOptions{})
+	ln, err := listen.New(nil, nil, nil).Adopt("test", l, opts, listen.HTTPOptions{})
 	require.NoError(t, err)
 	var serving sync.WaitGroup
 	serving.Go(func() {
-		port.Serve(context.Background(), func(c view.Conn) {
+		ln.Serve(context.Background(), func(c port.Conn) {
 			for command := []byte{0}; ; {
 				switch _, err := c.Read(command); {
 				case err != nil, command[0] == 'h' && c.Hold() != nil:
@@ -63,7 +63,7 @@ func serve(t *testing.T, opts listen.Options) *pipes {
 			}
 		})
 	})
-	t.Cleanup(func() { port.Close(); serving.Wait() })
+	t.Cleanup(func() { ln.Close(); serving.Wait() })
 	return l
 }
 

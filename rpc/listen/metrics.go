@@ -9,7 +9,7 @@ import (
 	"ledgerd/consensus/metric"
 )
 
-// Requests implements view.Port.
+// Requests implements port.Port.
 func (p *Port) Requests(protocol string) *metric.Requests {
 	return metric.NewSet(p.front.registerer, "").Requests(protocol)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/disk"
-	"ledgerd/consensus/view"
 )
 
 // ErrListen wraps the reason why an address could not be opened.
@@ -26,7 +26,7 @@ var ErrListen = errors.New("cannot listen")
 
 // A Front opens the ports of a process, which share its file descriptors and its memory.
 type Front struct {
-	budget           *view.Memory
+	budget           *port.Memory
 	guard            *access.Guard
 	logger           *slog.Logger
 	registerer       prometheus.Registerer
@@ -45,7 +45,7 @@ type Front struct {
 const reservedFiles = 512
 
 // New returns a front without ports. All arguments may be nil; without a budget, memory has no limit.
-func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registerer) *Front {
+func New(budget *port.Memory, logger *slog.Logger, registerer prometheus.Registerer) *Front {
 	metrics := promauto.With(registerer)
 	f := &Front{
 		budget: budget, registerer: registerer, guard: access.NewGuard(access.Options{}),
@@ -86,7 +86,7 @@ func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registe
 // SetGuard sets the guard of the ports that are opened later. The default is that of an open network.
 func (f *Front) SetGuard(g *access.Guard) { f.guard = g }
 
-// A Port implements view.Port. It stays open between the calls of its Serve methods; new clients
+// A Port implements port.Port. It stays open between the calls of its Serve methods; new clients
 // then wait.
 type Port struct {
 	front    *Front
@@ -158,21 +158,21 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 	return p, nil
 }
 
-// Addr implements view.Port.
+// Addr implements port.Port.
 func (p *Port) Addr() net.Addr { return p.listener.Addr() }
 
-// TLS implements view.Port.
+// TLS implements port.Port.
 func (p *Port) TLS() (offered, required bool) {
 	return p.tls != nil, p.opts.RequireTLS || p.opts.ClientCA != ""
 }
 
-// MaxClientConnections implements view.Port.
+// MaxClientConnections implements port.Port.
 func (p *Port) MaxClientConnections() int { return p.opts.MaxClientConnections }
 
-// Memory implements view.Port.
-func (p *Port) Memory() *view.Memory { return p.front.budget }
+// Memory implements port.Port.
+func (p *Port) Memory() *port.Memory { return p.front.budget }
 
-// Gate implements view.Port.
+// Gate implements port.Port.
 func (p *Port) Gate() *access.Gate { return p.gate }
 
 // URL returns the address of a port that speaks HTTP, with http:// or https://.
@@ -183,9 +183,9 @@ func (p *Port) URL() string {
 	return "http://" + p.Addr().String()
 }
 
-// Serve implements view.Port.
-func (p *Port) Serve(ctx context.Context, handle func(view.Conn)) {
-	p.ServePlain(ctx, func(c view.Conn) {
+// Serve implements port.Port.
+func (p *Port) Serve(ctx context.Context, handle func(port.Conn)) {
+	p.ServePlain(ctx, func(c port.Conn) {
 		if p.tls == nil {
 			handle(c)
 		} else if secure, err := c.StartTLS(); err == nil {
@@ -195,8 +195,8 @@ func (p *Port) Serve(ctx context.Context, handle func(view.Conn)) {
 	})
 }
 
-// ServePlain implements view.Port.
-func (p *Port) ServePlain(ctx context.Context, handle func(view.Conn)) {
+// ServePlain implements port.Port.
+func (p *Port) ServePlain(ctx context.Context, handle func(port.Conn)) {
 	p.serve(ctx, func(s *socket) {
 		defer s.Close()
 		defer func() { // a client must not end the node
@@ -210,7 +210,7 @@ func (p *Port) ServePlain(ctx context.Context, handle func(view.Conn)) {
 
 // Refuse closes new connections until ctx ends. It stands in for an application that does not run.
 func (p *Port) Refuse(ctx context.Context) {
-	p.ServePlain(ctx, func(view.Conn) { p.refuse("not serving") })
+	p.ServePlain(ctx, func(port.Conn) { p.refuse("not serving") })
 }
 
 // drainTime bounds Drain, and drainPoll is the time between its looks at the connections.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -22,11 +22,11 @@ import (
 // revoked.
 func TestProtected(t *testing.T) {
 	const greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	for name, serve := range map[string]func(context.Context, view.Port){
-		"own protocol": func(ctx context.Context, p view.Port) {
-			p.Serve(ctx, func(c view.Conn) { _ = c.Hold(); _, _ = io.Copy(c, c) })
+	for name, serve := range map[string]func(context.Context, port.Port){
+		"own protocol": func(ctx context.Context, p port.Port) {
+			p.Serve(ctx, func(c port.Conn) { _ = c.Hold(); _, _ = io.Copy(c, c) })
 		},
-		"gRPC": func(ctx context.Context, p view.Port) {
+		"gRPC": func(ctx context.Context, p port.Port) {
 			_ = p.ServeWeb(ctx, new(http.Server), func(l net.Listener) error {
 				c, err := l.Accept()
 				if err == nil {

@@ -3,8 +3,8 @@ package logapi
 import (
 	"context"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -38,7 +38,7 @@ type AtomicPart struct {
 // because the entries of consensus.AppAtomic have them too.
 func (api *logAPI) summarizeAtomic(ctx context.Context, e consensus.Entry, verdicts Verdicts) (*AtomicSummary, error) {
 	form := &AtomicSummary{Transactions: []AtomicTransaction{}}
-	parts, err := view.PartsOf(e.Record)
+	parts, err := apply.PartsOf(e.Record)
 	if err != nil {
 		form.Void = err.Error()
 		return form, nil

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 )
 
@@ -30,21 +30,21 @@ type SharedLog interface {
 	Reconfigurer
 }
 
-// Atomic makes and explains atomic commits. Its first three methods are those of *view.Host. All
+// Atomic makes and explains atomic commits. Its first three methods are those of *apply.Dispatcher. All
 // may be called concurrently.
 type Atomic interface {
 	Atomic() error
-	MakeParts(ctx context.Context, requests map[string]json.RawMessage) (view.Transaction, error)
-	Commit(ctx context.Context, tx view.Transaction) (view.Committed, error)
+	MakeParts(ctx context.Context, requests map[string]json.RawMessage) (apply.Transaction, error)
+	Commit(ctx context.Context, tx apply.Transaction) (apply.Committed, error)
 	// Verdicts returns a reader for one request.
 	Verdicts() Verdicts
 	// DescribePart returns a line for people about an application's part of a transaction.
 	DescribePart(app string, command []byte) string
 }
 
-// Verdicts reads the outcomes of atomic entries, in ascending order. *view.Verdicts implements it.
+// Verdicts reads the outcomes of atomic entries, in ascending order. *apply.Verdicts implements it.
 type Verdicts interface {
-	Of(ctx context.Context, e consensus.Entry, transactions int) ([]view.Verdict, error)
+	Of(ctx context.Context, e consensus.Entry, transactions int) ([]apply.Verdict, error)
 }
 
 // An AppStatus is the status of an application on this node.

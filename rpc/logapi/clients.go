@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 )
 
 func TestMandateEndsWithTheCertificate(t *testing.T) {

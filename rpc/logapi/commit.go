@@ -10,9 +10,11 @@ import (
 	"net"
 	"slices"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -84,14 +86,14 @@ var refusalClasses = []struct {
 	code   int
 	causes []error
 }{
-	{"conflict", jsonrpc.CodeDefault, []error{view.ErrConflict}},
-	{"denied", jsonrpc.CodeUnauthorized, []error{access.ErrDenied, access.ErrLogin, view.ErrNotWriter}},
-	{"exists", jsonrpc.CodeDefault, []error{view.ErrExists}},
-	{"quota", jsonrpc.CodeLimitExceeded, []error{view.ErrQuota, consensus.ErrNoSpace}},
-	{"limit", jsonrpc.CodeLimitExceeded, []error{view.ErrBudget, consensus.ErrTooLarge}},
+	{"conflict", jsonrpc.CodeDefault, []error{apps.ErrConflict}},
+	{"denied", jsonrpc.CodeUnauthorized, []error{access.ErrDenied, access.ErrLogin, apps.ErrNotWriter}},
+	{"exists", jsonrpc.CodeDefault, []error{apps.ErrExists}},
+	{"quota", jsonrpc.CodeLimitExceeded, []error{apps.ErrQuota, consensus.ErrNoSpace}},
+	{"limit", jsonrpc.CodeLimitExceeded, []error{apps.ErrBudget, consensus.ErrTooLarge}},
 	{"invalid", jsonrpc.CodeInvalidParams, []error{consensus.ErrInvalid}},
-	{"stopped", jsonrpc.CodeDefault, []error{view.ErrStopped}},
-	{"busy", jsonrpc.CodeLimitExceeded, []error{view.ErrBusy, view.ErrPostponed, context.DeadlineExceeded}},
+	{"stopped", jsonrpc.CodeDefault, []error{apps.ErrStopped}},
+	{"busy", jsonrpc.CodeLimitExceeded, []error{apps.ErrBusy, apps.ErrPostponed, context.DeadlineExceeded}},
 }
 
 // Commit changes several applications in one entry of the log: all parts take effect, or none. It
@@ -117,13 +119,13 @@ func (api *logAPI) Commit(ctx context.Context, parts Parts) (*Committed, error) 
 // elementBytes is the memory of a decoded element of a request, which may have three bytes of JSON.
 const elementBytes = 256
 
-func (api *logAPI) commit(ctx context.Context, parts Parts) (done view.Committed, err error) {
+func (api *logAPI) commit(ctx context.Context, parts Parts) (done apply.Committed, err error) {
 	if err := api.admitCommit(ctx, parts); err != nil {
 		return done, err
 	}
 	for _, request := range parts {
-		if err := view.AccountOf(ctx).Reserve(len(request) + elementBytes*bytes.Count(request, []byte(","))); err != nil {
-			return done, view.Classify(view.ErrBusy, err)
+		if err := port.ReservationOf(ctx).Reserve(len(request) + elementBytes*bytes.Count(request, []byte(","))); err != nil {
+			return done, apps.Classify(apps.ErrBusy, err)
 		}
 	}
 	tx, err := api.opts.Atomic.MakeParts(ctx, parts)
@@ -161,7 +163,7 @@ func (api *logAPI) admitCommit(ctx context.Context, parts Parts) error {
 			err = client.Check(app, access.Admin)
 		}
 		if err != nil {
-			return &view.PartError{App: app, Err: err}
+			return &apply.PartError{App: app, Err: err}
 		}
 	}
 	return nil
@@ -173,7 +175,7 @@ func commitError(err error) error {
 		return jsonrpc.Errorf(jsonrpc.CodeTimeout, "the fate of the commit is unknown: all parts may still take effect, or none (%v)", err)
 	}
 	refusal, code := Refusal{Class: "refused"}, jsonrpc.CodeDefault
-	if part, ok := errors.AsType[*view.PartError](err); ok {
+	if part, ok := errors.AsType[*apply.PartError](err); ok {
 		if refusal.App = jsonrpc.Shorten(part.App, maxSummaryRunes); part.LSN != 0 {
 			refusal.LSN = new(Quantity(part.LSN))
 		}

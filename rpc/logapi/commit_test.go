@@ -13,39 +13,41 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 )
 
 // fakeAtomic commits at LSN 7, unless it has an error. Each part's result is its request.
 type fakeAtomic struct {
 	off, err error
-	verdicts []view.Verdict
+	verdicts []apply.Verdict
 }
 
 func (a fakeAtomic) Atomic() error                              { return a.off }
 func (a fakeAtomic) Verdicts() Verdicts                         { return a }
 func (fakeAtomic) DescribePart(_ string, command []byte) string { return string(command) }
 
-func (a fakeAtomic) Of(_ context.Context, _ consensus.Entry, transactions int) ([]view.Verdict, error) {
+func (a fakeAtomic) Of(_ context.Context, _ consensus.Entry, transactions int) ([]apply.Verdict, error) {
 	return a.verdicts[:transactions], nil
 }
 
-func (fakeAtomic) MakeParts(_ context.Context, requests map[string]json.RawMessage) (view.Transaction, error) {
-	tx := make(view.Transaction)
+func (fakeAtomic) MakeParts(_ context.Context, requests map[string]json.RawMessage) (apply.Transaction, error) {
+	tx := make(apply.Transaction)
 	for app, request := range requests {
 		tx[app] = request
 	}
 	return tx, nil
 }
 
-func (a fakeAtomic) Commit(ctx context.Context, tx view.Transaction) (view.Committed, error) {
+func (a fakeAtomic) Commit(ctx context.Context, tx apply.Transaction) (apply.Committed, error) {
 	if errors.Is(a.err, consensus.ErrUnknownFate) {
 		<-ctx.Done()
 	}
-	done := view.Committed{LSN: 7, Results: make(map[string]any)}
+	done := apply.Committed{LSN: 7, Results: make(map[string]any)}
 	for app, command := range tx {
 		done.Results[app] = json.RawMessage(command)
 	}
@@ -85,10 +87,10 @@ func TestRefusals(t *testing.T) {
 		atomic fakeAtomic
 		want   Refusal
 	}{
-		{fakeAtomic{err: &view.PartError{App: "kv", LSN: 9, Err: view.ErrConflict}}, Refusal{"kv", new(Quantity(9)), "conflict"}},
-		{fakeAtomic{err: &view.PartError{App: "kv", Err: access.ErrDenied}}, Refusal{"kv", nil, "denied"}},
-		{fakeAtomic{err: &view.PartError{App: "ledger", LSN: 9, Err: errors.New("reverted")}}, Refusal{"ledger", new(Quantity(9)), "refused"}},
-		{fakeAtomic{err: view.ErrBusy}, Refusal{Class: "busy"}},
+		{fakeAtomic{err: &apply.PartError{App: "kv", LSN: 9, Err: apps.ErrConflict}}, Refusal{"kv", new(Quantity(9)), "conflict"}},
+		{fakeAtomic{err: &apply.PartError{App: "kv", Err: access.ErrDenied}}, Refusal{"kv", nil, "denied"}},
+		{fakeAtomic{err: &apply.PartError{App: "ledger", LSN: 9, Err: errors.New("reverted")}}, Refusal{"ledger", new(Quantity(9)), "refused"}},
+		{fakeAtomic{err: apps.ErrBusy}, Refusal{Class: "busy"}},
 		{fakeAtomic{off: consensus.ErrInvalid}, Refusal{Class: "invalid"}},
 	} {
 		_, c := newService(t, "kv", Options{Atomic: tc.atomic})
@@ -150,7 +152,7 @@ func (l recordLog) Read(_ context.Context, lo, hi consensus.LSN) (entries []cons
 
 // TestAtomicEntries: each part has its application's visibility, and the payload needs them all.
 func TestAtomicEntries(t *testing.T) {
-	s, c := newService(t, "", Options{Atomic: fakeAtomic{verdicts: []view.Verdict{{Decided: true}, {Decided: true, Refusers: []string{"kv"}}, {}}}})
+	s, c := newService(t, "", Options{Atomic: fakeAtomic{verdicts: []apply.Verdict{{Decided: true}, {Decided: true, Refusers: []string{"kv"}}, {}}}})
 	s.SetChain(fakeChain{})
 	show := func(remote, app string, payload []byte) (Entry, EntrySummary) {
 		s.api.log = recordLog{record: consensus.Record{App: app, Payload: payload}}
@@ -165,7 +167,7 @@ func TestAtomicEntries(t *testing.T) {
 		remote, other string // the ledger's partner; only kv is exposed
 		shown         bool
 	}{{"127.0.0.1:1", "kv", true}, {"192.0.2.1:1", "kv", false}, {"127.0.0.1:1", "counter", false}} {
-		app, payload := view.EncodeParts(map[string][][]byte{"ledger": commands, tc.other: commands})
+		app, payload := apply.EncodeParts(map[string][][]byte{"ledger": commands, tc.other: commands})
 		entry, summary := show(tc.remote, app, payload)
 		require.Equal(t, tc.shown, entry.Payload != nil, tc)
 		require.Empty(t, summary.Summary)
@@ -188,9 +190,9 @@ func TestAtomicEntries(t *testing.T) {
 func TestCommitReservesMemory(t *testing.T) {
 	s, _ := newService(t, "kv", Options{Atomic: fakeAtomic{}})
 	commit := func(request string) error {
-		account := view.NewMemory(64<<20).Open("client", nil)
+		account := port.NewMemory(64<<20).Open("client", nil)
 		defer account.Close()
-		_, err := s.api.Commit(view.WithAccount(from(t, "127.0.0.1:1"), account), Parts{"kv": []byte("1"), "topics": []byte(request)})
+		_, err := s.api.Commit(port.WithReservation(from(t, "127.0.0.1:1"), account), Parts{"kv": []byte("1"), "topics": []byte(request)})
 		return err
 	}
 	require.NoError(t, commit(`"`+strings.Repeat("abc", 1<<20)+`"`))

@@ -9,8 +9,8 @@ import (
 	"errors"
 	"sort"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 

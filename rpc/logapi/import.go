@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view/viewimport"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -23,10 +23,10 @@ func (api *logAPI) Import(ctx context.Context, app string, command Bytes) (*Impo
 	if err := cmp.Or(client.Check(app, access.Admin), client.CheckMethod("log_import")); err != nil {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "%v", err)
 	}
-	if api.opts.Import == nil || !viewimport.IsCommand(command) {
+	if api.opts.Import == nil || !importer.IsCommand(command) {
 		return nil, invalidParams("not a command of an import")
 	}
-	client.Audit("log_import", "app", jsonrpc.Shorten(app, maxSummaryRunes), "step", viewimport.Describe(command))
+	client.Audit("log_import", "app", jsonrpc.Shorten(app, maxSummaryRunes), "step", importer.Describe(command))
 	result, err := api.opts.Import(ctx, app, command)
 	if err != nil {
 		return nil, logError(err)
@@ -38,7 +38,7 @@ func (api *logAPI) Import(ctx context.Context, app string, command Bytes) (*Impo
 }
 
 // Import proposes a command of package viewimport to an application.
-func (c Client) Import(ctx context.Context, app string, command []byte) (viewimport.Progress, error) {
+func (c Client) Import(ctx context.Context, app string, command []byte) (importer.Progress, error) {
 	at, err := call[ImportProgress](ctx, c, "log_import", app, Bytes(command))
-	return viewimport.Progress{Staged: int64(at.Staged), Installed: at.Installed}, err
+	return importer.Progress{Staged: int64(at.Staged), Installed: at.Installed}, err
 }

@@ -7,9 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -409,7 +408,7 @@ func (api *logAPI) Status() Status {
 	for _, app := range api.log.Applications() {
 		one := App{
 			Name: app.Name, Applied: Quantity(app.Applied), Durable: Quantity(app.Durable),
-			Params: view.Params(segments, app.Name, s.Epoch), Waits: app.Waits,
+			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits,
 		}
 		if app.Err != nil {
 			one.Problem = app.Err.Error()

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 )

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/virtual"
 )
 

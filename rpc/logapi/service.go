@@ -6,9 +6,9 @@ import (
 	"errors"
 	"time"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view/viewimport"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -17,7 +17,7 @@ type Options struct {
 	// Snapshots makes and keeps snapshots of the node. Nil: none.
 	Snapshots Snapshots
 	// Import proposes a command of an import to an application. Nil: there are no imports.
-	Import func(ctx context.Context, app string, command []byte) (viewimport.Result, error)
+	Import func(ctx context.Context, app string, command []byte) (importer.Result, error)
 	// Atomic makes and explains atomic commits. Nil: there are none.
 	Atomic Atomic
 	// Quorum returns why the node cannot order now, or nil. Nil: it always can.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"

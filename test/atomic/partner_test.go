@@ -9,12 +9,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/node/sqlport"
 	"ledgerd/test/internal/postgres"
@@ -27,13 +27,13 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	kind := counter.Kind()
-	kind.Open = func(env view.AppEnv) (view.App, error) {
+	kind.Open = func(env apps.Env) (apps.App, error) {
 		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
 		return pausing{c}, err
 	}
 	cli.Main(node.Program{
 		Name: "pausing", Engines: []engine.Kind{raft.Kind()},
-		Apps: []view.AppKind{kind, etcd.Kind(), sqlport.Postgres()}, Services: []node.Service{sqlport.Service()},
+		Apps: []apps.Kind{kind, etcd.Kind(), sqlport.Postgres()}, Services: []node.Service{sqlport.Service()},
 	})
 }
 
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 // beside it.
 type pausing struct{ *counter.Counter }
 
-func (p pausing) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+func (p pausing) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	for len(b.Commands) > 0 && ctx.Err() == nil {
 		if _, err := os.Stat(os.Args[0] + ".pause"); err != nil {
 			break

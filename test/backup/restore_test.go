@@ -22,7 +22,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 	"ledgerd/test/internal/guide"
@@ -127,8 +127,8 @@ func TestFourDisksLost(t *testing.T) {
 	if testenv.Full(false, true) { // a busy machine may be slower
 		require.Less(t, lost, 5*time.Second)
 	}
-	require.Greater(t, n.put(0, "after", 1), last.revision+view.RecoveryGap/2)
-	require.Greater(t, n.lock(0), oldZxid+view.RecoveryGap/2)
+	require.Greater(t, n.put(0, "after", 1), last.revision+apps.RecoveryGap/2)
+	require.Greater(t, n.lock(0), oldZxid+apps.RecoveryGap/2)
 
 	n.backedUp(0)
 	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.Must(commands(t, "backup verify")[0]...))
@@ -225,7 +225,7 @@ func TestTimelines(t *testing.T) {
 
 			n.loseDisks()
 			n.restoreAll("--timeline", "0", "--key", "admin.key", "--key", "second.key")
-			require.Greater(t, n.put(2, "returned", 1), again+view.RecoveryGap/2)
+			require.Greater(t, n.put(2, "returned", 1), again+apps.RecoveryGap/2)
 			require.Equal(t, []string{"abandoned", "raft", "returned", "switched"}, keysOf(t, n.Nodes[3].Node))
 			n.backedUp(2)
 			require.Regexp(t, `timeline 0 .*\ntimeline 1 .*\ntimeline 2 `, n.Must("backup", "verify", "--home", "node0"))

@@ -7,7 +7,7 @@
 //
 // All homes are stages of one log, which passes through every engine and has commands of every
 // application. A change to Apply that alters a fingerprint fails the tests. Make it depend on
-// view.Batch.Rules, and raise the application's Rules. The tests then demand a log of the new rules:
+// apps.Batch.Rules, and raise the application's Rules. The tests then demand a log of the new rules:
 //
 //	LEDGERD_SCALE=shard LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
 //

@@ -8,20 +8,20 @@ import (
 	"net/http"
 	"unicode/utf8"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
+	"ledgerd/apps/kit/memstate"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewmem"
 	"ledgerd/node"
 )
 
 // votes counts the votes for each option. A command is the name of an option.
 type votes map[string]int
 
-func (v votes) Apply(c view.Command) any {
+func (v votes) Apply(c apps.Command) any {
 	if len(c.Payload) > 32 || !utf8.Valid(c.Payload) {
 		return errors.New("an option has at most 32 bytes of UTF-8")
 	}
@@ -36,7 +36,7 @@ type settings struct {
 	ReadOnly bool `setting:"read_only" doc:"This node takes no votes."`
 }
 
-func routes(mux *http.ServeMux, n viewmem.Replica[votes]) {
+func routes(mux *http.ServeMux, n memstate.Replica[votes]) {
 	mux.HandleFunc("GET /votes/", func(w http.ResponseWriter, r *http.Request) {
 		n.Read(w, r, func(v votes) any { return v })
 	})
@@ -47,14 +47,14 @@ func routes(mux *http.ServeMux, n viewmem.Replica[votes]) {
 	}
 }
 
-func kind() view.AppKind {
-	kind := view.AppKind{Name: "votes", Settings: func() any { return new(settings) }, Parts: parts}
-	return viewmem.Kind(kind, func(view.AppEnv) votes { return votes{} }, routes)
+func kind() apps.Kind {
+	kind := apps.Kind{Name: "votes", Settings: func() any { return new(settings) }, Parts: parts}
+	return memstate.Kind(kind, func(apps.Env) votes { return votes{} }, routes)
 }
 
 func main() {
 	cli.Main(node.Program{
-		Name: "votesd", Apps: []view.AppKind{kind(), counter.Kind()},
+		Name: "votesd", Apps: []apps.Kind{kind(), counter.Kind()},
 		Engines: []engine.Kind{local.Kind(), raft.Kind(), soloKind()},
 	})
 }

@@ -3,14 +3,14 @@ package main
 import (
 	"context"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 )
 
 // parts lets a vote be a part of an atomic commit. The request is an option, such as "tea".
-var parts = &view.PartKind{
-	Make: func(_ context.Context, _ view.App, _ *view.Player, request []byte) ([]byte, error) {
+var parts = &apps.PartKind{
+	Make: func(_ context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte, error) {
 		var option string
-		err := view.DecodeRequest(request, &option)
+		err := apps.DecodeRequest(request, &option)
 		return []byte(option), err
 	},
 }

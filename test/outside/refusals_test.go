@@ -8,11 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 )
 
@@ -35,7 +35,7 @@ var builds = map[string]func(*node.Program){
 
 func TestMain(m *testing.M) {
 	if change := builds[os.Args[0]]; change != nil {
-		p := node.Program{Name: "votesd", Engines: []engine.Kind{soloKind(), raft.Kind()}, Apps: []view.AppKind{kind(), counter.Kind()}}
+		p := node.Program{Name: "votesd", Engines: []engine.Kind{soloKind(), raft.Kind()}, Apps: []apps.Kind{kind(), counter.Kind()}}
 		change(&p)
 		cli.Main(p)
 	}

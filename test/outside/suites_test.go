@@ -4,15 +4,15 @@ import (
 	"strings"
 	"testing"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
-	"ledgerd/consensus/view/viewtest"
 )
 
 func TestApplication(t *testing.T) {
 	option := func(i int) []byte { return []byte(strings.Repeat("tea", 1+i%12)) } // some are too long
-	viewtest.Run(t, viewtest.Harness{App: "votes", New: viewtest.InMemory(kind()), Payload: option, Parts: parts})
+	apptest.Run(t, apptest.Harness{App: "votes", New: apptest.InMemory(kind()), Payload: option, Parts: parts})
 }
 
 func TestEngine(t *testing.T) {

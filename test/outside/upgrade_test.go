@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/memstate"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewmem"
 	"ledgerd/test/testenv"
 )
 
@@ -25,7 +25,7 @@ type laterVotes struct {
 	rules *uint32 // of the last command
 }
 
-func (v laterVotes) Apply(c view.Command) any {
+func (v laterVotes) Apply(c apps.Command) any {
 	if *v.rules = c.Rules; c.Rules >= 2 {
 		c.Payload = []byte(strings.ToLower(string(c.Payload)))
 	}
@@ -42,15 +42,15 @@ func (v laterVotes) Save(w io.Writer) error {
 	return v.votes.Save(w)
 }
 
-func laterRoutes(mux *http.ServeMux, n viewmem.Replica[laterVotes]) {
+func laterRoutes(mux *http.ServeMux, n memstate.Replica[laterVotes]) {
 	mux.HandleFunc("GET /votes/", func(w http.ResponseWriter, r *http.Request) { n.Read(w, r, func(v laterVotes) any { return v.votes }) })
 	mux.HandleFunc("POST /votes/{option}", func(w http.ResponseWriter, r *http.Request) { n.Propose(w, r, []byte(r.PathValue("option"))) })
 }
 
-func laterKind(oldest, newest uint32) view.AppKind {
+func laterKind(oldest, newest uint32) apps.Kind {
 	k := kind()
 	k.OldestRules, k.Rules = oldest, newest
-	k.Open = viewmem.Kind(k, func(view.AppEnv) laterVotes { return laterVotes{votes{}, new(uint32)} }, laterRoutes).Open
+	k.Open = memstate.Kind(k, func(apps.Env) laterVotes { return laterVotes{votes{}, new(uint32)} }, laterRoutes).Open
 	return k
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
-	"ledgerd/consensus/view"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 )
@@ -92,7 +92,7 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 		n.Nodes[0].Terminate(t)
 		n.Nodes[0].Start(flags...)
 		require.Contains(t, n.skip("kv", old), "may lose their acknowledged writes")
-		require.Contains(t, n.skip("kv", fmt.Sprint(old, view.ForceSuffix)), "neither an earlier snapshot nor all payloads")
+		require.Contains(t, n.skip("kv", fmt.Sprint(old, apps.ForceSuffix)), "neither an earlier snapshot nor all payloads")
 	}
 	require.Empty(t, n.skip("kv", unwanted))
 	n.awaitKey(0, "unwanted", "", "value")

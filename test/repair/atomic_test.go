@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -131,7 +131,7 @@ func TestSkipBeforeCommits(t *testing.T) {
 	require.Error(t, n.commit("refused", "c", 0))
 	require.NoError(t, n.commit("committed", "c", 1))
 	require.NoError(t, n.commit("fits", "d", 0))
-	require.Empty(t, n.skip("counter", fmt.Sprint(lsn, view.ForceSuffix)))
+	require.Empty(t, n.skip("counter", fmt.Sprint(lsn, apps.ForceSuffix)))
 	for i := range n.Nodes {
 		testenv.Eventually(t, "the counters are rebuilt", func() bool {
 			text, _ := n.call(i, testnet.PortApps, "GET", "/counters/c", "")

@@ -17,12 +17,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/raft"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
@@ -36,18 +36,18 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	kind := counter.Kind()
-	kind.Open = func(env view.AppEnv) (view.App, error) {
+	kind.Open = func(env apps.Env) (apps.App, error) {
 		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
 		return faulty{c}, err
 	}
-	cli.Main(node.Program{Name: "planted", Engines: []engine.Kind{raft.Kind()}, Apps: []view.AppKind{kind, etcd.Kind()}})
+	cli.Main(node.Program{Name: "planted", Engines: []engine.Kind{raft.Kind()}, Apps: []apps.Kind{kind, etcd.Kind()}})
 }
 
 // faulty are counters that fail at the names "error", "hang" and "exit". With DRIFT in its
 // environment, a node adds to another counter than the others. With FRAIL, it fails at the name "frail".
 type faulty struct{ *counter.Counter }
 
-func (f faulty) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+func (f faulty) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	for i, c := range b.Commands {
 		switch is := func(name string) bool { return bytes.Contains(c.Payload, []byte(`"`+name+`"`)) }; {
 		case is("error"), is("frail") && os.Getenv("FRAIL") != "":

@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/node"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
@@ -26,11 +26,11 @@ func (n *network) forge(i int, key, value string) (path string) {
 	t := n.t
 	store, err := kv.Open(filepath.Join(n.folders(i, kv.App)[0], "state"), kv.Options{})
 	require.NoError(t, err)
-	anchor, digest := store.Anchor()
+	anchor, digest := store.LastEntry()
 	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte(value)}})
 	require.NoError(t, err)
-	applied, b := store.Applied(), view.Batch{Entries: []consensus.Entry{{LSN: anchor, Digest: digest}}, Clock: store.Clock()}
-	b.Commands = []view.Command{{Entry: &b.Entries[0], Payload: command}}
+	applied, b := store.Applied(), apps.Batch{Entries: []consensus.Entry{{LSN: anchor, Digest: digest}}, Clock: store.Clock()}
+	b.Commands = []apps.Command{{Entry: &b.Entries[0], Payload: command}}
 	_, err = store.Apply(t.Context(), b)
 	require.NoError(t, errors.Join(err, store.Advance(t.Context(), applied), store.Close()))
 

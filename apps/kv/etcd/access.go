@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus/access"
 )
 
 // public is the level of a method that needs no login.

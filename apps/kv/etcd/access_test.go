@@ -20,9 +20,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -169,9 +169,9 @@ func TestRolesInsideRights(t *testing.T) {
 	tables, err := n.ReadTables(ctx)
 	require.NoError(t, err)
 	rows := func(name, table string) (text string) {
-		for row, err := range tables.Rows(access.WithClient(ctx, n.port.Clients.Named(name)), table, view.KeyRange{}) {
+		for row, err := range tables.Rows(access.WithClient(ctx, n.port.Clients.Named(name)), table, apps.KeyRange{}) {
 			if err != nil {
-				require.ErrorIs(t, err, view.ErrRestricted)
+				require.ErrorIs(t, err, apps.ErrRestricted)
 				return "refused"
 			}
 			text += fmt.Sprint(row[:2])

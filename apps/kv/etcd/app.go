@@ -4,8 +4,9 @@ import (
 	"context"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus/view"
 )
 
 // settings is the section of config.toml.
@@ -30,17 +31,17 @@ func defaultSettings() settings {
 }
 
 // Kind declares the key-value store with this interface to a program.
-func Kind() view.AppKind {
-	return view.AppKind{
+func Kind() apps.Kind {
+	return apps.Kind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
 		Import: kv.Import(), Outcome: kv.Outcome,
-		Parts: &view.PartKind{Make: func(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
+		Parts: &apps.PartKind{Make: func(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]byte, error) {
 			return a.(app).MakePart(ctx, p, request)
 		}, Describe: kv.DescribePart},
 		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
 		Settings: func() any { return new(defaultSettings()) },
-		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
-		Open: func(site view.AppEnv) (view.App, error) {
+		Port:     &apps.PortKind{Address: "127.0.0.1:2379", HTTP: true, Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
+		Open: func(site apps.Env) (apps.App, error) {
 			o := *site.Settings.(*settings)
 			store, err := kv.Open(site.Dir, kv.Options{
 				CommitInterval: o.CommitInterval, Fatal: site.Fatal, Logger: site.Logger, Segments: site.Segments, Registry: site.Registry,
@@ -57,10 +58,10 @@ func Kind() view.AppKind {
 type app struct {
 	*kv.Store
 	opts settings
-	site view.AppEnv
+	site apps.Env
 }
 
-// Serve implements view.Listener.
-func (a app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+// Serve implements apps.Listener.
+func (a app) Serve(ctx context.Context, port port.Port, p apps.Log) error {
 	return newServer(a, p, port).serve(ctx)
 }

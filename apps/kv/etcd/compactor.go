@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/consensus/wait"
 )
 
@@ -84,11 +84,11 @@ func (c *compactor) due(now time.Time, first, last int64) int64 {
 	return revision
 }
 
-// Attach implements view.Worker.
-func (app) Attach(context.Context, view.Log) error { return nil }
+// Attach implements apps.Worker.
+func (app) Attach(context.Context, apps.LogReader) error { return nil }
 
-// Work implements view.Worker. It compacts the store and shrinks its file, as the settings say.
-func (a app) Work(ctx context.Context, p *view.Player) error {
+// Work implements apps.Worker. It compacts the store and shrinks its file, as the settings say.
+func (a app) Work(ctx context.Context, p apps.Log) error {
 	if a.site.Offline {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (a app) Work(ctx context.Context, p *view.Player) error {
 }
 
 // compact compacts the store of all nodes as the user root, and waits until this node has finished.
-func (a app) compact(ctx context.Context, p *view.Player, revision int64) error {
+func (a app) compact(ctx context.Context, p apps.Log, revision int64) error {
 	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{
 		Header:     &etcdserverpb.RequestHeader{Username: "root", AuthRevision: a.Users().Revision()},
 		Compaction: &etcdserverpb.CompactionRequest{Revision: revision},

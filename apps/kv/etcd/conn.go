@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 )
 
 // accepted implements credentials.TransportCredentials for connections whose TLS handshake the port
@@ -26,7 +26,7 @@ type accepted struct {
 // ServerHandshake implements credentials.TransportCredentials.
 func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	counted := &countedConn{Conn: conn, server: a.server, from: conn.RemoteAddr()}
-	outer, ok := conn.(view.Conn)
+	outer, ok := conn.(port.Conn)
 	if !ok { // the gateway's connection
 		return counted, nil, nil
 	}
@@ -48,9 +48,9 @@ func (a accepted) Clone() credentials.TransportCredentials { return a }
 // hands it to each call of a connection as the remote address.
 type origin struct {
 	net.Addr
-	conn    view.Conn // nil for the gateway
+	conn    port.Conn // nil for the gateway
 	client  *client
-	account *view.Account         // of the connection's incomplete requests, or of the gateway's request
+	account *port.Reservation     // of the connection's incomplete requests, or of the gateway's request
 	proof   access.Proof          // without the token of a call
 	login   atomic.Pointer[login] // the last one
 }
@@ -64,7 +64,7 @@ const originField = "ledgerd-origin"
 // enter lets the calls of a request to the gateway find their origin, until leave is called.
 func (all *clients) enter(r *http.Request) (leave func()) {
 	key := rand.Text()
-	all.gateway.Store(key, &origin{client: all.named(access.Network(r.RemoteAddr)), account: view.AccountOf(r.Context()), proof: access.ProofOf(r)})
+	all.gateway.Store(key, &origin{client: all.named(access.Network(r.RemoteAddr)), account: port.ReservationOf(r.Context()), proof: access.ProofOf(r)})
 	r.Header.Set(runtime.MetadataHeaderPrefix+originField, key)
 	return func() { all.gateway.Delete(key) }
 }

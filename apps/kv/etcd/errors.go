@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // answers maps the errors of etcd's packages to those that etcd's clients know.
@@ -27,8 +27,8 @@ var answers = map[error]error{
 	etcderrors.ErrNoSpace:     rpctypes.ErrGRPCNoSpace,
 	etcderrors.ErrCorrupt:     rpctypes.ErrGRPCCorrupt,
 
-	view.ErrQuota: rpctypes.ErrGRPCNoSpace,
-	view.ErrBudget: status.Error(codes.ResourceExhausted,
+	apps.ErrQuota: rpctypes.ErrGRPCNoSpace,
+	apps.ErrBudget: status.Error(codes.ResourceExhausted,
 		"ledgerd: the request reads or deletes too much for one command; use smaller ranges, or compact if they have many deleted keys"),
 
 	lease.ErrLeaseNotFound:    rpctypes.ErrGRPCLeaseNotFound,
@@ -78,15 +78,15 @@ func unavailable(ctx context.Context, err error) error {
 		return ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
 		return rpctypes.ErrGRPCTimeout
-	case errors.Is(err, view.ErrNotWriter):
+	case errors.Is(err, apps.ErrNotWriter):
 		return observerError{err}
-	case errors.Is(err, view.ErrBusy):
+	case errors.Is(err, apps.ErrBusy):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case errors.Is(err, consensus.ErrTooLarge):
 		return rpctypes.ErrGRPCRequestTooLarge
 	case errors.Is(err, consensus.ErrNoSpace):
 		return rpctypes.ErrGRPCNoSpace
-	case errors.Is(err, view.ErrStopped), errors.Is(err, consensus.ErrClosed):
+	case errors.Is(err, apps.ErrStopped), errors.Is(err, consensus.ErrClosed):
 		return rpctypes.ErrGRPCStopped
 	}
 	return status.Error(codes.Unavailable, err.Error())
@@ -108,7 +108,7 @@ func outcomeOf(err error) metric.Outcome {
 	return metric.Refused
 }
 
-// An observerError is a view.ErrNotWriter for a client. Its code is that of etcd's learners.
+// An observerError is a apps.ErrNotWriter for a client. Its code is that of etcd's learners.
 type observerError struct{ error }
 
 func (e observerError) Unwrap() error { return e.error }

@@ -18,28 +18,28 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
 // nowhere returns a site for a store without a log.
-func nowhere(t *testing.T) view.AppEnv {
-	return view.AppEnv{
+func nowhere(t *testing.T) apps.Env {
+	return apps.Env{
 		Dir: t.TempDir(), Name: "dev", Metrics: prometheus.NewRegistry(),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	}
 }
 
 // node starts a node with a store of its own on a log, and returns a client of it.
-func node(t *testing.T, log *viewtest.Log, o settings) *clientv3.Client {
+func node(t *testing.T, log *apptest.Log, o settings) *clientv3.Client {
 	t.Helper()
 	return startNode(t, log, o, nowhere(t)).connect(clientv3.Config{})
 }
 
-func newLog() *viewtest.Log {
-	log := viewtest.NewLog(consensus.NetworkID{1})
+func newLog() *apptest.Log {
+	log := apptest.NewLog(consensus.NetworkID{1})
 	log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
 	return log
 }

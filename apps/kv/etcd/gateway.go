@@ -34,7 +34,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 const (
@@ -140,7 +140,7 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	if errors.Is(err, view.ErrNoMemory) {
+	if errors.Is(err, port.ErrNoMemory) {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	return body, err

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
 	"ledgerd/test/testenv"
 )
 
@@ -60,7 +60,7 @@ func TestServeWaitsForHandlers(t *testing.T) {
 func TestServeEndsAfterFailure(t *testing.T) {
 	n := startNode(t, newLog(), settings{}, nowhere(t))
 	n.stopHost()
-	require.Panics(t, func() { n.Apply(t.Context(), view.Batch{}) })
+	require.Panics(t, func() { n.Apply(t.Context(), apps.Batch{}) })
 	blockHandler(t, n)
 	require.NoError(t, n.stop())
 }

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // The parts of HTTP/2 (RFC 9113) that an intake knows.
@@ -21,7 +21,7 @@ const (
 //	frame     length 3 | type 1 | flags 1 | stream 4 | payload
 //	message   compressed 1 | length 4 | protobuf           in the payloads of a stream's DATA frames
 type intake struct {
-	account *view.Account
+	account *port.Reservation
 	header  [9]byte // of the current frame
 	have    int     // bytes of the next header
 	left    int     // bytes of the current payload
@@ -45,7 +45,7 @@ func (m partial) cost() int {
 	return m.have + place*min(m.have, 1)
 }
 
-func newIntake(account *view.Account) *intake {
+func newIntake(account *port.Reservation) *intake {
 	return &intake{account: account, header: [9]byte{3: frameReset}, left: prefaceBytes, partial: make(map[uint32]partial)}
 }
 
@@ -96,7 +96,7 @@ func (in *intake) add(stream uint32, b []byte) error {
 	if m.have == 0 {
 		return nil
 	}
-	if in.account.Size() <= view.FreeBytes {
+	if in.account.Size() <= port.FreeBytes {
 		in.account.BeginWait()
 	}
 	more := m.cost() - in.partial[stream].cost()

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 )
 
 // needsLeader reports whether a client wants an error rather than wait for a log without a quorum
@@ -23,7 +24,7 @@ func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next
 	if needsLeader(ctx) && s.player.Quorum() != nil {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
-	if size := requestBytes(r.(proto.Message)); size > view.FreeBytes {
+	if size := requestBytes(r.(proto.Message)); size > port.FreeBytes {
 		account := s.clients.origin(ctx).account.Another()
 		defer account.Close()
 		if account.Reserve(size) != nil {
@@ -43,7 +44,7 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 	if err == nil {
 		err = next(service, bounded{stream, ctx})
 	}
-	if errors.Is(context.Cause(ctx), view.ErrNoQuorum) {
+	if errors.Is(context.Cause(ctx), apps.ErrNoQuorum) {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return err

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus/access"
 )
 
 // keys is the service KV.

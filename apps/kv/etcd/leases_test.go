@@ -11,15 +11,15 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 )
 
 // TestSlowAnswer: the log takes longer than the grace of a lease allows for. The node renews the
 // lease once more before it answers a grant or a keep-alive. The log's clock stands still, so no
 // lease expires here.
 func TestSlowAnswer(t *testing.T) {
-	log := viewtest.NewLog(consensus.NetworkID{1})
+	log := apptest.NewLog(consensus.NetworkID{1})
 	log.Delay, log.Now = 600*time.Millisecond, func() uint64 { return 1 }
 	commands := func() (n int) {
 		entries, err := log.Follow(t.Context(), 1, 1000)

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/adt"
 	"google.golang.org/grpc"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus/metric"
 )
 
@@ -23,7 +23,7 @@ const (
 	resources
 )
 
-// clients counts the resources that other machines hold. Their memory is in the node's view.Memory.
+// clients counts the resources that other machines hold. Their memory is in the node's port.Memory.
 type clients struct {
 	limits   [resources]int
 	overlaps overlaps

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -115,7 +115,7 @@ func TestBodyLimit(t *testing.T) {
 	require.Contains(t, string(text), "etcdserver: request is too large")
 }
 
-type idle struct{ view.Conn }
+type idle struct{ port.Conn }
 
 func (idle) Hold() error { return nil }
 func (idle) Release()    {}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // maintenance is the service Maintenance.

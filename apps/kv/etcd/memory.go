@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // The memory for each byte of a message.
@@ -26,7 +26,7 @@ func requestBytes(r proto.Message) int {
 	return requestCopies*proto.Size(r) + txnPartBytes*partsOf(txn)
 }
 
-// noMemory returns a view.ErrNoMemory for a client. Unlike after "too many requests", a write may
+// noMemory returns a port.ErrNoMemory for a client. Unlike after "too many requests", a write may
 // have been applied.
 func noMemory(err error) error {
 	if err == nil {
@@ -39,7 +39,7 @@ func noMemory(err error) error {
 func (from *origin) chargeAnswer(answer any) (any, error) {
 	m := answer.(proto.Message)
 	switch size := proto.Size(m); {
-	case answerCopies*size <= view.FreeBytes:
+	case answerCopies*size <= port.FreeBytes:
 		return answer, nil
 	case from.conn == nil:
 		return answer, noMemory(from.account.Reserve(gatewayCopies * size))
@@ -52,12 +52,12 @@ func (from *origin) chargeAnswer(answer any) (any, error) {
 // A chargedStream reserves for each message that it sends.
 type chargedStream struct {
 	grpc.ServerStream
-	origin *view.Account
+	origin *port.Reservation
 }
 
 // SendMsg implements grpc.ServerStream.
 func (s chargedStream) SendMsg(message any) error {
-	if size := answerCopies * proto.Size(message.(proto.Message)); size > view.FreeBytes {
+	if size := answerCopies * proto.Size(message.(proto.Message)); size > port.FreeBytes {
 		account := s.origin.Another()
 		if err := account.Await(s.Context(), size); err != nil {
 			return noMemory(err)
@@ -71,7 +71,7 @@ func (s chargedStream) SendMsg(message any) error {
 // returned. gRPC then returns the buffer to its pool, so the message is that pool.
 type charged struct {
 	message proto.Message
-	account *view.Account
+	account *port.Reservation
 }
 
 // Get implements mem.BufferPool.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -32,12 +32,12 @@ func startFilled(t *testing.T, size int) (*testNode, *clientv3.Client) {
 	return n, c
 }
 
-func (n *testNode) awaitMemory(what string, holds func(view.MemoryStats) bool) {
+func (n *testNode) awaitMemory(what string, holds func(port.MemoryStats) bool) {
 	n.t.Helper()
 	testenv.Eventually(n.t, what, func() bool { return holds(n.port.Memory().Stats()) })
 }
 
-func unused(s view.MemoryStats) bool { return s.Used == 0 }
+func unused(s port.MemoryStats) bool { return s.Used == 0 }
 
 // TestLargeReads: a read that exceeds the budget fails, also as a comparison. Others are read in
 // pages, with the same answers.
@@ -134,9 +134,9 @@ func TestSlowClients(t *testing.T) {
 	} {
 		n.awaitMemory("nothing is reserved", unused)
 		stall() // a client that still reserves would be refused instead of evicted
-		n.awaitMemory("the slow client holds memory", func(s view.MemoryStats) bool { return s.Used > 9<<20 })
+		n.awaitMemory("the slow client holds memory", func(s port.MemoryStats) bool { return s.Used > 9<<20 })
 		testenv.Retry(t, "another client reads", func() error { return second(c.Get(t.Context(), "k", clientv3.WithPrefix())) })
-		n.awaitMemory("the slow client is evicted", func(s view.MemoryStats) bool { return s.Evicted > int64(i) })
+		n.awaitMemory("the slow client is evicted", func(s port.MemoryStats) bool { return s.Evicted > int64(i) })
 	}
 }
 

@@ -9,12 +9,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 )
 
-func tailOf(t *testing.T, log *viewtest.Log) consensus.LSN {
+func tailOf(t *testing.T, log *apptest.Log) consensus.LSN {
 	tail, err := log.Tail(t.Context(), consensus.Fast)
 	require.NoError(t, err)
 	return tail

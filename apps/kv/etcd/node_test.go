@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -32,10 +32,10 @@ type testNode struct {
 	port     listentest.Port
 	stop     func() error // ends Serve and returns its result
 	stopHost func()
-	player   *view.Player
+	player   apps.Log
 }
 
-func startNode(t *testing.T, log *viewtest.Log, o settings, site view.AppEnv) *testNode {
+func startNode(t *testing.T, log *apptest.Log, o settings, site apps.Env) *testNode {
 	return startNodeOn(t, listentest.Open(t, listen.Options{}), log, o, site)
 }
 
@@ -45,14 +45,14 @@ func startSecureNode(t *testing.T, ca *testenv.Authority) *testNode {
 	return startNodeOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), settings{}, nowhere(t))
 }
 
-func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o settings, site view.AppEnv) *testNode {
+func startNodeOn(t *testing.T, port listentest.Port, log *apptest.Log, o settings, site apps.Env) *testNode {
 	t.Helper()
 	o.fillDefaults()
 	site.Segments, site.Settings = log.Segments, &o
 	opened, err := Kind().Open(site)
 	require.NoError(t, err)
 	n := &testNode{app: opened.(app), t: t, port: port}
-	player, stopHost := viewtest.Play(t, log, kv.App, n.app, false)
+	player, stopHost := apptest.Start(t, log, kv.App, n.app, false)
 	ctx, cancel := context.WithCancel(context.Background())
 	n.player = player
 	served := make(chan error, 1)

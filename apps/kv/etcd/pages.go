@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 const (
@@ -29,7 +29,7 @@ type chargedKeys struct {
 	mvcc.KV
 	server  *server
 	call    context.Context
-	account *view.Account
+	account *port.Reservation
 	begin   time.Time
 	// err is the first refusal. etcd takes a failed read for a false comparison, and goes on.
 	err error

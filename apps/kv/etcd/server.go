@@ -15,10 +15,11 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -34,8 +35,8 @@ const (
 // A server has what all services need.
 type server struct {
 	app
-	player   *view.Player
-	port     view.Port
+	player   apps.Log
+	port     port.Port
 	clients  *clients
 	paging   chan struct{} // has a token for each page of a range that is being read
 	info     atomic.Pointer[clusterInfo]
@@ -50,7 +51,7 @@ type server struct {
 	received, sent  atomic.Int64 // bytes of all calls
 }
 
-func newServer(a app, p *view.Player, port view.Port) *server {
+func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
 	s.paging = make(chan struct{}, pageReaders())
 	s.look()

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // A ticket is the token that a named client gets for its password:

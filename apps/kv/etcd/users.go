@@ -17,8 +17,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/metadata"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // users is the service Auth. Users, roles and permissions are in the log. Of passwords and tokens
@@ -49,7 +49,7 @@ func (s users) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateReq
 		resp, err := respond[*etcdserverpb.AuthenticateResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{
 			Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: hashSecret(secret)},
 		})
-		if errors.Is(err, view.ErrNotWriter) {
+		if errors.Is(err, apps.ErrNotWriter) {
 			token := s.localToken(auth.AuthInfo{Username: r.Name, Revision: revision}, time.Now().Add(localTokenTTL).Unix())
 			return &etcdserverpb.AuthenticateResponse{Header: s.header(nil), Token: token}, nil
 		}

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 const noWatch = -1 // the id of an answer that concerns no watch, or all
@@ -36,8 +36,8 @@ type watchStream struct {
 	*server
 	to      etcdserverpb.Watch_WatchServer
 	client  *client
-	account *view.Account // of the watches
-	checked time.Time     // when checkBacklog has last read the history
+	account *port.Reservation // of the watches
+	checked time.Time         // when checkBacklog has last read the history
 	events  mvcc.WatchStream
 	watches map[mvcc.WatchID]*watching
 }
@@ -291,7 +291,7 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 
 // withPrevious returns copies of events with the pair before each change, and charges an account for
 // them. Other watches share the originals.
-func (s *watchStream) withPrevious(events []*mvccpb.Event, account *view.Account) ([]*mvccpb.Event, error) {
+func (s *watchStream) withPrevious(events []*mvccpb.Event, account *port.Reservation) ([]*mvccpb.Event, error) {
 	all := make([]*mvccpb.Event, len(events))
 	for i, e := range events {
 		all[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv}

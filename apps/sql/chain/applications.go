@@ -9,22 +9,22 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
-// An Application shows its state as tables. A *view.Player is one.
+// An Application shows its state as tables. A *apply.Applier is one.
 type Application interface {
 	Name() string // the schema of the tables
 	Admit(ctx context.Context, level access.Level) error
-	Tables() []view.Table
-	TablesAt(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
-	TablesSince(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
+	Tables() []apps.Table
+	TablesAt(ctx context.Context, lsn consensus.LSN) (apps.TableReader, error)
+	TablesSince(ctx context.Context, lsn consensus.LSN) (apps.TableReader, error)
 }
 
-// kinds are the types of columns as SQLite knows them, by view.Column.Type.
+// kinds are the types of columns as SQLite knows them, by apps.Column.Type.
 var kinds = map[string]string{"text": text, "bytea": "BYTEA BLOB", "bigint": whole, "boolean": truth, "timestamptz": moment}
 
 // applicationTables returns the tables of an application.

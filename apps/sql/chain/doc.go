@@ -16,7 +16,7 @@
 // allows, but never fewer. A query that only selects columns gets their values from a Projection
 // instead of SQLite, and the tables of logs group their rows themselves (View.Grouping).
 //
-// Other applications of the log have tables too (view.TableSource), one schema for each application.
+// Other applications of the log have tables too (apps.TableSource), one schema for each application.
 // A Snapshot has all schemas at one position of the log; see snapshot.go.
 //
 // A View belongs to one client. View.Show chooses the snapshot of the next statement, so all tables

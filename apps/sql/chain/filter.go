@@ -11,8 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps"
 	"ledgerd/apps/sql/functions"
-	"ledgerd/consensus/view"
 )
 
 // A filter has the conditions of a query that help to find rows.
@@ -26,7 +26,7 @@ type filter struct {
 	nothing     bool   // the conditions exclude each other
 	used        uint64 // the columns that the query reads, a bit for each
 
-	keys view.KeyRange // of an application's table
+	keys apps.KeyRange // of an application's table
 	stop func()        // frees the rows of open; nil: they need no such call
 }
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 )
 
 // ledgerApp is the name of the ledger in the log.
@@ -66,7 +66,7 @@ func entryRow(e consensus.Entry, client *access.Client) row {
 		r[5], r[6] = nil, nil
 	}
 	if app := e.Record.App; app != consensus.AppLog && (app != ledgerApp || client.Check(app, access.Raw) != nil) {
-		r[6] = nil // the application decides what SQL clients see of it (view.TableSource)
+		r[6] = nil // the application decides what SQL clients see of it (apps.TableSource)
 	}
 	return r
 }

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access/accesstest"
 )
 
 // TestPayloads: log.entries is no way around the users of another application.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // ErrUnknownBlock means that a client asks for a block that this node does not have.
@@ -24,7 +24,7 @@ type Snapshot struct {
 	// choose is called when a table is read for the first time, so that other statements neither
 	// wait for the ledger nor fail with it.
 	choose  func(context.Context) (*types.Header, error)
-	readers map[string]view.TableReader // of the applications that were read
+	readers map[string]apps.TableReader // of the applications that were read
 	headers headerRun
 	grouped int64 // bytes; see View.Grouping
 }
@@ -36,7 +36,7 @@ func (c *Chain) Received(ctx context.Context) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Snapshot{chain: c, lsn: tail - 1, readers: make(map[string]view.TableReader)}
+	s := &Snapshot{chain: c, lsn: tail - 1, readers: make(map[string]apps.TableReader)}
 	s.choose = s.lastBlock
 	return s, nil
 }
@@ -101,9 +101,9 @@ func (s *Snapshot) header(ctx context.Context) (_ *types.Header, err error) {
 }
 
 // ReadApplications opens the tables of some applications at the snapshot's position. The error is
-// view.ErrPassed if the tables have changed since. A new snapshot may then succeed.
+// apps.ErrPassed if the tables have changed since. A new snapshot may then succeed.
 func (s *Snapshot) ReadApplications(ctx context.Context, names []string) error {
-	return s.open(names, func(app Application) (view.TableReader, error) {
+	return s.open(names, func(app Application) (apps.TableReader, error) {
 		lsn, err := s.position(ctx)
 		if err != nil {
 			return nil, err
@@ -115,10 +115,10 @@ func (s *Snapshot) ReadApplications(ctx context.Context, names []string) error {
 // ReadNewestApplications is ReadApplications for a client that cannot begin again. The snapshot
 // opens and keeps each application's newest tables.
 func (s *Snapshot) ReadNewestApplications(ctx context.Context, names []string) error {
-	return s.open(names, func(app Application) (view.TableReader, error) { return app.TablesSince(ctx, s.lsn) })
+	return s.open(names, func(app Application) (apps.TableReader, error) { return app.TablesSince(ctx, s.lsn) })
 }
 
-func (s *Snapshot) open(names []string, read func(Application) (view.TableReader, error)) error {
+func (s *Snapshot) open(names []string, read func(Application) (apps.TableReader, error)) error {
 	for _, app := range s.chain.Applications() {
 		if s.readers[app.Name()] != nil || !slices.Contains(names, app.Name()) {
 			continue

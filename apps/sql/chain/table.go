@@ -9,7 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ncruces/go-sqlite3"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // The types of columns, as SQLite knows them; see package functions. Hashes, addresses and data are

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"ledgerd/consensus/access"
-
 	"github.com/ncruces/go-sqlite3"
+
+	"ledgerd/apps/kit/access"
 )
 
 // A View connects the tables with one client's SQLite. Only one goroutine may use it. Set the

@@ -5,13 +5,13 @@ import (
 	"os"
 	"time"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // A watchedConn notices a disconnect while a statement runs. Bytes from that time are kept for the
 // next Read.
 type watchedConn struct {
-	view.Conn
+	port.Conn
 	early []byte // read, but not yet returned by Read
 	err   error  // returned after early
 }

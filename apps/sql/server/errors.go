@@ -8,10 +8,11 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // asError returns the error that a client sees.
@@ -28,15 +29,15 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.QueryCanceled, Message: "canceling statement due to statement timeout"}
 	case errors.Is(err, context.Canceled), errors.Is(err, sqlite3.INTERRUPT):
 		return &dialect.Error{Code: dialect.QueryCanceled, Message: "canceling statement due to user request"}
-	case errors.Is(err, view.ErrPassed):
+	case errors.Is(err, apps.ErrPassed):
 		return &dialect.Error{Code: dialect.SerializationFailure, Message: err.Error(), Hint: "Read the tables of other applications with the first statement of a transaction."}
-	case errors.Is(err, view.ErrNoMemory):
+	case errors.Is(err, port.ErrNoMemory):
 		return &dialect.Error{Code: dialect.OutOfMemory, Message: err.Error()}
 	case errors.Is(err, access.ErrLogin):
 		return &dialect.Error{Code: dialect.InvalidAuthorization, Message: err.Error()}
 	case errors.Is(err, access.ErrUnavailable):
 		return &dialect.Error{Code: "57P03", Message: err.Error()}
-	case errors.Is(err, view.ErrRestricted), errors.Is(err, access.ErrDenied):
+	case errors.Is(err, apps.ErrRestricted), errors.Is(err, access.ErrDenied):
 		return &dialect.Error{Code: dialect.InsufficientRights, Message: err.Error()}
 	case errors.Is(err, chain.ErrUnknownBlock):
 		return &dialect.Error{Code: dialect.InvalidParameter, Message: err.Error()}

@@ -8,8 +8,9 @@ import (
 	"net"
 	"time"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 )
 
 // The node's PostgreSQL reads this database through postgres_fdw. Such a session differs from others:
@@ -25,7 +26,7 @@ var foreignRole = &role{name: "ledgerd", limits: limits{rows: math.MaxInt64}}
 // A Table describes a table of the database. The types of its columns have PostgreSQL's names.
 type Table struct {
 	Schema, Name string
-	Columns      []view.Column
+	Columns      []apps.Column
 }
 
 // Tables returns the tables, without the catalogue.
@@ -34,7 +35,7 @@ func (s *Server) Tables() (all []Table) {
 	for _, t := range tables {
 		one := Table{Schema: t.Schema, Name: t.Name}
 		for _, c := range t.Columns {
-			one.Columns = append(one.Columns, view.Column{Name: c.Name, Type: c.Type().Title})
+			one.Columns = append(one.Columns, apps.Column{Name: c.Name, Type: c.Type().Title})
 		}
 		all = append(all, one)
 	}
@@ -69,11 +70,11 @@ type relayedConn struct {
 
 func (c relayedConn) Hold() error { c.stranger.Stop(); return nil }
 
-// A privateConn is a view.Conn that belongs to no port, so it has no TLS and no limit of connections.
+// A privateConn is a port.Conn that belongs to no port, so it has no TLS and no limit of connections.
 type privateConn struct{ net.Conn }
 
 func (privateConn) Client() string               { return "" }
 func (privateConn) TLS() *tls.ConnectionState    { return nil }
-func (privateConn) StartTLS() (view.Conn, error) { return nil, errors.ErrUnsupported }
+func (privateConn) StartTLS() (port.Conn, error) { return nil, errors.ErrUnsupported }
 func (privateConn) Hold() error                  { return nil }
 func (privateConn) Release()                     {}

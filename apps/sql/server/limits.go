@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 )
 
 // limits are the limits of a role. A zero field leaves the server's limit in force.
@@ -18,7 +18,7 @@ type limits struct {
 	connections int64         // of the role; Options.MaxConnections applies as well
 }
 
-// CheckLimit implements view.PortKind.CheckLimit.
+// CheckLimit implements apps.PortKind.CheckLimit.
 func CheckLimit(name, value string) error { return new(limits).set(name, value) }
 
 // newRole returns the role of a client's session.
@@ -41,8 +41,8 @@ func (l *limits) set(name, value string) (err error) {
 		l.timeout, err = time.ParseDuration(value)
 		want, within = "a time from 10ms to 24h", l.timeout >= 10*time.Millisecond && l.timeout <= 24*time.Hour
 	case "max_memory":
-		var size view.ByteSize
-		size, err = view.ParseByteSize(value)
+		var size apps.ByteSize
+		size, err = apps.ParseByteSize(value)
 		l.memory = int64(size)
 		want, within = "a size from 8MiB to 2GiB", l.memory >= 8<<20 && l.memory <= 2<<30
 	case "max_rows":

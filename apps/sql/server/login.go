@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // A role is the user of a session.
@@ -22,7 +22,7 @@ const mechanism = access.SCRAMSHA256
 
 // authenticate returns the client behind a user's name. A client with a certificate of that name needs
 // no password. An open network has no passwords, and admits only this machine.
-func (s *Server) authenticate(ctx context.Context, b *backend, conn view.Conn, via entrance, user string) (*access.Client, error) {
+func (s *Server) authenticate(ctx context.Context, b *backend, conn port.Conn, via entrance, user string) (*access.Client, error) {
 	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user, Vouched: via.vouched}
 	client, err := via.gate.Login(ctx, proof)
 	switch {

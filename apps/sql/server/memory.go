@@ -10,8 +10,8 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -29,9 +29,9 @@ const (
 type wire struct {
 	conn     io.Writer
 	from     *bufio.Reader
-	account  *view.Account // nil before the login
-	left     int           // bytes of the current message
-	reserved int           // for the current message
+	account  *port.Reservation // nil before the login
+	left     int               // bytes of the current message
+	reserved int               // for the current message
 }
 
 // Read implements io.Reader. It never reads across the end of a message.
@@ -58,7 +58,7 @@ func (w *wire) begin() error {
 		return err
 	}
 	w.left = 1 + int(max(binary.BigEndian.Uint32(header[1:]), 4))
-	if size := messageCopies * w.left; size > view.FreeBytes && w.left <= maxMessage+5 { // pgproto3 refuses a longer one
+	if size := messageCopies * w.left; size > port.FreeBytes && w.left <= maxMessage+5 { // pgproto3 refuses a longer one
 		w.account.EndWait()
 		if err := w.reserve(size); err != nil {
 			return err
@@ -102,8 +102,8 @@ func (w *wire) Write(p []byte) (n int, err error) {
 
 // memory has the accounts of a session.
 type memory struct {
-	account *view.Account // of messages, of SQLite's heap and of values
-	kept    *view.Account // of prepared statements and portals
+	account *port.Reservation // of messages, of SQLite's heap and of values
+	kept    *port.Reservation // of prepared statements and portals
 
 	heap    reflect.Value // see heapOf
 	values  int           // the most that functions or a row of the current statement have needed

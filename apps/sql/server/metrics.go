@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // A meteredConn counts and times the requests of a client after its first message. It looks only at
@@ -18,7 +18,7 @@ import (
 // next byte, and ends with ReadyForQuery. The first one is the login. One goroutine may read while
 // another one writes.
 type meteredConn struct {
-	view.Conn
+	port.Conn
 	requests *metric.Requests
 	origin   time.Time
 	began    atomic.Int64 // the time since origin at which the open request began; 0: there is none
@@ -34,7 +34,7 @@ type meteredConn struct {
 // The header of a message has its type and its length. An error has its code within errorStart bytes.
 const headerBytes, errorStart = 5, 64
 
-func newMeteredConn(conn view.Conn, requests *metric.Requests) *meteredConn {
+func newMeteredConn(conn port.Conn, requests *metric.Requests) *meteredConn {
 	c := &meteredConn{Conn: conn, requests: requests, origin: time.Now().Add(-1), method: "login"}
 	c.began.Store(1)
 	return c

@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // ownDatabase is the name of the database that a Server answers by itself.
@@ -24,7 +24,7 @@ type Databases interface {
 	Vouches(first *pgproto3.StartupMessage) bool
 	// Forward serves a client after its first message, until the session or ctx ends. client is nil if
 	// the databases must authenticate it, and anonymous for a local client of an open network.
-	Forward(ctx context.Context, conn view.Conn, first *pgproto3.StartupMessage, client *access.Client)
+	Forward(ctx context.Context, conn port.Conn, first *pgproto3.StartupMessage, client *access.Client)
 	// Cancel passes on a cancel request with an unknown key.
 	Cancel(ctx context.Context, m *pgproto3.CancelRequest)
 }
@@ -55,7 +55,7 @@ func receiveFirst(r io.Reader) (pgproto3.FrontendMessage, error) {
 }
 
 // forward passes a client to another database.
-func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, via entrance, first *pgproto3.StartupMessage, database string) error {
+func (s *Server) forward(ctx context.Context, conn port.Conn, b *backend, via entrance, first *pgproto3.StartupMessage, database string) error {
 	others := s.others()
 	if others == nil {
 		refusal := dialect.Errorf("3D000", "database %q does not exist; this node has the database %s", database, ownDatabase)

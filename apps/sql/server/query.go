@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/view"
 )
 
 // A Result is the beginning of the answer to a statement.
@@ -32,7 +32,7 @@ const (
 
 // Query runs one statement in a session of its own, with the rights and limits of the access.Client in
 // ctx. from is the client's access.Network. params are the texts of $1 and so on. The result has at
-// most 1,000 rows and about 4 MiB, which Query reserves in the view.Account of ctx. A refusal of the
+// most 1,000 rows and about 4 MiB, which Query reserves in the port.Reservation of ctx. A refusal of the
 // statement is a *dialect.Error.
 func (s *Server) Query(ctx context.Context, from, sql string, params []string) (result Result, err error) {
 	if strings.ContainsRune(sql, 0) {
@@ -58,7 +58,7 @@ func (s *Server) Query(ctx context.Context, from, sql string, params []string) (
 	go func() {
 		defer close(received)
 		defer own.Close()
-		result, err = receiveResult(client, view.AccountOf(ctx))
+		result, err = receiveResult(client, port.ReservationOf(ctx))
 	}()
 	defer func() { theirs.Close(); <-sent; <-received }()
 	s.handle(ctx, pipedConn{privateConn{theirs}, from}, entrance{admitted: true})
@@ -73,7 +73,7 @@ type pipedConn struct {
 
 func (c pipedConn) Client() string { return c.from }
 
-func receiveResult(from *pgproto3.Frontend, account *view.Account) (Result, error) {
+func receiveResult(from *pgproto3.Frontend, account *port.Reservation) (Result, error) {
 	r := Result{Columns: []string{}, Rows: [][]*string{}}
 	for size := 0; ; {
 		message, err := from.Receive()

@@ -11,16 +11,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 	"ledgerd/test/testenv"
 )
 
 func TestQuery(t *testing.T) {
 	testenv.NoLeaks(t)
 	opts := testOptions()
-	opts.Memory = view.NewMemory(1 << 30)
+	opts.Memory = port.NewMemory(1 << 30)
 	s := New(opts)
 	query := func(sql string, params ...string) Result {
 		r, err := s.Query(t.Context(), "", sql, params)
@@ -51,14 +51,14 @@ func TestQuery(t *testing.T) {
 	go cancel()
 	_, err := s.Query(ctx, "", "SELECT count(*) FROM generate_series(1, 1000000000000)", nil)
 	require.Error(t, err)
-	_, err = s.Query(view.WithAccount(t.Context(), view.NewMemory(1<<20).Open("", nil)), "", "SELECT repeat('x', 60000) FROM generate_series(1, 50)", nil)
-	require.ErrorIs(t, err, view.ErrNoMemory)
+	_, err = s.Query(port.WithReservation(t.Context(), port.NewMemory(1<<20).Open("", nil)), "", "SELECT repeat('x', 60000) FROM generate_series(1, 50)", nil)
+	require.ErrorIs(t, err, port.ErrNoMemory)
 	require.Zero(t, opts.Memory.Stats().Used)
 }
 
 // A scriptedConn reads a text again and again, and discards what is written.
 type scriptedConn struct {
-	view.Conn
+	port.Conn
 	text string
 }
 

@@ -12,11 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // Options of a server.
@@ -31,7 +31,7 @@ type Options struct {
 	// Others returns the other databases of the port, or nil if the network has none.
 	Others func() Databases
 
-	Memory  *view.Memory // of the sessions' memory; nil: only MaxMemory limits each
+	Memory  *port.Memory // of the sessions' memory; nil: only MaxMemory limits each
 	Version string       // of the program
 	Logger  *slog.Logger
 
@@ -68,11 +68,11 @@ func New(opts Options) *Server {
 }
 
 // Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
-func (s *Server) Serve(ctx context.Context, port view.Port) {
-	own, others := port.Requests("sql"), port.Requests("postgres")
-	port.ServePlain(ctx, func(conn view.Conn) {
-		offered, required := port.TLS()
-		s.handle(ctx, conn, entrance{gate: port.Gate(), offersTLS: offered, requiresTLS: required, own: own, others: others})
+func (s *Server) Serve(ctx context.Context, ln port.Port) {
+	own, others := ln.Requests("sql"), ln.Requests("postgres")
+	ln.ServePlain(ctx, func(conn port.Conn) {
+		offered, required := ln.TLS()
+		s.handle(ctx, conn, entrance{gate: ln.Gate(), offersTLS: offered, requiresTLS: required, own: own, others: others})
 	})
 }
 
@@ -90,7 +90,7 @@ type entrance struct {
 // maxStrangerMessage is the size in bytes of the largest message before the login.
 const maxStrangerMessage = 16 << 10
 
-func (s *Server) handle(ctx context.Context, conn view.Conn, via entrance) {
+func (s *Server) handle(ctx context.Context, conn port.Conn, via entrance) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })() // an idle session waits for its client
@@ -100,7 +100,7 @@ func (s *Server) handle(ctx context.Context, conn view.Conn, via entrance) {
 }
 
 // open answers the first messages of a client, and then serves its session.
-func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn view.Conn, via entrance) error {
+func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn port.Conn, via entrance) error {
 	for {
 		message, err := receiveFirst(conn)
 		if err != nil {

@@ -17,10 +17,10 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/functions"
-	"ledgerd/consensus/view"
 )
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
@@ -115,7 +115,7 @@ func (c *session) run() error {
 			err = c.chargeKept() // other messages change little
 		}
 	}
-	if errors.Is(err, view.ErrNoMemory) {
+	if errors.Is(err, port.ErrNoMemory) {
 		return refuse(c.backend, err)
 	}
 	var timeout net.Error

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -273,7 +273,7 @@ func (c *session) newSnapshot(ctx context.Context, applications []string) (*chai
 		if err = c.readApplications(ctx, s, applications); err == nil {
 			return s, nil
 		}
-		if s.Release(); !errors.Is(err, view.ErrPassed) {
+		if s.Release(); !errors.Is(err, apps.ErrPassed) {
 			return nil, err
 		}
 		if err := wait.Sleep(ctx, retryPause); err != nil {

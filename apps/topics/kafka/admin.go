@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 )
 
 // once returns a function that refuses the keys which occur twice in a request.

@@ -10,11 +10,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
 	"ledgerd/apps/topics/topicshttp"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 // settings is the section of config.toml.
@@ -37,17 +38,17 @@ func (o *settings) Develop() { o.Brokers = []string{allMembers} }
 
 // Kind declares the topics application, with the Kafka and HTTP interfaces. sources names the
 // node's optional topics.Sources service.
-func Kind(sources string) view.AppKind {
-	return view.AppKind{
+func Kind(sources string) apps.Kind {
+	return apps.Kind{
 		Name: topics.App, Rules: topics.Rules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
 		Resources: []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
 		Doc:       "Topics for clients of Kafka (docs/topics.md).",
 		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:      topicshttp.Path,
 		Outcome:   topics.Outcome,
-		Parts:     &view.PartKind{Make: makePart, Describe: topics.DescribePart},
-		Port:      &view.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
-		Open: func(env view.AppEnv) (view.App, error) {
+		Parts:     &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
+		Port:      &apps.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
+		Open: func(env apps.Env) (apps.App, error) {
 			store, err := topics.Open(env, sources)
 			if err != nil {
 				return nil, err
@@ -61,12 +62,12 @@ func Kind(sources string) view.AppKind {
 type app struct {
 	*topics.Store
 	opts    settings
-	env     view.AppEnv
+	env     apps.Env
 	serving atomic.Pointer[server] // nil: this node serves no clients of Kafka now
 }
 
-// makePart implements view.PartKind.Make.
-func makePart(ctx context.Context, opened view.App, p *view.Player, request []byte) ([]byte, error) {
+// makePart implements apps.PartKind.Make.
+func makePart(ctx context.Context, opened apps.App, p apps.Log, request []byte) ([]byte, error) {
 	a, partitions := opened.(*app), int32(0)
 	if a.opts.AutoCreate {
 		partitions = int32(a.opts.Partitions)
@@ -74,15 +75,15 @@ func makePart(ctx context.Context, opened view.App, p *view.Player, request []by
 	return a.NewRequest(p, access.ClientOf(ctx)).MakePart(ctx, request, partitions)
 }
 
-// Handler implements view.Server.
-func (a *app) Handler(p *view.Player) http.Handler {
+// Handler implements apps.Server.
+func (a *app) Handler(p apps.Log) http.Handler {
 	return topicshttp.New(a.Store, p, topicshttp.Options{AutoCreate: a.opts.AutoCreate, Partitions: int32(a.opts.Partitions)})
 }
 
 type server struct {
 	*app
-	player *view.Player
-	port   view.Port
+	player apps.Log
+	port   port.Port
 	apis   map[int16]api
 	peers  peers
 
@@ -92,12 +93,12 @@ type server struct {
 	malformed  prometheus.Counter
 }
 
-// Serve implements view.Listener.
-func (a *app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+// Serve implements apps.Listener.
+func (a *app) Serve(ctx context.Context, ln port.Port, p apps.Log) error {
 	metrics := metric.NewSet(a.env.Metrics, topics.App)
 	s := &server{
-		app: a, player: p, port: port, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
-		requests:  port.Requests("kafka"),
+		app: a, player: p, port: ln, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
+		requests:  ln.Requests("kafka"),
 		malformed: metrics.Counter("malformed_total", "Connections that were closed for a malformed or unsupported request."),
 	}
 	if err := metrics.Err(); err != nil {
@@ -105,7 +106,7 @@ func (a *app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
 	}
 	a.serving.Store(s)
 	defer a.serving.Store(nil)
-	port.Serve(ctx, func(accepted view.Conn) { s.serveConn(ctx, accepted) })
+	ln.Serve(ctx, func(accepted port.Conn) { s.serveConn(ctx, accepted) })
 	return nil
 }
 

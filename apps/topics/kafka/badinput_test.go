@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/semaphore"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 	"ledgerd/test/testenv"
 )
 
@@ -201,7 +201,7 @@ type directConn struct {
 }
 
 type socket struct {
-	view.Conn
+	port.Conn
 	*bytes.Buffer
 }
 

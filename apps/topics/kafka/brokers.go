@@ -16,9 +16,9 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // Any node serves any request. So the brokers, leaders and coordinators in a response only spread
@@ -83,7 +83,7 @@ func (c *conn) self() broker {
 
 // writes reports whether this node may append for clients.
 func (a *app) writes() bool {
-	return a.env.NodeKey == nil || view.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
+	return a.env.NodeKey == nil || apps.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
 }
 
 // brokers returns this node and the serving members in topics.brokers, by ascending id. A node
@@ -132,7 +132,7 @@ func (s *server) ask(ctx context.Context, m consensus.Member) broker {
 	return broker{brokerID(m), host, port}
 }
 
-// ServePeer implements view.PeerServer. The peer gets the address for clients, as a line of text.
+// ServePeer implements apps.PeerServer. The peer gets the address for clients, as a line of text.
 func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
 	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil && a.writes() {
 		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))

@@ -15,10 +15,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/semaphore"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 
 type conn struct {
 	*server
-	view.Conn
+	port.Conn
 	login
 
 	frames chan frame
@@ -41,7 +42,7 @@ type conn struct {
 // A frame is an undecoded request. account pays for all memory of the request.
 type frame struct {
 	bytes   []byte
-	account *view.Account
+	account *port.Reservation
 }
 
 func (f frame) isProduce() bool {
@@ -53,12 +54,12 @@ func (c *conn) release(f frame) {
 	c.ahead.Release(int64(min(len(f.bytes), aheadBytes)))
 }
 
-func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
+func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 	c := &conn{server: s, Conn: accepted, frames: make(chan frame, aheadFrames), ahead: semaphore.NewWeighted(aheadBytes), gone: make(chan struct{})}
 	ctx, cancel := s.player.WhileQuorum(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { c.Close() })
-	if errors.Is(context.Cause(ctx), view.ErrNoQuorum) {
+	if errors.Is(context.Cause(ctx), apps.ErrNoQuorum) {
 		s.requests.Count("connect", metric.Failed)
 	}
 	err := cmp.Or(context.Cause(ctx), c.identify(ctx))
@@ -102,7 +103,7 @@ func (c *conn) read(ctx context.Context) error {
 		}
 		f := frame{account: c.port.Memory().Open(c.Conn.Client(), c.Conn)}
 		if len(c.frames) > 0 { // a connection has its free bytes only once
-			err = f.account.Await(ctx, view.FreeBytes)
+			err = f.account.Await(ctx, port.FreeBytes)
 		}
 		if err == nil {
 			f.bytes, err = readFrame(ctx, in, length, f.account)
@@ -172,13 +173,13 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 		return c.produce(ctx, requests)
 	}
 	answer := r.body.ResponseKind()
-	if c.apis[r.key].handle(view.WithAccount(ctx, r.account), r, answer); r.failed != nil {
+	if c.apis[r.key].handle(port.WithReservation(ctx, r.account), r, answer); r.failed != nil {
 		return r.failed
 	}
 	return cmp.Or(c.write(r.account, appendAnswer(make([]byte, 0, 256+r.answerBytes), r.header, answer)), r.last)
 }
 
-func (c *conn) write(account *view.Account, answer []byte) error {
+func (c *conn) write(account *port.Reservation, answer []byte) error {
 	return account.Send(len(answer), func() error {
 		c.SetWriteDeadline(time.Now().Add(writeTimeout))
 		_, err := c.Write(answer)
@@ -191,7 +192,7 @@ type request struct {
 	conn *conn
 	header
 	body    kmsg.Request
-	account *view.Account
+	account *port.Reservation
 
 	answerBytes int            // about the size of a large answer
 	failed      error          // closes the connection without an answer (invariant 2)

@@ -13,5 +13,5 @@
 //  2. A non-Kafka error or the loss of the quorum closes the connection. Every client then retries
 //     in order, at any node.
 //  3. A client without any right to topics gets only the versions and the login.
-//  4. A request reserves memory before the frame, the items and the response grow (view.Account).
+//  4. A request reserves memory before the frame, the items and the response grow (port.Reservation).
 package kafka

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -110,7 +110,7 @@ func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []
 		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed}
 		slice, err := s.Read(ctx, q)
 		switch {
-		case errors.Is(err, view.ErrNoMemory): // the client asks again
+		case errors.Is(err, port.ErrNoMemory): // the client asks again
 			slice.Batches, err, limit = nil, nil, -1
 		case err != nil && !topics.IsRefusal(err): // such as a source that is being rebuilt
 			r.conn.complain("cannot read a partition", r.conn.RemoteAddr(), err)

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/port"
 )
 
 // A request is a frame. Numbers are big-endian. Only flexible versions have tags (KIP-482):
@@ -54,7 +54,7 @@ func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 }
 
 // readFrame reads the rest of a frame, and reserves the memory.
-func readFrame(ctx context.Context, in io.Reader, length int, account *view.Account) (frame []byte, err error) {
+func readFrame(ctx context.Context, in io.Reader, length int, account *port.Reservation) (frame []byte, err error) {
 	for len(frame) < length {
 		size := min(max(2*len(frame), firstRead), length)
 		if err := account.Await(ctx, size); err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 )
 
 // checkGroup returns an error unless the client has a level on a group with a name.

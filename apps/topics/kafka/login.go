@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 )
 
 // A login identifies a connection's client: by certificate, unless SASL follows.

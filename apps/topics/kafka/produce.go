@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 )
 
 // A request may decompress to plainBytes + plainFactor × its size. This bounds the CPU time.

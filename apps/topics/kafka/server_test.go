@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -35,7 +35,7 @@ type node struct {
 
 // A slowLog lets a node lag until it asks for the consistent tail.
 type slowLog struct {
-	*viewtest.Log
+	*apptest.Log
 	mu   sync.Mutex
 	held chan struct{} // closed unless the node lags
 }
@@ -70,16 +70,16 @@ func (l *slowLog) FollowApp(ctx context.Context, app string, from consensus.LSN,
 	return entries, err
 }
 
-func newLog() *viewtest.Log {
-	log := viewtest.NewLog(consensus.NetworkID{1})
+func newLog() *apptest.Log {
+	log := apptest.NewLog(consensus.NetworkID{1})
 	log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
 	return log
 }
 
-func start(t *testing.T, log *viewtest.Log, memory int64) *node {
-	a := viewtest.InMemory(Kind(""))(t).Open(t).(*app)
+func start(t *testing.T, log *apptest.Log, memory int64) *node {
+	a := apptest.InMemory(Kind(""))(t).Open(t).(*app)
 	n := &node{t, listentest.OpenWithin(t, listen.DefaultOptions(), memory), &slowLog{Log: log}, a}
-	player, stop := viewtest.Play(t, n.log, topics.App, a, false)
+	player, stop := apptest.Start(t, n.log, topics.App, a, false)
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
 	serving.Go(func() { a.Serve(ctx, n.Port, player) })

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
 )
 
 func (r *request) checkTransaction(name string) error {

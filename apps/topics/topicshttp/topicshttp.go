@@ -30,10 +30,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/httpapi"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewhttp"
 )
 
 // Path is the path of all requests.
@@ -47,12 +48,12 @@ type Options struct {
 
 type handler struct {
 	store  *topics.Store
-	player *view.Player
+	player apps.Log
 	opts   Options
 }
 
 // New returns the handler for a store. p is the store's player.
-func New(store *topics.Store, p *view.Player, opts Options) http.Handler {
+func New(store *topics.Store, p apps.Log, opts Options) http.Handler {
 	h, mux := handler{store, p, opts}, http.NewServeMux()
 	mux.Handle("GET "+Path+"{$}", h.route((*request).list))
 	creation := []string{"partitions"}
@@ -86,7 +87,7 @@ func (h handler) route(serve func(*request, context.Context) error, parameters .
 			}
 		}
 		if err == nil {
-			ctx, cancel := context.WithTimeout(r.Context(), viewhttp.Timeout)
+			ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 			defer cancel()
 			err = serve(&request{h.store.NewRequest(h.player, access.ClientOf(ctx)), h, w, r, query}, ctx)
 		}
@@ -103,7 +104,7 @@ func invalid(format string, args ...any) error {
 func fail(w http.ResponseWriter, err error) {
 	known, refused := errors.AsType[*kerr.Error](err)
 	if !refused || known == kerr.NotLeaderForPartition || errors.Is(err, access.ErrLogin) || errors.Is(err, access.ErrDenied) {
-		viewhttp.Unavailable(w, err)
+		httpapi.Unavailable(w, err)
 		return
 	}
 	status := map[*kerr.Error]int{
@@ -112,7 +113,7 @@ func fail(w http.ResponseWriter, err error) {
 		kerr.MessageTooLarge: http.StatusRequestEntityTooLarge, kerr.PolicyViolation: http.StatusInsufficientStorage,
 		kerr.TopicAlreadyExists: http.StatusConflict,
 	}[known]
-	viewhttp.Fail(w, cmp.Or(status, http.StatusBadRequest), err.Error())
+	httpapi.Fail(w, cmp.Or(status, http.StatusBadRequest), err.Error())
 }
 
 // number returns a non-negative parameter, or a default.
@@ -159,7 +160,7 @@ func (r *request) create(ctx context.Context) error {
 	if err := r.Do(ctx, op)[0].Err; err != nil {
 		return err
 	}
-	viewhttp.Answer(r.w, http.StatusCreated, entry{op.Name, op.Partitions})
+	httpapi.Answer(r.w, http.StatusCreated, entry{op.Name, op.Partitions})
 	return nil
 }
 
@@ -172,7 +173,7 @@ func (r *request) list(ctx context.Context) error {
 	for _, t := range all {
 		entries = append(entries, entry{t.Name, t.Partitions})
 	}
-	viewhttp.Answer(r.w, http.StatusOK, map[string]any{"topics": entries})
+	httpapi.Answer(r.w, http.StatusOK, map[string]any{"topics": entries})
 	return nil
 }
 
@@ -200,11 +201,11 @@ func (r *request) append(ctx context.Context) error {
 	}
 	switch result := r.Do(ctx, &topics.Produce{Partition: p.Key(), Batch: batch, Conditional: r.query.Has("expect"), Expect: expect})[0]; {
 	case errors.Is(result.Err, topics.ErrConflict):
-		viewhttp.Answer(r.w, http.StatusConflict, map[string]any{"error": fmt.Sprintf("the next offset is %d, not %d", result.Offset, expect), "next": result.Offset})
+		httpapi.Answer(r.w, http.StatusConflict, map[string]any{"error": fmt.Sprintf("the next offset is %d, not %d", result.Offset, expect), "next": result.Offset})
 	case result.Err != nil:
 		return result.Err
 	default:
-		viewhttp.Answer(r.w, http.StatusOK, map[string]int64{"offset": result.Offset, "next": result.Offset + 1})
+		httpapi.Answer(r.w, http.StatusOK, map[string]int64{"offset": result.Offset, "next": result.Offset + 1})
 	}
 	return nil
 }
@@ -276,7 +277,7 @@ func (r *request) read(ctx context.Context) error {
 	if int64(len(page)) > limit {
 		page, next = page[:limit], page[limit].Offset
 	}
-	viewhttp.Answer(r.w, http.StatusOK, struct {
+	httpapi.Answer(r.w, http.StatusOK, struct {
 		Messages []message `json:"messages"`
 		Next     int64     `json:"next"`
 		Start    int64     `json:"start"`
@@ -301,11 +302,11 @@ func (r *request) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	stream, ctx := viewhttp.Events(r.w, r.http, r.player)
+	stream, ctx := httpapi.Events(r.w, r.http, r.player)
 	defer stream.Close()
 	wake := make(chan struct{}, 1)
 	defer p.Watch(wake)()
-	for account := view.AccountOf(ctx); ctx.Err() == nil && err == nil; account.Release(account.Size()) {
+	for account := port.ReservationOf(ctx); ctx.Err() == nil && err == nil; account.Release(account.Size()) {
 		var page []message
 		from := next
 		if page, next, _, err = readPage(ctx, p, from, pageBytes/4); err != nil {
@@ -352,7 +353,7 @@ func readPage(ctx context.Context, p topics.Partition, from int64, maxBytes int)
 		}
 	}
 	if err == nil {
-		err = view.AccountOf(ctx).Reserve(jsonCopies * size)
+		err = port.ReservationOf(ctx).Reserve(jsonCopies * size)
 	}
 	if err != nil {
 		return nil, from, bounds, err

@@ -14,12 +14,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/access/accesstest"
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
 
@@ -30,12 +30,12 @@ type server struct {
 }
 
 func start(t *testing.T) server {
-	kind := view.AppKind{Name: topics.App, Open: func(env view.AppEnv) (view.App, error) {
+	kind := apps.Kind{Name: topics.App, Open: func(env apps.Env) (apps.App, error) {
 		env.Offline = true
 		return topics.Open(env, "")
 	}}
-	store, clients := viewtest.InMemory(kind)(t).Open(t).(*topics.Store), accesstest.New(t)
-	p, stop := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), topics.App, store, false)
+	store, clients := apptest.InMemory(kind)(t).Open(t).(*topics.Store), accesstest.New(t)
+	p, stop := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), topics.App, store, false)
 	web := httptest.NewServer(clients.Gate(access.GateOptions{}).ProtectSome(topics.App, New(store, p, Options{true, 1})))
 	t.Cleanup(func() { stop(); web.Close(); store.Close() })
 	return server{t, web.URL + Path, clients}

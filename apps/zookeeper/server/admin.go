@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"strings"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper"
-	"ledgerd/consensus/view"
 )
 
 // adminPath begins the paths of ZooKeeper's admin server.
@@ -29,8 +29,8 @@ var commands = map[string]func(*server) map[string]any{
 // short are the words that the admin server takes for some commands.
 var short = map[string]string{"isro": "is_read_only", "mntr": "monitor", "srvr": "server_stats", "stat": "stats", "wchs": "watch_summary"}
 
-// Handler implements view.Server. It serves the commands of ZooKeeper's admin server.
-func (a app) Handler(*view.Player) http.Handler {
+// Handler implements apps.Server. It serves the commands of ZooKeeper's admin server.
+func (a app) Handler(apps.Log) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(r.URL.Path, adminPath)
 		if long := short[name]; long != "" {

@@ -6,9 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
 
 // settings is the section of config.toml.
@@ -34,16 +35,16 @@ func (o settings) CheckSettings(bad func(key, format string, args ...any)) {
 }
 
 // Kind declares the ZooKeeper tree with this interface to a program.
-func Kind() view.AppKind {
-	return view.AppKind{
+func Kind() apps.Kind {
+	return apps.Kind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:   zookeeper.Import(),
 		Outcome:  zookeeper.Outcome,
-		Parts:    &view.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
+		Parts:    &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
-		Port:     &view.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
-		Open: func(site view.AppEnv) (view.App, error) {
+		Port:     &apps.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
+		Open: func(site apps.Env) (apps.App, error) {
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {
 				return nil, err
@@ -57,12 +58,12 @@ func Kind() view.AppKind {
 type app struct {
 	*zookeeper.Store
 	opts    settings
-	site    view.AppEnv
+	site    apps.Env
 	serving *atomic.Pointer[server] // nil: this node serves no clients now
 }
 
-// makePart implements view.PartKind.Make. Clients cannot read a node beyond their limit for requests.
-func makePart(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
+// makePart implements apps.PartKind.Make. Clients cannot read a node beyond their limit for requests.
+func makePart(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]byte, error) {
 	command, err := zookeeper.MakePart(ctx, a, p, request)
 	if most := a.(app).opts.MaxRequest; len(command) > most {
 		return nil, fmt.Errorf("%w: the operations have %d bytes, and zookeeper.max_request is %d", consensus.ErrTooLarge, len(command), most)
@@ -70,8 +71,8 @@ func makePart(ctx context.Context, a view.App, p *view.Player, request []byte) (
 	return command, err
 }
 
-// Serve implements view.Listener.
-func (a app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+// Serve implements apps.Listener.
+func (a app) Serve(ctx context.Context, port port.Port, p apps.Log) error {
 	s := newServer(a, p, port)
 	a.serving.Store(s)
 	defer a.serving.Store(nil)

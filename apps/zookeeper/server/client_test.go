@@ -14,44 +14,45 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
 )
 
-func newLog() *viewtest.Log {
-	log := viewtest.NewLog(consensus.NetworkID{1})
+func newLog() *apptest.Log {
+	log := apptest.NewLog(consensus.NetworkID{1})
 	log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
 	return log
 }
 
 // node starts a node with a tree of its own on a log, and returns its address.
-func node(t *testing.T, log *viewtest.Log, o settings) string {
+func node(t *testing.T, log *apptest.Log, o settings) string {
 	_, address := start(t, log, o)
 	return address
 }
 
-func start(t *testing.T, log *viewtest.Log, o settings) (app, string) {
+func start(t *testing.T, log *apptest.Log, o settings) (app, string) {
 	return startOn(t, listentest.Open(t, listen.Options{}), log, o)
 }
 
-func startOn(t *testing.T, port view.Port, log *viewtest.Log, o settings) (app, string) {
+func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, string) {
 	t.Helper()
 	o.fillDefaults()
 	lines := new(testenv.Buffer)
-	opened, err := Kind().Open(view.AppEnv{
-		NodeKey:  make([]byte, 32), // of viewtest.Log.Member
+	opened, err := Kind().Open(apps.Env{
+		NodeKey:  make([]byte, 32), // of apptest.Log.Member
 		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(recorder{slog.NewTextHandler(lines, nil), lines}),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})
 	require.NoError(t, err)
 	a := opened.(app)
-	player, stopHost := viewtest.Play(t, log, zookeeper.App, a, false)
+	player, stopHost := apptest.Start(t, log, zookeeper.App, a, false)
 	ctx, stop := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- a.Serve(ctx, port, player) }()

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -25,12 +25,12 @@ const (
 // A conn is a connection of a client.
 type conn struct {
 	*server
-	view.Conn
+	port.Conn
 	id  uint64 // in commands
 	in  input
 	out output
 
-	watches     *view.Account
+	watches     *port.Reservation
 	warned      sync.Once // of a refused watch
 	backlog     backlog
 	began       time.Duration // server.clock of the current request
@@ -58,7 +58,7 @@ type conn struct {
 // errEnd means that the client has ended its session.
 var errEnd = errors.New("end of the session")
 
-func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
+func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 	c := &conn{server: s, Conn: accepted, id: random()}
 	c.in = input{conn: accepted, most: s.opts.MaxRequest, account: s.port.Memory().Open(accepted.Client(), accepted)}
 	c.out.init(accepted, c.in.account.Another())

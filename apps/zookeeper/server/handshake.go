@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
 )
 
 const passwordBytes = 16
@@ -81,7 +81,7 @@ func (c *conn) begin(ctx context.Context) (err error) {
 	default:
 		err = c.attach(limited, h)
 	}
-	if errors.Is(err, view.ErrNotWriter) {
+	if errors.Is(err, apps.ErrNotWriter) {
 		err = c.beginLocally(limited, h)
 	}
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/access"
 )
 
 // A login says who the client of a connection is. Only the connection's goroutine uses it.

@@ -11,10 +11,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/consensus"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
@@ -110,7 +111,7 @@ func TestLockNeedsTheRight(t *testing.T) {
 func TestRestrictedMember(t *testing.T) {
 	for allowed, want := range map[string]jute.Code{"zookeeper:admin": jute.OK, "*:write": jute.NoAuth} {
 		port, log := listentest.Open(t, listen.Options{}), newLog()
-		log.Member, log.Apps = "acme", map[string][]byte{zookeeper.App: nil, access.App: view.EncodeParams(map[string]string{"allow.acme": allowed})}
+		log.Member, log.Apps = "acme", map[string][]byte{zookeeper.App: nil, access.App: consensus.EncodeParams(map[string]string{"allow.acme": allowed})}
 		startOn(t, port, log, settings{})
 		c := named(t, port, "boss", "zookeeper:admin")
 		c.expect(jute.OK, jute.OpCreate, creatingFor("/brokers", jute.ID{Scheme: "sasl", ID: "kafka"}))
@@ -155,7 +156,7 @@ func TestTable(t *testing.T) {
 	require.NoError(t, err)
 	defer r.Release()
 	rows := func(name, from string) (text string) {
-		for row, err := range r.Rows(access.WithClient(t.Context(), port.Clients.Named(name)), "nodes", view.KeyRange{From: from, To: "/b"}) {
+		for row, err := range r.Rows(access.WithClient(t.Context(), port.Clients.Named(name)), "nodes", apps.KeyRange{From: from, To: "/b"}) {
 			require.NoError(t, err)
 			text += fmt.Sprint(row[:2])
 		}
@@ -207,7 +208,7 @@ func TestSASL(t *testing.T) {
 // TestLocalLogin: a local session needs a login too, also on its next connection.
 func TestLocalLogin(t *testing.T) {
 	port, log := listentest.Open(t, listen.Options{}), newLog()
-	log.Member, log.Apps = "acme", map[string][]byte{zookeeper.App: view.EncodeParams(map[string]string{view.WritersParam: "other"})}
+	log.Member, log.Apps = "acme", map[string][]byte{zookeeper.App: consensus.EncodeParams(map[string]string{apps.WritersParam: "other"})}
 	_, address := startOn(t, port, log, settings{MinTimeout: testenv.Timeout, MaxTimeout: testenv.Timeout})
 	first := named(t, port, "anna", "zookeeper:write")
 	first.expect(jute.NotReadOnly, jute.OpCreate, creating("/n", 0))

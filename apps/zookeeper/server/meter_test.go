@@ -8,12 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view/viewtest"
 )
 
-func logBytes(t *testing.T, log *viewtest.Log) (bytes int) {
+func logBytes(t *testing.T, log *apptest.Log) (bytes int) {
 	entries, err := log.Follow(t.Context(), 1, 1<<20)
 	require.NoError(t, err)
 	for _, e := range entries {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
 )
 
 // A client of ZooKeeper sends its secret only after it has a session. So a client without rights gets
@@ -22,7 +22,7 @@ func (c *conn) beginOrPromise(ctx context.Context) (err error) {
 		return c.begin(ctx)
 	}
 	level, patience := access.Read, loginTime
-	if c.spec().HasAuthors() && view.MayWrite(c.site.Segments(), zookeeper.App, c.site.NodeKey) != nil {
+	if c.spec().HasAuthors() && apps.MayWrite(c.site.Segments(), zookeeper.App, c.site.NodeKey) != nil {
 		err = c.begin(ctx) // locally
 	} else if c.hello.session != 0 {
 		level, err = c.findSession(ctx)

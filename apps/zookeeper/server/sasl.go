@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 )
 
 // sasl performs a step of DIGEST-MD5 (RFC 2831 §2.1), without a security layer as in ZooKeeper:

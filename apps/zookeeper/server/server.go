@@ -11,9 +11,10 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus/metric"
-	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -25,8 +26,8 @@ const (
 // A server serves the clients of a node.
 type server struct {
 	app
-	player   *view.Player
-	port     view.Port
+	player   apps.Log
+	port     port.Port
 	id       uint64 // in commands
 	stats    stats
 	requests *metric.Requests
@@ -47,7 +48,7 @@ type server struct {
 	wait sync.WaitGroup // for renewals
 }
 
-func newServer(a app, p *view.Player, port view.Port) *server {
+func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, player: p, port: port, id: random(), begin: time.Now()}
 	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})
@@ -75,7 +76,7 @@ func (s *server) serve(ctx context.Context) error {
 	defer s.wait.Wait()
 	defer cancel()
 	s.wait.Go(func() { s.keepAlive(ctx) })
-	s.port.Serve(ctx, func(accepted view.Conn) { s.serveConn(ctx, accepted) })
+	s.port.Serve(ctx, func(accepted port.Conn) { s.serveConn(ctx, accepted) })
 	return nil
 }
 

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -32,8 +32,8 @@ var errFrame = errors.New("malformed frame")
 // An input splits what a client sends into frames.
 type input struct {
 	conn       io.Reader
-	account    *view.Account // of a buffer above largeBuffer, and of an answer that is being built
-	most       int           // length of a frame
+	account    *port.Reservation // of a buffer above largeBuffer, and of an answer that is being built
+	most       int               // length of a frame
 	buffer     []byte
 	begin, end int // of the bytes that are not read yet
 	short      int // short reads in a row
@@ -109,7 +109,7 @@ func (in *input) fill() error {
 // writes, the frames of other goroutines wait, and it writes them next.
 type output struct {
 	conn    net.Conn
-	account *view.Account // of the buffers above largeBuffer
+	account *port.Reservation // of the buffers above largeBuffer
 
 	mu      sync.Mutex
 	free    sync.Cond // signalled when busy ends
@@ -119,7 +119,7 @@ type output struct {
 	err     error
 }
 
-func (o *output) init(conn net.Conn, account *view.Account) {
+func (o *output) init(conn net.Conn, account *port.Reservation) {
 	o.conn, o.account, o.free.L = conn, account, &o.mu
 }
 

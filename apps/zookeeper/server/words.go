@@ -15,10 +15,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 )
 
 // version is what clients and monitoring take for the version of the server: they switch features

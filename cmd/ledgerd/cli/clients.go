@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"

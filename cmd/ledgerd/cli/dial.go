@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/consensus/access"
-	"ledgerd/consensus/view"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
@@ -104,7 +104,7 @@ func (f *clientFlags) asOperator(c Console, opts *jsonrpc.ClientOptions, urls []
 		if host == "" || net.ParseIP(host).IsUnspecified() {
 			host = "127.0.0.1"
 		}
-		urls[0] = view.PortKind{HTTP: true}.Format(net.JoinHostPort(host, number), port.Cert != "")
+		urls[0] = apps.PortKind{HTTP: true}.Format(net.JoinHostPort(host, number), port.Cert != "")
 	}
 	if port.Cert != "" {
 		if err := pin(opts.TLS, port.Cert); err != nil {

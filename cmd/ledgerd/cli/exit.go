@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
@@ -65,13 +65,13 @@ var exitCodes = []exitRow{
 	{ExitCutOff, "the log was recovered without this node, and the node has entries that are no longer part of it",
 		"run `ledgerd log recover apply` with the recovery's files; it moves these entries to a file, and the node joins again", is(consensus.ErrCutOff)},
 	{ExitDivergence, "an application got another state when it played the log again, or the members agree on another history than this node's",
-		"do not restart; keep the home, compare with other nodes, rebuild from the log", is(view.ErrDivergence, consensus.ErrDiverged)},
+		"do not restart; keep the home, compare with other nodes, rebuild from the log", is(apply.ErrDivergence, consensus.ErrDiverged)},
 	{ExitStorage, "a write or sync failed, or did not return in time (log.max_write)", "repair the disk (full, broken or hanging), then restart",
 		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},
 	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
 		is(consensus.ErrEngineFailed)},
 	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
-		is(consensus.ErrCorrupt, view.ErrLogBehind, snapshot.ErrBad, backup.ErrBad)},
+		is(consensus.ErrCorrupt, apply.ErrLogBehind, snapshot.ErrBad, backup.ErrBad)},
 	{ExitMismatch, "the data or the other nodes belong to another chain than the genesis, the checkpoint or the flags; or this program lacks an engine or application of the network",
 		"use the home of this genesis; compare peer.checkpoint with `ledgerd log status` of a node that you trust",
 		is(consensus.ErrWrongNetwork, consensus.ErrCheckpoint, ErrOtherChain, specs.ErrUnknown)},

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/request"

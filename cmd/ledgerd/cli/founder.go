@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 
-	"ledgerd/consensus/access"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus/network"
 	"ledgerd/node/card"
 	"ledgerd/node/home"

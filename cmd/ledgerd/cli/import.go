@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/consensus/view"
-	"ledgerd/consensus/view/viewimport"
+	"ledgerd/apps"
+	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
 )
@@ -25,9 +25,9 @@ func (c Console) imports() (groups []*cobra.Command) {
 	return groups
 }
 
-func (c Console) importInto(app string, kind *view.ImportKind) *cobra.Command {
+func (c Console) importInto(app string, kind *apps.ImportKind) *cobra.Command {
 	var f RPCFlags
-	var facts []view.Fact
+	var facts []apps.Fact
 	var patience time.Duration
 	cmd := Printing(c, &cobra.Command{
 		Use: "import " + kind.Args, Short: kind.Short, Args: cobra.MinimumNArgs(1),
@@ -39,7 +39,7 @@ func (c Console) importInto(app string, kind *view.ImportKind) *cobra.Command {
 		if err != nil {
 			return nil, err
 		}
-		spool, err := viewimport.NewSpool()
+		spool, err := importer.NewSpool()
 		if err != nil {
 			return nil, err
 		}
@@ -63,11 +63,11 @@ func (c Console) importInto(app string, kind *view.ImportKind) *cobra.Command {
 }
 
 // sendImport repeats commands without an answer, because an installation may outlast a request.
-func (c Console) sendImport(ctx context.Context, client logapi.Client, app string, spool *viewimport.Spool, patience time.Duration) error {
+func (c Console) sendImport(ctx context.Context, client logapi.Client, app string, spool *importer.Spool, patience time.Duration) error {
 	bar := NewProgress(c.Stderr, "importing")
 	defer bar.End()
 	var deadline time.Time
-	fresh, err := spool.Send(func(command []byte) (viewimport.Progress, error) {
+	fresh, err := spool.Send(func(command []byte) (importer.Progress, error) {
 		at, err := client.Import(ctx, app, command)
 		for told := ""; err != nil && !logapi.Refused(err) && time.Now().Before(deadline) && wait.Sleep(ctx, time.Second) == nil; {
 			if told != err.Error() {

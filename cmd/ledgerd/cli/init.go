@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/network"
 	"ledgerd/node"
 	"ledgerd/node/card"

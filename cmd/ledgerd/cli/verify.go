@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/node"
 )
 
@@ -43,9 +43,9 @@ It also checks every entry of the log against the digest of the previous entry, 
 				switch {
 				case v.Equal, v.Dropped:
 				case v.Block != nil:
-					different = append(different, fmt.Errorf("verify: application %s: %w at block %d", v.App, view.ErrDivergence, v.FirstDifferent))
+					different = append(different, fmt.Errorf("verify: application %s: %w at block %d", v.App, apply.ErrDivergence, v.FirstDifferent))
 				default:
-					different = append(different, fmt.Errorf("verify: application %s: %w at lsn %d or before", v.App, view.ErrDivergence, v.LSN))
+					different = append(different, fmt.Errorf("verify: application %s: %w at lsn %d or before", v.App, apply.ErrDivergence, v.LSN))
 				}
 			}
 			return errors.Join(different...)

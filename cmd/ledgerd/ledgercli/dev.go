@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"ledgerd/apps"
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node"
 	"ledgerd/node/config"
@@ -140,7 +140,7 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 		}
 	}
 	f.chain.apps = slices.DeleteFunc(f.chain.apps, func(name string) bool { // the port of a service
-		return !slices.ContainsFunc(c.Program.Apps, func(k view.AppKind) bool { return k.Name == name })
+		return !slices.ContainsFunc(c.Program.Apps, func(k apps.Kind) bool { return k.Name == name })
 	})
 	if h == "" && f.chain.needsHome(c.Program.Catalog()) {
 		dir, err := os.MkdirTemp("", "ledgerd-dev-")

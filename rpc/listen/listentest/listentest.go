@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/access/accesstest"
-	"ledgerd/consensus/view"
+	"ledgerd/apps/kit/access/accesstest"
+	"ledgerd/apps/kit/port"
 	"ledgerd/rpc/listen"
 )
 
@@ -32,7 +32,7 @@ func OpenWithin(t testing.TB, opts listen.Options, memory int64) Port {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	d := &disguising{Listener: l}
-	front, clients := listen.New(view.NewMemory(memory), nil, nil), accesstest.New(t)
+	front, clients := listen.New(port.NewMemory(memory), nil, nil), accesstest.New(t)
 	front.SetGuard(clients.Guard)
 	opts.Public = true
 	port, err := front.Adopt("test", d, opts, listen.DefaultHTTPOptions())

@@ -1,0 +1,63 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
+)
+
+// restrictedIn says for each node of the last segment whether it lacks the right to administer app.
+func restrictedIn(chain []consensus.Segment, app string) map[string]bool {
+	last, restricted := chain[len(chain)-1], make(map[string]bool)
+	params := consensus.Params(chain, access.App, last.Epoch)
+	for _, m := range slices.Concat(last.Spec.Members, last.Spec.Observers) {
+		restricted[m.String()] = !access.Allowance(params, m.String()).Allows(app, access.Admin)
+	}
+	return restricted
+}
+
+// authorOf returns Command.Author and Command.Origin for a record of app with some commands, or for a tick.
+// The error is an errMalformed if no member answers for the record, or an ErrNotWriter. The author of
+// a forwarded record must be a writer too, because it could name any origin.
+func authorOf(w *apps.Writers, r *consensus.Record, app apps.App, commands [][]byte) (author, origin string, err error) {
+	if !w.Spec.HasAuthors() && !r.Forwarded() {
+		return "", "", nil
+	}
+	m, signed := w.Spec.MemberByID(r.Author)
+	switch tick := r.App == consensus.AppClock; {
+	case !signed, tick && r.Forwarded(): // only members tick
+		return "", "", fmt.Errorf("%w: no member answers for it", errMalformed)
+	case r.Forwarded():
+		origin, err = w.Node(r.Origin)
+	case tick || resigns(app, commands):
+		return m.String(), "", nil
+	}
+	return m.String(), origin, cmp.Or(err, w.Member(m.String()))
+}
+
+func resigns(app apps.App, commands [][]byte) bool {
+	r, ok := app.(apps.RoleHolder)
+	return ok && len(commands) == 1 && r.Resigns(commands[0])
+}
+
+// mayPropose returns the ErrNotWriter for which a record of this node would be void.
+func (p *Applier) mayPropose(r *consensus.Record, commands [][]byte) error {
+	check := func(w *apps.Writers) (err error) {
+		if r.Forwarded() { // it has no author yet
+			_, err = w.Node(r.Origin)
+		} else if _, _, err = authorOf(w, r, p.app, commands); errors.Is(err, errMalformed) {
+			return nil // the record is of another segment
+		}
+		return err
+	}
+	if check(p.newest.Load().writers) == nil {
+		return nil
+	}
+	return check(p.limitsIn(math.MaxUint64).writers) // the player may not have read the last Seal
+}

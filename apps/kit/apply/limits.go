@@ -1,0 +1,118 @@
+package apply
+
+import (
+	"context"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+)
+
+const defaultRate = 64 << 20 // bytes in a second
+
+// A limits has the rate, the quota and the writers of an application in an epoch.
+type limits struct {
+	epoch       consensus.Epoch
+	rate, quota int64
+	writers     *apps.Writers
+	restricted  map[string]bool // by node, as in Command
+
+	first        consensus.LSN // consensus.FirstOf the application
+	skips        int           // up to this epoch
+	refusesParts error         // why it takes no part in atomic commits, or nil
+}
+
+func (s *limits) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
+	return apps.Command{Entry: e, Payload: payload, Author: author, Origin: origin, Restricted: s.restricted[author] || s.restricted[origin], Awaited: awaited}
+}
+
+func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
+	chain := p.host.log.Segments()
+	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
+	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(chain, p.name), restrictedIn(chain, p.name), consensus.FirstOf(chain, p.name), len(skipsOf(chain, p.name)), p.partsIn(chain)}
+	s.writers.AnyOrigin = p.opts.Unbatched
+	params := consensus.Params(chain, p.name, epoch)
+	if sized, ok := p.app.(apps.Sized); ok {
+		s.quota = sized.DefaultQuota()
+	}
+	if rate, err := apps.ParseLimit(params[apps.RateParam]); err == nil {
+		s.rate = rate
+	}
+	if quota, err := apps.ParseLimit(params[apps.QuotaParam]); err == nil {
+		s.quota = quota
+	}
+	return s
+}
+
+// renewLimits reads the share of the last segment, in which new commands are ordered.
+func (p *Applier) renewLimits() {
+	p.newest.Store(new(p.limitsIn(math.MaxUint64)))
+	p.host.atomicOff.Store(new(atomicIn(p.host.log.Segments())))
+}
+
+func (p *Applier) noteSize() {
+	if sized, ok := p.app.(apps.Sized); ok {
+		p.size.Store(sized.Size())
+	}
+}
+
+// Size returns Sized.Size after the last batch, if the application is Sized. It does not block.
+func (p *Applier) Size() (bytes int64, sized bool) {
+	_, sized = p.app.(apps.Sized)
+	return p.size.Load(), sized
+}
+
+// Quota implements apps.Log.
+func (p *Applier) Quota() int64 { return p.newest.Load().quota }
+
+const (
+	burst       = time.Second     // an idle application may send the bytes of this time at once
+	maxThrottle = 5 * time.Second // a command that would wait longer gets ErrBusy
+)
+
+// A throttle enforces RateParam with the generic cell rate algorithm. Small commands count for all
+// commands but wait only for each other, because leases and sessions depend on them.
+type throttle struct {
+	begin      time.Time
+	all, small atomic.Int64 // the time since begin at which the bytes so far are paid for
+	rate       atomic.Int64 // of the last command
+}
+
+// admit waits until a command with a size in bytes may be proposed.
+func (t *throttle) admit(ctx context.Context, size int, rate int64) error {
+	if t.rate.Load() != rate && t.rate.Swap(rate) != rate { // the debt of a low rate could last for hours
+		t.all.Store(0)
+		t.small.Store(0)
+	}
+	now, cost := time.Since(t.begin), time.Duration(int64(size)*int64(time.Second)/rate)
+	lane := &t.all
+	if size < freeBytes {
+		lane = &t.small
+	}
+	delay := reserve(lane, now, cost)
+	if delay > maxThrottle {
+		return apps.ErrBusy
+	}
+	if lane != &t.all {
+		reserve(&t.all, now, cost)
+	}
+	if delay <= 0 {
+		return nil
+	}
+	return wait.Sleep(ctx, delay)
+}
+
+// reserve returns how long a command waits in a lane. It adds the command's cost, unless the wait is
+// above maxThrottle.
+func reserve(paid *atomic.Int64, now, cost time.Duration) time.Duration {
+	for {
+		before := paid.Load()
+		from := max(time.Duration(before), now)
+		if delay := from - now - burst; delay > maxThrottle || paid.CompareAndSwap(before, int64(from+cost)) {
+			return delay
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package apply
+
+import (
+	"context"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+)
+
+// A Prefetcher is an App that can prepare for entries before their turn (recover signatures, warm
+// caches). Prefetch gets the application's entries of one group. It is called in the order of the log
+// by one goroutine, ahead of Apply and concurrently with it. It must not change the state.
+type Prefetcher interface {
+	Prefetch(entries []consensus.Entry)
+}
+
+// A BatchInterval application has a high fixed cost for each group, and wants larger groups under load.
+type BatchInterval interface {
+	// Interval returns the time that should pass between two groups with records of the application.
+	// It is 0 while the application is idle or has one proposer at a time, because a delay would then
+	// gather nothing. The leader of several members lets records wait that long, up to consensus.MaxInterval.
+	// Interval is advice from this replica alone, and must not block. It is called often, also after Close.
+	Interval() time.Duration
+}
+
+// A Supervisor is an App that serves its clients through another program, which may fail while Apply
+// goes on. Trouble returns why that program does not run, or nil, and does not block. The node then
+// reports the application as stopped, and not ready.
+type Supervisor interface {
+	Trouble() error
+}
+
+// A SnapshotPreparer is an App whose snapshot needs slow work before Capture, such as a copy of another
+// program's files. The host calls Stage while Apply goes on, then Capture, and then release, also if
+// it has not called Capture. It stages one snapshot at a time.
+type SnapshotPreparer interface {
+	PrepareSnapshot(ctx context.Context) (release func(), err error)
+}
+
+// A Rollback is the error of an Essential Worker's Attach if a recovery has removed applied entries
+// from the log. The node calls Store, and opens the application again.
+type Rollback struct {
+	error
+	LSN   consensus.LSN // the last entry that stays applied
+	Store func() error  // makes the next Open return to LSN
+}
+
+// NewRollback returns a Rollback with a cause.
+func NewRollback(cause error, lsn consensus.LSN, store func() error) *Rollback {
+	return &Rollback{cause, lsn, store}
+}
+
+// Unwrap returns the cause.
+func (r *Rollback) Unwrap() error { return r.error }
+
+// A Blockchain is an App that makes a chain of blocks of its entries, and publishes each block after
+// Apply has returned. A node shows the head in its status and in the results of its commands.
+type Blockchain interface {
+	// Head returns the newest published block.
+	Head() Head
+	// Drain returns once every applied block is published.
+	Drain(ctx context.Context) error
+	// Replica checks the stored state against the head, and opens an empty replica in dir.
+	Replica(ctx context.Context, dir string) (apps.App, error)
+	// FirstDifference returns the first block that a replica has with another hash.
+	FirstDifference(replica apps.App) Head
+}
+
+// A Head describes a block.
+type Head struct {
+	Block     uint64
+	Hash      consensus.Digest
+	LSN       consensus.LSN // of the block's last entry; 0 for a block that is not from the log
+	UnixMilli uint64        // the time of that entry
+}
+
+// A RegistrySource is the App that answers Env.Registry, after it has applied the log up to to.
+type RegistrySource interface {
+	RegistryBlock(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error)
+}
+
+// Published is the result or the refusal of a part whose effects can be read only some time after Apply has returned.
+type Published interface {
+	// AwaitPublished returns after that time, or when ctx ends.
+	AwaitPublished(ctx context.Context)
+}

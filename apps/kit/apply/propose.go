@@ -1,0 +1,211 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+)
+
+// A proposer appends the commands of one application to the log, and returns the results to the callers.
+type proposer struct {
+	player   *Applier
+	session  uint64 // part of the ids of its records
+	shaper   *shaper
+	throttle throttle
+	batcher  batcher
+
+	mu struct {
+		sync.Mutex
+		seq  uint64
+		sent map[consensus.RecordID]*sent
+	}
+}
+
+// sent is a record that was handed to the log.
+type sent struct {
+	record  consensus.Record
+	done    chan struct{} // closed when the record was applied here, after lsn and results are set
+	lsn     consensus.LSN
+	results []any // one per command
+}
+
+func (q *proposer) init(p *Applier, session uint64) {
+	q.player, q.session, q.shaper = p, session, newShaper()
+	q.batcher = batcher{host: p.host, running: p.running, most: maxCommands, sendRecord: q.sendRecord}
+	q.throttle.begin = time.Now()
+	q.mu.sent = make(map[consensus.RecordID]*sent)
+}
+
+// Propose implements apps.Log.
+func (p *Applier) Propose(ctx context.Context, payload []byte) (apps.Outcome, error) {
+	out, err := p.proposer.propose(ctx, payload)
+	if err != nil {
+		return apps.Outcome{}, fmt.Errorf("propose to %s: %w", p.name, err)
+	}
+	return out, nil
+}
+
+func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, error) {
+	if err := errors.Join(q.player.Err(), ctx.Err()); err != nil {
+		return apps.Outcome{}, err
+	}
+	if q.player.opts.Unbatched {
+		s, err := q.append(ctx, payload, nil)
+		if err != nil {
+			return apps.Outcome{}, err
+		}
+		return apps.Outcome{LSN: s.lsn, Result: s.results[0]}, nil
+	}
+	if len(payload) > apps.MaxCommandBytes {
+		return apps.Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), apps.MaxCommandBytes)
+	}
+	answered, err := q.admit(ctx, len(payload))
+	if err != nil {
+		return apps.Outcome{}, err
+	}
+	defer answered()
+	return q.batcher.submit(ctx, payload)
+}
+
+// admit waits until the application's rate and pace allow a command with a size in bytes. The caller calls
+// answered afterwards.
+func (q *proposer) admit(ctx context.Context, size int) (answered func(), err error) {
+	if err := q.throttle.admit(ctx, size, q.player.newest.Load().rate); err != nil {
+		return nil, err
+	}
+	return q.shaper.admit(ctx, size)
+}
+
+// sendRecord sends commands in one record, and answers the callers of those that were applied. It
+// returns the others: the postponed ones, or all if the record was made for a segment without authors
+// and is void in the segment that ordered it.
+func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*proposal, err error) {
+	payloads := make([][]byte, len(group))
+	for i, one := range group {
+		payloads[i] = one.payload
+	}
+	s, err := q.append(ctx, encodeCommands(payloads, q.player.timer.fresh()), payloads)
+	if err != nil {
+		return nil, err
+	}
+	for i, one := range group {
+		if i >= len(s.results) || s.results[i] == (postponed{}) {
+			again = append(again, one)
+			continue
+		}
+		one.out = apps.Outcome{LSN: s.lsn, Result: s.results[i]}
+		close(one.done)
+	}
+	return again, nil
+}
+
+// postponed replaces the result of a command whose Meter has returned ErrPostponed.
+type postponed struct{}
+
+func markPostponed(commands []apps.Command, results []any) {
+	for i := range commands {
+		if errors.Is(commands[i].Meter.Err(), apps.ErrPostponed) {
+			results[i] = postponed{}
+		}
+	}
+}
+
+// append appends a record and returns after it was applied here. An expired record is surely not in
+// the log, so append sends its payload again in a new record. Errors as in Applier.Propose.
+func (q *proposer) append(ctx context.Context, payload []byte, commands [][]byte) (*sent, error) {
+	for {
+		s, err := q.appendOnce(ctx, payload, commands)
+		if !errors.Is(err, consensus.ErrExpired) || errors.Is(err, consensus.ErrUnknownFate) {
+			return s, err
+		}
+	}
+}
+
+func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]byte) (*sent, error) {
+	p := q.player
+	q.mu.Lock()
+	q.mu.seq++
+	id := consensus.RecordID{Session: q.session, Seq: q.mu.seq}
+	q.mu.Unlock()
+	r := consensus.Record{App: p.name, ID: id, Payload: payload}
+	if p.opts.Unbatched {
+		r = p.host.log.Stamp(r)
+	} else {
+		r = p.host.log.Sign(r)
+		if err := p.mayPropose(&r, commands); err != nil {
+			return nil, err
+		}
+	}
+	s := q.expect(r)
+	defer q.forget(id)
+	if _, err := p.host.log.Append(ctx, r); err != nil {
+		return nil, err
+	}
+	if err := q.await(ctx, s); err != nil { // in the log, but not applied here
+		return nil, errors.Join(consensus.ErrUnknownFate, err)
+	}
+	return s, nil
+}
+
+// expect notes that a sender waits for a record, until forget.
+func (q *proposer) expect(r consensus.Record) *sent {
+	s := &sent{record: r, done: make(chan struct{})}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.sent[r.ID] = s
+	return s
+}
+
+// await returns when the application has applied a record, or with the error of ctx or of the player.
+func (q *proposer) await(ctx context.Context, s *sent) (err error) {
+	select {
+	case <-s.done:
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-q.player.done:
+		err = q.player.err
+	}
+	select {
+	case <-s.done: // also if the application has stopped just after it
+		return nil
+	default:
+		return err
+	}
+}
+
+func (q *proposer) forget(id consensus.RecordID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.mu.sent, id)
+}
+
+// recognize reports whether a sender here waits for the record of an entry, and notes the LSN for
+// resolve. It compares the key because any node can copy the id of a record.
+func (q *proposer) recognize(e *consensus.Entry) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.mu.sent[e.Record.ID]
+	if s == nil || s.lsn != 0 || !s.record.SameKey(e.Record) {
+		return false
+	}
+	s.lsn = e.LSN
+	return true
+}
+
+// resolve hands the results of a recognized entry to the sender of its record.
+func (q *proposer) resolve(e consensus.Entry, results []any) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.mu.sent[e.Record.ID]
+	if s == nil || s.lsn != e.LSN {
+		return
+	}
+	delete(q.mu.sent, e.Record.ID)
+	s.results = results
+	close(s.done)
+}

@@ -1,0 +1,281 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply/votes"
+	"ledgerd/consensus"
+)
+
+// A pendingVote is the apps.Vote of one part.
+type pendingVote struct {
+	round   *round
+	index   int
+	cast    bool
+	refusal error
+}
+
+func voteOf(c apps.Command) *pendingVote { return c.Vote.(*pendingVote) }
+
+// Index implements apps.Vote.
+func (b *pendingVote) Index() int { return b.index }
+
+// Decide implements apps.Vote.
+func (b *pendingVote) Decide(refusal error) (commit bool, err error) {
+	if err := b.Cast(refusal); err != nil || b.refusal != nil {
+		return false, err
+	}
+	return b.AwaitOthers()
+}
+
+// Cast implements apps.Vote.
+func (b *pendingVote) Cast(refusal error) error {
+	t, no := b.round, refusal != nil
+	p := t.player
+	if err := p.running.Err(); err != nil { // Apply has hung, and the node has given the state up
+		return err
+	}
+	b.cast, b.refusal = true, refusal
+	if t.settled.Has(b.index) && t.settled.Refuses(b.index) != no {
+		if !t.lenient {
+			return fmt.Errorf("%w on transaction %d than this replica (%v)", ErrOtherVote, b.index, cmp.Or(refusal, errors.New("yes")))
+		}
+		if no = !no; !no {
+			p.host.opts.Logger.Warn("a committed part no longer fits after a skip, and is dropped", "app", p.name, "lsn", uint64(t.entry.LSN), "transaction", b.index, "err", refusal)
+		}
+		b.refusal = cmp.Or(refusal, errSkipped)
+	}
+	if p.host.verifies() {
+		return nil
+	}
+	return p.host.opts.Votes.Cast(p.name, t.entry, b.index, no)
+}
+
+// AwaitOthers implements apps.Vote.
+func (b *pendingVote) AwaitOthers() (agree bool, err error) {
+	t := b.round
+	err = t.await(func() (missing []string) {
+		for i, app := range t.entry.Apps {
+			switch v, _ := t.player.voteReader.votes(t.entry, i); {
+			case i == t.own:
+			case v.Refuses(b.index):
+				agree = false
+				return nil
+			case !v.Has(b.index):
+				missing = append(missing, app)
+			}
+		}
+		agree = missing == nil
+		return missing
+	})
+	return agree, err
+}
+
+// ErrOtherVote is the consensus.ErrDiverged of a replica that contradicts its application's vote in the log.
+var ErrOtherVote = fmt.Errorf("%w: the log has another vote", consensus.ErrDiverged)
+
+var errSkipped = errors.New("the administrators have skipped a record")
+
+// A round is an atomic entry while one application plays it.
+type round struct {
+	player  *Applier
+	entry   *votes.Entry
+	own     int // the application's place in entry.Apps
+	awaited bool
+
+	// settled are the application's votes that others may have acted on. Another vote is a divergence,
+	// unless a skip has changed the state: then the poll is lenient, and the settled vote stands.
+	settled votes.Votes
+	lenient bool
+
+	transactions int   // 0 if the record is void
+	refusal      error // of the transactions without a command
+	resumed      bool  // the state holds a part of the batch, whose ballots the application passes over
+}
+
+// openRound returns the batch of an atomic entry. The host refuses the parts that the application must
+// not see. For the others it waits until the partners have reached the entry, so that a long wait
+// holds no lock of the application.
+func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, err error) {
+	e := &entries[0]
+	if p.limits.epoch != e.Epoch {
+		p.limits = p.limitsIn(e.Epoch)
+	}
+	if p.limits.first != p.first || p.limits.skips > len(p.skips) {
+		return b, nil, fmt.Errorf("%w: a removal or a skip has replaced this state", apps.ErrStopped)
+	}
+	t = &round{player: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
+	t.own = slices.Index(t.entry.Apps, p.name)
+	anchor, _ := p.app.LastEntry()
+	t.resumed = anchor == e.LSN
+	if err := t.settle(); err != nil {
+		return b, nil, err
+	}
+	commands, reading := t.commands(e)
+	b = apps.Batch{Entries: entries, Commands: commands, Clock: p.timer.get()}
+	if !p.opts.Unbatched {
+		b.Clock = b.Clock.After(e, reading)
+		b.SetMeters(p.limits.quota)
+	}
+	if p.host.verifies() {
+		return b, t, nil
+	}
+	unplayed := votes.First(votes.MaxTransactions)
+	for _, c := range commands {
+		unplayed &^= 1 << voteOf(c).index
+	}
+	no := unplayed
+	if t.lenient {
+		no &= t.settled.No
+	} else if t.refusal == nil {
+		no = 0 // there are no such transactions
+	}
+	if err := p.host.opts.Votes.Reach(p.name, t.entry, unplayed, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
+		return b, t, err
+	}
+	err = t.await(func() (missing []string) {
+		for i, app := range t.entry.Apps {
+			if v, reached := p.voteReader.votes(t.entry, i); !reached && !v.Complete() && i != t.own {
+				missing = append(missing, app)
+			}
+		}
+		return missing
+	})
+	t.settled = t.settled.Or(p.voteReader.decided(t.entry, t.own))
+	return b, t, err
+}
+
+// settle finds the application's earlier votes, if it replays the entry for a verification or after a skip.
+// After a skip it casts none of its own, because the earlier state of any member may have voted.
+func (t *round) settle() error {
+	p, lsn := t.player, t.entry.LSN
+	t.lenient = slices.ContainsFunc(p.skips, func(s skip) bool { return s.lsn <= lsn && lsn < s.base })
+	switch {
+	case p.host.verifies():
+		tail, err := p.voteReader.log.Tail(p.running, consensus.Fast)
+		if err == nil {
+			err = p.voteReader.readTo(p.running, t.entry, tail)
+		}
+		t.settled, _ = p.voteReader.votes(t.entry, t.own)
+		return err
+	case t.lenient:
+		p.voteReader.remote = true
+		return t.await(func() []string {
+			if t.settled = p.voteReader.decided(t.entry, t.own); t.settled.Complete() {
+				return nil
+			}
+			return []string{p.name}
+		})
+	}
+	return nil
+}
+
+// commands returns the parts that the application votes on, and its reading. A skipped entry keeps
+// only the parts with an earlier yes, because the partners may have committed. A forced skip keeps none.
+func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading uint64) {
+	p := t.player
+	parts, reading, malformed := decodeParts(&e.Record, p.name)
+	author, origin, foreign := authorOf(p.limits.writers, &e.Record, nil, nil)
+	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, p.limits.refusesParts, foreign)
+	if t.refusal != nil {
+		return nil, 0
+	}
+	skipped, forced := p.skips.has(e.LSN)
+	if skipped {
+		p.warnSkipped(e.LSN)
+		t.refusal, reading = errSkipped, 0
+	}
+	for i, part := range parts[p.name] {
+		if !skipped || !forced && t.settled.Has(i) && !t.settled.Refuses(i) {
+			c := p.limits.command(e, part, author, origin, t.awaited)
+			c.Vote = &pendingVote{round: t, index: i}
+			commands = append(commands, c)
+		}
+	}
+	return commands, reading
+}
+
+// check returns an error if Apply has passed over a ballot, which would count as a yes.
+func (t *round) check(commands []apps.Command) error {
+	passing := t.resumed
+	for _, c := range commands {
+		if passing = passing && !voteOf(c).cast; !voteOf(c).cast && !passing {
+			return fmt.Errorf("no vote on transaction %d", voteOf(c).index)
+		}
+	}
+	return nil
+}
+
+// close ends the entry, and hands a result or a refusedPart for each transaction to the proposer.
+func (t *round) close(b apps.Batch, results []any) {
+	p := t.player
+	if !p.host.verifies() {
+		p.host.opts.Votes.Pass(p.name, t.entry.LSN, votes.MaxTransactions)
+	}
+	if !t.awaited {
+		return
+	}
+	all := slices.Repeat([]any{refusedPart{t.refusal}}, t.transactions)
+	for i, c := range b.Commands {
+		if all[voteOf(c).index] = results[i]; voteOf(c).refusal != nil {
+			all[voteOf(c).index] = refusedPart{voteOf(c).refusal}
+		}
+		if errors.Is(c.Meter.Err(), apps.ErrPostponed) {
+			all[voteOf(c).index] = refusedPart{apps.ErrPostponed}
+		}
+	}
+	p.proposer.resolve(b.Entries[0], all)
+}
+
+type refusedPart struct{ reason error }
+
+// ErrWaits means that an application has waited for a partner for longer than Options.HangAfter.
+var ErrWaits = errors.New("the application waits")
+
+// A Wait is the reason why an application stands at an atomic entry.
+type Wait struct {
+	LSN   consensus.LSN
+	For   []string // the applications whose votes are missing
+	Since time.Time
+}
+
+// shortWait is longer than the way of a decision through the log.
+const shortWait = 2 * time.Second
+
+// Waits returns for whom the application waits, unless the wait is short.
+func (p *Applier) Waits() (Wait, bool) {
+	if w := p.waiting.Load(); w != nil && time.Since(w.Since) >= min(shortWait, p.host.opts.HangAfter) {
+		return *w, true
+	}
+	return Wait{}, false
+}
+
+// await returns when no application is missing. There is no timeout, because another node may have
+// committed.
+func (t *round) await(missing func() []string) error {
+	p := t.player
+	absent := missing()
+	if absent == nil {
+		return nil
+	} else if p.host.verifies() {
+		return fmt.Errorf("neither the log nor this node has the votes of %v yet; start the node once", absent)
+	}
+	if p.applying != 0 { // if the process ends now, a partner is the cause
+		p.opts.Applying(0)
+		defer p.opts.Applying(p.applying)
+	}
+	since := time.Now()
+	defer p.waiting.Store(nil)
+	defer p.watchdog.resume()
+	return p.voteReader.await(p.running, t.entry, func() bool {
+		if absent = missing(); absent != nil {
+			p.waiting.Store(&Wait{t.entry.LSN, absent, since})
+		}
+		return absent == nil
+	})
+}

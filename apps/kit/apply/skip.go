@@ -1,0 +1,95 @@
+package apply
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+)
+
+// Skipped returns the LSNs that an application passes over, in the order of the segments that say
+// so.
+func Skipped(chain []consensus.Segment, app string) (all []consensus.LSN) {
+	for _, s := range skipsOf(chain, app) {
+		all = append(all, s.lsn)
+	}
+	return all
+}
+
+type skip struct {
+	lsn, base consensus.LSN // base is that of the segment with the parameter
+	forced    bool
+}
+
+type skips []skip
+
+func skipsOf(chain []consensus.Segment, app string) (all skips) {
+	for _, seg := range chain {
+		raw, plays := seg.Spec.Apps[app]
+		if !plays {
+			all = nil // a later segment adds it anew
+		}
+		params, err := consensus.DecodeParams(raw)
+		if err != nil {
+			continue
+		}
+		if lsn, err := apps.ParseSkip(params[apps.SkipParam]); err == nil {
+			all = append(all, skip{lsn, seg.Base, strings.HasSuffix(params[apps.SkipParam], apps.ForceSuffix)})
+		}
+	}
+	return all
+}
+
+func (all skips) has(lsn consensus.LSN) (skipped, forced bool) {
+	for _, s := range all {
+		if s.lsn == lsn {
+			skipped, forced = true, forced || s.forced
+		}
+	}
+	return skipped, forced
+}
+
+func (p *Applier) warnSkipped(lsn consensus.LSN) {
+	p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
+}
+
+// Replaces reports whether segment i of chain ends the state that an application had before: by a removal
+// or by a skip.
+func Replaces(chain []consensus.Segment, i int, app string) bool {
+	return i > 0 && chain[i-1].Spec.Plays(app) && (!chain[i].Spec.Plays(app) || skipsOf(chain[i:i+1], app) != nil)
+}
+
+// ReplacedAt returns the epoch that has removed an application after an entry, or has skipped that entry or
+// an earlier one; 0 if there is none. Only an earlier state could vote on the entry.
+func ReplacedAt(chain []consensus.Segment, app string, lsn consensus.LSN) consensus.Epoch {
+	for i, seg := range chain {
+		if seg.Base > lsn && Replaces(chain, i, app) && (!seg.Spec.Plays(app) || skipsOf(chain[i:i+1], app)[0].lsn <= lsn) {
+			return seg.Epoch
+		}
+	}
+	return 0
+}
+
+// Continues reports whether a state of an application at lsn can continue in the last segment of
+// chain. It cannot if the application was added later, or if the state has a record that the
+// administrators have skipped later.
+func Continues(chain []consensus.Segment, app string, lsn consensus.LSN) bool {
+	first := consensus.FirstOf(chain, app)
+	if first == 0 || lsn+1 < first {
+		return false
+	}
+	passed := len(Skipped(consensus.ChainAt(chain, lsn), app))
+	return !slices.ContainsFunc(Skipped(chain, app)[passed:], func(skipped consensus.LSN) bool { return skipped <= lsn })
+}
+
+// StateName names the state of an application in the last segment of chain. An application gets
+// another name when it is added again, and with each skip. Only states of one name can be compared.
+func StateName(chain []consensus.Segment, app string) string {
+	name := fmt.Sprintf("%s-%d", app, consensus.FirstOf(chain, app))
+	if skipped := len(Skipped(chain, app)); skipped > 0 {
+		name += fmt.Sprintf("-%d", skipped)
+	}
+	return name
+}

@@ -1,0 +1,90 @@
+package apply_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/test/testenv"
+)
+
+// TestStopNamesTheEntry: the guilty entry is in the middle of a group.
+func TestStopNamesTheEntry(t *testing.T) {
+	log := newLog()
+	log.Put(recordOf("a", 1, "good"), recordOf("a", 2, "poison"), recordOf("a", 3, "good"))
+	p := add(t, newHost(t, log, apply.Options{}), "a", &fragile{apply: func(command string) (any, error) {
+		if command == "poison" {
+			return nil, errors.New("broken")
+		}
+		return command, nil
+	}})
+	<-p.Done()
+	require.EqualError(t, p.Err(), "application a stopped at lsn 2: broken")
+	require.EqualValues(t, 1, p.Applied())
+}
+
+// blocked returns an application whose Apply does not return before release is closed.
+func blocked(release <-chan struct{}) *fragile {
+	return &fragile{apply: func(string) (any, error) { <-release; return "", nil }}
+}
+
+// looping charges its commands, and blocks at the command "loop".
+type looping struct{ *fragile }
+
+func (l looping) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
+	for _, c := range b.Commands {
+		if c.Meter.Charge(1, 0) != nil || string(c.Payload) == "loop" {
+			break
+		}
+	}
+	return l.fragile.Apply(ctx, b)
+}
+
+// TestHang: the watchdog names the command. The application holds up neither a snapshot nor its own
+// removal.
+func TestHang(t *testing.T) {
+	log, release := newLog(), make(chan struct{})
+	defer close(release)
+	three := recordOf("a", 2, "first")
+	three.Payload = append(three.Payload, "\x04loop\x04last"...)
+	log.Put(recordOf("other", 1, ""), three)
+	host := newHost(t, log, apply.Options{HangAfter: 50 * time.Millisecond})
+	p, err := host.Add("a", looping{blocked(release)}, apply.AppOptions{Describe: func(c []byte) string { return "the " + string(c) }})
+	require.NoError(t, err)
+	testenv.Eventually(t, "the watchdog reports", func() bool { return p.Problem() != nil })
+	require.Regexp(t, `^application a at lsn 2: the application hangs for \d+s in the loop$`, p.Problem().Error())
+	require.NoError(t, p.Err())
+	require.Zero(t, p.Durable())
+
+	_, parts, err := host.Capture(testenv.Context(t), p)
+	require.ErrorIs(t, err, apply.ErrHangs)
+	require.Empty(t, parts)
+	host.Remove("a")
+	require.ErrorIs(t, p.Err(), apply.ErrHangs)
+}
+
+// TestCaptureWaitsAlone: while a snapshot waits for a slow application, the others go on.
+func TestCaptureWaitsAlone(t *testing.T) {
+	log, release := newLog(), make(chan struct{})
+	host := newHost(t, log, apply.Options{HangAfter: time.Hour})
+	slow, fast := add(t, host, "slow", blocked(release)), add(t, host, "fast", &fragile{apply: echo})
+	require.NoError(t, fast.WaitApplied(testenv.Context(t), log.Put(recordOf("slow", 1, ""))))
+	captured := make(chan error, 1)
+	go func() {
+		_, _, err := host.Capture(testenv.Context(t), slow, fast)
+		captured <- err
+	}()
+	for range 1000 {
+		_, err := fast.Propose(testenv.Context(t), nil)
+		require.NoError(t, err)
+	}
+	require.Empty(t, captured)
+	close(release)
+	require.ErrorContains(t, <-captured, "capture slow: unsupported operation")
+	require.NoError(t, slow.Err(), "a failed snapshot stops nothing")
+}

@@ -1,0 +1,81 @@
+package apps
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"ledgerd/consensus"
+)
+
+// CheckParams returns an error unless the bytes of an application in a Spec hold only the
+// parameters of all applications (skip, writers, rate and quota) and its own. own has a check for
+// each of these, and may replace the check of rate or quota.
+func CheckParams(app string, raw []byte, own map[string]func(value string) error) error {
+	params, err := consensus.DecodeParams(raw)
+	if err != nil {
+		return fmt.Errorf("%w: parameters of %s: %w", consensus.ErrInvalid, app, err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(params)) {
+		check, known := own[name]
+		switch {
+		case name == SkipParam:
+			if _, err := ParseSkip(params[name]); err != nil {
+				return err
+			}
+		case known:
+			err = check(params[name])
+		case name == WritersParam: // CheckWriters needs the spec
+		case name == RateParam, name == QuotaParam:
+			_, err = ParseLimit(params[name])
+		default:
+			return fmt.Errorf("%w: application %s has no parameter %q", consensus.ErrInvalid, app, name)
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %s.%s: %w", consensus.ErrInvalid, app, name, err)
+		}
+	}
+	return nil
+}
+
+// Parameters that every application has, unless it is Unbatched. Their values are ByteSizes.
+const (
+	// QuotaParam bounds the state of a Sized application. Apply enforces it with Meter.Resize.
+	QuotaParam = "quota"
+	// RateParam bounds the bytes of commands that each node proposes in a second.
+	RateParam = "rate"
+)
+
+// NoQuota is the quota of an application that is not Sized.
+const NoQuota = math.MaxInt64
+
+// ParseLimit returns the bytes in a value of QuotaParam or RateParam.
+func ParseLimit(value string) (int64, error) {
+	size, err := ParseByteSize(value)
+	if err == nil && size < 1<<10 {
+		err = errors.New("must be at least 1KiB")
+	}
+	return int64(size), err
+}
+
+// SkipParam is a parameter that every application has, unless it is Unbatched: the LSN of a record that
+// the application passes over on all replicas, because it cannot apply it. Administrators sign it
+// with the spec of the next segment, so a replica knows it before it plays the record.
+const SkipParam = "skip"
+
+// ForceSuffix follows the LSN in a value of SkipParam, if the members are to skip the record although
+// they have applied later ones. The replay may then refuse commands that were acknowledged.
+const ForceSuffix = ",force"
+
+// ParseSkip reads a value of SkipParam.
+func ParseSkip(value string) (consensus.LSN, error) {
+	lsn, err := strconv.ParseUint(strings.TrimSuffix(value, ForceSuffix), 10, 64)
+	if err != nil || lsn == 0 {
+		return 0, fmt.Errorf("%w: %s: %q is not an lsn", consensus.ErrInvalid, SkipParam, value)
+	}
+	return consensus.LSN(lsn), nil
+}

@@ -1,0 +1,114 @@
+package apps
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus"
+)
+
+// WritersParam is a parameter that every application has, unless it is Unbatched. It names the members
+// and observers that may propose commands, with commas between them. "*" stands for all members, and
+// is the default.
+//
+// The node that accepts a command decides who its client is, so a writer can act for any client. An
+// Unbatched application does not trust that node, because its commands carry signatures.
+const WritersParam = "writers"
+
+const allMembers = "*"
+
+// ErrNotWriter means that a node is not among the writers of an application (WritersParam). The
+// command has no effect.
+var ErrNotWriter = errors.New("the node only reads")
+
+// A RoleHolder is an App that gives a role to one of its writers. A member that the administrators have
+// removed from the writers may still give up that role.
+type RoleHolder interface {
+	// Resigns reports whether a command only gives up a role. It depends on nothing but the command.
+	Resigns(command []byte) bool
+}
+
+func writerNames(params map[string]string) []string {
+	return strings.Split(cmp.Or(params[WritersParam], allMembers), ",")
+}
+
+func hasMember(names []string, member string) bool {
+	return slices.Contains(names, allMembers) || slices.Contains(names, member)
+}
+
+// MemberWrites reports whether an application's parameters let a member write. The only node of a
+// network without members has the name "", and writes.
+func MemberWrites(params map[string]string, member string) bool {
+	return member == "" || hasMember(writerNames(params), member)
+}
+
+// CheckWriters returns a consensus.ErrInvalid unless an application's writers in a spec include a
+// member, and are all members or observers. So a removed node leaves no right to a later namesake.
+func CheckWriters(spec consensus.Spec, app string, params map[string]string) error {
+	value := params[WritersParam]
+	if value == "" {
+		return nil
+	}
+	if !slices.ContainsFunc(spec.Members, func(m consensus.Member) bool { return MemberWrites(params, m.String()) }) {
+		return fmt.Errorf("%w: %s.%s names no member: %s", consensus.ErrInvalid, app, WritersParam, value)
+	}
+	nodes := slices.Concat(spec.Members, spec.Observers)
+	for _, name := range writerNames(params) {
+		if name != allMembers && !slices.ContainsFunc(nodes, func(m consensus.Member) bool { return m.String() == name }) {
+			return fmt.Errorf("%w: %s.%s=%s: %q would be neither a member nor an observer; set the parameter without it", consensus.ErrInvalid, app, WritersParam, value, name)
+		}
+	}
+	return nil
+}
+
+// MayWrite returns an ErrNotWriter unless a node may propose to an application in the last segment of
+// chain. The application is not Unbatched.
+func MayWrite(chain []consensus.Segment, app string, node ed25519.PublicKey) error {
+	_, err := WritersOf(chain, app).Node(node)
+	return err
+}
+
+// Writers are the nodes that may write to an application in one segment.
+type Writers struct {
+	app   string
+	Spec  consensus.Spec
+	names []string
+	// AnyOrigin admits all named observers. It is for the parts of an Unbatched application, which has no
+	// WritersParam.
+	AnyOrigin bool
+}
+
+func WritersOf(chain []consensus.Segment, app string) *Writers {
+	last := chain[len(chain)-1]
+	return &Writers{app: app, Spec: last.Spec, names: writerNames(consensus.Params(chain, app, last.Epoch))}
+}
+
+// Node returns the name of a writer, or an ErrNotWriter.
+func (w *Writers) Node(key ed25519.PublicKey) (string, error) {
+	if m, member := w.Spec.Member(key); member {
+		return m.String(), w.Member(m.String())
+	}
+	m, named := w.Spec.Observer(key)
+	switch {
+	case !named:
+		return "", w.refuse("an observer without a name in the log")
+	case !slices.Contains(w.names, m.String()) && !w.AnyOrigin:
+		return "", w.refuse("the observer " + m.String())
+	}
+	return m.String(), nil
+}
+
+func (w *Writers) Member(name string) error {
+	if hasMember(w.names, name) {
+		return nil
+	}
+	return w.refuse(name)
+}
+
+func (w *Writers) refuse(node string) error {
+	return fmt.Errorf("%w: %s is not among %s.%s; write at another node, or let the administrators add it", ErrNotWriter, node, w.app, WritersParam)
+}
