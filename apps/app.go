@@ -138,7 +138,7 @@ type Command struct {
 	// Origin is the name of the observer from which Author has received the command; otherwise empty.
 	Origin string
 	// Restricted is true if the administrators do not allow Author or Origin to administer the
-	// application (access.Allowance). Apply must then refuse what only an administrator may do.
+	// application (access.NodeRights). Apply must then refuse what only an administrator may do.
 	Restricted bool
 	// Awaited is true if a proposer on this node waits for the result. Otherwise nobody reads the
 	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so

@@ -42,7 +42,7 @@ type Kind struct {
 	// Fit returns why this node cannot run the application as a member of the last segment of chain,
 	// which is being prepared. The reconfiguration then fails. settings is as in Env, and app is
 	// nil unless the application runs already. nil: every node can.
-	Fit func(ctx context.Context, chain []consensus.Segment, settings any, app App) error
+	Fit func(ctx context.Context, segments []consensus.Segment, settings any, app App) error
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string

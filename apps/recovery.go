@@ -15,10 +15,10 @@ const maxRecovery = 1 << 24
 
 // RecoveryAt returns the Count of the last recovery before an entry of an application, or 0. A recovery
 // before the application's first LSN does not count.
-func RecoveryAt(chain []consensus.Segment, app string, lsn consensus.LSN) (count uint64) {
-	chain = consensus.ChainAt(chain, lsn-1)
-	first := consensus.FirstOf(chain, app)
-	for _, seg := range chain {
+func RecoveryAt(segments []consensus.Segment, app string, lsn consensus.LSN) (count uint64) {
+	segments = consensus.SegmentsAt(segments, lsn-1)
+	first := consensus.FirstOf(segments, app)
+	for _, seg := range segments {
 		if seg.Base >= first {
 			count = max(count, seg.Recovery)
 		}

@@ -67,8 +67,8 @@ func CheckWriters(spec consensus.Spec, app string, params map[string]string) err
 
 // MayWrite returns an ErrNotWriter unless a node may propose to an application in the last segment of
 // chain. The application is not Unbatched.
-func MayWrite(chain []consensus.Segment, app string, node ed25519.PublicKey) error {
-	_, err := WritersOf(chain, app).Node(node)
+func MayWrite(segments []consensus.Segment, app string, node ed25519.PublicKey) error {
+	_, err := WritersOf(segments, app).Node(node)
 	return err
 }
 
@@ -82,9 +82,9 @@ type Writers struct {
 	AnyOrigin bool
 }
 
-func WritersOf(chain []consensus.Segment, app string) *Writers {
-	last := chain[len(chain)-1]
-	return &Writers{app: app, Spec: last.Spec, names: writerNames(consensus.Params(chain, app, last.Epoch))}
+func WritersOf(segments []consensus.Segment, app string) *Writers {
+	last := segments[len(segments)-1]
+	return &Writers{app: app, Spec: last.Spec, names: writerNames(consensus.Params(segments, app, last.Epoch))}
 }
 
 // Node returns the name of a writer, or an ErrNotWriter.

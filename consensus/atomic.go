@@ -50,11 +50,11 @@ func validApps(app string) error {
 
 // Lacks returns an application that the records of a Record.App need and the spec does not have, or "".
 func (s Spec) Lacks(app string) string {
-	if IsAtomic(app) && !s.Plays(AppAtomic) {
+	if IsAtomic(app) && !s.Runs(AppAtomic) {
 		return AppAtomic
 	}
 	for name := range strings.SplitSeq(app, "+") {
-		if !s.Plays(name) && name != AppClock {
+		if !s.Runs(name) && name != AppClock {
 			return name
 		}
 	}

@@ -10,42 +10,42 @@ import (
 // This file distinguishes a finished segment from a dead one, by the rules in "Recoveries of
 // finished segments" (doc.go).
 
-// A Begun is a member's signed statement that it holds the segment's committed Base.
-type Begun struct {
+// A StartAttestation is a member's signed statement that it holds the segment's committed Base.
+type StartAttestation struct {
 	key   ed25519.PublicKey // node key
 	bytes [ed25519.SignatureSize]byte
 }
 
-// SignBegun signs the statement. The caller must know that the Base is committed.
-func SignBegun(key ed25519.PrivateKey, seg Segment) Begun {
-	return Begun{key: bytes.Clone(publicOf(key)), bytes: [ed25519.SignatureSize]byte(ed25519.Sign(key, seg.begunMessage()))}
+// AttestStart signs the statement. The caller must know that the Base is committed.
+func AttestStart(key ed25519.PrivateKey, seg Segment) StartAttestation {
+	return StartAttestation{key: bytes.Clone(publicOf(key)), bytes: [ed25519.SignatureSize]byte(ed25519.Sign(key, seg.startMessage()))}
 }
 
-func (s Segment) begunMessage() []byte {
-	b := append([]byte(begunSignTag), s.Identity[:]...)
+func (s Segment) startMessage() []byte {
+	b := append([]byte(startSignTag), s.Identity[:]...)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.Base))
 	return append(b, s.BaseDigest[:]...)
 }
 
 // Encode returns the statement as nodes hand it to each other.
-func (b Begun) Encode() []byte { return append(bytes.Clone(b.key), b.bytes[:]...) }
+func (b StartAttestation) Encode() []byte { return append(bytes.Clone(b.key), b.bytes[:]...) }
 
-// DecodeBegun is the strict inverse of Encode. It does not check the signature. The error is
+// DecodeStartAttestation is the strict inverse of Encode. It does not check the signature. The error is
 // ErrInvalid.
-func DecodeBegun(b []byte) (Begun, error) {
+func DecodeStartAttestation(b []byte) (StartAttestation, error) {
 	if len(b) != ed25519.PublicKeySize+ed25519.SignatureSize {
-		return Begun{}, fmt.Errorf("%w: statement of %d bytes that a segment has begun", ErrInvalid, len(b))
+		return StartAttestation{}, fmt.Errorf("%w: statement of %d bytes that a segment has begun", ErrInvalid, len(b))
 	}
-	return Begun{key: bytes.Clone(b[:ed25519.PublicKeySize]), bytes: [ed25519.SignatureSize]byte(b[ed25519.PublicKeySize:])}, nil
+	return StartAttestation{key: bytes.Clone(b[:ed25519.PublicKeySize]), bytes: [ed25519.SignatureSize]byte(b[ed25519.PublicKeySize:])}, nil
 }
 
-// HasBegun reports whether the statements prove that the members have committed the segment's Base.
+// HasStarted reports whether the statements prove that the members have committed the segment's Base.
 // It takes more signers than may be faulty, so that a faulty minority cannot forge the proof. But
 // any nodes that go on ordering must be able to provide it, even if they include few members.
-func (s Segment) HasBegun(statements []Begun) bool {
+func (s Segment) HasStarted(attestations []StartAttestation) bool {
 	signed := make(map[uint64]bool)
-	for _, b := range statements {
-		if m, ok := s.Spec.Member(b.key); ok && ed25519.Verify(b.key, s.begunMessage(), b.bytes[:]) {
+	for _, b := range attestations {
+		if m, ok := s.Spec.Member(b.key); ok && ed25519.Verify(b.key, s.startMessage(), b.bytes[:]) {
 			signed[m.ID] = true
 		}
 	}

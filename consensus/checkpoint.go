@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// ErrCheckpoint: the log contradicts Options.Checkpoint or Options.Chain.
+// ErrCheckpoint: the log contradicts Options.Checkpoint or Options.Segments.
 var ErrCheckpoint = errors.New("not the chain of the checkpoint")
 
 // A Checkpoint is a hash of the chain of segments up to an epoch. It covers the members, the
@@ -26,8 +26,8 @@ const checkpointTag = "ledgerd/checkpoint/1\x00"
 
 // CheckpointOf returns the checkpoint at the last segment of a chain. The chain must begin with the
 // genesis.
-func CheckpointOf(chain []Segment) (c Checkpoint) {
-	for _, seg := range chain {
+func CheckpointOf(segments []Segment) (c Checkpoint) {
+	for _, seg := range segments {
 		b := append([]byte(checkpointTag), c.Digest[:]...)
 		c = Checkpoint{Epoch: seg.Epoch, Digest: sha256.Sum256(append(b, seg.Encode()...))}
 	}
@@ -50,19 +50,19 @@ func ParseCheckpoint(text string) (c Checkpoint, err error) {
 
 // Verify returns an ErrCheckpoint if a chain contradicts the checkpoint. A chain that ends before
 // the checkpoint's epoch does not.
-func (c Checkpoint) Verify(chain []Segment) error {
-	if c.Epoch == 0 || len(chain) < int(c.Epoch) {
+func (c Checkpoint) Verify(segments []Segment) error {
+	if c.Epoch == 0 || len(segments) < int(c.Epoch) {
 		return nil
 	}
-	if got := CheckpointOf(chain[:c.Epoch]); got != c {
+	if got := CheckpointOf(segments[:c.Epoch]); got != c {
 		return fmt.Errorf("%w: it has %v, the checkpoint is %v", ErrCheckpoint, got, c)
 	}
 	return nil
 }
 
-// SameChain returns an ErrCheckpoint with the first epoch in which two chains differ. One chain may
+// SameSegments returns an ErrCheckpoint with the first epoch in which two chains differ. One chain may
 // be longer.
-func SameChain(a, b []Segment) error {
+func SameSegments(a, b []Segment) error {
 	for i := range min(len(a), len(b)) {
 		if !bytes.Equal(a[i].Encode(), b[i].Encode()) {
 			return fmt.Errorf("%w: epoch %d is another one", ErrCheckpoint, i+1)

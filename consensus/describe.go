@@ -12,8 +12,8 @@ func Describe(seg Segment, r Record) string {
 			return err.Error()
 		}
 		return fmt.Sprintf("seal: epoch %d with engine %s follows", s.Request.Epoch, s.Request.Spec.Engine)
-	case IsClaim(r):
-		c, err := decodeClaim(r.Payload)
+	case IsStateReport(r):
+		c, err := decodeStateReport(r.Payload)
 		if err != nil {
 			return err.Error()
 		}

@@ -116,7 +116,7 @@
 // above:
 //
 //  12. A node orders in an epoch only if the segment's spec names its key, and its disk either
-//     holds the epoch's identity or is vouched for (Store.Vouch) since that epoch or an earlier
+//     holds the epoch's identity or is vouched for (Store.AllowVoting) since that epoch or an earlier
 //     one. A disk that has entered an epoch is vouched for from the next epoch on. A disk that was
 //     lost and filled again is not vouched for: see "New disks" in package virtual.
 //  13. Once an observer has added entries to a segment, this node never resumes the segment's
@@ -138,11 +138,11 @@
 //	                    Majority of the members.
 //	who must be ready   Nodes that may elect and write, with enough members to hold the entries
 //	                    before the segment (HoldsHistory), because log servers never get them.
-//	whom to believe     Members only. It takes a ClaimQuorum to declare a node wrong, whatever the
+//	whom to believe     Members only. It takes a ReportQuorum to declare a node wrong, whatever the
 //	                    Quorums are. It takes no more Confirmations to let a node join than members
 //	                    must be up for a write.
 //
-// Kind.Terms puts the first answer into words.
+// Kind.Guarantees puts the first answer into words.
 //
 // # Groups
 //
@@ -208,7 +208,7 @@
 //	neither                                        is accepted
 //
 // The proof is a set of statements, each signed with the node key of a member of epoch e+1, that
-// the member holds the committed Base (Begun). It takes n-q+1 statements, for n members and a
+// the member holds the committed Base (StartAttestation). It takes n-q+1 statements, for n members and a
 // Majority of q. A faulty minority cannot make that many, so it cannot keep a dead segment from being
 // recovered. Any quorum can: as long as epoch e+1 orders, the old keys are worth nothing. Some
 // segments go on writing with fewer than n-q+1 members, because of few copies, log servers or a
@@ -235,7 +235,7 @@
 // A new node, or a node that was away for long, learns the chain from other nodes. The chain's
 // signatures prove little, because former members and administrators can sign another chain.
 // Options.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
-// trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Chain holds the
+// trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Segments holds the
 // segments that the node knows from elsewhere. A store rejects a segment that contradicts either.
 //
 //	checkpoint(0) = 32 zero bytes

@@ -71,7 +71,7 @@ var (
 	ErrEngineFailed = errors.New("engine failed")
 
 	// ErrNotMember: this node must not order in the segment, because the segment's spec does not
-	// name it, or because it may have voted with an earlier disk (Store.Vouched). It can follow as
+	// name it, or because it may have voted with an earlier disk (Store.MayVote). It can follow as
 	// an observer, and become a member by a reconfiguration.
 	ErrNotMember = errors.New("not a member of the segment")
 

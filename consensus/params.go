@@ -69,14 +69,14 @@ func DecodeParams(raw []byte) (map[string]string, error) {
 // Params returns the parameters of an application that are in force in an epoch: those that the
 // chain's segments have set since the segment that added the application. Bytes that are no
 // parameters change nothing, on every replica.
-func Params(chain []Segment, app string, epoch Epoch) map[string]string {
+func Params(segments []Segment, app string, epoch Epoch) map[string]string {
 	params := make(map[string]string)
-	for _, seg := range chain {
+	for _, seg := range segments {
 		if seg.Epoch > epoch {
 			break
 		}
-		raw, plays := seg.Spec.Apps[app]
-		if !plays {
+		raw, runs := seg.Spec.Apps[app]
+		if !runs {
 			clear(params)
 		}
 		if change, err := DecodeParams(raw); err == nil {

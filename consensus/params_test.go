@@ -11,18 +11,18 @@ import (
 // TestParams: parameters stay in force until a later segment changes them, or removes the
 // application.
 func TestParams(t *testing.T) {
-	var chain []consensus.Segment
+	var segments []consensus.Segment
 	for i, raw := range []string{`{"a":"1","b":"2"}`, ``, `{"b":"3"}`, `{"b":4}`, `removed`, `{"c":"5"}`} {
 		seg := consensus.Segment{Epoch: consensus.Epoch(i + 1), Spec: consensus.Spec{Apps: map[string][]byte{"kv": []byte(raw), "other": []byte(`{"a":"9"}`)}}}
 		if raw == "removed" {
 			delete(seg.Spec.Apps, "kv")
 		}
-		chain = append(chain, seg)
+		segments = append(segments, seg)
 	}
 	for i, want := range []map[string]string{
 		{"a": "1", "b": "2"}, {"a": "1", "b": "2"}, {"a": "1", "b": "3"}, {"a": "1", "b": "3"}, {}, {"c": "5"},
 	} {
-		require.Equal(t, want, consensus.Params(chain, "kv", consensus.Epoch(i+1)), "epoch %d", i+1)
+		require.Equal(t, want, consensus.Params(segments, "kv", consensus.Epoch(i+1)), "epoch %d", i+1)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 //
 //	who orders           MayWrite, MayElect, MayOrder
 //	who must be ready    MayBegin, HoldsHistory
-//	whom to believe      Majority, MaxByzantine, ClaimQuorum, Confirmations, Witnesses
+//	whom to believe      Majority, MaxByzantine, ReportQuorum, Confirmations, Witnesses
 
 // Quorums say which sets of a segment's nodes may write, and which may elect a leader (Flexible
 // Paxos, Howard et al., OPODIS '16). The engine derives them from its parameters
@@ -186,9 +186,9 @@ func (s Spec) MaxByzantine() int {
 	return len(s.Members) - s.Majority()
 }
 
-// ClaimQuorum returns how many members cannot all be wrong about a state: a majority where members
+// ReportQuorum returns how many members cannot all be wrong about a state: a majority where members
 // may only crash, one more than may lie where members may lie. Quorums do not change it.
-func (s Spec) ClaimQuorum() int {
+func (s Spec) ReportQuorum() int {
 	if s.Faults == ByzantineFaults {
 		return s.MaxByzantine() + 1
 	}
@@ -208,10 +208,10 @@ func (s Spec) fewestMembers() int {
 	return max(1, s.Copies()-len(s.Servers), s.Quorums.Zones-len(zoneSizes(s.Servers)))
 }
 
-// Witnesses returns how many of the other members and log servers must have stored the name of a
+// AdmissionQuorum returns how many of the other members and log servers must have stored the name of a
 // new disk before it may vote. Any two sets of that many nodes share an honest node. It is 0 for a
 // node without others, and for hosted members, which do not vote.
-func (s Spec) Witnesses() int {
+func (s Spec) AdmissionQuorum() int {
 	others := len(s.Members) + len(s.Servers) - 1
 	if others < 1 || s.Quorums.Hosted {
 		return 0

@@ -35,7 +35,7 @@ func layout(members, servers string, q consensus.Quorums) consensus.Spec {
 	return s
 }
 
-func TestTerms(t *testing.T) {
+func TestGuarantees(t *testing.T) {
 	lying := layout("----", "", consensus.Quorums{})
 	lying.Faults = consensus.ByzantineFaults
 	for _, tt := range []struct {
@@ -70,14 +70,14 @@ func TestTerms(t *testing.T) {
 		},
 	} {
 		require.NoError(t, tt.spec.Validate())
-		require.Equal(t, consensus.Terms{tt.needs, tt.survives}, tt.spec.Terms())
+		require.Equal(t, consensus.Guarantees{tt.needs, tt.survives}, tt.spec.Guarantees())
 		require.Equal(t, tt.begin, tt.spec.NeedsToBegin())
 	}
 }
 
-// TestTermsAreExact draws specs, and compares the numbers in their words with the predicates, for
+// TestGuaranteesAreExact draws specs, and compares the numbers in their words with the predicates, for
 // all sets of nodes.
-func TestTermsAreExact(t *testing.T) {
+func TestGuaranteesAreExact(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	zones := func(n int) (s string) {
 		for range n {
@@ -199,7 +199,7 @@ func TestNoDeadEpochs(t *testing.T) {
 		seal := c.Sign(q, 0, 1)
 		seal.Ready = nil
 		for _, place := range tt.signers {
-			r := consensus.Ready{At: 5, Digest: consensus.Digest{1}, Head: consensus.Digest{2}, Reach: consensus.Everyone()}
+			r := consensus.Ready{At: 5, Digest: consensus.Digest{1}, StateHash: consensus.Digest{2}, Reach: consensus.Everyone()}
 			if q.Spec.IsServer(place) {
 				r = consensus.Ready{At: 5, Reach: reach(place)}
 				for member := range q.Spec.Members {
@@ -209,7 +209,7 @@ func TestNoDeadEpochs(t *testing.T) {
 			if tt.change != nil {
 				tt.change(place, &r)
 			}
-			seal.Ready = append(seal.Ready, consensus.SignReady(nodeKey(place), q.Hash(), r.At, r.Digest, r.Head, r.Reach))
+			seal.Ready = append(seal.Ready, consensus.SignReady(nodeKey(place), q.Hash(), r.At, r.Digest, r.StateHash, r.Reach))
 		}
 		if err := consensus.ValidSeal(c.Segment(), 50, 0, seal.Record()); tt.want == "" {
 			require.NoError(t, err, name)
@@ -234,20 +234,20 @@ func TestFewMembersProveABeginning(t *testing.T) {
 		{layout("-----", "", consensus.Quorums{Hosted: true}), 1},
 	} {
 		seg := consensus.GenesisSegment(consensus.NetworkID{1}, tt.spec)
-		var told []consensus.Begun
+		var told []consensus.StartAttestation
 		for i := range tt.spec.Servers {
-			told = append(told, consensus.SignBegun(nodeKey(len(tt.spec.Members)+i), seg))
+			told = append(told, consensus.AttestStart(nodeKey(len(tt.spec.Members)+i), seg))
 		}
 		for place := range tt.want {
-			require.False(t, seg.HasBegun(told), "%d members of %+v", place, tt.spec.Quorums)
-			told = append(told, consensus.SignBegun(nodeKey(place), seg))
+			require.False(t, seg.HasStarted(told), "%d members of %+v", place, tt.spec.Quorums)
+			told = append(told, consensus.AttestStart(nodeKey(place), seg))
 		}
-		require.True(t, seg.HasBegun(told), "%+v", tt.spec.Quorums)
+		require.True(t, seg.HasStarted(told), "%+v", tt.spec.Quorums)
 	}
 }
 
-func TestServersAreWitnesses(t *testing.T) {
-	require.Equal(t, 2, layout("-", "---", consensus.Quorums{Copies: 2}).Witnesses())
-	require.Equal(t, 2, layout("--", "-", consensus.Quorums{Copies: 2}).Witnesses())
-	require.Zero(t, layout("---", "", consensus.Quorums{Hosted: true}).Witnesses())
+func TestServersAdmitDisks(t *testing.T) {
+	require.Equal(t, 2, layout("-", "---", consensus.Quorums{Copies: 2}).AdmissionQuorum())
+	require.Equal(t, 2, layout("--", "-", consensus.Quorums{Copies: 2}).AdmissionQuorum())
+	require.Zero(t, layout("---", "", consensus.Quorums{Hosted: true}).AdmissionQuorum())
 }

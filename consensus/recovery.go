@@ -42,12 +42,12 @@ const recoveryVersion = 7
 
 // Recoverable returns the last segment of a chain, and the segments before it whose recovery can be
 // repeated, because no Seal has followed.
-func Recoverable(chain []Segment) []Segment {
-	first := len(chain) - 1
-	for first > 0 && chain[first].Recovery != 0 {
+func Recoverable(segments []Segment) []Segment {
+	first := len(segments) - 1
+	for first > 0 && segments[first].Recovery != 0 {
 		first--
 	}
-	return chain[first:]
+	return segments[first:]
 }
 
 // Encode returns the canonical encoding of the recovery.

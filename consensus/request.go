@@ -70,10 +70,10 @@ const (
 	requestSignTag  = "ledgerd/reconfigure/1\x00"
 	identityHashTag = "ledgerd/epoch/1\x00"
 	readySignTag    = "ledgerd/ready/3\x00"
-	claimSignTag    = "ledgerd/claim/1\x00"
+	reportSignTag   = "ledgerd/claim/1\x00"
 	recoveryHashTag = "ledgerd/recovery/1\x00"
 	recoverySignTag = "ledgerd/recover/1\x00"
-	begunSignTag    = "ledgerd/begun/1\x00"
+	startSignTag    = "ledgerd/begun/1\x00"
 )
 
 // Hash names the request.

@@ -13,9 +13,9 @@ import (
 
 // First byte of the payload of a record of app `log`.
 const (
-	logKindSeal  = 1
-	logKindBase  = 2
-	logKindClaim = 3
+	logKindSeal   = 1
+	logKindStart  = 2
+	logKindReport = 3
 
 	sealVersion = 6
 )
@@ -30,12 +30,12 @@ const (
 //
 // A log server signs a Ready too. It has neither log nor application, so Digest and Head are zero.
 type Ready struct {
-	Key    ed25519.PublicKey // node key
-	At     LSN               // the same for all signers
-	Digest Digest            // of the log up to At
-	Head   Digest            // Application.Fingerprint at At
-	Reach  MemberSet         // next nodes connected to the signer, and the signer itself
-	Bytes  [ed25519.SignatureSize]byte
+	Key       ed25519.PublicKey // node key
+	At        LSN               // the same for all signers
+	Digest    Digest            // of the log up to At
+	StateHash Digest            // Application.StateHash at At
+	Reach     MemberSet         // next nodes connected to the signer, and the signer itself
+	Bytes     [ed25519.SignatureSize]byte
 }
 
 const readyBytes = ed25519.PublicKeySize + 8 + 32 + 32 + len(MemberSet{}) + ed25519.SignatureSize
@@ -59,7 +59,7 @@ func (s *MemberSet) Has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 
 
 // SignReady signs a statement for a request.
 func SignReady(key ed25519.PrivateKey, request Digest, at LSN, digest, head Digest, reach MemberSet) Ready {
-	r := Ready{Key: bytes.Clone(key.Public().(ed25519.PublicKey)), At: at, Digest: digest, Head: head, Reach: reach}
+	r := Ready{Key: bytes.Clone(key.Public().(ed25519.PublicKey)), At: at, Digest: digest, StateHash: head, Reach: reach}
 	r.Bytes = [ed25519.SignatureSize]byte(ed25519.Sign(key, r.message(request)))
 	return r
 }
@@ -68,7 +68,7 @@ func (r Ready) message(request Digest) []byte {
 	b := append([]byte(readySignTag), request[:]...)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.At))
 	b = append(b, r.Digest[:]...)
-	b = append(b, r.Head[:]...)
+	b = append(b, r.StateHash[:]...)
 	return append(b, r.Reach[:]...)
 }
 
@@ -79,7 +79,7 @@ func (r Ready) Verify(request Digest) bool {
 
 // Agrees reports whether two statements describe the same log and application state.
 func (r Ready) Agrees(other Ready) bool {
-	return r.At == other.At && r.Digest == other.Digest && r.Head == other.Head
+	return r.At == other.At && r.Digest == other.Digest && r.StateHash == other.StateHash
 }
 
 // Encode returns the form that is sent to other nodes.
@@ -93,7 +93,7 @@ func (r Ready) encode(w *wire.Writer) {
 	w.Fixed(r.Key)
 	w.Uint64(uint64(r.At))
 	w.Fixed(r.Digest[:])
-	w.Fixed(r.Head[:])
+	w.Fixed(r.StateHash[:])
 	w.Fixed(r.Reach[:])
 	w.Fixed(r.Bytes[:])
 }
@@ -110,7 +110,7 @@ func DecodeReady(b []byte) (Ready, error) {
 }
 
 func decodeReady(r *wire.Reader) Ready {
-	s := Ready{Key: bytes.Clone(r.Take(ed25519.PublicKeySize)), At: LSN(r.Uint64()), Digest: r.Digest(), Head: r.Digest()}
+	s := Ready{Key: bytes.Clone(r.Take(ed25519.PublicKeySize)), At: LSN(r.Uint64()), Digest: r.Digest(), StateHash: r.Digest()}
 	copy(s.Reach[:], r.Take(len(s.Reach)))
 	copy(s.Bytes[:], r.Take(ed25519.SignatureSize))
 	return s
@@ -254,46 +254,46 @@ func (s Seal) ready(last Spec, lsn LSN) error {
 	return nil
 }
 
-// A baseRecord is the Base: the first item that a segment's engine orders. It says which log the
+// A segmentStart is the Base: the first item that a segment's engine orders. It says which log the
 // members continue, and takes no position in the log.
-type baseRecord struct {
+type segmentStart struct {
 	Identity Digest // of the epoch
 	Base     LSN
 	Digest   Digest // of the log before it
 }
 
-const baseVersion = 1
+const startVersion = 1
 
-// BaseRecord returns the Base of a segment, as a record for its engine to order.
-func BaseRecord(seg Segment) Record {
-	w := &wire.Writer{Buf: []byte{logKindBase, baseVersion}}
+// SegmentStart returns the Base of a segment, as a record for its engine to order.
+func SegmentStart(seg Segment) Record {
+	w := &wire.Writer{Buf: []byte{logKindStart, startVersion}}
 	w.Fixed(seg.Identity[:])
 	w.Uint64(uint64(seg.Base))
 	w.Fixed(seg.BaseDigest[:])
 	return Record{App: AppLog, ID: RecordID{Session: binary.BigEndian.Uint64(seg.Identity[:]) | 1, Seq: uint64(seg.Epoch)}, Payload: w.Buf}
 }
 
-// IsBase reports whether a record claims to be a segment's Base.
-func IsBase(r Record) bool {
-	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindBase
+// IsSegmentStart reports whether a record claims to be a segment's Base.
+func IsSegmentStart(r Record) bool {
+	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindStart
 }
 
-func decodeBase(payload []byte) (baseRecord, error) {
+func decodeSegmentStart(payload []byte) (segmentStart, error) {
 	r := &wire.Reader{Rest: payload}
-	if k, v := r.Uint8(), r.Uint8(); k != logKindBase || v != baseVersion {
+	if k, v := r.Uint8(), r.Uint8(); k != logKindStart || v != startVersion {
 		r.Fail("version %d of a Base is unknown", v)
 	}
-	b := baseRecord{Identity: r.Digest(), Base: LSN(r.Uint64()), Digest: r.Digest()}
+	b := segmentStart{Identity: r.Digest(), Base: LSN(r.Uint64()), Digest: r.Digest()}
 	if err := r.End(); err != nil {
-		return baseRecord{}, fmt.Errorf("base: %w", err)
+		return segmentStart{}, fmt.Errorf("base: %w", err)
 	}
 	return b, nil
 }
 
-// ValidBase returns an ErrInvalid for a record that is not a Base of this epoch, and an ErrDiverged
+// ValidSegmentStart returns an ErrInvalid for a record that is not a Base of this epoch, and an ErrDiverged
 // for a Base that continues another log than this node's.
-func ValidBase(seg Segment, r Record) error {
-	b, err := decodeBase(r.Payload)
+func ValidSegmentStart(seg Segment, r Record) error {
+	b, err := decodeSegmentStart(r.Payload)
 	switch {
 	case err != nil:
 		return err
@@ -306,68 +306,68 @@ func ValidBase(seg Segment, r Record) error {
 	return nil
 }
 
-// A Claim is a member's statement about its history: its application's fingerprint at an LSN.
+// A StateReport is a member's statement about its history: its application's fingerprint at an LSN.
 // Members append claims regularly. A node stops if too many members claim another history
 // (invariant 14).
-type Claim struct {
-	Member uint64 // id in the segment whose log holds the claim
-	Epoch  Epoch  // of that segment
-	At     LSN
-	Head   Digest // Fingerprint at At
-	Bytes  [ed25519.SignatureSize]byte
+type StateReport struct {
+	Member    uint64 // id in the segment whose log holds the claim
+	Epoch     Epoch  // of that segment
+	At        LSN
+	StateHash Digest // Fingerprint at At
+	Bytes     [ed25519.SignatureSize]byte
 }
 
-const claimVersion = 1
+const reportVersion = 1
 
-// SignClaim makes a claim with the member's node key.
-func SignClaim(key ed25519.PrivateKey, seg Segment, member uint64, at LSN, head Digest) Claim {
-	c := Claim{Member: member, Epoch: seg.Epoch, At: at, Head: head}
+// SignStateReport makes a claim with the member's node key.
+func SignStateReport(key ed25519.PrivateKey, seg Segment, member uint64, at LSN, head Digest) StateReport {
+	c := StateReport{Member: member, Epoch: seg.Epoch, At: at, StateHash: head}
 	c.Bytes = [ed25519.SignatureSize]byte(ed25519.Sign(key, c.message(seg.Identity)))
 	return c
 }
 
-func (c Claim) message(identity Digest) []byte {
-	b := append([]byte(claimSignTag), identity[:]...)
+func (c StateReport) message(identity Digest) []byte {
+	b := append([]byte(reportSignTag), identity[:]...)
 	b = binary.BigEndian.AppendUint64(b, c.Member)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.At))
-	return append(b, c.Head[:]...)
+	return append(b, c.StateHash[:]...)
 }
 
 // Record returns the claim as a record to append. The id is a hash of the whole claim.
-func (c Claim) Record() Record {
-	w := &wire.Writer{Buf: []byte{logKindClaim, claimVersion}}
+func (c StateReport) Record() Record {
+	w := &wire.Writer{Buf: []byte{logKindReport, reportVersion}}
 	w.Uint64(c.Member)
 	w.Uint64(uint64(c.Epoch))
 	w.Uint64(uint64(c.At))
-	w.Fixed(c.Head[:])
+	w.Fixed(c.StateHash[:])
 	w.Fixed(c.Bytes[:])
 	return Record{App: AppLog, ID: boundID(sha256.Sum256(w.Buf)), Payload: w.Buf}
 }
 
-// decodeClaim decodes the payload of a claim's record, strictly. It does not check the signature.
+// decodeStateReport decodes the payload of a claim's record, strictly. It does not check the signature.
 // The error is ErrInvalid.
-func decodeClaim(payload []byte) (Claim, error) {
+func decodeStateReport(payload []byte) (StateReport, error) {
 	r := &wire.Reader{Rest: payload}
-	if k, v := r.Uint8(), r.Uint8(); k != logKindClaim || v != claimVersion {
+	if k, v := r.Uint8(), r.Uint8(); k != logKindReport || v != reportVersion {
 		r.Fail("kind %d, version %d is not a claim", k, v)
 	}
-	c := Claim{Member: r.Uint64(), Epoch: Epoch(r.Uint64()), At: LSN(r.Uint64()), Head: r.Digest()}
+	c := StateReport{Member: r.Uint64(), Epoch: Epoch(r.Uint64()), At: LSN(r.Uint64()), StateHash: r.Digest()}
 	copy(c.Bytes[:], r.Take(ed25519.SignatureSize))
 	if err := r.End(); err != nil {
-		return Claim{}, fmt.Errorf("claim: %w", err)
+		return StateReport{}, fmt.Errorf("claim: %w", err)
 	}
 	return c, nil
 }
 
-func IsClaim(r Record) bool {
-	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindClaim
+func IsStateReport(r Record) bool {
+	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindReport
 }
 
-// ValidClaim decides whether r, ordered at lsn in seg, is a member's claim about one of the last W
+// ValidStateReport decides whether r, ordered at lsn in seg, is a member's claim about one of the last W
 // entries. An older claim could be a copy that the dedup window has forgotten. Like ValidSeal it is
 // a pure function.
-func ValidClaim(seg Segment, lsn LSN, window int, r Record) error {
-	c, err := decodeClaim(r.Payload)
+func ValidStateReport(seg Segment, lsn LSN, window int, r Record) error {
+	c, err := decodeStateReport(r.Payload)
 	if err != nil {
 		return err
 	}
@@ -385,21 +385,21 @@ func ValidClaim(seg Segment, lsn LSN, window int, r Record) error {
 	return nil
 }
 
-// An OrderedClaim is a claim in the log of a segment.
-type OrderedClaim struct {
+// An OrderedReport is a claim in the log of a segment.
+type OrderedReport struct {
 	Segment Segment
 	LSN     LSN
-	Claim   Claim
+	Report  StateReport
 }
 
-// ClaimOf returns the claim in an entry of a segment; false if the entry holds none.
-func ClaimOf(seg Segment, e Entry) (OrderedClaim, bool) {
-	if !IsClaim(e.Record) {
-		return OrderedClaim{}, false
+// ReportOf returns the claim in an entry of a segment; false if the entry holds none.
+func ReportOf(seg Segment, e Entry) (OrderedReport, bool) {
+	if !IsStateReport(e.Record) {
+		return OrderedReport{}, false
 	}
-	claim, err := decodeClaim(e.Record.Payload)
+	report, err := decodeStateReport(e.Record.Payload)
 	if err != nil {
 		panic(fmt.Sprintf("consensus: the claim at lsn %d was valid and does not decode: %v", e.LSN, err))
 	}
-	return OrderedClaim{seg, e.LSN, claim}, true
+	return OrderedReport{seg, e.LSN, report}, true
 }

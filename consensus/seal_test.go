@@ -73,7 +73,7 @@ func TestReadyQuorum(t *testing.T) {
 	other := func(key int, change func(*consensus.Ready)) consensus.Ready {
 		r := c.Ready(q, key)
 		change(&r)
-		return consensus.SignReady(c.Keys[key], q.Hash(), r.At, r.Digest, r.Head, r.Reach)
+		return consensus.SignReady(c.Keys[key], q.Hash(), r.At, r.Digest, r.StateHash, r.Reach)
 	}
 	only := func(key int, places ...int) consensus.Ready {
 		return other(key, func(r *consensus.Ready) { r.Reach = reach(places...) })
@@ -104,8 +104,8 @@ func TestReadyQuorum(t *testing.T) {
 		"one of them forged":              {consensus.CrashFaults, append(all(4, 5), forged), false},
 		"one with another lsn":            {consensus.CrashFaults, append(all(4, 5), other(6, func(r *consensus.Ready) { r.At++ })), false},
 		"one with another digest":         {consensus.CrashFaults, append(all(4, 5), other(6, func(r *consensus.Ready) { r.Digest[0]++ })), false},
-		"one with another head":           {consensus.CrashFaults, append(all(4, 5), other(6, func(r *consensus.Ready) { r.Head[0]++ })), false},
-		"a majority, and a dissenter":     {consensus.CrashFaults, append(all(4, 5, 7), other(6, func(r *consensus.Ready) { r.Head[0]++ })), false},
+		"one with another head":           {consensus.CrashFaults, append(all(4, 5), other(6, func(r *consensus.Ready) { r.StateHash[0]++ })), false},
+		"a majority, and a dissenter":     {consensus.CrashFaults, append(all(4, 5, 7), other(6, func(r *consensus.Ready) { r.StateHash[0]++ })), false},
 		"one that does not reach another": {consensus.CrashFaults, append(all(4, 5), other(7, func(r *consensus.Ready) { r.Reach = reach(0, 2, 3) })), false},
 		"that do not reach the one left":  {consensus.CrashFaults, []consensus.Ready{only(4, 0, 1, 3), only(5, 0, 1, 3), only(7, 0, 1, 3)}, true},
 	} {
@@ -116,7 +116,7 @@ func TestReadyQuorum(t *testing.T) {
 		for _, r := range tc.ready { // the fault model is part of what they sign
 			if r.Verify(withFaults(q, consensus.CrashFaults).Hash()) {
 				i := slices.IndexFunc(c.Keys, func(k ed25519.PrivateKey) bool { return r.Key.Equal(k.Public()) })
-				r = consensus.SignReady(c.Keys[i], q.Hash(), r.At, r.Digest, r.Head, r.Reach)
+				r = consensus.SignReady(c.Keys[i], q.Hash(), r.At, r.Digest, r.StateHash, r.Reach)
 			}
 			s.Ready = append(s.Ready, r)
 		}

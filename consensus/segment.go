@@ -87,8 +87,8 @@ const (
 )
 
 // LastRecovery returns the Count of the last recovery in a chain of segments; 0 if there was none.
-func LastRecovery(chain []Segment) (count uint64) {
-	for _, seg := range chain {
+func LastRecovery(segments []Segment) (count uint64) {
+	for _, seg := range segments {
 		count = max(count, seg.Recovery)
 	}
 	return count
@@ -166,10 +166,10 @@ func (e SegmentEnd) Verify(seg Segment) error {
 	return ValidSeal(seg, e.Seal.LSN, e.Seal.UnixMilli, e.Seal.Record)
 }
 
-// ChainAt returns the chain up to the segment that has the entry after lsn.
-func ChainAt(chain []Segment, lsn LSN) []Segment {
-	for len(chain) > 1 && chain[len(chain)-1].Base > lsn+1 {
-		chain = chain[:len(chain)-1]
+// SegmentsAt returns the chain up to the segment that has the entry after lsn.
+func SegmentsAt(segments []Segment, lsn LSN) []Segment {
+	for len(segments) > 1 && segments[len(segments)-1].Base > lsn+1 {
+		segments = segments[:len(segments)-1]
 	}
-	return chain
+	return segments
 }

@@ -12,9 +12,9 @@ import (
 	"ledgerd/consensus/internal/fixture"
 )
 
-// TestHasBegun: that a segment has begun takes the statements of more members than may be faulty,
+// TestHasStarted: that a segment has begun takes the statements of more members than may be faulty,
 // and of no fewer than a quorum can spare.
-func TestHasBegun(t *testing.T) {
+func TestHasStarted(t *testing.T) {
 	c := fixture.New()
 	for _, faults := range []consensus.FaultModel{consensus.CrashFaults, consensus.ByzantineFaults} {
 		for n := 1; n <= 7; n++ {
@@ -29,15 +29,15 @@ func TestHasBegun(t *testing.T) {
 			other := seg
 			other.BaseDigest[0]++
 			want := n - seg.Spec.Majority() + 1
-			var told []consensus.Begun
+			var told []consensus.StartAttestation
 			for i, key := range keys {
-				require.Equal(t, i >= want, seg.HasBegun(told), "%v, %d of %d members", faults, i, n)
-				begun, err := consensus.DecodeBegun(consensus.SignBegun(key, seg).Encode())
+				require.Equal(t, i >= want, seg.HasStarted(told), "%v, %d of %d members", faults, i, n)
+				attestation, err := consensus.DecodeStartAttestation(consensus.AttestStart(key, seg).Encode())
 				require.NoError(t, err)
-				told = append(told, consensus.SignBegun(c.Keys[0], seg), consensus.SignBegun(key, other), begun, begun)
+				told = append(told, consensus.AttestStart(c.Keys[0], seg), consensus.AttestStart(key, other), attestation, attestation)
 			}
-			require.True(t, seg.HasBegun(told))
-			require.False(t, other.HasBegun(told[:4*(want-1)]))
+			require.True(t, seg.HasStarted(told))
+			require.False(t, other.HasStarted(told[:4*(want-1)]))
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (s Spec) validateApps() error {
 		size += len(params)
 	}
 	for name := range s.Rules {
-		if _, plays := s.Apps[name]; !plays {
+		if _, runs := s.Apps[name]; !runs {
 			return fmt.Errorf("%w: spec: it has rules for %.32q, which is not among its applications", ErrInvalid, name)
 		}
 	}
@@ -77,8 +77,8 @@ func (s Spec) validateApps() error {
 	return nil
 }
 
-// Plays reports whether the segment accepts records of an application.
-func (s Spec) Plays(app string) bool {
+// Runs reports whether the segment accepts records of an application.
+func (s Spec) Runs(app string) bool {
 	_, listed := s.Apps[app]
 	return listed || len(s.Apps) == 0
 }
@@ -401,8 +401,8 @@ func decodeStrings(r *wire.Reader, what string) map[string]string {
 
 // FirstOf returns the LSN at which an application of a chain's last segment began to play the log:
 // the base of the segment that added it. 0 if the last segment does not have the application.
-func FirstOf(chain []Segment, app string) (first LSN) {
-	for _, seg := range slices.Backward(chain) {
+func FirstOf(segments []Segment, app string) (first LSN) {
+	for _, seg := range slices.Backward(segments) {
 		if _, there := seg.Spec.Apps[app]; !there {
 			break
 		}

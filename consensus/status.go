@@ -132,7 +132,7 @@ type CutLink struct {
 
 // Ordering returns the reason why the node cannot append records, or nil. An election is a reason
 // too. spec belongs to the last segment, and describe returns its engine's words.
-func (s Status) Ordering(spec Spec, describe func(Spec) Terms) error {
+func (s Status) Ordering(spec Spec, describe func(Spec) Guarantees) error {
 	switch l := s.Loglet; {
 	case s.Problem != "":
 		return fmt.Errorf("the log does not order: %s", s.Problem)
@@ -155,7 +155,7 @@ func (s Status) Ordering(spec Spec, describe func(Spec) Terms) error {
 }
 
 // electing returns the error of a log without a leader. It names the missing nodes.
-func electing(s LogletStatus, spec Spec, terms Terms) error {
+func electing(s LogletStatus, spec Spec, guarantees Guarantees) error {
 	if spec.Quorums.Hosted {
 		return errors.New("the log does not order on this node: " + s.Problem)
 	}
@@ -166,9 +166,9 @@ func electing(s LogletStatus, spec Spec, terms Terms) error {
 		}
 	}
 	slices.Sort(missing)
-	why := "no leader is known; it needs " + terms.Needs
+	why := "no leader is known; it needs " + guarantees.Needs
 	if len(missing) > 0 {
-		why = fmt.Sprintf("it needs %s; missing: %s", terms.Needs, strings.Join(missing, ", "))
+		why = fmt.Sprintf("it needs %s; missing: %s", guarantees.Needs, strings.Join(missing, ", "))
 	}
 	if s.Problem != "" {
 		why += "; " + s.Problem

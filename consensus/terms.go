@@ -6,25 +6,25 @@ import (
 	"strings"
 )
 
-// Terms say in words what a segment needs to order, and which faults it survives. Each text
+// Guarantees say in words what a segment needs to order, and which faults it survives. Each text
 // completes a sentence that begins with "The segment needs" or "The segment survives".
-type Terms struct {
+type Guarantees struct {
 	Needs    string // "2 of 3 members"
 	Survives string // "1 member down; 1 lost disk"
 }
 
-// Terms describes the quorums of a valid spec. "Down" counts the nodes that may fail in the worst
+// Guarantees describes the quorums of a valid spec. "Down" counts the nodes that may fail in the worst
 // case while the others still elect and write. "Lost disks" counts the disks that may be destroyed
 // while every acknowledged write is still on another disk. If more disks are lost than nodes may be
 // down, it takes a Recovery to go on.
-func (s Spec) Terms() Terms {
+func (s Spec) Guarantees() Guarantees {
 	if len(s.Members) == 0 {
-		return Terms{Needs: "its one node", Survives: "a restart, but no lost disk"}
+		return Guarantees{Needs: "its one node", Survives: "a restart, but no lost disk"}
 	}
 	if s.Quorums.Hosted {
-		return Terms{Needs: "its host, and " + s.some(1), Survives: s.survivesHosted()}
+		return Guarantees{Needs: "its host, and " + s.some(1), Survives: s.survivesHosted()}
 	}
-	return Terms{Needs: s.needs(), Survives: s.survives()}
+	return Guarantees{Needs: s.needs(), Survives: s.survives()}
 }
 
 // survivesHosted counts the members' disks. Only a single member never trims the host.

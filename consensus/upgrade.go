@@ -13,7 +13,7 @@ import (
 // Raised returns the new rules of the applications that have lower ones in last; nil if there are none.
 func (s Spec) Raised(last Spec) (rules map[string]uint32) {
 	for name, version := range s.Rules {
-		if last.Plays(name) && version > last.Rules[name] {
+		if last.Runs(name) && version > last.Rules[name] {
 			if rules == nil {
 				rules = make(map[string]uint32)
 			}

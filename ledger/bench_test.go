@@ -82,8 +82,8 @@ func timePlay(b *testing.B, l *ledger.Ledger, log *apptest.Log) time.Duration {
 	var before, after syscall.Rusage
 	b.ResetTimer()
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
-	player, stop := apptest.Start(b, log, ledger.App, l, true)
-	require.NoError(b, player.WaitApplied(b.Context(), consensus.LSN(b.N)))
+	applier, stop := apptest.Start(b, log, ledger.App, l, true)
+	require.NoError(b, applier.WaitApplied(b.Context(), consensus.LSN(b.N)))
 	require.NoError(b, l.Drain(b.Context()))
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
 	b.StopTimer()

@@ -222,11 +222,11 @@ func (l *Ledger) Cheat(ctx context.Context, c *cheat.Command) (CheatResult, erro
 	case <-ctx.Done():
 		return CheatResult{}, ctx.Err()
 	}
-	player := l.player.Load()
-	if player == nil {
+	applier := l.player.Load()
+	if applier == nil {
 		return CheatResult{}, apps.ErrStopped
 	}
-	out, err := player.Propose(ctx, c.Encode())
+	out, err := applier.Propose(ctx, c.Encode())
 	if err != nil {
 		return CheatResult{}, err
 	}

@@ -28,11 +28,11 @@ func (l *Ledger) CanonicalHash(number uint64) common.Hash { return l.canonicalHa
 
 // Sync returns once everything acknowledged before the call, on any node, can be read here.
 func (l *Ledger) Sync(ctx context.Context) error {
-	player := l.player.Load()
-	if player == nil {
+	applier := l.player.Load()
+	if applier == nil {
 		return apps.ErrStopped
 	}
-	if _, err := player.Sync(ctx); err != nil {
+	if _, err := applier.Sync(ctx); err != nil {
 		return err
 	}
 	return l.Drain(ctx)

@@ -34,7 +34,7 @@ func fingerprints(l *ledger.Ledger, last consensus.LSN) []consensus.Digest {
 	return all
 }
 
-func TestFingerprint(t *testing.T) {
+func TestStateHash(t *testing.T) {
 	testenv.NotShort(t)
 	const records, foreign = 200, 5
 	h, dir := new(history), t.TempDir()

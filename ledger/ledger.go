@@ -190,27 +190,27 @@ func (l *Ledger) open() (err error) {
 // (a *apply.StopError, possibly caused by apply.ErrDivergence). It returns a *rollbackTarget if the log was
 // recovered without the newest blocks.
 func (l *Ledger) Run(ctx context.Context, log Log) error {
-	host, err := apply.NewDispatcher(log, apply.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
 	defer l.player.Store(nil) // the next Run may be on another log
-	player, err := host.Add(App, &app{Ledger: l}, apply.AppOptions{Unbatched: true})
+	applier, err := dispatcher.Add(App, &app{Ledger: l}, apply.AppOptions{Unbatched: true})
 	if err != nil {
 		return err
 	}
 	hosting, stop := context.WithCancel(ctx)
 	defer stop()
-	go func() { <-player.Done(); stop() }()
-	if err := host.Run(hosting); err != nil || ctx.Err() != nil {
+	go func() { <-applier.Done(); stop() }()
+	if err := dispatcher.Run(hosting); err != nil || ctx.Err() != nil {
 		return err
 	}
-	return player.Err()
+	return applier.Err()
 }
 
 // work appends the pool's transactions to the log, and runs the other background tasks.
-func (l *Ledger) work(ctx context.Context, player *apply.Applier, log apps.LogReader) error {
-	l.player.Store(player)
+func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogReader) error {
+	l.player.Store(applier)
 	batching := l.opts.Batcher
 	batching.Pace = func() (time.Duration, bool) {
 		segments := log.Segments()
@@ -221,13 +221,13 @@ func (l *Ledger) work(ctx context.Context, player *apply.Applier, log apps.LogRe
 		batching.MinInterval = max(batching.MinInterval, time.Second)
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, player, batching)) })
+	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, applier, batching)) })
 	g.Go(func() error { l.beat(ctx, log); return nil })
 	if l.dev != nil {
 		l.dev.begin.Do(func() { close(l.dev.working) })
 		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
-	g.Go(func() error { l.pool.Run(ctx, player.Quorum); return nil })
+	g.Go(func() error { l.pool.Run(ctx, applier.Quorum); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
 	return g.Wait()

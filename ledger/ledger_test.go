@@ -652,7 +652,7 @@ func TestRunEndedAtOnce(t *testing.T) {
 // TestIntervalUnderLoad: only blocks with several transactions make the ledger ask for an interval.
 func TestIntervalUnderLoad(t *testing.T) {
 	log, l := apptest.NewLog(networkID(t)), open(t, t.TempDir(), ledger.Options{})
-	player, stop := apptest.Start(t, log, ledger.App, l, true)
+	applier, stop := apptest.Start(t, log, ledger.App, l, true)
 	for i, senders := range [][]int{{0}, {1, 2}} {
 		var raws [][]byte
 		for _, from := range senders {
@@ -661,7 +661,7 @@ func TestIntervalUnderLoad(t *testing.T) {
 			raws = append(raws, sign(from, tx))
 		}
 		lsn := log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: batch.Encode(raws)})
-		require.NoError(t, player.WaitApplied(t.Context(), lsn))
+		require.NoError(t, applier.WaitApplied(t.Context(), lsn))
 		require.NoError(t, l.Drain(t.Context()))
 		require.Equal(t, len(senders) > 1, l.Interval() > 0)
 	}

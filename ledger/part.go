@@ -213,7 +213,7 @@ func (l *Ledger) refereeOf(p *preparation, epoch consensus.Epoch) vm.Referee {
 	}
 	return bindingGuard(sync.OnceValue(func() bool {
 		return l.exec.segments != nil && slices.ContainsFunc(l.exec.segments(), func(s consensus.Segment) bool {
-			return s.Epoch <= epoch && s.Spec.Plays(consensus.AppAtomic)
+			return s.Epoch <= epoch && s.Spec.Runs(consensus.AppAtomic)
 		})
 	}))
 }

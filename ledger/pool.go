@@ -61,18 +61,18 @@ func (a *app) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 
 // Finish implements apps.Finisher.
 func (a *app) Finish(ctx context.Context) {
-	if player := a.player.Load(); player != nil {
-		a.pool.HandOver(ctx, player.Quorum() == nil)
+	if applier := a.player.Load(); applier != nil {
+		a.pool.HandOver(ctx, applier.Quorum() == nil)
 	}
 }
 
 // runBatcher appends the pool's transactions until ctx ends. Transactions from the journal may have
 // been ordered, replaced or dropped since, so the node first catches up with the log and the other
 // pools.
-func (l *Ledger) runBatcher(ctx context.Context, player apps.Log, opts txpool.BatcherOptions) error {
+func (l *Ledger) runBatcher(ctx context.Context, log apps.Log, opts txpool.BatcherOptions) error {
 	if l.pool.Restored() {
 		for pause := 20 * time.Millisecond; ; wait.Backoff(ctx, nil, &pause, time.Second) {
-			if _, err := player.Sync(ctx); err == nil || ctx.Err() != nil {
+			if _, err := log.Sync(ctx); err == nil || ctx.Err() != nil {
 				break
 			}
 		}

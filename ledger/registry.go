@@ -18,8 +18,8 @@ import (
 // ledger with the log, some blocks may not be from that log, so WaitApplied waits for that too.
 func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	for {
-		if player := l.player.Load(); player != nil {
-			return player.WaitApplied(ctx, lsn)
+		if applier := l.player.Load(); applier != nil {
+			return applier.WaitApplied(ctx, lsn)
 		}
 		if err := wait.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return err

@@ -114,15 +114,15 @@ func (l *Ledger) unexplained(ctx context.Context, log apps.LogReader, tail conse
 }
 
 // recoveredAfter reports whether a recovery may have changed the log's entries after an LSN.
-func recoveredAfter(chain []consensus.Segment, lsn consensus.LSN) bool {
-	return slices.ContainsFunc(chain, func(s consensus.Segment) bool { return s.Recovery > 0 && s.Base > lsn })
+func recoveredAfter(segments []consensus.Segment, lsn consensus.LSN) bool {
+	return slices.ContainsFunc(segments, func(s consensus.Segment) bool { return s.Recovery > 0 && s.Base > lsn })
 }
 
 // cutOff reports whether the chain of segments alone proves that a block is no longer from the log:
 // a recovery ended the block's segment before the block's entry.
-func (l *Ledger) cutOff(h *types.Header, chain []consensus.Segment) bool {
+func (l *Ledger) cutOff(h *types.Header, segments []consensus.Segment) bool {
 	position, ok := l.positionOf(h)
-	return ok && slices.ContainsFunc(chain, func(s consensus.Segment) bool {
+	return ok && slices.ContainsFunc(segments, func(s consensus.Segment) bool {
 		return s.Recovery > 0 && s.Epoch > position.Epoch && s.Base <= position.LSN
 	})
 }
@@ -166,8 +166,8 @@ func (l *Ledger) newestFrom(ctx context.Context, log apps.LogReader, tail consen
 
 // repeatFrom makes the ledger play the entries after lsn again if the log may now hold other
 // entries there. These entries made no block; if they are unchanged, they make none again.
-func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, chain []consensus.Segment) {
-	if l.Applied() < tail && !recoveredAfter(chain, lsn) {
+func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segment) {
+	if l.Applied() < tail && !recoveredAfter(segments, lsn) {
 		return
 	}
 	l.exec.Lock()

@@ -22,11 +22,11 @@ type recoveredLog struct {
 }
 
 func (l recoveredLog) Segments() []consensus.Segment {
-	chain := l.Log.Segments()
+	segments := l.Log.Segments()
 	if l.base > 0 {
-		chain = append(chain, consensus.Segment{Network: chain[0].Network, Epoch: 2, Recovery: 1, Base: l.base})
+		segments = append(segments, consensus.Segment{Network: segments[0].Network, Epoch: 2, Recovery: 1, Base: l.base})
 	}
-	return chain
+	return segments
 }
 
 // logWith returns a log of batches.

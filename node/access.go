@@ -24,10 +24,10 @@ type doorkeeper struct {
 
 	mu struct {
 		sync.Mutex
-		// player's table counts once it has applied the log up to tail. An older table may have
+		// applier's table counts once it has applied the log up to tail. An older table may have
 		// clients that were revoked while this node was down.
-		player *apply.Applier
-		tail   consensus.LSN
+		applier *apply.Applier
+		tail    consensus.LSN
 
 		given   version         // to the guard
 		changed <-chan struct{} // of clients.Read
@@ -72,9 +72,9 @@ func (d *doorkeeper) follow(ctx context.Context) error {
 	var followed *apply.Applier
 	for {
 		changed, _ := d.refresh()
-		if _, player := d.node.App(access.App); player != nil && player != followed {
-			followed = player
-			d.begin(ctx, player)
+		if _, applier := d.node.App(access.App); applier != nil && applier != followed {
+			followed = applier
+			d.begin(ctx, applier)
 		}
 		select {
 		case <-changed:
@@ -86,7 +86,7 @@ func (d *doorkeeper) follow(ctx context.Context) error {
 }
 
 // begin decides from when a new player's table counts. Without a quorum, this node's log must do.
-func (d *doorkeeper) begin(ctx context.Context, player *apply.Applier) {
+func (d *doorkeeper) begin(ctx context.Context, applier *apply.Applier) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
 	tail, err := d.node.log.Tail(ctx, consensus.Consistent)
@@ -95,7 +95,7 @@ func (d *doorkeeper) begin(ctx context.Context, player *apply.Applier) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.player, d.mu.tail = player, tail
+	d.mu.applier, d.mu.tail = applier, tail
 }
 
 // refresh gives the guard the state of this moment. known is false if the network has clients, and
@@ -103,16 +103,16 @@ func (d *doorkeeper) begin(ctx context.Context, player *apply.Applier) {
 func (d *doorkeeper) refresh() (changed <-chan struct{}, known bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	chain := d.node.log.Segments()
-	last := chain[len(chain)-1]
+	segments := d.node.log.Segments()
+	last := segments[len(segments)-1]
 	_, enforced := last.Spec.Apps[access.App]
-	app, player := d.node.App(access.App)
+	app, applier := d.node.App(access.App)
 	now := version{segment: last.Identity}
-	if known = player != nil && player == d.mu.player && player.Err() == nil && player.Checked() && player.Applied()+1 >= d.mu.tail; known {
+	if known = applier != nil && applier == d.mu.applier && applier.Err() == nil && applier.Checked() && applier.Applied()+1 >= d.mu.tail; known {
 		now.table, _ = app.StateHash() // viewmem has no error
 	}
 	if now != d.mu.given {
-		s := access.State{Enforced: enforced, Params: consensus.Params(chain, access.App, last.Epoch), Node: d.name(last.Spec)}
+		s := access.State{Enforced: enforced, Params: consensus.Params(segments, access.App, last.Epoch), Node: d.name(last.Spec)}
 		for _, m := range last.Spec.Members {
 			s.Members = append(s.Members, m.Name)
 		}
@@ -157,8 +157,8 @@ func (d *doorkeeper) await(ctx context.Context) {
 
 // sync implements access.Options.Sync.
 func (d *doorkeeper) sync(ctx context.Context) {
-	if _, player := d.node.App(access.App); player != nil {
-		_, _ = player.Sync(ctx) // without a quorum, the known table decides
+	if _, applier := d.node.App(access.App); applier != nil {
+		_, _ = applier.Sync(ctx) // without a quorum, the known table decides
 	}
 	d.await(ctx)
 }

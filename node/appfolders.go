@@ -22,30 +22,30 @@ import (
 // application's apps.Kind.Format, and the application's own files below "state".
 
 // appDir returns the directory of an application's state.
-func (n *Node) appDir(chain []consensus.Segment, name string) string {
-	return filepath.Join(n.at.apps, apply.StateName(chain, name))
+func (n *Node) appDir(segments []consensus.Segment, name string) string {
+	return filepath.Join(n.at.apps, apply.StateName(segments, name))
 }
 
 // firstDir returns the directory of an application of the genesis, before any skip.
 func (n *Node) firstDir(name string) string { return filepath.Join(n.at.apps, name+"-1") }
 
 // stateBase returns the base of the segment that gave an application's state its name.
-func stateBase(chain []consensus.Segment, name string) consensus.LSN {
-	state := apply.StateName(chain, name)
-	for len(chain) > 1 && apply.StateName(chain[:len(chain)-1], name) == state {
-		chain = chain[:len(chain)-1]
+func stateBase(segments []consensus.Segment, name string) consensus.LSN {
+	state := apply.StateName(segments, name)
+	for len(segments) > 1 && apply.StateName(segments[:len(segments)-1], name) == state {
+		segments = segments[:len(segments)-1]
 	}
-	return chain[len(chain)-1].Base
+	return segments[len(segments)-1].Base
 }
 
 // damagedSuffix marks the folder of a state that a repair has replaced.
 const damagedSuffix = ".damaged"
 
 // earlierDirs returns the existing folders of an application from before a skip or a repair.
-func (n *Node) earlierDirs(chain []consensus.Segment, name string) (dirs []string) {
-	present, first := n.appDir(chain, name), consensus.FirstOf(chain, name)
-	for ; len(chain) > 0 && consensus.FirstOf(chain, name) == first; chain = chain[:len(chain)-1] {
-		dirs = append(dirs, n.appDir(chain, name), n.appDir(chain, name)+damagedSuffix)
+func (n *Node) earlierDirs(segments []consensus.Segment, name string) (dirs []string) {
+	present, first := n.appDir(segments, name), consensus.FirstOf(segments, name)
+	for ; len(segments) > 0 && consensus.FirstOf(segments, name) == first; segments = segments[:len(segments)-1] {
+		dirs = append(dirs, n.appDir(segments, name), n.appDir(segments, name)+damagedSuffix)
 	}
 	slices.Sort(dirs)
 	return slices.DeleteFunc(slices.Compact(dirs), func(dir string) bool { return dir == present || !n.exists(dir) })
@@ -61,9 +61,9 @@ var errRebuild = errors.New("its state is being rebuilt without the skipped reco
 
 // adopt continues the state from before the last skips, if the application has no later one. It
 // returns errRebuild if that state has a skipped record or cannot be opened, and leaves it alone.
-func (n *Node) adopt(chain []consensus.Segment, name string) error {
-	dir, first := n.appDir(chain, name), consensus.FirstOf(chain, name)
-	for before := chain; !n.exists(dir) && len(before) > 0 && consensus.FirstOf(before, name) == first; before = before[:len(before)-1] {
+func (n *Node) adopt(segments []consensus.Segment, name string) error {
+	dir, first := n.appDir(segments, name), consensus.FirstOf(segments, name)
+	for before := segments; !n.exists(dir) && len(before) > 0 && consensus.FirstOf(before, name) == first; before = before[:len(before)-1] {
 		old := n.appDir(before, name)
 		if !n.exists(old) {
 			continue
@@ -72,12 +72,12 @@ func (n *Node) adopt(chain []consensus.Segment, name string) error {
 		if err != nil {
 			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
-		anchor, _ := app.LastEntry()
-		applied := max(app.Applied(), anchor) // the state may hold a part of the next batch
+		lastEntry, _ := app.LastEntry()
+		applied := max(app.Applied(), lastEntry) // the state may hold a part of the next batch
 		if err := app.Close(); err != nil {
 			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
-		if applied >= slices.Min(apply.Skipped(chain, name)[len(apply.Skipped(before, name)):]) {
+		if applied >= slices.Min(apply.Skipped(segments, name)[len(apply.Skipped(before, name)):]) {
 			return errRebuild
 		}
 		return errors.Join(n.at.fs.Rename(old, dir), disk.SyncDir(n.at.fs, n.at.apps))
@@ -122,11 +122,11 @@ func (n *Node) checkFormat(kind apps.Kind, dir string) (exists bool, err error) 
 func (n *Node) prepareDir(kind apps.Kind, dir string) error {
 	if exists, err := n.checkFormat(kind, dir); exists {
 		if err == nil {
-			n.warnExposed(home.ProtectFolder(dir))
+			n.warnExposed(home.ProtectDir(dir))
 		}
 		return err
 	}
-	if err := n.at.fs.MkdirAll(dir, home.FolderMode()); err != nil {
+	if err := n.at.fs.MkdirAll(dir, home.DirMode()); err != nil {
 		return err
 	}
 	f, err := n.at.fs.Create(filepath.Join(dir, "VERSION"), vfs.WriteCategoryUnspecified)
@@ -151,11 +151,11 @@ func (n *Node) localDir(kind apps.Kind) (string, error) {
 	return dir, errors.Join(disk.SyncDir(n.at.fs, filepath.Dir(dir)), disk.SyncDir(n.at.fs, string(n.opts.Home)))
 }
 
-// canPlay implements virtual.Application.CanPlay (invariant 8).
-func (n *Node) canPlay(chain []consensus.Segment) error {
-	last := chain[len(chain)-1]
-	unsupported := n.supports(chain)
-	if unsupported != nil && !n.mayPass(chain) {
+// canRun implements virtual.Application.CanRun (invariant 8).
+func (n *Node) canRun(segments []consensus.Segment) error {
+	last := segments[len(segments)-1]
+	unsupported := n.supports(segments)
+	if unsupported != nil && !n.mayPass(segments) {
 		return unsupported
 	}
 	if last.Epoch == 1 && unsupported == nil { // the members have validated later specs
@@ -165,7 +165,7 @@ func (n *Node) canPlay(chain []consensus.Segment) error {
 	}
 	for name := range last.Spec.Apps {
 		kind, _ := n.catalog.App(name)
-		if _, err := n.checkFormat(kind, n.appDir(chain, name)); errors.Is(err, consensus.ErrVersion) && !slices.Contains(n.opts.Without, name) {
+		if _, err := n.checkFormat(kind, n.appDir(segments, name)); errors.Is(err, consensus.ErrVersion) && !slices.Contains(n.opts.Without, name) {
 			return fmt.Errorf("%w (without this folder, the node would rebuild it from the log)", err)
 		}
 	}
@@ -173,9 +173,9 @@ func (n *Node) canPlay(chain []consensus.Segment) error {
 }
 
 // supports returns an error unless this program can play the last segment of chain.
-func (n *Node) supports(chain []consensus.Segment) error {
-	if err := n.catalog.Supports(chain[len(chain)-1].Spec); err != nil {
-		return fmt.Errorf("epoch %d: %w%s", len(chain), err, n.tooNew(chain[len(chain)-1].Spec))
+func (n *Node) supports(segments []consensus.Segment) error {
+	if err := n.catalog.Supports(segments[len(segments)-1].Spec); err != nil {
+		return fmt.Errorf("epoch %d: %w%s", len(segments), err, n.tooNew(segments[len(segments)-1].Spec))
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (n *Node) supports(chain []consensus.Segment) error {
 // tooNew returns advice if this program has dropped rules that a spec has, and otherwise "".
 func (n *Node) tooNew(s consensus.Spec) string {
 	for _, kind := range n.catalog.Apps {
-		if s.Plays(kind.Name) && s.Rules[kind.Name] < apply.RulesOf(kind).Oldest {
+		if s.Runs(kind.Name) && s.Rules[kind.Name] < apply.RulesOf(kind).Oldest {
 			return ` (if the network has been upgraded since, start from a later snapshot: node.join = "snapshot")`
 		}
 	}
@@ -193,14 +193,14 @@ func (n *Node) tooNew(s consensus.Spec) string {
 // mayPass reports whether this node may follow the last segment of chain without the applications
 // that it cannot play. A later segment may remove them, and a new node has to get there. So the node
 // must observe, and have no state of them.
-func (n *Node) mayPass(chain []consensus.Segment) bool {
-	spec := chain[len(chain)-1].Spec
+func (n *Node) mayPass(segments []consensus.Segment) bool {
+	spec := segments[len(segments)-1].Spec
 	if _, err := n.catalog.Engine(spec.Engine); err != nil || n.stopped || n.peers == nil {
 		return false
 	}
 	for name := range spec.Apps {
-		if kind, err := n.catalog.Plays(spec, name); err != nil {
-			if _, err := n.at.fs.Stat(n.appDir(chain, name)); err == nil || kind.Essential {
+		if kind, err := n.catalog.Runs(spec, name); err != nil {
+			if _, err := n.at.fs.Stat(n.appDir(segments, name)); err == nil || kind.Essential {
 				return false
 			}
 		}

@@ -17,30 +17,30 @@ import (
 
 // fit implements virtual.Application.Fit.
 func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
-	chain := append(slices.Clone(n.log.Segments()), next)
-	if err := n.keepsVotes(ctx, chain); err != nil {
+	segments := append(slices.Clone(n.log.Segments()), next)
+	if err := n.keepsVotes(ctx, segments); err != nil {
 		return err
 	}
 	if err := n.canUpgrade(ctx, next.Spec); err != nil {
 		return err
 	}
 	for _, kind := range n.catalog.Apps {
-		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
+		if err := n.canSkip(ctx, segments, kind.Name); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)
 		}
-		if err := apps.CheckWriters(next.Spec, kind.Name, consensus.Params(chain, kind.Name, next.Epoch)); err != nil {
+		if err := apps.CheckWriters(next.Spec, kind.Name, consensus.Params(segments, kind.Name, next.Epoch)); err != nil {
 			return err
 		}
-		if kind.Fit == nil || !next.Spec.Plays(kind.Name) {
+		if kind.Fit == nil || !next.Spec.Runs(kind.Name) {
 			continue
 		}
-		app, player := n.App(kind.Name)
-		if app != nil && player.Problem() == nil {
-			if _, err := player.Sync(ctx); err != nil {
+		app, applier := n.App(kind.Name)
+		if app != nil && applier.Problem() == nil {
+			if _, err := applier.Sync(ctx); err != nil {
 				return err
 			}
 		}
-		if err := kind.Fit(ctx, chain, n.opts.Config.Settings(kind.Name), app); err != nil {
+		if err := kind.Fit(ctx, segments, n.opts.Config.Settings(kind.Name), app); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)
 		}
 	}
@@ -72,9 +72,9 @@ func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.Public
 		n.serveRehearsal(from, conn)
 		return
 	}
-	app, player := n.App(name)
+	app, applier := n.App(name)
 	if server, ok := app.(apps.PeerServer); ok {
-		ctx, cancel := wait.Until(ctx, player.Done())
+		ctx, cancel := wait.Until(ctx, applier.Done())
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
 		server.ServePeer(ctx, conn, from)
@@ -86,7 +86,7 @@ func (n *Node) finishApps(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.opts.Config.Node.StopTimeout/2)
 	defer cancel()
 	var finishing sync.WaitGroup
-	for _, p := range n.host.Appliers() {
+	for _, p := range n.dispatcher.Appliers() {
 		app, _ := n.App(p.Name())
 		if f, ok := app.(apps.Finisher); ok && p.Problem() == nil {
 			finishing.Go(func() { f.Finish(ctx) })

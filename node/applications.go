@@ -62,7 +62,7 @@ type failure struct {
 type running struct {
 	kind    apps.Kind
 	app     apps.App
-	player  *apply.Applier
+	applier *apply.Applier
 	from    consensus.LSN // the first LSN of the application
 	epochs  int           // of the chain with which it was opened
 	dir     string
@@ -77,8 +77,8 @@ type running struct {
 
 // applied returns the LSN up to which the application has applied the log. It does not block.
 func (r running) applied() consensus.LSN {
-	if r.player.Checked() {
-		return r.player.Applied()
+	if r.applier.Checked() {
+		return r.applier.Applied()
 	}
 	return r.app.Applied()
 }
@@ -88,18 +88,18 @@ func (r running) applied() consensus.LSN {
 func (n *Node) App(name string) (apps.App, *apply.Applier) {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
-	return n.apps.running[name].app, n.apps.running[name].player
+	return n.apps.running[name].app, n.apps.running[name].applier
 }
 
-// Players returns the players of the open applications, by ascending name.
-func (n *Node) Players() []*apply.Applier { return n.host.Appliers() }
+// Appliers returns the players of the open applications, by ascending name.
+func (n *Node) Appliers() []*apply.Applier { return n.dispatcher.Appliers() }
 
-// followChain starts and ends applications when the last segment of the log changes, until ctx
+// followSegments starts and ends applications when the last segment of the log changes, until ctx
 // ends. It ends the node if this program cannot play the network's newest segment.
-func (n *Node) followChain(ctx context.Context) error {
+func (n *Node) followSegments(ctx context.Context) error {
 	for range wait.Ticks(ctx, 100*time.Millisecond) {
-		chain := n.matchChain()
-		if err := n.supports(chain); err != nil && (!n.mayPass(chain) || n.isNewest(ctx, chain)) {
+		segments := n.matchChain()
+		if err := n.supports(segments); err != nil && (!n.mayPass(segments) || n.isNewest(ctx, segments)) {
 			n.fail(err)
 		}
 	}
@@ -108,13 +108,13 @@ func (n *Node) followChain(ctx context.Context) error {
 
 // isNewest reports whether the network had no segment after the last of chain when it was called. It
 // waits until this node has caught up, or has a later segment. Without a quorum it returns false.
-func (n *Node) isNewest(ctx context.Context, chain []consensus.Segment) bool {
+func (n *Node) isNewest(ctx context.Context, segments []consensus.Segment) bool {
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
 	tail, err := n.log.Tail(asking, consensus.Consistent)
 	for ; err == nil; err = wait.Sleep(ctx, 10*time.Millisecond) {
 		caughtUp := n.log.Status().Tail >= tail
-		if newest := len(n.log.Segments()) == len(chain); caughtUp || !newest {
+		if newest := len(n.log.Segments()) == len(segments); caughtUp || !newest {
 			return newest
 		}
 	}
@@ -148,18 +148,18 @@ func (n *Node) setApp(name string, r *running, f *failure) {
 func (n *Node) matchChain() []consensus.Segment {
 	n.apps.changing.Lock()
 	defer n.apps.changing.Unlock()
-	chain := n.log.Segments()
-	last := chain[len(chain)-1].Spec
-	if n.apps.ending || n.supports(chain) != nil && !n.mayPass(chain) {
-		return chain
+	segments := n.log.Segments()
+	last := segments[len(segments)-1].Spec
+	if n.apps.ending || n.supports(segments) != nil && !n.mayPass(segments) {
+		return segments
 	}
 	defer n.setPace()
-	n.resume(chain)
+	n.resume(segments)
 	open, _ := n.appsNow()
 	for name, r := range open {
-		if r.dir != n.appDir(chain, name) && !n.lingers(chain, r) || r.player.Err() != nil && !r.kind.Essential {
+		if r.dir != n.appDir(segments, name) && !n.lingers(segments, r) || r.applier.Err() != nil && !r.kind.Essential {
 			n.retire(r)
-		} else if len(r.earlier) > 0 && r.player.Checked() && r.player.Applied() >= r.caughtUp {
+		} else if len(r.earlier) > 0 && r.applier.Checked() && r.applier.Applied() >= r.caughtUp {
 			n.remove(name, r.earlier...)
 			r.earlier = nil
 			n.setApp(name, &r, nil)
@@ -167,15 +167,15 @@ func (n *Node) matchChain() []consensus.Segment {
 	}
 	open, failed := n.appsNow()
 	for name, f := range failed {
-		if consensus.FirstOf(chain, name) != f.from {
-			if f.untried() && n.owesVotes(chain, name, f.epochs) {
+		if consensus.FirstOf(segments, name) != f.from {
+			if f.untried() && n.owesVotes(segments, name, f.epochs) {
 				continue
 			}
-			n.host.Remove(name)
-			n.remove(name, append(n.earlierDirs(chain[:f.epochs], name), f.dir)...)
+			n.dispatcher.Remove(name)
+			n.remove(name, append(n.earlierDirs(segments[:f.epochs], name), f.dir)...)
 			n.opts.Logger.Info("application removed", "app", name)
 		}
-		if _, unplayed := n.catalog.Plays(last, name); f.dir != n.appDir(chain, name) || f.foreign && unplayed == nil { // also after a skip or an upgrade
+		if _, unplayed := n.catalog.Runs(last, name); f.dir != n.appDir(segments, name) || f.foreign && unplayed == nil { // also after a skip or an upgrade
 			n.setApp(name, nil, nil)
 			delete(failed, name)
 		}
@@ -183,10 +183,10 @@ func (n *Node) matchChain() []consensus.Segment {
 	for name := range last.Apps {
 		_, runs := open[name]
 		if _, fails := failed[name]; !runs && !fails {
-			n.start(chain, name)
+			n.start(segments, name)
 		}
 	}
-	return chain
+	return segments
 }
 
 func (n *Node) remove(app string, dirs ...string) {
@@ -215,15 +215,15 @@ func (n *Node) setPace() {
 // start opens an application and adds it to the host. If that fails, start records the error. It
 // ends the node for an essential application, or for a state of another version. The caller holds
 // apps.changing.
-func (n *Node) start(chain []consensus.Segment, name string) {
-	r := running{epochs: len(chain), from: consensus.FirstOf(chain, name), dir: n.appDir(chain, name), caughtUp: n.log.Status().Tail - 1}
+func (n *Node) start(segments []consensus.Segment, name string) {
+	r := running{epochs: len(segments), from: consensus.FirstOf(segments, name), dir: n.appDir(segments, name), caughtUp: n.log.Status().Tail - 1}
 	var unplayed error
-	r.kind, unplayed = n.catalog.Plays(chain[len(chain)-1].Spec, name) // followChain decides whether that ends the node
+	r.kind, unplayed = n.catalog.Runs(segments[len(segments)-1].Spec, name) // followSegments decides whether that ends the node
 	err := unplayed
 	if slices.Contains(n.opts.Without, name) {
 		err = errWithout
 	} else if err == nil {
-		err = n.open(chain, &r)
+		err = n.open(segments, &r)
 	}
 	if err == nil {
 		n.setApp(name, &r, nil)
@@ -244,10 +244,10 @@ func (n *Node) start(chain []consensus.Segment, name string) {
 var errWithout = errors.New("the node was started without it")
 
 // open completes r, which has the kind and the place of an application.
-func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
+func (n *Node) open(segments []consensus.Segment, r *running) (err error) {
 	kind := r.kind
-	r.earlier = n.earlierDirs(chain, kind.Name)
-	if err := n.adopt(chain, kind.Name); err != nil {
+	r.earlier = n.earlierDirs(segments, kind.Name)
+	if err := n.adopt(segments, kind.Name); err != nil {
 		return err
 	}
 	if err := n.prepareDir(kind, r.dir); err != nil {
@@ -258,7 +258,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		return err
 	}
 	opts := apply.OptionsOf(kind)
-	opts.Chain = chain
+	opts.Segments = segments
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
 			return err
@@ -278,14 +278,14 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		err = r.app.Advance(context.Background(), r.from-1)
 	}
 	if err == nil {
-		r.player, err = n.host.Add(kind.Name, r.app, opts)
+		r.applier, err = n.dispatcher.Add(kind.Name, r.app, opts)
 	}
 	if err != nil {
 		return errors.Join(err, r.app.Close(), r.marker.close())
 	}
-	player := r.player
-	context.AfterFunc(damaged, func() { player.Fail(context.Cause(damaged)) })
-	r.handler = sync.OnceValue(func() http.Handler { return server.Handler(player) })
+	applier := r.applier
+	context.AfterFunc(damaged, func() { applier.Fail(context.Cause(damaged)) })
+	r.handler = sync.OnceValue(func() http.Handler { return server.Handler(applier) })
 	return nil
 }
 
@@ -364,7 +364,7 @@ func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b app
 	case !ok:
 		return b, false, nil
 	case !n.verifying:
-		err = r.player.WaitApplied(ctx, to)
+		err = r.applier.WaitApplied(ctx, to)
 	case r.applied() < to:
 		err = fmt.Errorf("application %s has applied the log only up to lsn %d; start the node once, so that it catches up", r.kind.Name, r.applied())
 	}
@@ -381,10 +381,10 @@ const closeTimeout = 5 * time.Second
 // retire stops and closes an application, and records why. The caller holds apps.changing.
 func (n *Node) retire(r running) {
 	name := r.kind.Name
-	r.player.Stop(nil)
-	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), r.epochs, n.log.Status().Tail, true, false}
+	r.applier.Stop(nil)
+	f := failure{r.applier.Err(), r.dir, r.from, r.applier.Applied(), r.applier.Durable(), r.epochs, n.log.Status().Tail, true, false}
 	if f.err == nil { // the host has not begun to play
-		n.host.Remove(name)
+		n.dispatcher.Remove(name)
 		f.err = apps.ErrStopped
 	}
 	n.setApp(name, nil, &f)
@@ -402,7 +402,7 @@ func (n *Node) retire(r running) {
 
 // close closes an application that the host no longer plays, unless its Apply may still run.
 func (r running) close() (err error) {
-	if errors.Is(r.player.Err(), apply.ErrHangs) {
+	if errors.Is(r.applier.Err(), apply.ErrHangs) {
 		return nil
 	}
 	defer contain(r.kind, &err)
@@ -437,15 +437,15 @@ func contain(kind apps.Kind, err *error) {
 // After a apply.Rollback, it prepares the application's return, and the caller opens the node again.
 func (n *Node) watchEssential(ctx context.Context, r running) error {
 	select {
-	case <-r.player.Done():
+	case <-r.applier.Done():
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	back, ok := errors.AsType[*apply.Rollback](r.player.Err())
+	back, ok := errors.AsType[*apply.Rollback](r.applier.Err())
 	if !ok {
-		return r.player.Err()
+		return r.applier.Err()
 	}
 	n.opts.Logger.Warn("the application returns to the end of the recovered log", "app", r.kind.Name, "lsn", uint64(back.LSN))
 	if n.opts.Home != "" {
@@ -460,7 +460,7 @@ func (n *Node) watchEssential(ctx context.Context, r running) error {
 // play runs the host until ctx ends or an essential application stops.
 func (n *Node) play(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return n.host.Run(ctx) })
+	g.Go(func() error { return n.dispatcher.Run(ctx) })
 	for _, r := range *n.apps.pace.Load() {
 		if r.kind.Essential {
 			g.Go(func() error { return n.watchEssential(ctx, r) })

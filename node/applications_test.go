@@ -242,7 +242,7 @@ func TestStoppedApplication(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrInvalid)
 
 	broken := fmt.Errorf("disk gone")
-	for _, p := range node.host.Appliers() {
+	for _, p := range node.dispatcher.Appliers() {
 		if p.Name() == counter.App {
 			p.Stop(broken)
 		}

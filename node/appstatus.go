@@ -33,7 +33,7 @@ func (n *Node) executed() consensus.LSN {
 		switch {
 		case r.kind.Essential:
 			at = min(at, r.applied())
-		case r.player.Problem() == nil && (at == math.MaxInt64 || r.applied() > at):
+		case r.applier.Problem() == nil && (at == math.MaxInt64 || r.applied() > at):
 			at = r.applied()
 		}
 	}
@@ -46,7 +46,7 @@ func (n *Node) slowest() consensus.LSN {
 	at := n.executed()
 	if pace := n.apps.pace.Load(); pace != nil {
 		for _, r := range *pace {
-			if r.player.Problem() == nil {
+			if r.applier.Problem() == nil {
 				at = min(at, r.applied())
 			}
 		}
@@ -58,7 +58,7 @@ func (n *Node) slowest() consensus.LSN {
 // one of them may have to go back after a recovery.
 func (n *Node) checked() bool {
 	pace := n.apps.pace.Load()
-	return pace != nil && !slices.ContainsFunc(*pace, func(r running) bool { return r.kind.Essential && !r.player.Checked() })
+	return pace != nil && !slices.ContainsFunc(*pace, func(r running) bool { return r.kind.Essential && !r.applier.Checked() })
 }
 
 // durable returns the LSN up to which no application needs the log's entries. A failed application
@@ -72,7 +72,7 @@ func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 		f, fails := failed[name]
 		switch {
 		case runs:
-			least = min(least, r.player.Durable())
+			least = min(least, r.applier.Durable())
 		case !fails: // it is being opened
 			return 0
 		case hold == 0 || uint64(tail-1) <= uint64(cmp.Or(f.durable, f.seen))+hold || !n.runsElsewhere(ctx, filepath.Base(f.dir), tail-1):
@@ -87,7 +87,7 @@ func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 func (n *Node) appStates() (all []logapi.AppStatus) {
 	open, failed := n.appsNow()
 	for name, r := range open {
-		s := logapi.AppStatus{Name: name, Applied: r.player.Applied(), Err: r.player.Problem()}
+		s := logapi.AppStatus{Name: name, Applied: r.applier.Applied(), Err: r.applier.Problem()}
 		if supervisor, ok := r.app.(apply.Supervisor); ok && s.Err == nil {
 			s.Err = supervisor.Trouble()
 		}
@@ -127,7 +127,7 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 	if name != "" {
 		i := slices.IndexFunc(all, func(s logapi.AppStatus) bool { return s.Name == name })
 		switch {
-		case i < 0 && lastSpec(n.log).Plays(name):
+		case i < 0 && lastSpec(n.log).Runs(name):
 			return fmt.Errorf("application %s is being opened", name)
 		case i < 0:
 			return fmt.Errorf("the network does not have the application %.32q", name)
@@ -136,7 +136,7 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 	} else {
 		all = slices.DeleteFunc(all, func(s logapi.AppStatus) bool { return auxiliary(s.Name) })
 		for _, r := range n.essentials() {
-			if w, waits := r.player.Waits(); waits {
+			if w, waits := r.applier.Waits(); waits {
 				return fmt.Errorf("application %s waits at lsn %d for %v", r.kind.Name, w.LSN, w.For)
 			}
 		}
@@ -154,7 +154,7 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 func (n *Node) watchHangs(ctx context.Context) error {
 	told := make(map[*apply.Applier]consensus.LSN)
 	for range wait.Ticks(ctx, time.Second) {
-		for _, p := range n.host.Appliers() {
+		for _, p := range n.dispatcher.Appliers() {
 			if err, at := p.Problem(), p.Applied()+1; p.Err() == nil && err != nil && told[p] != at {
 				told[p] = at
 				if w := n.waitOf(p); w != nil {
@@ -179,14 +179,14 @@ func (n *Node) essentials() (all []running) {
 	return all
 }
 
-// fingerprint combines the fingerprints of the essential applications after lsn, for the claims and
+// stateHash combines the fingerprints of the essential applications after lsn, for the claims and
 // the reconfigurations of the log. The other applications are compared one by one (proof.go).
-func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
+func (n *Node) stateHash(lsn consensus.LSN) (all consensus.Digest, _ error) {
 	if !n.checked() {
 		return all, fmt.Errorf("%w: %w", errUnchecked, consensus.ErrUnwritten)
 	}
 	for _, r := range n.essentials() {
-		digest, err := r.player.StateHashAt(lsn)
+		digest, err := r.applier.StateHashAt(lsn)
 		if err != nil {
 			return consensus.Digest{}, err
 		}
@@ -196,8 +196,8 @@ func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
 	return all, nil
 }
 
-// anchor returns the LSN of the last entry that has changed the result of fingerprint.
-func (n *Node) anchor() (last consensus.LSN) {
+// lastEntry returns the LSN of the last entry that has changed the result of fingerprint.
+func (n *Node) lastEntry() (last consensus.LSN) {
 	for _, r := range n.essentials() {
 		lsn, _ := r.app.LastEntry()
 		last = max(last, lsn)

@@ -53,18 +53,18 @@ func (n *Node) failVotes(err error) {
 
 // owesVotes reports whether the log may lack votes of a replaced state. The state was opened with the first
 // epochs of chain.
-func (n *Node) owesVotes(chain []consensus.Segment, name string, epochs int) bool {
-	for i := epochs; i < len(chain); i++ {
-		if apply.Replaces(chain, i, name) {
-			return n.host.Undecided(name, chain[i].Base)
+func (n *Node) owesVotes(segments []consensus.Segment, name string, epochs int) bool {
+	for i := epochs; i < len(segments); i++ {
+		if apply.Replaces(segments, i, name) {
+			return n.dispatcher.Undecided(name, segments[i].Base)
 		}
 	}
 	return false
 }
 
 // lingers reports whether a replaced state has to go on, because it owes votes and can cast them.
-func (n *Node) lingers(chain []consensus.Segment, r running) bool {
-	return n.owesVotes(chain, r.kind.Name, r.epochs) && !errors.Is(r.player.Problem(), apply.ErrHangs)
+func (n *Node) lingers(segments []consensus.Segment, r running) bool {
+	return n.owesVotes(segments, r.kind.Name, r.epochs) && !errors.Is(r.applier.Problem(), apply.ErrHangs)
 }
 
 // untried reports whether a state has not got to its entries, because it is left out or cannot be opened.
@@ -72,10 +72,10 @@ func (f failure) untried() bool { return !f.closed && !errors.Is(f.err, apps.Err
 
 // keptState implements apply.Options.Kept.
 func (n *Node) keptState(name string) consensus.Epoch {
-	chain := n.log.Segments()
-	for i := len(chain); i > 0; i-- {
-		last := i == len(chain) && chain[i-1].Spec.Plays(name) || i < len(chain) && apply.Replaces(chain, i, name)
-		if last && n.exists(n.appDir(chain[:i], name)) {
+	segments := n.log.Segments()
+	for i := len(segments); i > 0; i-- {
+		last := i == len(segments) && segments[i-1].Spec.Runs(name) || i < len(segments) && apply.Replaces(segments, i, name)
+		if last && n.exists(n.appDir(segments[:i], name)) {
 			return consensus.Epoch(i)
 		}
 	}
@@ -84,15 +84,15 @@ func (n *Node) keptState(name string) consensus.Epoch {
 
 // resume opens the application atomic, and the states that lingered when the node stopped. It does so only
 // at its first call. The caller holds apps.changing.
-func (n *Node) resume(chain []consensus.Segment) {
+func (n *Node) resume(segments []consensus.Segment) {
 	first := !n.apps.resumed
-	if n.apps.resumed = true; !first || !chain[len(chain)-1].Spec.Plays(consensus.AppAtomic) {
+	if n.apps.resumed = true; !first || !segments[len(segments)-1].Spec.Runs(consensus.AppAtomic) {
 		return
 	}
-	n.start(chain, consensus.AppAtomic)
+	n.start(segments, consensus.AppAtomic)
 	for _, kind := range n.catalog.Apps {
-		if kept := int(n.keptState(kind.Name)); kept > 0 && n.owesVotes(chain, kind.Name, kept) && !n.stopped {
-			n.start(chain[:kept], kind.Name)
+		if kept := int(n.keptState(kind.Name)); kept > 0 && n.owesVotes(segments, kind.Name, kept) && !n.stopped {
+			n.start(segments[:kept], kind.Name)
 		}
 	}
 }
@@ -101,23 +101,23 @@ func (n *Node) resume(chain []consensus.Segment) {
 const decisionWait = 3 * time.Second
 
 // keepsVotes returns an error if the last segment of chain would leave an atomic entry without an outcome.
-func (n *Node) keepsVotes(ctx context.Context, chain []consensus.Segment) error {
-	before, next := chain[:len(chain)-1], chain[len(chain)-1].Spec
+func (n *Node) keepsVotes(ctx context.Context, segments []consensus.Segment) error {
+	before, next := segments[:len(segments)-1], segments[len(segments)-1].Spec
 	last := before[len(before)-1]
-	if !last.Spec.Plays(consensus.AppAtomic) {
+	if !last.Spec.Runs(consensus.AppAtomic) {
 		return nil
 	}
-	ends := !next.Plays(consensus.AppAtomic)
-	if ends && n.host.Atomic() == nil {
+	ends := !next.Runs(consensus.AppAtomic)
+	if ends && n.dispatcher.Atomic() == nil {
 		return fmt.Errorf("%w: a commit may be on its way; first turn commits off with --app-param atomic.enabled=false", consensus.ErrInvalid)
 	}
 	undecided := func() bool {
 		for name := range next.Apps {
-			if !last.Spec.Plays(name) && n.host.Undecided(name, last.Base) {
+			if !last.Spec.Runs(name) && n.dispatcher.Undecided(name, last.Base) {
 				return true
 			}
 		}
-		return ends && n.host.Undecided("", last.Base)
+		return ends && n.dispatcher.Undecided("", last.Base)
 	}
 	ctx, cancel := context.WithTimeout(ctx, decisionWait)
 	defer cancel()
@@ -132,7 +132,7 @@ func (n *Node) keepsVotes(ctx context.Context, chain []consensus.Segment) error 
 // waits reports whether an application of apps.pace waits for a partner.
 func (n *Node) waits() bool {
 	pace := n.apps.pace.Load()
-	return pace != nil && slices.ContainsFunc(*pace, func(r running) bool { _, waits := r.player.Waits(); return waits })
+	return pace != nil && slices.ContainsFunc(*pace, func(r running) bool { _, waits := r.applier.Waits(); return waits })
 }
 
 // endWaits stops the applications that wait for a partner, until ctx ends. A stopping node calls it, because
@@ -141,11 +141,11 @@ func (n *Node) endWaits(ctx context.Context) error {
 	for range wait.Ticks(ctx, 100*time.Millisecond) {
 		open, _ := n.appsNow()
 		for _, r := range open {
-			if _, waits := r.player.Waits(); waits && !r.kind.Essential {
+			if _, waits := r.applier.Waits(); waits && !r.kind.Essential {
 				n.apps.changing.Lock()
 				n.apps.ending = true
 				n.apps.changing.Unlock()
-				r.player.Stop(nil)
+				r.applier.Stop(nil)
 			}
 		}
 	}
@@ -175,14 +175,14 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	open, failed := n.appsNow()
 	problem := failed[name].err
 	if r, runs := open[name]; runs {
-		problem = r.player.Problem()
+		problem = r.applier.Problem()
 	}
 	stop, stopped := errors.AsType[*apply.StopError](problem)
 	replaced := apply.ReplacedAt(n.log.Segments(), name, lsn) != 0
 	switch {
 	case errors.Is(problem, errWithout):
 		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
-	case replaced && problem != nil && failed[name].untried() && !lastSpec(n.log).Plays(name):
+	case replaced && problem != nil && failed[name].untried() && !lastSpec(n.log).Runs(name):
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
@@ -191,7 +191,7 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	case stopped:
 		return fmt.Sprintf("if %s has stopped on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, stop.LSN)
 	case errors.Is(problem, apply.ErrHangs):
-		return fmt.Sprintf("if %s hangs on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, open[name].player.Hangs())
+		return fmt.Sprintf("if %s hangs on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, open[name].applier.Hangs())
 	}
 	return fmt.Sprintf("if %s runs on no node and cannot be mended, `ledgerd log reconfigure --apps -%[1]s` removes it with its data", name)
 }

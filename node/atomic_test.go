@@ -72,14 +72,14 @@ func (p *payer) raw(tx *types.Transaction) []byte {
 
 // pay commits tx if the counter has a value.
 func (p *payer) pay(tx *types.Transaction, value int) (apply.Committed, error) {
-	parts, err := p.host.MakeParts(p.Context(), map[string]json.RawMessage{
+	parts, err := p.dispatcher.MakeParts(p.Context(), map[string]json.RawMessage{
 		ledger.App: fmt.Appendf(nil, `"%#x"`, p.raw(tx)), counter.App: fmt.Appendf(nil, `{"name":"paid","if":%d}`, value),
 		kv.App: []byte(`{"success":[{"request_put":{"key":"aw=="}}]}`),
 	})
 	if err != nil {
 		return apply.Committed{}, err
 	}
-	return p.host.Commit(p.Context(), parts)
+	return p.dispatcher.Commit(p.Context(), parts)
 }
 
 // status returns the status of a transaction, or -1 if no block has it.
@@ -136,7 +136,7 @@ func TestLedgerPart(t *testing.T) {
 	lsn, err = p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 2}, Payload: payload})
 	require.NoError(t, err)
 	for index := range 4 {
-		committed, err := p.host.Outcome(testenv.Context(t), lsn, index)
+		committed, err := p.dispatcher.Outcome(testenv.Context(t), lsn, index)
 		require.NoError(t, err)
 		require.False(t, committed, index)
 	}
@@ -224,7 +224,7 @@ func TestDamagedVotes(t *testing.T) {
 	require.ErrorIs(t, err, apps.ErrConflict)
 	done, err := p.pay(paid, 0)
 	require.NoError(t, err)
-	testenv.Eventually(t, "the decisions are in the log", func() bool { return !p.host.Undecided("", done.LSN+1) })
+	testenv.Eventually(t, "the decisions are in the log", func() bool { return !p.dispatcher.Undecided("", done.LSN+1) })
 	require.NoError(t, p.stop())
 
 	manifests, err := filepath.Glob(filepath.Join(p.opts.Home.AppsDir(), "votes", "MANIFEST-*"))

@@ -24,12 +24,12 @@ func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []a
 	}
 	lenient := len(names) == 0 && !n.stopped
 	for {
-		chain := n.matchChain()
-		chosen, err := n.toCapture(ctx, chain, names, lenient)
-		if err = cmp.Or(n.supports(chain), err); err != nil {
+		segments := n.matchChain()
+		chosen, err := n.toCapture(ctx, segments, names, lenient)
+		if err = cmp.Or(n.supports(segments), err); err != nil {
 			return 0, nil, err
 		}
-		lsn, parts, err := n.host.Capture(ctx, chosen...)
+		lsn, parts, err := n.dispatcher.Capture(ctx, chosen...)
 		lacks := func(r running) bool {
 			return !slices.ContainsFunc(parts, func(p apply.Part) bool { return p.App == r.kind.Name })
 		}
@@ -37,7 +37,7 @@ func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []a
 			n.opts.Logger.Warn("the snapshot lacks an application", "err", err)
 			err = nil
 		}
-		if err == nil && len(n.log.Segments()) == len(chain) {
+		if err == nil && len(n.log.Segments()) == len(segments) {
 			return lsn, parts, nil
 		}
 		for _, part := range parts { // a new segment may have other applications
@@ -51,9 +51,9 @@ func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []a
 
 // toCapture returns the players for a snapshot, once they have caught up with the node and stand
 // after their last skip.
-func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names []string, lenient bool) (chosen []*apply.Applier, err error) {
+func (n *Node) toCapture(ctx context.Context, segments []consensus.Segment, names []string, lenient bool) (chosen []*apply.Applier, err error) {
 	if len(names) == 0 {
-		names = slices.DeleteFunc(slices.Sorted(maps.Keys(chain[len(chain)-1].Spec.Apps)), func(name string) bool {
+		names = slices.DeleteFunc(slices.Sorted(maps.Keys(segments[len(segments)-1].Spec.Apps)), func(name string) bool {
 			return slices.Contains(n.opts.Without, name)
 		})
 	}
@@ -68,13 +68,13 @@ func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names [
 		r, runs := open[name]
 		why := cmp.Or(failed[name].err, fmt.Errorf("%w: application %s is not open", apps.ErrStopped, name))
 		if runs {
-			if why = r.player.Problem(); why == nil {
-				why = r.player.WaitApplied(ctx, max(reached, stateBase(chain, name)-1))
+			if why = r.applier.Problem(); why == nil {
+				why = r.applier.WaitApplied(ctx, max(reached, stateBase(segments, name)-1))
 			}
 		}
 		switch {
 		case why == nil:
-			chosen = append(chosen, r.player)
+			chosen = append(chosen, r.applier)
 		case !lenient || r.kind.Essential:
 			return nil, fmt.Errorf("capture %s: %w", name, why)
 		default:

@@ -15,9 +15,9 @@ import (
 
 // A toldChain is another node's answer to the question for its chain of segments.
 type toldChain struct {
-	from  consensus.Member
-	chain []consensus.Segment
-	err   error // why there is no answer
+	from     consensus.Member
+	segments []consensus.Segment
+	err      error // why there is no answer
 }
 
 func (t toldChain) name() string {
@@ -46,16 +46,16 @@ func (n *Node) learnChain(ctx context.Context) error {
 	}
 	for {
 		told := n.askChains(ctx, ask)
-		chain, again, err := agreedChain(told, n.checkpoint)
+		segments, again, err := agreedChain(told, n.checkpoint)
 		for _, t := range told {
 			if t.err != nil {
 				n.opts.Logger.Warn("a bootstrap node does not answer", "node", t.name(), "err", t.err)
-			} else if err == nil && consensus.SameChain(t.chain, chain) != nil {
+			} else if err == nil && consensus.SameSegments(t.segments, segments) != nil {
 				n.opts.Logger.Error("a bootstrap node has another chain than the checkpoint", "node", t.name())
 			}
 		}
 		if !again || err != nil {
-			n.chain = chain
+			n.segs = segments
 			return err
 		}
 		if err := wait.Sleep(ctx, joinPause); err != nil {
@@ -72,8 +72,8 @@ func (n *Node) askChains(ctx context.Context, nodes []consensus.Member) []toldCh
 	var asking sync.WaitGroup
 	for i, m := range nodes {
 		asking.Go(func() {
-			chain, err := n.peers.all.Segments(ctx, m)
-			told[i] = toldChain{m, chain, err}
+			segments, err := n.peers.all.Segments(ctx, m)
+			told[i] = toldChain{m, segments, err}
 		})
 	}
 	asking.Wait()
@@ -83,40 +83,40 @@ func (n *Node) askChains(ctx context.Context, nodes []consensus.Member) []toldCh
 // agreedChain returns the chain that a new node can rely on. With a checkpoint, it is the chain up
 // to the checkpoint; wait means that no node has returned it yet. Without a checkpoint, it is the
 // longest chain, if all others are prefixes of it.
-func agreedChain(told []toldChain, checkpoint consensus.Checkpoint) (chain []consensus.Segment, wait bool, err error) {
+func agreedChain(told []toldChain, checkpoint consensus.Checkpoint) (segments []consensus.Segment, wait bool, err error) {
 	var said []string
 	differ := false
 	for _, t := range told {
-		if t.err != nil || len(t.chain) == 0 {
+		if t.err != nil || len(t.segments) == 0 {
 			continue
 		}
-		end := len(t.chain)
+		end := len(t.segments)
 		if checkpoint.Epoch != 0 {
 			if end < int(checkpoint.Epoch) {
 				continue
 			}
 			end = int(checkpoint.Epoch)
 		}
-		said = append(said, fmt.Sprintf("%s says %v", t.name(), consensus.CheckpointOf(t.chain[:end])))
+		said = append(said, fmt.Sprintf("%s says %v", t.name(), consensus.CheckpointOf(t.segments[:end])))
 		switch {
-		case checkpoint.Epoch != 0 && checkpoint.Verify(t.chain) == nil:
-			chain = t.chain[:end]
+		case checkpoint.Epoch != 0 && checkpoint.Verify(t.segments) == nil:
+			segments = t.segments[:end]
 		case checkpoint.Epoch != 0:
 			differ = true
-		case consensus.SameChain(t.chain, chain) != nil:
+		case consensus.SameSegments(t.segments, segments) != nil:
 			differ = true
-		case end > len(chain):
-			chain = t.chain
+		case end > len(segments):
+			segments = t.segments
 		}
 	}
 	switch {
-	case checkpoint.Epoch != 0 && chain != nil:
-		return chain, false, nil
+	case checkpoint.Epoch != 0 && segments != nil:
+		return segments, false, nil
 	case checkpoint.Epoch != 0 && differ:
 		return nil, false, fmt.Errorf("%w %v (peer.checkpoint): %s", consensus.ErrCheckpoint, checkpoint, strings.Join(said, ", "))
 	case differ:
 		return nil, false, fmt.Errorf("%w: the nodes of peer.bootstrap have different chains: %s; set peer.checkpoint to the checkpoint from `ledgerd log status` of a node that you trust",
 			consensus.ErrCheckpoint, strings.Join(said, ", "))
 	}
-	return chain, checkpoint.Epoch != 0, nil
+	return segments, checkpoint.Epoch != 0, nil
 }

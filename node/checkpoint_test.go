@@ -22,10 +22,10 @@ func TestAgreedChain(t *testing.T) {
 		}
 		return all
 	}
-	from := func(id byte, chain []consensus.Segment) toldChain {
+	from := func(id byte, segments []consensus.Segment) toldChain {
 		key := make(ed25519.PublicKey, ed25519.PublicKeySize)
 		key[0] = id
-		return toldChain{from: consensus.Member{NodeKey: key, PeerAddress: "node:" + string('0'+rune(id))}, chain: chain}
+		return toldChain{from: consensus.Member{NodeKey: key, PeerAddress: "node:" + string('0'+rune(id))}, segments: segments}
 	}
 	silent := toldChain{err: errors.New("silence")}
 	good, bad := chain("good", 4), chain("bad", 5)

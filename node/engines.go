@@ -132,7 +132,7 @@ func (l lacking) Reach(seg consensus.Segment) []engine.Link {
 // application returns the callbacks of the log to the applications, which open after the log.
 func (n *Node) application() virtual.Application {
 	return virtual.Application{
-		Applied: n.executed, Fingerprint: n.fingerprint, Anchor: n.anchor, CanPlay: n.canPlay, Fit: n.fit,
+		Applied: n.executed, StateHash: n.stateHash, LastEntry: n.lastEntry, CanRun: n.canRun, Fit: n.fit,
 		ValidSpec: func(s consensus.Spec) error { return n.catalog.ValidateNext(n.opts.Genesis.Spec(), s) },
 	}
 }
@@ -163,7 +163,7 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 	}
 	alone := len(spec.Nodes()) == 1
 	if alone {
-		err = store.Vouch(1)
+		err = store.AllowVoting(1)
 	}
 	if !alone || spec.Quorums.Hosted {
 		err = errors.Join(err, store.MarkNew())

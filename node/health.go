@@ -46,14 +46,14 @@ func (n *Node) watchVitals(ctx context.Context) error {
 		before, now := counts[tick%window], make(map[*apply.Applier]uint64)
 		v := &vitals{commands: make(map[string]uint64), files: make(map[string]uint64)}
 		for name, r := range open {
-			now[r.player] = r.player.Commands()
-			v.commands[name] = now[r.player] - before[r.player]
-			if _, sized := r.player.Size(); sized {
+			now[r.applier] = r.applier.Commands()
+			v.commands[name] = now[r.applier] - before[r.applier]
+			if _, sized := r.applier.Size(); sized {
 				continue
 			}
 			size, known := files[name]
 			if !known || tick%ticksPerWalk == 0 {
-				size = sizeOfFolder(r.dir)
+				size = sizeOfDir(r.dir)
 			}
 			v.files[name] = size
 		}
@@ -65,8 +65,8 @@ func (n *Node) watchVitals(ctx context.Context) error {
 	return nil
 }
 
-// sizeOfFolder returns the bytes of the files in a folder, without those that it cannot see.
-func sizeOfFolder(dir string) (size uint64) {
+// sizeOfDir returns the bytes of the files in a folder, without those that it cannot see.
+func sizeOfDir(dir string) (size uint64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
 			if info, err := e.Info(); err == nil {
@@ -138,7 +138,7 @@ func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
 	set := func(d *prometheus.Desc, value float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	set(descQuorum, metric.Bool(m.node.host.Quorum() == nil))
+	set(descQuorum, metric.Bool(m.node.dispatcher.Quorum() == nil))
 	for _, s := range m.node.appStates() {
 		set(descRunning, metric.Bool(s.Err == nil), s.Name)
 	}

@@ -132,13 +132,13 @@ func (n *Node) tidyHosts(ctx context.Context) (err error) {
 	}
 	retries := make(map[consensus.Digest]retry)
 	for range wait.Ticks(ctx, chorePause) {
-		chain := n.log.Segments()
-		for _, seg := range chain[:len(chain)-1] {
+		segments := n.log.Segments()
+		for _, seg := range segments[:len(segments)-1] {
 			last := retries[seg.Identity]
 			if !seg.Spec.Quorums.Hosted || time.Now().Before(last.at) {
 				continue
 			}
-			err := n.tidyHost(ctx, chain, seg)
+			err := n.tidyHost(ctx, segments, seg)
 			if ctx.Err() != nil {
 				return nil
 			} else if errors.Is(err, consensus.ErrFailed) {
@@ -158,9 +158,9 @@ func (n *Node) tidyHosts(ctx context.Context) (err error) {
 }
 
 // tidyHost does what is due for an ended segment.
-func (n *Node) tidyHost(ctx context.Context, chain []consensus.Segment, seg consensus.Segment) error {
+func (n *Node) tidyHost(ctx context.Context, segments []consensus.Segment, seg consensus.Segment) error {
 	_, was := seg.Spec.Member(n.peers.publicKey())
-	_, is := chain[len(chain)-1].Spec.Member(n.peers.publicKey())
+	_, is := segments[len(segments)-1].Spec.Member(n.peers.publicKey())
 	once := func(key string, due func() bool, do func(engine.Hosted) error) error {
 		area := n.log.EngineArea(seg.Epoch)
 		if mark, err := area.Get([]byte(key)); err != nil || bytes.Equal(mark, seg.Identity[:]) || !due() {
@@ -176,23 +176,23 @@ func (n *Node) tidyHost(ctx context.Context, chain []consensus.Segment, seg cons
 		n.opts.Logger.Info("ended segment "+key+" on its host", "segment", seg.Epoch)
 		return area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte(key), seg.Identity[:]) })
 	}
-	err := once(keyFenced, func() bool { return was && chain[seg.Epoch].Recovery != 0 }, func(e engine.Hosted) error {
+	err := once(keyFenced, func() bool { return was && segments[seg.Epoch].Recovery != 0 }, func(e engine.Hosted) error {
 		_, err := e.Fence(ctx, seg)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return once(keyReleased, func() bool { return (was || is) && n.outlived(ctx, chain, seg) }, func(e engine.Hosted) error {
+	return once(keyReleased, func() bool { return (was || is) && n.outlived(ctx, segments, seg) }, func(e engine.Hosted) error {
 		return e.Release(ctx, seg)
 	})
 }
 
 // outlived reports whether nobody needs the host's copy of a segment: no recovery can read it, the
 // last segment orders, and a majority of several members has passed the segment's end.
-func (n *Node) outlived(ctx context.Context, chain []consensus.Segment, seg consensus.Segment) bool {
-	spec := chain[len(chain)-1].Spec
-	if len(spec.Members) < 2 || seg.Epoch >= consensus.Recoverable(chain)[0].Epoch {
+func (n *Node) outlived(ctx context.Context, segments []consensus.Segment, seg consensus.Segment) bool {
+	spec := segments[len(segments)-1].Spec
+	if len(spec.Members) < 2 || seg.Epoch >= consensus.Recoverable(segments)[0].Epoch {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout+time.Duration(len(spec.Members))*memberTimeout)

@@ -15,7 +15,7 @@ func (n *Node) proposeImport(ctx context.Context, app string, command []byte) (r
 	if r.kind.Import == nil {
 		return result, fmt.Errorf("%w: this node runs no application %.64q with an import", consensus.ErrInvalid, app)
 	}
-	out, err := r.player.Propose(ctx, command)
+	out, err := r.applier.Propose(ctx, command)
 	result, played := out.Result.(importer.Result)
 	if err == nil && !played {
 		err = fmt.Errorf("%w: application %s has not given the command to viewimport.Play", consensus.ErrInvalid, app)

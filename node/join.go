@@ -76,7 +76,7 @@ func (n *Node) joinOnce(ctx context.Context, from *fetcher) error {
 // whole reports whether a node can begin with a snapshot, because it has the essential applications.
 func (n *Node) whole(i snapshot.Info) bool {
 	return !slices.ContainsFunc(n.catalog.Apps, func(k apps.Kind) bool {
-		return k.Essential && n.opts.Genesis.Spec().Plays(k.Name) && !i.Has(k.Name)
+		return k.Essential && n.opts.Genesis.Spec().Runs(k.Name) && !i.Has(k.Name)
 	})
 }
 
@@ -102,8 +102,8 @@ func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
 		return err
 	}
 	state := f.State
-	chain := n.goesOn(state)
-	spec := chain[len(chain)-1].Spec
+	segments := n.goesOn(state)
+	spec := segments[len(segments)-1].Spec
 	good, against, errs := 0, 0, []error(nil)
 	for _, m := range spec.Members {
 		digest, err := n.digestAt(ctx, m, state.LSN)

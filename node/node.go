@@ -82,20 +82,20 @@ func (o Options) checkWithout() error {
 
 // Node is an open node. Open returns it. Run serves it, and closes it at the end.
 type Node struct {
-	opts     Options
-	catalog  specs.Catalog
-	registry *prometheus.Registry
-	at       places
-	peers    *peers // nil if the genesis has no members
-	log      *virtual.Log
-	host     *apply.Dispatcher // plays the log for the applications
-	votes    *votes.Local
-	apps     applications
-	vitals   atomic.Pointer[vitals] // nil before Run
-	failed   chan error             // has the error that ends Run
+	opts       Options
+	catalog    specs.Catalog
+	registry   *prometheus.Registry
+	at         places
+	peers      *peers // nil if the genesis has no members
+	log        *virtual.Log
+	dispatcher *apply.Dispatcher // plays the log for the applications
+	votes      *votes.Local
+	apps       applications
+	vitals     atomic.Pointer[vitals] // nil before Run
+	failed     chan error             // has the error that ends Run
 
 	checkpoint consensus.Checkpoint // the log must contain it; zero: none
-	chain      []consensus.Segment  // a node without data must follow it; nil: any chain
+	segs       []consensus.Segment  // a node without data must follow it; nil: any chain
 
 	rejoinFailed bool // the last snapshot could not replace the data
 	stopped      bool // the node only reads its log (openStopped)
@@ -295,10 +295,10 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Genesis:      g.Spec(),
 		Window:       int(g.DedupWindow),
 		Engines:      engines,
-		Terms:        n.catalog.Terms,
+		Guarantees:   n.catalog.Guarantees,
 		Checkpoint:   n.checkpoint,
 		Version:      n.opts.Version,
-		Chain:        n.chain,
+		Segments:     n.segs,
 		Application:  n.application(),
 		Logger:       logger.With("part", "log"),
 		Registerer:   n.registry,
@@ -326,7 +326,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	if err := n.openVotes(); err != nil {
 		return err
 	}
-	n.host, err = apply.NewDispatcher(n.log, apply.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
+	n.dispatcher, err = apply.NewDispatcher(n.log, apply.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}
@@ -383,7 +383,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 
 	var applications errgroup.Group
 	applications.Go(func() error { defer stop(); return n.play(below) })
-	applications.Go(func() error { defer stop(); return n.followChain(below) })
+	applications.Go(func() error { defer stop(); return n.followSegments(below) })
 	applications.Go(func() error { return n.door.follow(below) })
 	applications.Go(func() error { return n.boundDisk(below) })
 	applications.Go(func() error { return n.runBackup(below) })
@@ -464,7 +464,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	from := n.executed()
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	tail, err := n.log.Tail(asking, consensus.Consistent)
-	for err == nil && n.host.Quorum() != nil && asking.Err() == nil { // the engine's status follows its answer
+	for err == nil && n.dispatcher.Quorum() != nil && asking.Err() == nil { // the engine's status follows its answer
 		_ = wait.Sleep(asking, 10*time.Millisecond)
 	}
 	cancel()
@@ -514,7 +514,7 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if err := errors.Join(n.appReady(app, tail), space, n.door.ready()); err != nil {
 		return err
 	}
-	return n.host.Quorum()
+	return n.dispatcher.Quorum()
 }
 
 // onClose adds a function that Close calls, in reverse order.

@@ -70,10 +70,10 @@ func WithApp(ctx context.Context, opts Options, name string, use func(Stopped) e
 	n := newNode(opts)
 	n.stopped = true
 	defer func() { err = errors.Join(err, n.Close()) }()
-	if !opts.Genesis.Spec().Plays(name) {
+	if !opts.Genesis.Spec().Runs(name) {
 		return fmt.Errorf("%w: the genesis does not have application %s", consensus.ErrInvalid, name)
 	}
-	if _, err := n.catalog.Plays(opts.Genesis.Spec(), name); err != nil {
+	if _, err := n.catalog.Runs(opts.Genesis.Spec(), name); err != nil {
 		return err
 	}
 	if err := n.place(ctx); err != nil {

@@ -24,7 +24,7 @@ import (
 func (n *Node) boundPayloads(ctx context.Context, name string) error {
 	open, _ := n.appsNow()
 	r, runs := open[name]
-	if !runs || r.player.Problem() != nil || !r.player.Checked() || !n.checked() {
+	if !runs || r.applier.Problem() != nil || !r.applier.Checked() || !n.checked() {
 		return nil
 	}
 	dropped, err := n.log.Dropped(name)
@@ -33,7 +33,7 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 	}
 	p := payloads{
 		limits: n.opts.Config.Now().Apps, keep: n.opts.Config.Snapshot.Keep, now: n.clock.Now(),
-		gone: max(dropped, n.log.Trimmed(), r.from-1), applied: r.player.Applied(), snapshots: n.snapshots.Of(name),
+		gone: max(dropped, n.log.Trimmed(), r.from-1), applied: r.applier.Applied(), snapshots: n.snapshots.Of(name),
 		bytes: func(after consensus.LSN) int64 { return n.log.PayloadBytes(name, after) },
 		time:  func(lsn consensus.LSN) time.Time { return n.timeOf(ctx, lsn) },
 	}
@@ -45,7 +45,7 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 			n.snapshots.Discard(old)
 		}
 	}
-	if point := p.point(n.spare(min(n.snapshots.Oldest(name), r.player.Durable()))); point > p.gone {
+	if point := p.point(n.spare(min(n.snapshots.Oldest(name), r.applier.Durable()))); point > p.gone {
 		if err := n.log.DropPayloads(ctx, name, point); err != nil {
 			return err
 		}

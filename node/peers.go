@@ -120,15 +120,15 @@ const anyLoopback = "127.0.0.1:0"
 func (p *peers) publicKey() ed25519.PublicKey { return p.key.Public().(ed25519.PublicKey) }
 
 // follow updates the nodes that may connect, and this node's address, from the current chain.
-func (p *peers) follow(chain, prepared []consensus.Segment) {
+func (p *peers) follow(segments, prepared []consensus.Segment) {
 	r := &p.roster
 	r.Lock()
 	defer r.Unlock()
-	p.chain.Store(&chain)
+	p.chain.Store(&segments)
 	r.prepared = prepared
 	p.admit()
 	address := r.fallback
-	for _, seg := range chain {
+	for _, seg := range segments {
 		self, _ := seg.Spec.Find(p.publicKey())
 		address = cmp.Or(self.PeerAddress, address)
 	}
@@ -172,11 +172,11 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 
 // fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer
 // turns to the next one.
-func (p *peers) fromObserver(chain []consensus.Segment, names string, observer ed25519.PublicKey) error {
+func (p *peers) fromObserver(segments []consensus.Segment, names string, observer ed25519.PublicKey) error {
 	for _, app := range consensus.AppsOf(names) {
 		kind, err := p.catalog.App(app)
 		if err == nil && !kind.Unbatched {
-			err = cmp.Or(apps.MayWrite(chain, app, observer), apps.MayWrite(chain, app, p.publicKey()))
+			err = cmp.Or(apps.MayWrite(segments, app, observer), apps.MayWrite(segments, app, p.publicKey()))
 		}
 		if err != nil {
 			return err
@@ -204,7 +204,7 @@ func (n *Node) logPeers(o *virtual.Options) {
 	if n.peers == nil {
 		return
 	}
-	o.Self, o.Peers, o.OnChain = n.peers.key, n.peers.all, n.peers.follow
+	o.Self, o.Peers, o.OnSegments = n.peers.key, n.peers.all, n.peers.follow
 	o.Observe, o.Remedy = n.observer(), takeInAgain
 	o.Attempt.AwaitNew = true
 }

@@ -74,7 +74,7 @@ func (n *Node) port(name string) port.Port {
 // idlePort reports whether a port belongs to an application that the network does not have.
 func (n *Node) idlePort(port string) bool {
 	kind, _ := n.catalog.App(port)
-	return kind.Port != nil && !lastSpec(n.log).Plays(port)
+	return kind.Port != nil && !lastSpec(n.log).Runs(port)
 }
 
 func (o Options) absent(app string) string {
@@ -149,7 +149,7 @@ func (n *Node) appsHandler(port *listen.Port) http.Handler {
 		mux.Handle(kind.Path, port.Measure(kind.Name, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
-			} else if lastSpec(n.log).Plays(kind.Name) {
+			} else if lastSpec(n.log).Runs(kind.Name) {
 				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
 			} else {
 				http.Error(w, n.opts.absent(kind.Name), http.StatusNotFound)
@@ -166,7 +166,7 @@ func (n *Node) awaitApp(ctx context.Context, name string) (r running, runs bool)
 		r, runs = n.apps.running[name]
 		_, failed := n.apps.failed[name]
 		n.apps.mu.Unlock()
-		if runs || failed || !lastSpec(n.log).Plays(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
+		if runs || failed || !lastSpec(n.log).Runs(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			return r, runs
 		}
 	}
@@ -181,13 +181,13 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 		port.Refuse(ctx)
 	}
 	for ctx.Err() == nil {
-		running, player := n.App(name)
+		running, applier := n.App(name)
 		app, ok := running.(apps.Listener)
-		if !ok || player.Err() != nil {
+		if !ok || applier.Err() != nil {
 			refuse(100 * time.Millisecond)
 			continue
 		}
-		if err := serveWhilePlayed(ctx, app, player, n.port(name)); err != nil && ctx.Err() == nil {
+		if err := serveWhilePlayed(ctx, app, applier, n.port(name)); err != nil && ctx.Err() == nil {
 			n.opts.Logger.Error("cannot serve the clients of an application; trying again", "app", name, "err", err)
 			refuse(time.Second)
 		}

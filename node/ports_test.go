@@ -42,10 +42,10 @@ func (g *greeter) Serve(ctx context.Context, ln port.Port, _ *apply.Applier) err
 func TestFailedInterface(t *testing.T) {
 	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
-	player, stopHost := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
+	applier, stopHost := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
 	port := listentest.Open(t, listen.Options{})
 	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}, ports: map[string]*listen.Port{"greeter": port.Port}}
-	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, player: player}}
+	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, applier: applier}}
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan struct{})
 	go func() {

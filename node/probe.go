@@ -99,7 +99,7 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 	c, why := o.Config, o.ineffectiveRetention()
 	for _, name := range c.Ports() {
 		p := c.Port(name)
-		if reachable, _ := listen.Reachable(p.Listen); reachable && !p.Public && p.ClientCA == "" && !s.Plays(access.App) {
+		if reachable, _ := listen.Reachable(p.Listen); reachable && !p.Public && p.ClientCA == "" && !s.Runs(access.App) {
 			why[name+".listen"] = "other machines are refused, because " + o.absent(access.App)
 		}
 		if settings, ok := c.Settings(name).(PortSettings); ok && p.Listen != "" {
@@ -107,18 +107,18 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 		}
 	}
 	for _, kind := range o.Program.Apps {
-		if kind.Port != nil && c.Port(kind.Name).Listen != "" && !s.Plays(kind.Name) {
+		if kind.Port != nil && c.Port(kind.Name).Listen != "" && !s.Runs(kind.Name) {
 			why[kind.Name+".listen"] = o.absent(kind.Name)
 		}
 	}
 	for key, apps := range map[string][]string{"apps.serve": c.Apps.Serve, "apps.expose": c.Apps.Expose} {
 		for _, name := range apps {
-			if name != "*" && !s.Plays(name) {
+			if name != "*" && !s.Runs(name) {
 				why[key] = o.absent(name)
 			}
 		}
 	}
-	if len(c.Apps.Expose) > 0 && s.Plays(access.App) {
+	if len(c.Apps.Expose) > 0 && s.Runs(access.App) {
 		why["apps.expose"] = "the rights of each client decide what it reads"
 	}
 	if len(s.Members) == 0 && c.Peer.Listen != "" {
@@ -136,14 +136,14 @@ type PortSettings interface {
 // StoredChain returns the chain of segments of a stopped node. A node without a log has only the
 // first segment. Errors: home.ErrInUse, and those of store.Open.
 func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error) {
-	chain := opts.FirstChain()
+	segments := opts.FirstChain()
 	err := withStoredLog(ctx, opts, func(store *store.Store) error {
 		if store != nil {
-			chain = store.Segments()
+			segments = store.Segments()
 		}
 		return nil
 	})
-	return chain, err
+	return segments, err
 }
 
 // withStoredLog calls use with the log of a stopped node, or with nil if the node has none.

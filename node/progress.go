@@ -99,7 +99,7 @@ func credibleTail(spec consensus.Spec, members []logapi.MemberProgress) consensu
 // appsOf returns the first report on each application of a segment. A member that lies may send others.
 func appsOf(spec consensus.Spec, reports []consensus.AppHealth) (apps []consensus.AppHealth) {
 	for _, r := range reports {
-		if spec.Plays(r.Name) && !slices.ContainsFunc(apps, func(a consensus.AppHealth) bool { return a.Name == r.Name }) {
+		if spec.Runs(r.Name) && !slices.ContainsFunc(apps, func(a consensus.AppHealth) bool { return a.Name == r.Name }) {
 			apps = append(apps, r)
 		}
 	}

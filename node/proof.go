@@ -22,7 +22,7 @@ import (
 // has signed its fingerprint (snapshot.Statement). Each node also compares its own applications with
 // the members'.
 
-// witness implements peer.Witness.
+// witness implements peer.Attester.
 func (n *Node) witness(ctx context.Context, state string, lsn consensus.LSN) (consensus.Digest, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
@@ -42,22 +42,22 @@ func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (
 		}
 		log, failed := n.log.Snapshot(ctx, lsn)
 		if err = cmp.Or(err, failed); err == nil {
-			s.Digest, s.Fingerprint = log.Digest(), log.Fingerprint()
+			s.Digest, s.Fingerprint = log.Digest(), log.StateHash()
 		}
 		return s, err
 	}
 	open, _ := n.appsNow()
 	for _, r := range open {
-		if filepath.Base(r.dir) != state || !r.player.Checked() {
+		if filepath.Base(r.dir) != state || !r.applier.Checked() {
 			continue
 		}
-		if err = r.player.Problem(); err == nil {
-			err = r.player.WaitApplied(ctx, lsn)
+		if err = r.applier.Problem(); err == nil {
+			err = r.applier.WaitApplied(ctx, lsn)
 		}
 		if err != nil {
 			return s, fmt.Errorf("%w: %v", peer.ErrNotServing, err)
 		}
-		if s.Fingerprint, err = r.player.StateHashAt(lsn); err == nil {
+		if s.Fingerprint, err = r.applier.StateHashAt(lsn); err == nil {
 			s.Digest, err = n.log.DigestAt(ctx, lsn)
 		}
 		return s, err
@@ -67,8 +67,8 @@ func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (
 
 // A testimony is a member's signed fingerprint.
 type testimony struct {
-	fingerprint consensus.Digest
-	signature   snapshot.Signature
+	stateHash consensus.Digest
+	signature snapshot.Signature
 }
 
 // testimonies asks the other members of a spec for their fingerprints at the place of a statement.
@@ -97,8 +97,8 @@ func (n *Node) testimonyOf(ctx context.Context, m consensus.Member, s snapshot.S
 	}
 	t := &testimony{signature: snapshot.Signature{Key: m.NodeKey}}
 	var err error
-	t.fingerprint, t.signature.Signature, err = n.peers.all.Witness(ctx, m, s.State, s.LSN)
-	if s.Fingerprint = t.fingerprint; err != nil || !s.SignedBy(t.signature) {
+	t.stateHash, t.signature.Signature, err = n.peers.all.Attestation(ctx, m, s.State, s.LSN)
+	if s.Fingerprint = t.stateHash; err != nil || !s.SignedBy(t.signature) {
 		return nil
 	}
 	return t
@@ -110,7 +110,7 @@ func (n *Node) complete(ctx context.Context, spec consensus.Spec, s snapshot.Sta
 		return have, true
 	}
 	for t := range n.testimonies(ctx, spec, s) {
-		if t.fingerprint == s.Fingerprint {
+		if t.stateHash == s.Fingerprint {
 			if have = slices.Insert(slices.Clip(have), 0, t.signature); s.Proven(spec, have) {
 				return have, true
 			}
@@ -127,8 +127,8 @@ func (n *Node) source() (snapshot.Source, error) {
 	}
 	key, err := home.ReadKey(n.opts.Home.NodeKey())
 	s.Key, s.Prove = key, func(ctx context.Context, s snapshot.Statement) []snapshot.Signature {
-		chain := consensus.ChainAt(n.log.Segments(), s.LSN)
-		signatures, proven := n.complete(ctx, chain[len(chain)-1].Spec, s, []snapshot.Signature{s.Sign(key)})
+		segments := consensus.SegmentsAt(n.log.Segments(), s.LSN)
+		signatures, proven := n.complete(ctx, segments[len(segments)-1].Spec, s, []snapshot.Signature{s.Sign(key)})
 		if !proven && !n.stopped {
 			n.opts.Logger.Warn("too few members have signed a snapshot, so other nodes may refuse it", "state", s.State, "lsn", uint64(s.LSN))
 		}
@@ -140,8 +140,8 @@ func (n *Node) source() (snapshot.Source, error) {
 // prove returns a snapshot.ErrUnproven unless members have signed what a file says about these
 // applications. They are members of the last segment in chain. If those cannot lie, the members of the
 // file's last segment count too. The caller has verified both segments.
-func (n *Node) prove(ctx context.Context, f *snapshot.File, chain []consensus.Segment, apps ...string) error {
-	then, now := f.State.Segments[len(f.State.Segments)-1], chain[len(chain)-1]
+func (n *Node) prove(ctx context.Context, f *snapshot.File, segments []consensus.Segment, apps ...string) error {
+	then, now := f.State.Segments[len(f.State.Segments)-1], segments[len(segments)-1]
 	signers := []consensus.Spec{now.Spec}
 	if now.Epoch != then.Epoch && now.Spec.MaxByzantine() == 0 {
 		signers = []consensus.Spec{then.Spec, now.Spec}
@@ -158,7 +158,7 @@ func (n *Node) prove(ctx context.Context, f *snapshot.File, chain []consensus.Se
 			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
 		}
 		if kind, _ := n.catalog.App(app); kind.Trusts != nil {
-			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(consensus.Params(chain, app, now.Epoch), m.String()) {
+			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(consensus.Params(segments, app, now.Epoch), m.String()) {
 				return fmt.Errorf("%w: %s takes snapshots only from the members that it trusts", snapshot.ErrUnproven, app)
 			}
 		}
@@ -176,19 +176,19 @@ func (n *Node) proveAll(ctx context.Context, f *snapshot.File) error {
 
 // extend appends the segments that other nodes know after a chain, and accepts their members as peers.
 // Without them a liar would choose its signers by the LSN of its file.
-func (n *Node) extend(ctx context.Context, chain []consensus.Segment) []consensus.Segment {
+func (n *Node) extend(ctx context.Context, segments []consensus.Segment) []consensus.Segment {
 	for n.peers != nil {
-		n.peers.follow(chain, nil)
-		last := chain[len(chain)-1]
+		n.peers.follow(segments, nil)
+		last := segments[len(segments)-1]
 		asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 		ends, _ := n.peers.all.SegmentEnds(asking, last) // a backup must be usable when no node is left
 		cancel()
 		if len(ends) == 0 {
 			break
 		}
-		chain = append(slices.Clip(chain), *ends[len(ends)-1].Next(last))
+		segments = append(slices.Clip(segments), *ends[len(ends)-1].Next(last))
 	}
-	return chain
+	return segments
 }
 
 // runsElsewhere reports whether an honest other member has applied the log up to an LSN to a state.
@@ -222,7 +222,7 @@ func (n *Node) audit(ctx context.Context) error {
 			if r.kind.Essential {
 				continue
 			}
-			own, err := n.statement(ctx, filepath.Base(r.dir), r.player.Applied())
+			own, err := n.statement(ctx, filepath.Base(r.dir), r.applier.Applied())
 			if err == nil && own.LSN > 0 && own.Fingerprint != agreed[name] && n.compare(ctx, r, own) {
 				agreed[name] = own.Fingerprint
 			}
@@ -238,16 +238,16 @@ func (n *Node) compare(ctx context.Context, r running, own snapshot.Statement) b
 		votes[own.Fingerprint]++
 	}
 	for t := range n.testimonies(ctx, spec, own) {
-		if votes[t.fingerprint]++; t.fingerprint == own.Fingerprint && votes[t.fingerprint] >= spec.ClaimQuorum() {
+		if votes[t.stateHash]++; t.stateHash == own.Fingerprint && votes[t.stateHash] >= spec.ReportQuorum() {
 			break
-		} else if votes[t.fingerprint] >= spec.ClaimQuorum() {
-			r.player.Fail(fmt.Errorf("%w: %d of %d members have the fingerprint %v after lsn %d, here it is %v",
-				consensus.ErrDiverged, votes[t.fingerprint], len(spec.Members), t.fingerprint, own.LSN, own.Fingerprint))
+		} else if votes[t.stateHash] >= spec.ReportQuorum() {
+			r.applier.Fail(fmt.Errorf("%w: %d of %d members have the fingerprint %v after lsn %d, here it is %v",
+				consensus.ErrDiverged, votes[t.stateHash], len(spec.Members), t.stateHash, own.LSN, own.Fingerprint))
 			return false
 		}
 	}
-	if len(votes) > 1 && votes[own.Fingerprint] < spec.ClaimQuorum() {
+	if len(votes) > 1 && votes[own.Fingerprint] < spec.ReportQuorum() {
 		n.opts.Logger.Error("the members differ in the state of an application", "app", r.kind.Name, "lsn", uint64(own.LSN))
 	}
-	return votes[own.Fingerprint] >= spec.ClaimQuorum()
+	return votes[own.Fingerprint] >= spec.ReportQuorum()
 }

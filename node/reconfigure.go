@@ -36,7 +36,7 @@ type reconfigurable interface {
 	Check(q consensus.Request) error
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
 	Status() consensus.Status
-	Terms(consensus.Spec) consensus.Terms
+	Guarantees(consensus.Spec) consensus.Guarantees
 }
 
 // reconfigurations implements logapi.Reconfigurer. It runs this node's attempts to change the chain of
@@ -217,7 +217,7 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 
 // orders returns the reason why the log cannot order now, or nil.
 func (r *reconfigurations) orders(ctx context.Context) error {
-	if err := r.log.Status().Ordering(lastSpec(r.log), r.log.Terms); err != nil {
+	if err := r.log.Status().Ordering(lastSpec(r.log), r.log.Guarantees); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)

@@ -54,7 +54,7 @@ func (l *scriptedLog) Segments() []consensus.Segment { return l.segments }
 func (l *scriptedLog) Status() consensus.Status      { return l.status }
 func (l *scriptedLog) Check(consensus.Request) error { return l.refused }
 
-func (l *scriptedLog) Terms(s consensus.Spec) consensus.Terms { return s.Terms() }
+func (l *scriptedLog) Guarantees(s consensus.Spec) consensus.Guarantees { return s.Guarantees() }
 
 func (l *scriptedLog) Tail(ctx context.Context, _ consensus.Consistency) (consensus.LSN, error) {
 	if l.silent {
@@ -209,8 +209,8 @@ func (answers) SegmentEnds(context.Context, consensus.Segment) ([]consensus.Segm
 	return nil, errors.New("not asked here")
 }
 
-func (answers) Begun(context.Context, consensus.Member, consensus.Segment) (consensus.Begun, error) {
-	return consensus.Begun{}, errors.New("not asked here")
+func (answers) StartAttestation(context.Context, consensus.Member, consensus.Segment) (consensus.StartAttestation, error) {
+	return consensus.StartAttestation{}, errors.New("not asked here")
 }
 
 func (answers) Prepare(context.Context, consensus.Member, consensus.Prepare) (consensus.Ready, error) {

@@ -139,7 +139,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 		return done, err
 	}
 	done.Pending = done.Pending && !done.Salvaged
-	vouched, err := store.Vouched(r.Epoch)
+	vouched, err := store.MayVote(r.Epoch)
 	if done.Vouched = vouched || say.Vouch && !done.Done || done.Cuts() && vouchedAfter(store); err != nil {
 		return done, err
 	}
@@ -155,7 +155,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 		return done, err
 	}
 	if say.Vouch && !vouched && !done.Done {
-		if err := store.Vouch(r.Epoch); err != nil {
+		if err := store.AllowVoting(r.Epoch); err != nil {
 			return done, err
 		}
 	}
@@ -188,7 +188,7 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 	if n.peers == nil {
 		return true, nil // the network has one node
 	}
-	chain := store.Segments()
+	segments := store.Segments()
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	ends, err := n.peers.all.SegmentEnds(asking, dead)
@@ -202,15 +202,15 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 			next = end.Next(dead)
 		}
 	}
-	if int(dead.Epoch) < len(chain) {
-		next = &chain[dead.Epoch]
+	if int(dead.Epoch) < len(segments) {
+		next = &segments[dead.Epoch]
 	}
 	if next == nil {
 		return true, nil
 	}
-	n.peers.follow(append(chain[:dead.Epoch:dead.Epoch], *next), nil)
-	begun, _ := virtual.AskBegun(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
-		return n.peers.all.Begun(ctx, m, *next)
+	n.peers.follow(append(segments[:dead.Epoch:dead.Epoch], *next), nil)
+	begun, _ := virtual.AskStart(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.StartAttestation, error) {
+		return n.peers.all.StartAttestation(ctx, m, *next)
 	})
 	if begun && next.Recovery != 0 {
 		return true, fmt.Errorf("%w: members of epoch %d still run; stop them before you replace the recovery that began it", consensus.ErrInvalid, next.Epoch)
@@ -225,7 +225,7 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 // vouchedAfter reports whether the disk is vouched for in the next epoch. Then it is also vouched
 // for in the epoch that the recovery begins.
 func vouchedAfter(store *store.Store) bool {
-	vouched, err := store.Vouched(consensus.Epoch(len(store.Segments()) + 1))
+	vouched, err := store.MayVote(consensus.Epoch(len(store.Segments()) + 1))
 	return err == nil && vouched
 }
 

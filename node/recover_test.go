@@ -38,7 +38,7 @@ func TestRecoverSalvages(t *testing.T) {
 	records := []consensus.Record{transferRecord(t, 1), transferRecord(t, 2), transferRecord(t, 3)}
 
 	st, replica := openStore(t, opts)
-	require.NoError(t, st.Vouch(1))
+	require.NoError(t, st.AllowVoting(1))
 	identity := st.Segments()[0].Identity
 	numbers := func(ns ...uint64) (b []byte) {
 		for _, n := range ns {
@@ -111,12 +111,12 @@ func TestRecoverSalvages(t *testing.T) {
 // TestSameHistory: a snapshot at the last entry before a recovery is of this log. One that lacks a Seal
 // or an earlier recovery is not, and neither is one that brings a segment, and so signers, of its own.
 func TestSameHistory(t *testing.T) {
-	chain := []consensus.Segment{{Epoch: 1, Base: 1}, {Epoch: 2, Base: 10}, {Epoch: 3, Base: 10, Recovery: 1}, {Epoch: 4, Base: 22, Recovery: 2}}
+	segments := []consensus.Segment{{Epoch: 1, Base: 1}, {Epoch: 2, Base: 10}, {Epoch: 3, Base: 10, Recovery: 1}, {Epoch: 4, Base: 22, Recovery: 2}}
 	for lsn, lengths := range map[consensus.LSN][]int{8: {1}, 9: {2, 3}, 10: {3}, 21: {3, 4}, 22: {4}} {
-		for n := 1; n <= len(chain); n++ {
-			require.Equal(t, slices.Contains(lengths, n), sameHistory(chain, chain[:n], lsn), "%d segments at lsn %d", n, lsn)
+		for n := 1; n <= len(segments); n++ {
+			require.Equal(t, slices.Contains(lengths, n), sameHistory(segments, segments[:n], lsn), "%d segments at lsn %d", n, lsn)
 			forged := consensus.Segment{Epoch: consensus.Epoch(n + 1), Base: lsn + 1, Recovery: 3}
-			require.False(t, sameHistory(chain, append(chain[:n:n], forged), lsn), "%d segments and a forged one at lsn %d", n, lsn)
+			require.False(t, sameHistory(segments, append(segments[:n:n], forged), lsn), "%d segments and a forged one at lsn %d", n, lsn)
 		}
 	}
 }

@@ -20,8 +20,8 @@ type registrar struct{ *doorkeeper }
 func (d registrar) app(ctx context.Context) (running, error) {
 	switch r, runs := d.node.awaitApp(ctx, access.App); {
 	case runs:
-		return r, d.node.host.Quorum()
-	case lastSpec(d.node.log).Plays(access.App):
+		return r, d.node.dispatcher.Quorum()
+	case lastSpec(d.node.log).Runs(access.App):
 		return r, access.ErrUnavailable
 	}
 	return running{}, errors.New(d.node.opts.absent(access.App))
@@ -31,7 +31,7 @@ func (d registrar) app(ctx context.Context) (running, error) {
 func (d registrar) Table(ctx context.Context) (table access.Table, err error) {
 	r, err := d.app(ctx)
 	if err == nil {
-		_, err = r.player.Sync(ctx)
+		_, err = r.applier.Sync(ctx)
 	}
 	if err == nil {
 		table, _, err = clients.Read(r.app)
@@ -53,7 +53,7 @@ func (d registrar) Change(ctx context.Context, c access.Change) (access.Record, 
 		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	defer d.refresh()
-	return clients.Propose(ctx, r.player, c)
+	return clients.Propose(ctx, r.applier, c)
 }
 
 // The checks below refuse changes that would have no effect.

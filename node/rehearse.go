@@ -55,19 +55,19 @@ type stage struct {
 
 // An applied batch has what the second replay compares with the first.
 type applied struct {
-	fingerprint consensus.Digest
-	outcomes    []unique.Handle[string]
+	stateHash consensus.Digest
+	outcomes  []unique.Handle[string]
 }
 
 func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rules uint32) error {
 	open, _ := n.appsNow()
 	r, runs := open[report.Name]
-	if !runs || !r.player.Checked() || r.player.Problem() != nil {
+	if !runs || !r.applier.Checked() || r.applier.Problem() != nil {
 		report.Note = "the application does not run on this node"
 		return nil
 	}
-	s := stage{running: r, last: r.player.Applied()}
-	fingerprint, err := r.player.StateHashAt(s.last)
+	s := stage{running: r, last: r.applier.Applied()}
+	stateHash, err := r.applier.StateHashAt(s.last)
 	if err != nil {
 		return err
 	}
@@ -81,8 +81,8 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 
 	history := make(map[consensus.LSN]applied)
 	reached, replayed, err := n.replayAside(ctx, s, 0, func(b apps.Batch, a applied) { history[b.LSN()] = a })
-	if err == nil && reached == s.last && replayed != fingerprint {
-		err = fmt.Errorf("the fingerprint after lsn %d is %v, and the node has %v", reached, replayed, fingerprint)
+	if err == nil && reached == s.last && replayed != stateHash {
+		err = fmt.Errorf("the fingerprint after lsn %d is %v, and the node has %v", reached, replayed, stateHash)
 	}
 	if err != nil {
 		return fmt.Errorf("replay under the present rules: %w", err)
@@ -106,7 +106,7 @@ func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rul
 
 // compareBatch adds the differences of one batch to a report.
 func compareBatch(report *logapi.RehearsedApp, b apps.Batch, was, would applied) {
-	if was.fingerprint != would.fingerprint && report.StateDiffers == nil {
+	if was.stateHash != would.stateHash && report.StateDiffers == nil {
 		report.StateDiffers = new(logapi.Quantity(b.LSN()))
 	}
 	report.Commands += len(b.Commands)
@@ -163,7 +163,7 @@ func (n *Node) beginsEmpty(r running) bool {
 		return false
 	}
 	defer empty.Close()
-	first, err := r.player.StateHashAt(r.from - 1)
+	first, err := r.applier.StateHashAt(r.from - 1)
 	digest, failed := empty.StateHash()
 	return err == nil && failed == nil && digest == first
 }
@@ -171,7 +171,7 @@ func (n *Node) beginsEmpty(r running) bool {
 // roomToRehearse returns an error unless the disk has room for a copy of the state in dir. A full disk
 // would end the node.
 func (n *Node) roomToRehearse(dir string) error {
-	need := 2*sizeOfFolder(dir) + 2*uint64(max(0, n.opts.Config.Log.Reserve)) // a copy, and perhaps a snapshot
+	need := 2*sizeOfDir(dir) + 2*uint64(max(0, n.opts.Config.Log.Reserve)) // a copy, and perhaps a snapshot
 	disk, err := n.at.fs.GetDiskUsage(dir)
 	if err == nil && disk.AvailBytes < need {
 		err = fmt.Errorf("the disk has %d MiB free, and a copy of the state needs %d MiB with the reserves", disk.AvailBytes>>20, need>>20)
@@ -180,20 +180,20 @@ func (n *Node) roomToRehearse(dir string) error {
 }
 
 // openReplica opens an empty state beside the running one. It sees a stopped node with a chain of segments.
-func (n *Node) openReplica(kind apps.Kind, chain func() []consensus.Segment, damaged func(error)) (_ apps.App, err error) {
+func (n *Node) openReplica(kind apps.Kind, segments func() []consensus.Segment, damaged func(error)) (_ apps.App, err error) {
 	defer contain(kind, &err)
 	if err := n.prepareDir(kind, n.rehearsalDir()); err != nil {
 		return nil, err
 	}
 	env := n.appEnv(kind, n.rehearsalDir(), prometheus.NewRegistry(), damaged)
-	env.Offline, env.NodeKey, env.Segments, env.Service = true, nil, chain, func(string) any { return nil }
+	env.Offline, env.NodeKey, env.Segments, env.Service = true, nil, segments, func(string) any { return nil }
 	env.Logger = env.Logger.With("rehearsal", true)
 	return kind.Open(env)
 }
 
 // replayAside plays a stage into a new state: under the rules of the log, or else under rules. It calls
 // observe after each batch. It returns the LSN that it has reached in rehearsalTime, and the fingerprint there.
-func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe func(apps.Batch, applied)) (reached consensus.LSN, fingerprint consensus.Digest, err error) {
+func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe func(apps.Batch, applied)) (reached consensus.LSN, stateHash consensus.Digest, err error) {
 	defer n.remove(s.kind.Name, n.rehearsalDir())
 	defer contain(s.kind, &err)
 	ctx, fail := context.WithCancelCause(ctx)
@@ -201,7 +201,7 @@ func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe f
 	log := prefix{SharedLog: n.log, last: s.last, app: s.kind.Name, rules: rules}
 	replica, err := n.openReplica(s.kind, log.Segments, fail)
 	if err != nil {
-		return 0, fingerprint, err
+		return 0, stateHash, err
 	}
 	defer func() {
 		if !errors.Is(err, apply.ErrHangs) { // else its Apply may still run
@@ -214,7 +214,7 @@ func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe f
 		err = replica.Advance(ctx, s.from-1)
 	}
 	if err != nil {
-		return 0, fingerprint, err
+		return 0, stateHash, err
 	}
 	opts := apply.OptionsOf(s.kind)
 	opts.Observe = func(b apps.Batch, results []any) (err error) {
@@ -222,19 +222,19 @@ func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe f
 		for _, result := range results {
 			a.outcomes = append(a.outcomes, unique.Make(s.kind.OutcomeOf(result)))
 		}
-		a.fingerprint, err = replica.StateHash()
+		a.stateHash, err = replica.StateHash()
 		observe(b, a)
 		return err
 	}
 	playing, cancel := context.WithTimeout(ctx, rehearsalTime)
 	defer cancel()
 	if err = n.replay(playing, s.kind.Name, replica, opts, log, func(uint64, uint64) {}); errors.Is(err, apply.ErrHangs) {
-		return 0, fingerprint, err
+		return 0, stateHash, err
 	} else if playing.Err() != nil {
 		err = context.Cause(ctx) // nil if only the time is over
 	}
 	if err == nil {
-		fingerprint, err = replica.StateHash()
+		stateHash, err = replica.StateHash()
 	}
-	return replica.Applied(), fingerprint, err
+	return replica.Applied(), stateHash, err
 }

@@ -145,8 +145,8 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 
 // hostedMember reports whether this node is a member of a hosted last segment. Such a member keeps
 // nothing of its engine, so it orders with any log.
-func (n *Node) hostedMember(chain []consensus.Segment) bool {
-	spec := chain[len(chain)-1].Spec
+func (n *Node) hostedMember(segments []consensus.Segment) bool {
+	spec := segments[len(segments)-1].Spec
 	if !spec.Quorums.Hosted || n.peers == nil {
 		return false
 	}

@@ -119,8 +119,8 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 func (n *Node) playableFrom(app string) (consensus.LSN, error) {
 	dropped, err := n.log.Dropped(app)
 	kind, _ := n.catalog.App(app)
-	chain := n.log.Segments()
-	return max(dropped, n.log.Trimmed(), consensus.FirstOf(chain, app)-1, apply.RulesOf(kind).ReplayableFrom(chain, app)), err
+	segments := n.log.Segments()
+	return max(dropped, n.log.Trimmed(), consensus.FirstOf(segments, app)-1, apply.RulesOf(kind).ReplayableFrom(segments, app)), err
 }
 
 // repair starts the application with a state at LSN least or later.
@@ -148,15 +148,15 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 	if n.peers == nil || n.snapshots == nil {
 		return fmt.Errorf("it needs a snapshot from lsn %d on", least)
 	}
-	chain, tail := n.log.Segments(), n.log.Status().Tail
+	segments, tail := n.log.Segments(), n.log.Status().Tail
 	suits := func(i snapshot.Info) bool {
-		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(chain, name, i.LSN) && unused(i.SHA256)
+		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(segments, name, i.LSN) && unused(i.SHA256)
 	}
 	err = r.fetcher.fetch(ctx, n, "repairing-"+name, suits, func(file *snapshot.File) error {
 		if err := n.ofThisLog(ctx, file); err != nil {
 			return err
 		}
-		if err := n.prove(ctx, file, chain, name); err != nil {
+		if err := n.prove(ctx, file, segments, name); err != nil {
 			return err
 		}
 		if err := r.replace(ctx, f, file); err != nil || file.Apps != name { // the other parts are not proven
@@ -212,19 +212,19 @@ func (n *Node) ofThisLog(ctx context.Context, file *snapshot.File) error {
 
 // sameHistory reports whether claimed are the segments of chain at lsn. They may lack a recovery right
 // after lsn. They never have a segment that chain lacks, because prove trusts the members of the last.
-func sameHistory(chain, claimed []consensus.Segment, lsn consensus.LSN) bool {
-	chain = consensus.ChainAt(chain, lsn)
-	return len(claimed) >= len(historyAt(chain, lsn)) && len(claimed) <= len(chain) && consensus.SameChain(chain, claimed) == nil
+func sameHistory(segments, claimed []consensus.Segment, lsn consensus.LSN) bool {
+	segments = consensus.SegmentsAt(segments, lsn)
+	return len(claimed) >= len(historyAt(segments, lsn)) && len(claimed) <= len(segments) && consensus.SameSegments(segments, claimed) == nil
 }
 
 // historyAt returns the segments that the entries up to lsn determine. Unlike a Seal, a recovery is not
 // an entry, so one that begins right after lsn may be younger than a snapshot at lsn.
-func historyAt(chain []consensus.Segment, lsn consensus.LSN) []consensus.Segment {
-	chain = consensus.ChainAt(chain, lsn)
-	for len(chain) > 1 && chain[len(chain)-1].Recovery > 0 && chain[len(chain)-1].Base > lsn {
-		chain = chain[:len(chain)-1]
+func historyAt(segments []consensus.Segment, lsn consensus.LSN) []consensus.Segment {
+	segments = consensus.SegmentsAt(segments, lsn)
+	for len(segments) > 1 && segments[len(segments)-1].Recovery > 0 && segments[len(segments)-1].Base > lsn {
+		segments = segments[:len(segments)-1]
 	}
-	return chain
+	return segments
 }
 
 // restoringSuffix marks an application's directory until its state is complete.
@@ -240,8 +240,8 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 	}
 	n.apps.changing.Lock()
 	defer n.apps.changing.Unlock()
-	chain := n.log.Segments()
-	if n.appDir(chain, name) != f.dir {
+	segments := n.log.Segments()
+	if n.appDir(segments, name) != f.dir {
 		return errors.New("a new segment has changed the application")
 	}
 	var err error
@@ -267,7 +267,7 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 	}
 	r.used[source] = time.Now()
 	n.opts.Logger.Warn("application restored; it plays the log again", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
-	n.start(chain, name)
+	n.start(segments, name)
 	n.setPace()
 	return nil
 }

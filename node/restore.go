@@ -71,7 +71,7 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 	}
 	spec := p.Chain[len(p.Chain)-1].Spec
 	for _, name := range slices.Sorted(maps.Keys(spec.Apps)) {
-		if _, err := n.catalog.Plays(spec, name); errors.Is(err, consensus.ErrVersion) {
+		if _, err := n.catalog.Runs(spec, name); errors.Is(err, consensus.ErrVersion) {
 			return err
 		}
 	}
@@ -152,15 +152,15 @@ func (n *Node) beginRestore(ctx context.Context, p backup.Point, how RestoreOpti
 
 // refuseRunning returns an error if another node of the last two segments of a chain answers. It would go on
 // with the abandoned history.
-func (n *Node) refuseRunning(ctx context.Context, chain []consensus.Segment) error {
+func (n *Node) refuseRunning(ctx context.Context, segments []consensus.Segment) error {
 	if err := n.openPeersAt(anyLoopback); err != nil || n.peers == nil {
 		return err
 	}
-	n.peers.follow(chain, nil)
+	n.peers.follow(segments, nil)
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	var asks errgroup.Group
-	for _, m := range slices.Concat(chain[len(chain)-2].Spec.Members, chain[len(chain)-1].Spec.Members, chain[len(chain)-1].Spec.Observers) {
+	for _, m := range slices.Concat(segments[len(segments)-2].Spec.Members, segments[len(segments)-1].Spec.Members, segments[len(segments)-1].Spec.Observers) {
 		asks.Go(func() error {
 			if m.NodeKey.Equal(n.peers.publicKey()) {
 				return nil
@@ -180,7 +180,7 @@ func makeLog(ctx context.Context, opts store.Options, state store.LogState, p ba
 	if err := store.Restore(ctx, opts, state); err != nil {
 		return err
 	}
-	opts.Chain = p.Chain
+	opts.Segments = p.Chain
 	store, err := store.Open(ctx, opts)
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func makeLog(ctx context.Context, opts store.Options, state store.LogState, p ba
 	}
 	if r := how.Recovery; r != nil && err == nil {
 		if _, err = store.Recover(*r); err == nil {
-			err = store.Vouch(r.Epoch)
+			err = store.AllowVoting(r.Epoch)
 		}
 	}
 	return err
@@ -257,7 +257,7 @@ func playRestored(ctx context.Context, opts Options, last consensus.LSN, progres
 			progress("playing the log", uint64(i), uint64(len(names)))
 			s, err := AppState{Name: name}, failed[name].err
 			if r, runs := open[name]; runs {
-				if err = r.player.WaitApplied(ctx, last); err == nil {
+				if err = r.applier.WaitApplied(ctx, last); err == nil {
 					s.Digest, err = r.app.StateHash()
 				}
 			}

@@ -61,7 +61,7 @@ func (n *Node) watchRotation(ctx context.Context) error {
 		return nil
 	}
 	for range wait.Ticks(ctx, time.Second) {
-		if n.host.Quorum() == nil {
+		if n.dispatcher.Quorum() == nil {
 			continue
 		}
 		if err := n.askAsNext(ctx); err != nil && !errors.Is(err, errNewKeys) {
@@ -76,18 +76,18 @@ func (n *Node) askAsNext(ctx context.Context) error {
 	if key == nil {
 		return err
 	}
-	scout, chain, err := Scout(ctx, n.opts, key, n.log.Segments())
+	scout, segments, err := Scout(ctx, n.opts, key, n.log.Segments())
 	if err != nil {
 		return err
 	}
 	defer scout.Close()
-	return n.rotate(chain[len(chain)-1])
+	return n.rotate(segments[len(segments)-1])
 }
 
 // Scout connects to the network under a node key, without a log and beside a running node. It returns
 // chain, which must not be empty, with the later segments that the other nodes prove. Nodes that do
 // not answer are no error. The caller closes the peer.
-func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, chain []consensus.Segment) (*peer.Node, []consensus.Segment, error) {
+func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, segments []consensus.Segment) (*peer.Node, []consensus.Segment, error) {
 	directory := peer.NewDirectory()
 	scout, err := peer.Listen(peer.Options{
 		Key: key, Network: opts.Genesis.ID, Roster: directory, Address: anyLoopback, VerifyEnd: opts.Program.Catalog().VerifyEnd,
@@ -96,12 +96,12 @@ func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, chain []co
 		return nil, nil, err
 	}
 	for {
-		known, last := peer.View{Segments: chain, Bootstrap: opts.Config.Now().Peer.BootstrapNodes()}, chain[len(chain)-1]
+		known, last := peer.View{Segments: segments, Bootstrap: opts.Config.Now().Peer.BootstrapNodes()}, segments[len(segments)-1]
 		directory.Set(known)
 		ends, _ := scout.Peers(known.Known).SegmentEnds(ctx, last)
 		if len(ends) == 0 {
-			return scout, chain, nil
+			return scout, segments, nil
 		}
-		chain = append(slices.Clip(chain), *ends[len(ends)-1].Next(last)) // a recovery overrides a Seal
+		segments = append(slices.Clip(segments), *ends[len(ends)-1].Next(last)) // a recovery overrides a Seal
 	}
 }

@@ -50,7 +50,7 @@ func (n *Node) rehearse(ctx context.Context, st *store.Store, seg consensus.Segm
 	var judge func([]store.Item) []store.Verdict
 	return n.eachUnapplied(ctx, st, seg, func(replica *store.Replica, page engine.Unapplied) (more bool, err error) {
 		if judge == nil {
-			if judge, err = replica.Rehearse(); err != nil {
+			if judge, err = replica.DryRun(); err != nil {
 				return false, err
 			}
 		}

@@ -46,8 +46,8 @@ func (n *Node) openServer(context.Context) (err error) {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
 	log := sharedLog{n.archive(), n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
-	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.host, n.catalog}
-	logOpts.Rehearse, logOpts.Quorum = n.collectRehearsals, n.host.Quorum
+	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.dispatcher, n.catalog}
+	logOpts.Rehearse, logOpts.Quorum = n.collectRehearsals, n.dispatcher.Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
 	return n.registry.Register(healthMetrics{n, log})

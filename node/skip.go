@@ -13,9 +13,9 @@ import (
 )
 
 // canSkip returns why this node could not carry out a skip that the last segment of chain adds.
-func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app string) error {
-	skipped := apply.Skipped(chain, app)
-	if len(skipped) <= len(apply.Skipped(chain[:len(chain)-1], app)) {
+func (n *Node) canSkip(ctx context.Context, segments []consensus.Segment, app string) error {
+	skipped := apply.Skipped(segments, app)
+	if len(skipped) <= len(apply.Skipped(segments[:len(segments)-1], app)) {
 		return nil
 	}
 	lsn := skipped[len(skipped)-1]
@@ -24,16 +24,16 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	} else if owner := entries[0].Record.App; !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
-	anchor := n.anchorOf(app)
-	if anchor < lsn { // the state is still before the record
+	lastEntry := n.lastEntryOf(app)
+	if lastEntry < lsn { // the state is still before the record
 		return nil
 	}
-	if forced := strings.HasSuffix(consensus.Params(chain, app, chain[len(chain)-1].Epoch)[apps.SkipParam], apps.ForceSuffix); anchor > lsn && !forced {
+	if forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix); lastEntry > lsn && !forced {
 		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
-			lsn, anchor, apps.SkipParam, apps.ForceSuffix)
+			lsn, lastEntry, apps.SkipParam, apps.ForceSuffix)
 	}
 	playable, err := n.playableFrom(app)
-	if err != nil || playable < consensus.FirstOf(chain, app) {
+	if err != nil || playable < consensus.FirstOf(segments, app) {
 		return err
 	}
 	usable := func(own snapshot.Info) bool {
@@ -49,19 +49,19 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)
 }
 
-// anchorOf returns the LSN of the last entry in the state of an application. For a state that it cannot
+// lastEntryOf returns the LSN of the last entry in the state of an application. For a state that it cannot
 // read, it returns the log's end.
-func (n *Node) anchorOf(name string) consensus.LSN {
+func (n *Node) lastEntryOf(name string) consensus.LSN {
 	n.apps.changing.Lock()
 	defer n.apps.changing.Unlock()
 	open, failed := n.appsNow()
 	r, runs := open[name]
 	switch {
-	case runs && r.player.Problem() == nil:
-		anchor, _ := r.app.LastEntry()
-		return anchor
+	case runs && r.applier.Problem() == nil:
+		lastEntry, _ := r.app.LastEntry()
+		return lastEntry
 	case runs: // a call might block
-		return r.player.Applied()
+		return r.applier.Applied()
 	case failed[name].closed:
 		return failed[name].applied
 	}
@@ -69,7 +69,7 @@ func (n *Node) anchorOf(name string) consensus.LSN {
 	if err != nil {
 		return n.log.Status().Tail - 1
 	}
-	anchor, _ := app.LastEntry()
+	lastEntry, _ := app.LastEntry()
 	_ = app.Close() // the next opening reports a failure
-	return anchor
+	return lastEntry
 }

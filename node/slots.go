@@ -63,8 +63,8 @@ func withStore(ctx context.Context, opts Options, use func(*Node, *store.Store, 
 }
 
 func lastOf(store *store.Store) consensus.Segment {
-	chain := store.Segments()
-	return chain[len(chain)-1]
+	segments := store.Segments()
+	return segments[len(segments)-1]
 }
 
 // A merge is the result of reading other nodes' slots of one segment.
@@ -145,8 +145,8 @@ func (n *Node) mergeSource(store *store.Store, m *merge, s recovery.Source, repe
 
 // refuseLateFiles returns an ErrInvalid if a file has slots of a recovered segment, and the recovery
 // has gone on without the file's node. A status of the last segment would ignore these slots.
-func refuseLateFiles(chain []consensus.Segment, files []recovery.Source) error {
-	open := consensus.Recoverable(chain)
+func refuseLateFiles(segments []consensus.Segment, files []recovery.Source) error {
+	open := consensus.Recoverable(segments)
 	for i, dead := range open[:len(open)-1] {
 		for _, f := range files {
 			key := ed25519.PublicKey(f.NodeKey)

@@ -33,8 +33,8 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	n.snapshots, err = n.openManager(source)
 	if err == nil && n.peers != nil {
 		n.peers.node.ServeSnapshots(n.snapshots)
-		n.peers.node.ServeWitness(n.witness)
-		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); n.peers.node.ServeWitness(nil); return nil })
+		n.peers.node.ServeAttestations(n.witness)
+		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); n.peers.node.ServeAttestations(nil); return nil })
 	}
 	return err
 }
@@ -48,7 +48,7 @@ func (n *Node) openManager(source snapshot.Source) (*snapshot.Manager, error) {
 func (n *Node) runningApps() (names []string) {
 	open, _ := n.appsNow()
 	for _, name := range slices.Sorted(maps.Keys(open)) {
-		if open[name].player.Problem() == nil {
+		if open[name].applier.Problem() == nil {
 			names = append(names, name)
 		}
 	}
@@ -224,8 +224,8 @@ func (n *Node) restore(ctx context.Context, f *snapshot.File, progress func(done
 func (n *Node) restoreTarget() snapshot.Target {
 	t := snapshot.Target{Dir: n.opts.Home.DataDir(), Log: storeOptions(n.opts.Genesis, n.at), Catalog: n.catalog}
 	t.Log.Logger = n.opts.Logger.With("part", "log")
-	t.OpenApp = func(data, name string, chain []consensus.Segment) (apps.App, error) {
-		return n.openAside(name, filepath.Join(data, filepath.Base(n.at.apps), filepath.Base(n.appDir(chain, name))))
+	t.OpenApp = func(data, name string, segments []consensus.Segment) (apps.App, error) {
+		return n.openAside(name, filepath.Join(data, filepath.Base(n.at.apps), filepath.Base(n.appDir(segments, name))))
 	}
 	return t
 }

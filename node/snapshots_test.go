@@ -266,7 +266,7 @@ func TestRestoredMemberDoesNotVote(t *testing.T) {
 	store, replica := openStore(t, opts)
 	defer store.Close()
 	defer replica.Close()
-	vouched, err := store.Vouched(1)
+	vouched, err := store.MayVote(1)
 	require.NoError(t, err)
 	require.False(t, vouched)
 }

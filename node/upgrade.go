@@ -121,10 +121,10 @@ func (n *Node) canUpgrade(ctx context.Context, next consensus.Spec) error {
 func (n *Node) ownRehearsal(q rehearsalQuestion) (report logapi.Rehearsal, err error) {
 	last := lastSpec(n.log)
 	for name, version := range q.Rules {
-		if !last.Plays(name) || version <= last.Rules[name] {
+		if !last.Runs(name) || version <= last.Rules[name] {
 			return report, fmt.Errorf("it is in another epoch, in which rules %d of %.32q are no upgrade", version, name)
 		}
-		if _, err := n.catalog.Plays(consensus.Spec{Rules: q.Rules}, name); err != nil {
+		if _, err := n.catalog.Runs(consensus.Spec{Rules: q.Rules}, name); err != nil {
 			return report, fmt.Errorf("its program %s lacks the new rules; replace the binary: %w", n.opts.Version, err)
 		}
 	}

@@ -150,14 +150,14 @@ func (prefix) Append(context.Context, consensus.Record) (consensus.LSN, error) {
 
 // Segments implements apply.SharedLog.
 func (p prefix) Segments() []consensus.Segment {
-	chain := slices.Clone(p.SharedLog.Segments())
-	for i := range chain {
-		if spec := &chain[i].Spec; p.rules != 0 && spec.Plays(p.app) {
+	segments := slices.Clone(p.SharedLog.Segments())
+	for i := range segments {
+		if spec := &segments[i].Spec; p.rules != 0 && spec.Runs(p.app) {
 			spec.Rules = maps.Clone(spec.Rules)
 			spec.Rules[p.app] = p.rules
 		}
 	}
-	return chain
+	return segments
 }
 
 // FollowApp implements apply.SharedLog.
@@ -176,26 +176,26 @@ func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, l
 
 // replay plays a whole prefix into an application.
 func (n *Node) replay(ctx context.Context, name string, app apps.App, opts apply.AppOptions, log prefix, progress func(done, total uint64)) error {
-	host, err := apply.NewDispatcher(log, apply.Options{Votes: n.votes, Verify: fromGenesis{n.archive()}, Ordering: func(string) bool { return false }})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: n.votes, Verify: fromGenesis{n.archive()}, Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}
-	player, err := host.Add(name, app, opts)
+	applier, err := dispatcher.Add(name, app, opts)
 	if err != nil {
 		return err
 	}
 	playing, stop := context.WithCancel(ctx)
 	defer stop()
 	var g errgroup.Group
-	g.Go(func() error { return host.Run(playing) })
-	for tick := time.Tick(10 * time.Millisecond); player.Applied() < log.last && player.Err() == nil; <-tick {
-		progress(uint64(player.Applied()), uint64(log.last))
+	g.Go(func() error { return dispatcher.Run(playing) })
+	for tick := time.Tick(10 * time.Millisecond); applier.Applied() < log.last && applier.Err() == nil; <-tick {
+		progress(uint64(applier.Applied()), uint64(log.last))
 	}
-	progress(uint64(player.Applied()), uint64(log.last))
-	err = player.Err()
+	progress(uint64(applier.Applied()), uint64(log.last))
+	err = applier.Err()
 	stop()
-	if ended := g.Wait(); errors.Is(player.Err(), apply.ErrHangs) {
-		return player.Err()
+	if ended := g.Wait(); errors.Is(applier.Err(), apply.ErrHangs) {
+		return applier.Err()
 	} else if ended != nil {
 		return ended
 	}

@@ -18,14 +18,14 @@ const voteTimeout = time.Minute
 // awaitVotes waits until the members that a sealed request adds, or gives another disk, key or
 // address, take part in ordering. The error says why a member does not.
 func (r *reconfigurations) awaitVotes(ctx context.Context, q consensus.Request) error {
-	chain := r.log.Segments()
-	if len(chain) != int(q.Epoch) || r.peers == nil { // a later segment may have other members
+	segments := r.log.Segments()
+	if len(segments) != int(q.Epoch) || r.peers == nil { // a later segment may have other members
 		return nil
 	}
 	var errs []error
 	deadline := time.Now().Add(voteTimeout)
 	for _, m := range q.Spec.Members {
-		if slices.ContainsFunc(chain[q.Epoch-2].Spec.Members, func(was consensus.Member) bool {
+		if slices.ContainsFunc(segments[q.Epoch-2].Spec.Members, func(was consensus.Member) bool {
 			return was.ID == m.ID && was.NodeKey.Equal(m.NodeKey) && was.PeerAddress == m.PeerAddress
 		}) {
 			continue
@@ -55,5 +55,5 @@ func (r *reconfigurations) votes(ctx context.Context, q consensus.Request, m con
 	case s.Role != consensus.Orders.String() || s.Loglet.State == consensus.StateSealed:
 		return errors.New(cmp.Or(s.Notice, s.Problem, "its engine has not started"))
 	}
-	return s.Ordering(q.Spec, r.log.Terms)
+	return s.Ordering(q.Spec, r.log.Guarantees)
 }

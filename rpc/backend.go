@@ -134,7 +134,7 @@ type SharedLog interface {
 	Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error)
 	Segments() []consensus.Segment
 	Status() consensus.Status
-	Terms(consensus.Spec) consensus.Terms
+	Guarantees(consensus.Spec) consensus.Guarantees
 }
 
 // KeyStore holds the keys of the accounts for which the node itself signs: in development, ten

@@ -64,5 +64,5 @@ func (f feedForms) Segment(s consensus.Segment) any {
 		logapi.Segment
 		End   *struct{} `json:"end,omitempty"`
 		Proof *struct{} `json:"proof,omitempty"`
-	}{Segment: logapi.NewSegment(s, f.shared.Terms(s.Spec))}
+	}{Segment: logapi.NewSegment(s, f.shared.Guarantees(s.Spec))}
 }

@@ -584,4 +584,4 @@ func (n *testNode) hasWebsockets(t *testing.T, want float64) bool {
 	return ok && got == want
 }
 
-func (fakeLog) Terms(s logconsensus.Spec) logconsensus.Terms { return s.Terms() }
+func (fakeLog) Guarantees(s logconsensus.Spec) logconsensus.Guarantees { return s.Guarantees() }

@@ -170,6 +170,6 @@ func (n *node) acquireLong(ctx context.Context) (_ context.Context, release func
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, n.opts.TraceTimeout, errTraceTimeout)
-	account := port.ReservationOf(ctx).Another() // of the work; the server reserves for the result
-	return port.WithReservation(ctx, account), func() { account.Close(); cancel(); leave() }, nil
+	reservation := port.ReservationOf(ctx).Another() // of the work; the server reserves for the result
+	return port.WithReservation(ctx, reservation), func() { reservation.Close(); cancel(); leave() }, nil
 }

@@ -57,10 +57,10 @@ func describe(command []byte) string {
 	return fmt.Sprintf("add %d to %s", a.Add, a.Name)
 }
 
-// play performs one command, and returns a Result. The result depends only on the command and the store, so it is the
+// applyCommand performs one command, and returns a Result. The result depends only on the command and the store, so it is the
 // same on all nodes. A faulty node may have put anything into the log, so play checks the command
 // again.
-func play(tx *diskstate.Tx, command apps.Command) any {
+func applyCommand(tx *diskstate.Tx, command apps.Command) any {
 	var a add
 	if len(command.Payload) > maxBody || json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
 		return refuse(command, consensus.ErrInvalid, Result{Refused: "invalid command"})

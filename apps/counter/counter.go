@@ -43,7 +43,9 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Counter, error) {
 }
 
 // Apply implements apps.App. The DB charges the meter, and enforces the quota.
-func (c *Counter) Apply(_ context.Context, b apps.Batch) ([]any, error) { return c.ApplyBatch(b, play) }
+func (c *Counter) Apply(_ context.Context, b apps.Batch) ([]any, error) {
+	return c.ApplyBatch(b, applyCommand)
+}
 
 func bytes8(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 

@@ -16,7 +16,7 @@ const maxBody = 1 << 10 // bytes of a request
 // A server is the network interface of a Counter.
 type server struct {
 	counter *Counter
-	player  apps.Log
+	log     apps.Log
 }
 
 // Handler returns the network interface of the counters that p plays. The node checks the rights of
@@ -33,7 +33,7 @@ func (c *Counter) Handler(p apps.Log) http.Handler {
 // number that was handed out before the request, on any node.
 func (s server) value(w http.ResponseWriter, r *http.Request) {
 	var value []byte
-	err := httpapi.Sync(r, s.player)
+	err := httpapi.Sync(r, s.log)
 	if err == nil {
 		value, err = s.counter.Get(counterPrefix + r.PathValue("name"))
 	}
@@ -58,7 +58,7 @@ func (s server) add(w http.ResponseWriter, r *http.Request) {
 		httpapi.Fail(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	outcome, err := httpapi.Propose(r, s.player, command)
+	outcome, err := httpapi.Propose(r, s.log, command)
 	if errors.Is(err, consensus.ErrUnknownFate) {
 		httpapi.Fail(w, http.StatusGatewayTimeout, "the add may have been applied, or may be applied later; "+
 			"if it names a request, it is safe to send it again")

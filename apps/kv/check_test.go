@@ -73,9 +73,9 @@ func TestPutAfterDelete(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// TestCommandsOfLiar: commands that no honest member proposes are refused, also behind another
+// TestCommandsOfByzantineMember: commands that no honest member proposes are refused, also behind another
 // request in the same command.
-func TestCommandsOfLiar(t *testing.T) {
+func TestCommandsOfByzantineMember(t *testing.T) {
 	two := []*etcdserverpb.LeaseCheckpoint{{ID: 1}, {ID: 2}}
 	for name, r := range map[string]*request{
 		"new password":     {AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: "u", Password: "p"}},

@@ -44,7 +44,7 @@ type position struct {
 	Spent     uint64                // what those commands have used of their meters
 	Expired   uint64                // what the expiry of leases has used of that batch's meter
 	Unswept   uint64                // compacted tombstones that ranges still pay for; see sweepEach
-	Anchor    consensus.LSN         // the last entry that changed the state; above Applied within a batch
+	LastEntry consensus.LSN         // the last entry that changed the state; above Applied within a batch
 	LogDigest consensus.Digest      // the log's digest at Anchor
 	Clock     [apps.ClockBytes]byte // the encoded apps.Clock of the last batch
 	Block     consensus.LSN         // the first LSN whose block is not shown below /evm/; 0: clients own these keys
@@ -52,7 +52,9 @@ type position struct {
 }
 
 // whole reports whether the state is that after Applied, without a part of what follows.
-func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Applied+1 && !p.Backlog }
+func (p position) whole() bool {
+	return p.LastEntry <= p.Applied && p.Block <= p.Applied+1 && !p.Backlog
+}
 
 // own is the bucket for what etcd does not store: the position, the checksum, and the deadlines of the
 // leases. etcd ignores it.
@@ -207,7 +209,7 @@ type committed struct {
 // begin prepares for changes. It returns how many commands of the next batch the state contains
 // already, because they were committed before a crash.
 func (db *database) begin() (done uint64) {
-	db.tx.playing, db.tx.next = true, db.tx.at
+	db.tx.applying, db.tx.next = true, db.tx.at
 	return db.tx.at.Done
 }
 
@@ -216,7 +218,7 @@ func (db *database) begin() (done uint64) {
 // the commit may store either position.
 func (db *database) end(to position) []change {
 	db.tx.move(to)
-	db.tx.playing = false
+	db.tx.applying = false
 	changes := db.tx.changes
 	db.tx.changes, db.tx.counted = nil, 0
 	return changes

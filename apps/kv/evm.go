@@ -39,13 +39,13 @@ func (s *Store) evmFrom() consensus.LSN {
 	if s.opts.Segments == nil {
 		return 0
 	}
-	chain := s.opts.Segments()
-	if len(chain) == s.evm.segments { // Advance asks for each block
+	segments := s.opts.Segments()
+	if len(segments) == s.evm.segments { // Advance asks for each block
 		return s.evm.from
 	}
-	s.evm.segments, s.evm.from = len(chain), 0
-	first := consensus.FirstOf(chain, App)
-	for _, seg := range chain {
+	s.evm.segments, s.evm.from = len(segments), 0
+	first := consensus.FirstOf(segments, App)
+	for _, seg := range segments {
 		params, err := consensus.DecodeParams(seg.Spec.Apps[App])
 		if seg.Base >= first && err == nil && params[evmParam] == "true" {
 			s.evm.from = seg.Base
@@ -105,7 +105,7 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 		return err
 	case found:
 		s.skipBefore(b)
-		next.Applied, next.Anchor, next.LogDigest, next.Block = b.LSN, b.LSN, b.Digest, b.LSN+1
+		next.Applied, next.LastEntry, next.LogDigest, next.Block = b.LSN, b.LSN, b.Digest, b.LSN+1
 		s.show(b.Changes)
 	default:
 		next.Applied = to

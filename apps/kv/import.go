@@ -35,7 +35,7 @@ type target struct {
 	installed *imported         // nil: the command installs nothing
 }
 
-func (s *Store) playImport(c apps.Command) importer.Result {
+func (s *Store) applyImport(c apps.Command) importer.Result {
 	t := &target{Store: s, ownsEVM: s.ownsEVM(c.Entry.LSN), changed: make(map[uint32][]byte)}
 	result := importer.Apply(t, c)
 	s.db.tx.next.Spent += uint64(c.Meter.Used())

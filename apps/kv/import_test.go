@@ -125,8 +125,8 @@ func TestDamagedSnapshotOfEtcd(t *testing.T) {
 	require.ErrorContains(t, err, "etcdctl snapshot save")
 }
 
-// TestImportOfLiar: altered items are refused, or give a store that works and restarts.
-func TestImportOfLiar(t *testing.T) {
+// TestImportOfByzantineMember: altered items are refused, or give a store that works and restarts.
+func TestImportOfByzantineMember(t *testing.T) {
 	_, snapshot := exported(t, "v")
 	good, err := readItems(t, snapshot)
 	require.NoError(t, err)

@@ -46,8 +46,8 @@ type Limits struct {
 }
 
 // LimitsIn returns the limits in an epoch of a chain.
-func LimitsIn(chain []consensus.Segment, epoch consensus.Epoch) Limits {
-	l, params := Limits{defaultTxnOps, defaultRequestBytes}, consensus.Params(chain, App, epoch)
+func LimitsIn(segments []consensus.Segment, epoch consensus.Epoch) Limits {
+	l, params := Limits{defaultTxnOps, defaultRequestBytes}, consensus.Params(segments, App, epoch)
 	_, _ = l.setTxnOps(params[txnOpsParam]), l.setRequestBytes(params[requestBytesParam]) // absent: the default stays
 	return l
 }
@@ -73,11 +73,11 @@ func (l *Limits) setRequestBytes(value string) error {
 // limitsIn is LimitsIn for Apply.
 func (s *Store) limitsIn(epoch consensus.Epoch) Limits {
 	if s.limits == (Limits{}) || s.epoch != epoch {
-		var chain []consensus.Segment
+		var segments []consensus.Segment
 		if s.opts.Segments != nil {
-			chain = s.opts.Segments()
+			segments = s.opts.Segments()
 		}
-		s.limits, s.epoch = LimitsIn(chain, epoch), epoch
+		s.limits, s.epoch = LimitsIn(segments, epoch), epoch
 	}
 	return s.limits
 }

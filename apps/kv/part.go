@@ -41,13 +41,13 @@ func (s *Store) MakePart(ctx context.Context, p apps.Log, request []byte) ([]byt
 	if err := protojson.Unmarshal(request, r.Txn); err != nil {
 		return nil, fmt.Errorf("%w: %.200v", consensus.ErrInvalid, err)
 	}
-	chain := s.opts.Segments()
-	limits := LimitsIn(chain, chain[len(chain)-1].Epoch)
+	segments := s.opts.Segments()
+	limits := LimitsIn(segments, segments[len(segments)-1].Epoch)
 	if err := cmp.Or(checkPart(r), limits.Check(r)); err != nil {
 		return nil, classify(err)
 	}
 	// In an open network, only apps.expose shows the values at other ports than the store's own.
-	if !chain[len(chain)-1].Spec.Plays(access.App) && returnsValues(r.Txn) {
+	if !segments[len(segments)-1].Spec.Runs(access.App) && returnsValues(r.Txn) {
 		if err := access.ClientOf(ctx).Check(App, access.Raw); err != nil {
 			return nil, err
 		}

@@ -32,8 +32,8 @@ func (s *Store) skipRevisions(recovery uint64, lsn consensus.LSN, digest consens
 		return
 	}
 	tx := &s.db.tx
-	if tx.next.Anchor < lsn { // the new revision is a part of the entry
-		tx.next.Anchor, tx.next.LogDigest = lsn, digest
+	if tx.next.LastEntry < lsn { // the new revision is a part of the entry
+		tx.next.LastEntry, tx.next.LogDigest = lsn, digest
 	}
 	revision := s.keys.Rev() + int64(recovery-s.recovery)*apps.RecoveryGap
 	s.recovery = recovery

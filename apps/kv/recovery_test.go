@@ -53,10 +53,10 @@ func TestRecoveryBeforeABlock(t *testing.T) {
 	c := newChain(t, 1)
 	block := c.blocks[len(c.blocks)/2]
 	recovered := func() []consensus.Segment {
-		chain := c.Segments()
-		next := chain[1]
+		segments := c.Segments()
+		next := segments[1]
 		next.Epoch, next.Base, next.Recovery = 3, block.LSN, 1
-		return append(chain, next)
+		return append(segments, next)
 	}
 	var digests []consensus.Digest
 	for _, c.MaxRead = range []int{0, 1} {

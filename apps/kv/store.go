@@ -286,8 +286,8 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 	if err := s.showBlocks(ctx, b.Entries[0].LSN-1); err != nil {
 		return nil, err
 	}
-	if first, next := b.Entries[0], &s.db.tx.next; next.Anchor < first.LSN { // an expiry is a part of the batch
-		next.Anchor, next.LogDigest = first.LSN, first.Digest
+	if first, next := b.Entries[0], &s.db.tx.next; next.LastEntry < first.LSN { // an expiry is a part of the batch
+		next.LastEntry, next.LogDigest = first.LSN, first.Digest
 	}
 	s.skipRevisions(b.Recovery, b.Entries[0].LSN, b.Entries[0].Digest)
 	// After a crash within the batch, the meters continue as on the other replicas.
@@ -314,7 +314,7 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 	if err := s.showBlocks(ctx, last.LSN-1); err != nil {
 		return nil, err
 	}
-	next := position{Applied: last.LSN, Anchor: last.LSN, LogDigest: last.Digest, Block: s.db.tx.next.Block}
+	next := position{Applied: last.LSN, LastEntry: last.LSN, LogDigest: last.Digest, Block: s.db.tx.next.Block}
 	next.Unswept = max(s.db.tx.next.Unswept, sweepEach) - sweepEach
 	clock, err := b.Clock.MarshalBinary()
 	if err != nil {
@@ -337,14 +337,14 @@ func (s *Store) perform(c apps.Command, done uint64) (result any, err error) {
 		}
 	}
 	next := &s.db.tx.next
-	next.Done, next.Anchor, next.LogDigest = done, c.Entry.LSN, c.Entry.Digest
+	next.Done, next.LastEntry, next.LogDigest = done, c.Entry.LSN, c.Entry.Digest
 	switch {
 	case part != nil:
 		return s.commitPart(c, part)
 	case importer.IsCommand(c.Payload):
-		return s.playImport(c), nil
+		return s.applyImport(c), nil
 	}
-	return s.play(c), nil
+	return s.applyCommand(c), nil
 }
 
 // notePanic is deferred. After a panic, a part of the state may be locked for ever.
@@ -357,8 +357,8 @@ func (s *Store) notePanic(err *error) {
 	}
 }
 
-// play performs one command.
-func (s *Store) play(c apps.Command) *apply.Result {
+// applyCommand performs one command.
+func (s *Store) applyCommand(c apps.Command) *apply.Result {
 	var r etcdserverpb.InternalRaftRequest
 	rest, err := s.prepare(c, &r)
 	if s.db.tx.next.Spent += uint64(c.Meter.Used()); err != nil {
@@ -530,7 +530,7 @@ func (s *Store) Durable() consensus.LSN { return consensus.LSN(s.db.durable.Load
 // LastEntry implements apps.App. If a part of a batch is stored, it names the last entry of that part.
 func (s *Store) LastEntry() (consensus.LSN, consensus.Digest) {
 	at := s.now()
-	return at.Anchor, at.LogDigest
+	return at.LastEntry, at.LogDigest
 }
 
 // StateHash implements apps.App.

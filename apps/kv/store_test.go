@@ -162,7 +162,7 @@ func TestCrashInBatch(t *testing.T) {
 		i.store.db.begin()
 		for n, c := range commands[:crashed] {
 			i.store.db.tx.next.Done = uint64(n + 1)
-			i.store.play(c)
+			i.store.applyCommand(c)
 		}
 		i.store.db.ForceCommit()
 		i.Crash(t)

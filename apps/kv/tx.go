@@ -28,10 +28,10 @@ type batchTx struct {
 	locked   bool // by a command, not by a compaction in the background
 
 	// Only the goroutine of Apply uses these.
-	playing bool     // commands are being applied
-	next    position // after the current command or block
-	changes []change // since begin
-	counted int      // how many of the changes the index has
+	applying bool     // commands are being applied
+	next     position // after the current command or block
+	changes  []change // since begin
+	counted  int      // how many of the changes the index has
 }
 
 func (t *batchTx) position() position {
@@ -62,7 +62,7 @@ func (t *batchTx) LockInsideApply() {
 	if t.gate.Lock(); t.db.health.err() == nil {
 		t.BatchTx.LockInsideApply()
 	}
-	if t.playing {
+	if t.applying {
 		t.locked = true
 		t.move(t.next)
 	}

@@ -139,8 +139,8 @@ func (a *App) boundWAL(ctx context.Context) error {
 
 // rules returns the spec and the parameters of the last segment.
 func (a *App) rules() (consensus.Spec, map[string]string) {
-	chain := a.env.Segments()
-	last := chain[len(chain)-1]
+	segments := a.env.Segments()
+	last := segments[len(segments)-1]
 	return last.Spec, a.env.Params(last.Epoch)
 }
 

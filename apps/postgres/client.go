@@ -29,16 +29,16 @@ const embeddedDatabase = "ledger"
 type login int
 
 const (
-	byWriter login = iota // its node in a network with clients, otherwise PostgreSQL by the role's password
-	vouched               // this node has checked that the client is that role
-	local                 // the client is trusted, but a role with a password must still give it
+	byWriter      login = iota // its node in a network with clients, otherwise PostgreSQL by the role's password
+	authenticated              // this node has checked that the client is that role
+	local                      // the client is trusted, but a role with a password must still give it
 )
 
 // How long a new client waits for a writer. The port closes a connection without a login after ten
 // seconds.
 const (
-	strangerPatience = 9 * time.Second
-	patience         = 30 * time.Second
+	loginTimeout = 9 * time.Second
+	patience     = 30 * time.Second
 )
 
 // standbyOption chooses the node's own standby, in the startup parameter "options".
@@ -52,8 +52,8 @@ func wantsStandby(params map[string]string) (standby, valid bool) {
 	return parseBool(params["ledger.standby"])
 }
 
-// Vouches reports whether the server of a session trusts this node to authenticate the client.
-func (a *App) Vouches(startup *pgproto3.StartupMessage) bool {
+// TrustsLogin reports whether the server of a session trusts this node to authenticate the client.
+func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
 	standby, _ := wantsStandby(startup.Parameters)
 	return a.mayWrite() || a.env.Copy || standby && a.enforced()
 }
@@ -69,7 +69,7 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	if standby {
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}
-	timeout := strangerPatience
+	timeout := loginTimeout
 	physical, plain := parseBool(params["replication"])
 	logical := slices.ContainsFunc(a.settings.Server, func(line string) bool {
 		name, value := splitSetting(line)
@@ -175,7 +175,7 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 	now, ended := a.term()
 	if e := a.endpoint.Load(); e != nil && (standby || e.writer != nil) {
-		if r.Login != vouched && r.User != "" && a.enforced() { // this node has become the writer since
+		if r.Login != authenticated && r.User != "" && a.enforced() { // this node has become the writer since
 			return link{}, errNotWriter
 		}
 		if a.env.Copy && e.feed.lag() > 0 { // it would show an earlier position than the restored one
@@ -269,7 +269,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 	if err := e.permit(ctx, r); err != nil {
 		return l, err
 	}
-	trusted := r.Login == vouched
+	trusted := r.Login == authenticated
 	if r.Login == local || r.Database != "" && e.writer != nil {
 		oid, password, err := e.lookUp(ctx, r)
 		if _, refused := errors.AsType[*pgconn.PgError](err); err != nil && (!refused || e.writer == nil) {

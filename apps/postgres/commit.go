@@ -64,7 +64,7 @@ type commits struct {
 	}
 }
 
-func (a *App) host() *apply.Dispatcher { return a.player.Load().Dispatcher() }
+func (a *App) dispatcher() *apply.Dispatcher { return a.player.Load().Dispatcher() }
 
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
@@ -120,7 +120,7 @@ func (w *writer) decide(ctx context.Context, f *flight, flushed string) error {
 	for again := f.err == nil; again; again = errors.Is(f.err, apps.ErrPostponed) {
 		w.commits.list(f, true)
 		f.parts[Name] = f.part.encode()
-		f.result, f.err = w.host().Commit(ctx, f.parts)
+		f.result, f.err = w.dispatcher().Commit(ctx, f.parts)
 	}
 	if ctx.Err() == nil && errors.Is(f.err, consensus.ErrUnknownFate) {
 		return fmt.Errorf("an atomic commit: %w", f.err)

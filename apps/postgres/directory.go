@@ -24,18 +24,18 @@ const (
 	newDir  = "data.new" // becomes dataDir when it is complete
 	oldDir  = "data.old" // the former dataDir, until it is deleted
 
-	markFile = "ledgerd.term" // in a data directory
+	markerFile = "ledgerd.term" // in a data directory
 )
 
-// A mark says that a writer has used a data directory (invariant 7). The directory then has all WAL
+// A writerMarker says that a writer has used a data directory (invariant 7). The directory then has all WAL
 // that the log had in that term.
-type mark struct {
+type writerMarker struct {
 	Term  uint64 // 0: the directory is a standby's
 	Clean bool   // the server has shut down, and the log has all its WAL
 }
 
-func readMark(home *os.Root) (m mark, err error) {
-	f, err := home.Open(path.Join(dataDir, markFile))
+func readMarker(home *os.Root) (m writerMarker, err error) {
+	f, err := home.Open(path.Join(dataDir, markerFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	} else if err != nil {
@@ -45,19 +45,19 @@ func readMark(home *os.Root) (m mark, err error) {
 	return m, json.NewDecoder(io.LimitReader(f, 1<<10)).Decode(&m)
 }
 
-func (s *server) writeMark(m mark) error {
+func (s *server) writeMarker(m writerMarker) error {
 	text, _ := json.Marshal(m) // never fails
-	name := path.Join(dataDir, markFile)
+	name := path.Join(dataDir, markerFile)
 	if err := errors.Join(s.writeFile(name+".new", string(text)), syncFile(s.home, name+".new")); err != nil {
 		return err
 	}
 	return errors.Join(s.home.Rename(name+".new", name), syncFile(s.home, dataDir))
 }
 
-// removeMark makes a standby's directory of a writer's. It also drops the writer's replication slot,
+// removeMarker makes a standby's directory of a writer's. It also drops the writer's replication slot,
 // which would keep all WAL.
-func removeMark(home *os.Root, dir string) error {
-	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markFile)), syncFile(home, dir))
+func removeMarker(home *os.Root, dir string) error {
+	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markerFile)), syncFile(home, dir))
 }
 
 func syncFile(home *os.Root, name string) error {
@@ -135,7 +135,7 @@ func extract(ctx context.Context, home *os.Root, archive io.Reader) error {
 		return errors.New("the archive has no data directory")
 	}
 	if exists(dir, "backup_label") { // a base backup, which continues with the log's WAL
-		if err := removeMark(home, newDir); err != nil {
+		if err := removeMarker(home, newDir); err != nil {
 			return err
 		}
 	}

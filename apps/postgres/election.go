@@ -36,8 +36,8 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 			continue
 		}
 		t.leading.Store(now.Term + 1) // before any other node can ask
-		claiming, cancel := context.WithTimeout(waiting, stallTimeout)
-		err := t.propose(claiming, newCommand(kindClaim, now.Term+1, nil))
+		takingOver, cancel := context.WithTimeout(waiting, stallTimeout)
+		err := t.propose(takingOver, newCommand(kindTakeover, now.Term+1, nil))
 		cancel()
 		if err != nil {
 			continue

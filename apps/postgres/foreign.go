@@ -38,7 +38,7 @@ type Embedded interface {
 	ServeForeign(ctx context.Context, conn net.Conn, client *access.Client)
 	// ServeRelayed logs in a client that another node has passed on, and then calls App.Forward.
 	// vouched is as in access.Proof, or "".
-	ServeRelayed(ctx context.Context, conn net.Conn, node, vouched string)
+	ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string)
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The

@@ -23,8 +23,8 @@ const minMajor = 15
 // errNotInstalled is wrapped if this machine has no usable PostgreSQL.
 var errNotInstalled = errors.New("PostgreSQL is not installed")
 
-// usualFolders have the programs of Debian, Red Hat and Homebrew, which are not on the PATH.
-var usualFolders = []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin", "/opt/homebrew/opt/postgresql*/bin", "/usr/local/opt/postgresql*/bin"}
+// usualDirs have the programs of Debian, Red Hat and Homebrew, which are not on the PATH.
+var usualDirs = []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin", "/opt/homebrew/opt/postgresql*/bin", "/usr/local/opt/postgresql*/bin"}
 
 // An installation is a version of PostgreSQL on this machine, and the user who runs it.
 type installation struct {
@@ -68,27 +68,27 @@ var versionLine = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)
 // findPrograms returns the first installation of a major version. For version 0, it is the one on the
 // PATH, or else the newest.
 func findPrograms(ctx context.Context, setting string, want int) (installation, error) {
-	folders, where := []string{setting}, " in "+setting+" (postgres.bin)"
+	dirs, where := []string{setting}, " in "+setting+" (postgres.bin)"
 	if setting == "" {
-		folders, where = nil, ""
-		for _, pattern := range usualFolders {
+		dirs, where = nil, ""
+		for _, pattern := range usualDirs {
 			found, _ := filepath.Glob(pattern) // the patterns are valid
-			folders = append(folders, found...)
+			dirs = append(dirs, found...)
 		}
 		if program, err := exec.LookPath("postgres"); err == nil {
 			if program, err = filepath.EvalSymlinks(program); err == nil {
-				folders = append(folders, filepath.Dir(program))
+				dirs = append(dirs, filepath.Dir(program))
 			}
 		}
 	}
 	var others []int
-	for _, folder := range slices.Backward(folders) {
-		folder, _ = filepath.Abs(folder)
-		out, _ := exec.CommandContext(ctx, filepath.Join(folder, "postgres"), "--version").Output()
+	for _, directory := range slices.Backward(dirs) {
+		directory, _ = filepath.Abs(directory)
+		out, _ := exec.CommandContext(ctx, filepath.Join(directory, "postgres"), "--version").Output()
 		if m := versionLine.FindSubmatch(out); m != nil {
 			major, _ := strconv.Atoi(string(m[1]))
 			if major == want || want == 0 && major >= minMajor {
-				return installation{bin: folder, major: major}, nil
+				return installation{bin: directory, major: major}, nil
 			}
 			others = append(others, major)
 		}

@@ -79,11 +79,11 @@ func wantedMajor(params map[string]string) int {
 }
 
 // fit implements apps.Kind.Fit.
-func fit(ctx context.Context, chain []consensus.Segment, settings any, app apps.App) error {
-	next := chain[len(chain)-1]
-	params := consensus.Params(chain, Name, next.Epoch)
+func fit(ctx context.Context, segments []consensus.Segment, settings any, app apps.App) error {
+	next := segments[len(segments)-1]
+	params := consensus.Params(segments, Name, next.Epoch)
 	for _, m := range next.Spec.Observers {
-		if apps.MayWrite(chain, Name, m.NodeKey) == nil {
+		if apps.MayWrite(segments, Name, m.NodeKey) == nil {
 			return fmt.Errorf("%s names the observer %v, but only a member can run the writing server", apps.WritersParam, m)
 		}
 	}
@@ -92,7 +92,7 @@ func fit(ctx context.Context, chain []consensus.Segment, settings any, app apps.
 		now = a.status().state
 	}
 	_, err := findInstallation(ctx, *settings.(*options), now, params, next.Spec)
-	unchanged := maps.Equal(params, consensus.Params(chain, Name, next.Epoch-1))
+	unchanged := maps.Equal(params, consensus.Params(segments, Name, next.Epoch-1))
 	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {
 		return nil // the network has done without PostgreSQL so far
 	}

@@ -48,7 +48,7 @@ var errOff = errors.New("atomic commits are off; turn them on, or end the captur
 // scanOutboxes wakes all queues. Without atomic commits it does so only once, to report what waits.
 func (w *writer) scanOutboxes(ctx context.Context) {
 	for scanned := false; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
-		if !scanned || w.host().Atomic() == nil {
+		if !scanned || w.dispatcher().Atomic() == nil {
 			databases, err := w.server.query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
 			scanned = err == nil
 			for _, row := range databases {
@@ -119,7 +119,7 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 				w.wake(queue{q.database, row[0]})
 			}
 			return err
-		} else if w.host().Atomic() != nil {
+		} else if w.dispatcher().Atomic() != nil {
 			found, err = rows(ctx, conn, "SELECT id FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT 1", q.topic)
 			if count, oldest = len(found), field(found, 0); count > 0 {
 				return errOff

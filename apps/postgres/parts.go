@@ -103,13 +103,13 @@ func withoutOutcomes(list []pending) []byte {
 
 // outcomeOf waits for the outcome of a pending transaction.
 func (a *App) outcomeOf(ctx context.Context, p pending) (outcome, error) {
-	player := a.player.Load()
+	applier := a.player.Load()
 	if p.Outcome != unknown {
 		return p.Outcome, nil
-	} else if player == nil {
+	} else if applier == nil {
 		return unknown, apps.ErrStopped
 	}
-	switch yes, err := player.Dispatcher().Outcome(ctx, p.LSN, int(p.Index)); {
+	switch yes, err := applier.Dispatcher().Outcome(ctx, p.LSN, int(p.Index)); {
 	case err != nil:
 		return unknown, fmt.Errorf("the outcome of the atomic commit at lsn %d: %w", p.LSN, err)
 	case yes:

@@ -67,7 +67,7 @@ func TestVote(t *testing.T) {
 	refuses("anna", part{Term: 1, Serial: 5000}, "wait behind")
 	require.NoError(t, r.vote("anna", part{Term: 1, Serial: 5000, Finished: 5}.encode()))
 
-	r.accepts("bert", newCommand(kindClaim, 2, nil))
+	r.accepts("bert", newCommand(kindTakeover, 2, nil))
 	refuses("anna", part{Term: 1, Serial: 5001, Finished: 5000}, "taken over")
 	refuses("bert", part{Term: 2, Serial: 1}, "taken over") // before its first WAL, which may cut the old one
 	r.accepts("bert", walCommand(2, 1, at, nil))

@@ -133,7 +133,7 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		a.serveBackup(ctx, e, timedConn{conn}, answer)
 	case r.Kind != askSession || (r.Login != byWriter || r.Credential != "") && !trusted:
 		answer(consensus.ErrRefused)
-	case r.Credential != "" || r.Login != vouched && a.enforced():
+	case r.Credential != "" || r.Login != authenticated && a.enforced():
 		spec, _ := a.rules()
 		node, _ := spec.Find(from)
 		if embedded, ok := a.embedded(); answer(nil) && ok {

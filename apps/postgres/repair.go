@@ -40,7 +40,7 @@ func (t *attempt) replace(ctx context.Context) error {
 
 // rewind makes a standby's directory of a former writer's, which may have WAL that the log refused.
 // pg_rewind copies only the pages that differ. If it fails, the whole directory is replaced.
-func (t *attempt) rewind(ctx context.Context, m mark) error {
+func (t *attempt) rewind(ctx context.Context, m writerMarker) error {
 	if now := t.status(); now.hasImage() { // the cluster is small, and needs no writer
 		return t.replace(ctx)
 	}
@@ -61,7 +61,7 @@ func (t *attempt) rewind(ctx context.Context, m mark) error {
 func (t *attempt) runRewind(ctx context.Context, now status) error {
 	s := t.server
 	dial := func(ctx context.Context) (net.Conn, error) {
-		return t.call(ctx, now, request{Kind: askSession, Login: vouched})
+		return t.call(ctx, now, request{Kind: askSession, Login: authenticated})
 	}
 	ctx, stop := t.watch(ctx, func() error { return t.sameTerm(now.Term) })
 	defer stop()
@@ -85,7 +85,7 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 		_, err = s.run(ctx, newDir, "pg_rewind", "--target-pgdata="+s.path(newDir), fmt.Sprintf("--source-server=host=%s port=%d user=%s dbname=postgres", s.sockets, portRewind, nodeRole))
 	}
 	if err == nil {
-		err = errors.Join(t.awaitWriter(ctx), t.sameTerm(now.Term), t.catchUp(ctx), removeMark(s.home, newDir)) // invariant 8
+		err = errors.Join(t.awaitWriter(ctx), t.sameTerm(now.Term), t.catchUp(ctx), removeMarker(s.home, newDir)) // invariant 8
 	}
 	if err != nil {
 		return err

@@ -333,7 +333,7 @@ func (s *session) state() (busy, marked bool, status byte) {
 // intercepts reports whether a COMMIT might end a transaction with parts.
 func (s *session) intercepts() bool {
 	busy, marked, _ := s.state()
-	return (busy || marked || s.executed) && s.writer.host().Atomic() == nil
+	return (busy || marked || s.executed) && s.writer.dispatcher().Atomic() == nil
 }
 
 func (s *session) send(m pgproto3.FrontendMessage) error {
@@ -390,7 +390,7 @@ func (s *session) query(ctx context.Context, text []byte, whole bool) (forward b
 		if busy, _, _ := s.state(); busy || s.unsynced {
 			before = &pgproto3.Sync{}
 		}
-	case v == verbOther && whole && found && s.writer.host().Atomic() == nil:
+	case v == verbOther && whole && found && s.writer.dispatcher().Atomic() == nil:
 		before = &pgproto3.Query{String: string(head)}
 	default:
 		s.expect(1, nil)

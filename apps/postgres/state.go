@@ -24,7 +24,7 @@ import (
 //	wal      timeline 4 | position 8 | bytes of WAL, as a block of Snappy
 //	part     only in atomic records (parts.go)
 const (
-	kindClaim = iota + 1
+	kindTakeover = iota + 1
 	kindResign
 	kindCreate
 	kindImage
@@ -51,11 +51,11 @@ func walCommand(term uint64, timeline int, at position, wal []byte) []byte {
 
 // describe implements apps.Kind.Describe.
 func describe(command []byte) string {
-	if len(command) < commandHeaderBytes || command[0] < kindClaim || command[0] > kindWAL {
+	if len(command) < commandHeaderBytes || command[0] < kindTakeover || command[0] > kindWAL {
 		return "invalid command"
 	}
 	term, body := binary.BigEndian.Uint64(command[1:]), command[commandHeaderBytes:]
-	text := [...]string{kindClaim: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[command[0]]
+	text := [...]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[command[0]]
 	if command[0] == kindWAL && len(body) >= walHeaderBytes {
 		n, _ := snappy.DecodedLen(body[walHeaderBytes:])
 		text = fmt.Sprintf("%d bytes of WAL at %v on timeline %d", n, position(binary.BigEndian.Uint64(body[4:])), binary.BigEndian.Uint32(body))
@@ -159,13 +159,13 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 	switch {
 	case c.Origin != "": // its author has only passed it on for an observer
 		return errors.New("only members may write")
-	case kind == kindClaim && term != s.Term+1, kind != kindClaim && (term != s.Term || c.Author != s.Writer || s.vacant()):
+	case kind == kindTakeover && term != s.Term+1, kind != kindTakeover && (term != s.Term || c.Author != s.Writer || s.vacant()):
 		return errDeposed
 	}
 	wrote, timelines := s.Wrote, len(s.Timelines)
 	var err error
 	switch kind {
-	case kindClaim:
+	case kindTakeover:
 		s.Term, s.Writer, s.Resigned = term, c.Author, false
 	case kindResign:
 		if s.Resigned = true; s.Leased != nil && *s.Leased == s.Writer {

@@ -139,7 +139,7 @@ func (r *replica) refuses(author string, command []byte, reason string) {
 func (r *replica) establish() *stream {
 	s := &stream{begin: begin}
 	first := s.record(100, 0)
-	r.accepts("anna", newCommand(kindClaim, 1, nil), createCommand(1, s.end()), newCommand(kindImage, 1, []byte("image")), walCommand(1, 1, begin, first))
+	r.accepts("anna", newCommand(kindTakeover, 1, nil), createCommand(1, s.end()), newCommand(kindImage, 1, []byte("image")), walCommand(1, 1, begin, first))
 	return s
 }
 
@@ -154,19 +154,19 @@ func TestFencing(t *testing.T) {
 	r.refuses("anna", walCommand(1, 1, begin, s.wal), "but the log is at")
 	r.refuses("anna", createCommand(1, at), "exists")
 	r.refuses("anna", newCommand(kindImage, 1, []byte("more")), "no part")
-	r.refuses("bert", newCommand(kindClaim, 1, nil), "taken over")
-	r.refuses("bert", newCommand(kindClaim, 3, nil), "taken over")
+	r.refuses("bert", newCommand(kindTakeover, 1, nil), "taken over")
+	r.refuses("bert", newCommand(kindTakeover, 3, nil), "taken over")
 	r.refuses("bert", newCommand(kindResign, 1, nil), "taken over")
-	r.refuses("observer", newCommand(kindClaim, 2, nil), "only members")
+	r.refuses("observer", newCommand(kindTakeover, 2, nil), "only members")
 
-	r.accepts("bert", newCommand(kindClaim, 2, nil))
+	r.accepts("bert", newCommand(kindTakeover, 2, nil))
 	r.refuses("anna", walCommand(1, 1, at, next), "taken over")
 	r.refuses("anna", walCommand(2, 1, at, next), "taken over")
 	r.accepts("bert", newCommand(kindResign, 2, nil))
 	require.Equal(t, "anna", *r.status().Leased, "a writer that never served cannot end the lease of the one before")
 	r.refuses("bert", walCommand(2, 1, at, next), "taken over")
 
-	r.accepts("anna", newCommand(kindClaim, 3, nil), walCommand(3, 1, at, next))
+	r.accepts("anna", newCommand(kindTakeover, 3, nil), walCommand(3, 1, at, next))
 	r.accepts("anna", newCommand(kindResign, 3, nil))
 	require.Nil(t, r.status().Leased)
 }
@@ -182,7 +182,7 @@ func TestTimelines(t *testing.T) {
 	damaged[500] ^= 1
 	r.refuses("anna", walCommand(1, 1, fork+2*pageBytes, damaged), "wrong checksum")
 
-	r.accepts("bert", newCommand(kindClaim, 2, nil))
+	r.accepts("bert", newCommand(kindTakeover, 2, nil))
 	first := s.record(10, 0)
 	r.refuses("bert", walCommand(2, 2, begin, s.wal), "but the log is at")
 	r.refuses("bert", walCommand(2, 2, fork, first[:30]), "without a whole record")
@@ -205,8 +205,8 @@ func TestTimelines(t *testing.T) {
 func TestInterruptedCreation(t *testing.T) {
 	r, s := newReplica(t), stream{begin: begin}
 	first := s.record(100, 0)
-	r.accepts("anna", newCommand(kindClaim, 1, nil), createCommand(1, s.end()+8), newCommand(kindImage, 1, []byte("anna's")), walCommand(1, 1, begin, first))
-	r.accepts("bert", newCommand(kindClaim, 2, nil))
+	r.accepts("anna", newCommand(kindTakeover, 1, nil), createCommand(1, s.end()+8), newCommand(kindImage, 1, []byte("anna's")), walCommand(1, 1, begin, first))
+	r.accepts("bert", newCommand(kindTakeover, 2, nil))
 	r.refuses("bert", walCommand(2, 1, s.end(), nil), "no WAL is due")
 	r.params[paramVersion] = "16"
 	r.refuses("bert", createCommand(2, s.end()), "version 15")
@@ -242,12 +242,12 @@ func TestTrim(t *testing.T) {
 
 func TestContract(t *testing.T) {
 	s, term := stream{begin: begin}, uint64(1)
-	commands := [][]byte{newCommand(kindClaim, term, nil), createCommand(term, begin+1), newCommand(kindImage, term, []byte("image"))}
+	commands := [][]byte{newCommand(kindTakeover, term, nil), createCommand(term, begin+1), newCommand(kindImage, term, []byte("image"))}
 	for i := len(commands); i < 60; i++ {
 		switch at := s.end(); {
 		case i%7 == 0:
 			term++
-			commands = append(commands, newCommand(kindClaim, term, nil))
+			commands = append(commands, newCommand(kindTakeover, term, nil))
 		case i%5 == 0:
 			commands = append(commands, walCommand(term, int(term), at+8, nil))
 		default:
@@ -267,7 +267,7 @@ func hostile(d apptest.Dice) []byte {
 	now := d.App.(*App).status()
 	switch {
 	case now.vacant() || d.Rarely(20):
-		return newCommand(kindClaim, now.Term+1, d.Text(1<<20))
+		return newCommand(kindTakeover, now.Term+1, d.Text(1<<20))
 	case !now.exists() && !now.creating():
 		return createCommand(now.Term, begin+1)
 	case !now.exists() && now.ImageParts == 0, d.Rarely(20):
@@ -289,7 +289,7 @@ func FuzzApply(f *testing.F) {
 	s.record(100, 0)
 	at := s.end()
 	next := s.record(20, 0)
-	for _, seed := range [][]byte{nil, {kindWAL}, walCommand(1, 1, at, next), walCommand(1, 2, at, next), createCommand(1, 0), newCommand(kindClaim, 2, nil)} {
+	for _, seed := range [][]byte{nil, {kindWAL}, walCommand(1, 1, at, next), walCommand(1, 2, at, next), createCommand(1, 0), newCommand(kindTakeover, 2, nil)} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, command []byte) {

@@ -33,9 +33,9 @@ func key(prefix byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]
 
 // A place says which parts of the shared log and of the WAL a store holds.
 type place struct {
-	Applied, Anchor consensus.LSN
-	LogDigest       consensus.Digest // at Anchor
-	Begin           position         // the WAL before it is trimmed
+	Applied, LastEntry consensus.LSN
+	LogDigest          consensus.Digest // at Anchor
+	Begin              position         // the WAL before it is trimmed
 }
 
 // A status is the content of a store at one moment.
@@ -221,7 +221,7 @@ func (s *store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 				c.next.Begin = c.next.Cluster.Begin
 			}
 		}
-		c.next.Applied, c.next.Anchor, c.next.LogDigest = last.LSN, last.LSN, last.Digest
+		c.next.Applied, c.next.LastEntry, c.next.LogDigest = last.LSN, last.LSN, last.Digest
 	})
 }
 
@@ -290,7 +290,7 @@ func (s *store) Durable() consensus.LSN {
 // LastEntry implements apps.App.
 func (s *store) LastEntry() (consensus.LSN, consensus.Digest) {
 	now := s.status()
-	return now.Anchor, now.LogDigest
+	return now.LastEntry, now.LogDigest
 }
 
 // StateHash implements apps.App. It covers the image and all WAL, but not the pages that a server has

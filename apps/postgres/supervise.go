@@ -166,7 +166,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	}
 
 	now := a.status()
-	m, damaged := readMark(s.home)
+	m, damaged := readMarker(s.home)
 	switch usable := damaged == nil && exists(s.home, dataDir); {
 	case !now.exists():
 		return t.campaign(ctx, handicapNone, t.create, func(now status) bool { return !now.exists() })
@@ -180,7 +180,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 			err = nil
 		}
 	case m.Clean:
-		err = removeMark(s.home, dataDir)
+		err = removeMarker(s.home, dataDir)
 	case m.Term != 0:
 		err = t.rewind(preparing, m)
 	}

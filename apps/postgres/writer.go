@@ -38,8 +38,8 @@ const (
 // A writer is this node during one of its terms.
 type writer struct {
 	*attempt
-	term    uint64
-	claimed time.Time
+	term     uint64
+	tookOver time.Time
 
 	shipped  atomic.Uint64                 // the log has the server's WAL up to here
 	shipping atomic.Pointer[chan struct{}] // closed when shipped rises
@@ -54,7 +54,7 @@ type writer struct {
 
 // lead runs a term that this node has just claimed. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
-	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
+	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	w.shipping.Store(new(make(chan struct{})))
 	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
@@ -73,7 +73,7 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 	defer stop()
 	err = start(starting, w)
 	if now := t.status(); err == nil && now.Leased != nil && *now.Leased != now.Writer { // invariant 6
-		err = wait.Sleep(starting, lease+lease/10-time.Since(w.claimed))
+		err = wait.Sleep(starting, lease+lease/10-time.Since(w.tookOver))
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(starting), err)
@@ -85,7 +85,7 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 	if t.server.stop(syscall.SIGINT); t.server.exit != nil {
 		return t.server.ended()
 	}
-	return cmp.Or(t.server.writeMark(mark{Term: term, Clean: true}), err)
+	return cmp.Or(t.server.writeMarker(writerMarker{Term: term, Clean: true}), err)
 }
 
 // check returns an error if this node must not write any more.
@@ -99,7 +99,7 @@ func (w *writer) check() error {
 // markDirectory marks the data directory before the server writes to it (invariant 7). The store is
 // synced first, so that the node notices if a recovery removes the claim from the log.
 func (w *writer) markDirectory() error {
-	return errors.Join(w.sync(), w.server.writeMark(mark{Term: w.term}))
+	return errors.Join(w.sync(), w.server.writeMarker(writerMarker{Term: w.term}))
 }
 
 // awaitPrimary returns when the server has started as a primary, and keeps its WAL for the node.
@@ -290,7 +290,7 @@ func (w *writer) serveClients(ctx context.Context) error {
 
 // extendLease notes that the log had no later claim at a time.
 func (w *writer) extendLease(asked time.Time) {
-	for end := int64(asked.Sub(w.claimed) + lease); ; {
+	for end := int64(asked.Sub(w.tookOver) + lease); ; {
 		if old := w.leaseEnd.Load(); old >= end || w.leaseEnd.CompareAndSwap(old, end) {
 			return
 		}
@@ -298,7 +298,7 @@ func (w *writer) extendLease(asked time.Time) {
 }
 
 func (w *writer) leaseLeft() time.Duration {
-	return time.Duration(w.leaseEnd.Load()) - time.Since(w.claimed)
+	return time.Duration(w.leaseEnd.Load()) - time.Since(w.tookOver)
 }
 
 // keepLease renews the lease while clients need it and no WAL does so. An idle writer does not ask

@@ -84,18 +84,18 @@ func startSingle(t *testing.T) single {
 	require.NoError(t, err)
 	counters, err := memstate.Open(apps.Env{FS: vfs.NewMem(), Dir: "counters"}, func(apps.Env) *count { return new(count) })
 	require.NoError(t, err)
-	host, err := apply.NewDispatcher(log, apply.Options{})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{})
 	require.NoError(t, err)
-	_, err = host.Add(Name, app, apply.OptionsOf(Kind("")))
+	_, err = dispatcher.Add(Name, app, apply.OptionsOf(Kind("")))
 	require.NoError(t, err)
-	_, err = host.Add("counter", counters, apply.AppOptions{Parts: &apps.PartKind{
+	_, err = dispatcher.Add("counter", counters, apply.AppOptions{Parts: &apps.PartKind{
 		Make: func(_ context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte, error) {
 			return request, nil
 		},
 	}})
 	require.NoError(t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- host.Run(t.Context()) }()
+	go func() { ended <- dispatcher.Run(t.Context()) }()
 	t.Cleanup(func() { require.NoError(t, errors.Join(<-ended, app.Close(), counters.Close())) })
 	return single{app.(*App), log, counters}
 }
@@ -105,7 +105,7 @@ func (s single) client(t *testing.T) *pgconn.PgConn {
 	var relaying sync.WaitGroup
 	t.Cleanup(relaying.Wait)
 	conn, err := connect(t.Context(), "postgres", func(ctx context.Context) (net.Conn, error) {
-		l, err := s.awaitLink(ctx, request{Login: vouched}, false, testenv.Timeout)
+		l, err := s.awaitLink(ctx, request{Login: authenticated}, false, testenv.Timeout)
 		near, far := net.Pipe()
 		if err == nil {
 			relaying.Go(func() { l.relay(t.Context(), far) })
@@ -215,7 +215,7 @@ func TestStrangeRequests(t *testing.T) {
 		ask  request
 		want error
 	}{
-		{"bert", request{Kind: askSession, Term: 4, Login: vouched}, consensus.ErrRefused},
+		{"bert", request{Kind: askSession, Term: 4, Login: authenticated}, consensus.ErrRefused},
 		{"bert", request{Kind: askSession, Term: 4, Credential: "password"}, consensus.ErrRefused},
 		{"observer", request{Kind: askSession, Term: 4, Login: local}, consensus.ErrRefused},
 		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},

@@ -33,9 +33,9 @@ func newStream(t *testing.T, seed uint64, options ...string) *stream {
 	s.now.Store(beginning)
 	s.log.Now = func() uint64 { return uint64(s.now.Load()) }
 	w := newWorld(t)
-	player, stop := apptest.Start(t, s.log, App, w.Store, false)
+	applier, stop := apptest.Start(t, s.log, App, w.Store, false)
 	t.Cleanup(stop)
-	s.request = w.NewRequest(player, nil)
+	s.request = w.NewRequest(applier, nil)
 	s.Topic = s.do(creation("a", 1, options...)).Topic
 	for i := range 3 {
 		wr := &writer{name: fmt.Sprint(i)}
@@ -147,8 +147,8 @@ func TestCompaction(t *testing.T) {
 		}))
 
 		replica := newWorld(t)
-		player, stop := apptest.Start(t, s.log, App, replica.Store, false)
-		_, err := player.Sync(t.Context())
+		applier, stop := apptest.Start(t, s.log, App, replica.Store, false)
+		_, err := applier.Sync(t.Context())
 		stop()
 		require.NoError(t, err)
 		want, _ := s.request.StateHash()

@@ -109,10 +109,10 @@ func (m *machine) begin(c apps.Command) ([]Op, error) {
 	return ops, errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err)
 }
 
-// play applies a command, and returns an error or a Result for each operation.
-func (m *machine) play(c apps.Command) any {
+// applyCommand applies a command, and returns an error or a Result for each operation.
+func (m *machine) applyCommand(c apps.Command) any {
 	if c.Vote != nil {
-		return m.playPart(c)
+		return m.applyPart(c)
 	}
 	ops, err := m.begin(c)
 	if err != nil {

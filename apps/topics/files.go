@@ -47,14 +47,14 @@ type file struct {
 	diskstate.File
 	index struct { // built by readers, on demand
 		sync.Mutex
-		content // covered by the marks
-		marks   []mark
-		last    mark // at the end of the content
+		content    // covered by the marks
+		boundaries []batchBoundary
+		last       batchBoundary // at the end of the content
 	}
 }
 
-// A mark is a border between two batches in a file.
-type mark struct {
+// A batchBoundary is a border between two batches in a file.
+type batchBoundary struct {
 	position int64
 	offset   int64 // the end of the batch before; 0 at the first mark
 	maxTime  int64 // of all batches before
@@ -63,8 +63,8 @@ type mark struct {
 // indexing bounds the memory of the readers that build an index.
 var indexing = make(chan struct{}, 4)
 
-// marks returns the index of a segment. The first reader of new bytes indexes and verifies them.
-func (f files) marks(e extent) ([]mark, error) {
+// boundaries returns the index of a segment. The first reader of new bytes indexes and verifies them.
+func (f files) boundaries(e extent) ([]batchBoundary, error) {
 	index := &e.file.index
 	index.Lock()
 	defer index.Unlock()
@@ -75,21 +75,21 @@ func (f files) marks(e extent) ([]mark, error) {
 		if err != nil {
 			return nil, err
 		}
-		seen, marks, last := index.content, index.marks, index.last
+		seen, boundaries, last := index.content, index.boundaries, index.last
 		for b := range batches(data) {
-			if len(marks) == 0 {
+			if len(boundaries) == 0 {
 				last.maxTime = -1
 			}
-			if len(marks) == 0 || last.position >= marks[len(marks)-1].position+indexBytes {
-				marks = append(marks, last)
+			if len(boundaries) == 0 || last.position >= boundaries[len(boundaries)-1].position+indexBytes {
+				boundaries = append(boundaries, last)
 			}
 			seen.add(b)
-			last = mark{seen.size, b.end(), max(last.maxTime, b.maxTime())}
+			last = batchBoundary{seen.size, b.end(), max(last.maxTime, b.maxTime())}
 		}
 		if seen != e.content {
 			return nil, f.Damaged(&e.file.File)
 		}
-		index.content, index.marks, index.last = seen, marks, last
+		index.content, index.boundaries, index.last = seen, boundaries, last
 	}
-	return index.marks[:sort.Search(len(index.marks), func(i int) bool { return index.marks[i].position >= e.size })], nil
+	return index.boundaries[:sort.Search(len(index.boundaries), func(i int) bool { return index.boundaries[i].position >= e.size })], nil
 }

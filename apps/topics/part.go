@@ -154,8 +154,8 @@ type appended struct {
 	Offset    int64  `json:"offset"` // of the first message
 }
 
-// playPart votes on a part, and appends its batches if all applications accept it.
-func (m *machine) playPart(c apps.Command) (results []appended) {
+// applyPart votes on a part, and appends its batches if all applications accept it.
+func (m *machine) applyPart(c apps.Command) (results []appended) {
 	growth := m.growth
 	ops, refusal := m.checkPart(c)
 	if !m.tx.Vote(c.Vote, refusal) {

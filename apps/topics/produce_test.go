@@ -62,10 +62,10 @@ func TestRecoveryBeginsALeaderEpoch(t *testing.T) {
 	w, id := newWorld(t), at("a", 0)
 	w.do(creation("a", 1))
 	w.do(&Produce{Partition: id, Batch: plainBatch("x")})
-	w.chain = append(w.chain, consensus.Segment{Epoch: 2})
+	w.segments = append(w.segments, consensus.Segment{Epoch: 2})
 	w.do(&Produce{Partition: id, Batch: plainBatch("y")})
 	require.Zero(t, w.LeaderEpoch(), "a change of the engine cuts nothing")
-	w.chain = append(w.chain, consensus.Segment{Epoch: 3, Recovery: 1})
+	w.segments = append(w.segments, consensus.Segment{Epoch: 3, Recovery: 1})
 	w.do(&Produce{Partition: id, Batch: plainBatch("z")})
 	p := w.partition(id)
 	require.Equal(t, []int64{2, -1}, []int64{p.NextEpoch(0), p.NextEpoch(1)})
@@ -159,7 +159,7 @@ func TestEpochRunsOut(t *testing.T) {
 // TestRepeatedRecovery: a recovery that replaces another one cuts off messages too.
 func TestRepeatedRecovery(t *testing.T) {
 	w := newWorld(t)
-	w.chain = append(w.chain, consensus.Segment{Epoch: 2, Recovery: 2})
+	w.segments = append(w.segments, consensus.Segment{Epoch: 2, Recovery: 2})
 	w.play()
 	require.EqualValues(t, 2, w.LeaderEpoch())
 }

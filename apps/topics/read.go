@@ -159,16 +159,16 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 
 // cut returns a segment's batches for q, below limit. next is the offset for the following query.
 func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found []byte, next int64, err error) {
-	marks, err := f.marks(e)
+	boundaries, err := f.boundaries(e)
 	if err != nil {
 		return nil, 0, err
 	}
-	first := sort.Search(len(marks), func(i int) bool { return marks[i].offset > q.From }) - 1
-	from, to := marks[first].position, e.size
+	first := sort.Search(len(boundaries), func(i int) bool { return boundaries[i].offset > q.From }) - 1
+	from, to := boundaries[first].position, e.size
 	if reach := from + indexBytes + int64(q.MaxBytes); reach < to {
-		end := max(sort.Search(len(marks), func(i int) bool { return marks[i].position > reach })-1, first+1)
-		if end < len(marks) {
-			to = marks[end].position
+		end := max(sort.Search(len(boundaries), func(i int) bool { return boundaries[i].position > reach })-1, first+1)
+		if end < len(boundaries) {
+			to = boundaries[end].position
 		}
 	}
 	if !q.AtLeastOne && to-from > int64(q.MaxBytes)+2*indexBytes { // the next batch is too large
@@ -232,12 +232,12 @@ func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found i
 
 // search looks at a few batches of a segment. If offset is -1, the search goes on at next.
 func (f files) search(e extent, from, unixMilli int64) (offset, found, next int64, err error) {
-	marks, err := f.marks(e)
+	boundaries, err := f.boundaries(e)
 	if err != nil {
 		return -1, -1, 0, err
 	}
-	earlier := max(sort.Search(len(marks), func(i int) bool { return marks[i].maxTime >= unixMilli })-1, 0)
-	data, next, err := f.cut(context.Background(), e, Query{From: max(from, marks[earlier].offset), MaxBytes: indexBytes, AtLeastOne: true}, never)
+	earlier := max(sort.Search(len(boundaries), func(i int) bool { return boundaries[i].maxTime >= unixMilli })-1, 0)
+	data, next, err := f.cut(context.Background(), e, Query{From: max(from, boundaries[earlier].offset), MaxBytes: indexBytes, AtLeastOne: true}, never)
 	offset, found = -1, -1
 	for b := range batches(data) {
 		if b.maxTime() < unixMilli || offset >= 0 {

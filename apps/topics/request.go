@@ -34,7 +34,7 @@ const logTimeout = 30 * time.Second
 type Request struct {
 	*Store
 	Client *access.Client
-	player apps.Log
+	log    apps.Log
 
 	synced    map[string]error // the results of Sync: "" for the topics, else by the name of a Source
 	sourceIDs map[TopicID]string
@@ -42,7 +42,7 @@ type Request struct {
 
 // NewRequest begins a request. p is the store's player.
 func (s *Store) NewRequest(p apps.Log, client *access.Client) *Request {
-	return &Request{Store: s, Client: client, player: p}
+	return &Request{Store: s, Client: client, log: p}
 }
 
 // Check returns Kafka's authorization error unless the client has a level on a resource. The error
@@ -85,7 +85,7 @@ func (r *Request) sync(ctx context.Context, t Topic) error {
 	if t.Source != nil {
 		err = t.Source.Sync(ctx)
 	} else {
-		_, err = r.player.Sync(ctx)
+		_, err = r.log.Sync(ctx)
 	}
 	if r.synced == nil {
 		r.synced = make(map[string]error)
@@ -140,10 +140,10 @@ func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error)
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	for {
-		if err := r.player.Quorum(); err != nil { // or the client would wait, and not learn the outcome
+		if err := r.log.Quorum(); err != nil { // or the client would wait, and not learn the outcome
 			return nil, err
 		}
-		out, err := r.player.Propose(ctx, command)
+		out, err := r.log.Propose(ctx, command)
 		switch results, ok := out.Result.([]Result); {
 		case ok:
 			return results, nil

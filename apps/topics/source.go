@@ -87,19 +87,19 @@ func (p Partition) readSource(ctx context.Context, q Query) (s Slice, err error)
 	if err := p.request.checkSource(ctx, p.Source); err != nil {
 		return s, err
 	}
-	account := port.ReservationOf(ctx)
-	if err := account.Await(ctx, 3*q.MaxBytes); err != nil {
+	reservation := port.ReservationOf(ctx)
+	if err := reservation.Await(ctx, 3*q.MaxBytes); err != nil {
 		return s, err
 	}
 	messages, err := p.Source.Read(ctx, q.From, max(q.MaxBytes, 1))
-	if account.Release(3 * q.MaxBytes); err != nil || len(messages) == 0 {
+	if reservation.Release(3 * q.MaxBytes); err != nil || len(messages) == 0 {
 		return Slice{Bounds: s.Bounds}, err
 	}
 	total := 0
 	for i := range messages {
 		total += messages[i].bytes()
 	}
-	if err := account.Reserve(2 * total); err != nil {
+	if err := reservation.Reserve(2 * total); err != nil {
 		return s, err
 	}
 	next, epoch := messages[len(messages)-1].Offset+1, p.request.LeaderEpoch()

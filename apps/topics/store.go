@@ -92,7 +92,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 		m.state, m.tx = s.mu.state, tx
 		m.changed, m.leaderEpoch = int64(entry.LSN), s.epoch.recoveries
 		for i, c := range b.Commands {
-			results[i] = m.play(c)
+			results[i] = m.applyCommand(c)
 		}
 		m.flush()
 		m.meter, m.restricted, m.client = b.Meter, false, ""

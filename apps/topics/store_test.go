@@ -214,7 +214,7 @@ func TestPowerFailure(t *testing.T) {
 	})
 	resumed := 0
 	for _, disk := range disks {
-		other := &world{TB: t, fs: disk, quota: w.quota, chain: w.chain}
+		other := &world{TB: t, fs: disk, quota: w.quota, segments: w.segments}
 		require.NoError(t, other.open())
 		if other.Applied() > 0 {
 			resumed++

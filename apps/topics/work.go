@@ -47,10 +47,10 @@ func (r *Request) rank() (rank time.Duration, writes bool) {
 	if r.env.NodeKey == nil {
 		return 0, true
 	}
-	chain := r.env.Segments()
-	members := chain[len(chain)-1].Spec.Members
+	segments := r.env.Segments()
+	members := segments[len(segments)-1].Spec.Members
 	i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(r.env.NodeKey) })
-	return time.Duration(i), i >= 0 && apps.MayWrite(chain, App, r.env.NodeKey) == nil && r.player.Quorum() == nil
+	return time.Duration(i), i >= 0 && apps.MayWrite(segments, App, r.env.NodeKey) == nil && r.log.Quorum() == nil
 }
 
 // retain proposes an empty command when a segment has expired, because Apply knows only the time of

@@ -30,17 +30,17 @@ func kind() apps.Kind {
 type world struct {
 	testing.TB
 	*Store
-	fs      *vfs.MemFS
-	millis  int64 // on both clocks
-	quota   int64
-	params  map[string]string
-	chain   []consensus.Segment
-	fatal   atomic.Pointer[error]
-	limited bool // Command.Restricted
+	fs       *vfs.MemFS
+	millis   int64 // on both clocks
+	quota    int64
+	params   map[string]string
+	segments []consensus.Segment
+	fatal    atomic.Pointer[error]
+	limited  bool // Command.Restricted
 }
 
 func newWorld(t testing.TB) *world {
-	w := &world{TB: t, fs: vfs.NewCrashableMem(), quota: defaultQuota, chain: []consensus.Segment{{Epoch: 1}}}
+	w := &world{TB: t, fs: vfs.NewCrashableMem(), quota: defaultQuota, segments: []consensus.Segment{{Epoch: 1}}}
 	require.NoError(t, w.open())
 	t.Cleanup(func() {
 		if w.Store != nil {
@@ -53,7 +53,7 @@ func newWorld(t testing.TB) *world {
 func (w *world) open() (err error) {
 	w.Store, err = Open(apps.Env{
 		FS: w.fs, Dir: "apps/topics", Offline: true, Logger: slog.New(slog.DiscardHandler),
-		Params: func(consensus.Epoch) map[string]string { return w.params }, Segments: func() []consensus.Segment { return w.chain },
+		Params: func(consensus.Epoch) map[string]string { return w.params }, Segments: func() []consensus.Segment { return w.segments },
 		Fatal: func(err error) { w.fatal.Store(&err) },
 	}, "")
 	return err
@@ -77,7 +77,7 @@ func (w *world) digest() consensus.Digest {
 // play applies an entry with commands.
 func (w *world) play(commands ...[]byte) []any {
 	w.Helper()
-	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.chain[len(w.chain)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
+	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.segments[len(w.segments)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
 	require.NoError(w, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, uint64(w.millis)), make([]byte, 8)...)))
 	for _, c := range commands {
 		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited})

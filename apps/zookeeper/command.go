@@ -109,7 +109,7 @@ type Heard struct {
 // MaxHeard is the most changes in a command of Renew that its budget pays for.
 const MaxHeard = 4096
 
-// Renew returns a command that keeps the sessions of a server alive for Vouches(shortest). changes
+// Renew returns a command that keeps the sessions of a server alive for RenewalSpan(shortest). changes
 // has the clients that have become quiet, or are back. The result is a bool: false if the server was
 // taken for dead. All of its clients are then quiet, until changes of a later command has them.
 func Renew(server uint64, shortest time.Duration, changes []Heard) []byte {

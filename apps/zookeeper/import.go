@@ -140,7 +140,7 @@ func (s *slots) storeSlots(tx *diskstate.Tx) {
 }
 
 // Vacant implements importer.Target. Sessions may exist.
-func (p *player) Vacant(size int64) error {
+func (p *batchApplier) Vacant(size int64) error {
 	if size > maxImportBytes {
 		return fmt.Errorf("the import has %d bytes, the limit is %v", size, apps.ByteSize(maxImportBytes))
 	}
@@ -153,7 +153,7 @@ func (p *player) Vacant(size int64) error {
 }
 
 // Install implements importer.Target. Timeouts and times to live begin anew.
-func (p *player) Install(items importer.Items, quota int64) error {
+func (p *batchApplier) Install(items importer.Items, quota int64) error {
 	in := newImported(quota)
 	if err := items(in.add); err != nil {
 		return err

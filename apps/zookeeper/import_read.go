@@ -34,7 +34,7 @@ func Import() *apps.ImportKind {
 }
 
 func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) error) ([]apps.Fact, error) {
-	var f folder
+	var f directory
 	for _, dir := range dirs {
 		if err := f.list(dir); err != nil {
 			return nil, err
@@ -58,8 +58,8 @@ func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) err
 	return facts, from.items(add)
 }
 
-// A folder has the files of a ZooKeeper server.
-type folder struct {
+// A directory has the files of a ZooKeeper server.
+type directory struct {
 	snapshots, logs []file
 	epoch           int64 // of the last election; 0 for a standalone server
 }
@@ -70,7 +70,7 @@ type file struct {
 }
 
 // list adds the files of a dataDir, a dataLogDir, or their folder version-2.
-func (f *folder) list(dir string) error {
+func (f *directory) list(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("want ZooKeeper's folder, with snapshots and transaction logs: %w", err)
@@ -99,7 +99,7 @@ func (f *folder) list(dir string) error {
 }
 
 // read returns the state after the newest snapshot and all later transactions.
-func (f *folder) read(ctx context.Context) (*source, error) {
+func (f *directory) read(ctx context.Context) (*source, error) {
 	if len(f.snapshots) == 0 || len(f.logs) == 0 {
 		return nil, fmt.Errorf("found %d snapshots and %d transaction logs, and need both: name dataDir, and also dataLogDir if zoo.cfg has it", len(f.snapshots), len(f.logs))
 	}

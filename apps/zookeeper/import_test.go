@@ -59,7 +59,7 @@ func TestImport(t *testing.T) {
 	deadline, _ := s.Deadline()
 	require.Equal(t, s.Clock().Now()+4*time.Second+grace, deadline)
 	require.Contains(t, s.mu.nodes, "/lock/4")
-	(&player{tree: s.mu.tree, now: deadline, watches: &s.watches}).passTime()
+	(&batchApplier{tree: s.mu.tree, now: deadline, watches: &s.watches}).passTime()
 	require.NotContains(t, s.mu.nodes, "/lock/4", "its client has not come")
 }
 

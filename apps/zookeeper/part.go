@@ -172,8 +172,8 @@ type changed struct {
 	Version int32  `json:"version"` // after a set
 }
 
-// playPart performs a part, and undoes it unless all applications accept it. Only then do watches fire.
-func (p *player) playPart(c apps.Command) ([]changed, error) {
+// applyPart performs a part, and undoes it unless all applications accept it. Only then do watches fire.
+func (p *batchApplier) applyPart(c apps.Command) ([]changed, error) {
 	untouched, t := len(p.touched) == 0, p.begin()
 	results, refusal := t.part(c)
 	commit, err := c.Vote.Decide(refusal)

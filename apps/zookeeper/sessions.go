@@ -24,10 +24,10 @@ const (
 	never time.Duration = math.MaxInt64
 )
 
-// Vouches returns the time for which a renewal holds, given the shortest timeout of the server's
+// RenewalSpan returns the time for which a renewal holds, given the shortest timeout of the server's
 // sessions. The clients count as heard until then, so their sessions expire that much later if the
 // server dies.
-func Vouches(shortest time.Duration) time.Duration { return max(shortest/4-RenewEvery, 0) }
+func RenewalSpan(shortest time.Duration) time.Duration { return max(shortest/4-RenewEvery, 0) }
 
 // sessions holds all clients' sessions. A session with a living server does not expire: the server
 // reports when a client has become quiet. So ten thousand idle sessions cost no more commands than
@@ -188,7 +188,7 @@ func (s *sessions) renew(id uint64, shortest, now time.Duration) (known bool) {
 		one = &server{id: id}
 		s.servers[id] = one
 	}
-	one.serverState = serverState{Until: max(one.Until, now+Vouches(shortest)), Shortest: shortest}
+	one.serverState = serverState{Until: max(one.Until, now+RenewalSpan(shortest)), Shortest: shortest}
 	s.byUntil.Put(one)
 	return known
 }

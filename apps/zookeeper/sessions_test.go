@@ -45,12 +45,12 @@ func TestDeadlines(t *testing.T) {
 			jute.Change{Op: jute.OpCreateTTL, Path: "/mortal", ACL: openACL, Mode: jute.PersistentTTL, TTL: time.Hour.Milliseconds()},
 		))
 		for range 20 {
-			time.Sleep(Vouches(timeout) + RenewEvery)
+			time.Sleep(RenewalSpan(timeout) + RenewEvery)
 			last++
 			require.Equal(t, last, propose(Renew(1, timeout, nil)), "the log has ticks")
 		}
 		died := time.Now()
-		require.InDelta(t, (Vouches(timeout) + timeout + grace).Seconds(), lifeOf("/locks/mine", died).Seconds(), 1)
+		require.InDelta(t, (RenewalSpan(timeout) + timeout + grace).Seconds(), lifeOf("/locks/mine", died).Seconds(), 1)
 		require.Less(t, lifeOf("/locks", time.Now()), sweepEvery+time.Second)
 		require.InDelta(t, (time.Hour + sweepEvery/2).Seconds(), lifeOf("/mortal", created).Seconds(), sweepEvery.Seconds()/2+1)
 		_, waits := s.Deadline()

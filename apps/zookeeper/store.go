@@ -72,14 +72,14 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
+	p := batchApplier{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
 	p.recover(b.Recovery)
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
 		if c.Vote == nil {
-			results[i] = p.play(c)
-		} else if results[i], err = p.playPart(c); err != nil {
+			results[i] = p.applyCommand(c)
+		} else if results[i], err = p.applyPart(c); err != nil {
 			return nil, err
 		}
 	}
@@ -109,8 +109,8 @@ func (s *Store) Deadline() (time.Duration, bool) {
 	return next, next != never
 }
 
-// A player plays the commands of a batch.
-type player struct {
+// A batchApplier plays the commands of a batch.
+type batchApplier struct {
 	*tree
 	content
 	slots
@@ -122,7 +122,7 @@ type player struct {
 
 // recover skips zxids after a recovery of the log, and ends all sessions. Their clients may rely on
 // ephemeral nodes and watches of the abandoned history. passTime deletes the sessions' nodes.
-func (p *player) recover(recovery uint64) {
+func (p *batchApplier) recover(recovery uint64) {
 	if recovery <= p.Recovery {
 		return
 	}
@@ -133,10 +133,10 @@ func (p *player) recover(recovery uint64) {
 	}
 }
 
-// play performs one command. The result depends only on the command and the state, so it is the
+// applyCommand performs one command. The result depends only on the command and the state, so it is the
 // same on all nodes. A faulty node may have put anything into the log: the result of a malformed
 // command is nil.
-func (p *player) play(c apps.Command) any {
+func (p *batchApplier) applyCommand(c apps.Command) any {
 	command := c.Payload
 	if importer.IsCommand(command) {
 		return importer.Apply(p, c)
@@ -158,7 +158,7 @@ func (p *player) play(c apps.Command) any {
 	return nil
 }
 
-func (p *player) open(r *jute.Reader) any {
+func (p *batchApplier) open(r *jute.Reader) any {
 	id := r.Long()
 	one := &session{id: id, sessionState: sessionState{
 		Timeout: time.Duration(r.Int()) * time.Millisecond, Secret: readSecret(r), Heard: notQuiet,
@@ -175,7 +175,7 @@ func (p *player) open(r *jute.Reader) any {
 	return true
 }
 
-func (p *player) attach(r *jute.Reader) any {
+func (p *batchApplier) attach(r *jute.Reader) any {
 	id, secret, server, conn := r.Long(), readSecret(r), uint64(r.Long()), uint64(r.Long())
 	if r.Err() != nil {
 		return nil
@@ -189,7 +189,7 @@ func (p *player) attach(r *jute.Reader) any {
 	return one.Timeout
 }
 
-func (p *player) renew(r *jute.Reader) any {
+func (p *batchApplier) renew(r *jute.Reader) any {
 	server, shortest := uint64(r.Long()), time.Duration(r.Int())*time.Millisecond
 	n := r.Count(20)
 	if !p.sessions.admits(server) || p.meter.Charge((1+n)*(changeSteps+storeSteps), 0) != nil {
@@ -215,7 +215,7 @@ func (p *player) renew(r *jute.Reader) any {
 
 // requests performs requests until the meter is empty. It leaves out the request that empties the
 // meter, unless that is the first, so the node can send it again with a whole budget.
-func (p *player) requests(r *jute.Reader, restricted bool) any {
+func (p *batchApplier) requests(r *jute.Reader, restricted bool) any {
 	id, conn := r.Long(), uint64(r.Long())
 	ids := readIDs(r)
 	if !ValidIDs(ids) {
@@ -236,7 +236,7 @@ func (p *player) requests(r *jute.Reader, restricted bool) any {
 }
 
 // request performs one request of a client. Like in ZooKeeper, a failed request has a zxid, too.
-func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, record []byte) Result {
+func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op, record []byte) Result {
 	one := p.sessions.living(id)
 	if one == nil {
 		return Result{Op: op, Err: jute.SessionExpired}
@@ -257,7 +257,7 @@ func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, recor
 	return result
 }
 
-func (p *player) begin() transaction {
+func (p *batchApplier) begin() transaction {
 	p.Zxid++
 	return transaction{tree: p.tree, meter: p.meter, zxid: p.Zxid, unix: p.unix, now: p.now}
 }
@@ -273,7 +273,7 @@ func (t *transaction) end(one *session) {
 }
 
 // passTime does what is due after a batch, as far as the batch's meter allows.
-func (p *player) passTime() {
+func (p *batchApplier) passTime() {
 	p.sessions.bury(p.now, p.meter)
 	for one := p.sessions.expired(p.now); one != nil && p.meter.Err() == nil; one = p.sessions.expired(p.now) {
 		t := p.begin()

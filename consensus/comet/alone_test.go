@@ -11,9 +11,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestNotVouched: a disk that is not vouched for takes no part, because the member may have voted
+// TestMayNotVote: a disk that is not vouched for takes no part, because the member may have voted
 // with another disk.
-func TestNotVouched(t *testing.T) {
+func TestMayNotVote(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	store := newStore(t, vfs.NewMem(), c.town.spec())
 	defer func() { require.NoError(t, store.Close()) }()

@@ -28,17 +28,17 @@ var appHash = []byte("ledgerd")
 // replica. Its methods are called one at a time.
 type app struct {
 	abci.BaseApplication
-	seg       consensus.Segment
-	replica   *store.Replica // nil while the epoch is only prepared
-	wal       *walCutter
-	area      *store.EngineArea
-	pool      *pool
-	blocks    *cmtstore.BlockStore
-	now       func() time.Time
-	logger    *slog.Logger
-	committed func(block, []store.Verdict) // called after each applied block
-	offences  *offences
-	villain   villain // nil: this member is honest
+	seg            consensus.Segment
+	replica        *store.Replica // nil while the epoch is only prepared
+	wal            *walCutter
+	area           *store.EngineArea
+	pool           *pool
+	blocks         *cmtstore.BlockStore
+	now            func() time.Time
+	logger         *slog.Logger
+	committed      func(block, []store.Verdict) // called after each applied block
+	offences       *offences
+	byzantineHooks byzantineHooks // nil: this member is honest
 
 	decided struct { // between FinalizeBlock and Commit
 		height      int64
@@ -78,7 +78,7 @@ func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposa
 	h := head{unixMilli: max(at.UnixMilli, uint64(max(0, a.now().UnixMilli()))), next: at.Next, digest: at.Digest}
 	out := [][]byte{h.encode()}
 	if !at.Started {
-		out = append(out, encodeRecord(consensus.BaseRecord(a.seg)))
+		out = append(out, encodeRecord(consensus.SegmentStart(a.seg)))
 	}
 	good, bad, err := a.choose(h, req.Txs, min(req.MaxTxBytes, maxProposalBytes)-proposalOverhead)
 	if err != nil {
@@ -86,8 +86,8 @@ func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposa
 	}
 	a.pool.remove(bad...)
 	out = append(out, good...)
-	if a.villain != nil {
-		out = a.villain.propose(req.Height, out)
+	if a.byzantineHooks != nil {
+		out = a.byzantineHooks.propose(req.Height, out)
 	}
 	return &abci.ResponsePrepareProposal{Txs: out}, nil
 }
@@ -102,7 +102,7 @@ func (a *app) choose(h head, txs [][]byte, room int64) (good [][]byte, bad []typ
 	for _, tx := range txs {
 		t, err := decodeTransaction(tx)
 		switch {
-		case err != nil, t.barrier == nil && consensus.IsBase(t.record):
+		case err != nil, t.barrier == nil && consensus.IsSegmentStart(t.record):
 			bad = append(bad, types.Tx(tx).Key())
 		case t.barrier != nil:
 			if barrierRoom -= sizeOf(tx); barrierRoom >= 0 {

@@ -74,7 +74,7 @@ func openBench(b *testing.B, members int) []engine.Loglet {
 			Dir: filepath.Join(b.TempDir(), fmt.Sprint(i)), NetworkID: consensus.NetworkID{1}, Genesis: town.spec(),
 		})
 		require.NoError(b, err)
-		require.NoError(b, store.Vouch(1))
+		require.NoError(b, store.AllowVoting(1))
 		opts := town.options(i)
 		opts.Address = nil
 		engine, err := New(opts)

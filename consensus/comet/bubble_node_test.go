@@ -53,7 +53,7 @@ func (honest) propose(_ int64, txs [][]byte) [][]byte { return txs }
 
 // A moody member lies, except in some periods.
 type moody struct {
-	*liar
+	*byzantine
 	good *atomic.Bool
 }
 
@@ -62,7 +62,7 @@ func (m moody) SignVote(chainID string, vote *cmtproto.Vote) error {
 	if m.good.Load() {
 		return m.PrivValidator.SignVote(chainID, vote)
 	}
-	return m.liar.SignVote(chainID, vote)
+	return m.byzantine.SignVote(chainID, vote)
 }
 
 // SignProposal implements types.PrivValidator.
@@ -70,14 +70,14 @@ func (m moody) SignProposal(chainID string, p *cmtproto.Proposal) error {
 	if m.good.Load() {
 		return m.PrivValidator.SignProposal(chainID, p)
 	}
-	return m.liar.SignProposal(chainID, p)
+	return m.byzantine.SignProposal(chainID, p)
 }
 
 func (m moody) propose(height int64, txs [][]byte) [][]byte {
 	if m.good.Load() {
 		return txs
 	}
-	return m.liar.propose(height, txs)
+	return m.byzantine.propose(height, txs)
 }
 
 func (n *bubbleNode) options() Options {
@@ -86,15 +86,15 @@ func (n *bubbleNode) options() Options {
 		Now: func() time.Time { return time.Now().Add(time.Duration(n.ahead.Load())) },
 	}
 	require.NoError(n, o.lie(n.lies...))
-	lying := o.villain
-	o.villain = func(l *loglet, signer types.PrivValidator) villain {
+	lying := o.byzantineHooks
+	o.byzantineHooks = func(l *loglet, signer types.PrivValidator) byzantineHooks {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.loglets = append(n.loglets, l)
-		if n.index != n.liar {
+		if n.index != n.byzantine {
 			return honest{signer}
 		}
-		return moody{lying(l, signer).(*liar), &n.good}
+		return moody{lying(l, signer).(*byzantine), &n.good}
 	}
 	return o
 }
@@ -132,7 +132,7 @@ func (n *bubbleNode) crash(writes int) (caught bool, bury func()) {
 		UnsyncedDataPercent: []int{0, 50, 100}[n.rng.IntN(3)], RNG: rand.New(rand.NewPCG(n.rng.Uint64(), 0)),
 	})
 	n.host.leave()
-	wals := n.newFolder()
+	wals := n.newDirectory()
 	copyWALs(n, n.wals, wals)
 	log := n.off()
 	// No time may pass in the bubble before this: the process holds locks while it waits for its
@@ -168,7 +168,7 @@ func (n *bubbleNode) end(log *virtual.Log) {
 	}
 	require.NoError(n, n.engine.Close())
 	for _, l := range n.loglets {
-		if v, lies := l.app.villain.(moody); lies {
+		if v, lies := l.app.byzantineHooks.(moody); lies {
 			for _, told := range v.told {
 				n.stats.lies += int(told.Load())
 			}
@@ -180,8 +180,8 @@ func (n *bubbleNode) end(log *virtual.Log) {
 	n.loglets = nil
 }
 
-// newFolder makes a folder for write-ahead logs.
-func (n *bubbleNode) newFolder() string {
+// newDirectory makes a folder for write-ahead logs.
+func (n *bubbleNode) newDirectory() string {
 	dir, err := os.MkdirTemp(n.dir, "")
 	require.NoError(n, err)
 	return dir
@@ -255,7 +255,7 @@ func (n process) prove(ctx context.Context, from consensus.Member, seg consensus
 }
 
 // deceives reports whether a member is the liar.
-func (n process) deceives(m consensus.Member) bool { return m.ID == n.members[n.liar].ID }
+func (n process) deceives(m consensus.Member) bool { return m.ID == n.members[n.byzantine].ID }
 
 // forge changes the last of some entries, as a liar would. Everything then fits except the proof.
 // Segments whose members may only crash have no proofs, and their observers trust the sender.
@@ -314,13 +314,13 @@ func (n process) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends [
 	return ends, err
 }
 
-// Begun is virtual.Peers'.
-func (n process) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (begun consensus.Begun, err error) {
+// StartAttestation is virtual.Peers'.
+func (n process) StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (attestation consensus.StartAttestation, err error) {
 	err = n.ask(m, func(log *virtual.Log) (err error) {
-		begun, err = log.Begun(ctx, seg.Epoch)
+		attestation, err = log.StartAttestation(ctx, seg.Epoch)
 		return err
 	})
-	return begun, err
+	return attestation, err
 }
 
 // Prepare is virtual.Peers'.

@@ -118,17 +118,17 @@ var costly = []string{lieFlood, "swollen-block", "oversize-block"}
 // A bubble is one run of the simulation.
 type bubble struct {
 	*testing.T
-	ctx     context.Context
-	rng     *rand.Rand // of the nemesis; each client has its own
-	net     *memNet
-	dir     string             // of all write-ahead logs
-	members []consensus.Member // all nodes
-	genesis consensus.Spec     // of the first segment
-	nodes   []*bubbleNode
-	window  int // dedup window
-	liar    int
-	lies    []string
-	good    atomic.Bool // the liar is honest for now
+	ctx       context.Context
+	rng       *rand.Rand // of the nemesis; each client has its own
+	net       *memNet
+	dir       string             // of all write-ahead logs
+	members   []consensus.Member // all nodes
+	genesis   consensus.Spec     // of the first segment
+	nodes     []*bubbleNode
+	window    int // dedup window
+	byzantine int
+	lies      []string
+	good      atomic.Bool // the liar is honest for now
 
 	asked   sync.WaitGroup // reconfigurations under way
 	using   sync.WaitGroup // clients
@@ -183,7 +183,7 @@ func playBubble(t *testing.T, seed uint64, dir string) bubbleStats {
 // populate makes the nodes, and starts them. The first segment is ordered by CometBFT, or by one
 // node alone.
 func (b *bubble) populate(seed uint64) {
-	b.liar = b.rng.IntN(4)
+	b.byzantine = b.rng.IntN(4)
 	all := slices.DeleteFunc(allLies(), func(lie string) bool {
 		// skipEvidenceUnderRace gives the reason for lieVotes.
 		return slices.Contains(costly, lie) || testenv.Race && lie == lieVotes
@@ -199,7 +199,7 @@ func (b *bubble) populate(seed uint64) {
 	}
 	first := b.members
 	if b.genesis = b.spec(Name, first...); b.rng.IntN(4) == 0 {
-		alone := (b.liar + 1) % 4
+		alone := (b.byzantine + 1) % 4
 		first = b.members[alone : alone+1]
 		b.genesis = b.spec(local.Name, first...)
 	}
@@ -211,15 +211,15 @@ func (b *bubble) populate(seed uint64) {
 		store, err := store.Open(b.ctx, store.Options{FS: disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: b.genesis, Window: b.window})
 		require.NoError(b, err)
 		if slices.ContainsFunc(first, func(f consensus.Member) bool { return f.ID == m.ID }) {
-			require.NoError(b, store.Vouch(1))
+			require.NoError(b, store.AllowVoting(1))
 		}
 		require.NoError(b, store.Close())
 		n := &bubbleNode{bubble: b, index: i, disk: disk}
-		n.wals = n.newFolder()
+		n.wals = n.newDirectory()
 		n.ahead.Store(b.rng.Int64N(int64(2*maxSkew)) - int64(maxSkew))
 		b.nodes = append(b.nodes, n)
 	}
-	b.Logf("%s first; window %d; member %d lies: %v", b.genesis.Engine, b.window, b.liar+1, b.lies)
+	b.Logf("%s first; window %d; member %d lies: %v", b.genesis.Engine, b.window, b.byzantine+1, b.lies)
 	for _, n := range b.nodes {
 		n.start()
 	}
@@ -285,7 +285,7 @@ func (b *bubble) wipe(n *bubbleNode) {
 	b.stats.wiped++
 	_, bury := n.crash(0)
 	bury()
-	n.disk, n.wals = logtest.NewDisk(vfs.NewCrashableMem()), n.newFolder()
+	n.disk, n.wals = logtest.NewDisk(vfs.NewCrashableMem()), n.newDirectory()
 	n.start()
 }
 
@@ -363,7 +363,7 @@ func (b *bubble) reunite() {
 	for begun := time.Now(); !all(); time.Sleep(100 * time.Millisecond) {
 		if !b.good.Swap(true) {
 			// The liar sends the messages that it has withheld in a round only after a restart.
-			b.restart(b.nodes[b.liar])
+			b.restart(b.nodes[b.byzantine])
 		}
 		if time.Since(begun) > atRest {
 			for _, n := range b.honest() {
@@ -405,7 +405,7 @@ func (b *bubble) converge(all *answers) {
 // honest returns the nodes that do not lie.
 func (b *bubble) honest() (nodes []*bubbleNode) {
 	for _, n := range b.nodes {
-		if n.index != b.liar {
+		if n.index != b.byzantine {
 			nodes = append(nodes, n)
 		}
 	}
@@ -463,7 +463,7 @@ func (n *bubbleNode) checkOffences() {
 	n.Helper()
 	for _, l := range n.loglets {
 		if _, last := l.app.offences.sum(); last != "" {
-			require.Contains(n, last, n.members[n.liar].String()+":", "an honest member has lied")
+			require.Contains(n, last, n.members[n.byzantine].String()+":", "an honest member has lied")
 		}
 	}
 }

@@ -109,8 +109,8 @@ func (o *Options) lie(lies ...string) error {
 			return fmt.Errorf("%w: no lie %q; there are %s", consensus.ErrInvalid, lie, strings.Join(allLies(), ", "))
 		}
 	}
-	o.villain = func(l *loglet, honest types.PrivValidator) villain {
-		v := &liar{PrivValidator: honest, l: l, lies: lies, told: map[string]*atomic.Int64{}}
+	o.byzantineHooks = func(l *loglet, honest types.PrivValidator) byzantineHooks {
+		v := &byzantine{PrivValidator: honest, l: l, lies: lies, told: map[string]*atomic.Int64{}}
 		for _, lie := range lies {
 			v.told[lie] = new(atomic.Int64)
 			if lie != lieVotes && lie != lieFlood && lie != lieNoVotes {
@@ -122,8 +122,8 @@ func (o *Options) lie(lies ...string) error {
 	return nil
 }
 
-// A liar is a villain that tells the configured lies.
-type liar struct {
+// A byzantine is a villain that tells the configured lies.
+type byzantine struct {
 	types.PrivValidator // an honest member's
 	l                   *loglet
 	lies                []string
@@ -148,14 +148,14 @@ type place struct {
 }
 
 // tell counts a lie, and logs the 1st, 2nd, 4th, 8th and so on.
-func (v *liar) tell(lie string, height int64) {
+func (v *byzantine) tell(lie string, height int64) {
 	if n := v.told[lie].Add(1); n&(n-1) == 0 {
 		v.l.node.logger.Warn("this member lies", "lie", lie, "times", n, "height", height)
 	}
 }
 
 // propose implements villain.
-func (v *liar) propose(height int64, txs [][]byte) [][]byte {
+func (v *byzantine) propose(height int64, txs [][]byte) [][]byte {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.lie, v.mu.height = "", height
@@ -176,7 +176,7 @@ func (v *liar) propose(height int64, txs [][]byte) [][]byte {
 
 // SignProposal implements types.PrivValidator. With lieProposals, it sends the second proposal
 // before the first one.
-func (v *liar) SignProposal(chainID string, p *cmtproto.Proposal) error {
+func (v *byzantine) SignProposal(chainID string, p *cmtproto.Proposal) error {
 	if v.withholds(p.Height) {
 		v.tell(lieNoProposal, p.Height)
 		return errWithheld
@@ -192,7 +192,7 @@ func (v *liar) SignProposal(chainID string, p *cmtproto.Proposal) error {
 	return v.proposeAgain(chainID, p)
 }
 
-func (v *liar) withholds(height int64) bool {
+func (v *byzantine) withholds(height int64) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.lie == lieNoProposal && v.mu.height == height
@@ -200,7 +200,7 @@ func (v *liar) withholds(height int64) bool {
 
 // proposeAgain makes a second valid block for the same height and round, and sends it to half of
 // the other members. The caller holds the lock.
-func (v *liar) proposeAgain(chainID string, p *cmtproto.Proposal) error {
+func (v *byzantine) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 	n := &v.l.node
 	state, err := n.states.Load()
 	if err != nil {
@@ -246,7 +246,7 @@ func (v *liar) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 }
 
 // SignVote implements types.PrivValidator.
-func (v *liar) SignVote(chainID string, vote *cmtproto.Vote) error {
+func (v *byzantine) SignVote(chainID string, vote *cmtproto.Vote) error {
 	if vote.Height%2 == 0 && slices.Contains(v.lies, lieNoVotes) {
 		v.tell(lieNoVotes, vote.Height)
 		return errWithheld
@@ -276,12 +276,12 @@ func (v *liar) SignVote(chainID string, vote *cmtproto.Vote) error {
 }
 
 // sign signs any message, without the honest signer's checks.
-func (v *liar) sign(message []byte) ([]byte, error) {
+func (v *byzantine) sign(message []byte) ([]byte, error) {
 	return cmted25519.PrivKey(v.l.opts.ConsensusKey).Sign(message)
 }
 
 // begin implements villain.
-func (v *liar) begin() {
+func (v *byzantine) begin() {
 	if slices.Contains(v.lies, lieFlood) {
 		v.l.wait.Go(v.flood)
 	}
@@ -294,7 +294,7 @@ const (
 
 // flood sends transactions that no block can hold, until the loglet is closed. Some of them break
 // the protocol and end the connection, which is then made again.
-func (v *liar) flood() {
+func (v *byzantine) flood() {
 	ticker := time.NewTicker(floodEvery)
 	defer ticker.Stop()
 	for n := uint64(1); ; n++ {
@@ -312,7 +312,7 @@ func (v *liar) flood() {
 
 // floodOf returns the n-th burst: mostly transactions that an honest member takes for another
 // member's, and every hundredth time something else.
-func (v *liar) floodOf(n uint64) [][]byte {
+func (v *byzantine) floodOf(n uint64) [][]byte {
 	payload := make([]byte, 4<<10)
 	unasked := encodeRecord(consensus.Record{App: "flood", ID: consensus.RecordID{Session: 99, Seq: n}, Payload: payload})
 	if n%100 != 0 {
@@ -324,7 +324,7 @@ func (v *liar) floodOf(n uint64) [][]byte {
 	case 0:
 		return [][]byte{[]byte("junk")}
 	case 1:
-		return [][]byte{encodeRecord(consensus.BaseRecord(v.l.replica.Segment()))}
+		return [][]byte{encodeRecord(consensus.SegmentStart(v.l.replica.Segment()))}
 	case 2:
 		return [][]byte{encodeRecord(consensus.Record{App: "NO", ID: consensus.RecordID{Session: 99}})}
 	default:
@@ -333,7 +333,7 @@ func (v *liar) floodOf(n uint64) [][]byte {
 }
 
 // send sends transactions to each other member.
-func (v *liar) send(txs ...[]byte) {
+func (v *byzantine) send(txs ...[]byte) {
 	for _, p := range v.l.peers.Peers().List() {
 		p.TrySend(p2p.Envelope{ChannelID: gossipChannel, Message: &protomem.Txs{Txs: txs}})
 	}

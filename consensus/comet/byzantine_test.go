@@ -10,11 +10,13 @@ import (
 	"ledgerd/consensus"
 )
 
-// villain returns the villain of a member.
-func (c *cluster) villain(id uint64) *liar { return c.Loglet(id).app.villain.(*liar) }
+// byzantineHooks returns the villain of a member.
+func (c *cluster) byzantineHooks(id uint64) *byzantine {
+	return c.Loglet(id).app.byzantineHooks.(*byzantine)
+}
 
-// startWithLiar starts four members, one of which lies.
-func startWithLiar(t *testing.T, member uint64, lies ...string) *cluster {
+// startWithByzantine starts four members, one of which lies.
+func startWithByzantine(t *testing.T, member uint64, lies ...string) *cluster {
 	t.Helper()
 	return startCluster(t, 4, func(id uint64, o *Options) {
 		if id == member {
@@ -27,7 +29,7 @@ func startWithLiar(t *testing.T, member uint64, lies ...string) *cluster {
 func TestByzantineLies(t *testing.T) {
 	var o Options
 	require.ErrorIs(t, o.lie("two-votes", "white"), consensus.ErrInvalid)
-	require.Nil(t, o.villain)
+	require.Nil(t, o.byzantineHooks)
 	require.NoError(t, o.lie(allLies()...))
 	require.Len(t, allLies(), len(badBlocks)+6)
 }
@@ -36,14 +38,14 @@ func TestByzantineLies(t *testing.T) {
 // order, agree, and name the liar.
 func TestByzantineVotes(t *testing.T) {
 	skipEvidenceUnderRace(t)
-	c := startWithLiar(t, 4, lieVotes)
+	c := startWithByzantine(t, 4, lieVotes)
 	c.Append(1, 20)
 	c.Eventually("evidence is committed", func() bool {
 		c.Append(2, 1)
 		pieces, _ := c.Loglet(1).app.offences.sum()
 		return pieces > 0
 	})
-	require.Positive(t, c.villain(4).told[lieVotes].Load())
+	require.Positive(t, c.byzantineHooks(4).told[lieVotes].Load())
 	c.Agree(1, 2, 3)
 	require.Contains(t, c.Loglet(1).Status().Warning, "member 4: DUPLICATE_VOTE")
 
@@ -63,11 +65,11 @@ func TestByzantineProposals(t *testing.T) {
 			if len(lies) > 1 {
 				skipEvidenceUnderRace(t)
 			}
-			c := startWithLiar(t, 2, lies...)
+			c := startWithByzantine(t, 2, lies...)
 			split := 0 // blocks that took more than one round
 			c.Eventually("it has had its turns", func() bool {
 				c.Append(1, 1)
-				return c.villain(2).told[lieProposals].Load() >= 5
+				return c.byzantineHooks(2).told[lieProposals].Load() >= 5
 			})
 			c.Agree(1, 3, 4)
 			blocks := c.Loglet(1).blocks
@@ -80,7 +82,7 @@ func TestByzantineProposals(t *testing.T) {
 					split++
 				}
 			}
-			t.Logf("%d lies, %d of %d blocks took more than a round", c.villain(2).told[lieProposals].Load(), split, blocks.Height())
+			t.Logf("%d lies, %d of %d blocks took more than a round", c.byzantineHooks(2).told[lieProposals].Load(), split, blocks.Height())
 		})
 	}
 }
@@ -90,10 +92,10 @@ func TestByzantineProposals(t *testing.T) {
 func TestByzantineBlocks(t *testing.T) {
 	for lie := range badBlocks {
 		t.Run(lie, func(t *testing.T) {
-			c := startWithLiar(t, 3, lie)
+			c := startWithByzantine(t, 3, lie)
 			c.Eventually("it has had its turns", func() bool {
 				c.Append(1, 1)
-				return c.villain(3).told[lie].Load() >= 2
+				return c.byzantineHooks(3).told[lie].Load() >= 2
 			})
 			for _, e := range c.Agree(1, 2, 4) {
 				require.Equal(t, "test", e.Record.App)
@@ -109,7 +111,7 @@ func TestByzantineBlocks(t *testing.T) {
 // TestByzantineAuthors: one of four members copies the signed records of another one and sends the
 // copies first, in that member's name and in its own. The originals are ordered all the same.
 func TestByzantineAuthors(t *testing.T) {
-	c := startWithLiar(t, 4, "borrowed-name")
+	c := startWithByzantine(t, 4, "borrowed-name")
 	seg := c.Store(1).Segments()[0]
 	for range 20 {
 		r := c.Record()
@@ -119,7 +121,7 @@ func TestByzantineAuthors(t *testing.T) {
 		copied := seg.Accept(key("node", 3), r)
 		forged := copied
 		forged.Author = 1
-		c.villain(4).send(encodeRecord(forged), encodeRecord(copied))
+		c.byzantineHooks(4).send(encodeRecord(forged), encodeRecord(copied))
 		_, err := c.Loglet(3).Append(c.Context(), forged)
 		require.ErrorIs(t, err, consensus.ErrInvalid)
 		offset, err := c.Loglet(1).Append(c.Context(), r)
@@ -133,9 +135,9 @@ func TestByzantineAuthors(t *testing.T) {
 // TestByzantineFlood: one of four members floods the others with junk, and with records that nobody
 // appended. Honest members' appends are ordered all the same, and the pools stay bounded.
 func TestByzantineFlood(t *testing.T) {
-	c := startWithLiar(t, 4, lieFlood)
+	c := startWithByzantine(t, 4, lieFlood)
 	c.Append(1, 1)
-	told := c.villain(4).told[lieFlood]
+	told := c.byzantineHooks(4).told[lieFlood]
 	for told.Load() < 3000 {
 		c.Append(1, 1)
 		for _, id := range c.Others(4) {
@@ -151,7 +153,7 @@ func TestByzantineFlood(t *testing.T) {
 // records. An honest member's append is ordered before most of these records. The liar's own
 // pool has none of them, so the liar's own blocks hardly matter.
 func TestByzantineFullPools(t *testing.T) {
-	c := startWithLiar(t, 4, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
+	c := startWithByzantine(t, 4, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
 	c.Append(1, 1)
 	full := int64(c.Loglet(1).opts.MaxForeignBytes) * 9 / 10
 	n := uint64(0)
@@ -162,7 +164,7 @@ func TestByzantineFullPools(t *testing.T) {
 			n++
 			burst = append(burst, encodeRecord(consensus.Record{App: "flood", ID: consensus.RecordID{Session: 98, Seq: n}, Payload: payload}))
 		}
-		c.villain(4).send(burst...)
+		c.byzantineHooks(4).send(burst...)
 		for _, id := range c.Others(4) {
 			if c.Loglet(id).pool.SizeBytes() < full {
 				return false

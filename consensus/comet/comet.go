@@ -51,8 +51,8 @@ type Options struct {
 
 	Metrics *Metrics // nil: none
 
-	villain func(l *loglet, honest types.PrivValidator) villain // nil: honest
-	network newNetwork                                          // default: tcp
+	byzantineHooks func(l *loglet, honest types.PrivValidator) byzantineHooks // nil: honest
+	network        newNetwork                                                 // default: tcp
 }
 
 // ensureDefaults fills in what is zero.

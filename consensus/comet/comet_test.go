@@ -144,7 +144,7 @@ func harness(members int) logtest.Harness {
 				require.NoError(tb, err)
 				t.engines = append(t.engines, e)
 				return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
-					if err := store.Vouch(1); err != nil {
+					if err := store.AllowVoting(1); err != nil {
 						return nil, err
 					}
 					seg.Spec.Members, seg.Spec.Faults = t.members, consensus.ByzantineFaults

@@ -60,7 +60,7 @@
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has
 //     its own signer state.
 //  2. A node takes part in an epoch only if its store holds the epoch's identity. The identity is
-//     written once, while the disk is vouched for (store.Store.Vouch).
+//     written once, while the disk is vouched for (store.Store.AllowVoting).
 //  3. The segment's mark never leads CometBFT's block store, and is at most one block behind it.
 //     The block is stored and synced before Commit, and everything is in one write-ahead log, so a
 //     crash leaves a prefix of the writes. CometBFT replays the block that the mark lacks.

@@ -195,7 +195,7 @@ func TestProposals(t *testing.T) {
 		"the same record twice":      {with(nil, fresh(1), fresh(1)), false},
 		"a record of the log":        {with(nil, encodeRecord(c.Entries(1)[0].Record)), false},
 		"an unsigned Seal":           {with(nil, encodeRecord(unsigned)), false},
-		"a second Base":              {with(nil, encodeRecord(consensus.BaseRecord(l.replica.Segment()))), false},
+		"a second Base":              {with(nil, encodeRecord(consensus.SegmentStart(l.replica.Segment()))), false},
 		"junk":                       {with(nil, fresh(1), []byte("junk")), false},
 		"a record of no valid app":   {with(nil, encodeRecord(consensus.Record{App: "NO", ID: consensus.RecordID{Session: 1}})), false},
 		"a record without an id":     {with(nil, encodeRecord(consensus.Record{App: "test"})), false},
@@ -247,7 +247,7 @@ func TestLocked(t *testing.T) {
 			var waits atomic.Bool
 			c := newCluster(t, 4, func(_ uint64, o *Options) {
 				o.Now = func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }
-				o.villain = func(_ *loglet, honest types.PrivValidator) villain { return hesitant{honest, &waits} }
+				o.byzantineHooks = func(_ *loglet, honest types.PrivValidator) byzantineHooks { return hesitant{honest, &waits} }
 			})
 			// Without precommits there is no second round, so the first proposal must arrive in time.
 			c.Spec.Params = map[string]string{"timeout_propose": "5s"}
@@ -307,7 +307,7 @@ func TestProposerIsHonest(t *testing.T) {
 	expired := consensus.Seal{Request: consensus.Request{Epoch: 2, Spec: consensus.Spec{Engine: Name}}}.Record()
 	pool := [][]byte{
 		encodeRecord(c.Entries(1)[0].Record), []byte("junk"), encodeRecord(record(100)), encodeRecord(record(100)), nonce{1}.encode(), encodeRecord(expired),
-		encodeRecord(consensus.BaseRecord(l.replica.Segment())), head{}.encode(), encodeRecord(record(101)),
+		encodeRecord(consensus.SegmentStart(l.replica.Segment())), head{}.encode(), encodeRecord(record(101)),
 		encodeRecord(consensus.Record{App: "test", ID: record(101).ID, Payload: []byte("another record, under a known id")}),
 	}
 	at := l.replica.Position()
@@ -334,7 +334,7 @@ func TestProposerIsHonest(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, bad)
 	require.Contains(t, chosen, pool[0])
-	full := append([][]byte{h.encode(), encodeRecord(consensus.BaseRecord(l.replica.Segment()))}, chosen...)
+	full := append([][]byte{h.encode(), encodeRecord(consensus.SegmentStart(l.replica.Segment()))}, chosen...)
 	require.LessOrEqual(t, sizeOf(full...), int64(maxProposalBytes))
 	require.NoError(t, l.app.judge(append([][]byte{h.encode()}, chosen...)))
 }

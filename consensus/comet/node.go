@@ -231,9 +231,9 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		go n.consensus.AddVote(last, "") //nolint:errcheck // it returns none
 	}
 	n.consensus.SetPrivValidator(signer)
-	if l.opts.villain != nil {
-		n.app.villain = l.opts.villain(l, signer)
-		n.consensus.SetPrivValidator(n.app.villain)
+	if l.opts.byzantineHooks != nil {
+		n.app.byzantineHooks = l.opts.byzantineHooks(l, signer)
+		n.consensus.SetPrivValidator(n.app.byzantineHooks)
 	}
 	n.reactor = cs.NewReactor(n.consensus, true)
 	n.reactor.SetLogger(log)
@@ -430,8 +430,8 @@ func (l *loglet) begin(seg consensus.Segment, replica *store.Replica) (err error
 	}
 	n.reactor.SwitchToConsensus(state, false)
 	l.begun = true
-	if n.app.villain != nil {
-		n.app.villain.begin()
+	if n.app.byzantineHooks != nil {
+		n.app.byzantineHooks.begin()
 	}
 	l.wait.Go(l.watch)
 	l.opts.Metrics.begin(l)

@@ -39,7 +39,7 @@ func TestOffencesBeforeMark(t *testing.T) {
 	}
 	foreign := l.replica.Segment()
 	foreign.Base++
-	require.ErrorIs(t, commit(at.Applied+1, store.Item{Record: consensus.BaseRecord(foreign)}), consensus.ErrDiverged)
+	require.ErrorIs(t, commit(at.Applied+1, store.Item{Record: consensus.SegmentStart(foreign)}), consensus.ErrDiverged)
 	require.Equal(t, at, l.replica.Position(), "the block is not applied")
 	require.EqualValues(t, 1, stored(), "as if the node had crashed now")
 	require.NoError(t, commit(at.Applied+1))

@@ -233,7 +233,7 @@ func (b block) digestAt(seg consensus.Segment, lsn consensus.LSN) (consensus.Dig
 	}
 	var entries []consensus.Entry
 	for _, item := range b.items {
-		if !consensus.IsBase(item.Record) {
+		if !consensus.IsSegmentStart(item.Record) {
 			next := b.head.next + consensus.LSN(len(entries))
 			entries = append(entries, consensus.Entry{LSN: next, Epoch: seg.Epoch, UnixMilli: item.UnixMilli, Record: item.Record})
 		}

@@ -42,12 +42,12 @@ func (e *Engine) Prune(ctx context.Context, s *store.Store, seg consensus.Segmen
 	if l != nil && l.seg.Identity == seg.Identity && l.runs() {
 		return l.prune(ctx, point)
 	}
-	chain := s.Segments()
-	if int(seg.Epoch) == len(chain) || max(point.trimmed, point.shed) < seg.Base {
+	segments := s.Segments()
+	if int(seg.Epoch) == len(segments) || max(point.trimmed, point.shed) < seg.Base {
 		return false, nil // the last segment's loglet may be opening
 	}
-	p, end := e.ended[seg.Identity], chain[seg.Epoch].Base-1 // a recovery may have excluded later blocks
-	if point.trimmed >= end {                                // Store.Trim removes the whole area
+	p, end := e.ended[seg.Identity], segments[seg.Epoch].Base-1 // a recovery may have excluded later blocks
+	if point.trimmed >= end {                                   // Store.Trim removes the whole area
 		delete(e.ended, seg.Identity)
 		return false, wipeWAL(e.walDir(seg))
 	}

@@ -37,7 +37,7 @@ func openHousehold(ctx context.Context, t *testing.T, members int, change func(o
 	for i := range members {
 		disk := vfs.NewMem()
 		store := newStore(t, disk, h.spec())
-		require.NoError(t, store.Vouch(1))
+		require.NoError(t, store.AllowVoting(1))
 		opts := store.Options()
 		require.NoError(t, store.Close())
 		eng, err := New(h.options(i))
@@ -83,13 +83,13 @@ func (resident) SegmentEnds(context.Context, consensus.Segment) ([]consensus.Seg
 	return nil, errors.New("nobody is asked")
 }
 
-// Begun is virtual.Peers'.
-func (r resident) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error) {
+// StartAttestation is virtual.Peers'.
+func (r resident) StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.StartAttestation, error) {
 	log, err := r.of(m)
 	if err != nil {
-		return consensus.Begun{}, err
+		return consensus.StartAttestation{}, err
 	}
-	return log.Begun(ctx, seg.Epoch)
+	return log.StartAttestation(ctx, seg.Epoch)
 }
 
 // Prepare is virtual.Peers'.

@@ -2,9 +2,9 @@ package comet
 
 import "github.com/cometbft/cometbft/types"
 
-// A villain is a member that lies: it replaces the signer, and changes the proposals. Only a build
+// A byzantineHooks is a member that lies: it replaces the signer, and changes the proposals. Only a build
 // with the tag byzantine has one.
-type villain interface {
+type byzantineHooks interface {
 	types.PrivValidator
 
 	// begin is called when the member's consensus has started.

@@ -31,8 +31,8 @@ type Kind struct {
 	// Quorums returns the Quorums that a spec's parameters and nodes call for, or an ErrInvalid.
 	// nil: always the zero Quorums.
 	Quorums func(consensus.Spec) (consensus.Quorums, error)
-	// Describe says what a segment with a valid spec needs and survives. nil: Spec.Terms.
-	Describe func(consensus.Spec) consensus.Terms
+	// Describe says what a segment with a valid spec needs and survives. nil: Spec.Guarantees.
+	Describe func(consensus.Spec) consensus.Guarantees
 	// Verify returns an ErrInvalid unless the proof (Attester) shows that a quorum of the segment's
 	// members ordered a log with that digest at that LSN. nil: the engine has no proofs.
 	Verify func(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, proof []byte) error
@@ -141,10 +141,10 @@ func (u Unapplied) Batch(item int) store.Batch {
 	return store.Batch{Applied: u.Indexes[item], Items: u.Items[:end], Sync: true, Observed: true}
 }
 
-// Terms returns the engine's words for a valid spec.
-func (k Kind) Terms(s consensus.Spec) consensus.Terms {
+// Guarantees returns the engine's words for a valid spec.
+func (k Kind) Guarantees(s consensus.Spec) consensus.Guarantees {
 	if k.Describe != nil {
 		return k.Describe(s)
 	}
-	return s.Terms()
+	return s.Guarantees()
 }

@@ -112,7 +112,7 @@ func (b Bounds) Absent(position uint64) error {
 }
 
 // Trimmed returns a consensus.ErrTrimmed for a position before the mark, and otherwise nil.
-func (m Mark) Trimmed(position uint64) error {
+func (m Cursor) Trimmed(position uint64) error {
 	if position < m.Position {
 		return fmt.Errorf("frame %d: %w", position, consensus.ErrTrimmed)
 	}
@@ -120,12 +120,12 @@ func (m Mark) Trimmed(position uint64) error {
 }
 
 // Text returns the position and the bytes, in decimal.
-func (m Mark) Text() []byte { return fmt.Appendf(nil, "%d %d", m.Position, m.Bytes) }
+func (m Cursor) Text() []byte { return fmt.Appendf(nil, "%d %d", m.Position, m.Bytes) }
 
-// ParseMark is the inverse of Mark.Text.
-func ParseMark(text []byte) (m Mark, err error) {
+// ParseCursor is the inverse of Cursor.Text.
+func ParseCursor(text []byte) (m Cursor, err error) {
 	if _, err := fmt.Sscanf(string(text), "%d %d", &m.Position, &m.Bytes); err != nil {
-		return Mark{}, fmt.Errorf("the mark of the last trim is damaged: %.40q", text)
+		return Cursor{}, fmt.Errorf("the mark of the last trim is damaged: %.40q", text)
 	}
 	return m, nil
 }

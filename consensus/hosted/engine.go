@@ -67,8 +67,8 @@ func (d Driver) interval(s consensus.Spec) (time.Duration, error) {
 	return interval, nil
 }
 
-func (d Driver) describe(s consensus.Spec) consensus.Terms {
-	t := s.Terms()
+func (d Driver) describe(s consensus.Spec) consensus.Guarantees {
+	t := s.Guarantees()
 	t.Needs = strings.Replace(t.Needs, "its host", d.Host, 1)
 	return t
 }

@@ -30,7 +30,7 @@ func pointOf(p store.Position) point { return point{p.Next, p.Digest} }
 // A header is the fixed part of a frame.
 type header struct {
 	Version       uint8
-	Mark                // of the frame
+	Cursor              // of the frame
 	Before, After point // the log without the frame, and with it
 	Writer        uint64
 }
@@ -45,7 +45,7 @@ type frame struct {
 }
 
 // end returns the mark of the next frame.
-func (f *frame) end() Mark { return Mark{f.Position + 1, f.Bytes + uint64(len(f.raw))} }
+func (f *frame) end() Cursor { return Cursor{f.Position + 1, f.Bytes + uint64(len(f.raw))} }
 
 func signed(seg consensus.Segment, body []byte) []byte {
 	hash := sha256.Sum256(body)

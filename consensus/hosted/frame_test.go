@@ -19,7 +19,7 @@ var (
 
 // sampleFrame has the position 7, and two groups.
 func sampleFrame() *frame {
-	f := &frame{header: header{Mark: Mark{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}}
+	f := &frame{header: header{Cursor: Cursor{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}}
 	for i := range uint64(3) {
 		record := consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: i + 1}, Payload: []byte("payload")}
 		f.items = append(f.items, store.Item{Record: record, UnixMilli: 1000, More: i == 0})
@@ -53,7 +53,7 @@ func TestFrameOfVersion1(t *testing.T) {
 	got, err := decodeFrame(segment, 7, kept)
 	require.NoError(t, err)
 	require.Equal(t, sampleFrame().items, got.items)
-	require.Equal(t, header{Version: 1, Mark: Mark{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}, got.header)
+	require.Equal(t, header{Version: 1, Cursor: Cursor{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}, got.header)
 }
 
 // FuzzFrame decodes any bytes as a stranger's frame, and as a frame with a member's signature.

@@ -79,9 +79,9 @@ type member struct {
 
 // A cursor is a place in the sequence.
 type cursor struct {
-	Mark         // of the next frame; Bytes is right if last is set
-	point        // of the log before that frame
-	last  header // of the frame before; zero if this member has not read it
+	Cursor        // of the next frame; Bytes is right if last is set
+	point         // of the log before that frame
+	last   header // of the frame before; zero if this member has not read it
 }
 
 // NewDriver implements leader.Opener. It needs no host, so that a node can start while the host is away.
@@ -105,7 +105,7 @@ func (e *Engine) NewDriver(st *store.Store, replica *store.Replica, opts leader.
 	for _, p := range m.Peers {
 		m.peers = append(m.peers, &peer{Peer: p})
 	}
-	m.applied = cursor{Mark: Mark{Position: at.Applied}, point: pointOf(at)}
+	m.applied = cursor{Cursor: Cursor{Position: at.Applied}, point: pointOf(at)}
 	m.queued = m.applied
 	m.advance(at, nil)
 	return m, nil
@@ -154,7 +154,7 @@ func (m *member) finish(in leader.Inputs) error {
 				consensus.ErrDiverged, m.applied.Position-1, m.applied.Next-1, m.applied.Digest, a.Position.Next-1, a.Position.Digest)
 		}
 		if m.advance(a.Position, a.Verdicts); a.Batch.Sync {
-			m.held = m.applied.last.Mark
+			m.held = m.applied.last.Cursor
 		}
 	}
 	if f := in.Fetched; f != nil {
@@ -176,8 +176,8 @@ func (m *member) finish(in leader.Inputs) error {
 
 // recovered reports whether a recovery has ended the segment.
 func (m *member) recovered() bool {
-	chain := m.store.Segments()
-	return len(chain) > int(m.seg.Epoch) && chain[m.seg.Epoch].Recovery != 0
+	segments := m.store.Segments()
+	return len(segments) > int(m.seg.Epoch) && segments[m.seg.Epoch].Recovery != 0
 }
 
 // advance tells the Node of a new position. The engine's positions count frames.
@@ -281,12 +281,12 @@ func (m *member) survey(ctx context.Context, host Sequence, from cursor) (s surv
 
 func (m *member) connected(s survey, clock time.Time) {
 	m.surveyed(s, clock)
-	m.applied = cursor{Mark: Mark{Position: s.next}, point: m.applied.point}
+	m.applied = cursor{Cursor: Cursor{Position: s.next}, point: m.applied.point}
 	if s.last != nil {
-		m.applied.Mark, m.applied.last = s.last.end(), s.last.header
+		m.applied.Cursor, m.applied.last = s.last.end(), s.last.header
 	}
 	m.queued, m.creates, m.more = m.applied, false, true
-	m.held, m.backedUp, m.awaited, m.synced = Mark{}, Mark{}, Mark{}, m.now-syncEvery
+	m.held, m.backedUp, m.awaited, m.synced = Cursor{}, Cursor{}, Cursor{}, m.now-syncEvery
 	m.advance(m.replica.Position(), nil)
 }
 
@@ -469,7 +469,7 @@ func (m *member) write() error {
 	if len(m.proposed) == 0 {
 		return nil
 	}
-	f := &frame{header: header{Mark: m.queued.Mark, Before: m.queued.point, Writer: m.self}}
+	f := &frame{header: header{Cursor: m.queued.Cursor, Before: m.queued.point, Writer: m.self}}
 	stamp := m.stamp()
 	for _, item := range m.proposed {
 		item.UnixMilli = stamp

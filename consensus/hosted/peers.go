@@ -25,7 +25,7 @@ const reportEvery = 100 * time.Millisecond
 type report struct {
 	At       point         // the end of its log
 	Position uint64        // of its next frame, or a guess
-	Held     Mark          // its disk has synced this frame and all before
+	Held     Cursor        // its disk has synced this frame and all before
 	PutTime  time.Duration // of its last put
 	Clock    int64         // its wall clock, in Unix milliseconds
 	Ready    bool          // it can write

@@ -149,7 +149,7 @@ func (e *Engine) probe(ctx context.Context, store *store.Store, seg consensus.Se
 	if _, err := hosts[0].Now(ctx); err != nil {
 		return fmt.Errorf("cannot read the clock: %w", err)
 	}
-	if err := hosts[0].Trim(ctx, Mark{Position: next}); err != nil {
+	if err := hosts[0].Trim(ctx, Cursor{Position: next}); err != nil {
 		return fmt.Errorf("cannot delete: %w", err)
 	}
 	if store == nil {

@@ -103,7 +103,7 @@ func (e *Engine) Unapplied(ctx context.Context, st *store.Store, seg consensus.S
 	}
 	page, err := r.page(ctx)
 	if len(page.Items) > 0 && !at.Started { // the Base may lie before the first frame that was read
-		page.Items = slices.Insert(page.Items, 0, store.Item{Record: consensus.BaseRecord(seg)})
+		page.Items = slices.Insert(page.Items, 0, store.Item{Record: consensus.SegmentStart(seg)})
 		page.Indexes = slices.Insert(page.Indexes, 0, page.Indexes[0])
 	}
 	return page, err
@@ -187,7 +187,7 @@ func (e *Engine) fence(ctx context.Context, host Sequence, seg consensus.Segment
 			return false, nil
 		}
 	}
-	f := &frame{header: header{Mark: Mark{Position: b.Next}, Writer: self}}
+	f := &frame{header: header{Cursor: Cursor{Position: b.Next}, Writer: self}}
 	for f.sign(seg, e.key); ; f.sign(seg, e.key) { // without a read in between, or a busy writer would always win
 		if err := host.Put(ctx, f.Position, f.raw); !errors.Is(err, ErrTaken) {
 			return err == nil, err
@@ -209,7 +209,7 @@ func (e *Engine) Release(ctx context.Context, seg consensus.Segment) error {
 		if err != nil || b.Next == 0 {
 			return err
 		}
-		return host.Trim(ctx, Mark{Position: b.Next - 1})
+		return host.Trim(ctx, Cursor{Position: b.Next - 1})
 	})
 	if err != nil && !errors.Is(err, ErrLost) {
 		return e.describe(seg, err)

@@ -51,7 +51,7 @@ func newRig(t *testing.T, members int, network byte, setups ...func(*rig)) *rig 
 	spec.Admins = []ed25519.PublicKey{spec.Members[0].NodeKey}
 	r := &rig{apart: map[uint64]*hostedtest.Memory{}}
 	r.Rig = logtest.NewRig[engine.Loglet](t, spec, r.newEngine)
-	r.Options.NetworkID, r.Unvouched, r.Timeout = consensus.NetworkID{network}, true, time.Minute
+	r.Options.NetworkID, r.Unadmitted, r.Timeout = consensus.NetworkID{network}, true, time.Minute
 	r.host = &hostedtest.Memory{Intercept: func(_ context.Context, request string, do func() error) error {
 		r.mu.Lock()
 		intercept := r.intercept

@@ -38,7 +38,7 @@ type Sequence interface {
 	// Bounds returns the positions that have frames. guess is probably near Bounds.Next, but may be wrong.
 	Bounds(ctx context.Context, guess uint64) (Bounds, error)
 	// Trim deletes the frames before a written position, and makes it Bounds.First, unless that is higher.
-	Trim(ctx context.Context, to Mark) error
+	Trim(ctx context.Context, to Cursor) error
 
 	// Close ends the connection, and may be called during other calls.
 	Close() error
@@ -49,12 +49,12 @@ const MaxFrameBytes = 4 << 20
 
 // Bounds delimit the frames of a sequence.
 type Bounds struct {
-	First Mark   // of the last Trim; zero before
+	First Cursor // of the last Trim; zero before
 	Next  uint64 // the first unwritten position
 }
 
-// A Mark is a position in a sequence.
-type Mark struct {
+// A Cursor is a position in a sequence.
+type Cursor struct {
 	Position uint64
 	Bytes    uint64 // of all frames before the position; a driver only stores the number
 }

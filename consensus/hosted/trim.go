@@ -20,14 +20,14 @@ const (
 
 // retention is what a member knows for trimming the host.
 type retention struct {
-	first   Mark          // Bounds.First
-	held    Mark          // of the last frame that this member's disk has synced
+	first   Cursor        // Bounds.First
+	held    Cursor        // of the last frame that this member's disk has synced
 	synced  time.Duration // time of the last sync
 	trimmed time.Duration // time of the last trim
 	exposed bool          // the last Apply has not synced
 
-	backedUp Mark          // the backup has this frame and all before
-	awaited  Mark          // the next value of backedUp
+	backedUp Cursor        // the backup has this frame and all before
+	awaited  Cursor        // the next value of backedUp
 	awaitEnd consensus.LSN // the backup has that frame if it has the entries before this LSN
 }
 
@@ -38,12 +38,12 @@ func (m *member) syncDue() bool {
 		return m.exposed || len(m.queue) > 0
 	}
 	last := m.queued.last
-	unsynced := last.Writer != 0 && (last.Mark != m.held || !m.replica.Started() && len(m.queue) == 0)
+	unsynced := last.Writer != 0 && (last.Cursor != m.held || !m.replica.Started() && len(m.queue) == 0)
 	return unsynced && (m.now-m.synced >= syncEvery || last.Bytes >= m.held.Bytes+syncBytes)
 }
 
 // inBackup returns a frame that both this member's disk and its backup have.
-func (m *member) inBackup() Mark {
+func (m *member) inBackup() Cursor {
 	if lsn := m.engine.env.BackedUp; lsn != nil && lsn()+1 >= m.awaitEnd {
 		m.backedUp, m.awaited, m.awaitEnd = m.awaited, m.held, m.applied.Next
 	}
@@ -56,18 +56,18 @@ func (m *member) trim() {
 	if m.writer != m.self || m.host == nil || m.trimming {
 		return
 	}
-	marks, slowest := []Mark{m.held}, m.held
+	cursors, slowest := []Cursor{m.held}, m.held
 	for _, p := range m.peers {
 		if !m.hears(p, maxPause) { // it may have lost its disk since its report
-			marks = append(marks, Mark{})
+			cursors = append(cursors, Cursor{})
 			continue
 		}
-		if marks = append(marks, p.Held); p.Held.Position < slowest.Position {
+		if cursors = append(cursors, p.Held); p.Held.Position < slowest.Position {
 			slowest = p.Held
 		}
 	}
-	slices.SortFunc(marks, func(a, b Mark) int { return cmp.Compare(b.Position, a.Position) })
-	to := marks[m.seg.Spec.Majority()-1]
+	slices.SortFunc(cursors, func(a, b Cursor) int { return cmp.Compare(b.Position, a.Position) })
+	to := cursors[m.seg.Spec.Majority()-1]
 	if slowest.Position >= m.first.Position && to.Bytes <= slowest.Bytes+spareBytes && slowest.Position < to.Position {
 		to = slowest
 	}

@@ -106,7 +106,7 @@ func (n *Node) Waiting() int { return len(n.byKey) }
 // nil propose makes the appends wait, so that the next group is large.
 func (n *Node) Hand(propose func(group []byte) bool) {
 	switch {
-	case n.cursor == len(n.own) && len(n.forwarded) == 0 && !n.owesBase():
+	case n.cursor == len(n.own) && len(n.forwarded) == 0 && !n.owesStart():
 	case n.sealed != 0:
 		n.answerSealed()
 	case n.leads() && propose != nil:
@@ -150,10 +150,10 @@ func (n *Node) answerSealed() {
 	n.forwarded, n.forwBytes = nil, 0
 }
 
-// owesBase reports whether this node leads a segment whose members have not ordered its Base, and
+// owesStart reports whether this node leads a segment whose members have not ordered its Base, and
 // has not proposed it yet. It goes before everything else, so that it is the first item of
 // the segment whoever comes to lead.
-func (n *Node) owesBase() bool {
+func (n *Node) owesStart() bool {
 	return n.leads() && !n.position.Started && !n.based
 }
 
@@ -190,9 +190,9 @@ func (n *Node) propose(propose func(group []byte) bool) {
 	}
 	full := func() bool { return total >= n.opts.MaxBatchBytes }
 	ok := true
-	if n.owesBase() {
+	if n.owesStart() {
 		n.based = true
-		add(consensus.BaseRecord(n.seg))
+		add(consensus.SegmentStart(n.seg))
 		ok = flush()
 	}
 	half := func() bool { return n.cursor < len(n.own) && total >= n.opts.MaxBatchBytes/2 } // the rest is for the own

@@ -62,11 +62,11 @@ func (d *Disk) Remove() error {
 // running engines. Otherwise an engine removes its own data when it ends. version is as in
 // Replica.Enter.
 func Forget(store *store.Store, seg consensus.Segment, version byte) error {
-	chain := store.Segments()
-	for _, old := range chain[:seg.Epoch-1] {
+	segments := store.Segments()
+	for _, old := range segments[:seg.Epoch-1] {
 		area := store.EngineArea(old.Epoch)
 		// Paxos keeps the votes of a recovered segment until the next Seal, which may change the engine.
-		left := seg.Recovery == 0 && chain[old.Epoch].Recovery != 0 && old.Spec.Faults == consensus.CrashFaults
+		left := seg.Recovery == 0 && segments[old.Epoch].Recovery != 0 && old.Spec.Faults == consensus.CrashFaults
 		if !left && old.Spec.Engine == seg.Spec.Engine {
 			member, err := area.Entered(old.Identity, version)
 			if err != nil {

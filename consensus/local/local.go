@@ -26,8 +26,8 @@ func Kind() engine.Kind {
 	}
 }
 
-func describe(consensus.Spec) consensus.Terms {
-	return consensus.Terms{Needs: "its one node", Survives: "a restart, but no lost disk"}
+func describe(consensus.Spec) consensus.Guarantees {
+	return consensus.Guarantees{Needs: "its one node", Survives: "a restart, but no lost disk"}
 }
 
 // Options of the engine. Zero means the default.
@@ -128,7 +128,7 @@ func Open(st *store.Store, seg consensus.Segment, opts Options) (*Loglet, error)
 		return nil, fmt.Errorf("open local loglet: %w", err)
 	}
 	if !replica.Started() {
-		base := store.Batch{Applied: replica.Applied() + 1, Items: []store.Item{{Record: consensus.BaseRecord(seg)}}, Sync: true}
+		base := store.Batch{Applied: replica.Applied() + 1, Items: []store.Item{{Record: consensus.SegmentStart(seg)}}, Sync: true}
 		if _, err := replica.Apply(base); err != nil {
 			return nil, fmt.Errorf("open local loglet: %w", err)
 		}

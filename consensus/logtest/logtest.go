@@ -120,7 +120,7 @@ func Checks(h Harness) []Check {
 	if h.members() == 1 || h.Switch {
 		checks = append(checks,
 			Check{"Switch", checkSwitch},
-			Check{"Base", checkBase},
+			Check{"Base", checkStart},
 			Check{"Authors", checkAuthors},
 			Check{"SwitchTrim", checkSwitchTrim},
 			Check{"SwitchUnderLoad", checkSwitchUnderLoad},
@@ -181,7 +181,7 @@ type world struct {
 	window  int
 	clock   clock
 	disks   []*vfs.MemFS
-	folders []string // of members on a real disk; their disks are not used
+	dirs    []string // of members on a real disk; their disks are not used
 	stores  []*store.Store
 	loglets []engine.Loglet
 	others  []*virtual.Log // of the members from 1 on, where segments are switched
@@ -212,7 +212,7 @@ func newDisks(tb TB, h Harness, window int) *world {
 	for range h.members() {
 		w.disks = append(w.disks, vfs.NewCrashableMem())
 		if h.RealDisk {
-			w.folders = append(w.folders, newFolder(tb))
+			w.dirs = append(w.dirs, newDirectory(tb))
 		}
 	}
 	return w
@@ -232,18 +232,18 @@ func newWorldWindow(tb TB, h Harness, window int) *world {
 	return w
 }
 
-func newFolder(tb TB) string {
+func newDirectory(tb TB) string {
 	tb.Helper()
-	folder, err := os.MkdirTemp("", "logtest-")
+	directory, err := os.MkdirTemp("", "logtest-")
 	require.NoError(tb, err)
-	tb.Cleanup(func() { _ = os.RemoveAll(folder) })
-	return folder
+	tb.Cleanup(func() { _ = os.RemoveAll(directory) })
+	return directory
 }
 
 // place says where a member's log is.
 func (w *world) place(member int) (vfs.FS, string) {
 	if w.h.RealDisk {
-		return vfs.Default, w.folders[member]
+		return vfs.Default, w.dirs[member]
 	}
 	return w.disks[member], dir
 }

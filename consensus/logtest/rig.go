@@ -46,8 +46,8 @@ type Rig[L engine.Loglet] struct {
 	Options store.Options
 	// StartServer starts a log server. It is needed only if the Spec has servers.
 	StartServer func(id uint64, store *store.Store) (engine.LogServer, error)
-	// Unvouched leaves the members' disks as they are. Otherwise each start vouches for the disk.
-	Unvouched bool
+	// Unadmitted leaves the members' disks as they are. Otherwise each start vouches for the disk.
+	Unadmitted bool
 	// UnsyncedPercent is the share of the unsynced data that survives a crash.
 	UnsyncedPercent int
 	// Timeout limits each append, each wait for entries, and each Context.
@@ -157,8 +157,8 @@ func (r *Rig[L]) Create(id uint64) {
 	if _, member := r.Spec.MemberByID(id); !member {
 		return
 	}
-	if !r.Unvouched {
-		require.NoError(r, store.Vouch(1))
+	if !r.Unadmitted {
+		require.NoError(r, store.AllowVoting(1))
 	}
 	engine := r.newEngine(id)
 	r.change(id, func(n *rigNode[L]) { n.engine = engine })

@@ -120,9 +120,9 @@ func (w *world) entries(v *virtual.Log) []consensus.Entry {
 	return all
 }
 
-// checkBase: the engine of a segment after the first orders the Base before anything else. All
+// checkStart: the engine of a segment after the first orders the Base before anything else. All
 // replicas void what an engine orders before it, so an engine without a Base acknowledges nothing.
-func checkBase(tb TB, h Harness) {
+func checkStart(tb TB, h Harness) {
 	w := newLogs(tb, h, 1024)
 	v := w.mustOpenLog()
 	want := w.appendTo(v, 2)
@@ -398,9 +398,9 @@ func checkSwitchCrash(tb TB, h Harness) {
 				bases = append(bases, e.LSN+1)
 			}
 		}
-		chain := v.Segments()
-		require.Len(tb, chain, len(bases), "round %d: the chain is not that of the entries", round)
-		for i, seg := range chain {
+		segs := v.Segments()
+		require.Len(tb, segs, len(bases), "round %d: the chain is not that of the entries", round)
+		for i, seg := range segs {
 			require.Equal(tb, bases[i], seg.Base, "round %d", round)
 			if int(seg.Base) <= decided+1 {
 				require.Equal(tb, segments[i], seg, "round %d", round)

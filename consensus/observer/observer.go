@@ -116,17 +116,17 @@ type loglet struct {
 
 	mu struct {
 		sync.Mutex
-		closed  bool
-		err     error                       // why run has ended; nil after the Seal or Close
-		problem error                       // present obstacle, for people
-		trimmed bool                        // all nodes that are ahead have trimmed the next entry
-		heard   consensus.LSN               // the highest tail that a node has reported
-		source  consensus.Member            // the node that is or was last followed
-		leave   context.CancelFunc          // makes the follower leave source; nil if it is idle
-		stay    time.Time                   // before it, the watch leaves source only if source is behind
-		first   consensus.Member            // the node to follow next
-		against map[string]consensus.Member // nodes that contradict this log, by node key
-		witness witness
+		closed       bool
+		err          error                       // why run has ended; nil after the Seal or Close
+		problem      error                       // present obstacle, for people
+		trimmed      bool                        // all nodes that are ahead have trimmed the next entry
+		heard        consensus.LSN               // the highest tail that a node has reported
+		source       consensus.Member            // the node that is or was last followed
+		leave        context.CancelFunc          // makes the follower leave source; nil if it is idle
+		stay         time.Time                   // before it, the watch leaves source only if source is behind
+		first        consensus.Member            // the node to follow next
+		against      map[string]consensus.Member // nodes that contradict this log, by node key
+		lastOrdering lastOrdering
 	}
 }
 
@@ -384,8 +384,8 @@ func (l *loglet) Status() consensus.LogletStatus {
 		Engine: l.seg.Spec.Engine, Epoch: l.seg.Epoch, State: consensus.StateFollowing, Tail: l.seg.Offset(p.Next), Sealed: p.Sealed,
 		Detail: map[string]string{"behind": "0"},
 	}
-	if time.Since(l.mu.witness.at) < witnessLife {
-		s.Leader = l.mu.witness.leader
+	if time.Since(l.mu.lastOrdering.at) < orderingLife {
+		s.Leader = l.mu.lastOrdering.leader
 	}
 	if l.mu.source.ID != 0 {
 		s.Detail["from"] = l.mu.source.String()

@@ -497,7 +497,7 @@ func forgeries(v *virtual.Log, lsn consensus.LSN) map[string]func([]consensus.En
 			}
 		}),
 		"an unsigned claim": fitting(func(e *consensus.Entry) {
-			e.Record = consensus.Claim{Member: 1, Epoch: 1, At: 1}.Record()
+			e.Record = consensus.StateReport{Member: 1, Epoch: 1, At: 1}.Record()
 		}),
 		"a Base": fitting(func(e *consensus.Entry) {
 			e.Record.App, e.Record.NotAfter = consensus.AppLog, 0
@@ -507,9 +507,9 @@ func forgeries(v *virtual.Log, lsn consensus.LSN) map[string]func([]consensus.En
 	}
 }
 
-// TestOneLiar: one member out of three serves false entries. The observer applies only entries that
+// TestOneByzantineMember: one member out of three serves false entries. The observer applies only entries that
 // fit, and follows the others.
-func TestOneLiar(t *testing.T) {
+func TestOneByzantineMember(t *testing.T) {
 	for name := range forgeries(nil, 0) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, 3)

@@ -12,12 +12,12 @@ import (
 
 // An idle log and a log without a quorum look the same from here. So the loglet asks the members.
 const (
-	witnessEvery = 500 * time.Millisecond
-	witnessLife  = 3 * witnessEvery // of an answer
+	orderingCheckEvery = 500 * time.Millisecond
+	orderingLife       = 3 * orderingCheckEvery // of an answer
 )
 
-// A witness is the last member that has reported that it orders.
-type witness struct {
+// A lastOrdering is the last member that has reported that it orders.
+type lastOrdering struct {
 	member consensus.Member
 	leader uint64 // not 0
 	at     time.Time
@@ -31,24 +31,24 @@ func (l *loglet) askQuorum(ctx context.Context) {
 	for {
 		members := l.seg.Spec.Members
 		l.mu.Lock()
-		if w := l.mu.witness; time.Since(w.at) < witnessEvery*3/2 {
+		if w := l.mu.lastOrdering; time.Since(w.at) < orderingCheckEvery*3/2 {
 			members = []consensus.Member{w.member}
 		}
 		l.mu.Unlock()
 		for _, m := range members {
 			asks.Go(func() { l.askMember(ctx, m) })
 		}
-		if wait.Sleep(ctx, witnessEvery) != nil {
+		if wait.Sleep(ctx, orderingCheckEvery) != nil {
 			return
 		}
 	}
 }
 
 func (l *loglet) askMember(ctx context.Context, m consensus.Member) {
-	ctx, cancel := context.WithTimeout(ctx, witnessLife)
+	ctx, cancel := context.WithTimeout(ctx, orderingLife)
 	defer cancel()
 	s, err := l.opts.Peers.Status(ctx, m)
-	if chain := l.store.Segments(); err == nil && s.Base > 0 && s.Epoch > 0 && int(s.Epoch) <= len(chain) && chain[s.Epoch-1].Base != s.Base {
+	if segments := l.store.Segments(); err == nil && s.Base > 0 && s.Epoch > 0 && int(s.Epoch) <= len(segments) && segments[s.Epoch-1].Base != s.Base {
 		err = errOtherHistory
 	}
 	l.mu.Lock()
@@ -56,8 +56,8 @@ func (l *loglet) askMember(ctx context.Context, m consensus.Member) {
 	switch {
 	case err != nil:
 	case s.Loglet.State == consensus.StateOrdering && s.Problem == "":
-		l.mu.witness = witness{m, cmp.Or(s.Loglet.Leader, m.ID), time.Now()}
-	case l.mu.witness.member.ID == m.ID:
-		l.mu.witness = witness{}
+		l.mu.lastOrdering = lastOrdering{m, cmp.Or(s.Loglet.Leader, m.ID), time.Now()}
+	case l.mu.lastOrdering.member.ID == m.ID:
+		l.mu.lastOrdering = lastOrdering{}
 	}
 }

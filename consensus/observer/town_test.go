@@ -90,7 +90,7 @@ func (w *town) init(id uint64) {
 	store, err := store.Open(w.ctx, store.Options{FS: w.nodes[id].disk, Dir: "log", NetworkID: network, Genesis: w.spec})
 	require.NoError(w, err)
 	if _, ok := w.spec.Member(public(id)); ok {
-		require.NoError(w, store.Vouch(1))
+		require.NoError(w, store.AllowVoting(1))
 	}
 	require.NoError(w, store.Close())
 }
@@ -106,8 +106,8 @@ func (w *town) open(id uint64) {
 		Observe:  observer.Engine(observer.Options{Peers: peers, CheckInterval: quick}),
 		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond},
 		Attempt:  virtual.AttemptOptions{Grace: w.grace, AwaitNew: true},
-		OnChain: func(chain, prepared []consensus.Segment) {
-			n.directory.Set(peer.View{Segments: chain, Prepared: prepared, Observers: w.keys(), Bootstrap: w.places})
+		OnSegments: func(segments, prepared []consensus.Segment) {
+			n.directory.Set(peer.View{Segments: segments, Prepared: prepared, Observers: w.keys(), Bootstrap: w.places})
 		},
 		OnFatal: func(err error) { w.Errorf("node %d: %v", id, err) },
 	})

@@ -26,22 +26,22 @@ const indexBytes = 1 << 20
 
 // catchUp is the state of a member's fetches, and of its index.
 type catchUp struct {
-	adrift    bool
-	stalled   int      // ticks for which another member is ahead, and nothing was applied
-	fetching  bool     // the last batch was fetched
-	asked     uint64   // tick of the unanswered fetch, plus one; 0: there is none
-	turn      int      // selects the member to ask
-	fetched   *entries // waits to be applied
-	trimmed   []int    // places of the members that no longer have the next entries
-	skipped   uint64   // the highest slot that a proposer of this member has skipped
-	unindexed int      // bytes applied since the last mark
+	slotUnknown bool
+	stalled     int      // ticks for which another member is ahead, and nothing was applied
+	fetching    bool     // the last batch was fetched
+	asked       uint64   // tick of the unanswered fetch, plus one; 0: there is none
+	turn        int      // selects the member to ask
+	fetched     *entries // waits to be applied
+	trimmed     []int    // places of the members that no longer have the next entries
+	skipped     uint64   // the highest slot that a proposer of this member has skipped
+	unindexed   int      // bytes applied since the last mark
 
 	keep    consensus.LSN // consensus.LogletStatus.Keep
-	pending mark          // keep moves there once its slot is stable
-	unsaved mark          // proposer.backedUp moves there once the backup has a later entry
+	pending slotEnd       // keep moves there once its slot is stable
+	unsaved slotEnd       // proposer.backedUp moves there once the backup has a later entry
 }
 
-func (c *catchUp) advanced() { c.adrift, c.stalled, c.trimmed = false, 0, nil }
+func (c *catchUp) advanced() { c.slotUnknown, c.stalled, c.trimmed = false, 0, nil }
 
 // missing returns why this member does not get the entries that it lacks, or nil.
 func (d *driver) missing() error {
@@ -50,7 +50,7 @@ func (d *driver) missing() error {
 		return fmt.Errorf("the next entries are missing here, and other members have dropped them: %w", consensus.ErrTrimmed)
 	case d.position.Applied < c.skipped && !slices.ContainsFunc(d.node.Peers, d.isAhead):
 		return fmt.Errorf("only members that are down have the entries from lsn %d on; start one of them", d.position.Next)
-	case c.adrift:
+	case c.slotUnknown:
 		return errors.New("this member has continued from a snapshot, and needs another member to tell it the slot")
 	}
 	return nil
@@ -69,16 +69,16 @@ func keepFrom(seg consensus.Segment) consensus.LSN {
 
 // noteStable lets the entries of stable slots go, one heartbeat late.
 func (d *driver) noteStable(slot uint64) {
-	if c := &d.catchUp; c.keep != 0 && slot >= c.pending.slot && !c.adrift {
-		c.keep, c.pending = max(c.keep, c.pending.next), markOf(d.position)
+	if c := &d.catchUp; c.keep != 0 && slot >= c.pending.slot && !c.slotUnknown {
+		c.keep, c.pending = max(c.keep, c.pending.next), slotEndOf(d.position)
 	}
 }
 
 // noteBackup tells the proposer which slots this member's backup has. The slot with the backup's last
 // entry stays on the log servers, because a recovery finds the later slots by that entry (lastEntry).
 func (d *driver) noteBackup() {
-	if c := &d.catchUp; !c.adrift && d.opts.BackedUp() >= c.unsaved.next {
-		d.proposer.backedUp, c.unsaved = c.unsaved.slot, markOf(d.position)
+	if c := &d.catchUp; !c.slotUnknown && d.opts.BackedUp() >= c.unsaved.next {
+		d.proposer.backedUp, c.unsaved = c.unsaved.slot, slotEndOf(d.position)
 	}
 }
 
@@ -129,15 +129,15 @@ func (d *driver) fetch() {
 
 // answerFetch sends the entries up to the next mark of the index, or up to the end of the log.
 func (d *driver) answerFetch(from int, m *fetch) error {
-	if d.catchUp.adrift || !d.position.Started || d.position.Applied <= m.applied || d.position.Next < m.next {
+	if d.catchUp.slotUnknown || !d.position.Started || d.position.Applied <= m.applied || d.position.Next < m.next {
 		return nil
 	}
-	end, ok, err := d.disk.markAfter(mark{m.applied, m.next})
+	end, ok, err := d.disk.endAfter(slotEnd{m.applied, m.next})
 	if err != nil {
 		return err
 	}
 	if !ok {
-		end = markOf(d.position)
+		end = slotEndOf(d.position)
 	}
 	answer := &entries{base: d.seg.BaseDigest, applied: end.slot, next: end.next}
 	if first := max(m.next, d.seg.Base); first < end.next {
@@ -210,8 +210,8 @@ func (d *driver) indexBefore(a *leader.Apply) {
 	for _, item := range a.Batch.Items {
 		size += consensus.EntryHeaderBytes + item.Record.Size()
 	}
-	if c.unindexed += size; c.unindexed > indexBytes && d.position.Started && !c.adrift {
-		before := markOf(d.position)
+	if c.unindexed += size; c.unindexed > indexBytes && d.position.Started && !c.slotUnknown {
+		before := slotEndOf(d.position)
 		c.unindexed, a.Then = size, func(store.Position) error { return d.disk.index(before) }
 	}
 }
@@ -229,8 +229,8 @@ func missingBefore(st *store.Store, seg consensus.Segment) (before consensus.LSN
 	if member, err := area.Entered(seg.Identity, storageVersion); err != nil || member == 0 || at.Observed {
 		return 0, false, err
 	}
-	already, err := adrift(area, at)
-	if anchor := markOf(at); err == nil && !already {
+	already, err := slotUnknown(area, at)
+	if anchor := slotEndOf(at); err == nil && !already {
 		err = area.Write(true, func(to *store.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
 	}
 	return math.MaxUint64, err == nil, err

@@ -51,7 +51,7 @@ func NewDriver(store *store.Store, replica *store.Replica, opts leader.Options, 
 	d.warning = backupWarning(store.Segments())
 	d.advance(replica.Position(), nil)
 	d.catchUp.unindexed, d.catchUp.keep = indexBytes, keepFrom(seg)
-	d.catchUp.adrift, err = adrift(d.disk.EngineArea, d.position)
+	d.catchUp.slotUnknown, err = slotUnknown(d.disk.EngineArea, d.position)
 	if err == nil && seg.Recovery == 0 { // a repeated recovery needs the votes of the dead segment
 		err = leader.Forget(store, seg, storageVersion)
 	}
@@ -256,7 +256,7 @@ func (d *driver) nextApply() *leader.Apply {
 		return nil
 	}
 	a := d.fetchedBatch()
-	if a == nil && !d.catchUp.adrift {
+	if a == nil && !d.catchUp.slotUnknown {
 		a = d.chosenBatch()
 	}
 	if a != nil {
@@ -307,7 +307,7 @@ func (d *driver) lag() uint64 {
 func (d *driver) Status() *leader.Status {
 	s := d.node.Status(d.lag(), d.hangs(1))
 	s.Term, s.Committed, s.Elections = d.acceptor.promised.round, max(d.learner.chosen, d.position.Applied), d.election.campaigns
-	s.Installing, s.Missing = d.catchUp.adrift || len(d.catchUp.trimmed) > 0, d.missing()
+	s.Installing, s.Missing = d.catchUp.slotUnknown || len(d.catchUp.trimmed) > 0, d.missing()
 	s.Keep, s.Warning = d.catchUp.keep, d.warning
 	s.Stored = engine.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {

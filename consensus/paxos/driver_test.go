@@ -37,7 +37,7 @@ func newBench(t testing.TB, disk vfs.FS, self uint64) (*bench, error) {
 		d, err = NewServerDriver(store, 1, b.replica.Segment(), leader.Options{Self: self}, 1)
 	} else {
 		if self == 1 {
-			require.NoError(t, store.Vouch(1))
+			require.NoError(t, store.AllowVoting(1))
 		}
 		d, err = NewDriver(store, b.replica, leader.Options{Self: self}, 1)
 	}

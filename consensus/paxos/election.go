@@ -127,7 +127,7 @@ func (d *driver) due() bool {
 	if d.proposer != nil || e.quiet < timeout && e.fitter < 2*timeout {
 		return false
 	}
-	if d.hangs(1) || d.catchUp.adrift || len(d.catchUp.trimmed) > 0 {
+	if d.hangs(1) || d.catchUp.slotUnknown || len(d.catchUp.trimmed) > 0 {
 		return false
 	}
 	turn := d.rank() * d.opts.HeartbeatTicks

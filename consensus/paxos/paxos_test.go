@@ -97,7 +97,7 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 			}
 			opts := opts
 			opts.Self, opts.Now, opts.Transport = id, env.Now, net
-			require.NoError(tb, st.Vouch(1))
+			require.NoError(tb, st.AllowVoting(1))
 			loglet, err := leader.Engine{NewDriver: NewDriver, Options: opts}.Open(ctx, st, seg)
 			if err != nil || id != uint64(s.members) {
 				return loglet, err
@@ -174,11 +174,11 @@ func TestBackupWarning(t *testing.T) {
 		"members leave":        {[]consensus.Spec{lone(1), three, lone(1, 2)}, "before lsn 200 "},
 		"members join":         {[]consensus.Spec{lone(1, 2), lone(1, 3), three}, "^$"},
 	} {
-		var chain []consensus.Segment
+		var segments []consensus.Segment
 		for i, spec := range c.specs {
-			chain = append(chain, consensus.Segment{Base: consensus.LSN(100 * i), Spec: spec})
+			segments = append(segments, consensus.Segment{Base: consensus.LSN(100 * i), Spec: spec})
 		}
-		require.Regexp(t, c.want, backupWarning(chain), name)
+		require.Regexp(t, c.want, backupWarning(segments), name)
 	}
 }
 

@@ -132,7 +132,7 @@ func unapplied(store *store.Store, seg consensus.Segment) (tail engine.Unapplied
 	if err != nil {
 		return tail, err
 	}
-	switch moved, err := adrift(s.EngineArea, at); {
+	switch moved, err := slotUnknown(s.EngineArea, at); {
 	case err != nil:
 		return tail, err
 	case member != 0 && !at.Observed && !moved:
@@ -225,11 +225,11 @@ func storedItems(v vote) ([]store.Item, error) {
 
 // backupWarning says which entries a recovery cannot get from the log servers, if the members are too
 // few to keep them safe; otherwise "".
-func backupWarning(chain []consensus.Segment) string {
-	for i := len(chain) - 1; i > 0 && !chain[i].Spec.MembersSuffice(); i-- {
-		if chain[i].Spec.NeedsBackup(chain[i-1].Spec) {
+func backupWarning(segments []consensus.Segment) string {
+	for i := len(segments) - 1; i > 0 && !segments[i].Spec.MembersSuffice(); i-- {
+		if segments[i].Spec.NeedsBackup(segments[i-1].Spec) {
 			return fmt.Sprintf("the entries before lsn %d may have fewer than %d copies, because log servers get no earlier entries; keep a backup from after that lsn",
-				chain[i].Base, chain[i].Spec.Copies())
+				segments[i].Base, segments[i].Spec.Copies())
 		}
 	}
 	return ""

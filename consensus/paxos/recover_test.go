@@ -71,7 +71,7 @@ func TestMergedVotesEndAtAHole(t *testing.T) {
 	require.Equal(t, 2, pages)
 
 	// The segment goes on after all, and the member enters it only now.
-	require.NoError(t, s.Vouch(1))
+	require.NoError(t, s.AllowVoting(1))
 	replica, err := s.Replica(1)
 	require.NoError(t, err)
 	defer replica.Close()

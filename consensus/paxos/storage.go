@@ -203,24 +203,24 @@ func (s *storage) store(to *store.EngineBatch, votes []vote) error {
 	return nil
 }
 
-// A mark says where the log ends after a slot.
-type mark struct {
+// A slotEnd says where the log ends after a slot.
+type slotEnd struct {
 	slot uint64
 	next consensus.LSN
 }
 
-func markOf(p store.Position) mark { return mark{p.Applied, p.Next} }
+func slotEndOf(p store.Position) slotEnd { return slotEnd{p.Applied, p.Next} }
 
-func (m *mark) code(c *codec) { c.number(&m.slot).lsn(&m.next) }
+func (m *slotEnd) code(c *codec) { c.number(&m.slot).lsn(&m.next) }
 
 // index stores a mark, without an fsync.
-func (s *storage) index(m mark) error {
+func (s *storage) index(m slotEnd) error {
 	return s.Write(false, func(to *store.EngineBatch) error { return to.Set(slotKey(keyIndex, m.slot), encode(nil, &m)) })
 }
 
-// markAfter returns the first indexed mark that has a later slot than m, and no earlier LSN; false if
+// endAfter returns the first indexed mark that has a later slot than m, and no earlier LSN; false if
 // there is none.
-func (s *storage) markAfter(m mark) (found mark, ok bool, err error) {
+func (s *storage) endAfter(m slotEnd) (found slotEnd, ok bool, err error) {
 	err = s.Scan(slotKey(keyIndex, m.slot+1), slotKey(keyIndex, everything), func(_, b []byte) error {
 		if err := decode(b, &found); err != nil {
 			return fmt.Errorf("%w: index of slots: %v", consensus.ErrCorrupt, err)
@@ -233,16 +233,16 @@ func (s *storage) markAfter(m mark) (found mark, ok bool, err error) {
 	if errors.Is(err, errEnough) {
 		return found, true, nil
 	}
-	return mark{}, false, err
+	return slotEnd{}, false, err
 }
 
-// adrift reports whether a snapshot has moved the log ahead of the applied slot (missingBefore).
-func adrift(area *store.EngineArea, at store.Position) (bool, error) {
+// slotUnknown reports whether a snapshot has moved the log ahead of the applied slot (missingBefore).
+func slotUnknown(area *store.EngineArea, at store.Position) (bool, error) {
 	b, err := area.Get([]byte{keyAnchor})
 	if err != nil || b == nil {
 		return false, err
 	}
-	var anchor mark
+	var anchor slotEnd
 	if err := decode(b, &anchor); err != nil {
 		return false, fmt.Errorf("%w: anchor: %v", consensus.ErrCorrupt, err)
 	}

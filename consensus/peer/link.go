@@ -193,7 +193,7 @@ func rest(ctx context.Context, pause time.Duration, again <-chan struct{}) {
 // carry makes one connection on a path, through relay unless that is nil. It sends frames over the
 // connection until it breaks.
 func (l *link) carry(ctx context.Context, p *path, relay *link) (connected bool, err error) {
-	if l.node.opts.Roster.Rights(l.key[:]).stranger() {
+	if l.node.opts.Roster.Rights(l.key[:]).unknownNode() {
 		return false, fmt.Errorf("%w: peer has no rights", consensus.ErrRefused)
 	}
 	s, err := l.node.openStream(ctx, l.through(relay))

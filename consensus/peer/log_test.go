@@ -378,15 +378,17 @@ func (s *slow) Tail(ctx context.Context, _ consensus.Consistency) (consensus.LSN
 	return 0, ctx.Err()
 }
 
-// liar serves what no log holds.
-type liar struct {
+// byzantine serves what no log holds.
+type byzantine struct {
 	Log
 	entries []consensus.Entry
 }
 
-func (l liar) Tail(context.Context, consensus.Consistency) (consensus.LSN, error) { return 100, nil }
+func (l byzantine) Tail(context.Context, consensus.Consistency) (consensus.LSN, error) {
+	return 100, nil
+}
 
-func (l liar) Follow(context.Context, consensus.LSN, int) ([]consensus.Entry, error) {
+func (l byzantine) Follow(context.Context, consensus.LSN, int) ([]consensus.Entry, error) {
 	return l.entries, nil
 }
 
@@ -401,7 +403,7 @@ func TestNonsenseAnswers(t *testing.T) {
 		"nothing": nil, "gap": {good[1], good[3]}, "elsewhere": good[4:6], "too much": good[1:6],
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.nodes[3].Serve(liar{v, entries})
+			c.nodes[3].Serve(byzantine{v, entries})
 			got, err := client.Fetch(ctx, 3, 2, 4)
 			require.NoError(t, err)
 			require.Equal(t, good[1:3], got, "from the other one")

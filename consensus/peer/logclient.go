@@ -48,7 +48,7 @@ func (n *Node) logPeer(m consensus.Member) (*logPeer, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w: %v has no node key", ErrNotServing, m)
 	}
-	if n.opts.Roster.Rights(key[:]).stranger() {
+	if n.opts.Roster.Rights(key[:]).unknownNode() {
 		return nil, fmt.Errorf("%w: node %x: %w", ErrNotServing, []byte(m.NodeKey), consensus.ErrUnknownNode)
 	}
 	address := n.opts.Resolve(m)

@@ -21,7 +21,7 @@ import (
 // These methods are optional. Without one of the first five, its calls get ErrNotServing:
 //
 //	SegmentEnd(ctx, consensus.Epoch) (consensus.SegmentEnd, bool, error)
-//	Begun(ctx, consensus.Epoch) (consensus.Begun, error)
+//	Begun(ctx, consensus.Epoch) (consensus.StartAttestation, error)
 //	Attest(ctx, consensus.LSN) ([]byte, error)
 //	Prepare(ctx, consensus.Prepare) (consensus.Ready, error)
 //	Admit(ctx, ed25519.PublicKey, store.Admission) error
@@ -45,7 +45,7 @@ type (
 		SegmentEnd(ctx context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, bool, error)
 	}
 	beginner interface {
-		Begun(ctx context.Context, epoch consensus.Epoch) (consensus.Begun, error)
+		StartAttestation(ctx context.Context, epoch consensus.Epoch) (consensus.StartAttestation, error)
 	}
 	attester interface {
 		Attest(ctx context.Context, lsn consensus.LSN) ([]byte, error)
@@ -358,8 +358,8 @@ func (s logService) Status(ctx context.Context, _ *connect.Request[peerpb.Status
 		if r, ok := log.(healthReporter); ok && s.node.opts.Roster.Rights(caller.key[:]).read { // a reason may quote an entry
 			status.Health = r.Health()
 		}
-		if chain := log.Segments(); len(chain) > 0 {
-			status.Cuts = append(status.Cuts, s.node.Cuts(chain[len(chain)-1])...)
+		if segments := log.Segments(); len(segments) > 0 {
+			status.Cuts = append(status.Cuts, s.node.Cuts(segments[len(segments)-1])...)
 		}
 		return nil
 	})
@@ -473,9 +473,9 @@ func (s logService) Begun(ctx context.Context, req *connect.Request[peerpb.Begun
 		if !ok {
 			return fmt.Errorf("%w: this node states nothing about segments", ErrNotServing)
 		}
-		begun, err := l.Begun(ctx, consensus.Epoch(req.Msg.GetEpoch()))
+		attestation, err := l.StartAttestation(ctx, consensus.Epoch(req.Msg.GetEpoch()))
 		if err == nil {
-			out.Begun = begun.Encode()
+			out.Begun = attestation.Encode()
 		}
 		return err
 	})

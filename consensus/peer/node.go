@@ -41,7 +41,7 @@ type Options struct {
 	VerifyEnd func(consensus.Segment, consensus.SegmentEnd) error
 	// FromObserver returns why this node refuses an application's records from nodes that are no
 	// members of the chain's last segment. Default: it refuses none.
-	FromObserver func(chain []consensus.Segment, app string, observer ed25519.PublicKey) error
+	FromObserver func(segments []consensus.Segment, app string, observer ed25519.PublicKey) error
 
 	MaxFrameBytes int // size of an engine frame; the same on all nodes. Default 8 MiB
 	// MaxQueueBytes bounds the frames that wait for one peer. More frames are dropped. Default 64
@@ -158,7 +158,7 @@ type Node struct {
 
 	log       slot[Log]            // served by the log service
 	snapshots slot[SnapshotSource] // served by the log service
-	witness   slot[Witness]        // served by the log service
+	attester  slot[Attester]       // served by the log service
 	tunnels   slot[TunnelServer]
 	routes    signal // of changes to the meshes, to a link's paths, or to a peer's routes
 
@@ -265,7 +265,7 @@ func (n *Node) Close() error {
 		n.cancel()
 		n.log.close()
 		n.snapshots.close()
-		n.witness.close()
+		n.attester.close()
 		n.tunnels.close()
 		if err := n.server.Close(); !errors.Is(err, net.ErrClosed) { // Move has just closed a listener
 			n.err = err
@@ -345,7 +345,7 @@ func (n *Node) serverTLS() *tls.Config {
 		own := base.Clone()
 		own.VerifyConnection = func(state tls.ConnectionState) error {
 			key, err := n.peerKey(state)
-			if errors.As(err, new(versionError)) && !n.opts.Roster.Rights(key[:]).stranger() {
+			if errors.As(err, new(versionError)) && !n.opts.Roster.Rights(key[:]).unknownNode() {
 				return n.refuseVersion(key, c, err)
 			}
 			if err = cmp.Or(err, misdirected); err == nil {
@@ -373,7 +373,7 @@ func (n *Node) readGreeting(c *conn, hello *tls.ClientHelloInfo) (otherVersion b
 	for _, protocol := range hello.SupportedProtos {
 		if rest, ok := strings.CutPrefix(protocol, greetingPrefix); ok {
 			version, greeting, _ := strings.Cut(rest, ":")
-			known := func(key ed25519.PublicKey) bool { return !n.opts.Roster.Rights(key).stranger() }
+			known := func(key ed25519.PublicKey) bool { return !n.opts.Roster.Rights(key).unknownNode() }
 			if key, ok := floodguard.Greeter([]byte(greeting), n.opts.Network, n.key[:], known); ok {
 				c.visit.Greeted(key)
 			}
@@ -403,7 +403,7 @@ func (n *Node) clientTLS(want publicKey, protocol string) *tls.Config {
 			if key != want {
 				return errors.New("peer has another key: the address leads to another node")
 			}
-			if n.opts.Roster.Rights(key[:]).stranger() {
+			if n.opts.Roster.Rights(key[:]).unknownNode() {
 				return errors.New("peer has lost its rights")
 			}
 			return nil
@@ -419,7 +419,7 @@ func (n *Node) admit(c *conn, key publicKey) error {
 	}
 	c.key.Store(&key)
 	c.visit.Done()
-	if n.opts.Roster.Rights(key[:]).stranger() {
+	if n.opts.Roster.Rights(key[:]).unknownNode() {
 		return fmt.Errorf("is a stranger: %x", key)
 	}
 	return nil
@@ -560,7 +560,7 @@ func (n *Node) recheck() {
 	n.mu.RUnlock()
 	n.conns.closeIf(func(c *conn) bool {
 		key := c.key.Load()
-		return key != nil && n.opts.Roster.Rights(key[:]).stranger()
+		return key != nil && n.opts.Roster.Rights(key[:]).unknownNode()
 	})
 }
 

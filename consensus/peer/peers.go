@@ -117,22 +117,22 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 	return ends, nil
 }
 
-// Begun asks a member of a segment for its statement that the segment has begun. The caller must
-// verify the signature (consensus.Segment.HasBegun).
-func (p *Peers) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (begun consensus.Begun, err error) {
+// StartAttestation asks a member of a segment for its statement that the segment has begun. The caller must
+// verify the signature (consensus.Segment.HasStarted).
+func (p *Peers) StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (attestation consensus.StartAttestation, err error) {
 	err = p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Begun(ctx, connect.NewRequest(&peerpb.BegunRequest{Epoch: uint64(seg.Epoch)}))
 		if err == nil {
-			if begun, err = consensus.DecodeBegun(resp.Msg.GetBegun()); err != nil {
+			if attestation, err = consensus.DecodeStartAttestation(resp.Msg.GetBegun()); err != nil {
 				err = nonsense(err)
 			}
 		}
 		return err
 	})
 	if err != nil {
-		return begun, fmt.Errorf("has epoch %d begun: %w", seg.Epoch, err)
+		return attestation, fmt.Errorf("has epoch %d begun: %w", seg.Epoch, err)
 	}
-	return begun, nil
+	return attestation, nil
 }
 
 // Attest asks a node for a proof of the log up to an LSN (engine.Attester). The caller must

@@ -239,7 +239,7 @@ func TestCallsAndTunnelsUseTheRelay(t *testing.T) {
 			_, _ = io.Copy(conn, conn)
 		}
 	})
-	w.nodes[2].ServeWitness(func(context.Context, string, consensus.LSN) (consensus.Digest, []byte, error) {
+	w.nodes[2].ServeAttestations(func(context.Context, string, consensus.LSN) (consensus.Digest, []byte, error) {
 		return consensus.Digest{}, nil, nil
 	})
 	var tunnel net.Conn
@@ -256,7 +256,7 @@ func TestCallsAndTunnelsUseTheRelay(t *testing.T) {
 		if _, is := tunnel.(*tls.Conn).NetConn().(circuit); is != relayed {
 			return fmt.Errorf("relayed: %v", is)
 		}
-		if _, _, err = w.nodes[1].Peers(w.members).Witness(t.Context(), w.members()[1], "state", 1); err != nil {
+		if _, _, err = w.nodes[1].Peers(w.members).Attestation(t.Context(), w.members()[1], "state", 1); err != nil {
 			return err
 		}
 		return echo()

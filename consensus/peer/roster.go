@@ -18,8 +18,8 @@ type Rights struct {
 	order  []consensus.Digest // identities of the epochs in which it may order
 }
 
-// stranger reports whether r grants nothing.
-func (r Rights) stranger() bool { return !r.chain && !r.read && !r.append && len(r.order) == 0 }
+// unknownNode reports whether r grants nothing.
+func (r Rights) unknownNode() bool { return !r.chain && !r.read && !r.append && len(r.order) == 0 }
 
 // MayRead reports whether r grants reading the log.
 func (r Rights) MayRead() bool { return r.read }

@@ -418,7 +418,7 @@ func TestDirectory(t *testing.T) {
 		return s
 	}
 	d := NewDirectory()
-	require.True(t, d.Rights(publicOf(1)).stranger())
+	require.True(t, d.Rights(publicOf(1)).unknownNode())
 	changed := d.Changed()
 	withoutKey := segment(3, 3, 4)
 	withoutKey.Spec.Members = append(withoutKey.Spec.Members, consensus.Member{ID: 9})
@@ -437,17 +437,17 @@ func TestDirectory(t *testing.T) {
 	require.Equal(t, Rights{read: true, append: true, order: []consensus.Digest{identity(2), identity(3)}}, d.Rights(publicOf(3)))
 	require.Equal(t, Rights{read: true, append: true, order: []consensus.Digest{identity(3), identity(4)}}, d.Rights(publicOf(4)))
 	require.Equal(t, Rights{read: true, order: []consensus.Digest{identity(4)}}, d.Rights(publicOf(5)), "prepared")
-	require.True(t, d.Rights(publicOf(10)).stranger(), "banned: a former member, which is also a listed observer and a bootstrap node")
-	require.True(t, d.Rights(publicOf(11)).stranger(), "banned: a member of the last segment but one, which a request names")
+	require.True(t, d.Rights(publicOf(10)).unknownNode(), "banned: a former member, which is also a listed observer and a bootstrap node")
+	require.True(t, d.Rights(publicOf(11)).unknownNode(), "banned: a member of the last segment but one, which a request names")
 	require.Equal(t, Rights{read: true, append: true}, d.Rights(publicOf(6)), "observer")
 	require.Equal(t, Rights{chain: true}, d.Rights(publicOf(12)), "former log server")
 	require.Equal(t, Rights{chain: true, order: []consensus.Digest{identity(3)}}, d.Rights(publicOf(13)), "log server")
-	require.True(t, d.Rights(publicOf(7)).stranger())
+	require.True(t, d.Rights(publicOf(7)).unknownNode())
 	require.Equal(t, Rights{read: true}, d.Rights(publicOf(8)), "bootstrap")
-	require.True(t, d.Rights(nil).stranger(), "no key is nobody's, though a member has none")
-	require.True(t, d.Rights(make(ed25519.PublicKey, 32)).stranger())
+	require.True(t, d.Rights(nil).unknownNode(), "no key is nobody's, though a member has none")
+	require.True(t, d.Rights(make(ed25519.PublicKey, 32)).unknownNode())
 	d.Set(View{})
-	require.True(t, d.Rights(publicOf(3)).stranger())
+	require.True(t, d.Rights(publicOf(3)).unknownNode())
 }
 
 // A slowConn lets a handshake go on after its first message only when it is told to.

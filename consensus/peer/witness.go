@@ -11,36 +11,36 @@ import (
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
 )
 
-// A Witness returns this node's fingerprint of a named state at an LSN, with its signature. It waits
+// A Attester returns this node's fingerprint of a named state at an LSN, with its signature. It waits
 // until the node has applied the LSN. Errors: consensus.ErrTrimmed if the node has forgotten the
 // fingerprint, ErrNotServing if it has no such state.
-type Witness func(ctx context.Context, state string, lsn consensus.LSN) (fingerprint consensus.Digest, signature []byte, err error)
+type Attester func(ctx context.Context, state string, lsn consensus.LSN) (stateHash consensus.Digest, signature []byte, err error)
 
-// ServeWitness answers other nodes with w; nil refuses them. It returns after all calls of the
+// ServeAttestations answers other nodes with w; nil refuses them. It returns after all calls of the
 // previous Witness have ended.
-func (n *Node) ServeWitness(w Witness) { n.witness.set(w, w != nil) }
+func (n *Node) ServeAttestations(w Attester) { n.attester.set(w, w != nil) }
 
 // Witness implements peerpbconnect.LogHandler.
 func (s logService) Witness(ctx context.Context, req *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error) {
-	return respond(ctx, s.node, &s.node.witness, func(ctx context.Context, w Witness, out *peerpb.WitnessResponse) error {
-		fingerprint, signature, err := w(ctx, req.Msg.GetState(), consensus.LSN(req.Msg.GetLsn()))
-		out.Fingerprint, out.Signature = fingerprint[:], signature
+	return respond(ctx, s.node, &s.node.attester, func(ctx context.Context, w Attester, out *peerpb.WitnessResponse) error {
+		stateHash, signature, err := w(ctx, req.Msg.GetState(), consensus.LSN(req.Msg.GetLsn()))
+		out.Fingerprint, out.Signature = stateHash[:], signature
 		return err
 	})
 }
 
-// Witness calls the Witness of a node. The caller verifies the signature.
-func (p *Peers) Witness(ctx context.Context, m consensus.Member, state string, lsn consensus.LSN) (fingerprint consensus.Digest, signature []byte, err error) {
+// Attestation calls the Witness of a node. The caller verifies the signature.
+func (p *Peers) Attestation(ctx context.Context, m consensus.Member, state string, lsn consensus.LSN) (stateHash consensus.Digest, signature []byte, err error) {
 	err = p.client.attempt(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Witness(ctx, connect.NewRequest(&peerpb.WitnessRequest{Lsn: uint64(lsn), State: state}))
 		if err != nil {
 			return err
 		}
-		if n := len(resp.Msg.GetFingerprint()); n != len(fingerprint) {
+		if n := len(resp.Msg.GetFingerprint()); n != len(stateHash) {
 			return nonsense(fmt.Errorf("a fingerprint of %d bytes", n))
 		}
-		fingerprint, signature = consensus.Digest(resp.Msg.GetFingerprint()), resp.Msg.GetSignature()
+		stateHash, signature = consensus.Digest(resp.Msg.GetFingerprint()), resp.Msg.GetSignature()
 		return nil
 	})
-	return fingerprint, signature, err
+	return stateHash, signature, err
 }

@@ -155,7 +155,7 @@ func TestLostDiskInFirstElection(t *testing.T) {
 		admitted := false
 		first.offline(func(s *store.Store) {
 			var err error
-			admitted, err = s.Vouched(2) // from the first epoch on, or since it entered that epoch
+			admitted, err = s.MayVote(2) // from the first epoch on, or since it entered that epoch
 			require.NoError(t, err)
 		})
 		require.Equal(t, tt.bind && tt.got >= 2, admitted)

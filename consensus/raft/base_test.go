@@ -37,7 +37,7 @@ func successors(t *testing.T, astray ...uint64) []*actor {
 			FS: vfs.NewMem(), Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: spec,
 		})
 		require.NoError(t, err)
-		require.NoError(t, st.Vouch(1))
+		require.NoError(t, st.AllowVoting(1))
 		replica, err := st.Replica(1)
 		require.NoError(t, err)
 		r := consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: []byte("the same")}

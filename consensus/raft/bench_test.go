@@ -87,7 +87,7 @@ func openBench(b *testing.B, net *logtest.Network, members int, memory bool) []e
 		require.NoError(b, err)
 		engine := local.Engine(local.Options{})
 		if members > 0 {
-			require.NoError(b, store.Vouch(1))
+			require.NoError(b, store.AllowVoting(1))
 			engine = newEngine(Options{Self: uint64(i) + 1, Transport: net, Tick: 10 * time.Millisecond})
 		}
 		l, err := engine.Open(context.Background(), store, store.Segments()[0])

@@ -13,7 +13,7 @@
 //  1. A vote, or the acknowledgement of an entry, leaves a node only after the promised state has
 //     been synced. (Messages wait for their Write.)
 //  2. A node takes part in a segment only if its store holds the segment's identity. The identity
-//     is written once, while the disk is vouched for (store.Store.Vouch), so a wiped disk does
+//     is written once, while the disk is vouched for (store.Store.AllowVoting), so a wiped disk does
 //     not vote with an empty past. A node that has followed the segment as an observer never takes
 //     part in it again, because its raft log lacks the observed entries.
 //  3. Members are static: raft's log holds no configuration changes, and a message with one is

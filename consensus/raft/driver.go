@@ -193,7 +193,7 @@ func (d *driver) completed(in leader.Inputs) error {
 		if i := d.install; i != nil && w.pending == &i.pendingSnapshot {
 			i.stored = true
 		}
-		if w.rebased != (mark{}) {
+		if w.rebased != (entryID{}) {
 			if err := d.rebased(); err != nil {
 				return err
 			}
@@ -399,7 +399,7 @@ func (d *driver) housekeeping(w *write) {
 	}
 	if d.log.position.Started && at > d.log.compacted.index {
 		if term, err := d.log.Term(at); err == nil {
-			w.compacted = mark{at, term}
+			w.compacted = entryID{at, term}
 		}
 	}
 	compacted := max(d.log.compacted.index, w.compacted.index)

@@ -205,7 +205,7 @@ func (s *stage) start(members, keep int) {
 	for i := range members {
 		store, err := store.Open(context.Background(), store.Options{NetworkID: consensus.NetworkID{1}, Genesis: spec})
 		require.NoError(s.t, err)
-		require.NoError(s.t, store.Vouch(1))
+		require.NoError(s.t, store.AllowVoting(1))
 		a := &actor{id: uint64(i) + 1, store: store}
 		a.replica, err = store.Replica(1)
 		require.NoError(s.t, err)
@@ -362,13 +362,13 @@ func (w *write) describe() string {
 		}
 		parts = append(parts, became)
 	}
-	if w.compacted != (mark{}) {
+	if w.compacted != (entryID{}) {
 		parts = append(parts, fmt.Sprintf("compact to %d", w.compacted.index))
 	}
 	if w.pending != nil {
 		parts = append(parts, fmt.Sprintf("install %d", w.pending.index))
 	}
-	if w.rebased != (mark{}) {
+	if w.rebased != (entryID{}) {
 		parts = append(parts, fmt.Sprintf("begin anew behind %d", w.rebased.index))
 	}
 	if w.installed {

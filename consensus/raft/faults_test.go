@@ -388,16 +388,16 @@ func TestNotMember(t *testing.T) {
 		require.NoError(t, store.Close())
 		return err
 	}
-	vouch := func(id uint64, epoch consensus.Epoch) {
+	allowVoting := func(id uint64, epoch consensus.Epoch) {
 		store := c.OpenStore(id)
-		require.NoError(t, store.Vouch(epoch))
+		require.NoError(t, store.AllowVoting(epoch))
 		require.NoError(t, store.Close())
 	}
 	require.ErrorIs(t, open(1, c.optionsOf(1)), consensus.ErrNotMember, "neither identity nor vouched for")
-	vouch(2, 2)
+	allowVoting(2, 2)
 	require.ErrorIs(t, open(2, c.optionsOf(2)), consensus.ErrNotMember, "vouched for from a later epoch on")
 	c.Wipe(2)
-	vouch(1, 1)
+	allowVoting(1, 1)
 	require.ErrorIs(t, open(1, c.optionsOf(9)), consensus.ErrNotMember, "not in the spec")
 	require.NoError(t, open(1, c.optionsOf(1)), "takes the identity on")
 	require.NoError(t, open(1, c.optionsOf(1)), "the identity")

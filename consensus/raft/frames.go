@@ -18,7 +18,7 @@ type peer struct {
 	snapAt  uint64 // raft index of that
 	strange bool   // it begins the segment from another log than this node's
 
-	acked   mark            // the last acknowledgement that was sent to it
+	acked   entryID         // the last acknowledgement that was sent to it
 	delayed *raftpb.Message // a repetition of acked for the next tick; or nil
 }
 
@@ -91,10 +91,10 @@ func (d *driver) compare(p *peer, m *raftpb.Message) (another bool) {
 			continue
 		}
 		group, err := leader.DecodeGroup(e.GetData())
-		if err != nil || !consensus.IsBase(group[0].Record) { // a leader proposes the Base alone
+		if err != nil || !consensus.IsSegmentStart(group[0].Record) { // a leader proposes the Base alone
 			continue
 		}
-		if err = consensus.ValidBase(d.seg, group[0].Record); !errors.Is(err, consensus.ErrDiverged) {
+		if err = consensus.ValidSegmentStart(d.seg, group[0].Record); !errors.Is(err, consensus.ErrDiverged) {
 			continue
 		}
 		if !p.strange {
@@ -127,7 +127,7 @@ func (d *driver) post(m *raftpb.Message) {
 // previous one. Raft acknowledges each new commit index in this way, which would be a quarter of
 // all frames. The repetition matters only if the previous acknowledgement was lost.
 func (p *peer) delays(ack *raftpb.Message) bool {
-	at := mark{ack.GetIndex(), ack.GetTerm()}
+	at := entryID{ack.GetIndex(), ack.GetTerm()}
 	switch {
 	case ack.GetReject():
 		return false

@@ -27,7 +27,7 @@ type incoming struct {
 
 // A rebase is the new start of Raft's log. The shared log has all entries up to there.
 type rebase struct {
-	mark
+	entryID
 	message *raftpb.Message // the snapshot that says so, for raft to look at afterwards; nil after a restart
 	last    bool            // nothing is to be fetched any more
 }
@@ -57,7 +57,7 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	}
 	term, err := d.log.Term(meta.GetIndex())
 	known := err == nil && term == meta.GetTerm()
-	in := &incoming{pendingSnapshot: pendingSnapshot{mark{meta.GetIndex(), meta.GetTerm()}, at, p.Next}, from: from, message: m}
+	in := &incoming{pendingSnapshot: pendingSnapshot{entryID{meta.GetIndex(), meta.GetTerm()}, at, p.Next}, from: from, message: m}
 	switch {
 	case d.rebase != nil:
 	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || known:
@@ -69,7 +69,7 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 		d.install = in
 	case i.fetch || i.fetched:
 	case in.index <= i.index && at.next <= p.Next:
-		d.rebase = &rebase{mark: in.mark, message: m}
+		d.rebase = &rebase{entryID: in.entryID, message: m}
 	case in.index > i.index && at.next >= i.next && i.unserved != nil, in.index < i.index:
 		d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "index", in.index, "lsn", at.next, "from", d.node.Name(from), "instead", i.index, "err", i.unserved)
 		in.after, in.unserved, in.since = i.after, i.unserved, i.since
@@ -86,7 +86,7 @@ func (d *driver) planRebase() {
 		return
 	}
 	if term, err := d.log.Term(i.index); err != nil || term != i.term {
-		d.rebase = &rebase{mark: i.mark, message: i.message, last: true}
+		d.rebase = &rebase{entryID: i.entryID, message: i.message, last: true}
 	}
 }
 
@@ -99,7 +99,7 @@ func (d *driver) rebaseWrite(r *rebase) {
 	}
 	d.writes, d.applies, d.refs = nil, nil, nil
 	w := &write{hard: d.log.hard}
-	w.sync, w.rebased, w.compacted, w.installed = true, r.mark, r.mark, r.last
+	w.sync, w.rebased, w.compacted, w.installed = true, r.entryID, r.entryID, r.last
 	if w.hard.term < r.term {
 		w.hard.term, w.hard.vote = r.term, 0
 	}

@@ -54,7 +54,7 @@ func spec(members int) consensus.Spec {
 // initialised is the engine of a member that was initialised.
 func initialised(opts Options) engine.Engine {
 	return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
-		if err := store.Vouch(1); err != nil {
+		if err := store.AllowVoting(1); err != nil {
 			return nil, err
 		}
 		if len(seg.Spec.Members) == 0 { // the suite seals with a spec without members

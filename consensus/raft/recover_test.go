@@ -160,7 +160,7 @@ func TestRecoverUnderRunningNodes(t *testing.T) {
 	r := v.nodes[0].survive(1, 4)
 	v.nodes[0].apply(r)
 	// The recovery makes this observer a member.
-	v.nodes[3].offline(func(s *store.Store) { require.NoError(t, s.Vouch(2)) })
+	v.nodes[3].offline(func(s *store.Store) { require.NoError(t, s.AllowVoting(2)) })
 	v.nodes[3].apply(r)
 	v.nodes[3].start()
 	v.nodes[0].start()

@@ -49,8 +49,8 @@ type whole struct {
 	lsn   consensus.LSN
 }
 
-// mark is a raft index with its term.
-type mark struct{ index, term uint64 }
+// entryID is a raft index with its term.
+type entryID struct{ index, term uint64 }
 
 // run is a stretch of raft's log in one term. It ends where the next run begins.
 type run struct{ from, term uint64 }
@@ -71,7 +71,7 @@ type storage struct {
 	disk      *leader.Disk
 	writes    uint64 // number of the last persisted write
 	hard      hardState
-	compacted mark
+	compacted entryID
 	last      uint64           // index of the last entry
 	runs      []run            // terms of (compacted.index, last]
 	whole     []whole          // ascending, above compacted
@@ -84,7 +84,7 @@ type storage struct {
 
 // pendingSnapshot is a snapshot that is being installed: some of its entries are missing here.
 type pendingSnapshot struct {
-	mark
+	entryID
 	place
 	since consensus.LSN // the log's next LSN when the install began; later entries were fetched
 }
@@ -126,7 +126,7 @@ func (s *storage) close() error {
 }
 
 func (s *storage) load() error {
-	if err := s.loadMarks(); err != nil {
+	if err := s.loadPositions(); err != nil {
 		return err
 	}
 	s.last = s.compacted.index
@@ -162,14 +162,14 @@ func (s *storage) load() error {
 	return nil
 }
 
-func (s *storage) loadMarks() error {
+func (s *storage) loadPositions() error {
 	hard, err1 := s.numbers(keyHard, 4)
 	compacted, err2 := s.numbers(keyCompacted, 2)
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
 	s.hard, s.writes = hardState{hard[0], hard[1], hard[2]}, hard[3]
-	s.compacted = mark{compacted[0], compacted[1]}
+	s.compacted = entryID{compacted[0], compacted[1]}
 	v, err := s.area.Get([]byte{keyPending})
 	if err != nil || v == nil {
 		return err
@@ -182,7 +182,7 @@ func (s *storage) loadMarks() error {
 		return fmt.Errorf("%w: pending snapshot: %v", consensus.ErrCorrupt, err)
 	}
 	since := consensus.LSN(binary.BigEndian.Uint64(v[16+snapshotDataBytes:]))
-	s.pending = &pendingSnapshot{mark{binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])}, at, since}
+	s.pending = &pendingSnapshot{entryID{binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])}, at, since}
 	return nil
 }
 
@@ -205,7 +205,7 @@ func missingBefore(store *store.Store, seg consensus.Segment) (before consensus.
 	if err != nil || member == 0 {
 		return 0, false, err
 	}
-	if err := s.loadMarks(); err != nil || s.pending == nil {
+	if err := s.loadPositions(); err != nil || s.pending == nil {
 		return 0, false, err
 	}
 	return s.pending.next, true, nil
@@ -327,10 +327,10 @@ type write struct {
 	cut       uint64 // remove the stored entries from this index on; 0: none
 	entries   []*raftpb.Entry
 	refs      []ref
-	compacted mark             // remove the entries up to it; zero: none
+	compacted entryID          // remove the entries up to it; zero: none
 	pending   *pendingSnapshot // begins to be installed
 	installed bool             // the pending snapshot is installed
-	rebased   mark             // the raft log begins anew after it; zero: it goes on
+	rebased   entryID          // the raft log begins anew after it; zero: it goes on
 	responses []*raftpb.Message
 }
 
@@ -347,13 +347,13 @@ func (s *storage) begin(w *write) *leader.Write {
 func (w *write) fill(b *store.EngineBatch) error {
 	var errs []error
 	add := func(err error) { errs = append(errs, err) }
-	if w.rebased != (mark{}) {
+	if w.rebased != (entryID{}) {
 		add(b.DeleteRange([]byte{keyLog}, slotEnd))
 	}
 	if w.installed {
 		add(b.Delete([]byte{keyPending}))
 	}
-	if w.compacted != (mark{}) {
+	if w.compacted != (entryID{}) {
 		add(b.DeleteRange([]byte{keyLog}, slotKey(w.compacted.index+1)))
 		add(b.Set([]byte{keyCompacted}, encodeNumbers(w.compacted.index, w.compacted.term)))
 	}
@@ -380,7 +380,7 @@ func (w *write) fill(b *store.EngineBatch) error {
 // written adds a persisted write to the image.
 func (s *storage) written(w *write) {
 	s.hard, s.writes = w.hard, w.Number
-	if r := w.rebased; r != (mark{}) {
+	if r := w.rebased; r != (entryID{}) {
 		s.last, s.runs, s.cache, s.bytes = r.index, nil, nil, 0
 	}
 	if w.installed {
@@ -389,7 +389,7 @@ func (s *storage) written(w *write) {
 	if w.pending != nil {
 		s.pending = w.pending
 	}
-	if w.compacted != (mark{}) {
+	if w.compacted != (entryID{}) {
 		s.compact(w.compacted)
 	}
 	if w.cut != 0 {
@@ -429,7 +429,7 @@ func (s *storage) truncate(from uint64) {
 	s.last = from - 1
 }
 
-func (s *storage) compact(to mark) {
+func (s *storage) compact(to entryID) {
 	s.compacted = to
 	s.whole = slices.DeleteFunc(s.whole, func(w whole) bool { return w.index <= to.index })
 	for len(s.runs) > 1 && s.runs[1].from <= to.index+1 {

@@ -110,7 +110,7 @@ func (n *villager) init(member bool) {
 	store, err := store.Open(n.village.ctx, store.Options{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: n.village.spec, Window: n.village.window})
 	require.NoError(n.village, err)
 	if member {
-		require.NoError(n.village, store.Vouch(1))
+		require.NoError(n.village, store.AllowVoting(1))
 	}
 	require.NoError(n.village, store.Close())
 }
@@ -123,7 +123,7 @@ func (n *villager) open() error {
 	v := n.village
 	log, err := virtual.Open(v.ctx, virtual.Options{
 		Application: n.application(),
-		Claims:      virtual.ClaimOptions{Every: 16, Idle: 100 * time.Millisecond},
+		Reports:     virtual.ReportOptions{Every: 16, Idle: 100 * time.Millisecond},
 		OnHalt:      n.stray,
 		Remedy:      func(consensus.Segment, consensus.Member) string { return v.remedy },
 
@@ -158,7 +158,7 @@ func (n *villager) stray(err error) {
 
 func (n *villager) application() (a virtual.Application) {
 	if n.head != nil {
-		a.Fingerprint = func(lsn consensus.LSN) (consensus.Digest, error) {
+		a.StateHash = func(lsn consensus.LSN) (consensus.Digest, error) {
 			log, err := n.on()
 			if err != nil || n.sound != nil && !n.sound() {
 				return consensus.Digest{}, consensus.ErrUnwritten
@@ -264,14 +264,14 @@ func (n *villager) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends
 	return ends, err
 }
 
-// Begun implements virtual.Peers.
-func (n *villager) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error) {
+// StartAttestation implements virtual.Peers.
+func (n *villager) StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.StartAttestation, error) {
 	other, log, err := n.village.by(m)
 	if err != nil {
-		return consensus.Begun{}, err
+		return consensus.StartAttestation{}, err
 	}
-	begun, err := log.Begun(ctx, seg.Epoch)
-	return begun, errors.Join(err, other.still(log))
+	attestation, err := log.StartAttestation(ctx, seg.Epoch)
+	return attestation, errors.Join(err, other.still(log))
 }
 
 // Prepare implements virtual.Peers.
@@ -676,39 +676,39 @@ func honest(log *virtual.Log, lsn consensus.LSN) consensus.Digest {
 	return d
 }
 
-// TestLiar: a member makes only false claims. The others name it, and nobody stops.
-func TestLiar(t *testing.T) {
+// TestLyingPeer: a member makes only false claims. The others name it, and nobody stops.
+func TestLyingPeer(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3, 4)
-	const liar = 3
+	const byzantine = 3
 	for _, n := range v.nodes {
 		// The liar makes only the claims below, because an honest one would withdraw the lie.
-		if n.id != liar {
+		if n.id != byzantine {
 			n.head = honest
 		}
 		n.start()
 	}
-	log, err := v.nodes[liar-1].on()
+	log, err := v.nodes[byzantine-1].on()
 	require.NoError(t, err)
 	w := v.write(7, 1, 2, 3, 4)
 	for seq := uint64(1); seq <= 20; seq++ {
 		at := log.Status().Tail - 1
-		claim := consensus.SignClaim(v.nodes[liar-1].key, log.Segments()[0], liar, at, consensus.Digest{byte(seq), 0xff})
+		claim := consensus.SignStateReport(v.nodes[byzantine-1].key, log.Segments()[0], byzantine, at, consensus.Digest{byte(seq), 0xff})
 		_, err := log.Append(v.ctx, claim.Record())
 		require.NoError(t, err)
-		forged := consensus.SignClaim(v.nodes[0].key, log.Segments()[0], liar, at, consensus.Digest{1})
+		forged := consensus.SignStateReport(v.nodes[0].key, log.Segments()[0], byzantine, at, consensus.Digest{1})
 		_, err = log.Append(v.ctx, forged.Record())
 		require.ErrorIs(t, err, consensus.ErrInvalid, "nobody can lie for another")
 		if seq == 10 { // a claim about the past is not held against the others
 			v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3, 4))
 			// A request completes with a quorum, so the liar may still be behind.
 			require.Eventually(t, func() bool { return len(log.Segments()) == 2 }, testenv.Timeout, time.Millisecond)
-			claim = consensus.SignClaim(v.nodes[liar-1].key, log.Segments()[1], liar, at, consensus.Digest{0xee})
+			claim = consensus.SignStateReport(v.nodes[byzantine-1].key, log.Segments()[1], byzantine, at, consensus.Digest{0xee})
 			_, err = log.Append(v.ctx, claim.Record())
 			require.NoError(t, err)
 			for _, n := range v.nodes[:2] {
 				log, err := n.on()
 				require.NoError(t, err)
-				require.Eventually(t, func() bool { return log.Status().Dissent[liar] != 0 }, testenv.Timeout, time.Millisecond, "node %d names the liar", n.id)
+				require.Eventually(t, func() bool { return log.Status().Dissent[byzantine] != 0 }, testenv.Timeout, time.Millisecond, "node %d names the liar", n.id)
 				require.Len(t, log.Status().Dissent, 1)
 			}
 			break
@@ -748,7 +748,7 @@ func TestDivergence(t *testing.T) {
 		entries, err := other.Follow(v.ctx, next, 0)
 		require.NoError(t, err)
 		for _, e := range entries {
-			if c, ok := consensus.ClaimOf(other.Segments()[0], e); ok && c.Claim.At > 20 {
+			if c, ok := consensus.ReportOf(other.Segments()[0], e); ok && c.Report.At > 20 {
 				claimed.Store(true)
 			}
 			next = e.LSN

@@ -41,7 +41,7 @@ func (a *app) start() {
 	if a.n.w.opts.Plant == ApplyTwice && a.applied > 0 {
 		a.heads[a.applied] = fold(a.heads[a.applied], consensus.Entry{LSN: a.applied, Record: consensus.Record{App: "x"}})
 	}
-	a.n.every(a.n.w.mix.play, a.play)
+	a.n.every(a.n.w.mix.play, a.replay)
 	a.n.every(20*a.n.w.mix.play, func() { a.saved = a.applied })
 }
 
@@ -109,8 +109,8 @@ func (a *app) reattach(end consensus.LSN) {
 
 func (a *app) wipe() { *a = *newApp(a.n) }
 
-// play applies some of the next entries.
-func (a *app) play() {
+// replay applies some of the next entries.
+func (a *app) replay() {
 	n := a.n
 	if n.w.chance(n.w.mix.lag) && !n.w.calm {
 		return
@@ -137,8 +137,8 @@ func (a *app) play() {
 	}
 }
 
-// fingerprint does the work of Application.Fingerprint.
-func (a *app) fingerprint(lsn consensus.LSN) consensus.Digest {
+// stateHash does the work of Application.StateHash.
+func (a *app) stateHash(lsn consensus.LSN) consensus.Digest {
 	if lsn > a.applied {
 		panic(fmt.Sprintf("sim: head at lsn %d, applied up to %d", lsn, a.applied))
 	}

@@ -18,7 +18,7 @@ import (
 type checker struct {
 	w     *world
 	log   []stored // log[lsn-1]: the entry that the first node stored there
-	chain []consensus.Segment
+	segs  []consensus.Segment
 	at    map[consensus.RecordID]consensus.LSN // first LSN of each record
 	last  map[consensus.RecordID]consensus.LSN // its last LSN, if it was ordered again
 	again []consensus.Entry                    // all entries of records that were ordered again
@@ -89,7 +89,7 @@ func (c *checker) cut(r consensus.Recovery, from consensus.LSN) {
 	}
 	c.log = c.log[:min(len(c.log), int(from-1))]
 	c.again = slices.DeleteFunc(c.again, func(e consensus.Entry) bool { return e.LSN >= from })
-	c.chain = c.chain[:r.Epoch-1]
+	c.segs = c.segs[:r.Epoch-1]
 	clear(c.synced)
 	for _, n := range c.w.nodes {
 		n.synced, n.owed = 0, min(n.owed, r.Base)
@@ -227,9 +227,9 @@ func (c *checker) segments(n *node) {
 	}
 	n.looked = len(segments)
 	for i, seg := range segments {
-		if i < len(c.chain) {
-			if !bytes.Equal(seg.Encode(), c.chain[i].Encode()) {
-				c.w.fail("%v has another epoch %d: %+v, others %+v", n, seg.Epoch, seg, c.chain[i])
+		if i < len(c.segs) {
+			if !bytes.Equal(seg.Encode(), c.segs[i].Encode()) {
+				c.w.fail("%v has another epoch %d: %+v, others %+v", n, seg.Epoch, seg, c.segs[i])
 			}
 			continue
 		}
@@ -245,7 +245,7 @@ func (c *checker) segment(n *node, seg consensus.Segment) {
 			c.w.fail("%v: epoch %d is not the one that was recovered: %+v", n, seg.Epoch, seg)
 		}
 		c.w.say("epoch %d begins by a recovery at lsn %d: %s", seg.Epoch, seg.Base, c.w.operator.names(seg.Spec))
-	} else if i := len(c.chain); i > 0 {
+	} else if i := len(c.segs); i > 0 {
 		q, ok := c.w.operator.valid[seg.Identity]
 		last := c.log[seg.Base-2].entry
 		switch {
@@ -260,13 +260,13 @@ func (c *checker) segment(n *node, seg consensus.Segment) {
 		c.w.say("epoch %d begins at lsn %d: %s", seg.Epoch, seg.Base, c.w.operator.names(seg.Spec))
 	}
 	c.count(seg.Spec)
-	c.chain = append(c.chain, seg)
+	c.segs = append(c.segs, seg)
 }
 
 // count adds the next segment to the statistics.
 func (c *checker) count(s consensus.Spec) {
 	stats := &c.w.stats
-	if n := len(c.chain); n > 0 && c.chain[n-1].Spec.Engine != s.Engine {
+	if n := len(c.segs); n > 0 && c.segs[n-1].Spec.Engine != s.Engine {
 		stats.Changes++
 	}
 	if s.Engine == paxos.Name {
@@ -329,7 +329,7 @@ func (c *checker) put(n *node, s *sequence) {
 	frames := s.stored().Frames
 	last := len(frames) - 1
 	switch {
-	case last == 0 && len(c.chain) >= int(s.seg.Epoch) && !n.missed && firstLSN(frames[0]) != c.chain[s.seg.Epoch-1].Base,
+	case last == 0 && len(c.segs) >= int(s.seg.Epoch) && !n.missed && firstLSN(frames[0]) != c.segs[s.seg.Epoch-1].Base,
 		last > 0 && logBefore(frames[last]) != logAfter(frames[last-1]) && !s.silent:
 		c.w.fail("%v has put frame %d of epoch %d, which does not continue the host's frames", n, last, s.seg.Epoch)
 	}
@@ -349,7 +349,7 @@ func (c *checker) trimmed(n *node, s *sequence) {
 func (c *checker) voters(seg consensus.Segment, without *node) consensus.MemberSet {
 	return seg.Spec.SetOf(func(m consensus.Member) bool {
 		n := c.w.operator.node(m)
-		return n != without && c.keepsDisk(seg, m) && n.gone == nil && n.strayed == 0 && !n.adrift
+		return n != without && c.keepsDisk(seg, m) && n.gone == nil && n.strayed == 0 && !n.slotUnknown
 	})
 }
 

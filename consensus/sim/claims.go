@@ -6,13 +6,13 @@ import (
 	"ledgerd/consensus"
 )
 
-// This file performs a virtual.Claimant, as virtual.Log does. It also has the two faults that
+// This file performs a virtual.Reporter, as virtual.Log does. It also has the two faults that
 // claims detect: a member that lies about its state, and a member whose application has diverged.
 
 const (
-	claimTick  = 250 * time.Millisecond
-	claimEvery = 16
-	claimIdle  = 2 * time.Second
+	reportTick  = 250 * time.Millisecond
+	reportEvery = 16
+	reportIdle  = 2 * time.Second
 )
 
 // scan notes the claims and the last entry of an application among the entries in [lo, hi).
@@ -22,8 +22,8 @@ func (n *node) scan(lo, hi consensus.LSN) {
 	}
 	segments := n.store.Segments()
 	for _, e := range n.entries(max(lo, n.store.Trimmed()+1), hi) {
-		if c, ok := consensus.ClaimOf(segments[e.Epoch-1], e); ok {
-			n.claimant.Ordered(c)
+		if c, ok := consensus.ReportOf(segments[e.Epoch-1], e); ok {
+			n.reporter.Ordered(c)
 		}
 		if e.Record.App != consensus.AppLog {
 			n.data = e.LSN
@@ -42,35 +42,35 @@ func (n *node) newestData() consensus.LSN {
 	return 0
 }
 
-// claims makes the node's next claim, if one is due, and compares the other nodes' claims with this
+// reports makes the node's next claim, if one is due, and compares the other nodes' claims with this
 // node's state.
-func (n *node) claims() {
-	if !n.app.attached || n.missed || n.w.opts.Plant == NoClaims || n.w.opts.Plant == BaseUnchecked {
+func (n *node) reports() {
+	if !n.app.attached || n.missed || n.w.opts.Plant == NoReports || n.w.opts.Plant == StartUnchecked {
 		return
 	}
 	segments := n.store.Segments()
 	seg := segments[len(segments)-1]
-	if at, member := n.claimant.Due(seg, n.public(), n.claimed, n.applied(), n.data, n.mono()); at != 0 {
-		n.claimed = at
-		n.claim(seg, member, at)
+	if at, member := n.reporter.Due(seg, n.public(), n.reported, n.applied(), n.data, n.mono()); at != 0 {
+		n.reported = at
+		n.report(seg, member, at)
 	}
-	for _, o := range n.claimant.Ready(n.applied()) {
-		if _, err := n.claimant.Compare(o, n.app.fingerprint(o.Claim.At)); err != nil {
+	for _, o := range n.reporter.Ready(n.applied()) {
+		if _, err := n.reporter.Compare(o, n.app.stateHash(o.Report.At)); err != nil {
 			n.diverged(err)
 			return
 		}
 	}
 }
 
-func (n *node) claim(seg consensus.Segment, member uint64, at consensus.LSN) {
-	w, head := n.w, n.app.fingerprint(at)
-	if n.index == w.mix.liar && !w.calm {
+func (n *node) report(seg consensus.Segment, member uint64, at consensus.LSN) {
+	w, head := n.w, n.app.stateHash(at)
+	if n.index == w.mix.byzantine && !w.calm {
 		w.stats.Lies++
 		head = consensus.Digest{byte(w.rng.IntN(3))}
 		at -= consensus.LSN(w.rng.Int64N(int64(min(at, 3))))
 	}
-	record := consensus.SignClaim(n.key, seg, member, at, head).Record()
-	w.stats.Claims++
+	record := consensus.SignStateReport(n.key, seg, member, at, head).Record()
+	w.stats.Reports++
 	w.check.offered(record.ID)
 	n.append(record, callTimeout, func(lsn consensus.LSN, err error) {
 		if err == nil {
@@ -103,10 +103,10 @@ func (w *world) stray() {
 // them.
 func (n *node) undetected() bool {
 	c := n.w.check
-	last := c.chain[len(c.chain)-1]
+	last := c.segs[len(c.segs)-1]
 	others := len(last.Spec.Members)
 	if last.Spec.Place(n.public()) >= 0 {
 		others--
 	}
-	return n.w.last && n.strayed != 0 && n.gone == nil && len(last.Spec.Members) > 1 && others >= last.Spec.ClaimQuorum()
+	return n.w.last && n.strayed != 0 && n.gone == nil && len(last.Spec.Members) > 1 && others >= last.Spec.ReportQuorum()
 }

@@ -168,7 +168,7 @@ func (e *runner) note() {
 		e.n.say("epoch %d: member %d follows %d in term %d", e.seg.Epoch, e.self, e.status.Leader, e.status.Term)
 	}
 	if e.seg.Spec.Engine == paxos.Name && e.seg.Epoch == e.n.epoch { // it fetches by itself
-		e.n.adrift = e.status.Installing
+		e.n.slotUnknown = e.status.Installing
 		e.n.watchBehind(errors.Is(e.status.Missing, consensus.ErrTrimmed), e.status.Missing == nil)
 	}
 	if e.seg.Spec.Quorums.Hosted && e.seg.Epoch == e.n.epoch {
@@ -267,8 +267,8 @@ func (e *runner) send(f leader.Frame) {
 	data := f.Data
 	e.n.w.net.send(e.n, to, func() {
 		if other := to.engineOf(e.seg); other != nil && other.closing == nil {
-			if e.n.w.opts.Plant == BaseUnchecked {
-				data = to.forgeBase(e.seg, data)
+			if e.n.w.opts.Plant == StartUnchecked {
+				data = to.forgeStart(e.seg, data)
 			}
 			other.in.Frames = append(other.in.Frames, data)
 			other.wake()

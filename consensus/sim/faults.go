@@ -13,22 +13,22 @@ import (
 type Fault int
 
 const (
-	None          Fault = iota
-	SkipSync            // the engine's writes are reported as synced, but are not
-	AckEarly            // the leader acknowledges entries that are not committed
-	AcceptSealed        // an append after the Seal is acknowledged
-	LoseReappend        // an append that met a Seal is not repeated in the next segment
-	ApplyTwice          // the application plays an entry again after a restart
-	WrongBase           // LSNs are counted from a wrong base after a switch
-	WipedVotes          // a node vouches for a disk that has replaced a lost one
-	StaleTail           // a consistent tail is answered without asking the members
-	Rot                 // not a fault of the code: one node's copy differs. It must stop
-	BaseUnchecked       // Rot, and the node takes its own Base for the members'
+	None           Fault = iota
+	SkipSync             // the engine's writes are reported as synced, but are not
+	AckEarly             // the leader acknowledges entries that are not committed
+	AcceptSealed         // an append after the Seal is acknowledged
+	LoseReappend         // an append that met a Seal is not repeated in the next segment
+	ApplyTwice           // the application plays an entry again after a restart
+	WrongStart           // LSNs are counted from a wrong base after a switch
+	WipedVotes           // a node vouches for a disk that has replaced a lost one
+	StaleTail            // a consistent tail is answered without asking the members
+	Rot                  // not a fault of the code: one node's copy differs. It must stop
+	StartUnchecked       // Rot, and the node takes its own Base for the members'
 
 	TrustFailedSync // the process goes on after a failed fsync
 	TrimUnsaved     // a node trims entries that its application has not saved
 	WrongSnapshot   // a node joins with a state that differs from its snapshot
-	NoClaims        // no node claims its state, or compares claims
+	NoReports       // no node claims its state, or compares claims
 	RecoverShortest // a recovery does not take over the survivors' longest log
 	WrongTime       // the leaders' clocks are an hour ahead
 	StayAhead       // an application keeps the effects of entries that a recovery has removed
@@ -60,13 +60,13 @@ func (f Fault) lsn(n *node, seg consensus.Segment, lsn consensus.LSN) consensus.
 	switch {
 	case f == AcceptSealed && lsn == 0:
 		return n.store.Next()
-	case f == WrongBase && seg.Epoch > 1:
+	case f == WrongStart && seg.Epoch > 1:
 		return lsn - 1
 	}
 	return lsn
 }
 
-func (o Options) rot() bool { return o.Plant == Rot || o.Plant == BaseUnchecked }
+func (o Options) rot() bool { return o.Plant == Rot || o.Plant == StartUnchecked }
 
 // rot changes an entry that the last node stores while it observes.
 func (n *node) rot(seg consensus.Segment, item store.Item) store.Item {
@@ -79,13 +79,13 @@ func (n *node) rot(seg consensus.Segment, item store.Item) store.Item {
 	return item
 }
 
-// forgeBase puts a node's own base digest into a frame, so that the node does not notice that its
+// forgeStart puts a node's own base digest into a frame, so that the node does not notice that its
 // copy differs.
-func (n *node) forgeBase(seg consensus.Segment, frame []byte) []byte {
+func (n *node) forgeStart(seg consensus.Segment, frame []byte) []byte {
 	segments := n.store.Segments()
-	if n.rotten == 0 || int(seg.Epoch) > len(segments) || int(seg.Epoch) > len(n.w.check.chain) {
+	if n.rotten == 0 || int(seg.Epoch) > len(segments) || int(seg.Epoch) > len(n.w.check.segs) {
 		return frame
 	}
-	theirs, own := n.w.check.chain[seg.Epoch-1].BaseDigest, segments[seg.Epoch-1].BaseDigest
+	theirs, own := n.w.check.segs[seg.Epoch-1].BaseDigest, segments[seg.Epoch-1].BaseDigest
 	return bytes.ReplaceAll(frame, theirs[:], own[:])
 }

@@ -103,11 +103,11 @@ func (o *operator) fence(dead consensus.Segment, reached []*survivor) {
 // backUp copies a node's disk. Later the node returns with this copy, if it has voted in no segment
 // since then, and if the network tolerates the loss of its disk.
 func (w *world) backUp() {
-	n, epochs := pick(w, w.nodes), len(w.check.chain)
+	n, epochs := pick(w, w.nodes), len(w.check.segs)
 	steady := func() bool {
-		return n.up && !n.missed && n.strayed == 0 && !w.operator.recovering && len(w.check.chain) == epochs && int(n.durable) == epochs
+		return n.up && !n.missed && n.strayed == 0 && !w.operator.recovering && len(w.check.segs) == epochs && int(n.durable) == epochs
 	}
-	if !steady() || !w.check.chain[epochs-1].Spec.Quorums.Hosted {
+	if !steady() || !w.check.segs[epochs-1].Spec.Quorums.Hosted {
 		return
 	}
 	wipes, kept, old := n.wipes, n.snapshot, n.disk.after(n.store, most, 0)

@@ -260,15 +260,15 @@ func (n *node) prepare(p consensus.Prepare, done func(consensus.Ready, error)) {
 				refuse(err)
 				return
 			}
-			n.vouch(p, done)
+			n.allowVoting(p, done)
 		})
 	})
 }
 
-// vouch is the second part: the node vouches for its disk, and connects to the next members.
-func (n *node) vouch(p consensus.Prepare, done func(consensus.Ready, error)) {
+// allowVoting is the second part: the node vouches for its disk, and connects to the next members.
+func (n *node) allowVoting(p consensus.Prepare, done func(consensus.Ready, error)) {
 	q := p.Request
-	write := func() error { return n.store.Vouch(q.Epoch) }
+	write := func() error { return n.store.AllowVoting(q.Epoch) }
 	if n.torn(write) {
 		return
 	}
@@ -337,7 +337,7 @@ func (n *node) state(p consensus.Prepare, reach consensus.MemberSet, done func(c
 			return
 		}
 		n.say("is ready for epoch %d at lsn %d", q.Epoch, p.At)
-		done(consensus.SignReady(n.key, q.Hash(), p.At, digest, n.app.fingerprint(p.At), reach), nil)
+		done(consensus.SignReady(n.key, q.Hash(), p.At, digest, n.app.stateHash(p.At), reach), nil)
 	})
 }
 

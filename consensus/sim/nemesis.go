@@ -35,7 +35,7 @@ type mix struct {
 	crash, cut, clock, wipe, hang    time.Duration // between two faults, mean; 0: never
 	reconfigure, forge, trim         time.Duration
 	stray, disaster                  time.Duration
-	liar                             int // index of the node with false claims; -1: none
+	byzantine                        int // index of the node with false claims; -1: none
 	minDown, maxDown, minCut, maxCut time.Duration
 
 	hostLatency    time.Duration // of a request or an answer, mean
@@ -73,8 +73,8 @@ func newMix(w *world) mix {
 	}
 	m.fail, m.full, m.hang = level(0.4, 0.003), sometimes(0.7, 2*time.Second), sometimes(0.4, 5*time.Second)
 	m.trim = sometimes(0.4, 500*time.Millisecond)
-	if m.liar = -1; w.chance(0.3) {
-		m.liar = w.rng.IntN(m.nodes)
+	if m.byzantine = -1; w.chance(0.3) {
+		m.byzantine = w.rng.IntN(m.nodes)
 	} else {
 		m.stray = sometimes(0.3, 5*time.Second)
 	}
@@ -198,10 +198,10 @@ func (w *world) jump() {
 			return
 		}
 	}
-	n, chain := pick(w, w.all), w.check.chain
+	n, segments := pick(w, w.all), w.check.segs
 	r := w.operator.recovery
 	// After a recovery, the chain may still lack the new segment.
-	if len(chain) == 0 || len(chain[len(chain)-1].Spec.Members) < 3 || r != nil && len(chain) < int(r.Epoch) {
+	if len(segments) == 0 || len(segments[len(segments)-1].Spec.Members) < 3 || r != nil && len(segments) < int(r.Epoch) {
 		return
 	}
 	most := pick(w, []time.Duration{30 * time.Second, time.Hour, 365 * 24 * time.Hour})
@@ -417,7 +417,7 @@ func (o *operator) mayWipe(n *node) bool {
 	if !o.dispensable(n) {
 		return false
 	}
-	last := o.w.check.chain[len(o.w.check.chain)-1]
+	last := o.w.check.segs[len(o.w.check.segs)-1]
 	voters := o.w.check.voters(last, n)
 	return last.Spec.MayOrder(voters) && (!last.Spec.Quorums.Hosted || last.Spec.HoldsHistory(voters))
 }
@@ -428,7 +428,7 @@ func (o *operator) mayLose(n *node) bool {
 	if !o.dispensable(n) {
 		return false
 	}
-	last := o.w.check.chain[len(o.w.check.chain)-1]
+	last := o.w.check.segs[len(o.w.check.segs)-1]
 	alone := last.Spec.Quorums.Hosted && len(last.Spec.Members) == 1 && last.Spec.Place(n.public()) == 0 && o.w.check.keepsDisk(last, last.Spec.Members[0])
 	return o.mayWipe(n) || alone && slices.ContainsFunc(o.w.nodes, func(other *node) bool {
 		return other != n && other.durable == last.Epoch && other.gone == nil && other.strayed == 0 && !other.missed
@@ -438,10 +438,10 @@ func (o *operator) mayLose(n *node) bool {
 // dispensable reports whether no Seal that may still be appended counts on a node.
 func (o *operator) dispensable(n *node) bool {
 	c := o.w.check
-	if len(c.chain) == 0 || o.recovering && c.chain[len(c.chain)-1].Spec.Quorums.Hosted {
+	if len(c.segs) == 0 || o.recovering && c.segs[len(c.segs)-1].Spec.Quorums.Hosted {
 		return false
 	}
-	last := c.chain[len(c.chain)-1]
+	last := c.segs[len(c.segs)-1]
 	for _, other := range o.w.nodes {
 		if other.dropEnded(); len(other.attempts) > 0 {
 			return false

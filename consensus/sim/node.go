@@ -40,17 +40,17 @@ type node struct {
 	gone    error           // why it will never start again
 	rotten  consensus.Epoch // first epoch in which its copy differs (Rot); 0: none
 
-	claimant *virtual.Claimant
-	claimed  consensus.LSN // its last claim since the start
+	reporter *virtual.Reporter
+	reported consensus.LSN // its last claim since the start
 	data     consensus.LSN // last entry of an application that it has seen since the start
 	fenced   bool          // the operator prevents its start until the log is recovered
 	unsure   bool          // an fsync has failed: the last write may be on the disk
 	missed   bool          // the log was recovered, and the node does not know it yet
 	strayed  consensus.LSN // after which its application has diverged; 0: it has not
 
-	snapshot *snapshot     // the newest on its disk, if any
-	adrift   bool          // it orders under Paxos, and needs another member before it can apply a slot
-	behind   time.Duration // since when all others have trimmed its next entry; 0: not so
+	snapshot    *snapshot     // the newest on its disk, if any
+	slotUnknown bool          // it orders under Paxos, and needs another member before it can apply a slot
+	behind      time.Duration // since when all others have trimmed its next entry; 0: not so
 
 	synced   consensus.LSN // its disk has synced the entries before this one, for a hosted engine
 	owed     consensus.LSN // the log's tail when it last lost a disk
@@ -148,7 +148,7 @@ func (n *node) wall() time.Time { return n.w.date().Add(n.offset) }
 func (n *node) create() {
 	n.open()
 	if _, ok := n.w.operator.genesis.Member(n.public()); ok {
-		n.w.must(n.store.Vouch(1), "%v vouches", n)
+		n.w.must(n.store.AllowVoting(1), "%v vouches", n)
 		if n.w.operator.genesis.Quorums.Hosted {
 			n.w.must(n.store.MarkNew(), "%v marks its disk", n)
 		}
@@ -187,7 +187,7 @@ func (n *node) boot() {
 	n.say("boots at lsn %d of epoch %d, disk %d", n.store.Next(), len(n.store.Segments()), n.wipes)
 	n.w.check.booted(n)
 	if n.w.opts.Plant == WipedVotes && n.wipes > 0 {
-		n.w.must(n.store.Vouch(1), "%v vouches", n)
+		n.w.must(n.store.AllowVoting(1), "%v vouches", n)
 	}
 	n.start()
 }
@@ -223,11 +223,11 @@ func (n *node) start() {
 	n.epoch, n.link = 0, link{}
 	n.engines, n.drained = map[consensus.Epoch]loglet{}, map[consensus.Epoch]bool{}
 	n.waiting, n.calls, n.attempts, n.behind = nil, nil, nil, 0
-	n.claimant = virtual.NewClaimant(virtual.ClaimOptions{Every: claimEvery, Idle: claimIdle})
-	n.claimed, n.data = 0, n.newestData()
+	n.reporter = virtual.NewReporter(virtual.ReportOptions{Every: reportEvery, Idle: reportIdle})
+	n.reported, n.data = 0, n.newestData()
 	n.prepared = map[consensus.Digest]bool{}
 	n.app.start()
-	n.every(claimTick, n.claims)
+	n.every(reportTick, n.reports)
 	n.step(virtual.SwitchInputs{})
 	n.every(nodeTick, n.tick)
 }
@@ -297,7 +297,7 @@ func (n *node) destroy() {
 // loseDisk gives a node that is down an empty disk.
 func (n *node) loseDisk() {
 	n.disk, n.durable, n.rotten = emptyDisk(), 0, 0
-	n.missed, n.adrift, n.synced, n.owed = false, false, 0, n.w.check.tail()
+	n.missed, n.slotUnknown, n.synced, n.owed = false, false, 0, n.w.check.tail()
 	if n.wipes++; n.server { // its key lies on its disk
 		n.key, n.duties = keyOf(n.index, n.wipes), nil
 	}
@@ -370,7 +370,7 @@ func (n *node) step(in virtual.SwitchInputs) {
 
 // shelve lets the stored copy serve the segments that have ended.
 func (n *node) shelve(segments []consensus.Segment) {
-	n.adrift = n.adrift && n.epoch == 0 // after a start, the engine reports it again
+	n.slotUnknown = n.slotUnknown && n.epoch == 0 // after a start, the engine reports it again
 	n.epoch = segments[len(segments)-1].Epoch
 	n.link = link{}
 	if n.epoch > 1 {

@@ -23,8 +23,8 @@ type progress struct {
 
 // look fails the run when the log stands still.
 func (p *progress) look(w *world) {
-	if chain := w.check.chain; len(chain) > 0 && chain[len(chain)-1].Spec.Quorums.Hosted {
-		p.lookHosted(w, chain[len(chain)-1])
+	if segments := w.check.segs; len(segments) > 0 && segments[len(segments)-1].Spec.Quorums.Hosted {
+		p.lookHosted(w, segments[len(segments)-1])
 		return
 	}
 	if tail := len(w.check.log); tail != p.tail || !w.waiting() || !w.well() {
@@ -63,7 +63,7 @@ func (p *progress) lookHosted(w *world, last consensus.Segment) {
 // observer may hear late of a recovery.
 func (w *world) waiting() bool {
 	for _, c := range w.clients {
-		if c.busy && c.at != nil && c.at.up && len(c.at.store.Segments()) >= len(w.check.chain) {
+		if c.busy && c.at != nil && c.at.up && len(c.at.store.Segments()) >= len(w.check.segs) {
 			return true
 		}
 	}
@@ -75,10 +75,10 @@ func (w *world) waiting() bool {
 // acknowledges nothing, and does not count.
 func (w *world) well() bool {
 	c := w.check
-	if len(c.chain) == 0 {
+	if len(c.segs) == 0 {
 		return false
 	}
-	last := c.chain[len(c.chain)-1]
+	last := c.segs[len(c.segs)-1]
 	works := func(m consensus.Member) bool {
 		n := w.operator.node(m)
 		e := n.engineOf(last)

@@ -20,10 +20,10 @@ import (
 // one.
 func (w *world) disaster() {
 	c := w.check
-	if len(c.chain) == 0 || w.operator.recovery != nil || w.operator.recovering {
+	if len(c.segs) == 0 || w.operator.recovery != nil || w.operator.recovering {
 		return
 	}
-	last := c.chain[len(c.chain)-1]
+	last := c.segs[len(c.segs)-1]
 	if last.Spec.Quorums.Hosted {
 		w.hostDisaster(last)
 		return
@@ -88,7 +88,7 @@ func (o *operator) recover(nodes []*node) {
 	// the longest chain. Nodes with a longer log may be out of reach.
 	few := (w.chance(0.4) || w.opts.Plant == StayAhead) && w.opts.Plant != RecoverShortest
 	slices.SortStableFunc(reached, func(a, b *survivor) int {
-		order := cmp.Or(cmp.Compare(b.store.Begun(), a.store.Begun()), cmp.Compare(len(b.segments), len(a.segments)))
+		order := cmp.Or(cmp.Compare(b.store.LastStarted(), a.store.LastStarted()), cmp.Compare(len(b.segments), len(a.segments)))
 		if few && order == 0 {
 			return cmp.Compare(a.at.Next, b.at.Next)
 		}
@@ -119,7 +119,7 @@ func (o *operator) recover(nodes []*node) {
 		w.must(s.store.Close(), "%v closes its store", s.n)
 		s.n.recover(r, s.isMember(r))
 	}
-	if dead := w.check.chain[r.Epoch-2]; dead.Spec.Quorums.Hosted {
+	if dead := w.check.segs[r.Epoch-2]; dead.Spec.Quorums.Hosted {
 		o.fence(dead, reached)
 	}
 	o.recovering, o.recent, o.open = false, nil, nil
@@ -239,19 +239,19 @@ func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *su
 }
 
 // lossless reports whether a recovery from all survivors must keep every acknowledged record, because
-// too few disks are lost to have held all copies of one. This is the promise of Spec.Terms. A host
+// too few disks are lost to have held all copies of one. This is the promise of Spec.Guarantees. A host
 // that is well has all records after the longest log, unless it has trimmed them.
 func (o *operator) lossless(dead consensus.Segment, longest consensus.LSN) bool {
 	c, nodes := o.w.check, dead.Spec.Nodes()
 	if dead.Spec.Quorums.Hosted {
 		s := o.w.sequence(dead)
-		return int(dead.Epoch) == len(c.chain) && !s.lost && !s.closed && longest >= s.first()
+		return int(dead.Epoch) == len(c.segs) && !s.lost && !s.closed && longest >= s.first()
 	}
 	member := slices.ContainsFunc(dead.Spec.Members, func(m consensus.Member) bool {
 		n := o.node(m)
-		return c.keepsDisk(dead, m) && !n.adrift
+		return c.keepsDisk(dead, m) && !n.slotUnknown
 	})
-	return member && int(dead.Epoch) == len(c.chain) && !dead.Spec.Redundant(func(place int) bool { return !c.keepsDisk(dead, nodes[place]) })
+	return member && int(dead.Epoch) == len(c.segs) && !dead.Spec.Redundant(func(place int) bool { return !c.keepsDisk(dead, nodes[place]) })
 }
 
 // propose makes a recovery from the longest log, followed by the survivors' promised entries. all
@@ -330,10 +330,10 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 			n.snapshot = nil
 		}
 	}
-	vouched, err := n.store.Vouched(r.Epoch)
+	mayVote, err := n.store.MayVote(r.Epoch)
 	w.must(err, "%v recovers", n)
-	if member && !vouched && !plan.Done {
-		w.must(n.store.Vouch(r.Epoch), "%v vouches", n)
+	if member && !mayVote && !plan.Done {
+		w.must(n.store.AllowVoting(r.Epoch), "%v vouches", n)
 	}
 	rest, salvages := n.salvageable(r.Recovery, plan)
 	_, err = n.store.Recover(r)

@@ -84,17 +84,17 @@ func (n *node) learn() {
 			reply(other.store.Segments())
 		}
 	}, func(v any, err error) {
-		chain, _ := v.([]consensus.Segment)
+		segments, _ := v.([]consensus.Segment)
 		if err != nil {
 			return
 		}
-		last := chain[len(chain)-1]
+		last := segments[len(segments)-1]
 		n.takeOn(last)
 		for _, d := range n.duties {
 			if d.ended || d.seg.Epoch > last.Epoch {
 				continue
 			}
-			if chain[d.seg.Epoch-1].Identity != d.seg.Identity || d.seg.Epoch < last.Epoch && w.check.held(last.Spec, last.Epoch) {
+			if segments[d.seg.Epoch-1].Identity != d.seg.Identity || d.seg.Epoch < last.Epoch && w.check.held(last.Spec, last.Epoch) {
 				n.say("stops serving epoch %d", d.seg.Epoch)
 				d.engine.close(func() {})
 				d.engine, d.ended = nil, true

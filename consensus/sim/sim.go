@@ -43,7 +43,7 @@ type Stats struct {
 	Trims       int
 	Joins       int // by a snapshot, on an empty disk
 	Rejoins     int // by a snapshot, of lagging nodes
-	Claims      int
+	Reports     int
 	Lies        int // among these
 	Strays      int // applications that diverge
 	Disasters   int // losses of a quorum
@@ -99,7 +99,7 @@ func (s *Stats) Add(o Stats) {
 	s.Trims += o.Trims
 	s.Joins += o.Joins
 	s.Rejoins += o.Rejoins
-	s.Claims += o.Claims
+	s.Reports += o.Reports
 	s.Lies += o.Lies
 	s.Strays += o.Strays
 	s.Disasters += o.Disasters

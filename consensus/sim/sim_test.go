@@ -44,7 +44,7 @@ func TestSeeds(t *testing.T) {
 			"clocks that jump": all.Jumps, "disks that hang": all.Hangs, "processes that end because their disk hangs": all.Watchdogs,
 			"failed fsyncs": all.FailedSyncs, "full disks": all.FullDisks, "starts on a full disk": all.FullStarts,
 			"small dedup windows": all.SmallWindow, "lost quorums": all.Disasters, "recovered nodes": all.Recovered, "salvaged logs": all.Salvaged,
-			"claims": all.Claims, "false claims": all.Lies, "diverged applications": all.Strays,
+			"claims": all.Reports, "false claims": all.Lies, "diverged applications": all.Strays,
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
 			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
 			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
@@ -69,8 +69,8 @@ func TestSame(t *testing.T) {
 func TestPlanted(t *testing.T) {
 	testenv.Shard(t, "log")
 	voting := []sim.Fault{
-		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
-		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
+		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongStart, sim.WipedVotes, sim.StaleTail, sim.StartUnchecked,
+		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoReports, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
 	}
 	// Hosted members do not vote, and they follow the host's clock.
 	hosted := []sim.Fault{sim.SkipSync, sim.AckEarly, sim.StaleTail, sim.TwoWinners, sim.IgnoreHost, sim.WrongHostTime}

@@ -132,7 +132,7 @@ func (n *node) rejoin() {
 	}
 	w.must(err, "%v rejoins", n)
 	w.must(n.disk.fs.RemoveAll(n.disk.dir), "%v removes its old store", n)
-	n.disk.dir, n.adrift = to.Dir, engine && last.Spec.Engine == paxos.Name
+	n.disk.dir, n.slotUnknown = to.Dir, engine && last.Spec.Engine == paxos.Name
 	n.app.restore(s)
 	n.boot()
 }

@@ -92,7 +92,7 @@ func (s *Store) Disk() (d Disk, is DiskState, err error) {
 func (s *Store) untouched() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return len(s.mu.segments) == 1 && s.mu.next == 1 && s.mu.pending == nil && !s.mu.marks[0].observed
+	return len(s.mu.segments) == 1 && s.mu.next == 1 && s.mu.pending == nil && !s.mu.positions[0].observed
 }
 
 // SetDiskState stores, synced, the disk's state. For DiskAdmitted, the same batch vouches for
@@ -111,7 +111,7 @@ func (s *Store) SetDiskState(is DiskState) error {
 	return s.write(true, func(b *pebble.Batch) error {
 		errs := []error{b.Set([]byte{keyDisk}, append(d[:], byte(is)), nil)}
 		if is == DiskAdmitted {
-			errs = append(errs, b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, 1), nil))
+			errs = append(errs, b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, 1), nil))
 		}
 		return errors.Join(errs...)
 	})

@@ -9,14 +9,14 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestWitnesses: two disks of one member can never both be admitted. It takes so many witnesses
+// TestAdmissionQuorum: two disks of one member can never both be admitted. It takes so many witnesses
 // that any two sets of them share a member that does not lie, but no more than there are other
 // members.
-func TestWitnesses(t *testing.T) {
+func TestAdmissionQuorum(t *testing.T) {
 	for _, faults := range []consensus.FaultModel{consensus.CrashFaults, consensus.ByzantineFaults} {
 		for n := range 32 {
 			s := consensus.Spec{Faults: faults, Members: make([]consensus.Member, n)}
-			want, others := s.Witnesses(), n-1
+			want, others := s.AdmissionQuorum(), n-1
 			if n < 2 {
 				require.Zero(t, want, "nobody to ask")
 				continue
@@ -58,13 +58,13 @@ func TestAdmit(t *testing.T) {
 		require.NoError(t, s.Admit(2, second, bind))
 	}
 
-	vouched, err := s.Vouched(1)
+	mayVote, err := s.MayVote(1)
 	require.NoError(t, err)
-	require.False(t, vouched)
+	require.False(t, mayVote)
 	require.NoError(t, s.SetDiskState(DiskAdmitted))
-	vouched, err = s.Vouched(1)
+	mayVote, err = s.MayVote(1)
 	require.NoError(t, err)
-	require.True(t, vouched)
+	require.True(t, mayVote)
 	apply(t, replicaOf(t, s), items(1, 3))
 	require.NoError(t, s.Admit(4, first, true), "a member goes on answering")
 }

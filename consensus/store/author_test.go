@@ -93,7 +93,7 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	st := s.State()
 	st.Sealed = false
 	s = newSequencer(*v.Next, st)
-	require.Equal(t, Started, s.Next(1, consensus.BaseRecord(*v.Next)).Kind)
+	require.Equal(t, Started, s.Next(1, consensus.SegmentStart(*v.Next)).Kind)
 
 	for _, key := range c.Keys[2:] {
 		require.ErrorIs(t, s.Next(1, first.Accept(key, plain)).Err, consensus.ErrExpired)

@@ -24,11 +24,11 @@ func TestCheckpoint(t *testing.T) {
 	}
 	forked := vfs.NewMem()
 	good, bad := fill(vfs.NewMem(), c.Request(2)), fill(forked, c.Other(2))
-	require.NoError(t, consensus.SameChain(good, good[:1]))
-	require.ErrorIs(t, consensus.SameChain(good, bad), consensus.ErrCheckpoint)
+	require.NoError(t, consensus.SameSegments(good, good[:1]))
+	require.ErrorIs(t, consensus.SameSegments(good, bad), consensus.ErrCheckpoint)
 	for name, change := range map[string]func(*Options){
 		"checkpoint": func(o *Options) { o.Checkpoint = consensus.CheckpointOf(good) },
-		"chain":      func(o *Options) { o.Chain = good },
+		"chain":      func(o *Options) { o.Segments = good },
 	} {
 		t.Run(name, func(t *testing.T) {
 			opts := storeOptions(forked)

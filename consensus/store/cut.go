@@ -55,7 +55,7 @@ func (s *Store) keepCut(r consensus.Recovery, c cutback) error {
 	if err != nil {
 		return fmt.Errorf("keep what is cut off: %w", err)
 	}
-	err = s.writeCut(f, cutHeader{r.NetworkID, c.Segment.Identity, c.Cut, c.Held, c.mark.digest})
+	err = s.writeCut(f, cutHeader{r.NetworkID, c.Segment.Identity, c.Cut, c.Held, c.storedPosition.digest})
 	if err == nil {
 		err = f.Sync()
 	}

@@ -174,7 +174,7 @@ func (b *EngineBatch) DeleteRange(lo, hi []byte) error {
 // Enter records that this disk has entered the engine's epoch. The disk is vouched for from the
 // next epoch on. Replica.Enter calls it; so does an engine that stores its membership itself.
 func (b *EngineBatch) Enter() error {
-	return b.b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(b.area.epoch())+1), nil)
+	return b.b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(b.area.epoch())+1), nil)
 }
 
 // Enter checks that this disk may vote in the segment as the member with an id (invariants 12 and
@@ -199,10 +199,10 @@ func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err
 	case entered != 0:
 		return false, fmt.Errorf("%w: this disk belongs to %s in epoch %d, not to %s", consensus.ErrNotMember, seg.Spec.NameOf(entered), seg.Epoch, seg.Spec.NameOf(member))
 	}
-	switch vouched, err := r.store.Vouched(seg.Epoch); {
+	switch mayVote, err := r.store.MayVote(seg.Epoch); {
 	case err != nil:
 		return false, err
-	case !vouched:
+	case !mayVote:
 		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and nothing vouches for it; it may have replaced a lost disk", consensus.ErrNotMember, seg.Epoch)
 	case at.Applied > 0 || at.Next > seg.Base:
 		return false, fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", consensus.ErrNotMember, seg.Epoch)
@@ -233,42 +233,42 @@ func (a *EngineArea) Entered(identity consensus.Digest, version byte) (member ui
 	return 0, nil
 }
 
-// Vouch records, synced, that this disk has been the node's only one since before an epoch began.
+// AllowVoting records, synced, that this disk has been the node's only one since before an epoch began.
 // So the node cannot have voted in that epoch, or a later one, with a disk that is gone.
 //
 // For the first epoch, the other members confirm this ("New disks" in package virtual), or `init`
 // if there are none. For a later epoch, the preparation of a reconfiguration calls Vouch after a
 // quorum has confirmed that the epoch has not begun. The record stays true if the preparation is
 // abandoned.
-func (s *Store) Vouch(epoch consensus.Epoch) error {
+func (s *Store) AllowVoting(epoch consensus.Epoch) error {
 	if err := s.enter(); err != nil {
 		return err
 	}
 	defer s.leave()
-	since, err := s.vouchedSince()
+	since, err := s.mayVoteSince()
 	// The disk is vouched for already, or has entered an epoch and is vouched for from the next one
 	// on.
 	if err != nil || since != 0 {
 		return err
 	}
 	return s.write(true, func(b *pebble.Batch) error {
-		return b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(epoch)), nil)
+		return b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(epoch)), nil)
 	})
 }
 
-// Vouched reports whether this disk may begin to vote in an epoch. A disk that was wiped and filled
+// MayVote reports whether this disk may begin to vote in an epoch. A disk that was wiped and filled
 // again by following the log is not vouched for, because it has forgotten the node's votes.
-func (s *Store) Vouched(epoch consensus.Epoch) (bool, error) {
+func (s *Store) MayVote(epoch consensus.Epoch) (bool, error) {
 	if err := s.enter(); err != nil {
 		return false, err
 	}
 	defer s.leave()
-	since, err := s.vouchedSince()
+	since, err := s.mayVoteSince()
 	return since != 0 && since <= epoch, err
 }
 
-func (s *Store) vouchedSince() (consensus.Epoch, error) {
-	v, err := s.get([]byte{keyVouch})
+func (s *Store) mayVoteSince() (consensus.Epoch, error) {
+	v, err := s.get([]byte{keyMayVote})
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
 		return 0, nil
@@ -349,7 +349,7 @@ type Position struct {
 
 // Position returns the replica's.
 func (r *Replica) Position() Position {
-	m := r.mark()
+	m := r.position()
 	return Position{Applied: m.applied, Next: m.next, UnixMilli: m.unixMilli, Digest: m.digest, Sealed: m.sealed, Started: m.started, Observed: m.observed}
 }
 
@@ -360,7 +360,7 @@ func (r *Replica) AnswerSealed(rec consensus.Record) (consensus.Offset, error) {
 	if err := r.live(); err != nil {
 		return 0, err
 	}
-	if !r.mark().sealed {
+	if !r.position().sealed {
 		panic(fmt.Sprintf("consensus: epoch %d is not sealed on this node", r.seg.Epoch))
 	}
 	r.store.apply.Lock()

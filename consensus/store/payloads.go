@@ -185,20 +185,20 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 		return true, nil
 	}
 	// The payload of an atomic entry goes when the last of its applications lets it go.
-	marks, failed := make(map[string]consensus.LSN), error(nil)
+	positions, failed := make(map[string]consensus.LSN), error(nil)
 	allowed := func(apps string) consensus.LSN {
 		if !consensus.Names(apps, app) {
 			return 0
 		}
-		least, known := marks[apps]
+		least, known := positions[apps]
 		if !known {
 			least = upTo
 			for _, other := range consensus.AppsOf(apps) {
-				if mark, err := s.dropped(other); other != app {
-					least, failed = min(least, mark), cmp.Or(failed, err)
+				if position, err := s.dropped(other); other != app {
+					least, failed = min(least, position), cmp.Or(failed, err)
 				}
 			}
-			marks[apps] = least
+			positions[apps] = least
 		}
 		return least
 	}

@@ -117,21 +117,21 @@ func (s *Store) recover(r consensus.SignedRecovery, cut bool) (RecoveryPlan, err
 // A cutback is a plan with the resulting state of the store.
 type cutback struct {
 	RecoveryPlan
-	mark   mark // of the dead segment
-	window *window
+	storedPosition storedPosition // of the dead segment
+	window         *window
 }
 
 // planRecovery makes the plan. The caller holds apply, or is the only writer.
 func (s *Store) planRecovery(r consensus.SignedRecovery) (c cutback, err error) {
 	s.mu.RLock()
-	segments, marks, trimmed := slices.Clone(s.mu.segments), slices.Clone(s.mu.marks), s.mu.trimmed
+	segments, positions, trimmed := slices.Clone(s.mu.segments), slices.Clone(s.mu.positions), s.mu.trimmed
 	c.Held, c.Cut = s.mu.next, s.mu.next
 	s.mu.RUnlock()
 	if r.Epoch < 2 || r.Epoch-1 > consensus.Epoch(len(segments)) {
 		return c, fmt.Errorf("%w: the recovery begins epoch %d, and this node knows epochs 1 to %d only; it gets the others, and the recovery, from its peers",
 			consensus.ErrInvalid, r.Epoch, len(segments))
 	}
-	c.Dead, c.Segment, c.mark = segments[r.Epoch-2], r.Segment(), marks[r.Epoch-2]
+	c.Dead, c.Segment, c.storedPosition = segments[r.Epoch-2], r.Segment(), positions[r.Epoch-2]
 	if err := r.Authorised(c.Dead); err != nil {
 		return c, err
 	}
@@ -146,16 +146,16 @@ func (s *Store) planRecovery(r consensus.SignedRecovery) (c cutback, err error) 
 		return c, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	c.Segments = segments[c.Dead.Epoch:]
-	c.Pending = r.Base > c.mark.next
-	c.Cut = min(c.mark.next, r.Base)
+	c.Pending = r.Base > c.storedPosition.next
+	c.Cut = min(c.storedPosition.next, r.Base)
 	if err := s.locate(r.Recovery, &c, trimmed); err != nil {
 		return c, err
 	}
-	c.mark.sealed = !c.Pending
+	c.storedPosition.sealed = !c.Pending
 	if c.Cut < c.Held {
 		c.File = s.opts.FS.PathJoin(s.opts.FS.PathDir(s.opts.Dir), cutName(r.Recovery, c.Cut, c.Held))
 	}
-	c.window, err = s.loadWindow(c.mark, key(keyRecord, c.Cut))
+	c.window, err = s.loadWindow(c.storedPosition, key(keyRecord, c.Cut))
 	return c, err
 }
 
@@ -192,7 +192,7 @@ func (s *Store) final(from consensus.Epoch) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for i := int(from) - 1; i < len(s.mu.segments); i++ {
-		if seg := s.mu.segments[i]; seg.Recovery == 0 && s.mu.marks[i].started {
+		if seg := s.mu.segments[i]; seg.Recovery == 0 && s.mu.positions[i].started {
 			return fmt.Errorf("%w: epoch %d was sealed, and epoch %d has begun: its members have committed its Base; if the log has no quorum now, the segment to recover is epoch %d",
 				consensus.ErrInvalid, seg.Epoch-1, seg.Epoch, len(s.mu.segments))
 		}
@@ -206,21 +206,21 @@ func (s *Store) locate(r consensus.Recovery, c *cutback, trimmed consensus.LSN) 
 	if err := s.canCut(c.Cut); err != nil {
 		return err
 	}
-	if c.Cut < c.mark.next {
+	if c.Cut < c.storedPosition.next {
 		digest, err := s.digestAt(c.Cut - 1)
 		if err != nil {
 			return err
 		}
-		c.mark.next, c.mark.digest = c.Cut, digest
-		c.mark.observed = true // the engine's position lies beyond the cut
-		if c.mark.unixMilli, err = s.clockBefore(c.Dead, c.Cut, trimmed, r.UnixMilli); err != nil {
+		c.storedPosition.next, c.storedPosition.digest = c.Cut, digest
+		c.storedPosition.observed = true // the engine's position lies beyond the cut
+		if c.storedPosition.unixMilli, err = s.clockBefore(c.Dead, c.Cut, trimmed, r.UnixMilli); err != nil {
 			return err
 		}
 	}
 	if c.Pending {
 		return nil
 	}
-	return r.Continues(c.mark.digest, c.mark.unixMilli)
+	return r.Continues(c.storedPosition.digest, c.storedPosition.unixMilli)
 }
 
 // CanCut returns an ErrTrimmed if a recovery could not remove the entries from an LSN on, because
@@ -272,12 +272,12 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 		}
 		// Move the marker back to the cut first, and sync it: after a power failure it must not
 		// claim more entries than the log has.
-		if err := errors.Join(s.synced.Write(uint64(c.mark.next), c.mark.digest), s.synced.file.Sync()); err != nil {
+		if err := errors.Join(s.synced.Write(uint64(c.storedPosition.next), c.storedPosition.digest), s.synced.file.Sync()); err != nil {
 			s.fatal(err)
 			return s.failure()
 		}
 	}
-	since, err := s.vouchedSince()
+	since, err := s.mayVoteSince()
 	if err != nil {
 		return err
 	}
@@ -293,7 +293,7 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 	}
 	err = s.write(true, func(b *pebble.Batch) error {
 		errs := []error{
-			b.Set(key(keyApplied, c.Dead.Epoch), c.mark.encode(), nil),
+			b.Set(key(keyApplied, c.Dead.Epoch), c.storedPosition.encode(), nil),
 			b.Delete(key(keySealed, c.Dead.Epoch), nil),
 		}
 		if c.Cut < c.Held {
@@ -310,7 +310,7 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 			}
 		}
 		if since > r.Epoch {
-			errs = append(errs, b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(r.Epoch)), nil))
+			errs = append(errs, b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(r.Epoch)), nil))
 		}
 		if c.Pending {
 			errs = append(errs, b.Set([]byte{keyPending}, r.Encode(), nil))
@@ -322,7 +322,7 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 	if err != nil {
 		return err
 	}
-	data, err := s.findData(c.mark.next)
+	data, err := s.findData(c.storedPosition.next)
 	if err != nil {
 		return err
 	}
@@ -334,12 +334,12 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 // lacks its payload, or 0. The snapshot that allowed the drop may lie after the cut, so a repair must be
 // able to start as early as the log permits.
 func (s *Store) droppedBefore(cut consensus.LSN) (map[string]consensus.LSN, error) {
-	marks, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
+	positions, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
 	if err != nil {
 		return nil, err
 	}
 	drops := make(map[string]consensus.LSN)
-	for _, p := range marks {
+	for _, p := range positions {
 		app, bound := string(p.key[1:]), min(consensus.LSN((&wire.Reader{Rest: p.value}).Uint64()), cut-1)
 		drops[app], err = s.findLast(bound+1, func(e consensus.Entry, apart bool) bool {
 			return e.Record.Dropped != nil && !apart && consensus.Names(e.Record.App, app)
@@ -358,11 +358,11 @@ func (s *Store) adopt(r consensus.SignedRecovery, c cutback, data consensus.LSN)
 	last := c.Dead
 	s.publish(func() {
 		n := int(c.Dead.Epoch)
-		s.mu.segments, s.mu.marks = slices.Clone(s.mu.segments[:n]), slices.Clone(s.mu.marks[:n])
-		s.mu.marks[n-1] = c.mark
+		s.mu.segments, s.mu.positions = slices.Clone(s.mu.segments[:n]), slices.Clone(s.mu.positions[:n])
+		s.mu.positions[n-1] = c.storedPosition
 		if s.mu.pending = &r; !c.Pending {
 			last, s.mu.pending = c.Segment, nil
-			s.mu.segments, s.mu.marks = append(s.mu.segments, c.Segment), append(s.mu.marks, firstMark(c.Segment))
+			s.mu.segments, s.mu.positions = append(s.mu.segments, c.Segment), append(s.mu.positions, firstPosition(c.Segment))
 		}
 		if c.Cut < c.Held {
 			s.mu.next, s.mu.data, s.mu.recent = c.Cut, data, recent{first: c.Cut}
@@ -370,13 +370,13 @@ func (s *Store) adopt(r consensus.SignedRecovery, c cutback, data consensus.LSN)
 		}
 	})
 	s.apply.seq = newSequencer(last, sequencerState{
-		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Started: c.Pending && c.mark.started, Recovery: consensus.LastRecovery(s.Segments()),
+		Next: c.storedPosition.next, Digest: c.storedPosition.digest, UnixMilli: c.storedPosition.unixMilli, Window: c.window, Started: c.Pending && c.storedPosition.started, Recovery: consensus.LastRecovery(s.Segments()),
 	})
-	s.opts.OnTail(c.mark.next)
+	s.opts.OnTail(c.storedPosition.next)
 }
 
 // loadPending reads the pending recovery.
-func (s *Store) loadPending(head mark) error {
+func (s *Store) loadPending(head storedPosition) error {
 	v, err := s.get([]byte{keyPending})
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
@@ -409,22 +409,22 @@ func (s *Store) Pending() (consensus.SignedRecovery, bool) {
 	return *s.mu.pending, true
 }
 
-// SignBegun returns this node's statement that a segment of its chain has begun. ErrUnwritten if
+// AttestStart returns this node's statement that a segment of its chain has begun. ErrUnwritten if
 // the node does not hold the segment's committed Base.
-func (s *Store) SignBegun(key ed25519.PrivateKey, epoch consensus.Epoch) (consensus.Begun, error) {
+func (s *Store) AttestStart(key ed25519.PrivateKey, epoch consensus.Epoch) (consensus.StartAttestation, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if epoch < 1 || int(epoch) > len(s.mu.segments) || !s.mu.marks[epoch-1].started {
-		return consensus.Begun{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, consensus.ErrUnwritten)
+	if epoch < 1 || int(epoch) > len(s.mu.segments) || !s.mu.positions[epoch-1].started {
+		return consensus.StartAttestation{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, consensus.ErrUnwritten)
 	}
-	return consensus.SignBegun(key, s.mu.segments[epoch-1]), nil
+	return consensus.AttestStart(key, s.mu.segments[epoch-1]), nil
 }
 
-// Begun returns the last epoch whose committed Base this node holds. It may be called after Close.
-func (s *Store) Begun() consensus.Epoch {
+// LastStarted returns the last epoch whose committed Base this node holds. It may be called after Close.
+func (s *Store) LastStarted() consensus.Epoch {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for i, m := range slices.Backward(s.mu.marks) {
+	for i, m := range slices.Backward(s.mu.positions) {
 		if m.started {
 			return consensus.Epoch(i + 1)
 		}

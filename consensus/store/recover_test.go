@@ -256,7 +256,7 @@ func TestRecoveryRefused(t *testing.T) {
 // the next segment has begun. Until then, they can also replace a recovery by another.
 func TestRecoveryOfFinishedSegment(t *testing.T) {
 	c := fixture.New()
-	base := func(s *Store) Item { return Item{Record: consensus.BaseRecord(s.Segments()[len(s.Segments())-1])} }
+	base := func(s *Store) Item { return Item{Record: consensus.SegmentStart(s.Segments()[len(s.Segments())-1])} }
 	begin := func(s *Store) {
 		_, err := replicaOf(t, s).Apply(Batch{Applied: 1, Items: []Item{base(s)}, Sync: true})
 		require.NoError(t, err)
@@ -364,9 +364,9 @@ func TestRecoverTrimmed(t *testing.T) {
 	}
 }
 
-// TestRecoverVouches: a disk that voted in a segment which was cut off may vote in the new segment.
+// TestRecoverAllowsVoting: a disk that voted in a segment which was cut off may vote in the new segment.
 // A new disk of a member that lost its own may not.
-func TestRecoverVouches(t *testing.T) {
+func TestRecoverAllowsVoting(t *testing.T) {
 	c := fixture.New()
 	for _, tt := range []struct {
 		entered consensus.Epoch // the last epoch that the disk entered; 0: it is not vouched for
@@ -378,7 +378,7 @@ func TestRecoverVouches(t *testing.T) {
 		// Epoch 2 never begins, though this disk may have voted in it.
 		apply(t, replicaOf(t, s), []Item{{Record: c.Seal(2).Record()}})
 		if tt.entered > 0 {
-			require.NoError(t, s.Vouch(1))
+			require.NoError(t, s.AllowVoting(1))
 			require.NoError(t, s.EngineArea(tt.entered).Write(true, func(b *EngineBatch) error {
 				return errors.Join(b.Set([]byte("identity"), []byte("of the epoch")), b.Enter())
 			}))
@@ -386,9 +386,9 @@ func TestRecoverVouches(t *testing.T) {
 		_, err := s.Recover(r)
 		require.NoError(t, err)
 		s = reopened(t, s, fs)
-		vouched, err := s.Vouched(2)
+		mayVote, err := s.MayVote(2)
 		require.NoError(t, err)
-		require.Equal(t, tt.want, vouched, "entered %d", tt.entered)
+		require.Equal(t, tt.want, mayVote, "entered %d", tt.entered)
 		for epoch := consensus.Epoch(1); epoch <= 2; epoch++ {
 			v, err := s.EngineArea(epoch).Get([]byte("identity"))
 			require.NoError(t, err)

@@ -50,7 +50,7 @@ func Rejoin(ctx context.Context, opts Options, state LogState, old *Store, keepE
 
 // A retainedState is the part of a node's old log that its new log takes over.
 type retainedState struct {
-	vouched consensus.Epoch           // first epoch that the disk is vouched for (Store.Vouch); 0: none
+	mayVote consensus.Epoch           // first epoch that the disk is vouched for (Store.AllowVoting); 0: none
 	disks   []pair                    // names of this node's disk and of the other members' disks
 	pending *consensus.SignedRecovery // recovery of the state's last segment; nil: none
 	engine  bool                      // the last epoch's engine continues
@@ -70,7 +70,7 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 	if err := s.continuedBy(state); err != nil {
 		return k, err
 	}
-	if k.vouched, err = s.vouchedSince(); err != nil {
+	if k.mayVote, err = s.mayVoteSince(); err != nil {
 		return k, err
 	}
 	for _, kind := range []byte{keyDisk, keySeen} {
@@ -81,7 +81,7 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 		k.disks = append(k.disks, disks...)
 	}
 	s.mu.RLock()
-	n, mark := len(s.mu.segments), s.mu.marks[len(s.mu.marks)-1]
+	n, storedPosition := len(s.mu.segments), s.mu.positions[len(s.mu.positions)-1]
 	if len(state.Segments) == n { // otherwise the state includes the end of that segment
 		k.pending = s.mu.pending
 	}
@@ -89,10 +89,10 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 	if !engine {
 		return k, nil
 	}
-	if len(state.Segments) != n || mark.observed || k.pending != nil {
-		return k, fmt.Errorf("%w: the engine of epoch %d cannot continue in epoch %d (observed %v, recovered %v)", consensus.ErrInvalid, n, len(state.Segments), mark.observed, k.pending != nil)
+	if len(state.Segments) != n || storedPosition.observed || k.pending != nil {
+		return k, fmt.Errorf("%w: the engine of epoch %d cannot continue in epoch %d (observed %v, recovered %v)", consensus.ErrInvalid, n, len(state.Segments), storedPosition.observed, k.pending != nil)
 	}
-	k.engine, k.applied = true, mark.applied
+	k.engine, k.applied = true, storedPosition.applied
 	if k.files, k.holds, err = s.heldFiles(consensus.Epoch(n)); err != nil {
 		return k, err
 	}
@@ -152,16 +152,16 @@ func (s *Store) continuedBy(state LogState) error {
 // set writes the retainedState over the restored log's own values.
 func (k retainedState) set(b *pebble.Batch, state LogState) error {
 	var errs []error
-	if k.vouched != 0 {
-		errs = append(errs, b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(k.vouched)), nil))
+	if k.mayVote != 0 {
+		errs = append(errs, b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(k.mayVote)), nil))
 	}
 	if k.engine {
-		m := state.mark()
+		m := state.position()
 		m.applied = k.applied
 		errs = append(errs, b.Set(key(keyApplied, consensus.Epoch(len(state.Segments))), m.encode(), nil))
 	}
 	if r := k.pending; r != nil && state.LSN+1 == r.Base {
-		m := state.mark()
+		m := state.position()
 		m.sealed = true
 		errs = append(errs, b.Set(key(keyApplied, r.Epoch-1), m.encode(), nil), setEnd(b, consensus.SegmentEnd{Recovery: r}, r.Segment()))
 	} else if r != nil {

@@ -28,7 +28,7 @@ func TestRejoinStore(t *testing.T) {
 		return s
 	}
 	promise := func(s *Store, epoch consensus.Epoch) {
-		require.NoError(t, s.Vouch(epoch))
+		require.NoError(t, s.AllowVoting(epoch))
 		require.NoError(t, s.EngineArea(epoch).Write(true, func(b *EngineBatch) error {
 			require.NoError(t, b.Enter())
 			return b.Set([]byte("vote"), []byte{byte(epoch)})
@@ -49,8 +49,8 @@ func TestRejoinStore(t *testing.T) {
 		require.NoError(t, err)
 		return v
 	}
-	vouched := func(s *Store, epoch consensus.Epoch) bool {
-		ok, err := s.Vouched(epoch)
+	mayVote := func(s *Store, epoch consensus.Epoch) bool {
+		ok, err := s.MayVote(epoch)
 		require.NoError(t, err)
 		return ok
 	}
@@ -61,7 +61,7 @@ func TestRejoinStore(t *testing.T) {
 	s, err := rejoin(old, 45, true)
 	require.NoError(t, err)
 	require.Equal(t, []byte{2}, vote(s, 2))
-	require.Equal(t, []bool{false, true}, []bool{vouched(s, 2), vouched(s, 3)})
+	require.Equal(t, []bool{false, true}, []bool{mayVote(s, 2), mayVote(s, 3)})
 	got := replicaOf(t, s).Position()
 	require.Equal(t, Position{Applied: position.Applied, Next: 46, UnixMilli: 45, Digest: stateAt(t, ahead, 45).Digest(), Started: true}, got)
 	more := apply(t, replicaOf(t, s), items(46, 50))
@@ -70,7 +70,7 @@ func TestRejoinStore(t *testing.T) {
 	s, err = rejoin(old, 45, false)
 	require.NoError(t, err)
 	require.Nil(t, vote(s, 2), "an engine that does not go on has no say in the epoch")
-	require.False(t, vouched(s, 2))
+	require.False(t, mayVote(s, 2))
 
 	earlier := behind(20)
 	promise(earlier, 1)
@@ -78,7 +78,7 @@ func TestRejoinStore(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrInvalid, "its engine is not that of the state's last segment")
 	s, err = rejoin(earlier, 45, false)
 	require.NoError(t, err)
-	require.True(t, vouched(s, 2), "it is the node's disk still")
+	require.True(t, mayVote(s, 2), "it is the node's disk still")
 
 	_, err = rejoin(old, 34, true)
 	require.NoError(t, err)

@@ -77,7 +77,7 @@ func (r *Replica) Segment() consensus.Segment { return r.seg }
 func (r *Replica) Applied() uint64 {
 	r.store.mu.RLock()
 	defer r.store.mu.RUnlock()
-	return r.store.mu.marks[r.index].applied
+	return r.store.mu.positions[r.index].applied
 }
 
 // Apply sequences the items of a batch, and returns a verdict for each item. It stores the new
@@ -110,8 +110,8 @@ func (r *Replica) Apply(b Batch) ([]Verdict, error) {
 		panic(fmt.Sprintf("consensus: epoch %d is given a batch up to %d that ends within a group", r.seg.Epoch, b.Applied))
 	}
 	for _, item := range b.Items { // before anything changes
-		if consensus.IsBase(item.Record) {
-			if err := consensus.ValidBase(r.seg, item.Record); errors.Is(err, consensus.ErrDiverged) {
+		if consensus.IsSegmentStart(item.Record) {
+			if err := consensus.ValidSegmentStart(r.seg, item.Record); errors.Is(err, consensus.ErrDiverged) {
 				return nil, err
 			}
 		}
@@ -167,10 +167,10 @@ func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 	return seq.Batch(b.Items), nil
 }
 
-// Rehearse returns a function that judges consecutive batches as if it applied them, after the
+// DryRun returns a function that judges consecutive batches as if it applied them, after the
 // segment's last entry on this node. It ignores a recovery of the segment, which a later recovery may
 // replace. Its memory does not grow with the number of batches. ErrTrimmed as in Store.CanCut.
-func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
+func (r *Replica) DryRun() (func([]Item) []Verdict, error) {
 	s := r.store
 	if err := s.enter(); err != nil {
 		return nil, err
@@ -178,7 +178,7 @@ func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
 	defer s.leave()
 	s.apply.Lock()
 	defer s.apply.Unlock()
-	m, chain := r.mark(), s.Segments()
+	m, segments := r.position(), s.Segments()
 	if err := s.canCut(m.next); err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
 	}
 	seq := newSequencer(r.seg, sequencerState{
 		Next: m.next, Digest: m.digest, UnixMilli: m.unixMilli, Window: window, Started: m.started,
-		Sealed: m.sealed && chain[r.index+1].Recovery == 0, Recovery: consensus.LastRecovery(chain[:r.index+1]),
+		Sealed: m.sealed && segments[r.index+1].Recovery == 0, Recovery: consensus.LastRecovery(segments[:r.index+1]),
 	})
 	seq.signatures = &s.signatures
 	return seq.Batch, nil
@@ -200,7 +200,7 @@ func (r *Replica) LastKey() (consensus.RecordKey, error) {
 		return consensus.RecordKey{}, err
 	}
 	defer r.store.leave()
-	lsn := r.mark().next - 1
+	lsn := r.position().next - 1
 	switch v, err := r.store.get(key(keyRecord, lsn)); {
 	case errors.Is(err, pebble.ErrNotFound):
 		return consensus.RecordKey{}, fmt.Errorf("record key of lsn %d: %w", lsn, consensus.ErrTrimmed)
@@ -236,14 +236,14 @@ func (r *Replica) Limit() consensus.LSN {
 // sealedSequencer returns a sequencer for items that an engine orders after its Seal. None becomes
 // an entry, but duplicates of entries are still recognised.
 func (r *Replica) sealedSequencer(head sequencerState) *sequencer {
-	m := r.mark()
+	m := r.position()
 	return &sequencer{seg: r.seg, state: sequencerState{Next: m.next, Digest: m.digest, UnixMilli: m.unixMilli, Window: head.Window, Sealed: true, Started: m.started}}
 }
 
-func (r *Replica) mark() mark {
+func (r *Replica) position() storedPosition {
 	r.store.mu.RLock()
 	defer r.store.mu.RUnlock()
-	return r.store.mu.marks[r.index]
+	return r.store.mu.positions[r.index]
 }
 
 // commit stores the entries of the verdicts, and the end of the segment if it is not nil.
@@ -256,9 +256,9 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 			return fmt.Errorf("%w: epoch %d as received from other nodes: %w; create this node's data anew, and let it ask other nodes", consensus.ErrDiverged, next.Epoch, err)
 		}
 	}
-	m := mark{
+	m := storedPosition{
 		applied: b.Applied, next: to.Next, unixMilli: to.UnixMilli, digest: to.Digest, sealed: to.Sealed, started: to.Started || r.seg.Epoch == 1,
-		observed: b.Observed || r.mark().observed,
+		observed: b.Observed || r.position().observed,
 	}
 	err := s.write(b.Sync || next != nil, func(pb *pebble.Batch) error {
 		for _, v := range verdicts {
@@ -292,10 +292,10 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		s.apply.seq = newSequencer(*next, to)
 	}
 	s.publish(func() {
-		s.mu.marks[r.index] = m
+		s.mu.positions[r.index] = m
 		if next != nil {
 			s.mu.segments = append(s.mu.segments, *next)
-			s.mu.marks = append(s.mu.marks, firstMark(*next))
+			s.mu.positions = append(s.mu.positions, firstPosition(*next))
 			s.mu.pending = nil
 		}
 		if len(entries) > 0 {
@@ -310,8 +310,8 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		s.opts.OnTail(to.Next)
 	}
 	for _, e := range entries {
-		if consensus.IsClaim(e.Record) {
-			s.opts.OnClaim(r.seg, e)
+		if consensus.IsStateReport(e.Record) {
+			s.opts.OnReport(r.seg, e)
 		}
 	}
 	return nil
@@ -332,7 +332,7 @@ func setEnd(pb *pebble.Batch, end consensus.SegmentEnd, next consensus.Segment) 
 	return errors.Join(
 		pb.Set(key(keySealed, next.Epoch-1), end.Encode(), nil),
 		pb.Set(key(keySegment, next.Epoch), next.Encode(), nil),
-		pb.Set(key(keyApplied, next.Epoch), firstMark(next).encode(), nil),
+		pb.Set(key(keyApplied, next.Epoch), firstPosition(next).encode(), nil),
 		pb.Delete([]byte{keyPending}, nil))
 }
 
@@ -375,14 +375,14 @@ func (v Verdict) Answer(s consensus.Segment) (consensus.Offset, error) {
 }
 
 // Started reports whether this node knows that the segment's members have begun to order.
-func (r *Replica) Started() bool { return r.mark().started }
+func (r *Replica) Started() bool { return r.position().started }
 
 // Tail returns the first offset that this node does not hold.
 func (r *Replica) Tail() (consensus.Tail, error) {
 	if err := r.live(); err != nil {
 		return consensus.Tail{}, err
 	}
-	m := r.mark()
+	m := r.position()
 	return consensus.Tail{Offset: r.seg.Offset(m.next), Sealed: m.sealed}, nil
 }
 

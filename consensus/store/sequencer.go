@@ -7,9 +7,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// errNoBase: the engine ordered the record before the segment's Base, so this copy is void on
+// errNotStarted: the engine ordered the record before the segment's Base, so this copy is void on
 // every replica. virtual.Log appends the record again.
-var errNoBase = errors.New("ordered before the segment's Base")
+var errNotStarted = errors.New("ordered before the segment's Base")
 
 // A VerdictKind says what the sequencer made of an item.
 type VerdictKind int
@@ -35,7 +35,7 @@ type Verdict struct {
 	Entry consensus.Entry     // only if Data
 	Next  *consensus.Segment  // only if the entry is the Seal: the segment that follows
 
-	// Err says why the record is Void: ErrSealed after the segment's Seal, errNoBase before its
+	// Err says why the record is Void: ErrSealed after the segment's Seal, errNotStarted before its
 	// Base, ErrDiverged for a Base of another log, otherwise ErrInvalid or ErrTooLarge.
 	Err error
 
@@ -66,7 +66,7 @@ type sequencerState struct {
 //	app `log`, a Base                             based      if it is this segment's Base;
 //	                                              void       otherwise: ErrInvalid or ErrDiverged
 //	segment is sealed, or ended by a recovery     void       ErrSealed
-//	epoch > 1, and no Base was ordered yet        void       errNoBase
+//	epoch > 1, and no Base was ordered yet        void       errNotStarted
 //	app is not `clock` or one of the segment's    void       ErrInvalid
 //	app `log`, and ValidSeal refuses it           void       ErrInvalid
 //	app `log`, and ValidClaim refuses it          void       ErrInvalid
@@ -156,8 +156,8 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 	if lsn, ok := s.state.Window.Lookup(r.key); ok {
 		return Verdict{Kind: Duplicate, LSN: lsn}
 	}
-	if consensus.IsBase(r.Record) {
-		if err := consensus.ValidBase(s.seg, r.Record); err != nil {
+	if consensus.IsSegmentStart(r.Record) {
+		if err := consensus.ValidSegmentStart(s.seg, r.Record); err != nil {
 			return Verdict{Kind: Void, Err: err}
 		}
 		s.state.Started = true
@@ -167,7 +167,7 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 		return Verdict{Kind: Void, Err: fmt.Errorf("epoch %d ends at lsn %d: %w", s.seg.Epoch, s.state.Next-1, consensus.ErrSealed)}
 	}
 	if !s.state.Started && s.seg.Epoch > 1 {
-		return Verdict{Kind: Void, Err: fmt.Errorf("epoch %d: %w", s.seg.Epoch, errNoBase)}
+		return Verdict{Kind: Void, Err: fmt.Errorf("epoch %d: %w", s.seg.Epoch, errNotStarted)}
 	}
 	switch {
 	case r.App != consensus.AppLog:
@@ -181,8 +181,8 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 			return Verdict{Kind: Void, Err: err}
 		}
 		return s.data(unixMilli, r)
-	case consensus.IsClaim(r.Record):
-		if err := consensus.ValidClaim(s.seg, s.state.Next, s.state.Window.Size(), r.Record); err != nil {
+	case consensus.IsStateReport(r.Record):
+		if err := consensus.ValidStateReport(s.seg, s.state.Next, s.state.Window.Size(), r.Record); err != nil {
 			return Verdict{Kind: Void, Err: err}
 		}
 		return s.data(unixMilli, r)

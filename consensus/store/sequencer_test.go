@@ -117,17 +117,17 @@ func itemOf(t *testing.T, d *datadriven.TestData, c fixture.Network, s *sequence
 	case "seal":
 		r = c.Seal(s.seg.Epoch + 1).Record()
 	case "base":
-		r = consensus.BaseRecord(s.seg)
+		r = consensus.SegmentStart(s.seg)
 	case "otherbase":
 		other := s.seg
 		other.BaseDigest[0]++
-		r = consensus.BaseRecord(other)
+		r = consensus.SegmentStart(other)
 	case "claim", "falseclaim":
-		claim := consensus.SignClaim(c.Keys[3], s.seg, 1, s.State().Next-1, consensus.Digest{9})
+		report := consensus.SignStateReport(c.Keys[3], s.seg, 1, s.State().Next-1, consensus.Digest{9})
 		if app == "falseclaim" {
-			claim.At++
+			report.At++
 		}
-		r = claim.Record()
+		r = report.Record()
 	case "badseal":
 		r = c.Sign(c.Request(s.seg.Epoch+1), 0).Record()
 	}
@@ -220,17 +220,17 @@ func TestForeignIDs(t *testing.T) {
 
 	seal := c.Seal(2).Record()
 	kind(Data, 4, consensus.Record{App: "app", ID: seal.ID, Payload: seal.Payload})
-	claim := consensus.SignClaim(c.Keys[3], seg, 1, 4, consensus.Digest{9}).Record()
-	claim.ID = seal.ID
-	kind(Void, 0, claim)
+	report := consensus.SignStateReport(c.Keys[3], seg, 1, 4, consensus.Digest{9}).Record()
+	report.ID = seal.ID
+	kind(Void, 0, report)
 	next, err := consensus.NextSegment(seg, consensus.Entry{LSN: 6, Epoch: 1, Record: seal})
 	require.NoError(t, err)
-	kind(Data, 5, consensus.Record{App: "app", ID: consensus.BaseRecord(next).ID})
+	kind(Data, 5, consensus.Record{App: "app", ID: consensus.SegmentStart(next).ID})
 	v := s.Next(1, seal)
 	require.Equal(t, Data, v.Kind)
 	s = newSequencer(*v.Next, sequencerState{Next: v.LSN + 1, Digest: v.Entry.Digest, UnixMilli: v.Entry.UnixMilli, Window: s.State().Window})
-	require.Equal(t, consensus.BaseRecord(next).ID, consensus.BaseRecord(*v.Next).ID, "what will be the Base's id is known before the Seal")
-	kind(Started, 0, consensus.BaseRecord(*v.Next))
+	require.Equal(t, consensus.SegmentStart(next).ID, consensus.SegmentStart(*v.Next).ID, "what will be the Base's id is known before the Seal")
+	kind(Started, 0, consensus.SegmentStart(*v.Next))
 }
 
 // TestRequestExpires: a request is void once the log has passed its last LSN or its last time.

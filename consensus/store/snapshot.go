@@ -45,8 +45,8 @@ func pastEntry(b []byte) PastEntry {
 
 const logStateVersion = 5
 
-// Fingerprint returns a hash of the time and the dedup window, which nothing else proves.
-func (s LogState) Fingerprint() consensus.Digest {
+// StateHash returns a hash of the time and the dedup window, which nothing else proves.
+func (s LogState) StateHash() consensus.Digest {
 	h := sha256.New()
 	h.Write(binary.BigEndian.AppendUint64(nil, s.UnixMilli))
 	b := make([]byte, pastBytes)
@@ -167,7 +167,7 @@ func (s LogState) Verify(network consensus.NetworkID, genesis consensus.Spec) er
 	if err := errors.Join(s.verifyForm(), s.verifyKeys()); err != nil {
 		return fmt.Errorf("log state at lsn %d: %w", s.LSN, err)
 	}
-	if err := s.verifyChain(genesis); err != nil {
+	if err := s.verifySegments(genesis); err != nil {
 		return fmt.Errorf("log state at lsn %d: %w", s.LSN, err)
 	}
 	return nil
@@ -201,8 +201,8 @@ func (s LogState) verifyKeys() error {
 	return nil
 }
 
-// verifyChain verifies the chain from the genesis on. verifyForm has succeeded before.
-func (s LogState) verifyChain(genesis consensus.Spec) error {
+// verifySegments verifies the chain from the genesis on. verifyForm has succeeded before.
+func (s LogState) verifySegments(genesis consensus.Spec) error {
 	want := consensus.GenesisSegment(s.Network, genesis)
 	for i, seg := range s.Segments {
 		if !bytes.Equal(seg.Encode(), want.Encode()) {
@@ -253,13 +253,13 @@ func (s LogState) verifyLast(seg consensus.Segment) error {
 	return nil
 }
 
-// mark returns the last segment's mark, as Apply leaves it after the entry at LSN. A LogState does
+// position returns the last segment's mark, as Apply leaves it after the entry at LSN. A LogState does
 // not hold the engine's position. The LSN takes its place, which suits an observer.
-func (s LogState) mark() mark {
+func (s LogState) position() storedPosition {
 	seg := s.Segments[len(s.Segments)-1]
-	m := firstMark(seg)
+	m := firstPosition(seg)
 	if s.LSN >= seg.Base {
-		m = mark{applied: uint64(s.LSN), next: s.LSN + 1, unixMilli: s.UnixMilli, digest: s.Digest(), started: true}
+		m = storedPosition{applied: uint64(s.LSN), next: s.LSN + 1, unixMilli: s.UnixMilli, digest: s.Digest(), started: true}
 	}
 	return m
 }
@@ -286,7 +286,7 @@ func (s *Store) snapshot(ctx context.Context, lsn consensus.LSN) (LogState, erro
 	case lsn >= next:
 		return LogState{}, fmt.Errorf("tail is %d: %w", next, consensus.ErrUnwritten)
 	}
-	state := LogState{Network: s.opts.NetworkID, Window: s.opts.Window, LSN: lsn, Segments: consensus.ChainAt(s.Segments(), lsn)}
+	state := LogState{Network: s.opts.NetworkID, Window: s.opts.Window, LSN: lsn, Segments: consensus.SegmentsAt(s.Segments(), lsn)}
 	var err error
 	if state.Ends, err = s.ends(len(state.Segments) - 1); err != nil {
 		return LogState{}, err
@@ -363,7 +363,7 @@ func (s *Store) lastRecords(ctx context.Context, lsn consensus.LSN) ([]PastEntry
 // log must not end there.
 func (s *Store) unixMilliAt(ctx context.Context, lsn consensus.LSN) (uint64, error) {
 	s.mu.RLock()
-	for _, m := range s.mu.marks {
+	for _, m := range s.mu.positions {
 		if m.next == lsn+1 {
 			s.mu.RUnlock()
 			return m.unixMilli, nil
@@ -387,7 +387,7 @@ func (s *Store) unixMilliAt(ctx context.Context, lsn consensus.LSN) (uint64, err
 // The directory must not hold a log: otherwise ErrInvalid, ErrWrongNetwork or ErrCorrupt. The state
 // must have the options' network, genesis and window, and pass Verify.
 //
-// The new log is not vouched for (Store.Vouch), because the node may have voted after LSN with a
+// The new log is not vouched for (Store.AllowVoting), because the node may have voted after LSN with a
 // disk that is gone. So the node observes until a reconfiguration makes it a member again. This
 // does not matter to an engine without votes.
 func Restore(ctx context.Context, opts Options, state LogState) error {
@@ -456,10 +456,10 @@ func (s *Store) setStart(b *pebble.Batch, state LogState) error {
 	point.Fixed(digest[:])
 	errs := []error{b.Set([]byte{keyFormat}, s.format(), nil), b.Set([]byte{keyTrim}, point.Buf, nil)}
 	for i, seg := range state.Segments {
-		m := state.mark()
+		m := state.position()
 		if i < len(state.Ends) {
 			next := state.Segments[i+1]
-			m = mark{applied: uint64(next.Base - 1), next: next.Base, unixMilli: next.BaseUnixMilli, digest: next.BaseDigest, sealed: true, started: true}
+			m = storedPosition{applied: uint64(next.Base - 1), next: next.Base, unixMilli: next.BaseUnixMilli, digest: next.BaseDigest, sealed: true, started: true}
 			errs = append(errs, b.Set(key(keySealed, seg.Epoch), state.Ends[i].Encode(), nil))
 		}
 		errs = append(errs, b.Set(key(keySegment, seg.Epoch), seg.Encode(), nil), b.Set(key(keyApplied, seg.Epoch), m.encode(), nil))

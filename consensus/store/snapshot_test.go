@@ -182,12 +182,12 @@ func TestRestoredTwin(t *testing.T) {
 func TestRestoredStore(t *testing.T) {
 	original := twoSegments(t, vfs.NewMem())
 	defer original.Close()
-	require.NoError(t, original.Vouch(1))
+	require.NoError(t, original.AllowVoting(1))
 	s := restored(t, vfs.NewMem(), stateAt(t, original, 45))
 	for _, epoch := range []consensus.Epoch{1, 2, 3} {
-		vouched, err := s.Vouched(epoch)
+		mayVote, err := s.MayVote(epoch)
 		require.NoError(t, err)
-		require.False(t, vouched)
+		require.False(t, mayVote)
 	}
 	end, ok, err := s.SegmentEnd(1)
 	require.NoError(t, err)

@@ -32,8 +32,8 @@ type weights struct {
 // loadSpace reads the weights, and how far payloads were dropped.
 func (s *Store) loadSpace() error {
 	s.weights.of = make(map[string][]weight)
-	marks, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
-	for _, p := range marks {
+	positions, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
+	for _, p := range positions {
 		s.mu.shed = max(s.mu.shed, consensus.LSN((&wire.Reader{Rest: p.value}).Uint64()))
 	}
 	return errors.Join(err, s.scanTo(keyWeight, 0, key(keyWeight, s.mu.next), func(lsn uint64, v []byte) error {

@@ -43,7 +43,7 @@ type Options struct {
 	// the segments that are known from elsewhere, from the genesis on. The log's chain may be
 	// shorter or longer, but must not contradict them: ErrCheckpoint.
 	Checkpoint consensus.Checkpoint
-	Chain      []consensus.Segment
+	Segments   []consensus.Segment
 
 	// CacheBytes bounds the payloads of the newest entries in memory, from which followers read
 	// without touching the disk. 0: 16 MiB.
@@ -65,8 +65,8 @@ type Options struct {
 
 	OnSync func(took time.Duration) // called after each synced write; must not block; may be nil
 
-	OnTail  func(consensus.LSN)                      // called with the tail after each commit, in order; may be nil
-	OnClaim func(consensus.Segment, consensus.Entry) // called with each claim, in order; must not block; may be nil
+	OnTail   func(consensus.LSN)                      // called with the tail after each commit, in order; may be nil
+	OnReport func(consensus.Segment, consensus.Entry) // called with each claim, in order; must not block; may be nil
 }
 
 // ensureDefaults fills in what is zero.
@@ -87,8 +87,8 @@ func (o *Options) ensureDefaults() {
 	if o.OnTail == nil {
 		o.OnTail = func(consensus.LSN) {}
 	}
-	if o.OnClaim == nil {
-		o.OnClaim = func(consensus.Segment, consensus.Entry) {}
+	if o.OnReport == nil {
+		o.OnReport = func(consensus.Segment, consensus.Entry) {}
 	}
 }
 
@@ -148,23 +148,23 @@ type Store struct {
 
 	mu struct {
 		sync.RWMutex
-		segments []consensus.Segment       // the chain, by epoch, from 1
-		marks    []mark                    // marks[i] belongs to segments[i]
-		pending  *consensus.SignedRecovery // of the last segment, from an LSN after next; or nil
-		next     consensus.LSN             // tail: the first unwritten LSN
-		data     consensus.LSN             // of the newest application entry that is not trimmed; or 0
-		trimmed  consensus.LSN
-		shed     consensus.LSN // see Shed
-		recent   recent
-		held     map[consensus.Epoch]int // EngineAreas that are in use
-		wake     chan struct{}           // closed at the next change of anything above; nil if nobody waits
-		extended chan struct{}           // closed at the next change of segments; nil if nobody waits
+		segments  []consensus.Segment       // the chain, by epoch, from 1
+		positions []storedPosition          // marks[i] belongs to segments[i]
+		pending   *consensus.SignedRecovery // of the last segment, from an LSN after next; or nil
+		next      consensus.LSN             // tail: the first unwritten LSN
+		data      consensus.LSN             // of the newest application entry that is not trimmed; or 0
+		trimmed   consensus.LSN
+		shed      consensus.LSN // see Shed
+		recent    recent
+		held      map[consensus.Epoch]int // EngineAreas that are in use
+		wake      chan struct{}           // closed at the next change of anything above; nil if nobody waits
+		extended  chan struct{}           // closed at the next change of segments; nil if nobody waits
 	}
 }
 
-// A mark says how far a segment was applied on this node. The store writes the mark and the
+// A storedPosition says how far a segment was applied on this node. The store writes the mark and the
 // entries up to it in one batch (invariant 7).
-type mark struct {
+type storedPosition struct {
 	applied   uint64        // the engine's own position, up to which the store holds everything
 	next      consensus.LSN // next, unixMilli and digest: State of the log after applied
 	unixMilli uint64
@@ -352,15 +352,15 @@ const (
 	keyPending = 'r' // -> SignedRecovery
 	keySegment = 's' // epoch -> segment
 	keyTrim    = 't' // -> lsn, digest at it
-	keyVouch   = 'v' // -> first epoch in which this disk may begin to vote
+	keyMayVote = 'v' // -> first epoch in which this disk may begin to vote
 	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion   = 10
-	keyBytes       = 1 + 8
-	markVersion    = 2
-	recordKeyBytes = len(consensus.RecordKey{})
-	pastBytes      = recordKeyBytes + len(consensus.Digest{})
+	storeVersion    = 10
+	keyBytes        = 1 + 8
+	positionVersion = 2
+	recordKeyBytes  = len(consensus.RecordKey{})
+	pastBytes       = recordKeyBytes + len(consensus.Digest{})
 )
 
 func key[N ~uint64](what byte, n N) []byte { return putKey(make([]byte, keyBytes), what, n) }
@@ -381,46 +381,46 @@ func keyNumber(k []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(k[1:]), nil
 }
 
-func (m mark) encode() []byte {
-	w := &wire.Writer{Buf: []byte{markVersion}}
+func (m storedPosition) encode() []byte {
+	w := &wire.Writer{Buf: []byte{positionVersion}}
 	w.Uint64(m.applied)
 	w.Uint64(uint64(m.next))
 	w.Uint64(m.unixMilli)
 	w.Fixed(m.digest[:])
 	flags := byte(0)
 	if m.sealed {
-		flags |= markSealed
+		flags |= flagSealed
 	}
 	if m.started {
-		flags |= markStarted
+		flags |= flagStarted
 	}
 	if m.observed {
-		flags |= markObserved
+		flags |= flagObserved
 	}
 	w.Uint8(flags)
 	return w.Buf
 }
 
 const (
-	markSealed = 1 << iota
-	markStarted
-	markObserved
+	flagSealed = 1 << iota
+	flagStarted
+	flagObserved
 )
 
-func decodeMark(b []byte) (mark, error) {
+func decodePosition(b []byte) (storedPosition, error) {
 	r := &wire.Reader{Rest: b}
-	r.Version(markVersion)
-	m := mark{applied: r.Uint64(), next: consensus.LSN(r.Uint64()), unixMilli: r.Uint64(), digest: r.Digest()}
+	r.Version(positionVersion)
+	m := storedPosition{applied: r.Uint64(), next: consensus.LSN(r.Uint64()), unixMilli: r.Uint64(), digest: r.Digest()}
 	flags := r.Uint8()
-	if flags&^(markSealed|markStarted|markObserved) != 0 {
+	if flags&^(flagSealed|flagStarted|flagObserved) != 0 {
 		r.Fail("mark with the flags %x", flags)
 	}
-	m.sealed, m.started, m.observed = flags&markSealed != 0, flags&markStarted != 0, flags&markObserved != 0
+	m.sealed, m.started, m.observed = flags&flagSealed != 0, flags&flagStarted != 0, flags&flagObserved != 0
 	return m, r.End()
 }
 
-func firstMark(seg consensus.Segment) mark {
-	return mark{next: seg.Base, unixMilli: seg.BaseUnixMilli, digest: seg.BaseDigest, started: seg.Epoch == 1}
+func firstPosition(seg consensus.Segment) storedPosition {
+	return storedPosition{next: seg.Base, unixMilli: seg.BaseUnixMilli, digest: seg.BaseDigest, started: seg.Epoch == 1}
 }
 
 // load creates the log if the directory is new. It reads everything except the entries into memory,
@@ -435,7 +435,7 @@ func (s *Store) load() error {
 			return err
 		}
 	}
-	if err := s.loadChain(); err != nil {
+	if err := s.loadSegments(); err != nil {
 		return err
 	}
 	trimmed, _, err := s.loadTrim()
@@ -443,7 +443,7 @@ func (s *Store) load() error {
 		return err
 	}
 	s.mu.trimmed = trimmed
-	head := s.mu.marks[len(s.mu.marks)-1]
+	head := s.mu.positions[len(s.mu.positions)-1]
 	s.mu.next = head.next
 	s.mu.recent.first = head.next
 	if s.mu.data, err = s.findData(head.next); err != nil {
@@ -471,7 +471,7 @@ func (s *Store) create() error {
 		return errors.Join(
 			b.Set([]byte{keyFormat}, s.format(), nil),
 			b.Set(key(keySegment, seg.Epoch), seg.Encode(), nil),
-			b.Set(key(keyApplied, seg.Epoch), firstMark(seg).encode(), nil))
+			b.Set(key(keyApplied, seg.Epoch), firstPosition(seg).encode(), nil))
 	})
 	if err != nil {
 		return err
@@ -522,9 +522,9 @@ func (s *Store) loadFormat() (bool, error) {
 	return true, nil
 }
 
-// loadChain reads the segments and their marks, and checks that each begins where its predecessor
+// loadSegments reads the segments and their marks, and checks that each begins where its predecessor
 // ends.
-func (s *Store) loadChain() error {
+func (s *Store) loadSegments() error {
 	err := s.scan(keySegment, 0, func(n uint64, v []byte) error {
 		seg, err := consensus.DecodeSegment(v)
 		if err != nil {
@@ -534,7 +534,7 @@ func (s *Store) loadChain() error {
 		if err != nil {
 			return fmt.Errorf("%w: applied mark of epoch %d: %w", consensus.ErrCorrupt, n, err)
 		}
-		m, err := decodeMark(raw)
+		m, err := decodePosition(raw)
 		if err != nil {
 			return unreadable("applied mark", n, err)
 		}
@@ -543,18 +543,18 @@ func (s *Store) loadChain() error {
 			return fmt.Errorf("%w: the chain has epoch %d of network %v at place %d", consensus.ErrCorrupt, seg.Epoch, seg.Network, i+1)
 		}
 		if i > 0 {
-			if last := s.mu.marks[i-1]; !last.sealed || last.next != seg.Base || last.digest != seg.BaseDigest {
+			if last := s.mu.positions[i-1]; !last.sealed || last.next != seg.Base || last.digest != seg.BaseDigest {
 				return fmt.Errorf("%w: epoch %d starts at lsn %d, its predecessor ends before %d (sealed: %v)", consensus.ErrCorrupt, n, seg.Base, last.next, last.sealed)
 			}
 		}
 		s.mu.segments = append(s.mu.segments, seg)
-		s.mu.marks = append(s.mu.marks, m)
+		s.mu.positions = append(s.mu.positions, m)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if n := len(s.mu.marks); n == 0 || s.mu.marks[n-1].sealed {
+	if n := len(s.mu.positions); n == 0 || s.mu.positions[n-1].sealed {
 		return fmt.Errorf("%w: the last of %d segments has ended, and has no successor", consensus.ErrCorrupt, n)
 	}
 	return s.opts.expected(s.mu.segments)
@@ -586,7 +586,7 @@ func (s *Store) loadTrim() (consensus.LSN, consensus.Digest, error) {
 }
 
 // loadWindow reads the record keys of the last W entries before the key end. Trims keep these.
-func (s *Store) loadWindow(head mark, end []byte) (*window, error) {
+func (s *Store) loadWindow(head storedPosition, end []byte) (*window, error) {
 	from := consensus.LSN(1)
 	if w := consensus.LSN(s.opts.Window); head.next > w {
 		from = head.next - w
@@ -616,7 +616,7 @@ const checkedAtOpen = 64
 
 // checkEnd checks that the last entries exist, that no entry follows them, and that the last has
 // the mark's digest.
-func (s *Store) checkEnd(head mark, trimmed consensus.LSN) error {
+func (s *Store) checkEnd(head storedPosition, trimmed consensus.LSN) error {
 	if trimmed >= head.next {
 		return fmt.Errorf("%w: trimmed up to lsn %d, applied up to %d", consensus.ErrCorrupt, trimmed, head.next-1)
 	}
@@ -840,7 +840,7 @@ func (s *Store) LastData() consensus.LSN {
 func (s *Store) Started() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.mu.marks[len(s.mu.marks)-1].started
+	return s.mu.positions[len(s.mu.positions)-1].started
 }
 
 // Next returns the first LSN that this node does not hold.
@@ -862,6 +862,6 @@ func (s *Store) Trimmed() consensus.LSN {
 func (s *Store) Options() Options { return s.opts }
 
 // expected returns an ErrCheckpoint if the chain contradicts Checkpoint or Chain.
-func (o *Options) expected(chain []consensus.Segment) error {
-	return errors.Join(o.Checkpoint.Verify(chain), consensus.SameChain(chain, o.Chain))
+func (o *Options) expected(segments []consensus.Segment) error {
+	return errors.Join(o.Checkpoint.Verify(segments), consensus.SameSegments(segments, o.Segments))
 }

@@ -372,7 +372,7 @@ func TestCheckedAtOpen(t *testing.T) {
 		"id cut off":         {set(key(keyRecord, consensus.LSN(n-3)), []byte{1}), n - 3},
 		"last digest":        {flip(key(keyRecord, consensus.LSN(n)), -1), n},
 		"mark lost":          {del(key(keyApplied, consensus.Epoch(1))), 0},
-		"mark cut off":       {set(key(keyApplied, consensus.Epoch(1)), []byte{markVersion}), 0},
+		"mark cut off":       {set(key(keyApplied, consensus.Epoch(1)), []byte{positionVersion}), 0},
 		"mark's digest":      {flip(key(keyApplied, consensus.Epoch(1)), -2), n},
 		"segment lost":       {del(key(keySegment, consensus.Epoch(1))), 0},
 		"segment changed":    {flip(key(keySegment, consensus.Epoch(1)), 1), 0},
@@ -641,22 +641,22 @@ func TestApplyOtherBase(t *testing.T) {
 	before := r.Position()
 	other := r.Segment()
 	other.BaseDigest[0]++
-	_, err := r.Apply(Batch{Applied: 9, Items: append(items(4, 6), Item{Record: consensus.BaseRecord(other)})})
+	_, err := r.Apply(Batch{Applied: 9, Items: append(items(4, 6), Item{Record: consensus.SegmentStart(other)})})
 	require.ErrorIs(t, err, consensus.ErrDiverged)
 	require.Equal(t, before, r.Position())
 	stale := r.Segment()
 	stale.Identity[0]++
-	verdicts, err := r.Apply(Batch{Applied: 10, Items: append(items(4, 6), Item{Record: consensus.BaseRecord(stale)}, Item{Record: consensus.BaseRecord(r.Segment())})})
+	verdicts, err := r.Apply(Batch{Applied: 10, Items: append(items(4, 6), Item{Record: consensus.SegmentStart(stale)}, Item{Record: consensus.SegmentStart(r.Segment())})})
 	require.NoError(t, err)
 	require.ErrorIs(t, verdicts[3].Err, consensus.ErrInvalid)
 	require.Equal(t, Started, verdicts[4].Kind)
 	require.Equal(t, before.Next+3, r.Position().Next)
 }
 
-func FuzzDecodeMark(f *testing.F) {
-	f.Add(mark{applied: 1, next: 2, unixMilli: 3, digest: consensus.Digest{4}, sealed: true}.encode())
+func FuzzDecodePosition(f *testing.F) {
+	f.Add(storedPosition{applied: 1, next: 2, unixMilli: 3, digest: consensus.Digest{4}, sealed: true}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if m, err := decodeMark(b); err == nil {
+		if m, err := decodePosition(b); err == nil {
 			require.Equal(t, b, m.encode(), "two encodings of one mark")
 		}
 	})

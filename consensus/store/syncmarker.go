@@ -76,7 +76,7 @@ func (m *SyncMarker) Write(position uint64, digest consensus.Digest) error {
 func (m *SyncMarker) Close() error { return m.file.Close() }
 
 // checkSynced returns a CorruptError if the opened log lacks synced entries.
-func (s *Store) checkSynced(head mark) error {
+func (s *Store) checkSynced(head storedPosition) error {
 	n, digest, err := s.synced.Read()
 	next := consensus.LSN(n)
 	if err != nil || next <= 1 {

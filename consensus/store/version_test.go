@@ -44,7 +44,7 @@ func TestOtherVersion(t *testing.T) {
 	})
 	s := openStore(t, vfs.NewMem())
 	defer s.Close()
-	require.NoError(t, s.Vouch(1))
+	require.NoError(t, s.AllowVoting(1))
 	require.NoError(t, errorOf(replicaOf(t, s).Enter(1, 99, false)))
 	for name, tt := range map[string]struct {
 		own int
@@ -56,7 +56,7 @@ func TestOtherVersion(t *testing.T) {
 		"cut file":    {cutVersion, ReadCut(bytes.NewReader(other), nil)},
 		"log state":   {logStateVersion, errorOf(DecodeLogState(other))},
 		"segment":     {int(fixture.New().Segment().Encode()[0]), refusal(stored(key(keySegment, consensus.Epoch(1))))},
-		"mark":        {markVersion, refusal(stored(key(keyApplied, consensus.Epoch(1))))},
+		"mark":        {positionVersion, refusal(stored(key(keyApplied, consensus.Epoch(1))))},
 	} {
 		require.ErrorIs(t, tt.err, consensus.ErrVersion, name)
 		require.NotErrorIs(t, tt.err, consensus.ErrCorrupt, name)

@@ -74,7 +74,7 @@ const (
 // members about the disk. It returns when all members know the disk, or the segment has ended.
 func (v *Log) apply(ctx context.Context) {
 	seg := v.store.Segments()[0]
-	if v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
+	if v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.AdmissionQuorum() == 0 {
 		return
 	}
 	disk, is, err := v.store.Disk()
@@ -91,10 +91,10 @@ func (v *Log) apply(ctx context.Context) {
 
 // applyFor asks the other members until enough have stored the disk's name or refused it.
 func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk store.Disk) (store.DiskState, error) {
-	others, want := v.others(seg), seg.Spec.Witnesses()
-	told, witnesses := false, "members"
+	others, want := v.others(seg), seg.Spec.AdmissionQuorum()
+	told, quorum := false, "members"
 	if len(seg.Spec.Servers) > 0 {
-		witnesses = "members and log servers"
+		quorum = "members and log servers"
 	}
 	for pause := minBackoff; ; {
 		// Ask without Bind until enough members are up. So a disk that is abandoned before the
@@ -113,7 +113,7 @@ func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk store.Di
 			return store.DiskRefused, v.decideDisk(seg, store.DiskRefused)
 		}
 		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other %s must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
-			want, witnesses, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
+			want, quorum, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
 		v.applicant.waits.Store(&waits)
 		if !told && pause >= maxApplyPause {
 			told = true
@@ -207,7 +207,7 @@ type lobby struct {
 // openLobby returns a lobby if this node's disk must be admitted before it may order in the
 // segment, otherwise nil. ErrNotMember if the disk was refused.
 func (v *Log) openLobby(seg consensus.Segment) (engine.Loglet, error) {
-	if seg.Epoch != 1 || v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
+	if seg.Epoch != 1 || v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.AdmissionQuorum() == 0 {
 		return nil, nil
 	}
 	switch _, is, err := v.store.Disk(); {

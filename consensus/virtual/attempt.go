@@ -147,20 +147,20 @@ type AttemptActions struct {
 // NewAttempt returns an Attempt that begins now. chain is this node's chain. at is the LSN at which
 // the next members compare their logs; this node's application has reached it. ErrInvalid if the
 // request is invalid, ErrSuperseded if it comes too late.
-func NewAttempt(opts AttemptOptions, chain []consensus.Segment, q consensus.Request, sigs []consensus.Signature, at consensus.LSN, now time.Time) (*Attempt, error) {
+func NewAttempt(opts AttemptOptions, segments []consensus.Segment, q consensus.Request, sigs []consensus.Signature, at consensus.LSN, now time.Time) (*Attempt, error) {
 	opts.ensureDefaults()
 	a := &Attempt{opts: opts, request: q, sigs: sigs, hash: q.Hash(), next: q.Segment(), at: at, begun: now}
 	for i, m := range q.Spec.Nodes() {
-		known := slices.ContainsFunc(chain, func(seg consensus.Segment) bool { _, ok := seg.Spec.MemberByID(m.ID); return ok })
+		known := slices.ContainsFunc(segments, func(seg consensus.Segment) bool { _, ok := seg.Spec.MemberByID(m.ID); return ok })
 		a.members = append(a.members, &nextMember{Member: m, place: i, needed: opts.AwaitNew && !known && !q.Spec.IsServer(i) && len(m.NodeKey) > 0})
 	}
-	last := chain[len(chain)-1]
+	last := segments[len(segments)-1]
 	if q.Epoch < 2 || q.Epoch > last.Epoch+1 || q.NetworkID != last.Network {
 		return nil, fmt.Errorf("%w: request for epoch %d of network %v; the next is %d of %v", consensus.ErrInvalid, q.Epoch, q.NetworkID, last.Epoch+1, last.Network)
 	}
-	a.seg = chain[q.Epoch-2]
+	a.seg = segments[q.Epoch-2]
 	if q.Epoch <= last.Epoch { // the chain already has that epoch
-		if chain[q.Epoch-1].Identity != a.next.Identity {
+		if segments[q.Epoch-1].Identity != a.next.Identity {
 			return nil, fmt.Errorf("epoch %d: %w", q.Epoch, ErrSuperseded)
 		}
 		a.stage = Switching
@@ -180,7 +180,7 @@ func (a *Attempt) Prepare() consensus.Prepare {
 // Step processes events and returns the next actions.
 func (a *Attempt) Step(in AttemptInputs) (act AttemptActions) {
 	a.answers(in)
-	a.followChain(in)
+	a.followSegments(in)
 	switch a.stage {
 	case Preparing:
 		a.prepare(in.Now, &act)
@@ -211,8 +211,8 @@ func (a *Attempt) expired() time.Time {
 // sealSlack is how long an Attempt waits for a Seal's append after the request has expired.
 const sealSlack = 15 * time.Second
 
-// followChain notices Seals in the chain, also those that other nodes have appended.
-func (a *Attempt) followChain(in AttemptInputs) {
+// followSegments notices Seals in the chain, also those that other nodes have appended.
+func (a *Attempt) followSegments(in AttemptInputs) {
 	if len(in.Segments) < int(a.request.Epoch) || a.stage == Abandoned {
 		return
 	}
@@ -270,7 +270,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			}
 		}
 	}
-	// If the chain has the epoch, followChain knows the better reason.
+	// If the chain has the epoch, followSegments knows the better reason.
 	if in.Appended != nil && in.Appended.Err != nil && a.stage == Sealing && len(in.Segments) < int(a.request.Epoch) {
 		if errors.Is(in.Appended.Err, consensus.ErrInvalid) { // the Seal is not in the log and never will be
 			a.abandon(in.Appended.Err)
@@ -457,7 +457,7 @@ func (a *Attempt) unready() error {
 			continue
 		case len(a.agreed) > 0 && !a.isServer(m) && !a.isServer(a.agreed[0]) && !m.ready.Agrees(*a.agreed[0].ready):
 			errs = append(errs, fmt.Errorf("%v has another history: at lsn %d digest %v, head %v",
-				m.Member, m.ready.At, m.ready.Digest, m.ready.Head))
+				m.Member, m.ready.At, m.ready.Digest, m.ready.StateHash))
 		}
 		for _, other := range a.members[i+1:] {
 			if other.ready != nil && !a.reachEachOther(m, other) {

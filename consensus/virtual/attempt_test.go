@@ -195,7 +195,7 @@ func TestAttemptWithFlexibleQuorums(t *testing.T) {
 			if !q.Spec.IsServer(place) {
 				r.Digest = consensus.Digest{1}
 			}
-			answer := PrepareAnswer{Member: m.ID, Ready: consensus.SignReady(testKey(place+1), q.Hash(), 5, r.Digest, r.Head, r.Reach)}
+			answer := PrepareAnswer{Member: m.ID, Ready: consensus.SignReady(testKey(place+1), q.Hash(), 5, r.Digest, r.StateHash, r.Reach)}
 			if slices.Contains(tt.absent, place) {
 				answer = PrepareAnswer{Member: m.ID, Err: errors.New("connection refused")}
 			}
@@ -229,16 +229,16 @@ func TestAttemptWithFlexibleQuorums(t *testing.T) {
 
 // TestAttemptAwaitsNewMembers: a quorum does not seal without a new member, which could never vote.
 func TestAttemptAwaitsNewMembers(t *testing.T) {
-	chain, q, now := []consensus.Segment{request(1, 2).Segment()}, request(2, 3), time.Unix(1000, 0)
+	segments, q, now := []consensus.Segment{request(1, 2).Segment()}, request(2, 3), time.Unix(1000, 0)
 	ready := func(id int, head byte) PrepareAnswer {
 		return PrepareAnswer{Member: uint64(id), Ready: consensus.SignReady(testKey(id), q.Hash(), 5, consensus.Digest{1}, consensus.Digest{head}, consensus.Everyone())}
 	}
 	refused := PrepareAnswer{Member: 3, Err: errors.New("connection refused")}
 	after := func(d time.Duration, answer PrepareAnswer) Progress {
-		a, err := NewAttempt(AttemptOptions{AwaitNew: true}, chain, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+		a, err := NewAttempt(AttemptOptions{AwaitNew: true}, segments, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
 		require.NoError(t, err)
-		a.Step(AttemptInputs{Now: now, Segments: chain, Prepared: []PrepareAnswer{ready(1, 0), ready(2, 0), refused}})
-		a.Step(AttemptInputs{Now: now.Add(d), Segments: chain, Prepared: []PrepareAnswer{answer}})
+		a.Step(AttemptInputs{Now: now, Segments: segments, Prepared: []PrepareAnswer{ready(1, 0), ready(2, 0), refused}})
+		a.Step(AttemptInputs{Now: now.Add(d), Segments: segments, Prepared: []PrepareAnswer{answer}})
 		return a.Progress()
 	}
 	require.Equal(t, Preparing, after(10*time.Second, refused).Stage)
@@ -249,13 +249,13 @@ func TestAttemptAwaitsNewMembers(t *testing.T) {
 
 // TestAttemptSupersededWithRefusal: the refusal of the Seal and the winner's segment come in one step.
 func TestAttemptSupersededWithRefusal(t *testing.T) {
-	chain, q, now := []consensus.Segment{request(1, 1).Segment()}, request(2, 1), time.Unix(1000, 0)
-	a, err := NewAttempt(AttemptOptions{}, chain, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+	segments, q, now := []consensus.Segment{request(1, 1).Segment()}, request(2, 1), time.Unix(1000, 0)
+	a, err := NewAttempt(AttemptOptions{}, segments, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
 	require.NoError(t, err)
-	a.Step(AttemptInputs{Now: now, Segments: chain})
+	a.Step(AttemptInputs{Now: now, Segments: segments})
 	ready := consensus.SignReady(testKey(1), q.Hash(), 5, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone())
-	a.Step(AttemptInputs{Now: now, Segments: chain, Prepared: []PrepareAnswer{{Member: 1, Ready: ready}}})
+	a.Step(AttemptInputs{Now: now, Segments: segments, Prepared: []PrepareAnswer{{Member: 1, Ready: ready}}})
 	require.Equal(t, Sealing, a.Progress().Stage)
-	a.Step(AttemptInputs{Now: now, Segments: append(chain, request(2, 3).Segment()), Appended: &AppendAnswer{Err: consensus.ErrInvalid}})
+	a.Step(AttemptInputs{Now: now, Segments: append(segments, request(2, 3).Segment()), Appended: &AppendAnswer{Err: consensus.ErrInvalid}})
 	require.ErrorIs(t, a.Progress().Err, ErrSuperseded)
 }

@@ -70,7 +70,7 @@ func (v *Log) notBegun(seg consensus.Segment, links []engine.Link) error {
 	if seg.Spec.MayElect(c.up) && seg.Spec.MayWrite(c.up) {
 		return v.beginningError(seg, fmt.Errorf("this node is connected to enough nodes (%s); check the other nodes", seg.Spec.Names(c.up)))
 	}
-	return v.beginningError(seg, fmt.Errorf("%w; open these addresses for the members", c.unreachable(v.Terms(seg.Spec).Needs)))
+	return v.beginningError(seg, fmt.Errorf("%w; open these addresses for the members", c.unreachable(v.Guarantees(seg.Spec).Needs)))
 }
 
 // askBeginning asks the members of a segment why it does not begin. It returns nil if a member says

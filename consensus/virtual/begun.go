@@ -12,26 +12,26 @@ import (
 // This file asks whether a segment has begun: see "Recoveries of finished segments" in package
 // consensus.
 
-// Begun is Store.SignBegun with this node's key.
-func (v *Log) Begun(_ context.Context, epoch consensus.Epoch) (consensus.Begun, error) {
+// StartAttestation is Store.AttestStart with this node's key.
+func (v *Log) StartAttestation(_ context.Context, epoch consensus.Epoch) (consensus.StartAttestation, error) {
 	if err := v.live(); err != nil {
-		return consensus.Begun{}, err
+		return consensus.StartAttestation{}, err
 	}
 	if v.opts.Self == nil {
-		return consensus.Begun{}, fmt.Errorf("%w: this node has no key", consensus.ErrInvalid)
+		return consensus.StartAttestation{}, fmt.Errorf("%w: this node has no key", consensus.ErrInvalid)
 	}
-	return v.store.SignBegun(v.opts.Self, epoch)
+	return v.store.AttestStart(v.opts.Self, epoch)
 }
 
 // membersBegan reports whether the members of a segment prove that it has begun.
 func (v *Log) membersBegan(ctx context.Context, seg consensus.Segment) bool {
 	v.introduce(&seg)
 	defer v.introduce(nil)
-	begun, err := AskBegun(ctx, seg, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
+	begun, err := AskStart(ctx, seg, func(ctx context.Context, m consensus.Member) (consensus.StartAttestation, error) {
 		if v.isSelf(m) {
-			return v.Begun(ctx, seg.Epoch)
+			return v.StartAttestation(ctx, seg.Epoch)
 		}
-		return v.opts.Peers.Begun(ctx, m, seg)
+		return v.opts.Peers.StartAttestation(ctx, m, seg)
 	})
 	if !begun {
 		v.logger.Debug("not proven that the segment has begun", "segment", seg.Epoch, "err", err)
@@ -39,15 +39,15 @@ func (v *Log) membersBegan(ctx context.Context, seg consensus.Segment) bool {
 	return begun
 }
 
-// AskBegun asks all members of a segment at the same time whether the segment has begun. It returns
+// AskStart asks all members of a segment at the same time whether the segment has begun. It returns
 // when this is proven, when all members have answered, or after two seconds. The error holds the
 // members' errors.
-func AskBegun(ctx context.Context, seg consensus.Segment, ask func(context.Context, consensus.Member) (consensus.Begun, error)) (bool, error) {
+func AskStart(ctx context.Context, seg consensus.Segment, ask func(context.Context, consensus.Member) (consensus.StartAttestation, error)) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	type answer struct {
-		begun consensus.Begun
-		err   error
+		attestation consensus.StartAttestation
+		err         error
 	}
 	answers := make(chan answer, len(seg.Spec.Members))
 	var asking sync.WaitGroup
@@ -55,16 +55,16 @@ func AskBegun(ctx context.Context, seg consensus.Segment, ask func(context.Conte
 	defer cancel()
 	for _, m := range seg.Spec.Members {
 		asking.Go(func() {
-			begun, err := ask(ctx, m)
-			answers <- answer{begun, err}
+			attestation, err := ask(ctx, m)
+			answers <- answer{attestation, err}
 		})
 	}
-	var statements []consensus.Begun
+	var attestations []consensus.StartAttestation
 	var errs []error
 	for range seg.Spec.Members {
 		if a := <-answers; a.err != nil {
 			errs = append(errs, a.err)
-		} else if statements = append(statements, a.begun); seg.HasBegun(statements) {
+		} else if attestations = append(attestations, a.attestation); seg.HasStarted(attestations) {
 			return true, nil
 		}
 	}

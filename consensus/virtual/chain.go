@@ -142,7 +142,7 @@ func (v *Log) tell(event func(*SwitchInputs)) {
 	}
 }
 
-// announce passes the chain to Options.OnChain, and drops preparations for epochs that are in the
+// announce passes the chain to Options.OnSegments, and drops preparations for epochs that are in the
 // chain.
 func (v *Log) announce() {
 	segments := v.store.Segments()
@@ -159,8 +159,8 @@ func (v *Log) announce() {
 		kept = append(slices.Clone(kept), *next)
 	}
 	v.mu.Unlock()
-	if v.opts.OnChain != nil {
-		v.opts.OnChain(segments, kept)
+	if v.opts.OnSegments != nil {
+		v.opts.OnSegments(segments, kept)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// ClaimOptions say how often a member claims its history. Zero means the default.
-type ClaimOptions struct {
+// ReportOptions say how often a member claims its history. Zero means the default.
+type ReportOptions struct {
 	// Every is a power of two. Members claim multiples of it, so that they claim the same LSNs, at
 	// most one a tick. Default 1,024.
 	Every consensus.LSN
@@ -25,34 +25,34 @@ type ClaimOptions struct {
 }
 
 // ensureDefaults fills in what is zero.
-func (o *ClaimOptions) ensureDefaults() {
+func (o *ReportOptions) ensureDefaults() {
 	o.Every = cmp.Or(o.Every, 1024)
 	o.Idle = cmp.Or(o.Idle, 5*time.Second)
 }
 
-// A Claimant decides which LSNs a member claims, and compares other members' claims with this
+// A Reporter decides which LSNs a member claims, and compares other members' claims with this
 // node's history. Like the Switcher it has no clock, goroutine or I/O. Log and package sim
 // drive it. Not safe for concurrent use.
-type Claimant struct {
-	opts  ClaimOptions
+type Reporter struct {
+	opts  ReportOptions
 	quiet quietness
 	inbox inbox
 	tally tally
 }
 
-// NewClaimant returns a Claimant that has seen no claim.
-func NewClaimant(opts ClaimOptions) *Claimant {
+// NewReporter returns a Reporter that has seen no claim.
+func NewReporter(opts ReportOptions) *Reporter {
 	opts.ensureDefaults()
-	return &Claimant{opts: opts, inbox: inbox{}}
+	return &Reporter{opts: opts, inbox: inbox{}}
 }
 
 // Ordered adds a claim from the log. The claim waits until the application has reached its LSN.
-func (c *Claimant) Ordered(o consensus.OrderedClaim) { c.inbox.add(o) }
+func (c *Reporter) Ordered(o consensus.OrderedReport) { c.inbox.add(o) }
 
 // Due returns the next LSN that the member with the node key self should claim, and the member's
 // id; 0 if none is due. made is its last claimed LSN, applied the last LSN that its application has
 // applied, and data the application's last entry in the log.
-func (c *Claimant) Due(seg consensus.Segment, self ed25519.PublicKey, made, applied, data consensus.LSN, now time.Time) (consensus.LSN, uint64) {
+func (c *Reporter) Due(seg consensus.Segment, self ed25519.PublicKey, made, applied, data consensus.LSN, now time.Time) (consensus.LSN, uint64) {
 	quiet := c.quiet.since(data, now)
 	m, ok := seg.Spec.Member(self)
 	if !ok || len(seg.Spec.Members) < 2 {
@@ -73,63 +73,63 @@ func (c *Claimant) Due(seg consensus.Segment, self ed25519.PublicKey, made, appl
 
 // Ready removes and returns the claims about LSNs up to applied, in the order of the log. The
 // caller hands each to Compare, or back to Ordered.
-func (c *Claimant) Ready(applied consensus.LSN) []consensus.OrderedClaim {
+func (c *Reporter) Ready(applied consensus.LSN) []consensus.OrderedReport {
 	return c.inbox.take(applied)
 }
 
 // Compare compares a claim with own, this node's fingerprint at the claim's LSN. If they differ,
 // wrong is the number of that member's claims that have contradicted this node; otherwise 0.
 // ErrDiverged: enough members agree on another history to prove this node's wrong.
-func (c *Claimant) Compare(o consensus.OrderedClaim, own consensus.Digest) (wrong uint64, err error) {
-	return c.tally.add(o.Segment, o.Claim, own)
+func (c *Reporter) Compare(o consensus.OrderedReport, own consensus.Digest) (wrong uint64, err error) {
+	return c.tally.add(o.Segment, o.Report, own)
 }
 
-// claims drives a Claimant.
-type claims struct {
+// reports drives a Reporter.
+type reports struct {
 	log *Log
 
 	mu struct {
 		sync.Mutex
-		claimant *Claimant
+		reporter *Reporter
 	}
 }
 
 const (
-	claimTick  = 250 * time.Millisecond
-	maxClaims  = 64               // waiting, for each member
-	claimBound = 10 * time.Second // of one append
+	reportTick  = 250 * time.Millisecond
+	maxReports  = 64               // waiting, for each member
+	reportBound = 10 * time.Second // of one append
 )
 
-func newClaims(v *Log) *claims {
-	c := &claims{log: v}
-	c.mu.claimant = NewClaimant(v.opts.Claims)
+func newReports(v *Log) *reports {
+	c := &reports{log: v}
+	c.mu.reporter = NewReporter(v.opts.Reports)
 	return c
 }
 
 // ordered takes in a claim from the log.
-func (c *claims) ordered(seg consensus.Segment, e consensus.Entry) {
-	if claim, ok := consensus.ClaimOf(seg, e); ok {
+func (c *reports) ordered(seg consensus.Segment, e consensus.Entry) {
+	if report, ok := consensus.ReportOf(seg, e); ok {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.mu.claimant.Ordered(claim)
+		c.mu.reporter.Ordered(report)
 	}
 }
 
 // An inbox holds each member's claims that wait to be compared, in the order of the log. When a
 // member has too many, its oldest claim is dropped, because a newer claim covers the whole history.
-type inbox map[uint64][]consensus.OrderedClaim
+type inbox map[uint64][]consensus.OrderedReport
 
-func (b inbox) add(o consensus.OrderedClaim) {
-	list := append(b[o.Claim.Member], o)
-	b[o.Claim.Member] = list[max(0, len(list)-maxClaims):]
+func (b inbox) add(o consensus.OrderedReport) {
+	list := append(b[o.Report.Member], o)
+	b[o.Report.Member] = list[max(0, len(list)-maxReports):]
 }
 
 // take removes the claims about applied LSNs, and returns them in the order of the log.
-func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedClaim) {
+func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedReport) {
 	for member, list := range b {
-		var rest []consensus.OrderedClaim
+		var rest []consensus.OrderedReport
 		for _, o := range list {
-			if o.Claim.At > applied {
+			if o.Report.At > applied {
 				rest = append(rest, o)
 			} else {
 				ready = append(ready, o)
@@ -139,16 +139,16 @@ func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedClaim) {
 			delete(b, member)
 		}
 	}
-	slices.SortFunc(ready, func(a, b consensus.OrderedClaim) int { return cmp.Compare(a.LSN, b.LSN) })
+	slices.SortFunc(ready, func(a, b consensus.OrderedReport) int { return cmp.Compare(a.LSN, b.LSN) })
 	return ready
 }
 
 // run claims and compares until ctx ends.
-func (c *claims) run(ctx context.Context) {
-	if c.log.opts.Application.Fingerprint == nil {
+func (c *reports) run(ctx context.Context) {
+	if c.log.opts.Application.StateHash == nil {
 		return
 	}
-	ticker := time.NewTicker(claimTick)
+	ticker := time.NewTicker(reportTick)
 	defer ticker.Stop()
 	var made consensus.LSN
 	var busy chan struct{}
@@ -162,7 +162,7 @@ func (c *claims) run(ctx context.Context) {
 			}
 			if at, member := c.due(made); at != 0 && busy == nil {
 				made, busy = at, make(chan struct{})
-				go c.claim(ctx, member, at, busy)
+				go c.report(ctx, member, at, busy)
 			}
 			c.compareAll()
 		case <-ctx.Done():
@@ -201,31 +201,31 @@ func landmark(lo, hi consensus.LSN) consensus.LSN {
 }
 
 // due returns the next LSN that this node should claim, and its member id; 0 if none is due.
-func (c *claims) due(made consensus.LSN) (consensus.LSN, uint64) {
+func (c *reports) due(made consensus.LSN) (consensus.LSN, uint64) {
 	v := c.log
 	if v.opts.Self == nil {
 		return 0, 0
 	}
 	segments, data := v.store.Segments(), v.store.LastData()
-	if anchor := v.opts.Application.Anchor; anchor != nil {
-		data = anchor()
+	if lastEntry := v.opts.Application.LastEntry; lastEntry != nil {
+		data = lastEntry()
 	}
 	applied := v.applied()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.claimant.Due(segments[len(segments)-1], v.self, made, applied, data, time.Now())
+	return c.mu.reporter.Due(segments[len(segments)-1], v.self, made, applied, data, time.Now())
 }
 
-// claim appends a claim. A failed claim is not repeated: the next one replaces it.
-func (c *claims) claim(ctx context.Context, member uint64, at consensus.LSN, done chan<- struct{}) {
+// report appends a claim. A failed claim is not repeated: the next one replaces it.
+func (c *reports) report(ctx context.Context, member uint64, at consensus.LSN, done chan<- struct{}) {
 	defer close(done)
-	ctx, cancel := context.WithTimeout(ctx, claimBound)
+	ctx, cancel := context.WithTimeout(ctx, reportBound)
 	defer cancel()
-	head, err := c.log.opts.Application.Fingerprint(at)
+	head, err := c.log.opts.Application.StateHash(at)
 	if err == nil {
 		segments := c.log.store.Segments()
 		seg := segments[len(segments)-1]
-		_, err = c.log.Append(ctx, consensus.SignClaim(c.log.opts.Self, seg, member, at, head).Record())
+		_, err = c.log.Append(ctx, consensus.SignStateReport(c.log.opts.Self, seg, member, at, head).Record())
 	}
 	if err != nil && ctx.Err() == nil {
 		c.log.logger.Debug("claim", "lsn", at, "err", err)
@@ -233,10 +233,10 @@ func (c *claims) claim(ctx context.Context, member uint64, at consensus.LSN, don
 }
 
 // compareAll compares the claims up to the application's LSN.
-func (c *claims) compareAll() {
+func (c *reports) compareAll() {
 	applied := c.log.applied()
 	c.mu.Lock()
-	ready := c.mu.claimant.Ready(applied)
+	ready := c.mu.reporter.Ready(applied)
 	c.mu.Unlock()
 	for _, o := range ready {
 		c.compare(o)
@@ -244,26 +244,26 @@ func (c *claims) compareAll() {
 }
 
 // compare compares a claim with this node's history.
-func (c *claims) compare(o consensus.OrderedClaim) {
-	own, err := c.log.opts.Application.Fingerprint(o.Claim.At)
+func (c *reports) compare(o consensus.OrderedReport) {
+	own, err := c.log.opts.Application.StateHash(o.Report.At)
 	switch {
 	case errors.Is(err, consensus.ErrUnwritten): // the application is being opened
 		c.mu.Lock()
-		c.mu.claimant.Ordered(o)
+		c.mu.reporter.Ordered(o)
 		c.mu.Unlock()
 		return
 	case err != nil: // forgotten, or unreadable, which its readers will report
 		return
 	}
 	c.mu.Lock()
-	wrong, err := c.mu.claimant.Compare(o, own)
+	wrong, err := c.mu.reporter.Compare(o, own)
 	c.mu.Unlock()
 	if wrong > 0 {
 		c.log.metrics.dissent.Inc()
 	}
 	if wrong&(wrong-1) == 0 && wrong > 0 { // log the 1st, 2nd, 4th, 8th … wrong claim
-		c.log.logger.Error("a member claims another history", "segment", o.Segment.Epoch, "member", o.Segment.Spec.NameOf(o.Claim.Member), "lsn", o.Claim.At,
-			"head", o.Claim.Head.String(), "here", own.String(), "claims", wrong)
+		c.log.logger.Error("a member claims another history", "segment", o.Segment.Epoch, "member", o.Segment.Spec.NameOf(o.Report.Member), "lsn", o.Report.At,
+			"head", o.Report.StateHash.String(), "here", own.String(), "claims", wrong)
 	}
 	if err != nil {
 		c.log.halt(err)
@@ -272,22 +272,22 @@ func (c *claims) compare(o consensus.OrderedClaim) {
 
 // dissenters returns the members whose last claim contradicts this node's history, with the claimed
 // LSN.
-func (c *claims) dissenters() map[uint64]consensus.LSN {
+func (c *reports) dissenters() map[uint64]consensus.LSN {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return maps.Clone(c.mu.claimant.tally.dissent)
+	return maps.Clone(c.mu.reporter.tally.dissent)
 }
 
 // A tally counts the claims of one segment's members. Each member has one vote. A history is
 // believed once more members claim it than may be faulty.
 type tally struct {
-	epoch   consensus.Epoch
-	claimed map[uint64]*claimed // by member
-	dissent map[uint64]consensus.LSN
+	epoch    consensus.Epoch
+	reported map[uint64]*memberReports // by member
+	dissent  map[uint64]consensus.LSN
 }
 
-// claimed holds a member's claims.
-type claimed struct {
+// memberReports holds a member's claims.
+type memberReports struct {
 	heads map[consensus.LSN]consensus.Digest
 	lsns  []consensus.LSN // in the order of the claims
 	wrong uint64          // claims that contradicted this node's history
@@ -297,7 +297,7 @@ type claimed struct {
 // within seconds of each other.
 const maxTally = 64
 
-func (m *claimed) add(at consensus.LSN, head consensus.Digest) {
+func (m *memberReports) add(at consensus.LSN, head consensus.Digest) {
 	if _, again := m.heads[at]; !again {
 		if m.lsns = append(m.lsns, at); len(m.lsns) > maxTally {
 			delete(m.heads, m.lsns[0])
@@ -307,32 +307,32 @@ func (m *claimed) add(at consensus.LSN, head consensus.Digest) {
 	m.heads[at] = head
 }
 
-// add is Claimant.Compare.
-func (t *tally) add(seg consensus.Segment, c consensus.Claim, own consensus.Digest) (wrong uint64, err error) {
-	if t.epoch != seg.Epoch || t.claimed == nil {
-		*t = tally{epoch: seg.Epoch, claimed: map[uint64]*claimed{}, dissent: map[uint64]consensus.LSN{}}
+// add is Reporter.Compare.
+func (t *tally) add(seg consensus.Segment, c consensus.StateReport, own consensus.Digest) (wrong uint64, err error) {
+	if t.epoch != seg.Epoch || t.reported == nil {
+		*t = tally{epoch: seg.Epoch, reported: map[uint64]*memberReports{}, dissent: map[uint64]consensus.LSN{}}
 	}
-	m := t.claimed[c.Member]
+	m := t.reported[c.Member]
 	if m == nil {
-		m = &claimed{heads: map[consensus.LSN]consensus.Digest{}}
-		t.claimed[c.Member] = m
+		m = &memberReports{heads: map[consensus.LSN]consensus.Digest{}}
+		t.reported[c.Member] = m
 	}
-	m.add(c.At, c.Head)
-	if c.Head == own {
+	m.add(c.At, c.StateHash)
+	if c.StateHash == own {
 		delete(t.dissent, c.Member)
 		return 0, nil
 	}
 	t.dissent[c.Member] = c.At
 	m.wrong++
 	agree := 0
-	for _, other := range t.claimed {
-		if head, ok := other.heads[c.At]; ok && head == c.Head {
+	for _, other := range t.reported {
+		if head, ok := other.heads[c.At]; ok && head == c.StateHash {
 			agree++
 		}
 	}
-	if enough := seg.Spec.ClaimQuorum(); agree >= enough {
+	if enough := seg.Spec.ReportQuorum(); agree >= enough {
 		return m.wrong, fmt.Errorf("%w: %d of %d members of epoch %d have head %v after lsn %d, here it is %v",
-			consensus.ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.Head, c.At, own)
+			consensus.ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.StateHash, c.At, own)
 	}
 	return m.wrong, nil
 }

@@ -23,7 +23,7 @@ func TestLandmark(t *testing.T) {
 
 // TestLandmarksMeet: however members cut a log that grows, they claim the same LSNs now and then.
 func TestLandmarksMeet(t *testing.T) {
-	claimed := func(first, step consensus.LSN) map[consensus.LSN]bool {
+	reported := func(first, step consensus.LSN) map[consensus.LSN]bool {
 		all := map[consensus.LSN]bool{}
 		made := consensus.LSN(0)
 		for at := first; at < 100_000; at += step {
@@ -33,7 +33,7 @@ func TestLandmarksMeet(t *testing.T) {
 		}
 		return all
 	}
-	a, b, c := claimed(17, 900), claimed(400, 1100), claimed(871, 777)
+	a, b, c := reported(17, 900), reported(400, 1100), reported(871, 777)
 	common := 0
 	for lsn := range a {
 		if b[lsn] && c[lsn] {
@@ -52,29 +52,29 @@ func TestTally(t *testing.T) {
 		return s
 	}
 	own, other, third := consensus.Digest{1}, consensus.Digest{2}, consensus.Digest{3}
-	claim := func(member uint64, at consensus.LSN, head consensus.Digest) consensus.Claim {
-		return consensus.Claim{Member: member, Epoch: 3, At: at, Head: head}
+	report := func(member uint64, at consensus.LSN, head consensus.Digest) consensus.StateReport {
+		return consensus.StateReport{Member: member, Epoch: 3, At: at, StateHash: head}
 	}
 	for name, tc := range map[string]struct {
 		seg      consensus.Segment
-		claims   []consensus.Claim
+		reports  []consensus.StateReport
 		diverged bool
 		dissent  map[uint64]consensus.LSN
 	}{
-		"all agree":                          {spec(4, consensus.CrashFaults), []consensus.Claim{claim(1, 8, own), claim(2, 8, own), claim(3, 8, own)}, false, map[uint64]consensus.LSN{}},
-		"one dissents":                       {spec(4, consensus.CrashFaults), []consensus.Claim{claim(1, 8, own), claim(2, 8, other)}, false, map[uint64]consensus.LSN{2: 8}},
-		"one dissents often":                 {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(2, 9, other), claim(2, 10, other)}, false, map[uint64]consensus.LSN{2: 10}},
-		"one comes round":                    {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(2, 9, own)}, false, map[uint64]consensus.LSN{}},
-		"half dissent":                       {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(3, 8, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 8}},
-		"a majority dissents":                {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(3, 8, other), claim(4, 8, other)}, true, map[uint64]consensus.LSN{2: 8, 3: 8, 4: 8}},
-		"a majority, not of one mind":        {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(3, 8, third), claim(4, 8, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 8, 4: 8}},
-		"a majority, of different positions": {spec(4, consensus.CrashFaults), []consensus.Claim{claim(2, 8, other), claim(3, 9, other), claim(4, 10, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 9, 4: 10}},
-		"one may lie":                        {spec(4, consensus.ByzantineFaults), []consensus.Claim{claim(2, 8, other)}, false, map[uint64]consensus.LSN{2: 8}},
-		"more than may lie":                  {spec(4, consensus.ByzantineFaults), []consensus.Claim{claim(2, 8, other), claim(3, 8, other)}, true, map[uint64]consensus.LSN{2: 8, 3: 8}},
+		"all agree":                          {spec(4, consensus.CrashFaults), []consensus.StateReport{report(1, 8, own), report(2, 8, own), report(3, 8, own)}, false, map[uint64]consensus.LSN{}},
+		"one dissents":                       {spec(4, consensus.CrashFaults), []consensus.StateReport{report(1, 8, own), report(2, 8, other)}, false, map[uint64]consensus.LSN{2: 8}},
+		"one dissents often":                 {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(2, 9, other), report(2, 10, other)}, false, map[uint64]consensus.LSN{2: 10}},
+		"one comes round":                    {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(2, 9, own)}, false, map[uint64]consensus.LSN{}},
+		"half dissent":                       {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(3, 8, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 8}},
+		"a majority dissents":                {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(3, 8, other), report(4, 8, other)}, true, map[uint64]consensus.LSN{2: 8, 3: 8, 4: 8}},
+		"a majority, not of one mind":        {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(3, 8, third), report(4, 8, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 8, 4: 8}},
+		"a majority, of different positions": {spec(4, consensus.CrashFaults), []consensus.StateReport{report(2, 8, other), report(3, 9, other), report(4, 10, other)}, false, map[uint64]consensus.LSN{2: 8, 3: 9, 4: 10}},
+		"one may lie":                        {spec(4, consensus.ByzantineFaults), []consensus.StateReport{report(2, 8, other)}, false, map[uint64]consensus.LSN{2: 8}},
+		"more than may lie":                  {spec(4, consensus.ByzantineFaults), []consensus.StateReport{report(2, 8, other), report(3, 8, other)}, true, map[uint64]consensus.LSN{2: 8, 3: 8}},
 	} {
 		var tally tally
 		var last error
-		for _, c := range tc.claims {
+		for _, c := range tc.reports {
 			if _, err := tally.add(tc.seg, c, own); err != nil {
 				last = err
 			}
@@ -93,19 +93,19 @@ func TestTallyForgets(t *testing.T) {
 	var ty tally
 	seg := consensus.Segment{Epoch: 1, Spec: consensus.Spec{Members: []consensus.Member{{ID: 1}, {ID: 2}, {ID: 3}}}}
 	for at := consensus.LSN(1); at < 10*maxTally; at++ {
-		wrong, err := ty.add(seg, consensus.Claim{Member: 1, Epoch: 1, At: at, Head: consensus.Digest{9}}, consensus.Digest{1})
+		wrong, err := ty.add(seg, consensus.StateReport{Member: 1, Epoch: 1, At: at, StateHash: consensus.Digest{9}}, consensus.Digest{1})
 		require.NoError(t, err)
 		require.Equal(t, uint64(at), wrong)
 	}
-	require.Len(t, ty.claimed, 1)
-	require.Len(t, ty.claimed[1].heads, maxTally)
-	require.Len(t, ty.claimed[1].lsns, maxTally)
+	require.Len(t, ty.reported, 1)
+	require.Len(t, ty.reported[1].heads, maxTally)
+	require.Len(t, ty.reported[1].lsns, maxTally)
 	seg.Epoch = 2
-	wrong, err := ty.add(seg, consensus.Claim{Member: 2, Epoch: 2, At: 1, Head: consensus.Digest{9}}, consensus.Digest{1})
+	wrong, err := ty.add(seg, consensus.StateReport{Member: 2, Epoch: 2, At: 1, StateHash: consensus.Digest{9}}, consensus.Digest{1})
 	require.NoError(t, err)
 	require.Equal(t, uint64(1), wrong)
-	require.Len(t, ty.claimed, 1)
-	require.Len(t, ty.claimed[2].heads, 1)
+	require.Len(t, ty.reported, 1)
+	require.Len(t, ty.reported[2].heads, 1)
 	require.Equal(t, map[uint64]consensus.LSN{2: 1}, ty.dissent)
 }
 
@@ -113,30 +113,30 @@ func TestTallyForgets(t *testing.T) {
 // order of the log once the application has reached them.
 func TestInbox(t *testing.T) {
 	b := inbox{}
-	of := func(member uint64, lsn, at consensus.LSN) consensus.OrderedClaim {
-		return consensus.OrderedClaim{LSN: lsn, Claim: consensus.Claim{Member: member, At: at}}
+	of := func(member uint64, lsn, at consensus.LSN) consensus.OrderedReport {
+		return consensus.OrderedReport{LSN: lsn, Report: consensus.StateReport{Member: member, At: at}}
 	}
 	b.add(of(1, 10, 5))
 	b.add(of(2, 11, 9))
-	for lsn := consensus.LSN(100); lsn < 100+3*maxClaims; lsn++ {
+	for lsn := consensus.LSN(100); lsn < 100+3*maxReports; lsn++ {
 		b.add(of(3, lsn, 5))
 	}
 	b.add(of(1, 1000, 6))
 	require.Empty(t, b.take(4))
 	ready := b.take(8)
-	require.Equal(t, 2+maxClaims, len(ready))
+	require.Equal(t, 2+maxReports, len(ready))
 	require.Equal(t, of(1, 10, 5), ready[0])
-	require.Equal(t, of(3, 100+2*maxClaims, 5), ready[1])
+	require.Equal(t, of(3, 100+2*maxReports, 5), ready[1])
 	require.Equal(t, of(1, 1000, 6), ready[len(ready)-1])
 	require.Len(t, b, 1)
-	require.Equal(t, []consensus.OrderedClaim{of(2, 11, 9)}, b.take(9))
+	require.Equal(t, []consensus.OrderedReport{of(2, 11, 9)}, b.take(9))
 	require.Empty(t, b)
 }
 
-// TestFloodOfClaims: many false claims of one member neither hide the claims of others nor flood
+// TestFloodOfReports: many false claims of one member neither hide the claims of others nor flood
 // the node's messages.
-func TestFloodOfClaims(t *testing.T) {
-	const history, flood = 500, 5 * maxClaims
+func TestFloodOfReports(t *testing.T) {
+	const history, flood = 500, 5 * maxReports
 	own, other := consensus.Digest{1}, consensus.Digest{2}
 	s, err := store.Open(t.Context(), store.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "test"}})
 	require.NoError(t, err)
@@ -153,10 +153,10 @@ func TestFloodOfClaims(t *testing.T) {
 	var halted error
 	m, err := newMetrics(nil)
 	require.NoError(t, err)
-	c := newClaims(&Log{
+	c := newReports(&Log{
 		store: s, halting: make(chan struct{}), metrics: m, logger: slog.New(slog.NewTextHandler(&messages, nil)),
 		opts: Options{
-			Application: Application{Fingerprint: func(consensus.LSN) (consensus.Digest, error) { return own, nil }},
+			Application: Application{StateHash: func(consensus.LSN) (consensus.Digest, error) { return own, nil }},
 			OnHalt:      func(err error) { halted = err },
 		},
 	})
@@ -167,12 +167,12 @@ func TestFloodOfClaims(t *testing.T) {
 	next := consensus.LSN(history)
 	say := func(member uint64, at consensus.LSN, head consensus.Digest) {
 		next++
-		c.ordered(seg, consensus.Entry{LSN: next, Record: consensus.Claim{Member: member, Epoch: 1, At: at, Head: head}.Record()})
+		c.ordered(seg, consensus.Entry{LSN: next, Record: consensus.StateReport{Member: member, Epoch: 1, At: at, StateHash: head}.Record()})
 	}
 	floods := func() {
 		for at := range consensus.LSN(flood) {
 			say(7, at, consensus.Digest{7})
-			if at%maxClaims == 0 {
+			if at%maxReports == 0 {
 				c.compareAll()
 			}
 		}

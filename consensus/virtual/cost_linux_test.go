@@ -142,8 +142,8 @@ func openCostLogs(b *testing.B, kind engine.Kind) (logs []*virtual.Log) {
 		b.Cleanup(func() { require.NoError(b, node.Close()) })
 		spec.Members = append(spec.Members, consensus.Member{ID: id, NodeKey: key.Public().(ed25519.PublicKey), PeerAddress: node.Addr().String()})
 		envs = append(envs, engine.Env{NodeKey: key, Transport: node, Fetcher: node.LogClient(members)})
-		opts = append(opts, virtual.Options{Self: key, Peers: node.Peers(members), OnChain: func(chain, prepared []consensus.Segment) {
-			directory.Set(peer.View{Segments: chain, Prepared: prepared})
+		opts = append(opts, virtual.Options{Self: key, Peers: node.Peers(members), OnSegments: func(segments, prepared []consensus.Segment) {
+			directory.Set(peer.View{Segments: segments, Prepared: prepared})
 		}})
 	}
 	if kind.SingleNode {
@@ -153,7 +153,7 @@ func openCostLogs(b *testing.B, kind engine.Kind) (logs []*virtual.Log) {
 		o.Dir, o.NetworkID, o.Genesis = b.TempDir(), network, spec
 		store, err := store.Open(b.Context(), store.Options{Dir: o.Dir, NetworkID: network, Genesis: spec})
 		require.NoError(b, err)
-		require.NoError(b, store.Vouch(1))
+		require.NoError(b, store.AllowVoting(1))
 		require.NoError(b, store.Close())
 		eng, err := kind.New(envs[i])
 		require.NoError(b, err)

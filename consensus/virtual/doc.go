@@ -5,7 +5,7 @@
 // Package consensus has the model, the formats, the errors and the numbered invariants that the
 // comments here cite. Engines and applications do not import this package.
 //
-// The decisions are step functions without clock, goroutines or I/O: Switcher, Attempt, Claimant
+// The decisions are step functions without clock, goroutines or I/O: Switcher, Attempt, Reporter
 // and Appending. A Log drives them in a node, and package sim in a simulation.
 //
 // # Reconfiguration
@@ -86,5 +86,5 @@
 // A question stores nothing. So until enough members are up for the network to begin, a member's
 // disk can be made anew without harm. Only a disk that `init` has marked as new is admitted
 // (Store.MarkNew), so that a volume which is not mounted does not begin an empty log. A member
-// without others votes by the word of `init` alone (Store.Vouch).
+// without others votes by the word of `init` alone (Store.AllowVoting).
 package virtual

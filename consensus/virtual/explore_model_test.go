@@ -24,7 +24,7 @@ import (
 //   - Answers may come at any time, and may be lost. An append whose answer is lost may be ordered
 //     later.
 //   - A crash takes all but the disk: the entries that the node has applied, and which epochs the
-//     disk may vote in (Store.Vouch, EngineBatch.Enter).
+//     disk may vote in (Store.AllowVoting, EngineBatch.Enter).
 const exMembers, exQuorum, exEpochs = 3, 2, 4
 
 // An exModel is what all states of an exploration share.
@@ -54,7 +54,7 @@ type exNode struct {
 	// On its disk.
 	disk     uint8           // how many it has lost
 	applied  uint8           // Seals, and so how many segments its chain has beside the first
-	vouched  uint8           // the first epoch that the disk may begin to vote in; 0: none
+	mayVote  uint8           // the first epoch that the disk may begin to vote in; 0: none
 	entered  [exEpochs]uint8 // 1: the disk is that of a member of the epoch
 	observed [exEpochs]uint8 // 1: entries of the epoch came from another node
 
@@ -106,7 +106,7 @@ func (m *exModel) first() *exWorld {
 	w := &exWorld{m: m, based: 1, crashes: m.crashes, losses: m.losses}
 	for i := range w.nodes {
 		n := &w.nodes[i]
-		n.vouched, n.now = 1, time.Unix(1<<30, 0)
+		n.mayVote, n.now = 1, time.Unix(1<<30, 0)
 		w.start(i)
 		n.asking = 0
 		w.step(i, SwitchInputs{Ended: &EndedAnswer{Epoch: 1}})
@@ -130,11 +130,11 @@ func (m *exModel) segment(sealed string) consensus.Segment {
 	return seg
 }
 
-func (m *exModel) chain(sealed string) (chain []consensus.Segment) {
+func (m *exModel) chain(sealed string) (segments []consensus.Segment) {
 	for i := range len(sealed) + 1 {
-		chain = append(chain, m.segment(sealed[:i]))
+		segments = append(segments, m.segment(sealed[:i]))
 	}
-	return chain
+	return segments
 }
 
 func (w *exWorld) last() uint8 { return uint8(len(w.sealed)) + 1 }
@@ -315,14 +315,14 @@ func (w *exWorld) nodeMoves(i int, add func(string, func(*exWorld))) {
 
 func (w *exWorld) crash(i int) {
 	n := &w.nodes[i]
-	*n = exNode{disk: n.disk, applied: n.applied, vouched: n.vouched, entered: n.entered, observed: n.observed, now: n.now}
+	*n = exNode{disk: n.disk, applied: n.applied, mayVote: n.mayVote, entered: n.entered, observed: n.observed, now: n.now}
 }
 
 func (w *exWorld) lose(i int) {
 	n := &w.nodes[i]
 	*n = exNode{disk: n.disk + 1, now: n.now}
 	if w.m.forgetDisks {
-		n.vouched = 1
+		n.mayVote = 1
 	}
 }
 
@@ -348,10 +348,10 @@ func (w *exWorld) open(i int) *OpenAnswer {
 	switch {
 	case role == consensus.Observes:
 		n.engines[epoch] = 1 + uint8(consensus.Observes)
-	case n.observed[epoch] == 1 || n.entered[epoch] == 0 && (n.vouched == 0 || n.vouched > epoch):
+	case n.observed[epoch] == 1 || n.entered[epoch] == 0 && (n.mayVote == 0 || n.mayVote > epoch):
 		answer.Err = consensus.ErrNotMember
 	default:
-		n.engines[epoch], n.entered[epoch], n.vouched = 1+uint8(consensus.Orders), 1, max(n.vouched, epoch+1)
+		n.engines[epoch], n.entered[epoch], n.mayVote = 1+uint8(consensus.Orders), 1, max(n.mayVote, epoch+1)
 		if was := w.votes[i][epoch]; was != 0 && was != n.disk+1 {
 			w.wrong = fmt.Sprintf("%s orders in epoch %d with its disk %d, and did with disk %d", exName(i), epoch, n.disk, was-1)
 		}
@@ -462,8 +462,8 @@ func exNames(set uint8) string {
 func (w *exWorld) attempt(i, k int) {
 	n, r := &w.nodes[i], w.m.requests[k]
 	w.started[k] = 1
-	chain := w.m.chain(w.sealed[:n.applied])
-	a, err := NewAttempt(AttemptOptions{Timeout: 2 * recently, Grace: time.Second, Retry: time.Second}, chain, r.Request, r.sigs, consensus.LSN(n.applied), n.now)
+	segments := w.m.chain(w.sealed[:n.applied])
+	a, err := NewAttempt(AttemptOptions{Timeout: 2 * recently, Grace: time.Second, Retry: time.Second}, segments, r.Request, r.sigs, consensus.LSN(n.applied), n.now)
 	if err == nil {
 		n.attempt, n.request = a, uint8(k)
 		w.stepAttempt(i, AttemptInputs{})
@@ -489,8 +489,8 @@ func (w *exWorld) prepared(i int, ready uint8) {
 		}
 		answer := PrepareAnswer{Member: uint64(j) + 1, Err: errors.New("no answer")}
 		if ready&(1<<j) != 0 {
-			if w.nodes[j].vouched == 0 {
-				w.nodes[j].vouched = uint8(r.Epoch)
+			if w.nodes[j].mayVote == 0 {
+				w.nodes[j].mayVote = uint8(r.Epoch)
 			}
 			answer.Ready, answer.Err = w.m.statement(j, int(n.request), n.attempt.at), nil
 		}
@@ -583,7 +583,7 @@ func (w *exWorld) canonical() []byte {
 		}
 	}
 	for i, n := range w.nodes {
-		b = append(b, n.disk, n.applied, n.vouched, n.up, n.closing, n.asking, n.request, n.preparing, n.polling, n.appending)
+		b = append(b, n.disk, n.applied, n.mayVote, n.up, n.closing, n.asking, n.request, n.preparing, n.polling, n.appending)
 		for _, list := range [][exEpochs]uint8{n.entered, n.observed, n.engines, w.votes[i]} {
 			b = append(b, list[:]...)
 		}

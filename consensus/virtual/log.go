@@ -31,8 +31,8 @@ type Options struct {
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
 	Engines map[string]engine.Engine
-	// Terms returns the words of a spec's engine (EngineKind.Terms). Default Spec.Terms.
-	Terms func(consensus.Spec) consensus.Terms
+	// Guarantees returns the words of a spec's engine (EngineKind.Terms). Default Spec.Guarantees.
+	Guarantees func(consensus.Spec) consensus.Guarantees
 	// Observe opens the loglets of segments that this node does not order. nil: only members can
 	// open the log (ErrNotMember).
 	Observe engine.Engine
@@ -51,11 +51,11 @@ type Options struct {
 	// RecoveryHint is added to that report. It tells operators how to abandon a segment that does not
 	// begin.
 	RecoveryHint string
-	Claims       ClaimOptions
+	Reports      ReportOptions
 
-	// OnChain is called with the stored chain and the prepared segments, before this node acts on a
+	// OnSegments is called with the stored chain and the prepared segments, before this node acts on a
 	// change of either. It decides which nodes may connect. It must not block.
-	OnChain func(chain, prepared []consensus.Segment)
+	OnSegments func(segments, prepared []consensus.Segment)
 	// Remedy tells the operator of a member that must not order in a segment how to make it a
 	// member again. The text is added to the reason. nil: no text.
 	Remedy func(consensus.Segment, consensus.Member) string
@@ -73,7 +73,7 @@ type Options struct {
 	FreeSpace func() (uint64, error)
 
 	Checkpoint consensus.Checkpoint // see StoreOptions
-	Chain      []consensus.Segment  // see StoreOptions
+	Segments   []consensus.Segment  // see StoreOptions
 	CacheBytes int64                // see StoreOptions
 	MaxWrite   time.Duration        // see StoreOptions
 	Logger     *slog.Logger         // nil: discards
@@ -92,7 +92,7 @@ type Log struct {
 	store   *store.Store
 	logger  *slog.Logger
 	metrics *metrics
-	claims  *claims
+	reports *reports
 	reserve *reserve
 
 	closing chan struct{} // closed by Close
@@ -159,8 +159,8 @@ const (
 func Open(ctx context.Context, opts Options) (*Log, error) {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	opts.BeginTimeout = cmp.Or(opts.BeginTimeout, 10*time.Second)
-	if opts.Terms == nil {
-		opts.Terms = consensus.Spec.Terms
+	if opts.Guarantees == nil {
+		opts.Guarantees = consensus.Spec.Guarantees
 	}
 	m, err := newMetrics(opts.Registerer)
 	if err != nil {
@@ -171,19 +171,19 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 	if opts.Self != nil {
 		v.self = opts.Self.Public().(ed25519.PublicKey)
 	}
-	v.claims = newClaims(v)
+	v.reports = newReports(v)
 	v.store, err = store.Open(ctx, store.Options{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
-		Checkpoint: opts.Checkpoint, Chain: opts.Chain,
+		Checkpoint: opts.Checkpoint, Segments: opts.Segments,
 		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
-		OnTail:  func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
-		OnClaim: v.claims.ordered,
+		OnTail:   func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
+		OnReport: v.reports.ordered,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if canPlay := opts.Application.CanPlay; canPlay != nil {
-		if err := canPlay(v.store.Segments()); err != nil {
+	if canRun := opts.Application.CanRun; canRun != nil {
+		if err := canRun(v.store.Segments()); err != nil {
 			return nil, errors.Join(err, v.store.Close())
 		}
 	}
@@ -198,7 +198,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 		return nil, errors.Join(err, v.closeLoglets(), v.store.Close())
 	}
 	v.wait.Go(func() { v.switchSegments(running) })
-	v.wait.Go(func() { v.claims.run(running) })
+	v.wait.Go(func() { v.reports.run(running) })
 	if v.reserve.min > 0 {
 		v.wait.Go(func() { v.watchReserve(running) })
 	}
@@ -493,7 +493,7 @@ func (v *Log) Status() consensus.Status {
 		Loglet:    loglet.Status(),
 		Started:   v.store.Started(),
 		Role:      role.String(),
-		Dissent:   v.claims.dissenters(),
+		Dissent:   v.reports.dissenters(),
 	}
 	for _, p := range prepared {
 		s.Prepared = append(s.Prepared, p.Identity)
@@ -513,11 +513,11 @@ func (v *Log) Status() consensus.Status {
 // Ordering is consensus.Status.Ordering for this node now.
 func (v *Log) Ordering() error {
 	s := v.Status()
-	return s.Ordering(v.Segments()[s.Epoch-1].Spec, v.Terms)
+	return s.Ordering(v.Segments()[s.Epoch-1].Spec, v.Guarantees)
 }
 
-// Terms says in the words of its engine what a segment with a spec needs and survives.
-func (v *Log) Terms(spec consensus.Spec) consensus.Terms { return v.opts.Terms(spec) }
+// Guarantees says in the words of its engine what a segment with a spec needs and survives.
+func (v *Log) Guarantees(spec consensus.Spec) consensus.Guarantees { return v.opts.Guarantees(spec) }
 
 // Close closes the engine and the store, and returns after the last goroutine has ended. Later
 // calls return the same error.

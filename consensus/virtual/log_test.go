@@ -219,11 +219,11 @@ func TestOpenErrors(t *testing.T) {
 	require.ErrorContains(t, err, `"none"`)
 
 	opts := virtual.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}}
-	opts.Application.CanPlay = func(chain []consensus.Segment) error { return consensus.CheckVersion(chain[0].Spec.Engine, 1, 2) }
+	opts.Application.CanRun = func(segments []consensus.Segment) error { return consensus.CheckVersion(segments[0].Spec.Engine, 1, 2) }
 	_, err = virtual.Open(context.Background(), opts)
 	require.ErrorIs(t, err, consensus.ErrVersion, "before the engine is opened")
 
-	opts.Application.CanPlay, opts.Self = nil, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	opts.Application.CanRun, opts.Self = nil, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	opts.Genesis.Members = []consensus.Member{{ID: 1, NodeKey: opts.Self.Public().(ed25519.PublicKey)}}
 	opts.Peers, opts.Observe = refusing{}, local.Engine(local.Options{})
 	_, err = virtual.Open(context.Background(), opts)

@@ -16,8 +16,8 @@ type Peers interface {
 	// error if no node answered. Only if a quorum of seg's members has another version is the error
 	// an ErrVersion; this node then stops.
 	SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error)
-	// Begun calls Log.Begun on a member of seg: its statement that the segment has begun.
-	Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error)
+	// StartAttestation calls Log.StartAttestation on a member of seg: its statement that the segment has begun.
+	StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.StartAttestation, error)
 	// Prepare calls Log.Prepare on a member of the next segment, or asks one of its log servers for
 	// its statement. ErrUnknownNode if this node has no right to call that node.
 	Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error)
@@ -33,21 +33,21 @@ type Peers interface {
 type Application struct {
 	// Applied returns the LSN up to which the application has played the log.
 	Applied func() consensus.LSN
-	// Fingerprint returns a hash of the application's state after an LSN. Replicas with equal
+	// StateHash returns a hash of the application's state after an LSN. Replicas with equal
 	// fingerprints have the same history. ErrUnwritten if the application has not applied the LSN;
 	// ErrTrimmed if the application has forgotten the state.
-	Fingerprint func(consensus.LSN) (consensus.Digest, error)
-	// Anchor returns the LSN of the last entry that has changed the fingerprint. Members claim it when
+	StateHash func(consensus.LSN) (consensus.Digest, error)
+	// LastEntry returns the LSN of the last entry that has changed the fingerprint. Members claim it when
 	// the application is idle. Nil: the last entry of any application.
-	Anchor func() consensus.LSN
+	LastEntry func() consensus.LSN
 	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
 	// It is called before a segment is proposed or prepared, but not after the Seal.
 	ValidSpec func(consensus.Spec) error
 	// Fit returns why this node cannot run the applications as a member of the next segment, or nil.
 	Fit func(ctx context.Context, next consensus.Segment) error
-	// CanPlay returns why this program cannot play the stored chain, or nil. Open calls it before
+	// CanRun returns why this program cannot play the stored chain, or nil. Open calls it before
 	// any engine starts, and returns its error.
-	CanPlay func([]consensus.Segment) error
+	CanRun func([]consensus.Segment) error
 }
 
 func (a Application) validSpec(s consensus.Spec) error {
@@ -57,9 +57,9 @@ func (a Application) validSpec(s consensus.Spec) error {
 	return a.ValidSpec(s)
 }
 
-func (a Application) fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
-	if a.Fingerprint == nil {
+func (a Application) stateHash(lsn consensus.LSN) (consensus.Digest, error) {
+	if a.StateHash == nil {
 		return consensus.Digest{}, nil
 	}
-	return a.Fingerprint(lsn)
+	return a.StateHash(lsn)
 }

@@ -123,7 +123,7 @@ func (v *Log) applied() consensus.LSN {
 // attached reports whether the application can return its fingerprint. After opening, it may first
 // have to compare its state with the log.
 func (v *Log) attached() bool {
-	_, err := v.opts.Application.fingerprint(v.applied())
+	_, err := v.opts.Application.stateHash(v.applied())
 	return !errors.Is(err, consensus.ErrUnwritten)
 }
 
@@ -283,7 +283,7 @@ func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready
 	if err := v.enlist(ctx, q.Segment()); err != nil {
 		return consensus.Ready{}, err
 	}
-	if err := v.store.Vouch(q.Epoch); err != nil {
+	if err := v.store.AllowVoting(q.Epoch); err != nil {
 		return consensus.Ready{}, err
 	}
 	next := q.Segment()
@@ -395,7 +395,7 @@ func (v *Log) state(ctx context.Context, q consensus.Request, at consensus.LSN, 
 	if err != nil {
 		return consensus.Ready{}, err
 	}
-	head, err := v.opts.Application.fingerprint(at)
+	head, err := v.opts.Application.stateHash(at)
 	if err != nil {
 		return consensus.Ready{}, err
 	}

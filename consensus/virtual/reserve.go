@@ -82,7 +82,7 @@ func (r *reserve) check(free uint64) *refusals {
 	r.stage = stage
 	now := new(refusals)
 	if stage >= 1 {
-		now.apps = r.overShare(free)
+		now.apps = r.overLimit(free)
 	}
 	if stage >= 2 {
 		now.others = fmt.Errorf("%w: %d MiB are free, %d MiB are reserved for essential applications", consensus.ErrNoSpace, free>>20, (r.min+r.min/2)>>20)
@@ -93,10 +93,10 @@ func (r *reserve) check(free uint64) *refusals {
 	return now
 }
 
-// overShare returns the applications that have written their share of the first stage's space.
-func (r *reserve) overShare(free uint64) map[string]error {
-	chain := r.store.Segments()
-	apps := slices.DeleteFunc(slices.Collect(maps.Keys(chain[len(chain)-1].Spec.Apps)), r.isEssential)
+// overLimit returns the applications that have written their share of the first stage's space.
+func (r *reserve) overLimit(free uint64) map[string]error {
+	segments := r.store.Segments()
+	apps := slices.DeleteFunc(slices.Collect(maps.Keys(segments[len(segments)-1].Spec.Apps)), r.isEssential)
 	over := make(map[string]error)
 	for _, app := range apps {
 		share := int64(r.min/2/diskPerPayload) / int64(len(apps))

@@ -535,8 +535,8 @@ func TestCopiesExpireWithTheOriginal(t *testing.T) {
 	})
 }
 
-// A liar speaks to one node with the key of another.
-type liar struct {
+// A byzantine speaks to one node with the key of another.
+type byzantine struct {
 	t    *testing.T
 	conn net.Conn
 	// ended is closed when the node has ended the link.
@@ -544,10 +544,10 @@ type liar struct {
 }
 
 // lie connects a liar, which answers each question with a head, or not at all for 0.
-func lie(t *testing.T, to *townNode, key ed25519.PublicKey, head uint64) *liar {
+func lie(t *testing.T, to *townNode, key ed25519.PublicKey, head uint64) *byzantine {
 	conn, err := to.accept(key)
 	require.NoError(t, err)
-	l := &liar{t, conn, make(chan struct{})}
+	l := &byzantine{t, conn, make(chan struct{})}
 	go func() {
 		defer close(l.ended)
 		for {
@@ -563,7 +563,7 @@ func lie(t *testing.T, to *townNode, key ed25519.PublicKey, head uint64) *liar {
 	return l
 }
 
-func (l *liar) say(m message) {
+func (l *byzantine) say(m message) {
 	require.NoError(l.t, writeMessage(l.conn, m))
 	synctest.Wait()
 }

@@ -86,7 +86,7 @@ func Open(p Place, g *network.Genesis) (_ *Backup, err error) {
 	}
 	b := &Backup{url: p.URL, store: &bucket{place: p}, genesis: g}
 	if filepath.IsAbs(p.URL) {
-		b.store = folder(p.URL)
+		b.store = directory(p.URL)
 	}
 	if p.KeyFile != "" {
 		if b.identity, err = readKey(p.KeyFile); err != nil {

@@ -31,11 +31,11 @@ func (s *segment) path() (all []*segment) {
 	return all
 }
 
-func (s *segment) chain() (chain []consensus.Segment) {
+func (s *segment) chain() (segments []consensus.Segment) {
 	for _, one := range s.path() {
-		chain = append(chain, one.Segment)
+		segments = append(segments, one.Segment)
 	}
-	return chain
+	return segments
 }
 
 // timeline returns the Count of the last recovery up to s, or 0.
@@ -46,8 +46,8 @@ func (s *segment) timeline() (count uint64) {
 	return count
 }
 
-func dirOf(chain []consensus.Segment) string {
-	c := consensus.CheckpointOf(chain)
+func dirOf(segments []consensus.Segment) string {
+	c := consensus.CheckpointOf(segments)
 	return fmt.Sprintf("%d-%x", c.Epoch, c.Digest[:16])
 }
 

@@ -96,7 +96,7 @@ func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) 
 	if err != nil {
 		return Point{}, err
 	}
-	p := Point{Position: at, Chain: consensus.ChainAt(t.Chain(), at.LSN), timeline: t}
+	p := Point{Position: at, Chain: consensus.SegmentsAt(t.Chain(), at.LSN), timeline: t}
 	for _, s := range t.path[1:len(p.Chain)] {
 		p.Ends = append(p.Ends, s.begin)
 	}

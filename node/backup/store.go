@@ -37,26 +37,28 @@ type store interface {
 // maxObjectBytes is far above the largest chunk and the largest part of a snapshot.
 const maxObjectBytes = 32 << 20
 
-// A folder is a store in a directory. It never makes that directory, and stores no object of a network whose
+// A directory is a store in a directory. It never makes that directory, and stores no object of a network whose
 // genesis is missing. In both cases a disk is likely not mounted.
-type folder string
+type directory string
 
-func (f folder) path(name string) string { return filepath.Join(string(f), filepath.FromSlash(name)) }
+func (f directory) path(name string) string {
+	return filepath.Join(string(f), filepath.FromSlash(name))
+}
 
-func (f folder) check() error {
+func (f directory) check() error {
 	if _, err := os.Stat(string(f)); err != nil {
 		return fmt.Errorf("make or mount the folder: %w", err)
 	}
 	return nil
 }
 
-func (f folder) put(_ context.Context, name string, data []byte) error {
+func (f directory) put(_ context.Context, name string, data []byte) error {
 	if _, err := os.Stat(f.path(name)); err == nil {
 		return nil
 	}
 	needs := f
 	if network, _, _ := strings.Cut(name, "/"); network != networksDir {
-		needs = folder(f.path(networksDir + "/" + network))
+		needs = directory(f.path(networksDir + "/" + network))
 	}
 	if err := needs.check(); err != nil {
 		return err
@@ -77,7 +79,7 @@ func (f folder) put(_ context.Context, name string, data []byte) error {
 	return home.WriteFile(f.path(name), data, 0o600)
 }
 
-func (f folder) get(_ context.Context, name string) ([]byte, error) {
+func (f directory) get(_ context.Context, name string) ([]byte, error) {
 	file, err := os.Open(f.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = f.check(); err == nil {
@@ -91,7 +93,7 @@ func (f folder) get(_ context.Context, name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(file, maxObjectBytes+1))
 }
 
-func (f folder) list(ctx context.Context, dir string) (all []s3.Object, err error) {
+func (f directory) list(ctx context.Context, dir string) (all []s3.Object, err error) {
 	files, err := os.ReadDir(f.path(dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, f.check()
@@ -117,7 +119,7 @@ func (f folder) list(ctx context.Context, dir string) (all []s3.Object, err erro
 	return all, nil
 }
 
-func (f folder) remove(_ context.Context, names []string) error {
+func (f directory) remove(_ context.Context, names []string) error {
 	for _, name := range names {
 		if err := os.Remove(f.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -126,7 +128,7 @@ func (f folder) remove(_ context.Context, names []string) error {
 	return nil
 }
 
-func (folder) Close() error { return nil }
+func (directory) Close() error { return nil }
 
 // A bucket is a store in S3. After a failure it asks for the login again, which may have changed.
 type bucket struct {

@@ -159,10 +159,10 @@ func (t *Timeline) lastChunk() (last Position) {
 }
 
 // usable returns the snapshots from which the applications can continue in the last segment of chain.
-func (t *Timeline) usable(chain []consensus.Segment) []saved {
+func (t *Timeline) usable(segments []consensus.Segment) []saved {
 	return slices.DeleteFunc(slices.Clone(t.snapshots), func(s saved) bool {
-		for app := range chain[len(chain)-1].Spec.Apps {
-			if consensus.FirstOf(chain, app) <= s.LSN && !apply.Continues(chain, app, s.LSN) {
+		for app := range segments[len(segments)-1].Spec.Apps {
+			if consensus.FirstOf(segments, app) <= s.LSN && !apply.Continues(segments, app, s.LSN) {
 				return true
 			}
 		}

@@ -227,7 +227,7 @@ func (w *Writer) putSegments(ctx context.Context, l *listing) (tip *segment, add
 	if before := w.listed.Load(); before != nil {
 		tip = before.tip
 	}
-	for chain := w.log.Segments(); int(tip.Epoch) < len(chain); {
+	for segments := w.log.Segments(); int(tip.Epoch) < len(segments); {
 		end, _, err := w.log.SegmentEnd(ctx, tip.Epoch)
 		if err != nil {
 			return nil, false, err
@@ -404,8 +404,8 @@ func (w *Writer) First() consensus.LSN {
 // Connect lists the backup for Read, on a node that does not call Run. It writes nothing.
 func (w *Writer) Connect(ctx context.Context) error {
 	l, err := w.backup.list(ctx)
-	for chain := w.log.Segments(); err == nil && w.listed.Load() == nil; chain = chain[:len(chain)-1] {
-		if tip := l.segments[dirOf(chain)]; tip != nil { // at the latest, the first one
+	for segments := w.log.Segments(); err == nil && w.listed.Load() == nil; segments = segments[:len(segments)-1] {
+		if tip := l.segments[dirOf(segments)]; tip != nil { // at the latest, the first one
 			w.listed.Store(w.backup.timeline(l, tip))
 		}
 	}

@@ -350,7 +350,7 @@ func TestWriterNoticesDeletions(t *testing.T) {
 }
 
 func TestFolderThatIsNotMounted(t *testing.T) {
-	f, ctx := folder(t.TempDir()), t.Context()
+	f, ctx := directory(t.TempDir()), t.Context()
 	require.ErrorContains(t, f.put(ctx, "id/segment/chunk", nil), "mount")
 	require.NoError(t, f.put(ctx, networksDir+"/id", nil))
 	require.NoError(t, f.put(ctx, "id/segment/chunk", nil))

@@ -112,7 +112,7 @@ func (m *machine) Apply(c apps.Command) any {
 	if json.Unmarshal(c.Payload, &change) != nil {
 		return errors.New("malformed change") // the text enters the digest, so it is not the library's
 	}
-	work, err := m.table.Apply(change, c.Author, access.Allowance(m.params(c.Entry.Epoch), c.Author))
+	work, err := m.table.Apply(change, c.Author, access.NodeRights(m.params(c.Entry.Epoch), c.Author))
 	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
 		return err
 	}

@@ -69,19 +69,19 @@ type Ask func(context.Context) ([]consensus.Segment, logapi.Status, error)
 func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
 	e.checkKeys()
-	e.checkFolders()
+	e.checkDirs()
 	e.checkDisk()
 	if invalid != nil {
 		e.add(problem, "node", "correct this, and run the remaining checks again", "cannot start: %v", invalid)
 		return e.Report
 	}
-	chain := e.chain(ctx, ask)
-	if e.spec = chain[len(chain)-1].Spec; e.spec.HasNodeKeys() {
-		if err := e.checkNetwork(ctx, chain); err != nil {
+	segments := e.chain(ctx, ask)
+	if e.spec = segments[len(segments)-1].Spec; e.spec.HasNodeKeys() {
+		if err := e.checkNetwork(ctx, segments); err != nil {
 			e.add(problem, "peers", "correct this, and run the checks again", "not checked: %v", err)
 		}
 	}
-	e.checkHost(ctx, chain[len(chain)-1])
+	e.checkHost(ctx, segments[len(segments)-1])
 	e.checkPorts(ctx)
 	e.checkCertificates()
 	why := e.Ineffective(e.spec)
@@ -95,13 +95,13 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 // chain returns the node's chain, or else the first segment.
 func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
-	chain, err := node.StoredChain(ctx, e.Options)
+	segments, err := node.StoredChain(ctx, e.Options)
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
 		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
 			e.add(fine, "node", "", "runs without rpc.listen")
 			return e.FirstChain()
 		}
-		chain, e.status, err = ask(ctx)
+		segments, e.status, err = ask(ctx)
 		if e.status.NoQuorum != "" {
 			e.add(problem, "quorum", "start the missing members; see docs/recovery.md if they are lost", "%s", e.status.NoQuorum)
 		}
@@ -115,6 +115,6 @@ func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 		e.add(problem, "node", advice, "%s, and its log cannot be read: %v", state, err)
 		return e.FirstChain()
 	}
-	e.add(fine, "node", "", "%s, in epoch %d", state, len(chain))
-	return chain
+	e.add(fine, "node", "", "%s, in epoch %d", state, len(segments))
+	return segments
 }

@@ -56,13 +56,13 @@ func (e *exam) checkKeys() {
 	}
 }
 
-func (e *exam) checkFolders() {
+func (e *exam) checkDirs() {
 	for _, dir := range e.Home.Exposed() {
-		advice := fmt.Sprintf("run chmod %o %s, and replace the clients' tokens if somebody may have read the data", home.FolderMode(), dir)
+		advice := fmt.Sprintf("run chmod %o %s, and replace the clients' tokens if somebody may have read the data", home.DirMode(), dir)
 		e.add(problem, "folders", advice, "other users can access %s", dir)
 	}
 	if other := e.Home.SharedFor(); other != "" {
-		advice := fmt.Sprintf("if only the node uses it, run chmod %o %s", home.FolderMode(), e.Home)
+		advice := fmt.Sprintf("if only the node uses it, run chmod %o %s", home.DirMode(), e.Home)
 		e.add(warning, "folders", advice, "other users can access %s; the node leaves it open, because %s is not its own", e.Home, other)
 	}
 	e.otherwise("folders", "only their owner can read the data")

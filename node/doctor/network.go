@@ -65,20 +65,20 @@ func (e *exam) occupy(setting, address string) (release func()) {
 }
 
 // checkNetwork checks the connections from and to all nodes that order, and their clocks.
-func (e *exam) checkNetwork(ctx context.Context, chain []consensus.Segment) error {
+func (e *exam) checkNetwork(ctx context.Context, segments []consensus.Segment) error {
 	key, err := home.ReadKey(e.Home.NodeKey())
 	if err != nil {
 		return err
 	}
-	scout, chain, err := node.Scout(ctx, e.Options, key, chain)
+	scout, segments, err := node.Scout(ctx, e.Options, key, segments)
 	if err != nil {
 		return err
 	}
 	defer scout.Close()
-	e.spec = chain[len(chain)-1].Spec
+	e.spec = segments[len(segments)-1].Spec
 	var named bool
 	if e.self, named = e.spec.Find(key.Public().(ed25519.PublicKey)); !named {
-		e.add(warning, "peers", "admit it with --add or --add-observer of `ledgerd log reconfigure`", "epoch %d does not name this node, so no member dials it", len(chain))
+		e.add(warning, "peers", "admit it with --add or --add-observer of `ledgerd log reconfigure`", "epoch %d does not name this node, so no member dials it", len(segments))
 	}
 	if own := e.addresses(e.self); own != nil {
 		if !e.running {

@@ -25,8 +25,8 @@ func (p peers) Self() rpc.NodeInfo {
 // Peers implements rpc.Network. It returns the connections for messages of the engines. An observer
 // has none.
 func (p peers) Peers() []rpc.PeerInfo {
-	chain := p.log.Segments()
-	last := chain[len(chain)-1].Spec
+	segments := p.log.Segments()
+	last := segments[len(segments)-1].Spec
 	var connected []rpc.PeerInfo
 	for _, link := range p.node.Links() {
 		if !link.Connected {

@@ -29,7 +29,7 @@ func openRegistry(n node.Options, opts *Options) (*registry.Registry, error) {
 		err = errors.Join(err, problem)
 	}
 	for _, folder := range opts.Artifacts {
-		added, problem := r.AddFolder(folder)
+		added, problem := r.AddDir(folder)
 		err = errors.Join(err, problem)
 		n.Logger.Info("registry of contracts", "folder", folder, "contracts", added)
 	}

@@ -148,7 +148,7 @@ func (h Home) Make() (*Lock, error) {
 // MakeDataDir makes the directory of the data, unless it exists. The directory itself is durable
 // when MakeDataDir returns, so a power failure cannot take synced files in it.
 func (h Home) MakeDataDir() error {
-	err := os.MkdirAll(h.DataDir(), FolderMode())
+	err := os.MkdirAll(h.DataDir(), DirMode())
 	if err == nil {
 		err = disk.SyncDir(vfs.Default, string(h))
 	}

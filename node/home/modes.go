@@ -9,12 +9,12 @@ import (
 	"strings"
 )
 
-// FolderMode returns the mode of the home and of its folders with data (invariant 5).
+// DirMode returns the mode of the home and of its folders with data (invariant 5).
 //
 // A node that runs as root starts PostgreSQL as another user, in a folder below the home. On Linux the
 // server reaches that folder through an inherited descriptor. On other systems it needs the path, so
 // other users must be able to pass through root's folders.
-func FolderMode() fs.FileMode {
+func DirMode() fs.FileMode {
 	if runtime.GOOS != "linux" && os.Geteuid() == 0 {
 		return 0o711
 	}
@@ -26,32 +26,32 @@ func FolderMode() fs.FileMode {
 // folder or a volume that belongs to another user. A shared home is not among the results, because other
 // users depend on its mode.
 func (h Home) Exposed() []string {
-	folders := h.folders()
+	dirs := h.dirs()
 	if h.SharedFor() == "" {
-		folders = append(folders, string(h))
+		dirs = append(dirs, string(h))
 	}
 	for _, dir := range []string{h.LogDir(), h.AppsDir()} { // unless they are links, DataDir covers them
 		if _, err := os.Readlink(dir); err == nil {
-			folders = append(folders, dir)
+			dirs = append(dirs, dir)
 		}
 	}
-	return slices.DeleteFunc(folders, func(dir string) bool {
+	return slices.DeleteFunc(dirs, func(dir string) bool {
 		_, wide := tooWide(dir)
 		return !wide
 	})
 }
 
-// folders returns the folders that ledgerd keeps directly in the home. Among them are earlier data that
+// dirs returns the folders that ledgerd keeps directly in the home. Among them are earlier data that
 // a restore or the operator has renamed, such as data.old.
-func (h Home) folders() []string {
-	folders := []string{h.DataDir(), h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
+func (h Home) dirs() []string {
+	dirs := []string{h.DataDir(), h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
 	entries, _ := os.ReadDir(string(h))
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), "data.") || strings.HasPrefix(e.Name(), "data-") {
-			folders = append(folders, h.File(e.Name()))
+			dirs = append(dirs, h.File(e.Name()))
 		}
 	}
-	return folders
+	return dirs
 }
 
 // SharedFor returns the folder for whose sake the home stays open to other users: one that is not
@@ -60,7 +60,7 @@ func (h Home) SharedFor() string {
 	if _, wide := tooWide(string(h)); !wide {
 		return ""
 	}
-	own := append(h.folders(), h.File("lost+found"))
+	own := append(h.dirs(), h.File("lost+found"))
 	entries, _ := os.ReadDir(string(h))
 	for _, e := range entries {
 		path := h.File(e.Name())
@@ -75,25 +75,25 @@ func (h Home) SharedFor() string {
 // folder stays open, usually because it belongs to another user; the home still works.
 func (h Home) Protect() (err error) {
 	for _, dir := range h.Exposed() {
-		err = errors.Join(err, ProtectFolder(dir))
+		err = errors.Join(err, ProtectDir(dir))
 	}
 	return err
 }
 
-// ProtectFolder removes the permissions beyond FolderMode from a folder, if it exists.
-func ProtectFolder(dir string) error {
+// ProtectDir removes the permissions beyond DirMode from a folder, if it exists.
+func ProtectDir(dir string) error {
 	if mode, wide := tooWide(dir); wide {
-		return os.Chmod(dir, mode&(FolderMode()|fs.ModeSetgid))
+		return os.Chmod(dir, mode&(DirMode()|fs.ModeSetgid))
 	}
 	return nil
 }
 
-// tooWide returns the mode of a folder, and reports whether it exceeds FolderMode. A folder with the
+// tooWide returns the mode of a folder, and reports whether it exceeds DirMode. A folder with the
 // sticky bit, such as /tmp, does not count, because other users depend on it. Windows has no such modes.
 func tooWide(dir string) (fs.FileMode, bool) {
 	info, err := os.Stat(dir)
 	if err != nil || !info.IsDir() || info.Mode()&fs.ModeSticky != 0 || runtime.GOOS == "windows" {
 		return 0, false
 	}
-	return info.Mode(), info.Mode().Perm()&^FolderMode() != 0
+	return info.Mode(), info.Mode().Perm()&^DirMode() != 0
 }

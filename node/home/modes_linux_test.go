@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func folderWithMode(t *testing.T, dir string, mode fs.FileMode) string {
+func dirWithMode(t *testing.T, dir string, mode fs.FileMode) string {
 	t.Helper()
 	require.NoError(t, errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, mode)))
 	return dir
@@ -30,7 +30,7 @@ func TestCreateClosesTheHome(t *testing.T) {
 		0o770 | fs.ModeSetgid: 0o700 | fs.ModeSetgid,
 		0o777 | fs.ModeSticky: 0o777 | fs.ModeSticky,
 	} {
-		h := Home(folderWithMode(t, t.TempDir(), before))
+		h := Home(dirWithMode(t, t.TempDir(), before))
 		require.NoError(t, h.Create(nil, nil, nil))
 		require.NoError(t, h.MakeDataDir())
 		requireMode(t, want, string(h))
@@ -41,9 +41,9 @@ func TestCreateClosesTheHome(t *testing.T) {
 // TestSharedFolderStaysOpen: `--home /srv` must not lock other services out of their files.
 func TestSharedFolderStaysOpen(t *testing.T) {
 	for other, want := range map[string]fs.FileMode{"www": 0o755, "lost+found": 0o700} {
-		h := Home(folderWithMode(t, t.TempDir(), 0o755))
-		folderWithMode(t, h.File(other), 0o755)
-		folderWithMode(t, h.DataDir(), 0o755)
+		h := Home(dirWithMode(t, t.TempDir(), 0o755))
+		dirWithMode(t, h.File(other), 0o755)
+		dirWithMode(t, h.DataDir(), 0o755)
 		require.NoError(t, h.Create(nil, nil, nil))
 		requireMode(t, want, string(h))
 		require.Equal(t, want == 0o755, h.SharedFor() == h.File(other))
@@ -54,18 +54,18 @@ func TestSharedFolderStaysOpen(t *testing.T) {
 
 // TestProtect closes a home of version 1.0.0 whose data are on another disk.
 func TestProtect(t *testing.T) {
-	h, disk := Home(t.TempDir()), folderWithMode(t, t.TempDir(), 0o755)
+	h, disk := Home(t.TempDir()), dirWithMode(t, t.TempDir(), 0o755)
 	require.NoError(t, os.Symlink(disk, h.DataDir()))
-	folders := []string{h.DataDir()}
+	dirs := []string{h.DataDir()}
 	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry", "data.old"} {
-		folders = append(folders, folderWithMode(t, filepath.Join(string(h), name), 0o755))
+		dirs = append(dirs, dirWithMode(t, filepath.Join(string(h), name), 0o755))
 	}
-	folderWithMode(t, h.AppsDir(), 0o755) // nobody can reach it
-	require.NoError(t, os.Symlink(folderWithMode(t, t.TempDir(), 0o755), h.LogDir()))
-	folders = append(folders, h.LogDir())
-	require.ElementsMatch(t, folders, h.Exposed())
+	dirWithMode(t, h.AppsDir(), 0o755) // nobody can reach it
+	require.NoError(t, os.Symlink(dirWithMode(t, t.TempDir(), 0o755), h.LogDir()))
+	dirs = append(dirs, h.LogDir())
+	require.ElementsMatch(t, dirs, h.Exposed())
 	require.NoError(t, h.Protect())
-	for _, dir := range folders {
+	for _, dir := range dirs {
 		requireMode(t, 0o700, dir)
 	}
 }

@@ -139,8 +139,8 @@ func (s *Server) hasBegun(ctx context.Context, seg consensus.Segment) bool {
 		introduce(seg)
 		defer introduce()
 	}
-	begun, _ := virtual.AskBegun(ctx, seg, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
-		return s.peers.Begun(ctx, m, seg)
+	begun, _ := virtual.AskStart(ctx, seg, func(ctx context.Context, m consensus.Member) (consensus.StartAttestation, error) {
+		return s.peers.StartAttestation(ctx, m, seg)
 	})
 	return begun
 }

@@ -47,16 +47,16 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 			best = s
 		}
 	}
-	chain, _, err := best.chain()
+	segments, _, err := best.chain()
 	if err != nil {
 		return Proposal{}, err
 	}
-	p := Proposal{Dead: chain[len(chain)-1], From: best}
-	count, err := p.compare(survivors, chain)
+	p := Proposal{Dead: segments[len(segments)-1], From: best}
+	count, err := p.compare(survivors, segments)
 	if err != nil {
 		return Proposal{}, err
 	}
-	p.repeated = count > 0 && !slices.ContainsFunc(chain, func(s consensus.Segment) bool { return s.Recovery == count })
+	p.repeated = count > 0 && !slices.ContainsFunc(segments, func(s consensus.Segment) bool { return s.Recovery == count })
 	if len(change.Names) == 0 && len(change.Members) == 0 {
 		if change.Names = p.surviving(survivors); len(change.Names) == 0 && len(change.Add) == 0 {
 			return Proposal{}, fmt.Errorf("no survivor is a member of epoch %d: set --members or --add", p.Dead.Epoch)
@@ -78,7 +78,7 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 	}
 	lost := p.lostServers()
 	change.Remove = slices.Concat(change.Remove, lost) // Apply accepts a server twice
-	if p.Spec, err = change.Apply(catalog, chain); err != nil {
+	if p.Spec, err = change.Apply(catalog, segments); err != nil {
 		if len(lost) > 0 {
 			err = fmt.Errorf("%s. The next segment, without %s: %w", p.loss(survivors), strings.Join(lost, ", "), err)
 		}
@@ -163,7 +163,7 @@ func (p *Proposal) further(a, b *Unapplied) bool {
 
 // compare checks that the other survivors' logs are prefixes of the longest one. It returns the
 // highest recovery count that a survivor knows.
-func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count uint64, err error) {
+func (p *Proposal) compare(survivors []Status, segments []consensus.Segment) (count uint64, err error) {
 	for i, s := range survivors {
 		other, replaced, err := s.chain()
 		if err != nil {
@@ -175,15 +175,15 @@ func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count
 		if s.Repeats != 0 && s.Repeats != p.Dead.Epoch {
 			return 0, fmt.Errorf("%w: the status of %s repeats the recovery of epoch %d, but the longest log ends in epoch %d; %s", consensus.ErrInvalid, p.who(s), s.Repeats, p.Dead.Epoch, howToRepeat)
 		}
-		p.replaced = slices.Concat(p.replaced, other[min(len(chain), len(other)):], replaced)
-		for e := range min(len(chain), len(other)) {
-			if chain[e].Identity != other[e].Identity || chain[e].Base != other[e].Base {
+		p.replaced = slices.Concat(p.replaced, other[min(len(segments), len(other)):], replaced)
+		for e := range min(len(segments), len(other)) {
+			if segments[e].Identity != other[e].Identity || segments[e].Base != other[e].Base {
 				return 0, fmt.Errorf("%w: %s has another epoch %d; if this epoch was recovered, apply that recovery to all survivors first", errContradiction, p.who(s), e+1)
 			}
 		}
 		end := min(s.Tail, p.From.Tail)
-		if len(other) > len(chain) {
-			next := other[len(chain)]
+		if len(other) > len(segments) {
+			next := other[len(segments)]
 			if next.Recovery == 0 {
 				return 0, fmt.Errorf("%w: %s has the Seal of epoch %d and ends at lsn %d, but the longest log has no such Seal", errContradiction, p.who(s), p.Dead.Epoch, s.Tail-1)
 			}
@@ -195,7 +195,7 @@ func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count
 		}
 		count = max(count, s.Count, pending)
 		if err := p.compareDigests(s, end); err != nil {
-			if len(other) < len(chain) && chain[len(other)].Recovery != 0 {
+			if len(other) < len(segments) && segments[len(other)].Recovery != 0 {
 				err = fmt.Errorf("%w; %s", err, howToRepeat)
 			}
 			return 0, err

@@ -47,7 +47,7 @@ func node(t *testing.T, session, n uint64) *store.Store {
 	s, err := store.Open(t.Context(), store.Options{NetworkID: networkID, Genesis: spec(), Window: 16})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	require.NoError(t, s.Vouch(1))
+	require.NoError(t, s.AllowVoting(1))
 	fill(t, s, session, 1, n)
 	return s
 }

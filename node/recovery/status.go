@@ -134,14 +134,14 @@ func ReadStatus(store *store.Store, last consensus.Segment, node ed25519.PublicK
 	s := Status{
 		Format: statusFormat, Network: last.Network, NodeKey: network.HexKey(node), Tail: p.Next, Digest: p.Digest, UnixMilli: p.UnixMilli, Trimmed: store.Trimmed(),
 	}
-	chain := store.Segments()
-	if s.Vouched, err = store.Vouched(consensus.Epoch(len(chain)) + 1); err != nil { // a cut keeps the vote
+	segments := store.Segments()
+	if s.Vouched, err = store.MayVote(consensus.Epoch(len(segments)) + 1); err != nil { // a cut keeps the vote
 		return Status{}, err
 	}
 	if err := store.CanCut(p.Next); err != nil {
 		return Status{}, fmt.Errorf("this node cannot repeat the recovery of epoch %d, and would need a new home: %w", last.Epoch, err)
 	}
-	for _, seg := range chain {
+	for _, seg := range segments {
 		form := Segment{Epoch: seg.Epoch, Base: seg.Base, Engine: seg.Spec.Engine, Recovery: seg.Recovery, Bytes: hex.EncodeToString(seg.Encode())}
 		for _, m := range seg.Spec.Members {
 			form.Members = append(form.Members, m.String())
@@ -258,7 +258,7 @@ func DecodeStatus(text []byte) (Status, error) {
 }
 
 // chain decodes the segments, and the replaced ones.
-func (s Status) chain() (chain, replaced []consensus.Segment, err error) {
+func (s Status) chain() (segments, replaced []consensus.Segment, err error) {
 	for i, form := range slices.Concat(s.Segments, s.Replaced) {
 		raw, err := hex.DecodeString(form.Bytes)
 		if err != nil {
@@ -271,9 +271,9 @@ func (s Status) chain() (chain, replaced []consensus.Segment, err error) {
 		if seg.Epoch != consensus.Epoch(i+1) || seg.Network != s.Network {
 			return nil, nil, fmt.Errorf("segment %d of the chain is epoch %d of network %v", i+1, seg.Epoch, seg.Network)
 		}
-		chain = append(chain, seg)
+		segments = append(segments, seg)
 	}
-	return chain[:len(s.Segments)], chain[len(s.Segments):], nil
+	return segments[:len(s.Segments)], segments[len(s.Segments):], nil
 }
 
 // pending returns the count of a pending recovery of this epoch, or 0.

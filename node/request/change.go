@@ -55,8 +55,8 @@ type Change struct {
 
 // Apply applies the change to the last segment of a chain and returns the next spec, which is
 // valid.
-func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consensus.Spec, error) {
-	last := chain[len(chain)-1]
+func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (consensus.Spec, error) {
+	last := segments[len(segments)-1]
 	if last.Spec.Threshold == 0 {
 		return consensus.Spec{}, fmt.Errorf("epoch %d has no administrators, so it can never be changed", last.Epoch)
 	}
@@ -87,11 +87,11 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 	if len(spec.Params) == 0 {
 		spec.Params = nil // as after encoding and decoding
 	}
-	ids := newIDs(chain)
-	if spec.Members, spec.Servers, err = c.nodes(chain, kind, ids); err != nil {
+	ids := newIDs(segments)
+	if spec.Members, spec.Servers, err = c.nodes(segments, kind, ids); err != nil {
 		return consensus.Spec{}, err
 	}
-	if spec.Observers, err = c.observers(chain, spec.Members, ids); err != nil {
+	if spec.Observers, err = c.observers(segments, spec.Members, ids); err != nil {
 		return consensus.Spec{}, err
 	}
 	retired, err := c.update(spec.Members, spec.Observers)
@@ -105,7 +105,7 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 	if spec.Quorums, err = catalog.Quorums(spec); err != nil {
 		return consensus.Spec{}, err
 	}
-	if spec.Banned, err = c.banned(chain, spec); err != nil {
+	if spec.Banned, err = c.banned(segments, spec); err != nil {
 		return consensus.Spec{}, err
 	}
 	if len(c.Admins) > 0 {
@@ -169,10 +169,10 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 
 // nodes returns the members and the log servers of the next segment, which an engine of this kind
 // orders.
-func (c Change) nodes(chain []consensus.Segment, kind engine.Kind, ids *memberIDs) (members, servers []consensus.Member, err error) {
-	servers = slices.Clone(chain[len(chain)-1].Spec.Servers)
+func (c Change) nodes(segments []consensus.Segment, kind engine.Kind, ids *memberIDs) (members, servers []consensus.Member, err error) {
+	servers = slices.Clone(segments[len(segments)-1].Spec.Servers)
 	ofMembers, ofServers := c.split(servers)
-	if members, err = ofMembers.members(chain, ids); err != nil {
+	if members, err = ofMembers.members(segments, ids); err != nil {
 		return nil, nil, err
 	}
 	if servers, err = ofServers.keptServers(servers, ids); err != nil {
@@ -182,7 +182,7 @@ func (c Change) nodes(chain []consensus.Segment, kind engine.Kind, ids *memberID
 		servers = nil // as after encoding and decoding
 	}
 	for _, given := range c.AddServers {
-		next, err := newServer(chain, given, slices.Concat(members, servers))
+		next, err := newServer(segments, given, slices.Concat(members, servers))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -228,14 +228,14 @@ func (c Change) keptServers(servers []consensus.Member, ids *memberIDs) ([]conse
 }
 
 // newServer returns a log server, without an id, that joins the other nodes.
-func newServer(chain []consensus.Segment, given network.Member, others []consensus.Member) (consensus.Member, error) {
+func newServer(segments []consensus.Segment, given network.Member, others []consensus.Member) (consensus.Member, error) {
 	if _, err := find(others, given.Name); err == nil {
 		return consensus.Member{}, fmt.Errorf("%s cannot be added: a member or log server has this name; if it has a new disk or machine, use --replace", given.Name)
 	}
 	if len(given.NodeKey) > 0 {
 		return given.Log(), nil
 	}
-	for _, seg := range slices.Backward(chain) {
+	for _, seg := range slices.Backward(segments) {
 		if i, err := find(seg.Spec.Servers, given.Name); err == nil {
 			return seg.Spec.Servers[i], nil
 		}
@@ -258,12 +258,12 @@ func (c Change) setZones(members, servers []consensus.Member) error {
 }
 
 // members returns the members of the next segment.
-func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.Member, error) {
-	members, err := c.base(chain, ids)
+func (c Change) members(segments []consensus.Segment, ids *memberIDs) ([]consensus.Member, error) {
+	members, err := c.base(segments, ids)
 	if err != nil {
 		return nil, err
 	}
-	last := chain[len(chain)-1].Spec
+	last := segments[len(segments)-1].Spec
 	for _, name := range c.Remove {
 		if _, err := find(last.Observers, name); err == nil {
 			continue
@@ -293,7 +293,7 @@ func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.
 		if _, err := find(members, given.Name); err == nil {
 			return nil, fmt.Errorf("%s cannot be added: a member has this name; if it has a new disk or machine, use --replace", given.Name)
 		}
-		next, err := newcomer(chain, given)
+		next, err := newcomer(segments, given)
 		if err != nil {
 			return nil, err
 		}
@@ -304,10 +304,10 @@ func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.
 }
 
 // base returns the members before Remove, Replace and Add.
-func (c Change) base(chain []consensus.Segment, ids *memberIDs) (members []consensus.Member, err error) {
-	last := chain[len(chain)-1].Spec
+func (c Change) base(segments []consensus.Segment, ids *memberIDs) (members []consensus.Member, err error) {
+	last := segments[len(segments)-1].Spec
 	for _, name := range c.Names {
-		m, ok := everMember(chain, name)
+		m, ok := everMember(segments, name)
 		if !ok {
 			return nil, fmt.Errorf("%q was never a member; the members are %s", name, names(last.Members))
 		}
@@ -335,14 +335,14 @@ func (c Change) base(chain []consensus.Segment, ids *memberIDs) (members []conse
 
 // banned returns the ban list of the next segment. A banned node cannot prepare for its membership,
 // because the other nodes refuse its connections. So it must be unbanned in an earlier request.
-func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed25519.PublicKey, error) {
-	last := chain[len(chain)-1].Spec.Banned
+func (c Change) banned(segments []consensus.Segment, next consensus.Spec) ([]ed25519.PublicKey, error) {
+	last := segments[len(segments)-1].Spec.Banned
 	at := func(list []ed25519.PublicKey, key ed25519.PublicKey) int {
 		return slices.IndexFunc(list, func(k ed25519.PublicKey) bool { return k.Equal(key) })
 	}
 	list := slices.Clone(last)
 	for _, node := range c.Unban {
-		key, err := nodeKey(chain, node)
+		key, err := nodeKey(segments, node)
 		if err != nil {
 			return nil, err
 		}
@@ -353,7 +353,7 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 		list = slices.Delete(list, i, i+1)
 	}
 	for _, node := range c.Ban {
-		key, err := nodeKey(chain, node)
+		key, err := nodeKey(segments, node)
 		if err != nil {
 			return nil, err
 		}
@@ -378,8 +378,8 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 
 // nodeKey returns the key of a node. node is this key, or the name of a current or former
 // node. If several nodes had the name, the newest one counts.
-func nodeKey(chain []consensus.Segment, node string) (ed25519.PublicKey, error) {
-	for _, seg := range slices.Backward(chain) {
+func nodeKey(segments []consensus.Segment, node string) (ed25519.PublicKey, error) {
+	for _, seg := range slices.Backward(segments) {
 		nodes := seg.Spec.All()
 		if i, err := find(nodes, node); err == nil && len(nodes[i].NodeKey) > 0 {
 			return nodes[i].NodeKey, nil
@@ -443,9 +443,9 @@ type memberIDs struct {
 	next uint64
 }
 
-func newIDs(chain []consensus.Segment) *memberIDs {
+func newIDs(segments []consensus.Segment) *memberIDs {
 	ids := &memberIDs{used: make(map[uint64]ed25519.PublicKey), next: 1}
-	for _, seg := range chain {
+	for _, seg := range segments {
 		for _, m := range seg.Spec.All() {
 			ids.used[m.ID] = m.NodeKey
 			ids.next = max(ids.next, m.ID+1)
@@ -469,8 +469,8 @@ func (ids *memberIDs) ofNewMember(last consensus.Spec, key ed25519.PublicKey) ui
 }
 
 // everMember finds a member by name, in the newest segment that has it.
-func everMember(chain []consensus.Segment, name string) (consensus.Member, bool) {
-	for _, seg := range slices.Backward(chain) {
+func everMember(segments []consensus.Segment, name string) (consensus.Member, bool) {
+	for _, seg := range slices.Backward(segments) {
 		if m, ok := seg.Spec.MemberByName(name); ok {
 			return m, true
 		}
@@ -479,8 +479,8 @@ func everMember(chain []consensus.Segment, name string) (consensus.Member, bool)
 }
 
 // lastSeen finds a node by its key, in the newest segment that has it.
-func lastSeen(chain []consensus.Segment, key ed25519.PublicKey) (consensus.Member, bool) {
-	for _, seg := range slices.Backward(chain) {
+func lastSeen(segments []consensus.Segment, key ed25519.PublicKey) (consensus.Member, bool) {
+	for _, seg := range slices.Backward(segments) {
 		if m, ok := seg.Spec.Find(key); ok {
 			return m, true
 		}

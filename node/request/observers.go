@@ -11,10 +11,10 @@ import (
 
 // observers returns the observers of the next segment. An observer leaves the list if it is
 // removed, banned, or among the next members.
-func (c Change) observers(chain []consensus.Segment, members []consensus.Member, ids *memberIDs) (next []consensus.Member, err error) {
-	for _, m := range without(chain[len(chain)-1].Spec.Observers, members) {
+func (c Change) observers(segments []consensus.Segment, members []consensus.Member, ids *memberIDs) (next []consensus.Member, err error) {
+	for _, m := range without(segments[len(segments)-1].Spec.Observers, members) {
 		banned := slices.ContainsFunc(c.Ban, func(node string) bool {
-			key, err := nodeKey(chain, node)
+			key, err := nodeKey(segments, node)
 			return err == nil && key.Equal(m.NodeKey)
 		})
 		if !banned && !slices.Contains(c.Remove, m.Name) {
@@ -22,7 +22,7 @@ func (c Change) observers(chain []consensus.Segment, members []consensus.Member,
 		}
 	}
 	for _, given := range c.AddObservers {
-		m, err := newcomer(chain, given)
+		m, err := newcomer(segments, given)
 		if err != nil {
 			return nil, err
 		}
@@ -45,13 +45,13 @@ func without(nodes, others []consensus.Member) []consensus.Member {
 
 // newcomer returns a new member or observer, without an id. A node of the chain keeps its keys and
 // addresses by default.
-func newcomer(chain []consensus.Segment, given network.Member) (m consensus.Member, err error) {
+func newcomer(segments []consensus.Segment, given network.Member) (m consensus.Member, err error) {
 	if m = given.Log(); len(m.NodeKey) == 0 {
-		if m.NodeKey, err = nodeKey(chain, m.Name); err != nil {
+		if m.NodeKey, err = nodeKey(segments, m.Name); err != nil {
 			return m, fmt.Errorf("%q is not a node of this network; give its card, or NAME=KEY@HOST:PORT", m.Name)
 		}
 	}
-	if was, ok := lastSeen(chain, m.NodeKey); ok {
+	if was, ok := lastSeen(segments, m.NodeKey); ok {
 		m = complete(m, was)
 	}
 	return m, nil

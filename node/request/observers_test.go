@@ -11,15 +11,15 @@ import (
 )
 
 func TestObservers(t *testing.T) {
-	spec, err := Change{AddObservers: []network.Member{peerAt("bank-f", 6, "f:1")}}.Apply(catalog, chain())
+	spec, err := Change{AddObservers: []network.Member{peerAt("bank-f", 6, "f:1")}}.Apply(catalog, segments())
 	require.NoError(t, err)
 	observer := node(6, 6, "f:1")
 	decoded, err := consensus.DecodeSpec(spec.Encode())
 	require.NoError(t, err)
 	require.Equal(t, []consensus.Member{observer}, decoded.Observers)
-	require.Equal(t, "observer joins", Compare(catalog, chain()[1].Spec, spec)[0].About)
+	require.Equal(t, "observer joins", Compare(catalog, segments()[1].Spec, spec)[0].About)
 
-	observed := append(chain(), consensus.Segment{Epoch: 3, Spec: spec})
+	observed := append(segments(), consensus.Segment{Epoch: 3, Spec: spec})
 	after := func(c Change) consensus.Spec {
 		next, err := c.Apply(catalog, observed)
 		require.NoError(t, err)
@@ -45,7 +45,7 @@ func TestObservers(t *testing.T) {
 }
 
 func TestUpdateKeepsTheIDAndBansTheOldKey(t *testing.T) {
-	spec, err := Change{Update: []network.Member{peerAt("bank-b", 9, ""), peerAt("bank-e", 5, "e:2")}}.Apply(catalog, chain())
+	spec, err := Change{Update: []network.Member{peerAt("bank-b", 9, ""), peerAt("bank-e", 5, "e:2")}}.Apply(catalog, segments())
 	require.NoError(t, err)
 	require.Equal(t, []consensus.Member{node(1, 1, "a:1"), node(2, 9, "b:2"), node(5, 5, "e:2")}, spec.Members)
 	require.Equal(t, []ed25519.PublicKey{public(2)}, spec.Banned)

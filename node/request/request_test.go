@@ -49,8 +49,8 @@ func node(id uint64, key byte, address string) consensus.Member {
 	return consensus.Member{ID: id, Name: bank(id), NodeKey: public(key), PeerAddress: address}
 }
 
-// chain has three members on raft, of which the third took the place of another one.
-func chain() []consensus.Segment {
+// segments has three members on raft, of which the third took the place of another one.
+func segments() []consensus.Segment {
 	admins := []ed25519.PublicKey{public(101), public(102)}
 	return []consensus.Segment{
 		{Epoch: 1, Base: 1, Spec: consensus.Spec{
@@ -140,9 +140,9 @@ func TestApply(t *testing.T) {
 		"administrator twice": {Change{Admins: admins(103, 103)}, nil, "is there twice"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := chain()
+			before := segments()
 			spec, err := tc.change.Apply(catalog, before)
-			require.Equal(t, chain(), before, "the chain is not changed")
+			require.Equal(t, segments(), before, "the chain is not changed")
 			if tc.err != "" {
 				require.ErrorContains(t, err, tc.err)
 				return
@@ -161,7 +161,7 @@ func TestApply(t *testing.T) {
 	}
 
 	// A ban stays until it is lifted, and a node can be added only afterwards.
-	banned := chain()
+	banned := segments()
 	banned[1].Spec.Banned = []ed25519.PublicKey{public(8)}
 	spec, err := Change{Engine: "raft"}.Apply(catalog, banned)
 	require.NoError(t, err)
@@ -173,7 +173,7 @@ func TestApply(t *testing.T) {
 	_, err = Change{Unban: []string{hex.EncodeToString(public(8))}, Add: []network.Member{peerAt("h", 8, "h:1")}}.Apply(catalog, banned)
 	require.ErrorContains(t, err, "unban it in a separate request first")
 
-	sealed := chain()
+	sealed := segments()
 	sealed[1].Spec.Admins, sealed[1].Spec.Threshold = nil, 0
 	_, err = Change{}.Apply(catalog, sealed)
 	require.ErrorContains(t, err, "no administrators")
@@ -198,10 +198,10 @@ func TestDecodeMembers(t *testing.T) {
 
 // ask is a request with everything in it.
 func ask(t *testing.T) Asked {
-	last := chain()[1].Spec
+	last := segments()[1].Spec
 	spec, err := Change{
 		Engine: "comet", Members: []network.Member{voter("a", 1), voter("b", 2), voter("e", 5), voter("g", 7)}, AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x8f0d180"}},
-	}.Apply(catalog, chain())
+	}.Apply(catalog, segments())
 	require.NoError(t, err)
 	spec.Params = map[string]string{"a": "1", "b": "<2>"}
 	return Asked{consensus.Request{NetworkID: consensus.NetworkID{1, 2}, Epoch: 3, NotAfter: 100_123, Expires: 1_700_000_000_123, Before: last.Hash(), Spec: spec}, last}
@@ -405,7 +405,7 @@ func withServers() specs.Catalog {
 
 // TestLogServers applies one change after the other. Each step has the description or the error.
 func TestLogServers(t *testing.T) {
-	catalog, chain := withServers(), chain()
+	catalog, segments := withServers(), segments()
 	s1, err := ParseMember(catalog, fmt.Sprintf("s1=%x@s:1,zone=north", []byte(public(20))))
 	require.NoError(t, err)
 	require.True(t, strings.HasSuffix(FormatMember(catalog, s1), "@s:1,zone=north"))
@@ -437,8 +437,8 @@ func TestLogServers(t *testing.T) {
 		{Change{Engine: "striped", AddServers: servers(network.Member{Name: "s1"})}, fmt.Sprintf("log server joins: s1 at s:1, node key %x, zone south", []byte(public(21)))},
 		{Change{Remove: []string{"s1"}, Ban: []string{"s1"}}, fmt.Sprintf("log server leaves: s1 .* ban: %x", []byte(public(21)))},
 	} {
-		last := chain[len(chain)-1]
-		spec, err := step.change.Apply(catalog, chain)
+		last := segments[len(segments)-1]
+		spec, err := step.change.Apply(catalog, segments)
 		if err != nil {
 			require.Regexp(t, step.want, err.Error())
 			continue
@@ -448,11 +448,11 @@ func TestLogServers(t *testing.T) {
 		again, err := Decode(catalog, Encode(catalog, q))
 		require.NoError(t, err)
 		require.Equal(t, q, again)
-		chain = append(chain, q.Segment())
+		segments = append(segments, q.Segment())
 	}
-	require.Len(t, chain, 8)
+	require.Len(t, segments, 8)
 
-	forged := chain[2].Spec
+	forged := segments[2].Spec
 	forged.Quorums.Copies = 1
 	require.ErrorContains(t, catalog.Validate(forged), "the parameters of engine striped call for {Copies:2")
 }

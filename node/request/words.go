@@ -62,8 +62,8 @@ func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
 }
 
 func describe(catalog specs.Catalog, s consensus.Spec) []Line {
-	terms := catalog.Terms(s)
-	lines := []Line{{"engine", engineWords(s)}, {"needs", terms.Needs}, {"survives", terms.Survives}}
+	guarantees := catalog.Guarantees(s)
+	lines := []Line{{"engine", engineWords(s)}, {"needs", guarantees.Needs}, {"survives", guarantees.Survives}}
 	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
 		lines = append(lines, Line{"parameter", parameter(name, s.Params[name])})
 	}
@@ -102,7 +102,7 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
 	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)
 	lines = append(lines, compareNodes(catalog, "observer ", without(last.Observers, next.Members), next.Observers)...)
-	lines = append(lines, compareTerms(catalog.Terms(last), catalog.Terms(next))...)
+	lines = append(lines, compareGuarantees(catalog.Guarantees(last), catalog.Guarantees(next))...)
 	if next.NeedsBackup(last) {
 		lines = append(lines, Line{"backup", "make one afterwards: the log servers get no copies of earlier entries, and the members are too few to keep them safe"})
 	}
@@ -226,8 +226,8 @@ func compareNodes(catalog specs.Catalog, role string, lastNodes, nextNodes []con
 	return lines
 }
 
-// compareTerms lists the changes of what the segment needs and survives.
-func compareTerms(last, next consensus.Terms) (lines []Line) {
+// compareGuarantees lists the changes of what the segment needs and survives.
+func compareGuarantees(last, next consensus.Guarantees) (lines []Line) {
 	if last.Needs != next.Needs {
 		lines = append(lines, Line{"needs", last.Needs + " -> " + next.Needs})
 	}

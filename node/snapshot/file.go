@@ -135,10 +135,10 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 	var proving sync.WaitGroup
 	defer proving.Wait()
 	if s.Prove != nil {
-		proving.Go(func() { t.LogSignatures = s.Prove(ctx, statementOf(state, consensus.AppLog, state.Fingerprint())) })
+		proving.Go(func() { t.LogSignatures = s.Prove(ctx, statementOf(state, consensus.AppLog, state.StateHash())) })
 		for i, p := range parts {
 			proving.Go(func() {
-				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, apply.StateName(state.Segments, p.App), p.Fingerprint))
+				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, apply.StateName(state.Segments, p.App), p.StateHash))
 			})
 		}
 	}
@@ -155,7 +155,7 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 		if err := p.Write(ctx, out); err != nil {
 			return fmt.Errorf("application %s: %w", p.App, err)
 		}
-		listed.App, listed.Format, listed.Size, listed.Fingerprint = p.App, kind.Format, out.size-from, p.Fingerprint
+		listed.App, listed.Format, listed.Size, listed.Fingerprint = p.App, kind.Format, out.size-from, p.StateHash
 	}
 	if proving.Wait(); s.Key != nil {
 		t.Maker = statementOf(state, fileState, consensus.Digest(out.sum.Sum(nil))).Sign(s.Key)

@@ -27,8 +27,8 @@ type Statement struct {
 // fileState is the State of the statement by which a maker signs its file.
 const fileState = "/file"
 
-func statementOf(log store.LogState, state string, fingerprint consensus.Digest) Statement {
-	return Statement{log.Network, log.LSN, log.Digest(), state, fingerprint}
+func statementOf(log store.LogState, state string, stateHash consensus.Digest) Statement {
+	return Statement{log.Network, log.LSN, log.Digest(), state, stateHash}
 }
 
 func (s Statement) message() []byte {
@@ -70,7 +70,7 @@ func (s Statement) Proven(spec consensus.Spec, signatures []Signature) bool {
 func (f *File) Statement(app string) (Statement, []Signature) {
 	p := f.parts[app]
 	if app == consensus.AppLog {
-		return statementOf(f.State, app, f.State.Fingerprint()), f.table.LogSignatures
+		return statementOf(f.State, app, f.State.StateHash()), f.table.LogSignatures
 	}
 	return statementOf(f.State, apply.StateName(f.State.Segments, app), p.Fingerprint), p.Signatures
 }

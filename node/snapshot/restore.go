@@ -31,7 +31,7 @@ type Target struct {
 	// Catalog has the applications of the node's program.
 	Catalog specs.Catalog
 	// OpenApp opens a new application in the directory that will replace Dir.
-	OpenApp func(dir, name string, chain []consensus.Segment) (apps.App, error)
+	OpenApp func(dir, name string, segments []consensus.Segment) (apps.App, error)
 
 	// MakeLog makes the log. nil: store.Restore.
 	MakeLog func(context.Context, store.Options, store.LogState) error
@@ -54,7 +54,7 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 	fresh := t.Dir + restoringSuffix
 	err := os.RemoveAll(fresh)
 	if err == nil {
-		err = os.MkdirAll(fresh, home.FolderMode())
+		err = os.MkdirAll(fresh, home.DirMode())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
@@ -88,7 +88,7 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 		return nil, err
 	}
 	for _, kind := range t.Catalog.Apps {
-		if _, has := f.parts[kind.Name]; kind.Essential && last.Plays(kind.Name) && !has {
+		if _, has := f.parts[kind.Name]; kind.Essential && last.Runs(kind.Name) && !has {
 			return nil, fmt.Errorf("%w: it lacks application %s", ErrBad, kind.Name)
 		}
 	}
@@ -131,12 +131,12 @@ func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, pro
 	if err := app.Restore(ctx, in); err != nil {
 		return fmt.Errorf("application %s: %w", name, err)
 	}
-	anchor, digest := app.LastEntry()
-	if at := app.Applied(); at != f.LSN || anchor > f.LSN {
-		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, max(at, anchor), f.LSN)
+	lastEntry, digest := app.LastEntry()
+	if at := app.Applied(); at != f.LSN || lastEntry > f.LSN {
+		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, max(at, lastEntry), f.LSN)
 	}
-	if known, ok := f.State.DigestAt(anchor); anchor > 0 && ok && known != digest { // 0: it has had no entry
-		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, anchor, digest, known)
+	if known, ok := f.State.DigestAt(lastEntry); lastEntry > 0 && ok && known != digest { // 0: it has had no entry
+		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, lastEntry, digest, known)
 	}
 	if have, err := app.StateHash(); err != nil || have != part.Fingerprint {
 		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.Fingerprint))

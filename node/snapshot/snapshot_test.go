@@ -130,8 +130,8 @@ func (w *twin) with(log Log) Source {
 		if err != nil {
 			return 0, nil, err
 		}
-		fingerprint, err := w.ledger.StateHash()
-		return w.ledger.Applied(), []apply.Part{{App: ledger.App, Fingerprint: fingerprint, Snapshot: s}}, err
+		stateHash, err := w.ledger.StateHash()
+		return w.ledger.Applied(), []apply.Part{{App: ledger.App, StateHash: stateHash, Snapshot: s}}, err
 	}}
 }
 
@@ -486,14 +486,14 @@ func TestProven(t *testing.T) {
 		spec.Members = append(spec.Members, consensus.Member{NodeKey: s.Sign(keys[i]).Key})
 	}
 	spec.Members = spec.Members[:4]
-	liar, other := s.Sign(keys[0]), s
+	byzantine, other := s.Sign(keys[0]), s
 	other.Fingerprint[0]++
-	require.True(t, s.Proven(spec, []Signature{liar, s.Sign(keys[3])}))
-	for name, second := range map[string]Signature{"twice": liar, "no member": s.Sign(keys[4]), "another state": other.Sign(keys[1]), "no key": {}} {
-		require.False(t, s.Proven(spec, []Signature{liar, second}), name)
+	require.True(t, s.Proven(spec, []Signature{byzantine, s.Sign(keys[3])}))
+	for name, second := range map[string]Signature{"twice": byzantine, "no member": s.Sign(keys[4]), "another state": other.Sign(keys[1]), "no key": {}} {
+		require.False(t, s.Proven(spec, []Signature{byzantine, second}), name)
 	}
 	spec.Faults = consensus.CrashFaults
-	require.True(t, s.Proven(spec, []Signature{liar}))
+	require.True(t, s.Proven(spec, []Signature{byzantine}))
 	require.False(t, s.Proven(spec, []Signature{s.Sign(keys[4])}))
 }
 

@@ -55,9 +55,9 @@ func (c Catalog) App(name string) (apps.Kind, error) {
 	return apps.Kind{}, fmt.Errorf("%w application %q; it has %s", ErrUnknown, name, strings.Join(c.AppNames(), ", "))
 }
 
-// Plays returns the application with a name if this program follows the rules that a spec has for
+// Runs returns the application with a name if this program follows the rules that a spec has for
 // it. Errors: ErrUnknown, consensus.ErrVersion.
-func (c Catalog) Plays(s consensus.Spec, name string) (apps.Kind, error) {
+func (c Catalog) Runs(s consensus.Spec, name string) (apps.Kind, error) {
 	kind, err := c.App(name)
 	if err != nil {
 		return kind, err
@@ -70,8 +70,8 @@ func (c Catalog) Plays(s consensus.Spec, name string) (apps.Kind, error) {
 func (c Catalog) Supports(s consensus.Spec) error {
 	_, err := c.Engine(s.Engine)
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
-		_, unplayed := c.Plays(s, name)
-		err = errors.Join(err, unplayed)
+		_, unknown := c.Runs(s, name)
+		err = errors.Join(err, unknown)
 	}
 	if errors.Is(err, ErrUnknown) {
 		return fmt.Errorf("%w\nuse a program with the engine and all applications of the network", err)
@@ -132,11 +132,11 @@ func (c Catalog) noServers(s consensus.Spec) error {
 	return fmt.Errorf("%w: engine %s has no log servers; %s", consensus.ErrInvalid, s.Engine, advice)
 }
 
-// Terms says in the words of its engine what a segment with a valid spec needs and survives. For an
+// Guarantees says in the words of its engine what a segment with a valid spec needs and survives. For an
 // engine that this program lacks, it describes the spec's quorums.
-func (c Catalog) Terms(s consensus.Spec) consensus.Terms {
+func (c Catalog) Guarantees(s consensus.Spec) consensus.Guarantees {
 	kind, _ := c.Engine(s.Engine)
-	return kind.Terms(s)
+	return kind.Guarantees(s)
 }
 
 func (c Catalog) validateApps(s consensus.Spec) error {
@@ -145,7 +145,7 @@ func (c Catalog) validateApps(s consensus.Spec) error {
 	}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
-		kind, err := c.Plays(s, name)
+		kind, err := c.Runs(s, name)
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%w: %w", consensus.ErrInvalid, err))

@@ -23,25 +23,25 @@ func Postgres() apps.Kind { return postgres.Kind(name) }
 // databases adapts the application postgres to server.Databases.
 type databases struct {
 	*postgres.App
-	player *apply.Applier
+	applier *apply.Applier
 }
 
 // others implements server.Options.Others.
 func (s *service) others() server.Databases {
-	if app, player := s.node.App(postgres.Name); app != nil {
-		return databases{app.(*postgres.App), player}
+	if app, applier := s.node.App(postgres.Name); app != nil {
+		return databases{app.(*postgres.App), applier}
 	}
 	return nil
 }
 
 // Forward implements server.Databases. A session ends with the application.
 func (d databases) Forward(ctx context.Context, client port.Conn, first *pgproto3.StartupMessage, who *access.Client) {
-	if d.player.Err() != nil {
+	if d.applier.Err() != nil {
 		refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: "the application postgres has stopped on this node; use another node"}).Encode(nil)
 		_, _ = client.Write(refusal) // the session ends anyway
 		return
 	}
-	ctx, cancel := wait.Until(ctx, d.player.Done())
+	ctx, cancel := wait.Until(ctx, d.applier.Done())
 	defer cancel()
 	d.App.Forward(ctx, client, first, who)
 }
@@ -83,8 +83,8 @@ func (s *service) ServeForeign(ctx context.Context, conn net.Conn, client *acces
 }
 
 // ServeRelayed implements postgres.Embedded.
-func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, vouched string) {
-	s.server.ServeRelayed(ctx, conn, s.gate, node, vouched)
+func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string) {
+	s.server.ServeRelayed(ctx, conn, s.gate, node, authenticated)
 }
 
 var _ postgres.Embedded = (*service)(nil)

@@ -36,7 +36,7 @@ var _ node.PortSettings = (*Options)(nil)
 
 // Ineffective implements node.PortSettings.
 func (o *Options) Ineffective(s consensus.Spec) map[string]string {
-	switch enforced := s.Plays(access.App); {
+	switch enforced := s.Runs(access.App); {
 	case enforced && o.TrustLocal:
 		return map[string]string{"sql.trust_local": "in a network with the application access, every client logs in"}
 	case !enforced && !o.TrustLocal:
@@ -99,7 +99,7 @@ func (s *service) Run(ctx context.Context) error {
 // tableSources returns the applications that have tables, by ascending name.
 func (s *service) tableSources() (all []chain.Application) {
 	private := func(t apps.Table) bool { return !t.Public }
-	for _, p := range s.node.Players() {
+	for _, p := range s.node.Appliers() {
 		switch tables := p.Tables(); {
 		case !s.gate.Enforced() && slices.ContainsFunc(tables, private) && !s.node.Options().Config.Apps.Exposes(p.Name()):
 			all = append(all, unexposed{p})

@@ -60,11 +60,11 @@ func (s *chainSource) Check(ctx context.Context) error {
 
 // Sync implements topics.Source.
 func (s *chainSource) Sync(ctx context.Context) error {
-	_, player := s.node.App(ledger.App)
-	if player == nil {
+	_, applier := s.node.App(ledger.App)
+	if applier == nil {
 		return errUnavailable
 	}
-	if _, err := player.Sync(ctx); err != nil {
+	if _, err := applier.Sync(ctx); err != nil {
 		return err
 	}
 	return s.eth.Ledger.Drain(ctx)

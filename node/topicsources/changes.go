@@ -35,12 +35,12 @@ type store interface {
 
 // with calls f with the running store, and gives f's error a code for Kafka's clients.
 func (c *changes) with(f func(store, *apply.Applier) error) error {
-	app, player := c.node.App(kv.App)
+	app, applier := c.node.App(kv.App)
 	s, ok := app.(store)
-	if !ok || player.Err() != nil {
+	if !ok || applier.Err() != nil {
 		return errUnavailable
 	}
-	switch err := f(s, player); {
+	switch err := f(s, applier); {
 	case err == nil || errors.Is(err, apps.ErrRestricted):
 		return err
 	case errors.Is(err, mvcc.ErrCompacted):
@@ -64,12 +64,12 @@ func (c *changes) Check(ctx context.Context) error {
 	if !c.node.Guard().Enforced() && client.Check(kv.App, access.Raw) != nil {
 		return fmt.Errorf("%w: only local clients may read %s, and only with apps.expose", apps.ErrRestricted, kv.App)
 	}
-	return c.with(func(s store, player *apply.Applier) error {
+	return c.with(func(s store, applier *apply.Applier) error {
 		// During a rebuild, the store has outdated users.
-		if received := c.node.Log().Status().Tail - 1; player.Applied() < received {
+		if received := c.node.Log().Status().Tail - 1; applier.Applied() < received {
 			bounded, cancel := context.WithTimeout(ctx, catchUpTime)
 			defer cancel()
-			if err := player.WaitApplied(bounded, received); err != nil {
+			if err := applier.WaitApplied(bounded, received); err != nil {
 				return err
 			}
 		}
@@ -79,8 +79,8 @@ func (c *changes) Check(ctx context.Context) error {
 
 // Sync implements topics.Source.
 func (c *changes) Sync(ctx context.Context) error {
-	return c.with(func(_ store, player *apply.Applier) error {
-		_, err := player.Sync(ctx)
+	return c.with(func(_ store, applier *apply.Applier) error {
+		_, err := applier.Sync(ctx)
 		return err
 	})
 }
@@ -160,13 +160,13 @@ func (c *changes) Watch(wake chan<- struct{}) (stop func()) {
 	_, seen, _ := c.Bounds(context.Background())
 	return watch(func(ctx context.Context) {
 		for ctx.Err() == nil {
-			err := c.with(func(_ store, player *apply.Applier) error {
-				applied := player.Applied()
+			err := c.with(func(_ store, applier *apply.Applier) error {
+				applied := applier.Applied()
 				if _, end, _ := c.Bounds(ctx); end != seen && ctx.Err() == nil {
 					seen = end
 					wait.Notify(wake)
 				}
-				return player.WaitApplied(ctx, applied+1)
+				return applier.WaitApplied(ctx, applied+1)
 			})
 			if err != nil {
 				_ = wait.Sleep(ctx, reopenTime) // the loop checks ctx

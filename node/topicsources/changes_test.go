@@ -161,8 +161,8 @@ func TestStoreComesAndGoes(t *testing.T) {
 	testenv.Receive(t, wake)
 	require.Len(t, f.readAll(changesName), 1)
 
-	_, player := f.App(kv.App)
-	player.Stop(errors.New("stopped by the test"))
+	_, applier := f.App(kv.App)
+	applier.Stop(errors.New("stopped by the test"))
 	require.Contains(t, f.Names(), changesName)
 	unavailable()
 }

@@ -79,7 +79,7 @@ func (s *service) Source(name string) topics.Source {
 	case name != changesName:
 		return s.chain[name]
 	}
-	if segments := s.node.Log().Segments(); segments[len(segments)-1].Spec.Plays(kv.App) {
+	if segments := s.node.Log().Segments(); segments[len(segments)-1].Spec.Runs(kv.App) {
 		return s.changes
 	}
 	return nil

@@ -37,9 +37,9 @@ func (f *Feed) newUpgrader() websocket.Upgrader {
 // socket is the websocket of a client.
 type socket struct {
 	*websocket.Conn
-	feed    *Feed
-	peer    *peer
-	account *port.Reservation
+	feed        *Feed
+	peer        *peer
+	reservation *port.Reservation
 }
 
 func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
@@ -122,8 +122,8 @@ func (s socket) request(ctx context.Context) (*protocol.Request, *protocol.Error
 	if err != nil {
 		return nil, s.unread(err)
 	}
-	defer func() { s.account.Release(s.account.Size()) }()
-	text, err := io.ReadAll(s.account.Receive(ctx, frames, -1))
+	defer func() { s.reservation.Release(s.reservation.Size()) }()
+	text, err := io.ReadAll(s.reservation.Receive(ctx, frames, -1))
 	if err != nil {
 		return nil, s.unread(err)
 	}
@@ -191,7 +191,7 @@ func (s socket) event(m *message) error {
 		return err
 	}
 	s.SetWriteDeadline(time.Now().Add(s.feed.opts.WriteTimeout))
-	return s.account.Send(len(m.text), func() error { return s.WritePreparedMessage(frame) })
+	return s.reservation.Send(len(m.text), func() error { return s.WritePreparedMessage(frame) })
 }
 
 func (s socket) message(m *protocol.Message) error {

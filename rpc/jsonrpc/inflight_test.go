@@ -165,9 +165,9 @@ func TestAnswersNeedMemory(t *testing.T) {
 	s, budget := startNode(t, Options{}).server, port.NewMemory(8<<20)
 	answer := func(size int) string {
 		return post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			account := budget.Open("", nil)
-			defer account.Close()
-			s.ServeHTTP(w, r.WithContext(port.WithReservation(r.Context(), account)))
+			reservation := budget.Open("", nil)
+			defer reservation.Close()
+			s.ServeHTTP(w, r.WithContext(port.WithReservation(r.Context(), reservation)))
 		}), "10.0.0.1:1", fmt.Sprintf(`{"jsonrpc":"2.0","id":"two","method":"test_answer","params":[%d]}`, size)).Body.String()
 	}
 	require.Greater(t, len(answer(2<<20)), 2<<20)

@@ -67,20 +67,20 @@ func (s *Server) subscribe(ctx context.Context, r *request, c call) (id string, 
 		return "", err
 	}
 	id = newSubscriptionID()
-	account := port.ReservationOf(ctx).Another() // the subscription outlives the request
-	ctx, cancel := context.WithCancel(port.WithReservation(context.WithoutCancel(ctx), account))
+	reservation := port.ReservationOf(ctx).Another() // the subscription outlives the request
+	ctx, cancel := context.WithCancel(port.WithReservation(context.WithoutCancel(ctx), reservation))
 	sock.cancels.Store(id, cancel)
 	begin := fmt.Appendf(nil, `{"jsonrpc":"2.0","method":"%s_subscription","params":{"subscription":"%s","result":`, namespace, id)
 	r.subscribed = append(r.subscribed, func(connected context.Context) {
 		defer sock.releaseSubscription()
-		defer account.Close()
+		defer reservation.Close()
 		defer cancel()
 		defer context.AfterFunc(connected, cancel)()
 		result.(Subscription)(ctx, func(result json.RawMessage) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			return sock.send(account, slices.Concat(begin, result, []byte("}}")))
+			return sock.send(reservation, slices.Concat(begin, result, []byte("}}")))
 		})
 	})
 	return id, nil

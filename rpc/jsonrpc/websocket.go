@@ -84,14 +84,14 @@ func (s *socket) read(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		account := port.ReservationOf(ctx).Another()
-		message, err := io.ReadAll(account.Receive(ctx, frames, -1))
+		reservation := port.ReservationOf(ctx).Another()
+		message, err := io.ReadAll(reservation.Receive(ctx, frames, -1))
 		if err == nil && !s.ending.Load() && valid(message) {
 			s.window.begin()
-			s.start(ctx, incoming{account, message})
+			s.start(ctx, incoming{reservation, message})
 			continue
 		}
-		account.Close()
+		reservation.Close()
 		switch {
 		case errors.Is(err, port.ErrNoMemory): // the id is unknown, so an answer would not reach the caller
 			Disconnect(ctx, port.ErrNoMemory.Error())
@@ -106,8 +106,8 @@ func (s *socket) read(ctx context.Context) {
 
 // incoming is a message that is valid JSON, with its account.
 type incoming struct {
-	account *port.Reservation
-	message []byte
+	reservation *port.Reservation
+	message     []byte
 }
 
 // start answers a message on another goroutine. The first goroutine that finishes stays for later
@@ -134,12 +134,12 @@ func (s *socket) start(ctx context.Context, first incoming) {
 // answer answers a message, and closes its account. The message stays in the window until the answer
 // is written, because the answer occupies memory until then.
 func (s *socket) answer(ctx context.Context, in *incoming) {
-	account, r := in.account, s.server.parse(in.message)
+	reservation, r := in.reservation, s.server.parse(in.message)
 	in.message = nil // an idle goroutine must not keep it
-	defer account.Close()
-	s.server.answer(port.WithReservation(ctx, account), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
+	defer reservation.Close()
+	s.server.answer(port.WithReservation(ctx, reservation), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
 		if answer = s.server.limitAnswer(r, answer); len(answer) > 0 {
-			_ = s.send(account, answer) // a client that is gone misses nothing
+			_ = s.send(reservation, answer) // a client that is gone misses nothing
 		}
 		s.window.end(len(answer))
 	})
@@ -149,8 +149,8 @@ func (s *socket) answer(ctx context.Context, in *incoming) {
 }
 
 // send writes a message.
-func (s *socket) send(account *port.Reservation, message []byte) error {
-	err := account.Send(len(message), func() error {
+func (s *socket) send(reservation *port.Reservation, message []byte) error {
+	err := reservation.Send(len(message), func() error {
 		s.writing.Lock()
 		defer s.writing.Unlock()
 		s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))

@@ -45,7 +45,7 @@ func (c conn) handshake(protocols []string) (conn, error) {
 		}
 		return config, nil
 	}})
-	err := secure.Handshake() // strangerTimeout bounds it
+	err := secure.Handshake() // loginTimeout bounds it
 	if err != nil {
 		p.refuse("tls")
 		p.front.logger.Debug("TLS handshake failed", "port", p.name, "client", c.RemoteAddr().String(), "err", err)

@@ -14,11 +14,11 @@ import (
 // An exchange is an HTTP request with its answer. It charges both to the request's account.
 type exchange struct {
 	http.ResponseWriter
-	socket  *socket
-	account *port.Reservation
-	body    body
-	status  int  // 0: the handler has set none
-	streams bool // the handler has flushed, or has taken the connection
+	socket      *socket
+	reservation *port.Reservation
+	body        body
+	status      int  // 0: the handler has set none
+	streams     bool // the handler has flushed, or has taken the connection
 }
 
 // WriteHeader implements http.ResponseWriter. A handler takes a refused body for a malformed one, but
@@ -35,7 +35,7 @@ func (x *exchange) WriteHeader(status int) {
 // Write implements http.ResponseWriter. Without memory it closes the connection, because any status
 // could mislead the client of a request that has had its effect.
 func (x *exchange) Write(p []byte) (n int, err error) {
-	err = x.account.Send(len(p), func() error {
+	err = x.reservation.Send(len(p), func() error {
 		n, err = x.ResponseWriter.Write(p)
 		return err
 	})
@@ -54,7 +54,7 @@ func (x *exchange) Flush() { _ = x.FlushError() }
 // FlushError is for http.ResponseController.
 func (x *exchange) FlushError() error {
 	x.streams = true
-	return x.account.Send(0, http.NewResponseController(x.ResponseWriter).Flush)
+	return x.reservation.Send(0, http.NewResponseController(x.ResponseWriter).Flush)
 }
 
 // Hijack implements http.Hijacker.

@@ -16,9 +16,9 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestHandlerHasAccount: a handler that knows nothing of accounts is protected from requests that are
+// TestHandlerHasReservation: a handler that knows nothing of accounts is protected from requests that are
 // too large, from slow senders and from slow readers.
-func TestHandlerHasAccount(t *testing.T) {
+func TestHandlerHasReservation(t *testing.T) {
 	port, answer := listentest.OpenWithin(t, listen.Options{}, 40<<20), make([]byte, 30<<20)
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error, 1)

@@ -29,7 +29,7 @@ func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.
 type grpcLogin func(port.Conn) (logout func(), err error)
 
 func (p *Port) serveWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error, login grpcLogin) error {
-	server.Handler, server.ReadTimeout = p.guard(server.Handler), cmp.Or(server.ReadTimeout, strangerTimeout)
+	server.Handler, server.ReadTimeout = p.guard(server.Handler), cmp.Or(server.ReadTimeout, loginTimeout)
 	server.ErrorLog = slog.NewLogLogger(p.front.logger.With("port", p.name).Handler(), slog.LevelDebug)
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
@@ -183,14 +183,14 @@ func (p *Port) guard(next http.Handler) http.Handler {
 			return
 		}
 		defer c.Release()
-		x := &exchange{ResponseWriter: w, socket: c.socket, account: p.front.budget.Open(c.Client(), c.socket)}
-		defer x.account.Close()
-		r = r.WithContext(port.WithReservation(r.Context(), x.account)) // a copy: net/http looks at the original's body later
+		x := &exchange{ResponseWriter: w, socket: c.socket, reservation: p.front.budget.Open(c.Client(), c.socket)}
+		defer x.reservation.Close()
+		r = r.WithContext(port.WithReservation(r.Context(), x.reservation)) // a copy: net/http looks at the original's body later
 		if state, ok := r.Context().Value(tlsKey{}).(*tls.ConnectionState); ok {
 			r.TLS = state
 		}
 		if r.ContentLength != 0 {
-			x.body = body{Closer: r.Body, from: x.account.Receive(r.Context(), r.Body, r.ContentLength), socket: c.socket, left: r.ContentLength}
+			x.body = body{Closer: r.Body, from: x.reservation.Receive(r.Context(), r.Body, r.ContentLength), socket: c.socket, left: r.ContentLength}
 			r.Body = &x.body
 			c.socket.update(func() { c.socket.unread++ })
 			if r.ProtoMajor > 1 { // with HTTP/1, net/http waits for the rest of the body

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// strangerTimeout is the time for the TLS handshake and the login or the first request.
-	strangerTimeout = 10 * time.Second
-	// minStrangers is the room for strangers on a port with a low limit. A flood from a client's own
+	// loginTimeout is the time for the TLS handshake and the login or the first request.
+	loginTimeout = 10 * time.Second
+	// minUnauthenticated is the room for strangers on a port with a low limit. A flood from a client's own
 	// address must open this many connections during the client's login to evict it.
-	minStrangers = 1024
+	minUnauthenticated = 1024
 )
 
 // A class is a set of connections with common limits.
 type class int
 
 const (
-	stranger    class = iota
-	established       // held or idle
+	unauthenticated class = iota
+	established           // held or idle
 	classes
 )
 
@@ -80,18 +80,18 @@ func (p *Port) admit(raw net.Conn) *socket {
 		c = &client{name: name, quota: quota{limit: counts{limit, limit}}}
 	}
 	s := &socket{Conn: raw, port: p, client: c}
-	victim, _ = s.makeRoom(stranger)
+	victim, _ = s.makeRoom(unauthenticated)
 	p.clients[name], p.sockets[s] = c, struct{}{}
 	s.count(1)
 	s.requeue()
-	s.timeout = time.AfterFunc(strangerTimeout, s.expire)
+	s.timeout = time.AfterFunc(loginTimeout, s.expire)
 	return s
 }
 
 // expire closes the socket if it is still a stranger.
 func (s *socket) expire() {
 	s.port.front.mu.Lock()
-	late := s.class == stranger && s.remove()
+	late := s.class == unauthenticated && s.remove()
 	s.port.front.mu.Unlock()
 	if late {
 		s.port.refuse("timeout")
@@ -107,7 +107,7 @@ func (s *socket) hold() error {
 	if s.closed {
 		return net.ErrClosed
 	}
-	if s.class == stranger {
+	if s.class == unauthenticated {
 		var limit string
 		if victim, limit = s.makeRoom(established); victim == nil && limit != "" {
 			s.port.refuse(limit)
@@ -146,10 +146,10 @@ func (s *socket) evict() {
 	}
 }
 
-// evictStranger frees one file descriptor, if any port has a stranger.
-func (f *Front) evictStranger() {
+// evictUnauthenticated frees one file descriptor, if any port has a stranger.
+func (f *Front) evictUnauthenticated() {
 	f.mu.Lock()
-	victim := removeOldest(f.clients, stranger)
+	victim := removeOldest(f.clients, unauthenticated)
 	f.mu.Unlock()
 	victim.evict()
 }

@@ -76,7 +76,7 @@ func New(budget *port.Memory, logger *slog.Logger, registerer prometheus.Registe
 	}
 	n := disk.FileLimit()
 	share := max(min(n/8*5, n-reservedFiles), n/4)
-	f.mu.limit, f.mu.ports = counts{stranger: max(share/5, 1), established: share / 5 * 4}, make(map[*Port]struct{})
+	f.mu.limit, f.mu.ports = counts{unauthenticated: max(share/5, 1), established: share / 5 * 4}, make(map[*Port]struct{})
 	f.warnFiles = sync.OnceFunc(func() {
 		f.logger.Warn("too few file descriptors for all clients; raise the limit with `ulimit -n`, or with LimitNOFILE under systemd", "limit", n)
 	})
@@ -138,7 +138,7 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 		}
 	}
 	limit := cmp.Or(opts.MaxConnections, DefaultOptions().MaxConnections)
-	p.limit = counts{stranger: max(limit, minStrangers), established: limit}
+	p.limit = counts{unauthenticated: max(limit, minUnauthenticated), established: limit}
 	p.unlisten = sync.OnceValue(l.Close)
 	p.close = sync.OnceValue(func() error {
 		close(p.closed)
@@ -285,7 +285,7 @@ func (p *Port) accept() {
 			return
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 			p.front.warnFiles()
-			p.front.evictStranger()
+			p.front.evictUnauthenticated()
 		default:
 			p.front.logger.Debug("cannot accept a connection", "port", p.name, "err", err)
 		}

@@ -18,8 +18,8 @@ type SharedLog interface {
 	Segments() []consensus.Segment
 	SegmentEnd(ctx context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, bool, error)
 	Status() consensus.Status
-	// Terms says in the words of its engine what a segment with a spec needs and survives.
-	Terms(consensus.Spec) consensus.Terms
+	// Guarantees says in the words of its engine what a segment with a spec needs and survives.
+	Guarantees(consensus.Spec) consensus.Guarantees
 	// Applications returns the status of the applications on this node, sorted by name.
 	Applications() []AppStatus
 	// Describe returns a line for people about each of the first commands in a record of an

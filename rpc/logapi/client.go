@@ -81,13 +81,13 @@ func (c Client) Chain(ctx context.Context) ([]consensus.Segment, error) {
 	if len(forms) == 0 {
 		return nil, errors.New("log_segments: the node returned no segment")
 	}
-	chain := make([]consensus.Segment, len(forms))
+	segments := make([]consensus.Segment, len(forms))
 	for i, form := range forms {
-		if chain[i], err = form.segment(); err != nil {
+		if segments[i], err = form.segment(); err != nil {
 			return nil, fmt.Errorf("log_segments: this version does not understand the answer of the node: %w", err)
 		}
 	}
-	return chain, nil
+	return segments, nil
 }
 
 // Members returns all present and past members.

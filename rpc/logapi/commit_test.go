@@ -190,9 +190,9 @@ func TestAtomicEntries(t *testing.T) {
 func TestCommitReservesMemory(t *testing.T) {
 	s, _ := newService(t, "kv", Options{Atomic: fakeAtomic{}})
 	commit := func(request string) error {
-		account := port.NewMemory(64<<20).Open("client", nil)
-		defer account.Close()
-		_, err := s.api.Commit(port.WithReservation(from(t, "127.0.0.1:1"), account), Parts{"kv": []byte("1"), "topics": []byte(request)})
+		reservation := port.NewMemory(64<<20).Open("client", nil)
+		defer reservation.Close()
+		_, err := s.api.Commit(port.WithReservation(from(t, "127.0.0.1:1"), reservation), Parts{"kv": []byte("1"), "topics": []byte(request)})
 		return err
 	}
 	require.NoError(t, commit(`"`+strings.Repeat("abc", 1<<20)+`"`))

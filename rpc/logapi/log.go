@@ -196,7 +196,7 @@ func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 	segments := api.log.Segments()
 	forms := make([]Segment, len(segments))
 	for i, s := range segments {
-		forms[i] = NewSegment(s, api.log.Terms(s.Spec))
+		forms[i] = NewSegment(s, api.log.Guarantees(s.Spec))
 		if i == 0 {
 			continue
 		}
@@ -214,7 +214,7 @@ func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 }
 
 // NewSegment returns the JSON form of a segment, without End and Proof.
-func NewSegment(s consensus.Segment, terms consensus.Terms) Segment {
+func NewSegment(s consensus.Segment, guarantees consensus.Guarantees) Segment {
 	form := Segment{
 		Network:            s.Network[:],
 		Epoch:              Quantity(s.Epoch),
@@ -226,8 +226,8 @@ func NewSegment(s consensus.Segment, terms consensus.Terms) Segment {
 		Engine:             s.Spec.Engine,
 		Faults:             s.Spec.Faults.String(),
 		Params:             s.Spec.Params,
-		Needs:              terms.Needs,
-		Survives:           terms.Survives,
+		Needs:              guarantees.Needs,
+		Survives:           guarantees.Survives,
 		Quorums:            Quorums(s.Spec.Quorums),
 		Members:            newMembers(s.Spec.Members),
 		Servers:            newMembers(s.Spec.Servers),
@@ -382,14 +382,14 @@ func newLoglet(s consensus.LogletStatus, spec consensus.Spec) Loglet {
 func (api *logAPI) Status() Status {
 	s, segments := api.log.Status(), api.log.Segments()
 	spec := segments[len(segments)-1].Spec
-	terms := api.log.Terms(spec)
+	guarantees := api.log.Guarantees(spec)
 	form := Status{
 		Network:    s.NetworkID[:],
 		Epoch:      Quantity(s.Epoch),
 		Base:       Quantity(s.Base),
 		Engine:     s.Engine,
-		Needs:      terms.Needs,
-		Survives:   terms.Survives,
+		Needs:      guarantees.Needs,
+		Survives:   guarantees.Survives,
 		Hosted:     spec.Quorums.Hosted,
 		Role:       s.Role,
 		Tail:       Quantity(s.Tail),

@@ -34,8 +34,8 @@ var testSpec = consensus.Spec{
 func (fakeLog) Segments() []consensus.Segment {
 	return []consensus.Segment{{Epoch: 1, Base: 1, Spec: testSpec}}
 }
-func (fakeLog) Status() consensus.Status               { return consensus.Status{Epoch: 1, Tail: 10} }
-func (fakeLog) Terms(s consensus.Spec) consensus.Terms { return s.Terms() }
+func (fakeLog) Status() consensus.Status                         { return consensus.Status{Epoch: 1, Tail: 10} }
+func (fakeLog) Guarantees(s consensus.Spec) consensus.Guarantees { return s.Guarantees() }
 func (fakeLog) Applications() []AppStatus {
 	return []AppStatus{{Name: "a", Applied: 7}, {Name: "b", Applied: 9}}
 }
@@ -89,9 +89,9 @@ func TestWithoutAChain(t *testing.T) {
 	require.Equal(t, "0x7", status["applied"])
 	require.NotContains(t, status, "headBlock")
 	require.NotContains(t, status, "headHash")
-	chain, err := c.Chain(t.Context())
+	segments, err := c.Chain(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, fakeLog{}.Segments(), chain)
+	require.Equal(t, fakeLog{}.Segments(), segments)
 	entries, err := c.Read(t.Context(), 2, 9)
 	require.NoError(t, err)
 	require.Len(t, entries, 3)

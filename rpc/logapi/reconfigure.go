@@ -125,8 +125,8 @@ func (api *logAPI) CheckRequest(ctx context.Context, request Bytes) (*Check, err
 	if err != nil {
 		return nil, logError(err)
 	}
-	chain := api.log.Segments()
-	last := chain[len(chain)-1].Spec
+	segments := api.log.Segments()
+	last := segments[len(segments)-1].Spec
 	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Needs: q.Spec.NeedsToFollow(last)}
 	var possible consensus.MemberSet
 	for i, m := range now.Members {

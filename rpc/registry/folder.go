@@ -15,10 +15,10 @@ import (
 // MaxFileBytes bounds a file of a build folder.
 const MaxFileBytes = 64 << 20
 
-// ReadFolder calls file for each file of a build folder that Parse accepts, such as those in
-// Foundry's out or Hardhat's artifacts. Foundry's folder has no sources, so ReadFolder looks for
+// ReadDir calls file for each file of a build folder that Parse accepts, such as those in
+// Foundry's out or Hardhat's artifacts. Foundry's folder has no sources, so ReadDir looks for
 // them in the two folders above, and calls source for those with the hash that the compiler names.
-func ReadFolder(dir string, file, source func(raw []byte) error) error {
+func ReadDir(dir string, file, source func(raw []byte) error) error {
 	seen := make(map[string]bool)
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -343,9 +343,9 @@ func (r *Registry) AddFile(raw []byte) (added, known []string, err error) {
 	return added, known, nil
 }
 
-// AddFolder adds a build folder.
-func (r *Registry) AddFolder(dir string) (contracts int, err error) {
-	err = ReadFolder(dir, func(raw []byte) error {
+// AddDir adds a build folder.
+func (r *Registry) AddDir(dir string) (contracts int, err error) {
+	err = ReadDir(dir, func(raw []byte) error {
 		added, known, err := r.AddFile(raw)
 		contracts += len(added) + len(known)
 		return err

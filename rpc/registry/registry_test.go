@@ -45,8 +45,8 @@ func compilerMetadata() string {
 		crypto.Keccak256Hash([]byte(source)))
 }
 
-// buildFolders are the forms in which tools write the same contract.
-func buildFolders() map[string]string {
+// buildDirs are the forms in which tools write the same contract.
+func buildDirs() map[string]string {
 	quoted, _ := json.Marshal(compilerMetadata())
 	code := fmt.Sprintf(`{"object":%q,"linkReferences":%s,"immutableReferences":%s}`, asCompiled, linked, immutable)
 	output := fmt.Sprintf(`{"contracts":{"src/Token.sol":{"IToken":{"abi":[],"evm":{"deployedBytecode":{"object":""}}},"Token":{"abi":%s,"metadata":%s,"storageLayout":{"storage":[],"types":null},"evm":{"deployedBytecode":%s}}}},"sources":{"src/Token.sol":{"id":0}}}`,
@@ -70,7 +70,7 @@ func openMem(t *testing.T, opts Options) *Registry {
 // TestBuildFolders: each tool's output names the contract on the chain, whatever its immutables and
 // libraries are.
 func TestBuildFolders(t *testing.T) {
-	for name, raw := range buildFolders() {
+	for name, raw := range buildDirs() {
 		t.Run(name, func(t *testing.T) {
 			r := openMem(t, Options{})
 			added, _, err := r.AddFile([]byte(raw))
@@ -135,7 +135,7 @@ func TestReopen(t *testing.T) {
 	dir := t.TempDir()
 	r, err := Open(vfs.Default, dir, Options{})
 	require.NoError(t, err)
-	_, _, err = r.AddFile([]byte(buildFolders()["hardhat build-info"]))
+	_, _, err = r.AddFile([]byte(buildDirs()["hardhat build-info"]))
 	require.NoError(t, err)
 	alice := common.Address{0xa}
 	require.NoError(t, r.SetLabel(alice, "Alice"))
@@ -197,7 +197,7 @@ func TestFull(t *testing.T) {
 	require.NoError(t, err, "the same text")
 	_, err = r.AddSource(make([]byte, 101))
 	require.ErrorIs(t, err, ErrFull)
-	_, _, err = r.AddFile([]byte(buildFolders()["solc"]))
+	_, _, err = r.AddFile([]byte(buildDirs()["solc"]))
 	require.ErrorIs(t, err, ErrFull)
 }
 
@@ -210,27 +210,27 @@ func TestFolder(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(project, path), []byte(text), 0o600))
 	}
 	write("src/Token.sol", source)
-	write("out/Token.sol/Token.json", buildFolders()["foundry"])
+	write("out/Token.sol/Token.json", buildDirs()["foundry"])
 	write("out/cache.json", `{"files":{}}`)
 	write("out/Token.sol/notes.txt", "{")
 	r := openMem(t, Options{})
-	n, err := r.AddFolder(filepath.Join(project, "out"))
+	n, err := r.AddDir(filepath.Join(project, "out"))
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	require.True(t, r.HasSource(crypto.Keccak256Hash([]byte(source))))
 
 	write("src/Token.sol", source+" // changed")
 	r = openMem(t, Options{})
-	_, err = r.AddFolder(filepath.Join(project, "out"))
+	_, err = r.AddDir(filepath.Join(project, "out"))
 	require.NoError(t, err)
 	require.False(t, r.HasSource(crypto.Keccak256Hash([]byte(source))))
-	_, err = r.AddFolder(filepath.Join(project, "nowhere"))
+	_, err = r.AddDir(filepath.Join(project, "nowhere"))
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
 // FuzzParse: whatever a client uploads can be stored and found.
 func FuzzParse(f *testing.F) {
-	for _, raw := range buildFolders() {
+	for _, raw := range buildDirs() {
 		f.Add([]byte(raw))
 	}
 	f.Add([]byte(`{"contractName":"A","abi":[],"deployedBytecode":"0x` + hex.EncodeToString(onChain) + `"}`))

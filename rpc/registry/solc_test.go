@@ -73,7 +73,7 @@ func TestCompileFails(t *testing.T) {
 func TestSolcOutput(t *testing.T) {
 	var selection map[string]map[string][]string
 	require.NoError(t, json.Unmarshal([]byte(outputSelection), &selection))
-	contracts, _, err := Parse([]byte(buildFolders()["solc"]))
+	contracts, _, err := Parse([]byte(buildDirs()["solc"]))
 	require.NoError(t, err)
 	fits, exact := contracts[0].Fits(onChain)
 	require.True(t, fits && exact)

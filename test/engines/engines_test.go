@@ -71,7 +71,7 @@ func newSite(t testing.TB, engine string, now func() time.Time) *site {
 	}
 	store, err := store.Open(t.Context(), store.Options{FS: s.disk, Dir: "log", NetworkID: s.network, Genesis: s.spec})
 	require.NoError(t, err)
-	require.NoError(t, store.Vouch(1))
+	require.NoError(t, store.AllowVoting(1))
 	require.NoError(t, store.Close())
 	return s
 }
@@ -162,8 +162,8 @@ func (o orderer) SegmentEnds(context.Context, consensus.Segment) ([]consensus.Se
 	return nil, nil // it has none
 }
 
-func (o orderer) Begun(ctx context.Context, _ consensus.Member, seg consensus.Segment) (consensus.Begun, error) {
-	return o.log.Begun(ctx, seg.Epoch)
+func (o orderer) StartAttestation(ctx context.Context, _ consensus.Member, seg consensus.Segment) (consensus.StartAttestation, error) {
+	return o.log.StartAttestation(ctx, seg.Epoch)
 }
 
 func (o orderer) Prepare(context.Context, consensus.Member, consensus.Prepare) (consensus.Ready, error) {

@@ -28,13 +28,13 @@ import (
 
 // expected is the content of expected.json.
 type expected struct {
-	Rules   map[string]uint32        `json:"rules"`
-	Engines []string                 `json:"engines"`
-	Homes   map[string][]fingerprint `json:"homes"` // by the engine of the last segment
+	Rules   map[string]uint32      `json:"rules"`
+	Engines []string               `json:"engines"`
+	Homes   map[string][]stateHash `json:"homes"` // by the engine of the last segment
 }
 
-// A fingerprint is a line of `ledgerd verify`.
-type fingerprint struct {
+// A stateHash is a line of `ledgerd verify`.
+type stateHash struct {
 	App      string `json:"app"`
 	LSN      uint64 `json:"lsn"`
 	Replayed string `json:"replayed"`
@@ -56,7 +56,7 @@ func run(t *testing.T, args ...string) string {
 }
 
 // verify replays the log of a home, which must give the stored states.
-func verify(t *testing.T, home string) (all []fingerprint) {
+func verify(t *testing.T, home string) (all []stateHash) {
 	t.Helper()
 	require.NoError(t, json.Unmarshal([]byte(run(t, "verify", "--json", "--home", home)), &all))
 	return all

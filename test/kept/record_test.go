@@ -40,7 +40,7 @@ func TestRecord(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(config, text, 0o600))
 
-	files, want := newArchive(t), expected{Homes: make(map[string][]fingerprint)}
+	files, want := newArchive(t), expected{Homes: make(map[string][]stateHash)}
 	n, round := start(t, home), 0
 	work := func(changes ...string) {
 		n.reconfigure(t, home, changes...)
@@ -80,10 +80,10 @@ func TestRecord(t *testing.T) {
 
 	log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})
 	defer log.Close()
-	chain, err := log.Chain(t.Context())
+	segments, err := log.Chain(t.Context())
 	require.NoError(t, err)
 	engines := make(map[string]bool)
-	for _, seg := range chain {
+	for _, seg := range segments {
 		want.Rules, engines[seg.Spec.Engine] = seg.Spec.Rules, true
 	}
 	want.Engines = slices.Sorted(maps.Keys(engines))

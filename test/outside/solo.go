@@ -16,8 +16,8 @@ import (
 func soloKind() engine.Kind {
 	return engine.Kind{
 		Name: "solo", Faults: consensus.CrashFaults, SingleNode: true,
-		Describe: func(consensus.Spec) consensus.Terms {
-			return consensus.Terms{Needs: "the node that holds the lock", Survives: "a power failure"}
+		Describe: func(consensus.Spec) consensus.Guarantees {
+			return consensus.Guarantees{Needs: "the node that holds the lock", Survives: "a power failure"}
 		},
 		New: func(env engine.Env) (engine.Engine, error) { return soloEngine(env.Now), nil },
 	}
@@ -30,7 +30,7 @@ func soloEngine(now func() time.Time) engine.Func {
 			return nil, err
 		}
 		if !replica.Started() { // an engine begins its segment with the Base
-			base := []store.Item{{Record: consensus.BaseRecord(seg)}}
+			base := []store.Item{{Record: consensus.SegmentStart(seg)}}
 			if _, err := replica.Apply(store.Batch{Applied: replica.Applied() + 1, Items: base, Sync: true}); err != nil {
 				return nil, err
 			}

@@ -26,10 +26,10 @@ func (n *network) forge(i int, key, value string) (path string) {
 	t := n.t
 	store, err := kv.Open(filepath.Join(n.folders(i, kv.App)[0], "state"), kv.Options{})
 	require.NoError(t, err)
-	anchor, digest := store.LastEntry()
+	lastEntry, digest := store.LastEntry()
 	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte(value)}})
 	require.NoError(t, err)
-	applied, b := store.Applied(), apps.Batch{Entries: []consensus.Entry{{LSN: anchor, Digest: digest}}, Clock: store.Clock()}
+	applied, b := store.Applied(), apps.Batch{Entries: []consensus.Entry{{LSN: lastEntry, Digest: digest}}, Clock: store.Clock()}
 	b.Commands = []apps.Command{{Entry: &b.Entries[0], Payload: command}}
 	_, err = store.Apply(t.Context(), b)
 	require.NoError(t, errors.Join(err, store.Advance(t.Context(), applied), store.Close()))
@@ -51,15 +51,15 @@ func TestForgedSnapshot(t *testing.T) {
 }
 
 func testForgedSnapshot(t *testing.T, engine string) {
-	const liar, joiner = 3, 4
+	const byzantine, joiner = 3, 4
 	n := newNetwork(t, process.Binary(t), 4, nil, "--engine", engine, "--apps", "kv", "--observers", "1")
 	n.put(0, "owner", "alice")
 	var honest logapi.SnapshotInfo
 	n.rpc(0, &honest, "log_snapshot")
-	n.put(liar, "later", "value")
-	n.Nodes[liar].Terminate(t)
-	forged := n.forge(liar, "owner", "chuck")
-	n.Nodes[liar].Start("--without", "kv")
+	n.put(byzantine, "later", "value")
+	n.Nodes[byzantine].Terminate(t)
+	forged := n.forge(byzantine, "owner", "chuck")
+	n.Nodes[byzantine].Start("--without", "kv")
 	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[joiner].Home, "data")))
 	if engine != "comet" {
 		require.Empty(t, n.reconfigure("--engine", "comet"))

@@ -34,15 +34,15 @@ func TestByzantine(t *testing.T) {
 		require.Equal(t, want, bytes.Contains(program, []byte(variable)), "whether a program can lie: %s", path)
 	}
 	c := newCluster(t, "comet4.toml")
-	const liar = 2
+	const byzantine = 2
 	honest := []*node{c.Nodes[0], c.Nodes[1], c.Nodes[3]}
-	c.Nodes[liar].Binary, c.Nodes[liar].Env = lying, []string{variable + "=" + strings.Join(lies, ",")}
+	c.Nodes[byzantine].Binary, c.Nodes[byzantine].Env = lying, []string{variable + "=" + strings.Join(lies, ",")}
 	c.start(c.Nodes...)
 	b := newBook(c)
 	stop := b.load()
 	for range 2 {
 		testenv.Retry(t, "it has told every lie", func() error {
-			said := c.Nodes[liar].Running().Stderr()
+			said := c.Nodes[byzantine].Running().Stderr()
 			for _, lie := range lies {
 				if !strings.Contains(said, "lie="+lie) {
 					return fmt.Errorf("not %s; %d transactions", lie, b.count())
@@ -52,7 +52,7 @@ func TestByzantine(t *testing.T) {
 		})
 		before := b.count()
 		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 2*len(c.accounts)) })
-		c.do(testnet.Kill, c.Nodes[liar])()
+		c.do(testnet.Kill, c.Nodes[byzantine])()
 	}
 	for _, n := range honest {
 		n.Await("finds the evidence", func(s logapi.Status) bool { return strings.Contains(s.Loglet.Warning, "node2: DUPLICATE_VOTE") })
@@ -64,7 +64,7 @@ func TestByzantine(t *testing.T) {
 
 	r := c.reconfigure(c.Nodes[0], members(honest...))
 	c.inEpoch(r.Epoch, "orders", honest...)
-	c.inEpoch(r.Epoch, "observes", c.Nodes[liar])
+	c.inEpoch(r.Epoch, "observes", c.Nodes[byzantine])
 	_, err := b.submit(t.Context(), 0, 0)
 	require.NoError(t, err)
 	b.verify()

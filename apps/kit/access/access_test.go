@@ -84,7 +84,7 @@ func TestIntersection(t *testing.T) {
 }
 
 func TestChanges(t *testing.T) {
-	table, allowance := access.Table{}, *rights(t, "kv:write,ledger:admin,access:admin")
+	table, allowed := access.Table{}, *rights(t, "kv:write,ledger:admin,access:admin")
 	issuer := []access.Credential{{Issuer: &access.Issuer{URL: "i", Audience: "a", Subject: "s", Keys: "{}"}}}
 	for i, step := range []struct {
 		member  string
@@ -109,7 +109,7 @@ func TestChanges(t *testing.T) {
 		{"a", access.Change{Op: access.Add, Name: "shop"}, ""},
 	} {
 		before := maps.Clone(table)
-		if _, err := table.Apply(step.change, step.member, allowance); step.refusal == "" {
+		if _, err := table.Apply(step.change, step.member, allowed); step.refusal == "" {
 			require.NoError(t, err, i)
 		} else {
 			require.ErrorContains(t, err, step.refusal, i)

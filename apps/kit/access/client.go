@@ -73,7 +73,7 @@ func (c *Client) Credential() Credential {
 // Rights returns the client's rights at this node.
 func (c *Client) Rights() Rights {
 	if c == nil {
-		return Allowance(nil, "")
+		return NodeRights(nil, "")
 	}
 	return *c.rights.Load()
 }

@@ -26,8 +26,8 @@ type Proof struct {
 	// Response reports whether the client's answer to a challenge fits a secret of Name. Login stops
 	// at the first secret that fits.
 	Response func(Verifier) bool
-	// Vouched is the Credential.ID that Name has proved to another node, which this node trusts.
-	Vouched string
+	// Relayed is the Credential.ID that Name has proved to another node, which this node trusts.
+	Relayed string
 	// ForeignPage means that a web page of another origin has made the request. In an open network, such a page
 	// uses the browser's machine and certificate only for Options.Pages.
 	ForeignPage bool
@@ -72,7 +72,7 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	if err == nil {
 		return c, nil
 	}
-	certified := p.Secret == "" && p.Response == nil && p.Vouched == "" && errors.Is(err, errUnknown)
+	certified := p.Secret == "" && p.Response == nil && p.Relayed == "" && errors.Is(err, errUnknown)
 	if certified && r.anonymous.CheckAny() == nil {
 		return r.anonymous, nil
 	}
@@ -135,8 +135,8 @@ func (g *Guard) prove(r *roster, p Proof) (c *Client, err error) {
 		c, err = g.cached("jwt", []byte(p.Secret), func() (*Client, error) { return g.byJWT(r, p.Secret) })
 	case r.Table == nil:
 		return nil, ErrUnavailable
-	case p.Vouched != "":
-		c, err = r.byID(p.Name, p.Vouched)
+	case p.Relayed != "":
+		c, err = r.byID(p.Name, p.Relayed)
 	case p.Response != nil:
 		c, err = g.byResponse(r, p)
 	case strings.HasPrefix(p.Secret, tokenPrefix):

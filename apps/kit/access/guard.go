@@ -91,12 +91,12 @@ func (g *Guard) Set(s State) {
 	g.setting.Lock()
 	defer g.setting.Unlock()
 	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string][]*Client)}
-	allowed := Allowance(s.Params, s.Node)
+	allowed := NodeRights(s.Params, s.Node)
 	own := Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, allowed.list...), resources: allowed.resources}
 	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, own)
 	r.relays = make(map[string]*Client)
 	for _, node := range slices.Concat(s.Members, s.Observers, []string{""}) {
-		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, Allowance(s.Params, node))
+		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, NodeRights(s.Params, node))
 	}
 	if s.Enforced {
 		g.enrolTable(r)
@@ -129,13 +129,13 @@ func (g *Guard) enrolOpen(r *roster) {
 }
 
 func (g *Guard) enrolTable(r *roster) {
-	here := Allowance(r.Params, r.Node)
+	here := NodeRights(r.Params, r.Node)
 	bounds := map[string]Rights{}
 	if len(r.Members) == 0 {
 		bounds[""] = here
 	}
 	for _, member := range r.Members {
-		bounds[member] = Allowance(r.Params, member).intersect(here)
+		bounds[member] = NodeRights(r.Params, member).intersect(here)
 	}
 	for name, record := range r.Table {
 		bound, current := bounds[record.Member]

@@ -136,7 +136,7 @@ func TestResourceModel(t *testing.T) {
 		_, err := access.Table{}.Apply(add, "a", *rights(t, texts[1]))
 		require.Equal(t, models[1].includes(models[3]), err == nil, texts)
 		add.Within = c.Bound()
-		_, err = access.Table{}.Apply(add, "a", access.Allowance(nil, ""))
+		_, err = access.Table{}.Apply(add, "a", access.NodeRights(nil, ""))
 		require.Equal(t, has.includes(models[3]), err == nil, texts)
 	}
 }

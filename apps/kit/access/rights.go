@@ -204,9 +204,9 @@ func (r Rights) intersect(other Rights) (both Rights) {
 // parameter AllowParam.NAME replaces it for one node.
 const AllowParam = "allow"
 
-// Allowance returns the rights that the administrators allow a node. params are those of App.
+// NodeRights returns the rights that the administrators allow a node. params are those of App.
 // Without a parameter, the node has all rights. With a malformed one, it has none.
-func Allowance(params map[string]string, node string) Rights {
+func NodeRights(params map[string]string, node string) Rights {
 	for _, name := range []string{AllowParam + "." + node, AllowParam} {
 		if params[name] != "" {
 			rights, _ := ParseRights(params[name])

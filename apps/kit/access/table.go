@@ -108,7 +108,7 @@ type Change struct {
 // Apply performs a change by a member with an allowance. After an error the table is as before. The
 // error wraps ErrDenied if the member or the asking client lacks a right. work is the number of bytes
 // that Apply has encoded.
-func (t Table) Apply(c Change, member string, allowance Rights) (work int, err error) {
+func (t Table) Apply(c Change, member string, allowed Rights) (work int, err error) {
 	old, exists := t[c.Name]
 	if c.Name == AnonymousAt(member) && old.Member != member { // from the node's time as an observer
 		old, exists = Record{}, false
@@ -123,7 +123,7 @@ func (t Table) Apply(c Change, member string, allowance Rights) (work int, err e
 	case c.Op != Add && !active:
 		return 0, fmt.Errorf("there is no client %.80q", c.Name)
 	}
-	if err := c.permit(old, member, allowance); err != nil {
+	if err := c.permit(old, member, allowed); err != nil {
 		return 0, err
 	}
 	next := Record{Name: c.Name, Member: member, Revoked: c.Op == Revoke}
@@ -140,13 +140,13 @@ func (t Table) Apply(c Change, member string, allowance Rights) (work int, err e
 }
 
 // permit refuses a grant beyond the rights of the member or the manager.
-func (c Change) permit(old Record, member string, allowance Rights) error {
+func (c Change) permit(old Record, member string, allowed Rights) error {
 	var granted Rights
 	if c.Rights != nil {
 		granted = *c.Rights
 	}
-	if right := allowance.lacks(granted); right != "" {
-		return fmt.Errorf("%w: the administrators do not allow the member %s to grant %s; it has %v", ErrDenied, member, right, allowance)
+	if right := allowed.lacks(granted); right != "" {
+		return fmt.Errorf("%w: the administrators do not allow the member %s to grant %s; it has %v", ErrDenied, member, right, allowed)
 	}
 	for _, rights := range []Rights{old.Rights, granted} {
 		if c.Within != nil && c.Within.lacks(rights) != "" {

@@ -50,9 +50,9 @@ type AppOptions struct {
 	Essential bool
 	Resources []string
 	Parts     *apps.PartKind
-	// Chain has the segments whose skips the state follows; nil: all that the log has now. A state may go
+	// Segments has the segments whose skips the state follows; nil: all that the log has now. A state may go
 	// on after its removal or after a skip, to cast the votes that the log lacks.
-	Chain []consensus.Segment
+	Segments []consensus.Segment
 	// Describe is Kind.Describe, for the watchdog. It may be nil.
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
@@ -69,10 +69,10 @@ type AppOptions struct {
 
 // A Applier plays the log for one application.
 type Applier struct {
-	host *Dispatcher
-	name string
-	app  apps.App
-	opts AppOptions
+	dispatcher *Dispatcher
+	name       string
+	app        apps.App
+	opts       AppOptions
 
 	inbox    *inbox
 	waiters  waiters
@@ -113,7 +113,7 @@ type Applier struct {
 }
 
 func newApplier(h *Dispatcher, name string, app apps.App, opts AppOptions, session uint64) *Applier {
-	p := &Applier{host: h, name: name, app: app, opts: opts, failed: make(chan error, 1), done: make(chan struct{})}
+	p := &Applier{dispatcher: h, name: name, app: app, opts: opts, failed: make(chan error, 1), done: make(chan struct{})}
 	p.running, p.cancel = context.WithCancel(h.running)
 	var applied consensus.LSN // a Worker's position is known after Attach
 	if _, ok := app.(apps.Worker); !ok {
@@ -121,11 +121,11 @@ func newApplier(h *Dispatcher, name string, app apps.App, opts AppOptions, sessi
 	}
 	p.applied.Store(uint64(applied))
 	p.durable.Store(uint64(app.Durable()))
-	chain := opts.Chain
-	if chain == nil {
-		chain = h.log.Segments()
+	segments := opts.Segments
+	if segments == nil {
+		segments = h.log.Segments()
 	}
-	p.first, p.skips, p.voteReader = consensus.FirstOf(chain, name), skipsOf(chain, name), h.newVoteReader()
+	p.first, p.skips, p.voteReader = consensus.FirstOf(segments, name), skipsOf(segments, name), h.newVoteReader()
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
 	p.renewLimits()
@@ -198,9 +198,9 @@ func (p *Applier) Stop(err error) {
 	if err != nil {
 		p.fail(err)
 	}
-	p.host.mu.Lock()
-	started := p.host.mu.started
-	p.host.mu.Unlock()
+	p.dispatcher.mu.Lock()
+	started := p.dispatcher.mu.started
+	p.dispatcher.mu.Unlock()
 	p.cancel()
 	if started {
 		<-p.done
@@ -209,7 +209,7 @@ func (p *Applier) Stop(err error) {
 
 // run plays the application until the host ends, the application is removed, or it fails.
 func (p *Applier) run() {
-	played := make(chan error, 1)
+	applied := make(chan error, 1)
 	go func() {
 		err := p.replay()
 		p.cancel()
@@ -221,15 +221,15 @@ func (p *Applier) run() {
 		case err = <-p.failed: // the cause, if play only noticed that it has to end
 		default:
 		}
-		played <- err
+		applied <- err
 	}()
-	err := p.await(played)
-	p.host.mu.Lock()
-	p.host.detach(p)
-	p.host.mu.Unlock()
+	err := p.await(applied)
+	p.dispatcher.mu.Lock()
+	p.dispatcher.detach(p)
+	p.dispatcher.mu.Unlock()
 	switch {
 	case errors.Is(err, apps.ErrStopped):
-		p.host.opts.Logger.Error("application stopped", "app", p.name, "err", err)
+		p.dispatcher.opts.Logger.Error("application stopped", "app", p.name, "err", err)
 	case errors.Is(err, context.Canceled) && p.running.Err() != nil:
 		err = apps.ErrStopped
 	default:
@@ -250,7 +250,7 @@ func (p *Applier) replay() error {
 			}
 		})
 	}
-	p.host.spawn(p.feed)
+	p.dispatcher.spawn(p.feed)
 	for {
 		select {
 		case <-p.inbox.filled:
@@ -280,7 +280,7 @@ func (p *Applier) replay() error {
 // begin checks that the application's state comes from this log.
 func (p *Applier) begin() error {
 	if w, ok := p.app.(apps.Worker); ok {
-		if err := p.guard(p.app.Applied(), func() error { return w.Attach(p.running, p.host.log) }); err != nil {
+		if err := p.guard(p.app.Applied(), func() error { return w.Attach(p.running, p.dispatcher.log) }); err != nil {
 			return err
 		}
 		p.inbox.put(group{last: p.app.Applied()})
@@ -294,23 +294,23 @@ func (p *Applier) begin() error {
 	if err == nil && p.history != nil {
 		err = p.remember(at)
 	}
-	if err == nil && !p.host.verifies() {
-		err = p.host.opts.Votes.Begin(p.name, p.first, at)
+	if err == nil && !p.dispatcher.verifies() {
+		err = p.dispatcher.opts.Votes.Begin(p.name, p.first, at)
 	}
 	if err != nil && p.running.Err() == nil {
 		return &StopError{App: p.name, LSN: at, Err: err}
 	}
-	if anchor, _ := p.app.LastEntry(); anchor > 0 {
-		p.recoveries.count.Store(apps.RecoveryAt(p.host.log.Segments(), p.name, anchor))
+	if lastEntry, _ := p.app.LastEntry(); lastEntry > 0 {
+		p.recoveries.count.Store(apps.RecoveryAt(p.dispatcher.log.Segments(), p.name, lastEntry))
 	}
 	p.checked.Store(err == nil)
 	return err
 }
 
 func (p *Applier) checkLog(ctx context.Context, applied consensus.LSN) error {
-	log := p.host.log
-	anchor, want := p.app.LastEntry()
-	last := max(applied, anchor) // the state may hold a part of the next batch
+	log := p.dispatcher.log
+	lastEntry, want := p.app.LastEntry()
+	last := max(applied, lastEntry) // the state may hold a part of the next batch
 	tail, err := log.Tail(ctx, consensus.Fast)
 	if err == nil && tail <= last {
 		// The application may be ahead of the local log: after a power failure, the engine repeats
@@ -327,15 +327,15 @@ func (p *Applier) checkLog(ctx context.Context, applied consensus.LSN) error {
 	if trimmed > applied {
 		return fmt.Errorf("%w: applied up to lsn %d, the log begins after lsn %d", consensus.ErrTrimmed, applied, trimmed)
 	}
-	if anchor <= trimmed {
+	if lastEntry <= trimmed {
 		return nil // nothing left to compare with
 	}
-	have, err := log.DigestAt(ctx, anchor)
+	have, err := log.DigestAt(ctx, lastEntry)
 	if err != nil {
 		return err
 	}
 	if have != want {
-		return fmt.Errorf("%w: the state comes from a log with digest %v at lsn %d, but this log has %v", consensus.ErrDiverged, want, anchor, have)
+		return fmt.Errorf("%w: the state comes from a log with digest %v at lsn %d, but this log has %v", consensus.ErrDiverged, want, lastEntry, have)
 	}
 	return nil
 }
@@ -344,10 +344,10 @@ func (p *Applier) checkLog(ctx context.Context, applied consensus.LSN) error {
 func (p *Applier) feed() {
 	from := p.inbox.end() + 1
 	for {
-		if p.inbox.waitRoom(p.running) != nil || p.host.attach(p, from) {
+		if p.inbox.waitRoom(p.running) != nil || p.dispatcher.attach(p, from) {
 			return
 		}
-		groups, err := p.host.readGroups(p.running, p.name, from)
+		groups, err := p.dispatcher.readGroups(p.running, p.name, from)
 		if err != nil {
 			p.fail(fmt.Errorf("follow lsn %d: %w", from, err))
 			return
@@ -563,12 +563,12 @@ func (p *Applier) decode(e *consensus.Entry) (commands [][]byte, author, origin 
 		author, origin, err = authorOf(p.limits.writers, &e.Record, p.app, commands)
 	}
 	if err != nil { // appended by a faulty node; void on every replica
-		p.host.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
+		p.dispatcher.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
 		return nil, "", "", 0
 	}
 	if tick {
 		reading, _ = readingFor(e.Record.Payload, p.name)
-		p.host.ticker.Store(e.Record.ID.Session)
+		p.dispatcher.ticker.Store(e.Record.ID.Session)
 	}
 	return commands, author, origin, reading
 }
@@ -620,7 +620,7 @@ func (p *Applier) guard(lsn consensus.LSN, call func() error) (err error) {
 
 // Sync implements apps.Log.
 func (p *Applier) Sync(ctx context.Context) (consensus.LSN, error) {
-	tail, err := p.host.barrier.tail(ctx)
+	tail, err := p.dispatcher.barrier.tail(ctx)
 	if err == nil {
 		err = p.WaitApplied(ctx, tail-1)
 	}
@@ -637,9 +637,9 @@ func (p *Applier) Sync(ctx context.Context) (consensus.LSN, error) {
 // asks no other node. Unless the application lags by a whole inbox, Applied then covers everything
 // that the other applications of this node had applied before the call. Errors as in WaitApplied.
 func (p *Applier) CatchUp(ctx context.Context) error {
-	p.host.mu.Lock() // deliver hands a group to all players under this lock
+	p.dispatcher.mu.Lock() // deliver hands a group to all players under this lock
 	handed := p.inbox.end()
-	p.host.mu.Unlock()
+	p.dispatcher.mu.Unlock()
 	return p.WaitApplied(ctx, handed)
 }
 

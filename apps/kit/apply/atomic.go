@@ -89,24 +89,24 @@ func decodeParts(r *consensus.Record, app string) (parts map[string][][]byte, re
 const enabledParam = "enabled"
 
 // atomicIn returns why the last segment of chain refuses all transactions, or nil.
-func atomicIn(chain []consensus.Segment) error {
-	switch last := chain[len(chain)-1]; {
-	case !last.Spec.Plays(consensus.AppAtomic):
+func atomicIn(segments []consensus.Segment) error {
+	switch last := segments[len(segments)-1]; {
+	case !last.Spec.Runs(consensus.AppAtomic):
 		return apps.Classify(consensus.ErrInvalid, errors.New("atomic commits are off; `log reconfigure --apps +atomic` turns them on"))
-	case consensus.Params(chain, consensus.AppAtomic, last.Epoch)[enabledParam] == "false":
+	case consensus.Params(segments, consensus.AppAtomic, last.Epoch)[enabledParam] == "false":
 		return apps.Classify(consensus.ErrInvalid, errors.New("atomic commits are off; `log reconfigure --app-param atomic.enabled=true` turns them on"))
 	}
 	return nil
 }
 
 // partsIn returns why the application refuses all parts in the last segment of chain, or nil.
-func (p *Applier) partsIn(chain []consensus.Segment) error {
-	switch err := atomicIn(chain); {
+func (p *Applier) partsIn(segments []consensus.Segment) error {
+	switch err := atomicIn(segments); {
 	case err != nil:
 		return err
 	case p.opts.Parts == nil:
 		return apps.Classify(consensus.ErrInvalid, errors.New("the application takes no part in atomic commits"))
-	case p.opts.Essential && consensus.Params(chain, consensus.AppAtomic, chain[len(chain)-1].Epoch)[p.name] != "true":
+	case p.opts.Essential && consensus.Params(segments, consensus.AppAtomic, segments[len(segments)-1].Epoch)[p.name] != "true":
 		return apps.Classify(consensus.ErrInvalid, fmt.Errorf("it takes part in atomic commits only after `log reconfigure --app-param atomic.%s=true`", p.name))
 	}
 	return nil

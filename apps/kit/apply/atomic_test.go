@@ -103,13 +103,13 @@ func newConsortium() *consortium {
 }
 
 func (c *consortium) Segments() []consensus.Segment {
-	chain := c.Log.Segments()
-	spec := &chain[0].Spec
+	segments := c.Log.Segments()
+	spec := &segments[0].Spec
 	for id := uint64(2); id <= 4; id++ {
 		spec.Members = append(spec.Members, consensus.Member{ID: id, Name: fmt.Sprint("m", id), NodeKey: slices.Repeat([]byte{byte(id)}, ed25519.PublicKeySize)})
 	}
 	spec.Faults = consensus.ByzantineFaults
-	return chain
+	return segments
 }
 
 func (c *consortium) put(author uint64, app string, payload []byte) consensus.LSN {
@@ -129,9 +129,9 @@ func (c *consortium) move(from, to string, amounts ...int) consensus.LSN {
 	return c.put(1, app, payload)
 }
 
-// claim appends what a member says about all votes of an entry's application.
-func (c *consortium) claim(member uint64, lsn consensus.LSN, app int, no uint64) consensus.LSN {
-	command := votes.Claim{LSN: lsn, App: app, Votes: votes.Votes{Cast: votes.MaxTransactions, No: no}}.Append(nil)
+// recordVotes appends what a member says about all votes of an entry's application.
+func (c *consortium) recordVotes(member uint64, lsn consensus.LSN, app int, no uint64) consensus.LSN {
+	command := votes.Record{LSN: lsn, App: app, Votes: votes.Votes{Cast: votes.MaxTransactions, No: no}}.Append(nil)
 	return c.put(member, consensus.AppAtomic, append(binary.AppendUvarint([]byte{1}, uint64(len(command))), command...))
 }
 
@@ -147,8 +147,8 @@ func (all purses) balances() map[string]int {
 	return balances
 }
 
-// host plays the purses until the test ends.
-func (all purses) host(t *testing.T, log apply.SharedLog, opts apply.Options) *apply.Dispatcher {
+// dispatcher plays the purses until the test ends.
+func (all purses) dispatcher(t *testing.T, log apply.SharedLog, opts apply.Options) *apply.Dispatcher {
 	h := newHost(t, log, opts)
 	for name, p := range all {
 		_, err := h.Add(name, p, apply.AppOptions{Parts: &apps.PartKind{}})
@@ -164,7 +164,7 @@ func awaitAll(t *testing.T, h *apply.Dispatcher, lsn consensus.LSN) {
 	}
 }
 
-func playerOf(h *apply.Dispatcher, name string) *apply.Applier {
+func applierOf(h *apply.Dispatcher, name string) *apply.Applier {
 	all := h.Appliers()
 	return all[slices.IndexFunc(all, func(p *apply.Applier) bool { return p.Name() == name })]
 }
@@ -187,12 +187,12 @@ func TestPowerFailure(t *testing.T) {
 		log.move(names[pair[0]], names[pair[1]], rng.IntN(12), rng.IntN(12), rng.IntN(12))
 	}
 	first, fs := allPurses(), vfs.NewCrashableMem()
-	awaitAll(t, first.host(t, log, apply.Options{Votes: openVotes(t, fs, false)}), entries)
+	awaitAll(t, first.dispatcher(t, log, apply.Options{Votes: openVotes(t, fs, false)}), entries)
 	want := first.balances()
 	require.Equal(t, 3*pursed, want["a"]+want["b"]+want["c"])
 	for range 20 {
 		again := purses{"a": first["a"].at(rng.IntN(entries + 1)), "b": first["b"].at(rng.IntN(entries + 1)), "c": first["c"].at(entries)}
-		awaitAll(t, again.host(t, log, apply.Options{Votes: openVotes(t, fs.CrashClone(vfs.CrashCloneCfg{}), true)}), entries)
+		awaitAll(t, again.dispatcher(t, log, apply.Options{Votes: openVotes(t, fs.CrashClone(vfs.CrashCloneCfg{}), true)}), entries)
 		for name, p := range again {
 			require.Equal(t, first[name].history(), p.history(), name)
 		}
@@ -205,23 +205,23 @@ func TestFalseDecisions(t *testing.T) {
 	log, all := newConsortium(), purses{"a": newPurse(), "c": newPurse()}
 	lsn := log.move("b", "a", 20, 3)
 	for _, no := range []uint64{0, 0, 3, 0} { // repeated and contradicting
-		log.claim(4, lsn, 1, no)
+		log.recordVotes(4, lsn, 1, no)
 	}
-	log.claim(0, lsn, 1, 0) // of nobody
-	log.claim(4, lsn, 7, 0)
-	log.claim(4, lsn+100, 1, 0)
+	log.recordVotes(0, lsn, 1, 0) // of nobody
+	log.recordVotes(4, lsn, 7, 0)
+	log.recordVotes(4, lsn+100, 1, 0)
 	log.put(4, consensus.AppAtomic, []byte("junk"))
-	last := log.claim(2, lsn, 1, 1)
-	h := all.host(t, log, apply.Options{HangAfter: 50 * time.Millisecond})
-	a := playerOf(h, "a")
-	require.NoError(t, playerOf(h, "c").WaitApplied(testenv.Context(t), last))
+	last := log.recordVotes(2, lsn, 1, 1)
+	h := all.dispatcher(t, log, apply.Options{HangAfter: 50 * time.Millisecond})
+	a := applierOf(h, "a")
+	require.NoError(t, applierOf(h, "c").WaitApplied(testenv.Context(t), last))
 	testenv.Eventually(t, "a waits", func() bool { return errors.Is(a.Problem(), apply.ErrWaits) })
 	require.ErrorContains(t, a.Problem(), "application a at lsn 1: the application waits for b")
 	_, err := h.Commit(t.Context(), apply.Transaction{"a": []byte("1"), "c": []byte("-1")})
 	require.ErrorIs(t, err, apps.ErrStopped)
 
-	log.claim(3, lsn, 1, 1)
-	awaitAll(t, h, log.claim(4, lsn, 1, 2))
+	log.recordVotes(3, lsn, 1, 1)
+	awaitAll(t, h, log.recordVotes(4, lsn, 1, 2))
 	require.Equal(t, pursed+3, all["a"].balance())
 	for index, want := range []bool{false, true} {
 		committed, err := h.Outcome(t.Context(), lsn, index)
@@ -234,7 +234,7 @@ func TestFalseDecisions(t *testing.T) {
 // those of the other members.
 func TestDecisionsAreAppended(t *testing.T) {
 	log, all := newConsortium(), allPurses()
-	h := all.host(t, log, apply.Options{})
+	h := all.dispatcher(t, log, apply.Options{})
 	kind := apply.Decisions()
 	app, err := kind.Open(apps.Env{FS: vfs.NewMem(), Dir: "atomic", NodeKey: log.Segments()[0].Spec.Members[0].NodeKey})
 	require.NoError(t, err)
@@ -243,17 +243,17 @@ func TestDecisionsAreAppended(t *testing.T) {
 	lsn := log.move("a", "b", 20, 3)
 	awaitAll(t, h, lsn+1) // this member's claims
 	require.True(t, h.Undecided("a", lsn+1))
-	log.claim(2, lsn, 0, 1)
-	log.claim(2, lsn, 1, 0)
+	log.recordVotes(2, lsn, 0, 1)
+	log.recordVotes(2, lsn, 1, 0)
 	testenv.Eventually(t, "two members agree", func() bool { return !h.Undecided("", lsn+1) })
 
 	next := log.move("a", "b", 1)
 	awaitAll(t, h, next)
 	for member := uint64(2); member <= 3; member++ {
-		log.claim(member, next, 0, 0)
-		log.claim(member, next, 1, 1)
+		log.recordVotes(member, next, 0, 0)
+		log.recordVotes(member, next, 1, 1)
 	}
-	b := playerOf(h, "b")
+	b := applierOf(h, "b")
 	testenv.Eventually(t, "b stops", func() bool { return b.Err() != nil })
 	require.ErrorIs(t, b.Err(), consensus.ErrDiverged)
 }
@@ -262,18 +262,18 @@ func TestDecisionsAreAppended(t *testing.T) {
 func TestVerifyVotes(t *testing.T) {
 	log, first, known := newConsortium(), allPurses(), new(votes.Local)
 	lsn := log.move("a", "b", 20, 3, -14)
-	awaitAll(t, first.host(t, log, apply.Options{Votes: known}), lsn)
+	awaitAll(t, first.dispatcher(t, log, apply.Options{Votes: known}), lsn)
 	same, rich := purses{"a": newPurse()}, purses{"a": {balances: []int{100}}}
-	awaitAll(t, same.host(t, log, apply.Options{Votes: known, Verify: log}), lsn)
+	awaitAll(t, same.dispatcher(t, log, apply.Options{Votes: known, Verify: log}), lsn)
 	require.Equal(t, pursed-3, same["a"].balance())
-	h := rich.host(t, log, apply.Options{Votes: known, Verify: log})
-	require.ErrorIs(t, playerOf(h, "a").WaitApplied(testenv.Context(t), lsn), consensus.ErrDiverged)
+	h := rich.dispatcher(t, log, apply.Options{Votes: known, Verify: log})
+	require.ErrorIs(t, applierOf(h, "a").WaitApplied(testenv.Context(t), lsn), consensus.ErrDiverged)
 }
 
-// TestRecordsOfALiar: no application takes anything from a malformed record, and none waits.
-func TestRecordsOfALiar(t *testing.T) {
+// TestRecordsOfAByzantineMember: no application takes anything from a malformed record, and none waits.
+func TestRecordsOfAByzantineMember(t *testing.T) {
 	log, all := newConsortium(), allPurses()
-	h := all.host(t, log, apply.Options{})
+	h := all.dispatcher(t, log, apply.Options{})
 	add(t, h, "loner", &fragile{apply: func(string) (any, error) { panic("it has seen a part") }})
 	one := [][]byte{[]byte("1")}
 	for _, parts := range []map[string][][]byte{
@@ -302,8 +302,8 @@ func TestRecordsOfALiar(t *testing.T) {
 func TestMissingVote(t *testing.T) {
 	log, all := newConsortium(), allPurses()
 	all["b"].mute = true
-	h := all.host(t, log, apply.Options{})
-	require.ErrorContains(t, playerOf(h, "b").WaitApplied(testenv.Context(t), log.move("a", "b", 1)), "no vote on transaction 0")
+	h := all.dispatcher(t, log, apply.Options{})
+	require.ErrorContains(t, applierOf(h, "b").WaitApplied(testenv.Context(t), log.move("a", "b", 1)), "no vote on transaction 0")
 	require.Equal(t, pursed, all["a"].balance())
 }
 
@@ -311,7 +311,7 @@ func TestMissingVote(t *testing.T) {
 func TestCommit(t *testing.T) {
 	log, all := newConsortium(), allPurses()
 	log.Delay = 5 * time.Millisecond
-	h := all.host(t, log, apply.Options{})
+	h := all.dispatcher(t, log, apply.Options{})
 	add(t, h, "loner", &fragile{})
 	var clients sync.WaitGroup
 	outcomes, errs := make([]apply.Committed, 200), make([]error, 200)

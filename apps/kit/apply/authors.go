@@ -13,11 +13,11 @@ import (
 )
 
 // restrictedIn says for each node of the last segment whether it lacks the right to administer app.
-func restrictedIn(chain []consensus.Segment, app string) map[string]bool {
-	last, restricted := chain[len(chain)-1], make(map[string]bool)
-	params := consensus.Params(chain, access.App, last.Epoch)
+func restrictedIn(segments []consensus.Segment, app string) map[string]bool {
+	last, restricted := segments[len(segments)-1], make(map[string]bool)
+	params := consensus.Params(segments, access.App, last.Epoch)
 	for _, m := range slices.Concat(last.Spec.Members, last.Spec.Observers) {
-		restricted[m.String()] = !access.Allowance(params, m.String()).Allows(app, access.Admin)
+		restricted[m.String()] = !access.NodeRights(params, m.String()).Allows(app, access.Admin)
 	}
 	return restricted
 }

@@ -23,9 +23,9 @@ const (
 // A batcher puts commands into records. While maxInFlight records are in flight, new commands wait and
 // share the next record.
 type batcher struct {
-	host    *Dispatcher
-	running context.Context // bounds all records
-	most    int             // commands in a record
+	dispatcher *Dispatcher
+	running    context.Context // bounds all records
+	most       int             // commands in a record
 	// sendRecord appends one record, and answers the callers of its commands. It returns the commands that
 	// need another record.
 	sendRecord func(context.Context, []*proposal) (again []*proposal, err error)
@@ -141,7 +141,7 @@ func (q *batcher) send() {
 			q.mu.bytes -= len(one.payload)
 		}
 		q.mu.inFlight++
-		if !q.host.spawn(func() { q.sendGroup(q.running, group) }) {
+		if !q.dispatcher.spawn(func() { q.sendGroup(q.running, group) }) {
 			q.mu.inFlight--
 			fail(group, apps.ErrStopped)
 		}

@@ -14,8 +14,8 @@ import (
 
 // A Part is the snapshot of one application.
 type Part struct {
-	App         string
-	Fingerprint consensus.Digest // App.StateHash of the state
+	App       string
+	StateHash consensus.Digest // App.StateHash of the state
 	apps.Snapshot
 }
 
@@ -24,12 +24,12 @@ type Part struct {
 // No application waits for another. The host marks an LSN that none has passed, and each captures
 // itself when it gets there. The error joins the failures of single applications, such as an
 // ErrStopped or an ErrHangs. The parts of the other applications are returned beside it.
-func (h *Dispatcher) Capture(ctx context.Context, players ...*Applier) (at consensus.LSN, parts []Part, err error) {
+func (h *Dispatcher) Capture(ctx context.Context, appliers ...*Applier) (at consensus.LSN, parts []Part, err error) {
 	h.capturing.Lock()
 	defer h.capturing.Unlock()
 	failed := func(p *Applier, cause error) { err = errors.Join(err, fmt.Errorf("capture %s: %w", p.name, cause)) }
 	var staged []*Applier
-	for _, p := range players {
+	for _, p := range appliers {
 		release, cause := p.stage(ctx)
 		if cause != nil {
 			failed(p, cause)
@@ -42,9 +42,9 @@ func (h *Dispatcher) Capture(ctx context.Context, players ...*Applier) (at conse
 	if cause != nil {
 		return 0, nil, errors.Join(err, fmt.Errorf("capture at lsn %d: %w", at, cause))
 	}
-	at, marks := markAll(staged, at)
+	at, points := askAll(staged, at)
 	for i, p := range staged {
-		if part, cause := p.collect(ctx, marks[i]); cause != nil {
+		if part, cause := p.collect(ctx, points[i]); cause != nil {
 			failed(p, cause)
 		} else {
 			parts = append(parts, part)
@@ -80,8 +80,8 @@ func (h *Dispatcher) groupEnd(ctx context.Context, lsn consensus.LSN) (consensus
 	return groups[0][len(groups[0])-1].LSN, nil
 }
 
-// A mark asks a player for a snapshot at an LSN.
-type mark struct {
+// A snapshotPoint asks a player for a snapshot at an LSN.
+type snapshotPoint struct {
 	at   consensus.LSN
 	done chan struct{} // closed when part or err is set
 	part Part
@@ -91,29 +91,29 @@ type mark struct {
 // A course is how far a player's present step goes, and where it must pause for a snapshot.
 type course struct {
 	sync.Mutex
-	goal consensus.LSN // the end of a group
-	mark *mark         // nil: none. Invariant: goal <= mark.at
+	goal          consensus.LSN  // the end of a group
+	snapshotPoint *snapshotPoint // nil: none. Invariant: goal <= mark.at
 }
 
-// markAll gives all players a mark at the lowest LSN from least on that no step passes.
-func markAll(players []*Applier, least consensus.LSN) (at consensus.LSN, marks []*mark) {
+// askAll gives all players a mark at the lowest LSN from least on that no step passes.
+func askAll(appliers []*Applier, least consensus.LSN) (at consensus.LSN, points []*snapshotPoint) {
 	at = least
-	for _, p := range players {
+	for _, p := range appliers {
 		p.course.Lock()
 		defer p.course.Unlock()
 		at = max(at, p.course.goal)
 	}
-	for _, p := range players {
-		p.course.mark = &mark{at: at, done: make(chan struct{})}
-		marks = append(marks, p.course.mark)
+	for _, p := range appliers {
+		p.course.snapshotPoint = &snapshotPoint{at: at, done: make(chan struct{})}
+		points = append(points, p.course.snapshotPoint)
 		p.inbox.want(at)
 		wait.Notify(p.inbox.filled) // it may be idle at the mark
 	}
-	return at, marks
+	return at, points
 }
 
 // collect waits until the player has passed its mark.
-func (p *Applier) collect(ctx context.Context, m *mark) (Part, error) {
+func (p *Applier) collect(ctx context.Context, m *snapshotPoint) (Part, error) {
 	for poll := time.Tick(capturePoll); ; {
 		select {
 		case <-m.done:
@@ -127,13 +127,13 @@ func (p *Applier) collect(ctx context.Context, m *mark) (Part, error) {
 }
 
 // remove removes a mark. It returns false if the mark is gone already.
-func (c *course) remove(m *mark) bool {
+func (c *course) remove(m *snapshotPoint) bool {
 	c.Lock()
 	defer c.Unlock()
-	if c.mark != m {
+	if c.snapshotPoint != m {
 		return false
 	}
-	c.mark = nil
+	c.snapshotPoint = nil
 	return true
 }
 
@@ -142,7 +142,7 @@ func (c *course) remove(m *mark) bool {
 func (p *Applier) approach(goal consensus.LSN) consensus.LSN {
 	for {
 		p.course.Lock()
-		m := p.course.mark
+		m := p.course.snapshotPoint
 		if m == nil || m.at > p.Applied() {
 			if m != nil {
 				goal = min(goal, m.at)
@@ -157,10 +157,10 @@ func (p *Applier) approach(goal consensus.LSN) consensus.LSN {
 }
 
 // capture answers a mark. A failed snapshot does not stop the application.
-func (p *Applier) capture(m *mark) {
+func (p *Applier) capture(m *snapshotPoint) {
 	part := Part{App: p.name}
 	err := p.step(m.at, nil, func() (err error) {
-		if part.Fingerprint, err = p.app.StateHash(); err == nil {
+		if part.StateHash, err = p.app.StateHash(); err == nil {
 			part.Snapshot, err = p.app.Capture(p.running)
 		}
 		return err

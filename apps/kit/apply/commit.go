@@ -44,21 +44,21 @@ func (e *PartError) Error() string { return fmt.Sprintf("%.64s: %v", e.App, e.Er
 func (e *PartError) Unwrap() error { return e.Err }
 
 // Dispatcher returns the host of the player.
-func (p *Applier) Dispatcher() *Dispatcher { return p.host }
+func (p *Applier) Dispatcher() *Dispatcher { return p.dispatcher }
 
 // applier returns the player of an application, or nil.
 func (h *Dispatcher) applier(name string) *Applier {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if at, known := h.find(name); known {
-		return h.mu.players[at]
+		return h.mu.appliers[at]
 	}
 	return nil
 }
 
 // participants returns the players of a transaction, or why one of them cannot take part now. An application
 // that waits is refused, because its new partners would have to wait too.
-func (h *Dispatcher) participants(names []string) (players []*Applier, _ error) {
+func (h *Dispatcher) participants(names []string) (appliers []*Applier, _ error) {
 	if err := h.Atomic(); err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (h *Dispatcher) participants(names []string) (players []*Applier, _ error) 
 		case p == nil || p.Problem() != nil: // the reason may name a key
 			err = apps.Classify(apps.ErrStopped, errors.New("the application does not advance on this node; `log status` says why"))
 		default:
-			players, err = append(players, p), p.newest.Load().refusesParts
+			appliers, err = append(appliers, p), p.newest.Load().refusesParts
 			if w, waits := p.Waits(); waits {
 				err = apps.Classify(apps.ErrStopped, fmt.Errorf("the application waits for %s; `log status` says what ends that", strings.Join(w.For, ", ")))
 			}
@@ -79,17 +79,17 @@ func (h *Dispatcher) participants(names []string) (players []*Applier, _ error) 
 			return nil, &PartError{App: name, Err: err}
 		}
 	}
-	return players, nil
+	return appliers, nil
 }
 
 // MakeParts returns the commands for a client's requests, by application (PartKind.Make). The client in
 // ctx needs the right to write to each application. Errors: Dispatcher.Atomic's, or a *PartError.
 func (h *Dispatcher) MakeParts(ctx context.Context, requests map[string]json.RawMessage) (Transaction, error) {
-	players, err := h.participants(slices.Sorted(maps.Keys(requests)))
+	appliers, err := h.participants(slices.Sorted(maps.Keys(requests)))
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range players { // before any part has an effect, such as a new topic
+	for _, p := range appliers { // before any part has an effect, such as a new topic
 		if p.opts.Parts.Make == nil {
 			err = apps.Classify(consensus.ErrInvalid, errors.New("only the application itself makes its parts"))
 		}
@@ -98,7 +98,7 @@ func (h *Dispatcher) MakeParts(ctx context.Context, requests map[string]json.Raw
 		}
 	}
 	tx := make(Transaction)
-	for _, p := range players {
+	for _, p := range appliers {
 		if size := len(requests[p.name]); size > maxRequestBytes {
 			err = fmt.Errorf("%w: a request of %d bytes", consensus.ErrTooLarge, size)
 		} else {
@@ -136,7 +136,7 @@ func (p *Applier) makePart(ctx context.Context, request []byte) ([]byte, error) 
 // transaction Casts; otherwise Commit tries again by itself. The other errors are as in Applier.Propose.
 func (h *Dispatcher) Commit(ctx context.Context, tx Transaction) (Committed, error) {
 	names := slices.Sorted(maps.Keys(tx))
-	players, err := h.participants(names)
+	appliers, err := h.participants(names)
 	if err != nil {
 		return Committed{}, err
 	}
@@ -153,7 +153,7 @@ func (h *Dispatcher) Commit(ctx context.Context, tx Transaction) (Committed, err
 	if len(payload) > apps.MaxCommandBytes {
 		return Committed{}, fmt.Errorf("%w: the parts have %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), apps.MaxCommandBytes)
 	}
-	for i, p := range players {
+	for i, p := range appliers {
 		answered, err := p.proposer.admit(ctx, len(parts[i]))
 		if err != nil {
 			return Committed{}, err
@@ -181,7 +181,7 @@ func (h *Dispatcher) committer(names []string) *batcher {
 	c, found := h.committers.Load(key)
 	if !found {
 		fresh := &committer{names: names, session: consensus.NewSession()}
-		fresh.batcher = batcher{host: h, running: h.running, most: votes.MaxTransactions, sendRecord: fresh.sendTransactions}
+		fresh.batcher = batcher{dispatcher: h, running: h.running, most: votes.MaxTransactions, sendRecord: fresh.sendTransactions}
 		c, _ = h.committers.LoadOrStore(key, fresh)
 	}
 	return &c.(*committer).batcher
@@ -193,19 +193,19 @@ const resultPatience = 5 * time.Second
 
 // sendTransactions is batcher.sendRecord.
 func (c *committer) sendTransactions(ctx context.Context, group []*proposal) (again []*proposal, err error) {
-	players, err := c.host.participants(c.names)
+	appliers, err := c.dispatcher.participants(c.names)
 	if err != nil {
 		return nil, err
 	}
 	var lsn consensus.LSN
 	var results [][]any
 	for expired := true; expired; expired = errors.Is(err, consensus.ErrExpired) && !errors.Is(err, consensus.ErrUnknownFate) {
-		lsn, results, err = c.append(ctx, players, group)
+		lsn, results, err = c.append(ctx, appliers, group)
 	}
 	if err != nil {
 		return nil, err
 	}
-	casts := slices.ContainsFunc(players, func(p *Applier) bool { return p.opts.Parts.Casts })
+	casts := slices.ContainsFunc(appliers, func(p *Applier) bool { return p.opts.Parts.Casts })
 	for i, one := range group {
 		one.out, one.err = c.outcome(ctx, lsn, results, i)
 		if errors.Is(one.err, apps.ErrPostponed) && !casts {
@@ -219,33 +219,33 @@ func (c *committer) sendTransactions(ctx context.Context, group []*proposal) (ag
 
 // append appends one record, and returns the results of each application, by transaction. An application
 // that has not applied the record here has none.
-func (c *committer) append(ctx context.Context, players []*Applier, group []*proposal) (lsn consensus.LSN, results [][]any, err error) {
-	commands, lists := make([][][]byte, len(players)), make([][]byte, len(players))
+func (c *committer) append(ctx context.Context, appliers []*Applier, group []*proposal) (lsn consensus.LSN, results [][]any, err error) {
+	commands, lists := make([][][]byte, len(appliers)), make([][]byte, len(appliers))
 	for _, one := range group {
-		for i, part := range split(one.payload, len(players)) {
+		for i, part := range split(one.payload, len(appliers)) {
 			commands[i] = append(commands[i], part)
 		}
 	}
-	for i, p := range players {
+	for i, p := range appliers {
 		lists[i] = encodeCommands(commands[i], p.timer.fresh())
 	}
 	id := consensus.RecordID{Session: c.session, Seq: c.seq.Add(1)}
-	r := c.host.log.Sign(consensus.Record{App: strings.Join(c.names, "+"), ID: id, Payload: join(lists)})
+	r := c.dispatcher.log.Sign(consensus.Record{App: strings.Join(c.names, "+"), ID: id, Payload: join(lists)})
 	var awaited []*sent
-	for _, p := range players {
+	for _, p := range appliers {
 		if err := p.mayPropose(&r, nil); err != nil {
 			return 0, nil, &PartError{App: p.name, Err: err}
 		}
 		awaited = append(awaited, p.proposer.expect(r))
 		defer p.proposer.forget(id)
 	}
-	if lsn, err = c.host.log.Append(ctx, r); err != nil {
+	if lsn, err = c.dispatcher.log.Append(ctx, r); err != nil {
 		return 0, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, resultPatience)
 	defer cancel()
-	results = make([][]any, len(players))
-	for i, p := range players {
+	results = make([][]any, len(appliers))
+	for i, p := range appliers {
 		if p.proposer.await(ctx, awaited[i]) != nil {
 			continue
 		}
@@ -277,7 +277,7 @@ func (c *committer) outcome(ctx context.Context, lsn consensus.LSN, results [][]
 		}
 	}
 	if refusal == nil && len(all) < len(c.names) {
-		v, err := c.host.awaitVerdict(ctx, lsn, index)
+		v, err := c.dispatcher.awaitVerdict(ctx, lsn, index)
 		if err != nil {
 			return apps.Outcome{}, errors.Join(consensus.ErrUnknownFate, err)
 		} else if v.Refusers != nil {

@@ -32,7 +32,7 @@ func Decisions(others ...apps.Kind) apps.Kind {
 		}
 	}
 	return apps.Kind{
-		Name: consensus.AppAtomic, Rules: 1, Format: 1, Open: openDecisions, Describe: describeClaims,
+		Name: consensus.AppAtomic, Rules: 1, Format: 1, Open: openDecisions, Describe: describeVotes,
 		ValidateParams: func(raw []byte) error {
 			params, err := consensus.DecodeParams(raw)
 			for _, name := range slices.Sorted(maps.Keys(params)) {
@@ -50,9 +50,9 @@ func Decisions(others ...apps.Kind) apps.Kind {
 	}
 }
 
-func describeClaims(command []byte) string {
+func describeVotes(command []byte) string {
 	var entries []consensus.LSN
-	for c := range votes.Claims(command[:min(len(command), maxClaimBytes)]) {
+	for c := range votes.Records(command[:min(len(command), maxVoteBytes)]) {
 		entries = append(entries, c.LSN)
 	}
 	switch entries = slices.Compact(entries); len(entries) {
@@ -65,13 +65,13 @@ func describeClaims(command []byte) string {
 }
 
 const (
-	// claimEvery is the interval at which a member appends claims. No commit waits for them.
-	claimEvery = 100 * time.Millisecond
+	// recordEvery is the interval at which a member appends claims. No commit waits for them.
+	recordEvery = 100 * time.Millisecond
 	// As many members as a decision needs claim at once. The others do so for an entry that is still
 	// open after standInAfter. Then all members also claim the votes of an application that has stopped
 	// within the entry.
-	standInAfter  = 400 * time.Millisecond
-	maxClaimBytes = 64 << 10 // of a command; further bytes do not count
+	standInAfter = 400 * time.Millisecond
+	maxVoteBytes = 64 << 10 // of a command; further bytes do not count
 	// keepVotes is the number of entries for which this node keeps decided votes, because a recovery may
 	// cut the decisions off.
 	keepVotes = 1 << 14
@@ -204,16 +204,16 @@ func (d *decisions) Work(ctx context.Context, log apps.Log) error {
 		case <-ctx.Done():
 			return nil
 		case <-stores.C:
-			if err := errors.Join(d.store(), p.host.opts.Votes.Forget(max(d.Durable(), keepVotes)-keepVotes)); errors.Is(err, consensus.ErrFailed) {
+			if err := errors.Join(d.store(), p.dispatcher.opts.Votes.Forget(max(d.Durable(), keepVotes)-keepVotes)); errors.Is(err, consensus.ErrFailed) {
 				d.env.Fatal(err)
 				return err
 			} else if err != nil {
 				return err
 			}
 		case <-d.wake:
-			if wait.Sleep(ctx, claimEvery) == nil && !d.env.Offline {
-				d.compare(p.host)
-				d.claim(ctx, p)
+			if wait.Sleep(ctx, recordEvery) == nil && !d.env.Offline {
+				d.compare(p.dispatcher)
+				d.recordVotes(ctx, p)
 			}
 		}
 	}
@@ -236,25 +236,25 @@ func (d *decisions) compare(h *Dispatcher) {
 	}
 }
 
-// claim appends the votes that this member knows and the log lacks. After an error, the next call does.
-func (d *decisions) claim(ctx context.Context, p *Applier) {
-	tail, err := p.host.log.Tail(ctx, consensus.Fast)
+// recordVotes appends the votes that this member knows and the log lacks. After an error, the next call does.
+func (d *decisions) recordVotes(ctx context.Context, p *Applier) {
+	tail, err := p.dispatcher.log.Tail(ctx, consensus.Fast)
 	if err != nil || p.WaitApplied(ctx, tail-1) != nil { // later entries may have the decisions
 		return
 	}
-	if command := d.claims(p.host); command != nil {
+	if command := d.voteRecords(p.dispatcher); command != nil {
 		ctx, cancel := context.WithTimeout(ctx, tickTimeout)
 		defer cancel()
 		if _, err := p.Propose(ctx, command); err != nil {
-			p.host.opts.Logger.Debug("append decisions", "err", err)
+			p.dispatcher.opts.Logger.Debug("append decisions", "err", err)
 		}
 	}
 }
 
-// claims returns the next command of this node, or nil.
-func (d *decisions) claims(h *Dispatcher) (command []byte) {
-	chain := h.log.Segments()
-	last := chain[len(chain)-1]
+// voteRecords returns the next command of this node, or nil.
+func (d *decisions) voteRecords(h *Dispatcher) (command []byte) {
+	segments := h.log.Segments()
+	last := segments[len(segments)-1]
 	rank, self := 0, ""
 	if last.Spec.HasAuthors() {
 		if rank = slices.IndexFunc(last.Spec.Members, func(m consensus.Member) bool { return m.NodeKey.Equal(d.env.NodeKey) }); rank >= 0 {
@@ -262,7 +262,7 @@ func (d *decisions) claims(h *Dispatcher) (command []byte) {
 		}
 	}
 	gone := func(app string, lsn consensus.LSN) bool {
-		if end := ReplacedAt(chain, app, lsn); end != 0 && h.opts.Kept != nil {
+		if end := ReplacedAt(segments, app, lsn); end != 0 && h.opts.Kept != nil {
 			kept := h.opts.Kept(app)
 			return kept == 0 || kept >= end
 		}
@@ -273,14 +273,14 @@ func (d *decisions) claims(h *Dispatcher) (command []byte) {
 	for _, lsn := range slices.Sorted(maps.Keys(d.mu.tally)) {
 		e, late, useful := d.mu.tally[lsn], time.Since(d.mu.seen[lsn]) >= standInAfter, false
 		for i, app := range e.Apps {
-			c := votes.Claim{LSN: lsn, App: i, Gone: gone(app, lsn)} // first, because a running application may vote
+			c := votes.Record{LSN: lsn, App: i, Gone: gone(app, lsn)} // first, because a running application may vote
 			if e.Decided[i].Complete() || h.opts.Votes.Missed(app, lsn) && !c.Gone {
 				continue
 			}
 			c.Votes, _ = h.opts.Votes.Of(app, e)
 			useful = true
 			due := late && (c.Gone || c.Cast > e.Decided[i].Cast) || c.Complete() && rank <= last.Spec.MaxByzantine()
-			if due && rank >= 0 && !e.Has(last.Epoch, self, c) && len(command) < maxClaimBytes-2*binary.MaxVarintLen64-2 {
+			if due && rank >= 0 && !e.Has(last.Epoch, self, c) && len(command) < maxVoteBytes-2*binary.MaxVarintLen64-2 {
 				command = c.Append(command)
 			}
 		}

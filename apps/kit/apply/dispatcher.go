@@ -78,7 +78,7 @@ type Dispatcher struct {
 		sync.Mutex
 		started  bool
 		ended    bool
-		players  []*Applier         // by name; includes stopped players
+		appliers []*Applier         // by name; includes stopped players
 		next     consensus.LSN      // first LSN that the reader has not delivered
 		attached int                // players that the reader serves
 		changed  chan struct{}      // has a token when a player was attached
@@ -115,12 +115,12 @@ func (h *Dispatcher) Add(name string, app apps.App, opts AppOptions) (*Applier, 
 	switch {
 	case h.mu.ended:
 		return nil, fmt.Errorf("add %s: %w", name, apps.ErrStopped)
-	case known && h.mu.players[at].Err() == nil:
+	case known && h.mu.appliers[at].Err() == nil:
 		return nil, fmt.Errorf("add %s: %w: the application is already running", name, consensus.ErrInvalid)
 	case known:
-		h.mu.players[at] = p
+		h.mu.appliers[at] = p
 	default:
-		h.mu.players = slices.Insert(h.mu.players, at, p)
+		h.mu.appliers = slices.Insert(h.mu.appliers, at, p)
 	}
 	if h.mu.started {
 		h.wait.Go(p.run)
@@ -137,8 +137,8 @@ func (h *Dispatcher) Remove(name string) {
 		h.mu.Unlock()
 		return
 	}
-	p := h.mu.players[at]
-	h.mu.players = slices.Delete(h.mu.players, at, at+1)
+	p := h.mu.appliers[at]
+	h.mu.appliers = slices.Delete(h.mu.appliers, at, at+1)
 	h.mu.Unlock()
 	p.Stop(nil)
 }
@@ -146,7 +146,7 @@ func (h *Dispatcher) Remove(name string) {
 // find returns the index of an application in players, and whether it is there. The caller holds
 // mu.
 func (h *Dispatcher) find(name string) (int, bool) {
-	return slices.BinarySearchFunc(h.mu.players, name, func(p *Applier, name string) int { return cmp.Compare(p.name, name) })
+	return slices.BinarySearchFunc(h.mu.appliers, name, func(p *Applier, name string) int { return cmp.Compare(p.name, name) })
 }
 
 // Appliers returns the players of all applications, stopped ones included, in the order of their
@@ -154,7 +154,7 @@ func (h *Dispatcher) find(name string) (int, bool) {
 func (h *Dispatcher) Appliers() []*Applier {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.mu.players)
+	return slices.Clone(h.mu.appliers)
 }
 
 // Run plays the log until ctx ends (then it returns nil) or the log fails. It goes on when an
@@ -165,7 +165,7 @@ func (h *Dispatcher) Run(ctx context.Context) error {
 	h.mu.started = true
 	h.wait.Go(h.keepTime)
 	h.wait.Go(func() { h.quorum.watch(h.running) })
-	for _, p := range h.mu.players {
+	for _, p := range h.mu.appliers {
 		h.wait.Go(p.run)
 	}
 	h.mu.Unlock()
@@ -271,7 +271,7 @@ func (h *Dispatcher) deliver(group []consensus.Entry) bool {
 		return false
 	}
 	now := time.Now()
-	for _, p := range h.mu.players {
+	for _, p := range h.mu.appliers {
 		p.proposer.shaper.observe(p.name, group, now)
 		if !p.attached || p.receive(group) {
 			continue

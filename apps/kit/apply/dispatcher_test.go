@@ -100,13 +100,13 @@ func TestStopsAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := newLog()
-			host := newHost(t, log, apply.Options{})
+			dispatcher := newHost(t, log, apply.Options{})
 			log.Put(consensus.Record{App: "other", ID: consensus.RecordID{Session: 7, Seq: 1}}) // something to Advance over
 			counters, err := counter.Open(vfs.NewMem(), "c", nil)
 			require.NoError(t, err)
 			t.Cleanup(func() { require.NoError(t, counters.Close()) })
-			good := add(t, host, counter.App, counters)
-			stopped := add(t, host, "bad", bad)
+			good := add(t, dispatcher, counter.App, counters)
+			stopped := add(t, dispatcher, "bad", bad)
 
 			_, _ = stopped.Propose(testenv.Context(t), []byte("poison"))
 			log.Put(consensus.Record{App: "other", ID: consensus.RecordID{Session: 7, Seq: 2}})
@@ -138,7 +138,7 @@ func TestStopsAlone(t *testing.T) {
 // TestRestartStopped stops an application and adds it again, while another one goes on.
 func TestRestartStopped(t *testing.T) {
 	log := newLog()
-	host := newHost(t, log, apply.Options{})
+	dispatcher := newHost(t, log, apply.Options{})
 	broken := true
 	app := &fragile{apply: func(command string) (any, error) {
 		if broken {
@@ -146,35 +146,35 @@ func TestRestartStopped(t *testing.T) {
 		}
 		return command, nil
 	}}
-	p := add(t, host, "app", app)
-	_, err := host.Add("app", &fragile{}, apply.AppOptions{})
+	p := add(t, dispatcher, "app", app)
+	_, err := dispatcher.Add("app", &fragile{}, apply.AppOptions{})
 	require.ErrorIs(t, err, consensus.ErrInvalid, "it is being played")
 	_, err = p.Propose(testenv.Context(t), []byte("x"))
 	require.ErrorIs(t, err, consensus.ErrUnknownFate, "it is in the log, and another replica may have applied it")
 	<-p.Done()
 	broken = false
-	p = add(t, host, "app", app)
+	p = add(t, dispatcher, "app", app)
 	out, err := p.Propose(testenv.Context(t), []byte("y"))
 	require.NoError(t, err)
 	require.Equal(t, apps.Outcome{LSN: 2, Result: "y"}, out)
-	host.Remove("app")
+	dispatcher.Remove("app")
 	require.ErrorIs(t, p.Err(), apps.ErrStopped)
-	require.Empty(t, host.Appliers())
+	require.Empty(t, dispatcher.Appliers())
 }
 
 // TestSlowApplication checks that a blocked application delays no other application, loses nothing,
 // and catches up.
 func TestSlowApplication(t *testing.T) {
 	log := newLog()
-	host := newHost(t, log, apply.Options{InboxEntries: 4})
+	dispatcher := newHost(t, log, apply.Options{InboxEntries: 4})
 	release := make(chan struct{})
-	var played []string
-	slow := add(t, host, "slow", &fragile{apply: func(command string) (any, error) {
+	var applied []string
+	slow := add(t, dispatcher, "slow", &fragile{apply: func(command string) (any, error) {
 		<-release
-		played = append(played, command)
+		applied = append(applied, command)
 		return nil, nil
 	}})
-	fast := add(t, host, "fast", &fragile{apply: echo})
+	fast := add(t, dispatcher, "fast", &fragile{apply: echo})
 	var want []string
 	var wg sync.WaitGroup
 	for i := range 100 {
@@ -194,7 +194,7 @@ func TestSlowApplication(t *testing.T) {
 	}
 	close(release)
 	wg.Wait()
-	require.ElementsMatch(t, want, played)
+	require.ElementsMatch(t, want, applied)
 }
 
 // TestProposeConcurrently has many proposers. Each gets the outcome of its own command, and the log
@@ -300,14 +300,14 @@ func TestLogFails(t *testing.T) {
 	for range 50 {
 		h, err := apply.NewDispatcher(brokenLog{newLog()}, apply.Options{})
 		require.NoError(t, err)
-		var players []*apply.Applier
+		var appliers []*apply.Applier
 		for _, name := range []string{"a", "b", "c"} {
 			p, err := h.Add(name, &fragile{apply: echo}, apply.AppOptions{})
 			require.NoError(t, err)
-			players = append(players, p)
+			appliers = append(appliers, p)
 		}
 		require.ErrorIs(t, h.Run(testenv.Context(t)), consensus.ErrCorrupt)
-		for _, p := range players {
+		for _, p := range appliers {
 			require.ErrorIs(t, p.Err(), consensus.ErrCorrupt)
 		}
 	}
@@ -383,8 +383,8 @@ func TestWrongLog(t *testing.T) {
 	stop()
 }
 
-// TestFingerprint reads past fingerprints of an application that stores none.
-func TestFingerprint(t *testing.T) {
+// TestStateHash reads past fingerprints of an application that stores none.
+func TestStateHash(t *testing.T) {
 	log := newLog()
 	counters, err := counter.Open(vfs.NewMem(), "c", nil)
 	require.NoError(t, err)
@@ -440,20 +440,20 @@ func TestGroups(t *testing.T) {
 		log.Put(recordOf("a", 1, "1"))
 		log.Put(recordOf("a", 2, "2"), recordOf("b", 3, "3"), recordOf("a", 4, "4"), recordOf("c", 5, "5"))
 		log.Put(recordOf("c", 6, "6"), recordOf("b", 7, "7"))
-		host := newHost(t, log, apply.Options{InboxEntries: 1})
+		dispatcher := newHost(t, log, apply.Options{InboxEntries: 1})
 		for name, want := range map[string][][]string{"a": {{"1"}, {"2"}, {"4"}}, "b": {{"3"}, {"7"}}} {
 			app := &batching{fragile: fragile{apply: echo}}
-			require.NoError(t, add(t, host, name, app).WaitApplied(testenv.Context(t), 7))
-			host.Remove(name)
+			require.NoError(t, add(t, dispatcher, name, app).WaitApplied(testenv.Context(t), 7))
+			dispatcher.Remove(name)
 			require.Equal(t, want, app.batches)
 		}
 		for applied, want := range map[uint64][]int{0: {1, 2}, 2: {1}} {
 			opened := &batching{fragile: fragile{apply: echo}}
 			opened.applied.Store(applied)
-			p, err := host.Add("a", opened, apply.AppOptions{Unbatched: true})
+			p, err := dispatcher.Add("a", opened, apply.AppOptions{Unbatched: true})
 			require.NoError(t, err)
 			require.NoError(t, p.WaitApplied(testenv.Context(t), 7))
-			host.Remove("a")
+			dispatcher.Remove("a")
 			require.Len(t, opened.batches, len(want))
 			for i, batch := range opened.batches {
 				require.Len(t, batch, want[i])
@@ -466,21 +466,21 @@ func TestGroups(t *testing.T) {
 // end of a group, and hold the states at that LSN.
 func TestCapture(t *testing.T) {
 	log := newLog()
-	host := newHost(t, log, apply.Options{InboxEntries: 8})
-	var players []*apply.Applier
+	dispatcher := newHost(t, log, apply.Options{InboxEntries: 8})
+	var appliers []*apply.Applier
 	for _, name := range []string{"a", "b"} {
 		counters, err := counter.Open(vfs.NewMem(), name, nil)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, counters.Close()) })
-		players = append(players, add(t, host, name, counters))
+		appliers = append(appliers, add(t, dispatcher, name, counters))
 	}
-	for _, p := range players {
+	for _, p := range appliers {
 		_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`)) // it is played from now on
 		require.NoError(t, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var load sync.WaitGroup
-	for i, p := range players {
+	for i, p := range appliers {
 		load.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`))
@@ -493,14 +493,14 @@ func TestCapture(t *testing.T) {
 		})
 	}
 	for range 20 {
-		at, parts, err := host.Capture(testenv.Context(t), players...)
+		at, parts, err := dispatcher.Capture(testenv.Context(t), appliers...)
 		require.NoError(t, err)
 		require.Len(t, parts, 2)
 		last, err := log.Follow(t.Context(), at, 1)
 		require.NoError(t, err)
 		require.False(t, last[0].More)
 		for i, part := range parts {
-			require.Equal(t, players[i].Name(), part.App)
+			require.Equal(t, appliers[i].Name(), part.App)
 			var written bytes.Buffer
 			require.NoError(t, part.Write(t.Context(), &written))
 			part.Release()
@@ -510,16 +510,16 @@ func TestCapture(t *testing.T) {
 			require.Equal(t, at, restored.Applied())
 			have, err := restored.StateHash()
 			require.NoError(t, err)
-			want, err := players[i].StateHashAt(at)
+			want, err := appliers[i].StateHashAt(at)
 			require.NoError(t, err)
 			require.Equal(t, want, have)
-			require.Equal(t, want, part.Fingerprint)
+			require.Equal(t, want, part.StateHash)
 			require.NoError(t, restored.Close())
 		}
 	}
 	cancel()
 	load.Wait()
-	_, err := players[0].Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`))
+	_, err := appliers[0].Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`))
 	require.NoError(t, err, "everything goes on")
 }
 
@@ -527,14 +527,14 @@ func TestCapture(t *testing.T) {
 // one has applied the log up to there.
 func TestCaptureOfFollower(t *testing.T) {
 	log := newLog()
-	host := newHost(t, log, apply.Options{})
+	dispatcher := newHost(t, log, apply.Options{})
 	ledger, err := counter.Open(vfs.NewMem(), "a", nil)
 	require.NoError(t, err)
-	whole, err := host.Add("a", slow{ledger}, apply.AppOptions{Unbatched: true})
+	whole, err := dispatcher.Add("a", slow{ledger}, apply.AppOptions{Unbatched: true})
 	require.NoError(t, err)
 	counters, err := counter.Open(vfs.NewMem(), "b", nil)
 	require.NoError(t, err)
-	p := add(t, host, "b", follower{counters, whole})
+	p := add(t, dispatcher, "b", follower{counters, whole})
 	ctx, cancel := context.WithCancel(t.Context())
 	var load sync.WaitGroup
 	load.Go(func() {
@@ -545,7 +545,7 @@ func TestCaptureOfFollower(t *testing.T) {
 	})
 	for range 50 {
 		time.Sleep(time.Millisecond)
-		_, parts, err := host.Capture(testenv.Context(t), whole, p)
+		_, parts, err := dispatcher.Capture(testenv.Context(t), whole, p)
 		require.NoError(t, err)
 		for _, part := range parts {
 			part.Release()
@@ -555,8 +555,8 @@ func TestCaptureOfFollower(t *testing.T) {
 	load.Wait()
 	_, err = p.Sync(testenv.Context(t))
 	require.NoError(t, err)
-	host.Remove("b")
-	host.Remove("a")
+	dispatcher.Remove("b")
+	dispatcher.Remove("a")
 	require.NoError(t, errors.Join(counters.Close(), ledger.Close()))
 }
 
@@ -649,8 +649,8 @@ func (r *recorder) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 // them a little later, and at once if a call waits.
 func TestIdleApplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		host := newHost(t, newLog(), apply.Options{})
-		busy, idle := add(t, host, "busy", &fragile{apply: echo}), add(t, host, "idle", &fragile{})
+		dispatcher := newHost(t, newLog(), apply.Options{})
+		busy, idle := add(t, dispatcher, "busy", &fragile{apply: echo}), add(t, dispatcher, "idle", &fragile{})
 		write := func() {
 			synctest.Wait()
 			_, err := busy.Propose(t.Context(), []byte("x"))

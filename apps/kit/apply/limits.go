@@ -30,11 +30,11 @@ func (s *limits) command(e *consensus.Entry, payload []byte, author, origin stri
 }
 
 func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
-	chain := p.host.log.Segments()
-	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
-	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(chain, p.name), restrictedIn(chain, p.name), consensus.FirstOf(chain, p.name), len(skipsOf(chain, p.name)), p.partsIn(chain)}
+	segments := p.dispatcher.log.Segments()
+	segments = segments[:min(epoch, consensus.Epoch(len(segments)))]
+	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(segments, p.name), restrictedIn(segments, p.name), consensus.FirstOf(segments, p.name), len(skipsOf(segments, p.name)), p.partsIn(segments)}
 	s.writers.AnyOrigin = p.opts.Unbatched
-	params := consensus.Params(chain, p.name, epoch)
+	params := consensus.Params(segments, p.name, epoch)
 	if sized, ok := p.app.(apps.Sized); ok {
 		s.quota = sized.DefaultQuota()
 	}
@@ -50,7 +50,7 @@ func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
 // renewLimits reads the share of the last segment, in which new commands are ordered.
 func (p *Applier) renewLimits() {
 	p.newest.Store(new(p.limitsIn(math.MaxUint64)))
-	p.host.atomicOff.Store(new(atomicIn(p.host.log.Segments())))
+	p.dispatcher.atomicOff.Store(new(atomicIn(p.dispatcher.log.Segments())))
 }
 
 func (p *Applier) noteSize() {

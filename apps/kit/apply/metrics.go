@@ -4,7 +4,7 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // collector reports the progress of each application. Plain gauges would not do, because
 // applications come and go.
-type collector struct{ host *Dispatcher }
+type collector struct{ dispatcher *Dispatcher }
 
 var (
 	descSize     = prometheus.NewDesc("ledgerd_app_state_bytes", "Size of the application's state, as its quota counts it.", []string{"app"}, nil)
@@ -25,12 +25,12 @@ func (collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	for _, p := range c.host.Appliers() {
+	for _, p := range c.dispatcher.Appliers() {
 		to <- prometheus.MustNewConstMetric(descApplied, prometheus.GaugeValue, float64(p.Applied()), p.name)
 		to <- prometheus.MustNewConstMetric(descCommands, prometheus.CounterValue, float64(p.Commands()), p.name)
 		w, _ := p.Waits()
-		for _, partner := range w.For {
-			to <- prometheus.MustNewConstMetric(descWaits, prometheus.GaugeValue, 1, p.name, partner)
+		for _, participant := range w.For {
+			to <- prometheus.MustNewConstMetric(descWaits, prometheus.GaugeValue, 1, p.name, participant)
 		}
 		if size, sized := p.Size(); sized {
 			to <- prometheus.MustNewConstMetric(descSize, prometheus.GaugeValue, float64(size), p.name)

@@ -13,7 +13,7 @@ import (
 
 // A proposer appends the commands of one application to the log, and returns the results to the callers.
 type proposer struct {
-	player   *Applier
+	applier  *Applier
 	session  uint64 // part of the ids of its records
 	shaper   *shaper
 	throttle throttle
@@ -35,8 +35,8 @@ type sent struct {
 }
 
 func (q *proposer) init(p *Applier, session uint64) {
-	q.player, q.session, q.shaper = p, session, newShaper()
-	q.batcher = batcher{host: p.host, running: p.running, most: maxCommands, sendRecord: q.sendRecord}
+	q.applier, q.session, q.shaper = p, session, newShaper()
+	q.batcher = batcher{dispatcher: p.dispatcher, running: p.running, most: maxCommands, sendRecord: q.sendRecord}
 	q.throttle.begin = time.Now()
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
@@ -51,10 +51,10 @@ func (p *Applier) Propose(ctx context.Context, payload []byte) (apps.Outcome, er
 }
 
 func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, error) {
-	if err := errors.Join(q.player.Err(), ctx.Err()); err != nil {
+	if err := errors.Join(q.applier.Err(), ctx.Err()); err != nil {
 		return apps.Outcome{}, err
 	}
-	if q.player.opts.Unbatched {
+	if q.applier.opts.Unbatched {
 		s, err := q.append(ctx, payload, nil)
 		if err != nil {
 			return apps.Outcome{}, err
@@ -75,7 +75,7 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, e
 // admit waits until the application's rate and pace allow a command with a size in bytes. The caller calls
 // answered afterwards.
 func (q *proposer) admit(ctx context.Context, size int) (answered func(), err error) {
-	if err := q.throttle.admit(ctx, size, q.player.newest.Load().rate); err != nil {
+	if err := q.throttle.admit(ctx, size, q.applier.newest.Load().rate); err != nil {
 		return nil, err
 	}
 	return q.shaper.admit(ctx, size)
@@ -89,7 +89,7 @@ func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
-	s, err := q.append(ctx, encodeCommands(payloads, q.player.timer.fresh()), payloads)
+	s, err := q.append(ctx, encodeCommands(payloads, q.applier.timer.fresh()), payloads)
 	if err != nil {
 		return nil, err
 	}
@@ -127,23 +127,23 @@ func (q *proposer) append(ctx context.Context, payload []byte, commands [][]byte
 }
 
 func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]byte) (*sent, error) {
-	p := q.player
+	p := q.applier
 	q.mu.Lock()
 	q.mu.seq++
 	id := consensus.RecordID{Session: q.session, Seq: q.mu.seq}
 	q.mu.Unlock()
 	r := consensus.Record{App: p.name, ID: id, Payload: payload}
 	if p.opts.Unbatched {
-		r = p.host.log.Stamp(r)
+		r = p.dispatcher.log.Stamp(r)
 	} else {
-		r = p.host.log.Sign(r)
+		r = p.dispatcher.log.Sign(r)
 		if err := p.mayPropose(&r, commands); err != nil {
 			return nil, err
 		}
 	}
 	s := q.expect(r)
 	defer q.forget(id)
-	if _, err := p.host.log.Append(ctx, r); err != nil {
+	if _, err := p.dispatcher.log.Append(ctx, r); err != nil {
 		return nil, err
 	}
 	if err := q.await(ctx, s); err != nil { // in the log, but not applied here
@@ -167,8 +167,8 @@ func (q *proposer) await(ctx context.Context, s *sent) (err error) {
 	case <-s.done:
 	case <-ctx.Done():
 		err = ctx.Err()
-	case <-q.player.done:
-		err = q.player.err
+	case <-q.applier.done:
+		err = q.applier.err
 	}
 	select {
 	case <-s.done: // also if the application has stopped just after it

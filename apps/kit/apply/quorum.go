@@ -80,12 +80,12 @@ func (h *Dispatcher) Quorum() error {
 }
 
 // Quorum implements apps.Log.
-func (p *Applier) Quorum() error { return p.host.Quorum() }
+func (p *Applier) Quorum() error { return p.dispatcher.Quorum() }
 
 // WhileQuorum implements apps.Log.
 func (p *Applier) WhileQuorum(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	held, err := p.host.quorum.get()
+	held, err := p.dispatcher.quorum.get()
 	if err != nil {
 		cancel(apps.ErrNoQuorum)
 		return ctx, func() {}

@@ -20,14 +20,14 @@ type recoveries struct {
 func (p *Applier) recoveryOf(e *consensus.Entry) uint64 {
 	if r := &p.recoveries; r.epoch != e.Epoch {
 		r.epoch = e.Epoch
-		r.count.Store(apps.RecoveryAt(p.host.log.Segments(), p.name, e.LSN))
+		r.count.Store(apps.RecoveryAt(p.dispatcher.log.Segments(), p.name, e.LSN))
 	}
 	return p.recoveries.count.Load()
 }
 
 // missesRecovery reports whether a Timed application has had no batch since the last recovery.
-func (p *Applier) missesRecovery(chain []consensus.Segment) bool {
-	return p.timer.app != nil && p.recoveries.count.Load() < apps.RecoveryAt(chain, p.name, math.MaxInt64)
+func (p *Applier) missesRecovery(segments []consensus.Segment) bool {
+	return p.timer.app != nil && p.recoveries.count.Load() < apps.RecoveryAt(segments, p.name, math.MaxInt64)
 }
 
 // A RecoveryNote is kept with an application's state. It has the Identity of the last recovered segment
@@ -42,13 +42,13 @@ type RecoveryNote interface {
 // applying it. The anchor cannot show that: the state may have advanced over other applications' entries,
 // which a recovery has then abandoned, and their LSNs now belong to new entries.
 func (p *Applier) checkPassed(ctx context.Context, applied consensus.LSN) error {
-	last, note := lastRecovered(p.host.log), p.opts.Recoveries
+	last, note := lastRecovered(p.dispatcher.log), p.opts.Recoveries
 	// The application atomic has no anchor, because its whole state is a position.
 	if last.Recovery == 0 || note != nil && note.Load() == last.Identity || p.name == consensus.AppAtomic {
 		return nil
 	}
-	anchor, _ := p.app.LastEntry()
-	from := max(anchor+1, p.host.log.Trimmed()+1, p.first)
+	lastEntry, _ := p.app.LastEntry()
+	from := max(lastEntry+1, p.dispatcher.log.Trimmed()+1, p.first)
 	switch {
 	case from > last.Base: // the state has followed the recovered log
 		from = applied + 1
@@ -56,7 +56,7 @@ func (p *Applier) checkPassed(ctx context.Context, applied consensus.LSN) error 
 		from = last.Base
 	}
 	for from <= applied {
-		entries, err := p.host.log.FollowApp(ctx, p.name, from, int(min(applied-from+1, consensus.LSN(p.host.opts.InboxEntries))))
+		entries, err := p.dispatcher.log.FollowApp(ctx, p.name, from, int(min(applied-from+1, consensus.LSN(p.dispatcher.opts.InboxEntries))))
 		if err != nil {
 			return err
 		}

@@ -27,17 +27,17 @@ func TestRecoveryAt(t *testing.T) {
 		}
 		return s
 	}
-	chain := []consensus.Segment{
+	segments := []consensus.Segment{
 		segment(1, 0, "old"), segment(10, 2, "old"), segment(20, 0, "old", "new"), segment(30, 5, "old", "new"), segment(40, math.MaxUint64, "old"),
 	}
 	for lsn, want := range map[consensus.LSN][2]uint64{9: {0, 0}, 10: {2, 0}, 29: {2, 0}, 30: {5, 5}} {
-		require.Equal(t, want[0], apps.RecoveryAt(chain, "old", lsn), lsn)
+		require.Equal(t, want[0], apps.RecoveryAt(segments, "old", lsn), lsn)
 		if lsn >= 20 {
-			require.Equal(t, want[1], apps.RecoveryAt(chain, "new", lsn), lsn)
+			require.Equal(t, want[1], apps.RecoveryAt(segments, "new", lsn), lsn)
 		}
 	}
-	require.EqualValues(t, 7, apps.RecoveryAt(append(chain[:3:3], segment(20, 7, "old", "new")), "new", 20), "a restore to the Seal that has added it")
-	require.Less(t, apps.RecoveryAt(chain, "old", 40), uint64(math.MaxInt64/apps.RecoveryGap/2))
+	require.EqualValues(t, 7, apps.RecoveryAt(append(segments[:3:3], segment(20, 7, "old", "new")), "new", 20), "a restore to the Seal that has added it")
+	require.Less(t, apps.RecoveryAt(segments, "old", 40), uint64(math.MaxInt64/apps.RecoveryGap/2))
 }
 
 // A recovered log says that its second segment began with a recovery. It counts its readers.
@@ -103,13 +103,13 @@ func TestPassedEntriesAfterARecovery(t *testing.T) {
 
 			log, note := &recovered{Log: logOf(c.apps), base: c.base, count: c.count}, new(note)
 			check := func() error {
-				host, err := apply.NewDispatcher(log, apply.Options{})
+				dispatcher, err := apply.NewDispatcher(log, apply.Options{})
 				require.NoError(t, err)
-				p, err := host.Add(counter.App, unchanging{state}, apply.AppOptions{Recoveries: note})
+				p, err := dispatcher.Add(counter.App, unchanging{state}, apply.AppOptions{Recoveries: note})
 				require.NoError(t, err)
 				ctx, cancel := context.WithCancel(t.Context())
 				ended := make(chan error)
-				go func() { ended <- host.Run(ctx) }()
+				go func() { ended <- dispatcher.Run(ctx) }()
 				<-p.Done()
 				cancel()
 				require.NoError(t, <-ended)

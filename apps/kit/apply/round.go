@@ -36,7 +36,7 @@ func (b *pendingVote) Decide(refusal error) (commit bool, err error) {
 // Cast implements apps.Vote.
 func (b *pendingVote) Cast(refusal error) error {
 	t, no := b.round, refusal != nil
-	p := t.player
+	p := t.applier
 	if err := p.running.Err(); err != nil { // Apply has hung, and the node has given the state up
 		return err
 	}
@@ -46,14 +46,14 @@ func (b *pendingVote) Cast(refusal error) error {
 			return fmt.Errorf("%w on transaction %d than this replica (%v)", ErrOtherVote, b.index, cmp.Or(refusal, errors.New("yes")))
 		}
 		if no = !no; !no {
-			p.host.opts.Logger.Warn("a committed part no longer fits after a skip, and is dropped", "app", p.name, "lsn", uint64(t.entry.LSN), "transaction", b.index, "err", refusal)
+			p.dispatcher.opts.Logger.Warn("a committed part no longer fits after a skip, and is dropped", "app", p.name, "lsn", uint64(t.entry.LSN), "transaction", b.index, "err", refusal)
 		}
 		b.refusal = cmp.Or(refusal, errSkipped)
 	}
-	if p.host.verifies() {
+	if p.dispatcher.verifies() {
 		return nil
 	}
-	return p.host.opts.Votes.Cast(p.name, t.entry, b.index, no)
+	return p.dispatcher.opts.Votes.Cast(p.name, t.entry, b.index, no)
 }
 
 // AwaitOthers implements apps.Vote.
@@ -61,7 +61,7 @@ func (b *pendingVote) AwaitOthers() (agree bool, err error) {
 	t := b.round
 	err = t.await(func() (missing []string) {
 		for i, app := range t.entry.Apps {
-			switch v, _ := t.player.voteReader.votes(t.entry, i); {
+			switch v, _ := t.applier.voteReader.votes(t.entry, i); {
 			case i == t.own:
 			case v.Refuses(b.index):
 				agree = false
@@ -83,7 +83,7 @@ var errSkipped = errors.New("the administrators have skipped a record")
 
 // A round is an atomic entry while one application plays it.
 type round struct {
-	player  *Applier
+	applier *Applier
 	entry   *votes.Entry
 	own     int // the application's place in entry.Apps
 	awaited bool
@@ -109,10 +109,10 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 	if p.limits.first != p.first || p.limits.skips > len(p.skips) {
 		return b, nil, fmt.Errorf("%w: a removal or a skip has replaced this state", apps.ErrStopped)
 	}
-	t = &round{player: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
+	t = &round{applier: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
 	t.own = slices.Index(t.entry.Apps, p.name)
-	anchor, _ := p.app.LastEntry()
-	t.resumed = anchor == e.LSN
+	lastEntry, _ := p.app.LastEntry()
+	t.resumed = lastEntry == e.LSN
 	if err := t.settle(); err != nil {
 		return b, nil, err
 	}
@@ -122,20 +122,20 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 		b.Clock = b.Clock.After(e, reading)
 		b.SetMeters(p.limits.quota)
 	}
-	if p.host.verifies() {
+	if p.dispatcher.verifies() {
 		return b, t, nil
 	}
-	unplayed := votes.First(votes.MaxTransactions)
+	unapplied := votes.First(votes.MaxTransactions)
 	for _, c := range commands {
-		unplayed &^= 1 << voteOf(c).index
+		unapplied &^= 1 << voteOf(c).index
 	}
-	no := unplayed
+	no := unapplied
 	if t.lenient {
 		no &= t.settled.No
 	} else if t.refusal == nil {
 		no = 0 // there are no such transactions
 	}
-	if err := p.host.opts.Votes.Reach(p.name, t.entry, unplayed, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
+	if err := p.dispatcher.opts.Votes.Reach(p.name, t.entry, unapplied, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
 		return b, t, err
 	}
 	err = t.await(func() (missing []string) {
@@ -153,10 +153,10 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 // settle finds the application's earlier votes, if it replays the entry for a verification or after a skip.
 // After a skip it casts none of its own, because the earlier state of any member may have voted.
 func (t *round) settle() error {
-	p, lsn := t.player, t.entry.LSN
+	p, lsn := t.applier, t.entry.LSN
 	t.lenient = slices.ContainsFunc(p.skips, func(s skip) bool { return s.lsn <= lsn && lsn < s.base })
 	switch {
-	case p.host.verifies():
+	case p.dispatcher.verifies():
 		tail, err := p.voteReader.log.Tail(p.running, consensus.Fast)
 		if err == nil {
 			err = p.voteReader.readTo(p.running, t.entry, tail)
@@ -178,7 +178,7 @@ func (t *round) settle() error {
 // commands returns the parts that the application votes on, and its reading. A skipped entry keeps
 // only the parts with an earlier yes, because the partners may have committed. A forced skip keeps none.
 func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading uint64) {
-	p := t.player
+	p := t.applier
 	parts, reading, malformed := decodeParts(&e.Record, p.name)
 	author, origin, foreign := authorOf(p.limits.writers, &e.Record, nil, nil)
 	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, p.limits.refusesParts, foreign)
@@ -213,9 +213,9 @@ func (t *round) check(commands []apps.Command) error {
 
 // close ends the entry, and hands a result or a refusedPart for each transaction to the proposer.
 func (t *round) close(b apps.Batch, results []any) {
-	p := t.player
-	if !p.host.verifies() {
-		p.host.opts.Votes.Pass(p.name, t.entry.LSN, votes.MaxTransactions)
+	p := t.applier
+	if !p.dispatcher.verifies() {
+		p.dispatcher.opts.Votes.Pass(p.name, t.entry.LSN, votes.MaxTransactions)
 	}
 	if !t.awaited {
 		return
@@ -249,7 +249,7 @@ const shortWait = 2 * time.Second
 
 // Waits returns for whom the application waits, unless the wait is short.
 func (p *Applier) Waits() (Wait, bool) {
-	if w := p.waiting.Load(); w != nil && time.Since(w.Since) >= min(shortWait, p.host.opts.HangAfter) {
+	if w := p.waiting.Load(); w != nil && time.Since(w.Since) >= min(shortWait, p.dispatcher.opts.HangAfter) {
 		return *w, true
 	}
 	return Wait{}, false
@@ -258,11 +258,11 @@ func (p *Applier) Waits() (Wait, bool) {
 // await returns when no application is missing. There is no timeout, because another node may have
 // committed.
 func (t *round) await(missing func() []string) error {
-	p := t.player
+	p := t.applier
 	absent := missing()
 	if absent == nil {
 		return nil
-	} else if p.host.verifies() {
+	} else if p.dispatcher.verifies() {
 		return fmt.Errorf("neither the log nor this node has the votes of %v yet; start the node once", absent)
 	}
 	if p.applying != 0 { // if the process ends now, a partner is the cause

@@ -29,8 +29,8 @@ func (r Rules) Check(what string, version uint32) error {
 
 // ReplayableFrom returns the least LSN of a state that a program with these rules can continue in chain:
 // the last LSN under older rules of the application, or 0 if there is none.
-func (r Rules) ReplayableFrom(chain []consensus.Segment, app string) consensus.LSN {
-	return r.scheduleOf(chain, app, consensus.FirstOf(chain, app)).after
+func (r Rules) ReplayableFrom(segments []consensus.Segment, app string) consensus.LSN {
+	return r.scheduleOf(segments, app, consensus.FirstOf(segments, app)).after
 }
 
 // A schedule has the rules of one state in all epochs that the node knows.
@@ -43,17 +43,17 @@ type schedule struct {
 
 // scheduleOf returns the schedule of the state that began at the LSN first. A segment that names no
 // rules, as in the logs of tests, has the newest.
-func (r Rules) scheduleOf(chain []consensus.Segment, app string, first consensus.LSN) *schedule {
+func (r Rules) scheduleOf(segments []consensus.Segment, app string, first consensus.LSN) *schedule {
 	s, removed := &schedule{until: math.MaxUint64}, false
-	for i, seg := range chain {
+	for i, seg := range segments {
 		version := cmp.Or(seg.Spec.Rules[app], r.Newest, NewestRules)
 		s.byEpoch = append(s.byEpoch, version)
-		removed = removed || seg.Base >= first && !seg.Spec.Plays(app)
+		removed = removed || seg.Base >= first && !seg.Spec.Runs(app)
 		if seg.Base < first || removed || s.tooNew != nil {
 			continue
 		}
-		if err := r.Check(fmt.Sprint("the rule set of epoch ", seg.Epoch), version); err != nil && version < r.Oldest && i+1 < len(chain) {
-			s.after = chain[i+1].Base - 1
+		if err := r.Check(fmt.Sprint("the rule set of epoch ", seg.Epoch), version); err != nil && version < r.Oldest && i+1 < len(segments) {
+			s.after = segments[i+1].Base - 1
 		} else if err != nil {
 			s.until, s.tooNew = seg.Base-1, err
 		}
@@ -63,7 +63,7 @@ func (r Rules) scheduleOf(chain []consensus.Segment, app string, first consensus
 
 // renewSchedule is called before the player gets an entry after a Seal.
 func (p *Applier) renewSchedule() {
-	p.schedule.Store(p.opts.Rules.scheduleOf(p.host.log.Segments(), p.name, p.first))
+	p.schedule.Store(p.opts.Rules.scheduleOf(p.dispatcher.log.Segments(), p.name, p.first))
 }
 
 // rulesIn returns the rules of an entry's epoch.

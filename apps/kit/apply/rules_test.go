@@ -14,14 +14,14 @@ import (
 // upgraded is a log whose application has the rules 1, 2 and 3 in segments of two entries each.
 type upgraded struct{ *apptest.Log }
 
-func (u upgraded) Segments() (chain []consensus.Segment) {
+func (u upgraded) Segments() (segments []consensus.Segment) {
 	for i := range 3 {
 		seg := u.Log.Segments()[0]
 		seg.Epoch, seg.Base = consensus.Epoch(i+1), consensus.LSN(2*i+1)
 		seg.Spec.Apps, seg.Spec.Rules = map[string][]byte{"fragile": nil}, map[string]uint32{"fragile": uint32(i + 1)}
-		chain = append(chain, seg)
+		segments = append(segments, seg)
 	}
-	return chain
+	return segments
 }
 
 // TestRangeOfRules: an application sees no part of the log whose rules the program lacks, not even in Advance.

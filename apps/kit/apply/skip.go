@@ -11,8 +11,8 @@ import (
 
 // Skipped returns the LSNs that an application passes over, in the order of the segments that say
 // so.
-func Skipped(chain []consensus.Segment, app string) (all []consensus.LSN) {
-	for _, s := range skipsOf(chain, app) {
+func Skipped(segments []consensus.Segment, app string) (all []consensus.LSN) {
+	for _, s := range skipsOf(segments, app) {
 		all = append(all, s.lsn)
 	}
 	return all
@@ -25,10 +25,10 @@ type skip struct {
 
 type skips []skip
 
-func skipsOf(chain []consensus.Segment, app string) (all skips) {
-	for _, seg := range chain {
-		raw, plays := seg.Spec.Apps[app]
-		if !plays {
+func skipsOf(segments []consensus.Segment, app string) (all skips) {
+	for _, seg := range segments {
+		raw, runs := seg.Spec.Apps[app]
+		if !runs {
 			all = nil // a later segment adds it anew
 		}
 		params, err := consensus.DecodeParams(raw)
@@ -52,20 +52,20 @@ func (all skips) has(lsn consensus.LSN) (skipped, forced bool) {
 }
 
 func (p *Applier) warnSkipped(lsn consensus.LSN) {
-	p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
+	p.dispatcher.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
 }
 
 // Replaces reports whether segment i of chain ends the state that an application had before: by a removal
 // or by a skip.
-func Replaces(chain []consensus.Segment, i int, app string) bool {
-	return i > 0 && chain[i-1].Spec.Plays(app) && (!chain[i].Spec.Plays(app) || skipsOf(chain[i:i+1], app) != nil)
+func Replaces(segments []consensus.Segment, i int, app string) bool {
+	return i > 0 && segments[i-1].Spec.Runs(app) && (!segments[i].Spec.Runs(app) || skipsOf(segments[i:i+1], app) != nil)
 }
 
 // ReplacedAt returns the epoch that has removed an application after an entry, or has skipped that entry or
 // an earlier one; 0 if there is none. Only an earlier state could vote on the entry.
-func ReplacedAt(chain []consensus.Segment, app string, lsn consensus.LSN) consensus.Epoch {
-	for i, seg := range chain {
-		if seg.Base > lsn && Replaces(chain, i, app) && (!seg.Spec.Plays(app) || skipsOf(chain[i:i+1], app)[0].lsn <= lsn) {
+func ReplacedAt(segments []consensus.Segment, app string, lsn consensus.LSN) consensus.Epoch {
+	for i, seg := range segments {
+		if seg.Base > lsn && Replaces(segments, i, app) && (!seg.Spec.Runs(app) || skipsOf(segments[i:i+1], app)[0].lsn <= lsn) {
 			return seg.Epoch
 		}
 	}
@@ -75,20 +75,20 @@ func ReplacedAt(chain []consensus.Segment, app string, lsn consensus.LSN) consen
 // Continues reports whether a state of an application at lsn can continue in the last segment of
 // chain. It cannot if the application was added later, or if the state has a record that the
 // administrators have skipped later.
-func Continues(chain []consensus.Segment, app string, lsn consensus.LSN) bool {
-	first := consensus.FirstOf(chain, app)
+func Continues(segments []consensus.Segment, app string, lsn consensus.LSN) bool {
+	first := consensus.FirstOf(segments, app)
 	if first == 0 || lsn+1 < first {
 		return false
 	}
-	passed := len(Skipped(consensus.ChainAt(chain, lsn), app))
-	return !slices.ContainsFunc(Skipped(chain, app)[passed:], func(skipped consensus.LSN) bool { return skipped <= lsn })
+	passed := len(Skipped(consensus.SegmentsAt(segments, lsn), app))
+	return !slices.ContainsFunc(Skipped(segments, app)[passed:], func(skipped consensus.LSN) bool { return skipped <= lsn })
 }
 
 // StateName names the state of an application in the last segment of chain. An application gets
 // another name when it is added again, and with each skip. Only states of one name can be compared.
-func StateName(chain []consensus.Segment, app string) string {
-	name := fmt.Sprintf("%s-%d", app, consensus.FirstOf(chain, app))
-	if skipped := len(Skipped(chain, app)); skipped > 0 {
+func StateName(segments []consensus.Segment, app string) string {
+	name := fmt.Sprintf("%s-%d", app, consensus.FirstOf(segments, app))
+	if skipped := len(Skipped(segments, app)); skipped > 0 {
 		name += fmt.Sprintf("-%d", skipped)
 	}
 	return name

@@ -19,15 +19,15 @@ type skipping struct {
 }
 
 func (s skipping) Segments() []consensus.Segment {
-	chain := s.Log.Segments()
-	chain[0].Spec.Apps = map[string][]byte{"fragile": nil}
+	segments := s.Log.Segments()
+	segments[0].Spec.Apps = map[string][]byte{"fragile": nil}
 	for i, lsn := range s.lsns {
-		next := chain[0]
+		next := segments[0]
 		next.Epoch, next.Base = consensus.Epoch(i+2), 100
 		next.Spec.Apps = map[string][]byte{"fragile": consensus.EncodeParams(map[string]string{apps.SkipParam: lsn})}
-		chain = append(chain, next)
+		segments = append(segments, next)
 	}
-	return chain
+	return segments
 }
 
 // TestSkippedRecords: an application passes over a record that it cannot apply, and over one whose
@@ -71,7 +71,7 @@ func TestSkipped(t *testing.T) {
 		return consensus.Segment{Spec: consensus.Spec{Apps: apps}}
 	}
 	skip := func(lsn string) []byte { return consensus.EncodeParams(map[string]string{apps.SkipParam: lsn}) }
-	chain := []consensus.Segment{
+	segments := []consensus.Segment{
 		segment(map[string][]byte{"kv": skip("5")}),
 		segment(map[string][]byte{}),
 		segment(map[string][]byte{"kv": nil}),
@@ -79,7 +79,7 @@ func TestSkipped(t *testing.T) {
 		segment(map[string][]byte{"kv": skip("nonsense")}),
 		segment(map[string][]byte{"kv": skip("7")}),
 	}
-	require.Equal(t, []consensus.LSN{5}, apply.Skipped(chain[:1], "kv"))
-	require.Empty(t, apply.Skipped(chain[:3], "kv"))
-	require.Equal(t, []consensus.LSN{9, 7}, apply.Skipped(chain, "kv"))
+	require.Equal(t, []consensus.LSN{5}, apply.Skipped(segments[:1], "kv"))
+	require.Empty(t, apply.Skipped(segments[:3], "kv"))
+	require.Equal(t, []consensus.LSN{9, 7}, apply.Skipped(segments, "kv"))
 }

@@ -63,9 +63,9 @@ func (all *readers) add(r apps.TableReader) (apps.TableReader, error) {
 	if all.open == nil {
 		all.open = make(map[*guardedReader]bool)
 	}
-	played := &guardedReader{TableReader: r, all: all, scans: make(map[*func()]bool)}
-	all.open[played] = true
-	return played, nil
+	applied := &guardedReader{TableReader: r, all: all, scans: make(map[*func()]bool)}
+	all.open[applied] = true
+	return applied, nil
 }
 
 func (all *readers) stop() {

@@ -118,9 +118,9 @@ func (h *Dispatcher) keepTime() {
 // watch adds time to the timers, and returns the payload of a tick. due reports whether an
 // application has waited for a tick for longer than patience, and has applied the tick at ordered.
 func (h *Dispatcher) watch(passed, patience time.Duration, ordered consensus.LSN) (tick []byte, due bool) {
-	chain := h.log.Segments()
+	segments := h.log.Segments()
 	for _, p := range h.Appliers() {
-		m, recovered := p.timer.last.Load(), p.missesRecovery(chain)
+		m, recovered := p.timer.last.Load(), p.missesRecovery(segments)
 		if m == nil || !m.waits && !recovered || !p.Checked() || p.Err() != nil || !h.opts.Ordering(p.name) {
 			continue
 		}

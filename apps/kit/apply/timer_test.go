@@ -72,9 +72,9 @@ type clockwork struct {
 }
 
 type alarmNode struct {
-	apps    map[string]*alarm
-	players map[string]*apply.Applier
-	stop    func()
+	apps     map[string]*alarm
+	appliers map[string]*apply.Applier
+	stop     func()
 }
 
 func withClockwork(t *testing.T, name string, test func(*testing.T, *clockwork)) {
@@ -98,15 +98,15 @@ func (w *clockwork) Append(_ context.Context, r consensus.Record) (consensus.LSN
 }
 
 func (w *clockwork) node() alarmNode {
-	host, err := apply.NewDispatcher(w, apply.Options{Ordering: func(string) bool { return !w.known.Load() }})
+	dispatcher, err := apply.NewDispatcher(w, apply.Options{Ordering: func(string) bool { return !w.known.Load() }})
 	require.NoError(w.t, err)
-	n := alarmNode{apps: map[string]*alarm{"a": {}, "b": {}}, players: map[string]*apply.Applier{}}
+	n := alarmNode{apps: map[string]*alarm{"a": {}, "b": {}}, appliers: map[string]*apply.Applier{}}
 	for name, app := range n.apps {
-		n.players[name] = add(w.t, host, name, app)
+		n.appliers[name] = add(w.t, dispatcher, name, app)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { _ = host.Run(ctx) })
+	running.Go(func() { _ = dispatcher.Run(ctx) })
 	n.stop = func() { cancel(); running.Wait() }
 	w.t.Cleanup(n.stop)
 	return n
@@ -114,7 +114,7 @@ func (w *clockwork) node() alarmNode {
 
 // propose returns the time at which a command was applied.
 func (n alarmNode) propose(t *testing.T, app, command string) time.Time {
-	_, err := n.players[app].Propose(t.Context(), []byte(command))
+	_, err := n.appliers[app].Propose(t.Context(), []byte(command))
 	require.NoError(t, err)
 	synctest.Wait()
 	return time.Now()
@@ -144,7 +144,7 @@ func TestTicks(t *testing.T) {
 		for _, d := range []time.Duration{time.Second, 7 * time.Second, time.Minute, time.Hour} {
 			set := n.propose(t, "a", d.String())
 			time.Sleep(d / 5)
-			require.InDelta(t, n.apps["a"].deadline-d+d/5, n.players["a"].Now(), float64(apps.MaxStep))
+			require.InDelta(t, n.apps["a"].deadline-d+d/5, n.appliers["a"].Now(), float64(apps.MaxStep))
 			other.propose(t, "a", "a command between two ticks loses no time")
 			requireWithin(t, d, d+700*time.Millisecond, other.apps["a"].await().Sub(set))
 		}

@@ -28,8 +28,8 @@ func (c *counter) count(e *consensus.Entry, complete func(*votes.Entry)) {
 		return
 	}
 	if c.segment.Epoch != e.Epoch {
-		chain := c.log.Segments()[:e.Epoch]
-		c.segment, c.off = chain[e.Epoch-1], atomicIn(chain) != nil
+		segments := c.log.Segments()[:e.Epoch]
+		c.segment, c.off = segments[e.Epoch-1], atomicIn(segments) != nil
 	}
 	if r.App != consensus.AppAtomic {
 		open := votes.NewEntry(e)
@@ -47,8 +47,8 @@ func (c *counter) count(e *consensus.Entry, complete func(*votes.Entry)) {
 	}
 	commands, _, _ := decodeRecord(r.Payload) // a malformed record has none
 	for _, command := range commands {
-		for claim := range votes.Claims(command[:min(len(command), maxClaimBytes)]) {
-			if open := c.tally.Count(&c.segment, member, claim); open != nil && open.Complete() {
+		for voteRecord := range votes.Records(command[:min(len(command), maxVoteBytes)]) {
+			if open := c.tally.Count(&c.segment, member, voteRecord); open != nil && open.Complete() {
 				complete(open)
 			}
 		}
@@ -187,7 +187,7 @@ func (h *Dispatcher) Outcome(ctx context.Context, lsn consensus.LSN, index int) 
 }
 
 // Verdicts reads the outcomes of atomic entries for people, by ascending LSN. It is for one goroutine.
-type Verdicts struct{ inquiry *voteReader }
+type Verdicts struct{ voteReader *voteReader }
 
 // Verdicts returns a new reader.
 func (h *Dispatcher) Verdicts() *Verdicts { return &Verdicts{h.newVoteReader()} }
@@ -197,7 +197,7 @@ const maxSearch = 1 << 16
 
 // Of returns the verdicts on the first transactions of an atomic entry. It does not wait for new entries.
 func (v *Verdicts) Of(ctx context.Context, entry consensus.Entry, transactions int) ([]Verdict, error) {
-	q, e := v.inquiry, votes.NewEntry(&entry)
+	q, e := v.voteReader, votes.NewEntry(&entry)
 	tail, err := q.log.Tail(ctx, consensus.Fast)
 	if err == nil {
 		err = q.readTo(ctx, e, min(tail, e.LSN+maxSearch))

@@ -73,7 +73,7 @@ func (p *Applier) Problem() error {
 	if err := p.Err(); err != nil {
 		return err
 	}
-	if w, waits := p.Waits(); waits && time.Since(w.Since) >= p.host.opts.HangAfter {
+	if w, waits := p.Waits(); waits && time.Since(w.Since) >= p.dispatcher.opts.HangAfter {
 		return fmt.Errorf("application %s at lsn %d: %w for %s", p.name, w.LSN, ErrWaits, strings.Join(w.For, ", "))
 	}
 	if lsn, err := p.hang(); err != nil {
@@ -93,7 +93,7 @@ func (p *Applier) hang() (consensus.LSN, error) {
 	w.mu.Lock()
 	since, lsn, commands := w.mu.since, w.mu.lsn, w.mu.commands
 	w.mu.Unlock()
-	if since.IsZero() || time.Since(since) < p.host.opts.HangAfter || p.waiting.Load() != nil {
+	if since.IsZero() || time.Since(since) < p.dispatcher.opts.HangAfter || p.waiting.Load() != nil {
 		return 0, nil
 	}
 	return lsn, fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))
@@ -117,15 +117,15 @@ const hangGrace = time.Second
 
 // await returns the result of play. Go cannot end a goroutine, so a player that has to stop leaves
 // an application behind if it hangs.
-func (p *Applier) await(played <-chan error) error {
+func (p *Applier) await(applied <-chan error) error {
 	select {
-	case err := <-played:
+	case err := <-applied:
 		return err
 	case <-p.running.Done():
 	}
 	for poll := time.Tick(hangGrace); ; {
 		select {
-		case err := <-played:
+		case err := <-applied:
 			return err
 		case <-poll:
 		}

@@ -53,30 +53,30 @@ func TestHang(t *testing.T) {
 	three := recordOf("a", 2, "first")
 	three.Payload = append(three.Payload, "\x04loop\x04last"...)
 	log.Put(recordOf("other", 1, ""), three)
-	host := newHost(t, log, apply.Options{HangAfter: 50 * time.Millisecond})
-	p, err := host.Add("a", looping{blocked(release)}, apply.AppOptions{Describe: func(c []byte) string { return "the " + string(c) }})
+	dispatcher := newHost(t, log, apply.Options{HangAfter: 50 * time.Millisecond})
+	p, err := dispatcher.Add("a", looping{blocked(release)}, apply.AppOptions{Describe: func(c []byte) string { return "the " + string(c) }})
 	require.NoError(t, err)
 	testenv.Eventually(t, "the watchdog reports", func() bool { return p.Problem() != nil })
 	require.Regexp(t, `^application a at lsn 2: the application hangs for \d+s in the loop$`, p.Problem().Error())
 	require.NoError(t, p.Err())
 	require.Zero(t, p.Durable())
 
-	_, parts, err := host.Capture(testenv.Context(t), p)
+	_, parts, err := dispatcher.Capture(testenv.Context(t), p)
 	require.ErrorIs(t, err, apply.ErrHangs)
 	require.Empty(t, parts)
-	host.Remove("a")
+	dispatcher.Remove("a")
 	require.ErrorIs(t, p.Err(), apply.ErrHangs)
 }
 
 // TestCaptureWaitsAlone: while a snapshot waits for a slow application, the others go on.
 func TestCaptureWaitsAlone(t *testing.T) {
 	log, release := newLog(), make(chan struct{})
-	host := newHost(t, log, apply.Options{HangAfter: time.Hour})
-	slow, fast := add(t, host, "slow", blocked(release)), add(t, host, "fast", &fragile{apply: echo})
+	dispatcher := newHost(t, log, apply.Options{HangAfter: time.Hour})
+	slow, fast := add(t, dispatcher, "slow", blocked(release)), add(t, dispatcher, "fast", &fragile{apply: echo})
 	require.NoError(t, fast.WaitApplied(testenv.Context(t), log.Put(recordOf("slow", 1, ""))))
 	captured := make(chan error, 1)
 	go func() {
-		_, _, err := host.Capture(testenv.Context(t), slow, fast)
+		_, _, err := dispatcher.Capture(testenv.Context(t), slow, fast)
 		captured <- err
 	}()
 	for range 1000 {

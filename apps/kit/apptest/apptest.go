@@ -112,13 +112,13 @@ func Run(t *testing.T, h Harness) {
 	h.Records = cmp.Or(h.Records, 60)
 	log := h.history(t)
 	all := log.length()
-	want := h.playStraight(t, log, all)
+	want := h.applyStraight(t, log, all)
 
 	t.Run("TwoReplicasAgree", func(t *testing.T) {
-		require.Equal(t, want, h.playStraight(t, log, all))
+		require.Equal(t, want, h.applyStraight(t, log, all))
 	})
 	t.Run("DigestTellsStatesApart", func(t *testing.T) {
-		require.NotEqual(t, want, h.playStraight(t, log, all/2), "half of the history has the digest of all")
+		require.NotEqual(t, want, h.applyStraight(t, log, all/2), "half of the history has the digest of all")
 	})
 	t.Run("BatchCuts", func(t *testing.T) { h.testCuts(t, log, want) })
 	t.Run("ForeignEntriesAdvance", func(t *testing.T) { h.testForeign(t, log) })
@@ -178,18 +178,18 @@ func (*scratch) Close() error                                   { return nil }
 // caller may close the application.
 func Start(t testing.TB, log apply.SharedLog, name string, app apps.App, whole bool) (p *apply.Applier, stop func()) {
 	t.Helper()
-	host, err := apply.NewDispatcher(log, apply.Options{})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{})
 	require.NoError(t, err)
-	p, err = host.Add(name, app, apply.AppOptions{Unbatched: whole})
+	p, err = dispatcher.Add(name, app, apply.AppOptions{Unbatched: whole})
 	require.NoError(t, err)
-	return p, start(t, host)
+	return p, start(t, dispatcher)
 }
 
 // start runs a host. stop ends it and waits for it.
-func start(t testing.TB, host *apply.Dispatcher) (stop func()) {
+func start(t testing.TB, dispatcher *apply.Dispatcher) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- host.Run(ctx) }()
+	go func() { ended <- dispatcher.Run(ctx) }()
 	return sync.OnceFunc(func() {
 		cancel()
 		require.NoError(t, <-ended)
@@ -234,8 +234,8 @@ func Unbatched(group ...consensus.Entry) apps.Batch {
 	return b
 }
 
-// play plays the first n entries of log with a host, and the rest of the last entry's group.
-func (h *Harness) play(t testing.TB, v apps.App, log *Log, n int) {
+// replay plays the first n entries of log with a host, and the rest of the last entry's group.
+func (h *Harness) replay(t testing.TB, v apps.App, log *Log, n int) {
 	t.Helper()
 	part := log.first(n)
 	n = part.length()
@@ -254,9 +254,9 @@ func digestOf(t testing.TB, v apps.App) consensus.Digest {
 	return d
 }
 
-func (h *Harness) playStraight(t testing.TB, log *Log, n int) consensus.Digest {
+func (h *Harness) applyStraight(t testing.TB, log *Log, n int) consensus.Digest {
 	v := h.New(t).Open(t)
-	h.play(t, v, log, n)
+	h.replay(t, v, log, n)
 	d := digestOf(t, v)
 	require.NoError(t, v.Close())
 	return d
@@ -274,11 +274,11 @@ func (h *Harness) testCuts(t *testing.T, log *Log, want consensus.Digest) {
 				part := log.first(log.length())
 				part.MaxRead = cut
 				v := h.New(t).Open(t)
-				host, err := apply.NewDispatcher(part, apply.Options{InboxEntries: queue, InboxBytes: 1024})
+				dispatcher, err := apply.NewDispatcher(part, apply.Options{InboxEntries: queue, InboxBytes: 1024})
 				require.NoError(t, err)
-				p, err := host.Add(h.App, v, apply.AppOptions{Unbatched: h.Unbatched})
+				p, err := dispatcher.Add(h.App, v, apply.AppOptions{Unbatched: h.Unbatched})
 				require.NoError(t, err)
-				stop := start(t, host)
+				stop := start(t, dispatcher)
 				ctx := testenv.Context(t)
 				_, err = p.Sync(ctx)
 				require.NoError(t, err)
@@ -293,7 +293,7 @@ func (h *Harness) testCuts(t *testing.T, log *Log, want consensus.Digest) {
 func (h *Harness) testForeign(t *testing.T, log *Log) {
 	instance := h.New(t)
 	v := instance.Open(t)
-	h.play(t, v, log, log.length())
+	h.replay(t, v, log, log.length())
 	before := digestOf(t, v)
 	tail := consensus.LSN(log.length())
 	require.NoError(t, v.Advance(t.Context(), tail+100))
@@ -314,7 +314,7 @@ func (h *Harness) testCrashes(t *testing.T, log *Log, want consensus.Digest) {
 			v := instance.Open(t)
 			for done, all := 0, log.length(); done < all; {
 				done = min(done+1+rng.IntN(all/3), all)
-				h.play(t, v, log, done)
+				h.replay(t, v, log, done)
 				applied, durable, digest := v.Applied(), v.Durable(), digestOf(t, v)
 				instance.Crash(t)
 				v = instance.Open(t)
@@ -324,7 +324,7 @@ func (h *Harness) testCrashes(t *testing.T, log *Log, want consensus.Digest) {
 					require.Equal(t, digest, digestOf(t, v), "a crash at lsn %d changed the digest", applied)
 				}
 			}
-			h.play(t, v, log, log.length())
+			h.replay(t, v, log, log.length())
 			require.Equal(t, want, digestOf(t, v))
 			require.NoError(t, v.Close())
 		})
@@ -335,7 +335,7 @@ func (h *Harness) testRestart(t *testing.T, log *Log, want consensus.Digest) {
 	instance := h.New(t)
 	for i := 1; i < log.length(); i += 7 {
 		v := instance.Open(t)
-		h.play(t, v, log, i)
+		h.replay(t, v, log, i)
 		applied, digest := v.Applied(), digestOf(t, v)
 		require.NoError(t, v.Close())
 		v = instance.Open(t)
@@ -344,14 +344,14 @@ func (h *Harness) testRestart(t *testing.T, log *Log, want consensus.Digest) {
 		require.NoError(t, v.Close())
 	}
 	v := instance.Open(t)
-	h.play(t, v, log, log.length())
+	h.replay(t, v, log, log.length())
 	require.Equal(t, want, digestOf(t, v))
 	require.NoError(t, v.Close())
 }
 
 func (h *Harness) snapshotOf(t *testing.T, log *Log, n int) (snapshot []byte, at consensus.LSN) {
 	v := h.New(t).Open(t)
-	h.play(t, v, log, n)
+	h.replay(t, v, log, n)
 	var buf bytes.Buffer
 	WriteSnapshot(t, v, &buf)
 	at = v.Applied()
@@ -365,11 +365,11 @@ func (h *Harness) testSnapshot(t *testing.T, log *Log, want consensus.Digest) {
 	v := instance.Open(t)
 	require.NoError(t, v.Restore(context.Background(), bytes.NewReader(snapshot)))
 	require.Equal(t, at, v.Applied())
-	require.Equal(t, h.playStraight(t, log, int(at)), digestOf(t, v), "the restored state has another digest")
-	h.play(t, v, log, log.length()*3/4)
+	require.Equal(t, h.applyStraight(t, log, int(at)), digestOf(t, v), "the restored state has another digest")
+	h.replay(t, v, log, log.length()*3/4)
 	require.NoError(t, v.Close())
 	v = instance.Open(t)
-	h.play(t, v, log, log.length())
+	h.replay(t, v, log, log.length())
 	require.Equal(t, want, digestOf(t, v))
 	require.NoError(t, v.Close())
 }
@@ -397,7 +397,7 @@ func (h *Harness) testMissing(t *testing.T, log *Log, want consensus.Digest) {
 	all := log.length()
 	foreign := log.first(all)
 	foreign.drop("stranger", all)
-	require.Equal(t, want, h.playStraight(t, foreign, all))
+	require.Equal(t, want, h.applyStraight(t, foreign, all))
 
 	snapshot, at := h.snapshotOf(t, log, all/2)
 	part := log.first(all)
@@ -409,7 +409,7 @@ func (h *Harness) testMissing(t *testing.T, log *Log, want consensus.Digest) {
 	require.Zero(t, v.Applied(), "the application saw an entry without its payload")
 	stop()
 	require.NoError(t, v.Restore(context.Background(), bytes.NewReader(snapshot)))
-	h.play(t, v, part, all)
+	h.replay(t, v, part, all)
 	require.Equal(t, want, digestOf(t, v))
 	require.NoError(t, v.Close())
 }

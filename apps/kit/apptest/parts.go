@@ -17,15 +17,15 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// A partner is the other application of each transaction. Its part is its vote.
-type partner struct {
+// A participant is the other application of each transaction. Its part is its vote.
+type participant struct {
 	scratch
 	stall chan struct{} // unless it is nil, Apply closes it at the first part, and never votes
 }
 
-const partnerApp, yes, no = "partner", "yes", "no"
+const participantApp, yes, no = "partner", "yes", "no"
 
-func (p *partner) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
+func (p *participant) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	for _, c := range b.Commands {
 		if p.stall != nil {
 			close(p.stall)
@@ -47,7 +47,7 @@ func (p *partner) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 // of them, and some parts are mutated.
 func (h *Harness) partsHistory(t *testing.T) *Log {
 	log, dice := NewLog(consensus.NetworkID{1}), Dice{Rand: rand.New(rand.NewPCG(3, 4))}
-	log.Member, log.Apps = "bank-a", map[string][]byte{h.App: nil, partnerApp: nil, consensus.AppAtomic: nil}
+	log.Member, log.Apps = "bank-a", map[string][]byte{h.App: nil, participantApp: nil, consensus.AppAtomic: nil}
 	author, stop := Start(t, log, h.App, &scratch{}, h.Unbatched)
 	defer stop()
 	for entry, i := 0, 0; i < h.Records; entry++ {
@@ -63,7 +63,7 @@ func (h *Harness) partsHistory(t *testing.T) *Log {
 			if mutated := dice.mutate(bytes.Clone(own)); i%7 == 6 && len(mutated) > 0 && len(mutated) < 1<<16 {
 				own = mutated
 			}
-			parts[h.App], parts[partnerApp] = append(parts[h.App], own), append(parts[partnerApp], []byte(Pick(dice, yes, yes, no)))
+			parts[h.App], parts[participantApp] = append(parts[h.App], own), append(parts[participantApp], []byte(Pick(dice, yes, yes, no)))
 			i++
 		}
 		app, payload := apply.EncodeParts(parts)
@@ -80,7 +80,7 @@ func (h *Harness) rewrite(t *testing.T, log *Log, edit func(own, vote *[]byte)) 
 			parts, err := apply.PartsOf(*r)
 			require.NoError(t, err)
 			for j := range parts[h.App] {
-				edit(&parts[h.App][j], &parts[partnerApp][j])
+				edit(&parts[h.App][j], &parts[participantApp][j])
 			}
 			_, r.Payload = apply.EncodeParts(parts)
 		}
@@ -89,20 +89,20 @@ func (h *Harness) rewrite(t *testing.T, log *Log, edit func(own, vote *[]byte)) 
 }
 
 // beside plays an application beside a partner. known has the node's votes.
-func (h *Harness) beside(t *testing.T, v apps.App, other *partner, log *Log, known *votes.Local) (_ *apply.Applier, stop func()) {
-	host, err := apply.NewDispatcher(log, apply.Options{Votes: known})
+func (h *Harness) beside(t *testing.T, v apps.App, other *participant, log *Log, known *votes.Local) (_ *apply.Applier, stop func()) {
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: known})
 	require.NoError(t, err)
-	p, err := host.Add(h.App, v, apply.AppOptions{Unbatched: h.Unbatched, Parts: h.Parts})
+	p, err := dispatcher.Add(h.App, v, apply.AppOptions{Unbatched: h.Unbatched, Parts: h.Parts})
 	require.NoError(t, err)
-	_, err = host.Add(partnerApp, other, apply.AppOptions{Parts: &apps.PartKind{}})
+	_, err = dispatcher.Add(participantApp, other, apply.AppOptions{Parts: &apps.PartKind{}})
 	require.NoError(t, err)
-	return p, start(t, host)
+	return p, start(t, dispatcher)
 }
 
-// playParts plays the first n entries, and returns the digest.
-func (h *Harness) playParts(t *testing.T, v apps.App, log *Log, n int, known *votes.Local) consensus.Digest {
+// applyParts plays the first n entries, and returns the digest.
+func (h *Harness) applyParts(t *testing.T, v apps.App, log *Log, n int, known *votes.Local) consensus.Digest {
 	t.Helper()
-	p, stop := h.beside(t, v, new(partner), log.first(n), known)
+	p, stop := h.beside(t, v, new(participant), log.first(n), known)
 	defer stop()
 	require.NoError(t, p.WaitApplied(testenv.Context(t), consensus.LSN(n)))
 	return digestOf(t, v)
@@ -115,7 +115,7 @@ func (h *Harness) testParts(t *testing.T) {
 	straight := func(t *testing.T, log *Log) consensus.Digest {
 		v := h.New(t).Open(t)
 		defer func() { require.NoError(t, v.Close()) }()
-		return h.playParts(t, v, log, all, new(votes.Local))
+		return h.applyParts(t, v, log, all, new(votes.Local))
 	}
 	want := straight(t, log)
 	if !h.Parts.Casts { // otherwise the state does not depend on the outcomes
@@ -130,7 +130,7 @@ func (h *Harness) testParts(t *testing.T) {
 			})))
 		})
 		t.Run("StopDuringAVote", func(t *testing.T) {
-			instance, stalling, known := h.New(t), &partner{stall: make(chan struct{})}, new(votes.Local)
+			instance, stalling, known := h.New(t), &participant{stall: make(chan struct{})}, new(votes.Local)
 			v := instance.Open(t)
 			_, stop := h.beside(t, v, stalling, log.first(all), known)
 			testenv.Receive(t, stalling.stall)
@@ -138,27 +138,27 @@ func (h *Harness) testParts(t *testing.T) {
 			stop()
 			require.NoError(t, v.Close())
 			v = instance.Open(t)
-			require.Equal(t, want, h.playParts(t, v, log, all, known))
+			require.Equal(t, want, h.applyParts(t, v, log, all, known))
 			require.NoError(t, v.Close())
 		})
 	}
 	t.Run("CrashAnywhere", func(t *testing.T) {
 		instance, known := h.New(t), new(votes.Local)
 		for n := 1; n < all; n += 1 + all/4 {
-			h.playParts(t, instance.Open(t), log, n, known)
+			h.applyParts(t, instance.Open(t), log, n, known)
 			instance.Crash(t)
 		}
 		v := instance.Open(t)
-		require.Equal(t, want, h.playParts(t, v, log, all, known))
+		require.Equal(t, want, h.applyParts(t, v, log, all, known))
 		require.NoError(t, v.Close())
 	})
 	t.Run("SnapshotAndRestore", func(t *testing.T) {
 		var snapshot bytes.Buffer
 		v, restored, known := h.New(t).Open(t), h.New(t).Open(t), new(votes.Local)
-		h.playParts(t, v, log, all/2, known)
+		h.applyParts(t, v, log, all/2, known)
 		WriteSnapshot(t, v, &snapshot)
 		require.NoError(t, restored.Restore(t.Context(), &snapshot))
-		require.Equal(t, want, h.playParts(t, restored, log, all, known))
+		require.Equal(t, want, h.applyParts(t, restored, log, all, known))
 		require.NoError(t, errors.Join(v.Close(), restored.Close()))
 	})
 }

@@ -17,8 +17,8 @@ func (h *Harness) testTables(t *testing.T, log *Log) {
 		return // nothing to check
 	}
 	other := h.New(t).Open(t).(apps.TableSource)
-	h.play(t, v, log, log.length()/2)
-	h.play(t, other, log, log.length()/2)
+	h.replay(t, v, log, log.length()/2)
+	h.replay(t, other, log, log.length()/2)
 	early, same := readTables(t, v), readTables(t, other)
 	require.LessOrEqual(t, early.Changed(), v.Applied())
 	found := 0
@@ -38,7 +38,7 @@ func (h *Harness) testTables(t *testing.T, log *Log) {
 	}
 	require.NotZero(t, found, "the history leaves all tables empty")
 
-	h.play(t, v, log, log.length())
+	h.replay(t, v, log, log.length())
 	for _, table := range v.Tables() {
 		want, err := rowsOf(t, same, table.Name, apps.KeyRange{})
 		require.NoError(t, err)

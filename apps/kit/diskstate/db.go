@@ -27,10 +27,10 @@ const (
 	// releaseTimeout is how long Close waits for readers.
 	releaseTimeout = 30 * time.Second
 
-	positionKey    = "a"
-	fingerprintKey = "f"
-	pairPrefix     = "p"
-	pairsEnd       = "q"
+	positionKey  = "a"
+	stateHashKey = "f"
+	pairPrefix   = "p"
+	pairsEnd     = "q"
 )
 
 // Options configure a DB.
@@ -69,8 +69,8 @@ type DB struct {
 	db    *pebble.DB
 	dir   string
 	opts  Options
-	files *folder // nil without Options.HashFile
-	held  held    // with files
+	files *directory // nil without Options.HashFile
+	held  held       // with files
 
 	life struct {
 		sync.Mutex
@@ -88,13 +88,13 @@ type DB struct {
 // state is what a DB knows beside the pairs.
 type state struct {
 	position
-	fingerprint statehash.Set // of the pairs
-	size        int64         // sum of pairSize; not kept with Options.NewImage
+	stateHash statehash.Set // of the pairs
+	size      int64         // sum of pairSize; not kept with Options.NewImage
 }
 
 type position struct {
 	applied   consensus.LSN    // the log has been played up to here
-	anchor    consensus.LSN    // the last entry that was for this application
+	lastEntry consensus.LSN    // the last entry that was for this application
 	logDigest consensus.Digest // the log's digest at anchor
 	clock     apps.Clock
 	meta      []byte
@@ -111,7 +111,7 @@ func (p *position) encode() []byte {
 	clock, _ := p.clock.MarshalBinary() // never fails
 	b := make([]byte, 0, clockOffset+len(clock)+len(p.meta))
 	b = binary.BigEndian.AppendUint64(append(b, version), uint64(p.applied))
-	b = binary.BigEndian.AppendUint64(b, uint64(p.anchor))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.lastEntry))
 	return append(append(append(b, p.logDigest[:]...), clock...), p.meta...)
 }
 
@@ -122,23 +122,23 @@ func (p *position) decode(b []byte) error {
 	if len(b) < clockOffset+apps.ClockBytes {
 		return fmt.Errorf("%w: a position of %d bytes", consensus.ErrCorrupt, len(b))
 	}
-	p.applied, p.anchor = consensus.LSN(binary.BigEndian.Uint64(b[1:])), consensus.LSN(binary.BigEndian.Uint64(b[9:]))
+	p.applied, p.lastEntry = consensus.LSN(binary.BigEndian.Uint64(b[1:])), consensus.LSN(binary.BigEndian.Uint64(b[9:]))
 	p.logDigest, p.meta = consensus.Digest(b[17:]), slices.Clone(b[clockOffset+apps.ClockBytes:])
 	return p.clock.UnmarshalBinary(b[clockOffset:][:apps.ClockBytes])
 }
 
-func (s *state) encodeFingerprint() []byte {
-	b, _ := binary.Append(make([]byte, 0, 8*len(s.fingerprint)+8), binary.BigEndian, s.fingerprint[:]) // never fails for numbers
+func (s *state) encodeStateHash() []byte {
+	b, _ := binary.Append(make([]byte, 0, 8*len(s.stateHash)+8), binary.BigEndian, s.stateHash[:]) // never fails for numbers
 	return b
 }
 
-// encodeSummary returns the value of fingerprintKey.
+// encodeSummary returns the value of stateHashKey.
 func (s *state) encodeSummary() []byte {
-	return binary.BigEndian.AppendUint64(s.encodeFingerprint(), uint64(s.size))
+	return binary.BigEndian.AppendUint64(s.encodeStateHash(), uint64(s.size))
 }
 
 func (s *state) decodeSummary(b []byte) error {
-	n, err := binary.Decode(b, binary.BigEndian, s.fingerprint[:])
+	n, err := binary.Decode(b, binary.BigEndian, s.stateHash[:])
 	if err != nil || len(b) != n+8 {
 		return fmt.Errorf("%w: a fingerprint of %d bytes", consensus.ErrCorrupt, len(b))
 	}
@@ -155,7 +155,7 @@ func Open(dir string, opts Options) (*DB, error) {
 	}
 	d := &DB{db: db, dir: dir, opts: opts}
 	if opts.HashFile != nil {
-		d.files = newFolder(dir, opts)
+		d.files = newDirectory(dir, opts)
 	}
 	if err := d.load(); err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, errors.Join(err, db.Close()))
@@ -179,7 +179,7 @@ func (d *DB) load() error {
 	d.mu.durable, d.held.from = d.mu.applied, d.mu.applied
 	if d.opts.NewImage == nil {
 		if stored != nil {
-			if stored, err = get(d.db, fingerprintKey); err == nil {
+			if stored, err = get(d.db, stateHashKey); err == nil {
 				err = d.mu.decodeSummary(stored)
 			}
 		}
@@ -192,7 +192,7 @@ func (d *DB) load() error {
 	if err := l.image.Finish(d.mu.meta); err != nil {
 		return err
 	}
-	d.mu.fingerprint = l.fingerprint
+	d.mu.stateHash = l.stateHash
 	d.show(l.image)
 	return d.matchFiles()
 }
@@ -254,7 +254,7 @@ func (d *DB) Update(b apps.Batch, apply func(*Tx)) error {
 	last := b.Entries[len(b.Entries)-1]
 	return d.update(func(tx *Tx) {
 		apply(tx)
-		tx.next.position = position{applied: last.LSN, anchor: last.LSN, logDigest: last.Digest, clock: b.Clock}
+		tx.next.position = position{applied: last.LSN, lastEntry: last.LSN, logDigest: last.Digest, clock: b.Clock}
 	})
 }
 
@@ -288,7 +288,7 @@ func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
 	}
 	err := batch.Set([]byte(positionKey), next.encode(), nil)
 	if d.opts.NewImage == nil {
-		err = errors.Join(err, batch.Set([]byte(fingerprintKey), next.encodeSummary(), nil))
+		err = errors.Join(err, batch.Set([]byte(stateHashKey), next.encodeSummary(), nil))
 	}
 	mode := pebble.NoSync
 	if force || next.applied >= d.mu.durable+syncEvery {
@@ -341,13 +341,13 @@ func (d *DB) Clock() apps.Clock { return d.now().clock }
 // LastEntry implements apps.App.
 func (d *DB) LastEntry() (consensus.LSN, consensus.Digest) {
 	s := d.now()
-	return s.anchor, s.logDigest
+	return s.lastEntry, s.logDigest
 }
 
 // StateHash implements apps.App.
 func (d *DB) StateHash() (sum consensus.Digest, err error) {
 	s, h := d.now(), sha256.New()
-	h.Write(s.encodeFingerprint())
+	h.Write(s.encodeStateHash())
 	h.Write(s.encode()[clockOffset:]) // the clock and the metadata
 	h.Sum(sum[:0])
 	return sum, nil

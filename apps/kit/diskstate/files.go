@@ -52,8 +52,8 @@ const (
 	stagedSuffix       = ".new" // of a file from a snapshot, until the pairs of the snapshot are stored
 )
 
-// A folder has the files of a state. The name of a file is its ID.
-type folder struct {
+// A directory has the files of a state. The name of a file is its ID.
+type directory struct {
 	fs     vfs.FS
 	dir    string
 	hash   func([]byte) consensus.Digest
@@ -70,14 +70,14 @@ type folder struct {
 	quiet    bool    // the last update has written to no file
 }
 
-func newFolder(dir string, opts Options) *folder {
-	return &folder{
+func newDirectory(dir string, opts Options) *directory {
+	return &directory{
 		fs: cmp.Or(opts.FS, vfs.Default), dir: dir + ".files", hash: opts.HashFile,
 		reads: make(chan struct{}, maxReads), unsynced: make(map[int64]bool),
 	}
 }
 
-func (f *folder) path(id int64) string { return f.fs.PathJoin(f.dir, fmt.Sprintf("%012d", id)) }
+func (f *directory) path(id int64) string { return f.fs.PathJoin(f.dir, fmt.Sprintf("%012d", id)) }
 
 // WriteFile writes at a position of a file, and creates a missing file. The position must not lie
 // in an Extent already described by a pair. Tx.Run does not undo the write.
@@ -95,7 +95,7 @@ func (tx *Tx) LoadFile(e Extent) ([]byte, error) {
 	return data, err
 }
 
-func (f *folder) write(id, position int64, data []byte) (err error) {
+func (f *directory) write(id, position int64, data []byte) (err error) {
 	if f.open == nil || f.openID != id {
 		if err := f.endWrites(); err != nil {
 			return err
@@ -110,7 +110,7 @@ func (f *folder) write(id, position int64, data []byte) (err error) {
 	return err
 }
 
-func (f *folder) endWrites() (err error) {
+func (f *directory) endWrites() (err error) {
 	if f.open != nil {
 		err, f.open = f.open.Close(), nil
 	}
@@ -118,7 +118,7 @@ func (f *folder) endWrites() (err error) {
 }
 
 // endUpdate closes the open file, and records the deleted files.
-func (f *folder) endUpdate(tx *Tx) {
+func (f *directory) endUpdate(tx *Tx) {
 	f.quiet = f.open == nil
 	if tx.err = cmp.Or(tx.err, f.endWrites()); tx.err == nil {
 		f.garbage = append(f.garbage, tx.deleted...)
@@ -126,7 +126,7 @@ func (f *folder) endUpdate(tx *Tx) {
 }
 
 // sync makes some files and their names durable.
-func (f *folder) sync(ids map[int64]bool) error {
+func (f *directory) sync(ids map[int64]bool) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -179,11 +179,11 @@ func (d *DB) report(err error) error {
 	return err
 }
 
-func (f *folder) mismatch(file *File) error {
+func (f *directory) mismatch(file *File) error {
 	return fmt.Errorf("%w: the file %s does not match its hash", consensus.ErrCorrupt, f.path(file.ID))
 }
 
-func (f *folder) read(path string, from, to int64) ([]byte, error) {
+func (f *directory) read(path string, from, to int64) ([]byte, error) {
 	f.reads <- struct{}{}
 	defer func() { <-f.reads }()
 	data := make([]byte, to-from)
@@ -198,7 +198,7 @@ func (f *folder) read(path string, from, to int64) ([]byte, error) {
 	return data, err
 }
 
-func (f *folder) load(e Extent) ([]byte, error) {
+func (f *directory) load(e Extent) ([]byte, error) {
 	data, err := f.read(f.path(e.File.ID), 0, e.Size)
 	if err == nil && f.hash(data) != e.Hash {
 		return nil, f.mismatch(e.File)
@@ -207,7 +207,7 @@ func (f *folder) load(e Extent) ([]byte, error) {
 }
 
 // match makes the folder hold exactly the files of the image.
-func (f *folder) match() error {
+func (f *directory) match() error {
 	if err := f.fs.MkdirAll(f.dir, 0o755); err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (f *folder) match() error {
 }
 
 // settle keeps, renames or removes one file of the folder.
-func (f *folder) settle(name string, wanted map[int64]Extent) error {
+func (f *directory) settle(name string, wanted map[int64]Extent) error {
 	number, staged := strings.CutSuffix(name, stagedSuffix)
 	id, _ := strconv.ParseInt(number, 10, 64) // no file has the ID 0
 	path := f.fs.PathJoin(f.dir, name)
@@ -292,7 +292,7 @@ func (s *fileSnapshot) Release() {
 	s.pairs.Release()
 }
 
-func (f *folder) capture(pairs *Reader) apps.Snapshot {
+func (f *directory) capture(pairs *Reader) apps.Snapshot {
 	s := &fileSnapshot{pairs, f.image.Files()}
 	for _, e := range s.files {
 		e.File.Pin()
@@ -301,7 +301,7 @@ func (f *folder) capture(pairs *Reader) apps.Snapshot {
 }
 
 // stage writes a snapshot's files beside the current files. The returned extents have no File.
-func (f *folder) stage(ctx context.Context, r io.Reader) (map[int64]Extent, error) {
+func (f *directory) stage(ctx context.Context, r io.Reader) (map[int64]Extent, error) {
 	staged := make(map[int64]Extent)
 	for ctx.Err() == nil {
 		var header struct{ ID, Size int64 }

@@ -37,7 +37,7 @@ func (d *DB) Read() (*Reader, error) {
 }
 
 // Changed implements apps.TableReader. It returns the LSN of the application's last entry.
-func (r *Reader) Changed() consensus.LSN { return r.at.anchor }
+func (r *Reader) Changed() consensus.LSN { return r.at.lastEntry }
 
 // Release implements apps.Snapshot and apps.TableReader.
 func (r *Reader) Release() {

@@ -140,7 +140,7 @@ func (noImage) Show()                                      {}
 
 func (l *loader) put(key string, value []byte) error {
 	hash := hashPair(key, value)
-	l.fingerprint.Insert(hash)
+	l.stateHash.Insert(hash)
 	l.size += pairSize(key, value)
 	return l.image.Put(key, value, hash)
 }

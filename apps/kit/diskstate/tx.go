@@ -25,7 +25,7 @@ type Tx struct {
 	next  state
 	err   error
 
-	files   *folder
+	files   *directory
 	deleted []*File
 
 	meter   *apps.Meter // of the running command
@@ -141,13 +141,13 @@ func (tx *Tx) Replace(key string, before consensus.Digest, value []byte) consens
 		return after
 	}
 	if before != (consensus.Digest{}) {
-		tx.next.fingerprint.Remove(before)
+		tx.next.stateHash.Remove(before)
 	}
 	if value == nil {
 		tx.err = cmp.Or(tx.err, tx.batch.Delete([]byte(pairPrefix+key), nil))
 		return after
 	}
-	tx.next.fingerprint.Insert(after)
+	tx.next.stateHash.Insert(after)
 	tx.err = cmp.Or(tx.err, tx.batch.Set([]byte(pairPrefix+key), value, nil))
 	return after
 }

@@ -54,10 +54,10 @@ func Events(w http.ResponseWriter, r *http.Request, p apps.Log) (*EventStream, c
 	}
 	s := &EventStream{w: w, control: http.NewResponseController(w), client: access.ClientOf(r.Context()), timeout: l.time}
 	ctx, cancel := wait.Until(context.WithoutCancel(r.Context()), l.connected)
-	ctx, leavePlayer := wait.Until(ctx, p.Done())
+	ctx, stopApplier := wait.Until(ctx, p.Done())
 	ctx, leaveQuorum := p.WhileQuorum(ctx)
 	unwatch := s.client.Watch(cancel)
-	s.end = func() { unwatch(); leaveQuorum(); leavePlayer(); cancel() }
+	s.end = func() { unwatch(); leaveQuorum(); stopApplier(); cancel() }
 
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")

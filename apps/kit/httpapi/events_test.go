@@ -29,7 +29,7 @@ const requestTime = 300 * time.Millisecond
 // A rig has one open stream on a real port.
 type rig struct {
 	log       *apptest.Log
-	player    *apply.Applier
+	applier   *apply.Applier
 	port      listentest.Port
 	closePort func()
 	body      io.ReadCloser
@@ -40,10 +40,10 @@ func open(t *testing.T, http2 bool, handle func(ctx context.Context, s *httpapi.
 	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
 	r := &rig{log: apptest.NewLog(consensus.NetworkID{1}), port: listentest.Open(t, listen.Options{}), ended: make(chan error, 1)}
-	player, stopHost := apptest.Start(t, r.log, counter.App, app, false)
+	applier, stopHost := apptest.Start(t, r.log, counter.App, app, false)
 	token := r.port.Clients.Token("c", "counter:read")
 	handler := r.port.Gate().Protect(counter.App, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		s, ctx := httpapi.Events(w, q, player)
+		s, ctx := httpapi.Events(w, q, applier)
 		defer s.Close()
 		r.ended <- handle(ctx, s)
 	}))
@@ -59,7 +59,7 @@ func open(t *testing.T, http2 bool, handle func(ctx context.Context, s *httpapi.
 	require.NoError(t, err)
 	t.Cleanup(func() { resp.Body.Close() })
 	require.Equal(t, []any{"text/event-stream", http2}, []any{resp.Header.Get("Content-Type"), resp.ProtoMajor == 2})
-	r.player, r.closePort, r.body = player, cancel, resp.Body
+	r.applier, r.closePort, r.body = applier, cancel, resp.Body
 	return r
 }
 
@@ -86,7 +86,7 @@ func TestEventsEnd(t *testing.T) {
 	for name, end := range map[string]func(*rig){
 		"disconnected": func(r *rig) { r.body.Close() },
 		"revoked":      func(r *rig) { r.port.Clients.Revoke("c") },
-		"stopped":      func(r *rig) { r.player.Stop(io.EOF) },
+		"stopped":      func(r *rig) { r.applier.Stop(io.EOF) },
 		"no quorum":    func(r *rig) { r.log.CutOff(true) },
 		"shut down":    func(r *rig) { r.closePort() },
 	} {

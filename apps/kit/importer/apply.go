@@ -113,22 +113,22 @@ func Apply(t Target, c apps.Command) Result {
 	if err != nil {
 		return Result{Err: errMalformed}
 	}
-	p := player{Target: t, quota: m.Quota()}
+	p := batchApplier{Target: t, quota: m.Quota()}
 	_, _ = binary.Decode(t.Slot(0), binary.BigEndian, &p.status) // zero before the first import
 	before := p.status
-	if err = p.play(h, command[n:]); p.status != before {
+	if err = p.applyCommand(h, command[n:]); p.status != before {
 		t.SetSlot(0, encode(p.status))
 	}
 	return Result{p.Progress, err}
 }
 
-type player struct {
+type batchApplier struct {
 	Target
 	status
 	quota int64
 }
 
-func (p *player) play(h header, data []byte) error {
+func (p *batchApplier) applyCommand(h header, data []byte) error {
 	switch {
 	case h.Kind == kindBegin:
 		return p.begin(h.Sum, h.Number)
@@ -145,7 +145,7 @@ func (p *player) play(h header, data []byte) error {
 }
 
 // begin continues the import of the same stream, and discards the parts of any other.
-func (p *player) begin(sum consensus.Digest, size int64) error {
+func (p *batchApplier) begin(sum consensus.Digest, size int64) error {
 	same, err := sum == p.Sum && size == p.Size, p.Vacant(size)
 	switch {
 	case size <= 0:
@@ -164,7 +164,7 @@ func (p *player) begin(sum consensus.Digest, size int64) error {
 	return err
 }
 
-func (p *player) stage(offset int64, data []byte) error {
+func (p *batchApplier) stage(offset int64, data []byte) error {
 	if offset != p.Staged {
 		return nil // the sender continues at Staged
 	}
@@ -176,7 +176,7 @@ func (p *player) stage(offset int64, data []byte) error {
 	return nil
 }
 
-func (p *player) install() error {
+func (p *batchApplier) install() error {
 	defer p.discard()
 	if err := p.Vacant(p.Size); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (p *player) install() error {
 }
 
 // discard deletes the parts. The status remembers only an installed stream.
-func (p *player) discard() {
+func (p *batchApplier) discard() {
 	for n := range p.parts() {
 		p.SetSlot(n+1, nil)
 	}
@@ -210,7 +210,7 @@ type Items func(visit func(item []byte) error) error
 // maxItemBytes keeps an item within what a command could have written.
 const maxItemBytes = apps.MaxCommandBytes
 
-func (p *player) items(visit func(item []byte) error) error {
+func (p *batchApplier) items(visit func(item []byte) error) error {
 	var rest []byte
 	for next := uint32(1); next <= p.parts() || len(rest) > 0; {
 		length, n := binary.Uvarint(rest)

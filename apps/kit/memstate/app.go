@@ -26,7 +26,7 @@ type app[M Machine] struct {
 		at      position
 		durable consensus.LSN
 		saved   int   // bytes of the last checkpoint
-		played  int   // bytes of the commands since the last checkpoint
+		applied int   // bytes of the commands since the last checkpoint
 		err     error // why the machine must not be used: consensus.ErrFailed or ErrClosed
 	}
 }
@@ -34,7 +34,7 @@ type app[M Machine] struct {
 // A position is saved with the machine. Its fields have a fixed size, as encoding/binary requires.
 type position struct {
 	Applied   consensus.LSN    // the log has been played up to here
-	Anchor    consensus.LSN    // the last entry that was for this application
+	LastEntry consensus.LSN    // the last entry that was for this application
 	LogDigest consensus.Digest // the log's digest at Anchor
 }
 
@@ -60,7 +60,7 @@ func (a *app[M]) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	err := a.use(func() error {
 		a.mu.err = consensus.ErrFailed // stays so if the machine cannot be saved or loaded
 		for i, c := range b.Commands {
-			r, refusal, err := a.mu.play(c, a.params)
+			r, refusal, err := a.mu.applyCommand(c, a.params)
 			if errors.Is(err, context.Canceled) { // during a vote
 				a.mu.err = errInterrupted
 			}
@@ -70,10 +70,10 @@ func (a *app[M]) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 			if results[i] = r; refusal != nil {
 				results[i] = refusal
 			}
-			a.mu.played += len(c.Payload)
+			a.mu.applied += len(c.Payload)
 		}
 		last := b.Entries[len(b.Entries)-1]
-		a.mu.at.Applied, a.mu.at.Anchor, a.mu.at.LogDigest, a.mu.err = last.LSN, last.LSN, last.Digest, nil
+		a.mu.at.Applied, a.mu.at.LastEntry, a.mu.at.LogDigest, a.mu.err = last.LSN, last.LSN, last.Digest, nil
 		return nil
 	})
 	if err != nil {
@@ -93,7 +93,7 @@ func (a *app[M]) Advance(_ context.Context, lsn consensus.LSN) error {
 	a.mu.Lock()
 	a.mu.at.Applied = lsn
 	entries := int(lsn - a.mu.durable)
-	due := entries >= checkpointEvery && entries*entryBytes+a.mu.played >= a.mu.saved
+	due := entries >= checkpointEvery && entries*entryBytes+a.mu.applied >= a.mu.saved
 	a.mu.Unlock()
 	if !due {
 		return nil
@@ -122,7 +122,7 @@ func (a *app[M]) Durable() consensus.LSN {
 // LastEntry implements apps.App.
 func (a *app[M]) LastEntry() (consensus.LSN, consensus.Digest) {
 	at, _ := a.now()
-	return at.Anchor, at.LogDigest
+	return at.LastEntry, at.LogDigest
 }
 
 // StateHash implements apps.App.

@@ -120,7 +120,7 @@ func (a *app[M]) store(b []byte, at position) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.err = cmp.Or(a.mu.err, err); err == nil {
-		a.mu.durable, a.mu.saved, a.mu.played = at.Applied, len(b), 0
+		a.mu.durable, a.mu.saved, a.mu.applied = at.Applied, len(b), 0
 	}
 	return err
 }

@@ -57,15 +57,15 @@ func kind() apps.Kind {
 // then does what this function does.
 func Example() {
 	app, _ := kind().Open(apps.Env{FS: vfs.NewMem(), Dir: "votes", Settings: kind().Settings()})
-	host, _ := apply.NewDispatcher(apptest.NewLog(consensus.NetworkID{}), apply.Options{})
-	player, _ := host.Add("votes", app, apply.AppOptions{})
+	dispatcher, _ := apply.NewDispatcher(apptest.NewLog(consensus.NetworkID{}), apply.Options{})
+	applier, _ := dispatcher.Add("votes", app, apply.AppOptions{})
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	go host.Run(ctx)
+	go dispatcher.Run(ctx)
 
 	for _, request := range [][2]string{{"POST", "/votes/tea"}, {"POST", "/votes/tea"}, {"GET", "/votes/"}} {
 		w := httptest.NewRecorder()
-		app.(apps.Server).Handler(player).ServeHTTP(w, httptest.NewRequest(request[0], request[1], nil))
+		app.(apps.Server).Handler(applier).ServeHTTP(w, httptest.NewRequest(request[0], request[1], nil))
 		fmt.Print(w.Body)
 	}
 	// Output:

@@ -71,14 +71,14 @@ func (s server[M]) Handler(p apps.Log) http.Handler {
 type Replica[M Machine] struct {
 	Env apps.Env
 
-	app    *app[M]
-	player apps.Log
+	app *app[M]
+	log apps.Log
 }
 
 // Propose sends a command through the log, and answers with its result. If the result is an error,
 // the status is 409.
 func (n Replica[M]) Propose(w http.ResponseWriter, r *http.Request, command []byte) {
-	outcome, err := httpapi.Propose(r, n.player, command)
+	outcome, err := httpapi.Propose(r, n.log, command)
 	if err != nil {
 		httpapi.Unavailable(w, err)
 		return
@@ -92,7 +92,7 @@ func (n Replica[M]) Propose(w http.ResponseWriter, r *http.Request, command []by
 // return a part of the state, because the value is encoded before the next Apply.
 func (n Replica[M]) Read(w http.ResponseWriter, r *http.Request, read func(M) any) {
 	var answer result
-	err := httpapi.Sync(r, n.player)
+	err := httpapi.Sync(r, n.log)
 	if err == nil {
 		err = n.app.use(func() error {
 			answer = encodeResult(read(n.app.mu.machine), http.StatusNotFound)

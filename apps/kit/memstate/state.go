@@ -56,9 +56,9 @@ func (s *state[M]) newMachine() M {
 	return s.create(env)
 }
 
-// play performs a command, and votes on a part. refusal means that the machine is as before. After err
+// applyCommand performs a command, and votes on a part. refusal means that the machine is as before. After err
 // it must not be used. params are the encoded parameters of the command's epoch.
-func (s *state[M]) play(c apps.Command, params []byte) (r result, refusal, err error) {
+func (s *state[M]) applyCommand(c apps.Command, params []byte) (r result, refusal, err error) {
 	if refusal = admit(c); refusal != nil {
 		refusal, err = vote(c.Vote, r, refusal)
 		return r, refusal, err

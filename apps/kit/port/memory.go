@@ -24,19 +24,19 @@ const (
 	smallBytes = 1 << 20
 )
 
-// An allowance is the time for which an account may wait for its client: a base, and a further second
+// An waitLimit is the time for which an account may wait for its client: a base, and a further second
 // for each rate bytes of the account.
-type allowance struct {
+type waitLimit struct {
 	base time.Duration
 	rate int64
 }
 
 var (
-	always      = allowance{20 * time.Second, 1 << 20}
-	inAShortage = allowance{time.Second, 32 << 20}
+	always      = waitLimit{20 * time.Second, 1 << 20}
+	inAShortage = waitLimit{time.Second, 32 << 20}
 )
 
-func (l allowance) exceeded(a *Reservation) bool {
+func (l waitLimit) exceeded(a *Reservation) bool {
 	return a.waited() > l.base+time.Duration(a.charged.Load()*1000/l.rate)*time.Millisecond
 }
 

@@ -29,16 +29,16 @@ type Reservation struct {
 	closed  atomic.Bool
 }
 
-type accountKey struct{}
+type reservationKey struct{}
 
 // WithReservation returns a context for ReservationOf.
 func WithReservation(ctx context.Context, a *Reservation) context.Context {
-	return context.WithValue(ctx, accountKey{}, a)
+	return context.WithValue(ctx, reservationKey{}, a)
 }
 
 // ReservationOf returns the account of a request, or nil.
 func ReservationOf(ctx context.Context) *Reservation {
-	a, _ := ctx.Value(accountKey{}).(*Reservation)
+	a, _ := ctx.Value(reservationKey{}).(*Reservation)
 	return a
 }
 
@@ -183,13 +183,13 @@ func (a *Reservation) Receive(ctx context.Context, r io.Reader, length int64) io
 	if a == nil {
 		return r
 	}
-	return &receiver{ctx: ctx, account: a, from: r, length: length, covered: FreeBytes / bodyCopies}
+	return &receiver{ctx: ctx, reservation: a, from: r, length: length, covered: FreeBytes / bodyCopies}
 }
 
 type receiver struct {
-	ctx     context.Context
-	account *Reservation
-	from    io.Reader
+	ctx         context.Context
+	reservation *Reservation
+	from        io.Reader
 
 	length, read, covered int64 // in bytes
 	since                 int64 // Reservation.waiting, from the first reservation on
@@ -201,22 +201,22 @@ func (r *receiver) Read(p []byte) (int, error) {
 		if r.length >= 0 { // all at once, so that a waiting request holds nothing
 			step = min(r.length-r.read, maxStep)
 		}
-		if err := r.account.Await(r.ctx, bodyCopies*int(step)); err != nil {
+		if err := r.reservation.Await(r.ctx, bodyCopies*int(step)); err != nil {
 			return 0, err
 		}
 		if r.covered += step; r.since == 0 {
-			r.since = int64(time.Since(r.account.budget.begin))
+			r.since = int64(time.Since(r.reservation.budget.begin))
 		}
 	}
-	r.account.waiting.Store(r.since) // a trickle does not renew the wait
+	r.reservation.waiting.Store(r.since) // a trickle does not renew the wait
 	n, err := r.from.Read(p[:min(int64(len(p)), max(r.covered-r.read, 1))])
-	r.account.EndWait()
+	r.reservation.EndWait()
 	r.read += int64(n)
 	values := 0
 	for _, mark := range []byte(",{[") {
 		values += bytes.Count(p[:n], []byte{mark})
 	}
-	if err := r.account.Await(r.ctx, valueBytes*values); err != nil {
+	if err := r.reservation.Await(r.ctx, valueBytes*values); err != nil {
 		return 0, err
 	}
 	return n, err

@@ -52,7 +52,7 @@ func TestEveryMethodNeedsARight(t *testing.T) {
 		"": rpctypes.ErrGRPCUserEmpty, "ldg_wrong_wallet": rpctypes.ErrGRPCInvalidAuthToken, "ticket:": rpctypes.ErrGRPCInvalidAuthToken,
 		n.port.Clients.Token("wallet", "ledger:admin"): rpctypes.ErrGRPCPermissionDenied,
 	}
-	s, conn := newServer(n.app, n.player, n.port), n.plain()
+	s, conn := newServer(n.app, n.log, n.port), n.plain()
 	rpc := s.services(s.newMetrics())
 	defer rpc.Stop()
 	for service, info := range rpc.GetServiceInfo() {

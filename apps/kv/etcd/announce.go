@@ -14,14 +14,14 @@ import (
 // announce themselves.
 func (s *server) announce(ctx context.Context) {
 	for {
-		chain := s.site.Segments()
-		if self, isMember := chain[len(chain)-1].Spec.Member(s.site.NodeKey); isMember {
+		segments := s.site.Segments()
+		if self, isMember := segments[len(segments)-1].Spec.Member(s.site.NodeKey); isMember {
 			urls := []string{s.url(self.PeerAddress)}
 			if slices.Equal(s.Clients(self.String()), urls) {
 				return
 			}
 			limited, cancel := context.WithTimeout(ctx, requestTimeout)
-			_, err := s.player.Propose(limited, kv.Announce(urls))
+			_, err := s.log.Propose(limited, kv.Announce(urls))
 			cancel()
 			if err == nil {
 				return

@@ -27,10 +27,10 @@ func (s cluster) MemberList(ctx context.Context, r *etcdserverpb.MemberListReque
 
 // members returns the members of the last segment, or this node if it orders alone.
 func (s *server) members() (all []*etcdserverpb.Member) {
-	chain := s.site.Segments()
-	members := chain[len(chain)-1].Spec.Members
+	segments := s.site.Segments()
+	members := segments[len(segments)-1].Spec.Members
 	if len(members) == 0 {
-		return []*etcdserverpb.Member{{ID: s.self(chain).ID, Name: s.site.Name, ClientURLs: []string{s.url("")}}}
+		return []*etcdserverpb.Member{{ID: s.self(segments).ID, Name: s.site.Name, ClientURLs: []string{s.url("")}}}
 	}
 	for _, m := range members {
 		one := &etcdserverpb.Member{ID: m.ID, Name: m.String(), ClientURLs: s.Clients(m.String())}

@@ -30,9 +30,9 @@ func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo
 	if !ok { // the gateway's connection
 		return counted, nil, nil
 	}
-	account := a.server.port.Memory().Open(outer.Client(), outer)
-	counted.intake, counted.from = newIntake(account), &origin{
-		Addr: conn.RemoteAddr(), conn: outer, client: a.server.clients.named(outer.Client()), account: account,
+	reservation := a.server.port.Memory().Open(outer.Client(), outer)
+	counted.intake, counted.from = newIntake(reservation), &origin{
+		Addr: conn.RemoteAddr(), conn: outer, client: a.server.clients.named(outer.Client()), reservation: reservation,
 		proof: access.Proof{Remote: conn.RemoteAddr().String(), TLS: outer.TLS()},
 	}
 	if state := outer.TLS(); state != nil {
@@ -48,11 +48,11 @@ func (a accepted) Clone() credentials.TransportCredentials { return a }
 // hands it to each call of a connection as the remote address.
 type origin struct {
 	net.Addr
-	conn    port.Conn // nil for the gateway
-	client  *client
-	account *port.Reservation     // of the connection's incomplete requests, or of the gateway's request
-	proof   access.Proof          // without the token of a call
-	login   atomic.Pointer[login] // the last one
+	conn        port.Conn // nil for the gateway
+	client      *client
+	reservation *port.Reservation     // of the connection's incomplete requests, or of the gateway's request
+	proof       access.Proof          // without the token of a call
+	login       atomic.Pointer[login] // the last one
 }
 
 // gone is the origin of a call whose request to the gateway has ended.
@@ -64,7 +64,7 @@ const originField = "ledgerd-origin"
 // enter lets the calls of a request to the gateway find their origin, until leave is called.
 func (all *clients) enter(r *http.Request) (leave func()) {
 	key := rand.Text()
-	all.gateway.Store(key, &origin{client: all.named(access.Network(r.RemoteAddr)), account: port.ReservationOf(r.Context()), proof: access.ProofOf(r)})
+	all.gateway.Store(key, &origin{client: all.named(access.Network(r.RemoteAddr)), reservation: port.ReservationOf(r.Context()), proof: access.ProofOf(r)})
 	r.Header.Set(runtime.MetadataHeaderPrefix+originField, key)
 	return func() { all.gateway.Delete(key) }
 }
@@ -112,7 +112,7 @@ func (c *countedConn) Write(p []byte) (int, error) {
 // Close implements net.Conn.
 func (c *countedConn) Close() error {
 	if c.intake != nil {
-		c.intake.account.Close()
+		c.intake.reservation.Close()
 	}
 	return c.Conn.Close()
 }

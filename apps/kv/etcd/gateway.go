@@ -97,7 +97,7 @@ func (s *server) unlessFailed(stop func() error) error {
 	select {
 	case err := <-stopped:
 		return err
-	case <-s.player.Done():
+	case <-s.log.Done():
 	}
 	if s.Failed() {
 		return nil
@@ -221,7 +221,7 @@ func (s *server) health(w http.ResponseWriter, r *http.Request) {
 		Health string `json:"health"`
 		Reason string `json:"reason"`
 	}
-	err := s.player.Err()
+	err := s.log.Err()
 	if err == nil && r.URL.Path != "/livez" && r.FormValue("serializable") != "true" {
 		err = s.sync(r.Context())
 	}

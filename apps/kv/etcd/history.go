@@ -66,8 +66,8 @@ func (s *server) historyExceeds(first, last int64, most int) bool {
 
 // replay sends the past events of a watch. The stream's new events wait meanwhile.
 func (s *watchStream) replay(id mvcc.WatchID, r *replay) (err error) {
-	account := s.account.Another()
-	defer account.Close()
+	reservation := s.reservation.Another()
+	defer reservation.Close()
 	var events []*mvccpb.Event
 	for first := r.first; first <= r.last && err == nil; first += pageRevisions {
 		size := 0
@@ -88,12 +88,12 @@ func (s *watchStream) replay(id mvcc.WatchID, r *replay) (err error) {
 		if compacted := s.Keys().FirstRev(); compacted > first {
 			return s.send(mvcc.WatchResponse{WatchID: id, CompactRevision: compacted})
 		}
-		err = cmp.Or(err, s.to.Context().Err(), noMemory(account.Reserve(size)))
-		if err == nil && len(events) > 0 && (account.Size() >= partBytes || first+pageRevisions > r.last) {
-			account.BeginWait()
+		err = cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size)))
+		if err == nil && len(events) > 0 && (reservation.Size() >= partBytes || first+pageRevisions > r.last) {
+			reservation.BeginWait()
 			err = s.send(mvcc.WatchResponse{WatchID: id, Events: events, Revision: r.last})
-			account.EndWait()
-			account.Release(account.Size())
+			reservation.EndWait()
+			reservation.Release(reservation.Size())
 			events = nil
 		}
 	}

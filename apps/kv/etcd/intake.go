@@ -21,12 +21,12 @@ const (
 //	frame     length 3 | type 1 | flags 1 | stream 4 | payload
 //	message   compressed 1 | length 4 | protobuf           in the payloads of a stream's DATA frames
 type intake struct {
-	account *port.Reservation
-	header  [9]byte // of the current frame
-	have    int     // bytes of the next header
-	left    int     // bytes of the current payload
-	partial map[uint32]partial
-	done    int // bytes that have left partial since the wait began
+	reservation *port.Reservation
+	header      [9]byte // of the current frame
+	have        int     // bytes of the next header
+	left        int     // bytes of the current payload
+	partial     map[uint32]partial
+	done        int // bytes that have left partial since the wait began
 }
 
 // A partial is the beginning of a message.
@@ -45,8 +45,8 @@ func (m partial) cost() int {
 	return m.have + place*min(m.have, 1)
 }
 
-func newIntake(account *port.Reservation) *intake {
-	return &intake{account: account, header: [9]byte{3: frameReset}, left: prefaceBytes, partial: make(map[uint32]partial)}
+func newIntake(reservation *port.Reservation) *intake {
+	return &intake{reservation: reservation, header: [9]byte{3: frameReset}, left: prefaceBytes, partial: make(map[uint32]partial)}
 }
 
 // scan follows the next bytes of the connection. An error ends the connection.
@@ -96,12 +96,12 @@ func (in *intake) add(stream uint32, b []byte) error {
 	if m.have == 0 {
 		return nil
 	}
-	if in.account.Size() <= port.FreeBytes {
-		in.account.BeginWait()
+	if in.reservation.Size() <= port.FreeBytes {
+		in.reservation.BeginWait()
 	}
 	more := m.cost() - in.partial[stream].cost()
 	in.partial[stream] = m
-	return in.account.Reserve(more)
+	return in.reservation.Reserve(more)
 }
 
 // forget releases a message that is complete or cancelled. A busy client always has incomplete
@@ -112,9 +112,9 @@ func (in *intake) forget(stream uint32) {
 		return
 	}
 	delete(in.partial, stream)
-	in.account.Release(m.cost())
-	if in.done += m.cost(); in.done >= in.account.Size() {
+	in.reservation.Release(m.cost())
+	if in.done += m.cost(); in.done >= in.reservation.Size() {
 		in.done = 0
-		in.account.BeginWait()
+		in.reservation.BeginWait()
 	}
 }

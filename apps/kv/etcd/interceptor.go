@@ -21,13 +21,13 @@ func needsLeader(ctx context.Context) bool {
 }
 
 func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if needsLeader(ctx) && s.player.Quorum() != nil {
+	if needsLeader(ctx) && s.log.Quorum() != nil {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
 	if size := requestBytes(r.(proto.Message)); size > port.FreeBytes {
-		account := s.clients.origin(ctx).account.Another()
-		defer account.Close()
-		if account.Reserve(size) != nil {
+		reservation := s.clients.origin(ctx).reservation.Another()
+		defer reservation.Close()
+		if reservation.Reserve(size) != nil {
 			return nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
 	}
@@ -38,7 +38,7 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 	if !needsLeader(stream.Context()) {
 		return next(service, stream)
 	}
-	ctx, cancel := s.player.WhileQuorum(stream.Context())
+	ctx, cancel := s.log.WhileQuorum(stream.Context())
 	defer cancel()
 	err := ctx.Err()
 	if err == nil {

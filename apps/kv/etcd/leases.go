@@ -194,7 +194,7 @@ func (s leases) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeTo
 	id := lease.LeaseID(r.ID)
 	one, left := s.Leases().Lookup(id), int64(0)
 	if one != nil {
-		left, _ = s.Remaining(id, s.player.Now())
+		left, _ = s.Remaining(id, s.log.Now())
 		resp.TTL, resp.GrantedTTL = left, one.TTL()
 	}
 	if one != nil && r.Keys {

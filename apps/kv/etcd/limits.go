@@ -116,7 +116,7 @@ func (l limited) stream(m method, next grpc.StreamHandler) grpc.StreamHandler {
 			if m.level == access.Admin {
 				m.audit(ctx, nil)
 			}
-			return next(service, chargedStream{bounded{stream, ctx}, from.account})
+			return next(service, chargedStream{bounded{stream, ctx}, from.reservation})
 		})
 	}
 }

@@ -65,10 +65,10 @@ func (s maintenance) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) 
 	resp := &etcdserverpb.StatusResponse{
 		Header: s.header(nil), Version: version.Version, StorageVersion: storageVersion,
 		Leader: s.info.Load().leader, RaftIndex: uint64(log.Tail) - 1, RaftAppliedIndex: uint64(s.Applied()), RaftTerm: uint64(log.Epoch),
-		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.player.Quota(),
+		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.log.Quota(),
 		DowngradeInfo: &etcdserverpb.DowngradeInfo{},
 	}
-	if s.player.Quorum() != nil {
+	if s.log.Quorum() != nil {
 		resp.Errors = append(resp.Errors, "etcdserver: no leader")
 	}
 	for _, alarm := range s.Alarms() {

@@ -42,10 +42,10 @@ func (from *origin) chargeAnswer(answer any) (any, error) {
 	case answerCopies*size <= port.FreeBytes:
 		return answer, nil
 	case from.conn == nil:
-		return answer, noMemory(from.account.Reserve(gatewayCopies * size))
+		return answer, noMemory(from.reservation.Reserve(gatewayCopies * size))
 	default:
-		account := from.account.Another()
-		return charged{m, account}, noMemory(account.Reserve(answerCopies * size))
+		reservation := from.reservation.Another()
+		return charged{m, reservation}, noMemory(reservation.Reserve(answerCopies * size))
 	}
 }
 
@@ -58,11 +58,11 @@ type chargedStream struct {
 // SendMsg implements grpc.ServerStream.
 func (s chargedStream) SendMsg(message any) error {
 	if size := answerCopies * proto.Size(message.(proto.Message)); size > port.FreeBytes {
-		account := s.origin.Another()
-		if err := account.Await(s.Context(), size); err != nil {
+		reservation := s.origin.Another()
+		if err := reservation.Await(s.Context(), size); err != nil {
 			return noMemory(err)
 		}
-		message = charged{message.(proto.Message), account}
+		message = charged{message.(proto.Message), reservation}
 	}
 	return s.ServerStream.SendMsg(message)
 }
@@ -70,8 +70,8 @@ func (s chargedStream) SendMsg(message any) error {
 // A charged message has an account until gRPC has sent it, which may be long after its handler has
 // returned. gRPC then returns the buffer to its pool, so the message is that pool.
 type charged struct {
-	message proto.Message
-	account *port.Reservation
+	message     proto.Message
+	reservation *port.Reservation
 }
 
 // Get implements mem.BufferPool.
@@ -79,7 +79,7 @@ func (charged) Get(length int) *[]byte { return mem.DefaultBufferPool().Get(leng
 
 // Put implements mem.BufferPool.
 func (c charged) Put(buffer *[]byte) {
-	c.account.Close()
+	c.reservation.Close()
 	mem.DefaultBufferPool().Put(buffer)
 }
 
@@ -111,6 +111,6 @@ func (codec chargingCodec) Marshal(v any) (mem.BufferSlice, error) {
 		c.Put(buffer)
 		return nil, err
 	}
-	c.account.BeginWait()
+	c.reservation.BeginWait()
 	return mem.BufferSlice{mem.NewBuffer(buffer, c)}, nil
 }

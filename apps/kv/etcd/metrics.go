@@ -54,12 +54,12 @@ func (s *server) newMetrics() metrics {
 	calls := grpcprometheus.NewServerMetrics()
 	return metrics{calls, []prometheus.Collector{
 		calls,
-		gauge("etcd_server_has_leader", "1 while this node reaches a quorum.", func() float64 { return metric.Bool(s.player.Quorum() == nil) }),
+		gauge("etcd_server_has_leader", "1 while this node reaches a quorum.", func() float64 { return metric.Bool(s.log.Quorum() == nil) }),
 		gauge("etcd_server_is_leader", "1 if this node orders the log.", func() float64 {
 			now := s.info.Load()
 			return metric.Bool(now.leader == now.member)
 		}),
-		gauge(quotaMetric, "The parameter kv.quota.", func() float64 { return float64(s.player.Quota()) }),
+		gauge(quotaMetric, "The parameter kv.quota.", func() float64 { return float64(s.log.Quota()) }),
 		gauge(sizeMetric, "Size of the database file.", func() float64 { return float64(s.Backend().Size()) }),
 		gauge(inUseMetric, "Part of the database file that is in use.", func() float64 { return float64(s.Backend().SizeInUse()) }),
 		gauge(readsMetric, "Open read transactions.", func() float64 { return float64(s.Backend().OpenReadTxN()) }),

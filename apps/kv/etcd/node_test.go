@@ -32,7 +32,7 @@ type testNode struct {
 	port     listentest.Port
 	stop     func() error // ends Serve and returns its result
 	stopHost func()
-	player   apps.Log
+	log      apps.Log
 }
 
 func startNode(t *testing.T, log *apptest.Log, o settings, site apps.Env) *testNode {
@@ -52,11 +52,11 @@ func startNodeOn(t *testing.T, port listentest.Port, log *apptest.Log, o setting
 	opened, err := Kind().Open(site)
 	require.NoError(t, err)
 	n := &testNode{app: opened.(app), t: t, port: port}
-	player, stopHost := apptest.Start(t, log, kv.App, n.app, false)
+	applier, stopHost := apptest.Start(t, log, kv.App, n.app, false)
 	ctx, cancel := context.WithCancel(context.Background())
-	n.player = player
+	n.log = applier
 	served := make(chan error, 1)
-	go func() { served <- n.Serve(ctx, n.port, player) }()
+	go func() { served <- n.Serve(ctx, n.port, applier) }()
 	n.stop, n.stopHost = sync.OnceValue(func() error { cancel(); return <-served }), stopHost
 	t.Cleanup(func() {
 		require.NoError(t, n.stop())

@@ -27,18 +27,18 @@ func pageReaders() int { return min(runtime.GOMAXPROCS(0), 4) }
 // A chargedKeys is the store as one call reads it: page by page, each reserved before the next.
 type chargedKeys struct {
 	mvcc.KV
-	server  *server
-	call    context.Context
-	account *port.Reservation
-	begin   time.Time
+	server      *server
+	call        context.Context
+	reservation *port.Reservation
+	begin       time.Time
 	// err is the first refusal. etcd takes a failed read for a false comparison, and goes on.
 	err error
 }
 
 // withKeys calls read with the keys. The caller reserves again for the answer.
 func (s *server) withKeys(ctx context.Context, read func(mvcc.KV) error) error {
-	keys := &chargedKeys{KV: s.Keys(), server: s, call: ctx, account: s.clients.origin(ctx).account.Another(), begin: time.Now()}
-	defer keys.account.Close()
+	keys := &chargedKeys{KV: s.Keys(), server: s, call: ctx, reservation: s.clients.origin(ctx).reservation.Another(), begin: time.Now()}
+	defer keys.reservation.Close()
 	if err := read(keys); keys.err == nil {
 		return err
 	}
@@ -100,10 +100,10 @@ func (r chargedRead) page(ctx context.Context, key, end []byte, o mvcc.RangeOpti
 		return page, err
 	}
 	size := answerCopies * sizeOfPairs(page.KVs)
-	if k.account.Reserve(size) == nil {
+	if k.reservation.Reserve(size) == nil {
 		return page, nil
 	}
-	if k.err = noMemory(k.account.Await(k.call, size)); k.err != nil {
+	if k.err = noMemory(k.reservation.Await(k.call, size)); k.err != nil {
 		return nil, k.err
 	}
 	return r.TxnRead.Range(ctx, key, end, o)

@@ -35,7 +35,7 @@ const (
 // A server has what all services need.
 type server struct {
 	app
-	player   apps.Log
+	log      apps.Log
 	port     port.Port
 	clients  *clients
 	paging   chan struct{} // has a token for each page of a range that is being read
@@ -52,7 +52,7 @@ type server struct {
 }
 
 func newServer(a app, p apps.Log, port port.Port) *server {
-	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
+	s := &server{app: a, log: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
 	s.paging = make(chan struct{}, pageReaders())
 	s.look()
 	return s
@@ -81,20 +81,20 @@ func (s *server) keepLooking(ctx context.Context) {
 }
 
 func (s *server) look() {
-	chain, log := s.site.Segments(), s.site.Status()
+	segments, log := s.site.Segments(), s.site.Status()
 	now := &clusterInfo{
-		cluster: binary.BigEndian.Uint64(chain[0].Network[:]), member: s.self(chain).ID,
-		term: uint64(chain[len(chain)-1].Epoch), leader: log.Loglet.Leader,
-		limits: kv.LimitsIn(chain, chain[len(chain)-1].Epoch),
+		cluster: binary.BigEndian.Uint64(segments[0].Network[:]), member: s.self(segments).ID,
+		term: uint64(segments[len(segments)-1].Epoch), leader: log.Loglet.Leader,
+		limits: kv.LimitsIn(segments, segments[len(segments)-1].Epoch),
 	}
-	if s.player.Quorum() != nil {
+	if s.log.Quorum() != nil {
 		now.leader = 0
 	} else if now.leader == 0 && log.Loglet.State == consensus.StateOrdering {
 		now.leader = now.member // some engines have no leader
 	}
 	s.info.Store(now)
 	// Under Byzantine engines the members take turns, so a new leader is no event.
-	if now.leader != 0 && chain[len(chain)-1].Spec.Faults == consensus.CrashFaults && s.lastLeader.Swap(now.leader) != now.leader {
+	if now.leader != 0 && segments[len(segments)-1].Spec.Faults == consensus.CrashFaults && s.lastLeader.Swap(now.leader) != now.leader {
 		s.leaderChanges.Add(1)
 	}
 }
@@ -123,7 +123,7 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s.pending.Add(1)
-	out, err := s.player.Propose(limited, payload)
+	out, err := s.log.Propose(limited, payload)
 	s.pending.Add(-1)
 	if err != nil {
 		s.failed.Add(1)
@@ -143,7 +143,7 @@ func (s *server) admit(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 		}
 		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
 	}
-	return s.Admit(r, s.player.Quota())
+	return s.Admit(r, s.log.Quota())
 }
 
 // A response is what all answers of Apply have in common.
@@ -170,7 +170,7 @@ func respond[R response](ctx context.Context, s *server, r *etcdserverpb.Interna
 func (s *server) sync(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := s.player.Sync(limited); err != nil {
+	if _, err := s.log.Sync(limited); err != nil {
 		return unavailable(ctx, err)
 	}
 	return nil
@@ -179,7 +179,7 @@ func (s *server) sync(ctx context.Context) error {
 // read calls get if the client's user has the permission, and if the permissions are still the same
 // afterwards.
 func (s *server) read(ctx context.Context, permitted func(*auth.AuthInfo) error, get func() error) error {
-	if err := s.player.Err(); err != nil {
+	if err := s.log.Err(); err != nil {
 		return unavailable(ctx, err)
 	}
 	user, err := s.user(ctx)
@@ -245,8 +245,8 @@ func (s *server) header(h *etcdserverpb.ResponseHeader) *etcdserverpb.ResponseHe
 
 // self returns this node as a member. A node that orders alone, or observes, has the id 1 or one
 // from its key.
-func (s *server) self(chain []consensus.Segment) consensus.Member {
-	if m, ok := chain[len(chain)-1].Spec.Member(s.site.NodeKey); ok {
+func (s *server) self(segments []consensus.Segment) consensus.Member {
+	if m, ok := segments[len(segments)-1].Spec.Member(s.site.NodeKey); ok {
 		return m
 	}
 	if len(s.site.NodeKey) == 0 {

@@ -34,12 +34,12 @@ type watch struct {
 // A watchStream has the watches of one call. Only the goroutine of run uses it.
 type watchStream struct {
 	*server
-	to      etcdserverpb.Watch_WatchServer
-	client  *client
-	account *port.Reservation // of the watches
-	checked time.Time         // when checkBacklog has last read the history
-	events  mvcc.WatchStream
-	watches map[mvcc.WatchID]*watching
+	to          etcdserverpb.Watch_WatchServer
+	client      *client
+	reservation *port.Reservation // of the watches
+	checked     time.Time         // when checkBacklog has last read the history
+	events      mvcc.WatchStream
+	watches     map[mvcc.WatchID]*watching
 }
 
 // watching is what a client has asked for.
@@ -55,11 +55,11 @@ type watching struct {
 
 // Watch implements etcdserverpb.WatchServer.
 func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
-	if err := s.player.Err(); err != nil {
+	if err := s.log.Err(); err != nil {
 		return unavailable(to.Context(), err)
 	}
 	from := s.clients.origin(to.Context())
-	stream := &watchStream{server: s.server, to: to, client: from.client, account: from.account.Lasting(), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
+	stream := &watchStream{server: s.server, to: to, client: from.client, reservation: from.reservation.Lasting(), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
 	defer stream.close()
 	ctx, cancel := context.WithCancel(to.Context())
 	defer cancel()
@@ -110,7 +110,7 @@ func (s *watchStream) run(requests <-chan *etcdserverpb.WatchRequest, ended <-ch
 				}
 				w.quiet = true
 			}
-		case <-s.player.Done():
+		case <-s.log.Done():
 			return rpctypes.ErrGRPCStopped
 		case <-s.to.Context().Done():
 			return s.to.Context().Err()
@@ -202,7 +202,7 @@ func (s *watchStream) hold(w *watching) bool {
 	if !s.client.take(heldWatches, 1) {
 		return false
 	}
-	if s.account.Reserve(w.bytes) != nil {
+	if s.reservation.Reserve(w.bytes) != nil {
 		s.client.give(heldWatches, 1)
 		return false
 	}
@@ -211,7 +211,7 @@ func (s *watchStream) hold(w *watching) bool {
 
 func (s *watchStream) release(w *watching) {
 	s.client.give(heldWatches, 1)
-	s.account.Release(w.bytes)
+	s.reservation.Release(w.bytes)
 	if w.keys != nil {
 		s.clients.overlaps.remove(*w.keys)
 	}
@@ -276,10 +276,10 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 	}
 	w.quiet = false
 	if w.previous {
-		account := s.account.Another()
-		defer account.Close()
+		reservation := s.reservation.Another()
+		defer reservation.Close()
 		var err error
-		if resp.Events, err = s.withPrevious(e.Events, account); err != nil {
+		if resp.Events, err = s.withPrevious(e.Events, reservation); err != nil {
 			return noMemory(err)
 		}
 	}
@@ -291,7 +291,7 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 
 // withPrevious returns copies of events with the pair before each change, and charges an account for
 // them. Other watches share the originals.
-func (s *watchStream) withPrevious(events []*mvccpb.Event, account *port.Reservation) ([]*mvccpb.Event, error) {
+func (s *watchStream) withPrevious(events []*mvccpb.Event, reservation *port.Reservation) ([]*mvccpb.Event, error) {
 	all := make([]*mvccpb.Event, len(events))
 	for i, e := range events {
 		all[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
@@ -302,7 +302,7 @@ func (s *watchStream) withPrevious(events []*mvccpb.Event, account *port.Reserva
 		if err != nil || len(before.KVs) == 0 { // it may be compacted
 			continue
 		}
-		if err := account.Await(s.to.Context(), sizeOfPairs(before.KVs)); err != nil {
+		if err := reservation.Await(s.to.Context(), sizeOfPairs(before.KVs)); err != nil {
 			return nil, err
 		}
 		all[i].PrevKv = before.KVs[0]

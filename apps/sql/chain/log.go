@@ -80,10 +80,10 @@ var segmentsTable = &table{
 	open: func(f *filter) (rows, error) {
 		var all listed
 		for _, s := range f.snapshot.segments() {
-			terms := f.chain.Log.Terms(s.Spec)
+			guarantees := f.chain.Log.Guarantees(s.Spec)
 			r := fixedRow{
 				uint64(s.Epoch), uint64(s.Base), nil, s.Spec.Engine, s.Spec.Faults.String(),
-				len(s.Spec.Members), len(s.Spec.Servers), terms.Needs, terms.Survives, s.Identity[:],
+				len(s.Spec.Members), len(s.Spec.Servers), guarantees.Needs, guarantees.Survives, s.Identity[:],
 			}
 			if s.BaseUnixMilli > 0 {
 				r[2] = milliTime(s.BaseUnixMilli)

@@ -70,7 +70,7 @@ type Log interface {
 	Segments() []consensus.Segment
 	Status() consensus.Status
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
-	Terms(consensus.Spec) consensus.Terms
+	Guarantees(consensus.Spec) consensus.Guarantees
 }
 
 // An Event is an event of a contract whose ABI this node knows.

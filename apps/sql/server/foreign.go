@@ -53,11 +53,11 @@ func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable b
 
 // ServeRelayed is ServeForeign for a client of the other databases, which another node has passed on.
 // The client logs in at gate. vouched is as in access.Proof, or "" to ask for the password.
-func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate, node, vouched string) {
+func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate, node, authenticated string) {
 	defer conn.Close()
 	relayed := relayedConn{privateConn{conn}, time.AfterFunc(loginTime, func() { conn.Close() })}
-	defer relayed.stranger.Stop()
-	s.handle(ctx, relayed, entrance{gate: gate, relayed: true, node: node, vouched: vouched})
+	defer relayed.unauthenticated.Stop()
+	s.handle(ctx, relayed, entrance{gate: gate, relayed: true, node: node, authenticated: authenticated})
 }
 
 // loginTime bounds the login of a relayed client, as a port does for its own.
@@ -65,10 +65,10 @@ const loginTime = 10 * time.Second
 
 type relayedConn struct {
 	privateConn
-	stranger *time.Timer
+	unauthenticated *time.Timer
 }
 
-func (c relayedConn) Hold() error { c.stranger.Stop(); return nil }
+func (c relayedConn) Hold() error { c.unauthenticated.Stop(); return nil }
 
 // A privateConn is a port.Conn that belongs to no port, so it has no TLS and no limit of connections.
 type privateConn struct{ net.Conn }

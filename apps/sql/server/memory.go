@@ -27,11 +27,11 @@ const (
 // A wire is a connection after the first message. It reserves for each message before pgproto3
 // allocates it, and tells the account when the session waits for its client.
 type wire struct {
-	conn     io.Writer
-	from     *bufio.Reader
-	account  *port.Reservation // nil before the login
-	left     int               // bytes of the current message
-	reserved int               // for the current message
+	conn        io.Writer
+	from        *bufio.Reader
+	reservation *port.Reservation // nil before the login
+	left        int               // bytes of the current message
+	reserved    int               // for the current message
 }
 
 // Read implements io.Reader. It never reads across the end of a message.
@@ -43,34 +43,34 @@ func (w *wire) Read(p []byte) (int, error) {
 	}
 	n, err := w.from.Read(p[:min(len(p), w.left)])
 	if w.left -= n; w.left == 0 {
-		w.account.EndWait()
+		w.reservation.EndWait()
 	}
 	return n, err
 }
 
 // begin waits for the header of the next message.
 func (w *wire) begin() error {
-	w.account.Release(w.reserved)
+	w.reservation.Release(w.reserved)
 	w.reserved = 0
-	w.account.BeginWait()
+	w.reservation.BeginWait()
 	header, err := w.from.Peek(5)
 	if err != nil {
 		return err
 	}
 	w.left = 1 + int(max(binary.BigEndian.Uint32(header[1:]), 4))
 	if size := messageCopies * w.left; size > port.FreeBytes && w.left <= maxMessage+5 { // pgproto3 refuses a longer one
-		w.account.EndWait()
+		w.reservation.EndWait()
 		if err := w.reserve(size); err != nil {
 			return err
 		}
-		w.account.BeginWait()
+		w.reservation.BeginWait()
 	}
 	return nil
 }
 
 // reserve adds bytes to the memory of the current message.
 func (w *wire) reserve(n int) error {
-	err := w.account.Await(context.Background(), n)
+	err := w.reservation.Await(context.Background(), n)
 	if err == nil {
 		w.reserved += n
 	}
@@ -93,7 +93,7 @@ func (w *wire) tokens(sql string) ([]dialect.Token, error) {
 
 // Write implements io.Writer.
 func (w *wire) Write(p []byte) (n int, err error) {
-	err = w.account.Send(len(p), func() error {
+	err = w.reservation.Send(len(p), func() error {
 		n, err = w.conn.Write(p)
 		return err
 	})
@@ -102,8 +102,8 @@ func (w *wire) Write(p []byte) (n int, err error) {
 
 // memory has the accounts of a session.
 type memory struct {
-	account *port.Reservation // of messages, of SQLite's heap and of values
-	kept    *port.Reservation // of prepared statements and portals
+	reservation *port.Reservation // of messages, of SQLite's heap and of values
+	kept        *port.Reservation // of prepared statements and portals
 
 	heap    reflect.Value // see heapOf
 	values  int           // the most that functions or a row of the current statement have needed
@@ -120,10 +120,10 @@ func heapOf(db *sqlite3.Conn) reflect.Value {
 func (m *memory) need(bytes int64) error {
 	values := max(m.values, int(bytes))
 	more := max(m.heap.Len()-baseHeap, 0) + values - m.charged
-	if err := m.account.Reserve(more); err != nil {
+	if err := m.reservation.Reserve(more); err != nil {
 		return err
 	}
-	m.account.Release(-more)
+	m.reservation.Release(-more)
 	m.values, m.charged = values, m.charged+more
 	return nil
 }

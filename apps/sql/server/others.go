@@ -20,8 +20,8 @@ const ownDatabase = "ledger"
 
 // Databases serves the other databases of a port.
 type Databases interface {
-	// Vouches reports whether the databases trust this server to authenticate a client.
-	Vouches(first *pgproto3.StartupMessage) bool
+	// TrustsLogin reports whether the databases trust this server to authenticate a client.
+	TrustsLogin(first *pgproto3.StartupMessage) bool
 	// Forward serves a client after its first message, until the session or ctx ends. client is nil if
 	// the databases must authenticate it, and anonymous for a local client of an open network.
 	Forward(ctx context.Context, conn port.Conn, first *pgproto3.StartupMessage, client *access.Client)
@@ -44,7 +44,7 @@ func receiveFirst(r io.Reader) (pgproto3.FrontendMessage, error) {
 		return nil, err
 	}
 	length := binary.BigEndian.Uint32(message)
-	if length < 8 || length > maxStrangerMessage {
+	if length < 8 || length > maxLoginMessage {
 		return nil, fmt.Errorf("a length of %d bytes", length)
 	}
 	message = append(message, make([]byte, length-4)...)
@@ -64,8 +64,8 @@ func (s *Server) forward(ctx context.Context, conn port.Conn, b *backend, via en
 		}
 		return refuse(b, refusal)
 	}
-	enforced, vouches := via.gate.Enforced(), others.Vouches(first)
-	if enforced && !vouches {
+	enforced, trustsLogin := via.gate.Enforced(), others.TrustsLogin(first)
+	if enforced && !trustsLogin {
 		others.Forward(ctx, conn, first, nil)
 		return nil
 	}
@@ -79,7 +79,7 @@ func (s *Server) forward(ctx context.Context, conn port.Conn, b *backend, via en
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer client.Watch(cancel)()
-	if !vouches {
+	if !trustsLogin {
 		client = nil
 	}
 	others.Forward(ctx, conn, first, client)

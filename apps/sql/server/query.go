@@ -73,7 +73,7 @@ type pipedConn struct {
 
 func (c pipedConn) Client() string { return c.from }
 
-func receiveResult(from *pgproto3.Frontend, account *port.Reservation) (Result, error) {
+func receiveResult(from *pgproto3.Frontend, reservation *port.Reservation) (Result, error) {
 	r := Result{Columns: []string{}, Rows: [][]*string{}}
 	for size := 0; ; {
 		message, err := from.Receive()
@@ -98,7 +98,7 @@ func receiveResult(from *pgproto3.Frontend, account *port.Reservation) (Result, 
 				return r, nil
 			}
 			row, bytes := textsOf(m.Values)
-			if err := account.Reserve(bytes); err != nil {
+			if err := reservation.Reserve(bytes); err != nil {
 				return r, err
 			}
 			r.Rows, size = append(r.Rows, row), size+bytes

@@ -81,14 +81,14 @@ type entrance struct {
 	gate                   *access.Gate
 	offersTLS, requiresTLS bool
 	relayed                bool // see ServeRelayed
-	node, vouched          string
+	node, authenticated    string
 	foreign, linearizable  bool             // see ServeForeign
 	admitted               bool             // see Query
 	own, others            *metric.Requests // by database; nil: another port or node counts the requests
 }
 
-// maxStrangerMessage is the size in bytes of the largest message before the login.
-const maxStrangerMessage = 16 << 10
+// maxLoginMessage is the size in bytes of the largest message before the login.
+const maxLoginMessage = 16 << 10
 
 func (s *Server) handle(ctx context.Context, conn port.Conn, via entrance) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -148,7 +148,7 @@ func refuse(backend *backend, err error) error {
 // begin authenticates a client and runs the session, or forwards the client to another database.
 func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, via entrance, first *pgproto3.StartupMessage) (err error) {
 	backend, role, client, user := newBackend(conn), foreignRole, access.ClientOf(ctx), first.Parameters["user"]
-	backend.SetMaxBodyLen(maxStrangerMessage)
+	backend.SetMaxBodyLen(maxLoginMessage)
 	switch database := cmp.Or(first.Parameters["database"], user); {
 	case via.foreign:
 		if via.linearizable {

@@ -65,8 +65,8 @@ func newSession(ctx context.Context, end context.CancelFunc, s *Server, conn *wa
 		statements: make(map[string]*statement), portals: make(map[string]*portal), view: s.opts.Chain.View(),
 	}
 	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
-	account := s.opts.Memory.Open(conn.Client(), conn)
-	c.memory, backend.conn.account = memory{account: account, kept: account.Lasting()}, account
+	reservation := s.opts.Memory.Open(conn.Client(), conn)
+	c.memory, backend.conn.reservation = memory{reservation: reservation, kept: reservation.Lasting()}, reservation
 	backend.SetMaxBodyLen(maxMessage)
 	return c
 }
@@ -89,7 +89,7 @@ func (c *session) close() {
 	c.dropSnapshot()
 	c.end()
 	c.listening.done.Wait()
-	c.memory.account.Close()
+	c.memory.reservation.Close()
 	c.memory.kept.Close()
 	if c.db != nil {
 		if err := c.db.Close(); err != nil {

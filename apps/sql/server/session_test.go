@@ -127,7 +127,7 @@ func TestStranger(t *testing.T) {
 	require.NoError(t, f.Flush())
 	_, err = f.Receive()
 	require.NoError(t, err)
-	f.Send(&pgproto3.SASLInitialResponse{AuthMechanism: mechanism, Data: make([]byte, maxStrangerMessage)})
+	f.Send(&pgproto3.SASLInitialResponse{AuthMechanism: mechanism, Data: make([]byte, maxLoginMessage)})
 	require.NoError(t, f.Flush())
 	answer, err := f.Receive()
 	require.NoError(t, err)

@@ -249,7 +249,7 @@ func (c *session) checkSetting(key, value string) (string, error) {
 		return "", dialect.Errorf(dialect.InvalidParameter, "invalid value for parameter %q: %q", s.name, value)
 	case err != nil:
 		return "", dialect.Errorf(dialect.NotSupported, "the value %q of parameter %q is not supported", value, s.name)
-	case strings.HasPrefix(key, "transaction_") && checked != old && (c.queried || len(c.marks) > 0) && (key != "transaction_read_only" || checked == "off"):
+	case strings.HasPrefix(key, "transaction_") && checked != old && (c.queried || len(c.savepoints) > 0) && (key != "transaction_read_only" || checked == "off"):
 		return "", dialect.Errorf(activeTransaction, "%s must be set before any query or savepoint", key)
 	}
 	return checked, nil

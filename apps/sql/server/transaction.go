@@ -16,14 +16,14 @@ import (
 // A transaction changes no table. A transaction chooses the snapshot, and can undo changes to the
 // session.
 type transaction struct {
-	block    bool            // between BEGIN and COMMIT
-	several  bool            // the statements are from one message, which PostgreSQL treats as a block
-	failed   bool            // the block can only be rolled back
-	queried  bool            // a query has run, so the isolation level cannot change any more
-	now      time.Time       // zero until the first statement
-	snapshot *chain.Snapshot // of all queries; nil: the next query chooses it
-	start    state           // what ROLLBACK restores
-	marks    []mark
+	block      bool            // between BEGIN and COMMIT
+	several    bool            // the statements are from one message, which PostgreSQL treats as a block
+	failed     bool            // the block can only be rolled back
+	queried    bool            // a query has run, so the isolation level cannot change any more
+	now        time.Time       // zero until the first statement
+	snapshot   *chain.Snapshot // of all queries; nil: the next query chooses it
+	start      state           // what ROLLBACK restores
+	savepoints []savepoint
 }
 
 // state is the part of a session that a rollback restores. Its maps are replaced and never changed.
@@ -33,15 +33,15 @@ type state struct {
 	channels []string          // of LISTEN; in force after COMMIT
 }
 
-// A mark is a savepoint.
-type mark struct {
+// A savepoint is a savepoint.
+type savepoint struct {
 	name    string
 	state   state
 	portals int // the number of portals that the session had made
 }
 
-// maxMarks bounds the savepoints of a transaction.
-const maxMarks = 10_000
+// maxSavepoints bounds the savepoints of a transaction.
+const maxSavepoints = 10_000
 
 func (c *session) beginBlock(p *portal) error {
 	t, tag := p.statement.rest(), "BEGIN"
@@ -179,35 +179,35 @@ func (c *session) savepoint(p *portal) error {
 		return err
 	case !c.block:
 		return dialect.Errorf(dialect.NoActiveTransaction, "SAVEPOINT can only be used in transaction blocks")
-	case len(c.marks) == maxMarks:
+	case len(c.savepoints) == maxSavepoints:
 		return dialect.Errorf(dialect.LimitExceeded, "too many savepoints")
 	}
-	c.marks = append(c.marks, mark{name, c.state, c.made})
+	c.savepoints = append(c.savepoints, savepoint{name, c.state, c.made})
 	return c.done("SAVEPOINT", nil)
 }
 
 func (c *session) release(p *portal) error {
-	at, err := c.findMark(p.statement.rest(), "RELEASE")
+	at, err := c.findSavepoint(p.statement.rest(), "RELEASE")
 	if err == nil {
-		c.marks = c.marks[:at]
+		c.savepoints = c.savepoints[:at]
 	}
 	return c.done("RELEASE", err)
 }
 
 // rollbackTo performs ROLLBACK TO, after which a failed block can go on.
 func (c *session) rollbackTo(t *dialect.Parser) error {
-	at, err := c.findMark(t, "ROLLBACK TO")
+	at, err := c.findSavepoint(t, "ROLLBACK TO")
 	if err != nil {
 		return err
 	}
-	c.marks = c.marks[:at+1]
-	c.state, c.failed = c.marks[at].state, false
-	c.closePortals(c.marks[at].portals)
+	c.savepoints = c.savepoints[:at+1]
+	c.state, c.failed = c.savepoints[at].state, false
+	c.closePortals(c.savepoints[at].portals)
 	return c.done("ROLLBACK", nil)
 }
 
-// findMark takes the name of a savepoint, and returns the index of the newest one with that name.
-func (c *session) findMark(t *dialect.Parser, command string) (int, error) {
+// findSavepoint takes the name of a savepoint, and returns the index of the newest one with that name.
+func (c *session) findSavepoint(t *dialect.Parser, command string) (int, error) {
 	t.Accept("savepoint")
 	name, err := lastName(t)
 	if err != nil {
@@ -216,7 +216,7 @@ func (c *session) findMark(t *dialect.Parser, command string) (int, error) {
 	if !c.block {
 		return 0, dialect.Errorf(dialect.NoActiveTransaction, "%s SAVEPOINT can only be used in transaction blocks", command)
 	}
-	for at, m := range slices.Backward(c.marks) {
+	for at, m := range slices.Backward(c.savepoints) {
 		if m.name == name {
 			return at, nil
 		}

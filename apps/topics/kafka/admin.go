@@ -151,7 +151,7 @@ func (r *request) describeLogDirs(ctx context.Context, in *kmsg.DescribeLogDirsR
 	}
 	all, err := r.Topics(ctx)
 	dir := kmsg.NewDescribeLogDirsResponseDir()
-	dir.Dir, dir.ErrorCode, dir.TotalBytes = topics.App, r.code(err), r.conn.player.Quota()
+	dir.Dir, dir.ErrorCode, dir.TotalBytes = topics.App, r.code(err), r.conn.log.Quota()
 	dir.UsableBytes = max(dir.TotalBytes-r.Size(), 0)
 	for _, t := range all {
 		one := kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name}

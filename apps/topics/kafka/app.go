@@ -82,10 +82,10 @@ func (a *app) Handler(p apps.Log) http.Handler {
 
 type server struct {
 	*app
-	player apps.Log
-	port   port.Port
-	apis   map[int16]api
-	peers  peers
+	log   apps.Log
+	port  port.Port
+	apis  map[int16]api
+	peers peers
 
 	decoding   chan struct{}  // held while a large frame is decoded
 	complaints rate.Sometimes // about clients that get no reason
@@ -97,7 +97,7 @@ type server struct {
 func (a *app) Serve(ctx context.Context, ln port.Port, p apps.Log) error {
 	metrics := metric.NewSet(a.env.Metrics, topics.App)
 	s := &server{
-		app: a, player: p, port: ln, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
+		app: a, log: p, port: ln, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
 		requests:  ln.Requests("kafka"),
 		malformed: metrics.Counter("malformed_total", "Connections that were closed for a malformed or unsupported request."),
 	}

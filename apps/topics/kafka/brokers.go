@@ -57,8 +57,8 @@ func (a *app) members() []consensus.Member {
 	if a.env.NodeKey == nil {
 		return nil
 	}
-	chain := a.env.Segments()
-	return chain[len(chain)-1].Spec.Members
+	segments := a.env.Segments()
+	return segments[len(segments)-1].Spec.Members
 }
 
 func brokerID(m consensus.Member) int32 { return int32(m.ID & math.MaxInt32) }
@@ -134,7 +134,7 @@ func (s *server) ask(ctx context.Context, m consensus.Member) broker {
 
 // ServePeer implements apps.PeerServer. The peer gets the address for clients, as a line of text.
 func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
-	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil && a.writes() {
+	if s := a.serving.Load(); s != nil && s.log.Quorum() == nil && a.writes() {
 		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))
 		tunnel.SetReadDeadline(time.Now().Add(peerTime))
 		_, _ = tunnel.Read(make([]byte, 1)) // until the other node has read the line, and closes

@@ -41,8 +41,8 @@ type conn struct {
 
 // A frame is an undecoded request. account pays for all memory of the request.
 type frame struct {
-	bytes   []byte
-	account *port.Reservation
+	bytes       []byte
+	reservation *port.Reservation
 }
 
 func (f frame) isProduce() bool {
@@ -50,13 +50,13 @@ func (f frame) isProduce() bool {
 }
 
 func (c *conn) release(f frame) {
-	f.account.Close()
+	f.reservation.Close()
 	c.ahead.Release(int64(min(len(f.bytes), aheadBytes)))
 }
 
 func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 	c := &conn{server: s, Conn: accepted, frames: make(chan frame, aheadFrames), ahead: semaphore.NewWeighted(aheadBytes), gone: make(chan struct{})}
-	ctx, cancel := s.player.WhileQuorum(ctx)
+	ctx, cancel := s.log.WhileQuorum(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { c.Close() })
 	if errors.Is(context.Cause(ctx), apps.ErrNoQuorum) {
@@ -70,7 +70,7 @@ func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 		reading.Go(func() { readErr = c.read(ctx) })
 		defer func() { // also after a panic
 			for f := range c.frames {
-				f.account.Close()
+				f.reservation.Close()
 			}
 		}()
 		defer cancel()
@@ -101,12 +101,12 @@ func (c *conn) read(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		f := frame{account: c.port.Memory().Open(c.Conn.Client(), c.Conn)}
+		f := frame{reservation: c.port.Memory().Open(c.Conn.Client(), c.Conn)}
 		if len(c.frames) > 0 { // a connection has its free bytes only once
-			err = f.account.Await(ctx, port.FreeBytes)
+			err = f.reservation.Await(ctx, port.FreeBytes)
 		}
 		if err == nil {
-			f.bytes, err = readFrame(ctx, in, length, f.account)
+			f.bytes, err = readFrame(ctx, in, length, f.reservation)
 		}
 		if err == nil {
 			select {
@@ -115,7 +115,7 @@ func (c *conn) read(ctx context.Context) error {
 			case <-ctx.Done():
 			}
 		}
-		f.account.Close()
+		f.reservation.Close()
 		return cmp.Or(err, ctx.Err())
 	}
 }
@@ -132,7 +132,7 @@ func (c *conn) run(ctx context.Context) error {
 			}
 		}
 		if err := c.handle(ctx, together); err != nil {
-			f.account.Close()
+			f.reservation.Close()
 			return err
 		}
 		if !waiting {
@@ -173,14 +173,14 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 		return c.produce(ctx, requests)
 	}
 	answer := r.body.ResponseKind()
-	if c.apis[r.key].handle(port.WithReservation(ctx, r.account), r, answer); r.failed != nil {
+	if c.apis[r.key].handle(port.WithReservation(ctx, r.reservation), r, answer); r.failed != nil {
 		return r.failed
 	}
-	return cmp.Or(c.write(r.account, appendAnswer(make([]byte, 0, 256+r.answerBytes), r.header, answer)), r.last)
+	return cmp.Or(c.write(r.reservation, appendAnswer(make([]byte, 0, 256+r.answerBytes), r.header, answer)), r.last)
 }
 
-func (c *conn) write(account *port.Reservation, answer []byte) error {
-	return account.Send(len(answer), func() error {
+func (c *conn) write(reservation *port.Reservation, answer []byte) error {
+	return reservation.Send(len(answer), func() error {
 		c.SetWriteDeadline(time.Now().Add(writeTimeout))
 		_, err := c.Write(answer)
 		return err
@@ -191,8 +191,8 @@ type request struct {
 	*topics.Request
 	conn *conn
 	header
-	body    kmsg.Request
-	account *port.Reservation
+	body        kmsg.Request
+	reservation *port.Reservation
 
 	answerBytes int            // about the size of a large answer
 	failed      error          // closes the connection without an answer (invariant 2)
@@ -205,7 +205,7 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 		c.decoding <- struct{}{}
 		defer func() { <-c.decoding }()
 	}
-	r, items := &request{Request: c.NewRequest(c.player, c.client), conn: c, account: f.account}, 0
+	r, items := &request{Request: c.NewRequest(c.log, c.client), conn: c, reservation: f.reservation}, 0
 	if r.header, r.body, items, err = decode(f.bytes, c.apis); err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 		}
 	}
 	// A command has two copies on its way into the log.
-	return r, cmp.Or(ctx.Err(), f.account.Reserve(items*itemBytes+2*min(len(f.bytes), topics.MaxBatchBytes)))
+	return r, cmp.Or(ctx.Err(), f.reservation.Reserve(items*itemBytes+2*min(len(f.bytes), topics.MaxBatchBytes)))
 }
 
 // code returns Kafka's code for an error, or 0 for nil. Any other error fails the request.
@@ -261,7 +261,7 @@ func (r *request) sync(ctx context.Context) bool { return r.code(r.Sync(ctx)) ==
 
 // reserve finds memory for a large part of the response, and reports whether to continue.
 func (r *request) reserve(bytes int) bool {
-	return r.failed == nil && r.code(r.account.Reserve(bytes)) == 0
+	return r.failed == nil && r.code(r.reservation.Reserve(bytes)) == 0
 }
 
 // A plan lists the operations of a request, each with a callback to fill the response.

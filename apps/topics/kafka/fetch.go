@@ -40,7 +40,7 @@ func (r *request) fetch(ctx context.Context, in *kmsg.FetchRequest, out *kmsg.Fe
 	sources, final := r.sources(ctx, in, out)
 	final = final || in.MaxWaitMillis <= 0 || len(sources) == 0
 	var wake chan struct{}
-	for reserved := r.account.Size(); r.failed == nil; r.account.Release(r.account.Size() - reserved) {
+	for reserved := r.reservation.Size(); r.failed == nil; r.reservation.Release(r.reservation.Size() - reserved) {
 		bytes, ready := r.readAll(ctx, in, sources)
 		if r.answerBytes = bytes + 64*len(sources); final || ready || bytes >= int(in.MinBytes) {
 			return

@@ -54,18 +54,18 @@ func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 }
 
 // readFrame reads the rest of a frame, and reserves the memory.
-func readFrame(ctx context.Context, in io.Reader, length int, account *port.Reservation) (frame []byte, err error) {
+func readFrame(ctx context.Context, in io.Reader, length int, reservation *port.Reservation) (frame []byte, err error) {
 	for len(frame) < length {
 		size := min(max(2*len(frame), firstRead), length)
-		if err := account.Await(ctx, size); err != nil {
+		if err := reservation.Await(ctx, size); err != nil {
 			return nil, err
 		}
 		larger := make([]byte, size)
 		have := copy(larger, frame)
-		account.Release(have)
-		account.BeginWait()
+		reservation.Release(have)
+		reservation.BeginWait()
 		_, err := io.ReadFull(in, larger[have:])
-		if account.EndWait(); err != nil {
+		if reservation.EndWait(); err != nil {
 			return nil, err
 		}
 		frame = larger

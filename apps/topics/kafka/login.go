@@ -104,7 +104,7 @@ func (c *conn) rawToken(ctx context.Context, f frame) error {
 	if err != nil {
 		return err
 	}
-	return c.write(f.account, append(binary.BigEndian.AppendUint32(nil, uint32(len(answer))), answer...))
+	return c.write(f.reservation, append(binary.BigEndian.AppendUint32(nil, uint32(len(answer))), answer...))
 }
 
 func (c *conn) authenticate(ctx context.Context, message []byte) (answer []byte, err error) {

@@ -37,7 +37,7 @@ func (c *conn) produce(ctx context.Context, requests []*request) error {
 	if len(frames) == 0 {
 		return last
 	}
-	return cmp.Or(c.write(requests[0].account, frames), last)
+	return cmp.Or(c.write(requests[0].reservation, frames), last)
 }
 
 func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRequest) *kmsg.ProduceResponse {
@@ -51,7 +51,7 @@ func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRe
 	case in.TransactionID != nil:
 		refused = r.Check(topics.TransactionResource, *in.TransactionID, access.Write)
 	}
-	allowance := plainBytes
+	waitLimit := plainBytes
 	for _, t := range in.Topics {
 		topic, unknown := r.lookup(ctx, t.Topic, t.TopicID, in.Version >= 13, access.Write)
 		partitions := make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))
@@ -59,7 +59,7 @@ func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRe
 		for i, p := range t.Partitions {
 			partition, err := r.partition(ctx, topic, cmp.Or(refused, unknown), p.Partition)
 			if err == nil {
-				err = inspect(topic, p.Records, in.Version, &allowance)
+				err = inspect(topic, p.Records, in.Version, &waitLimit)
 			}
 			op := &topics.Produce{Partition: partition.Key(), Batch: p.Records, Transaction: text(in.TransactionID), Adds: in.Version >= 12}
 			all.add(err, op, func(result topics.Result) { partitions[i] = r.produced(in, p.Partition, result) })
@@ -69,18 +69,18 @@ func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRe
 }
 
 // inspect checks a batch, and deducts the decompressed size from the request's allowance.
-func inspect(t topics.Topic, b topics.Batch, version int16, allowance *int) error {
-	*allowance += plainFactor * len(b)
+func inspect(t topics.Topic, b topics.Batch, version int16, waitLimit *int) error {
+	*waitLimit += plainFactor * len(b)
 	switch err := t.CheckSize(b); {
 	case err != nil:
 		return err
 	case version < 7 && b.IsZstandard():
 		return kerr.UnsupportedCompressionType
-	case *allowance < 0:
+	case *waitLimit < 0:
 		return topics.Refuse(kerr.MessageTooLarge, "the batches of the request are too large after decompression")
 	}
 	size, err := b.Inspect(t.Compact)
-	*allowance -= size
+	*waitLimit -= size
 	return err
 }
 

@@ -79,10 +79,10 @@ func newLog() *apptest.Log {
 func start(t *testing.T, log *apptest.Log, memory int64) *node {
 	a := apptest.InMemory(Kind(""))(t).Open(t).(*app)
 	n := &node{t, listentest.OpenWithin(t, listen.DefaultOptions(), memory), &slowLog{Log: log}, a}
-	player, stop := apptest.Start(t, n.log, topics.App, a, false)
+	applier, stop := apptest.Start(t, n.log, topics.App, a, false)
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
-	serving.Go(func() { a.Serve(ctx, n.Port, player) })
+	serving.Go(func() { a.Serve(ctx, n.Port, applier) })
 	t.Cleanup(func() {
 		cancel()
 		serving.Wait()

@@ -47,9 +47,9 @@ type Options struct {
 }
 
 type handler struct {
-	store  *topics.Store
-	player apps.Log
-	opts   Options
+	store *topics.Store
+	log   apps.Log
+	opts  Options
 }
 
 // New returns the handler for a store. p is the store's player.
@@ -89,7 +89,7 @@ func (h handler) route(serve func(*request, context.Context) error, parameters .
 		if err == nil {
 			ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 			defer cancel()
-			err = serve(&request{h.store.NewRequest(h.player, access.ClientOf(ctx)), h, w, r, query}, ctx)
+			err = serve(&request{h.store.NewRequest(h.log, access.ClientOf(ctx)), h, w, r, query}, ctx)
 		}
 		if err != nil {
 			fail(w, err)
@@ -302,11 +302,11 @@ func (r *request) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	stream, ctx := httpapi.Events(r.w, r.http, r.player)
+	stream, ctx := httpapi.Events(r.w, r.http, r.log)
 	defer stream.Close()
 	wake := make(chan struct{}, 1)
 	defer p.Watch(wake)()
-	for account := port.ReservationOf(ctx); ctx.Err() == nil && err == nil; account.Release(account.Size()) {
+	for reservation := port.ReservationOf(ctx); ctx.Err() == nil && err == nil; reservation.Release(reservation.Size()) {
 		var page []message
 		from := next
 		if page, next, _, err = readPage(ctx, p, from, pageBytes/4); err != nil {

@@ -46,7 +46,7 @@ func (a app) Handler(apps.Log) http.Handler {
 			return
 		}
 		answer := map[string]any{"command": name, "error": nil}
-		if name == "ruok" || s.player.Quorum() == nil {
+		if name == "ruok" || s.log.Quorum() == nil {
 			maps.Copy(answer, command(s))
 		} else {
 			answer["error"] = notServing

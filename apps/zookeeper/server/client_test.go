@@ -52,10 +52,10 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 	})
 	require.NoError(t, err)
 	a := opened.(app)
-	player, stopHost := apptest.Start(t, log, zookeeper.App, a, false)
+	applier, stopHost := apptest.Start(t, log, zookeeper.App, a, false)
 	ctx, stop := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- a.Serve(ctx, port, player) }()
+	go func() { served <- a.Serve(ctx, port, applier) }()
 	t.Cleanup(func() {
 		stop()
 		require.NoError(t, <-served)

@@ -60,11 +60,11 @@ var errEnd = errors.New("end of the session")
 
 func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 	c := &conn{server: s, Conn: accepted, id: random()}
-	c.in = input{conn: accepted, most: s.opts.MaxRequest, account: s.port.Memory().Open(accepted.Client(), accepted)}
-	c.out.init(accepted, c.in.account.Another())
-	c.watches = c.in.account.Lasting()
-	defer c.in.account.Close()
-	defer c.out.account.Close()
+	c.in = input{conn: accepted, most: s.opts.MaxRequest, reservation: s.port.Memory().Open(accepted.Client(), accepted)}
+	c.out.init(accepted, c.in.reservation.Another())
+	c.watches = c.in.reservation.Lasting()
+	defer c.in.reservation.Close()
+	defer c.out.reservation.Close()
 	defer c.watches.Close()
 	c.trace.begin = time.Now()
 	c.unwatch = func() {}
@@ -85,7 +85,7 @@ func (c *conn) run(ctx context.Context) error {
 	if answered, err := c.word(ctx); answered || err != nil {
 		return err
 	}
-	ctx, cancel := c.player.WhileQuorum(ctx) // without one, the client must try another node
+	ctx, cancel := c.log.WhileQuorum(ctx) // without one, the client must try another node
 	defer cancel()
 	if ctx.Err() != nil {
 		c.requests.Count("connect", metric.Failed)
@@ -97,7 +97,7 @@ func (c *conn) run(ctx context.Context) error {
 		return errors.Join(err, c.out.finish())
 	}
 	for {
-		if frame, err := c.in.peek(); frame == nil && err == nil || c.out.account.Size() > maxPending {
+		if frame, err := c.in.peek(); frame == nil && err == nil || c.out.reservation.Size() > maxPending {
 			if err := c.out.flush(); err != nil { // nothing more has arrived, or enough waits
 				return err
 			}

@@ -65,7 +65,7 @@ func (c *conn) holdEventsAfter(zxid int64) {
 	b.Lock()
 	defer b.Unlock()
 	for ; len(b.events) > 0 && b.events[0].zxid <= zxid; b.events = b.events[1:] {
-		c.out.account.Release(b.events[0].bytes())
+		c.out.reservation.Release(b.events[0].bytes())
 		c.sendEvent(b.events[0])
 	}
 	if b.holding = zxid != holdNone; !b.holding {

@@ -131,7 +131,7 @@ func (c *conn) open(ctx context.Context, h hello) error {
 		return fmt.Errorf("there are %d sessions already", sessions)
 	}
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(h.password), c.server.id, c.id))
+	out, err := c.log.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	if opened, _ := out.Result.(bool); err == nil && !opened {
 		err = errors.New("the id of the new session was taken, or there are too many sessions")
 	}
@@ -141,7 +141,7 @@ func (c *conn) open(ctx context.Context, h hello) error {
 // attach takes the client's session from its earlier connection.
 func (c *conn) attach(ctx context.Context, h hello) error {
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.player.Propose(ctx, zookeeper.AttachSession(c.session, zookeeper.SecretOf(h.password), c.server.id, c.id))
+	out, err := c.log.Propose(ctx, zookeeper.AttachSession(c.session, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	c.timeout, _ = out.Result.(time.Duration)
 	if err == nil && c.timeout == 0 {
 		err = errExpired

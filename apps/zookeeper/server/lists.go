@@ -15,7 +15,7 @@ const heldBytes = 64
 // list returns the result of find without the paths that ACLs hide from the client, sorted by session
 // and path. find returns about n paths.
 func (c *conn) list(w io.Writer, n int, find func(zookeeper.View) []zookeeper.Held) (visible []zookeeper.Held) {
-	if err := c.in.account.Reserve(n * heldBytes); err != nil {
+	if err := c.in.reservation.Reserve(n * heldBytes); err != nil {
 		fmt.Fprintln(w, err)
 		return nil
 	}

@@ -17,7 +17,7 @@ const localMark, localMask = 0xfffffe, 0xffffff
 // beginLocally gives the client a local session, after the log has refused an observer's command.
 func (c *conn) beginLocally(ctx context.Context, h hello) error {
 	c.Store.Disconnect(c.session, c.id, c)
-	if _, err := c.player.Sync(ctx); err != nil {
+	if _, err := c.log.Sync(ctx); err != nil {
 		return err
 	}
 	if h.session != 0 && h.session&localMask != localMark {

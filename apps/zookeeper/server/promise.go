@@ -45,7 +45,7 @@ func (c *conn) findSession(ctx context.Context) (access.Level, error) {
 	c.Store.Connect(c.session, c.id, c)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
 	defer cancel()
-	if _, err := c.player.Sync(ctx); err != nil {
+	if _, err := c.log.Sync(ctx); err != nil {
 		return 0, err
 	}
 	var owns bool

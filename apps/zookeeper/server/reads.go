@@ -28,8 +28,8 @@ func (c *conn) read(h header, record []byte) error {
 			answer, code = nil, jute.MarshallingError
 		}
 		if code == jute.OK && c.answerBytes > largeBuffer {
-			if c.in.account.Reserve(c.answerBytes) == nil {
-				defer c.in.account.Release(c.answerBytes) // the output has charged for the answer by then
+			if c.in.reservation.Reserve(c.answerBytes) == nil {
+				defer c.in.reservation.Release(c.answerBytes) // the output has charged for the answer by then
 			} else {
 				code = jute.Throttled
 			}

@@ -154,7 +154,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 // client learns that it does not know what has happened.
 func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper.Result, err error) {
 	err = c.await(ctx, func(ctx context.Context) error {
-		out, err := c.player.Propose(ctx, command)
+		out, err := c.log.Propose(ctx, command)
 		results, _ = out.Result.([]zookeeper.Result)
 		return err
 	})
@@ -173,7 +173,7 @@ func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper
 }
 
 func (c *conn) refusal(h header, record []byte) (zookeeper.Result, bool) {
-	return c.Refusal(c.session, *c.ids.Load(), h.op, record, c.player.Quota())
+	return c.Refusal(c.session, *c.ids.Load(), h.op, record, c.log.Quota())
 }
 
 // refuse answers a request that this node's tree has refused, if the newest tree refuses it too. The
@@ -199,7 +199,7 @@ func (c *conn) refuse(ctx context.Context, h header, record []byte) (answered bo
 // catchUp waits until this node has applied everything that was acknowledged before.
 func (c *conn) catchUp(ctx context.Context) error {
 	return c.await(ctx, func(ctx context.Context) error {
-		_, err := c.player.Sync(ctx)
+		_, err := c.log.Sync(ctx)
 		return err
 	})
 }

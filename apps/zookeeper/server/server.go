@@ -26,7 +26,7 @@ const (
 // A server serves the clients of a node.
 type server struct {
 	app
-	player   apps.Log
+	log      apps.Log
 	port     port.Port
 	id       uint64 // in commands
 	stats    stats
@@ -49,7 +49,7 @@ type server struct {
 }
 
 func newServer(a app, p apps.Log, port port.Port) *server {
-	s := &server{app: a, player: p, port: port, id: random(), begin: time.Now()}
+	s := &server{app: a, log: p, port: port, id: random(), begin: time.Now()}
 	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})
 	return s
@@ -142,11 +142,11 @@ func (s *server) renew(ctx context.Context) {
 			return
 		}
 		limited, cancel := context.WithTimeout(ctx, handshakeTime)
-		out, err := s.player.Propose(limited, zookeeper.Renew(s.id, shortest, changes))
+		out, err := s.log.Propose(limited, zookeeper.Renew(s.id, shortest, changes))
 		cancel()
 		known, _ := out.Result.(bool)
 		if err == nil {
-			s.confirm(sent + zookeeper.Vouches(shortest))
+			s.confirm(sent + zookeeper.RenewalSpan(shortest))
 		}
 		if err == nil && known && !more {
 			return

@@ -31,12 +31,12 @@ var errFrame = errors.New("malformed frame")
 
 // An input splits what a client sends into frames.
 type input struct {
-	conn       io.Reader
-	account    *port.Reservation // of a buffer above largeBuffer, and of an answer that is being built
-	most       int               // length of a frame
-	buffer     []byte
-	begin, end int // of the bytes that are not read yet
-	short      int // short reads in a row
+	conn        io.Reader
+	reservation *port.Reservation // of a buffer above largeBuffer, and of an answer that is being built
+	most        int               // length of a frame
+	buffer      []byte
+	begin, end  int // of the bytes that are not read yet
+	short       int // short reads in a row
 }
 
 // next returns the next frame, which is valid until the following call.
@@ -45,7 +45,7 @@ func (in *input) next() ([]byte, error) {
 		frame, err := in.peek()
 		if frame != nil || err != nil {
 			in.begin += 4 + len(frame)
-			in.account.EndWait()
+			in.reservation.EndWait()
 			return frame, err
 		}
 		if err := in.fill(); err != nil {
@@ -85,11 +85,11 @@ func (in *input) fill() error {
 		size = max(size, 4+int(binary.BigEndian.Uint32(rest)))
 	}
 	if size = max(size, len(rest)+1); size != len(in.buffer) {
-		if in.account.Release(in.account.Size()); size > largeBuffer {
-			if err := in.account.Await(context.Background(), frameCopies*size); err != nil {
+		if in.reservation.Release(in.reservation.Size()); size > largeBuffer {
+			if err := in.reservation.Await(context.Background(), frameCopies*size); err != nil {
 				return err
 			}
-			in.account.BeginWait()
+			in.reservation.BeginWait()
 		}
 		in.buffer = make([]byte, size)
 	}
@@ -108,8 +108,8 @@ func (in *input) fill() error {
 // An output collects frames for a client. A call of flush follows each add. While one goroutine
 // writes, the frames of other goroutines wait, and it writes them next.
 type output struct {
-	conn    net.Conn
-	account *port.Reservation // of the buffers above largeBuffer
+	conn        net.Conn
+	reservation *port.Reservation // of the buffers above largeBuffer
 
 	mu      sync.Mutex
 	free    sync.Cond // signalled when busy ends
@@ -119,8 +119,8 @@ type output struct {
 	err     error
 }
 
-func (o *output) init(conn net.Conn, account *port.Reservation) {
-	o.conn, o.account, o.free.L = conn, account, &o.mu
+func (o *output) init(conn net.Conn, reservation *port.Reservation) {
+	o.conn, o.reservation, o.free.L = conn, reservation, &o.mu
 }
 
 // charged returns the bytes of a buffer in its account.
@@ -143,12 +143,12 @@ func (o *output) add(write func(*jute.Writer)) {
 	o.waiting.Int(0)
 	write(&o.waiting)
 	binary.BigEndian.PutUint32(o.waiting[start:], uint32(len(o.waiting)-start-4))
-	o.fail(o.account.Reserve(charged(o.waiting) - before))
+	o.fail(o.reservation.Reserve(charged(o.waiting) - before))
 }
 
 // reserve reserves memory for a later frame, or ends the connection.
 func (o *output) reserve(n int) bool {
-	err := o.account.Reserve(n)
+	err := o.reservation.Reserve(n)
 	o.abort(err)
 	return err == nil
 }
@@ -216,10 +216,10 @@ func (o *output) write() {
 		frames := o.waiting
 		o.waiting, o.spare = o.spare[:0], nil
 		o.mu.Unlock()
-		o.account.BeginWait()
+		o.reservation.BeginWait()
 		_, err := o.conn.Write(frames)
-		o.account.EndWait()
-		o.account.Release(charged(frames))
+		o.reservation.EndWait()
+		o.reservation.Release(charged(frames))
 		o.mu.Lock()
 		o.err = cmp.Or(o.err, err)
 		if cap(frames) <= largeBuffer {

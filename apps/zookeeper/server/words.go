@@ -63,7 +63,7 @@ func (c *conn) word(ctx context.Context) (answered bool, err error) {
 	switch err := c.mayAsk(ctx, word); {
 	case err != nil:
 		fmt.Fprintf(text, "%s is not executed: %v\n", word, err)
-	case word == "ruok", word == "envi", c.player.Quorum() == nil:
+	case word == "ruok", word == "envi", c.log.Quorum() == nil:
 		write(c, text)
 	case word == "isro":
 		fmt.Fprint(text, "null")
@@ -249,8 +249,8 @@ func (s *server) member() uint64 {
 }
 
 func (s *server) spec() consensus.Spec {
-	chain := s.site.Segments()
-	return chain[len(chain)-1].Spec
+	segments := s.site.Segments()
+	return segments[len(segments)-1].Spec
 }
 
 // mode returns ZooKeeper's word for the role of this node in the log. Monitoring expects a leader,

@@ -46,8 +46,8 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 			if err != nil {
 				return nil, logapi.Status{}, err
 			}
-			chain, err := client.Chain(ctx)
-			return chain, status, err
+			segments, err := client.Chain(ctx)
+			return segments, status, err
 		})
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err

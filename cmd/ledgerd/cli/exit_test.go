@@ -41,8 +41,8 @@ func TestUnitKnowsExitCodes(t *testing.T) {
 	require.ElementsMatch(t, want, strings.Fields(string(have[1])))
 }
 
-func TestExplainStranger(t *testing.T) {
-	err := explainStranger(fmt.Errorf("%w: n5: unavailable: remote error: tls: bad certificate", errNotReconfigured))
+func TestExplainUnknownNode(t *testing.T) {
+	err := explainUnknownNode(fmt.Errorf("%w: n5: unavailable: remote error: tls: bad certificate", errNotReconfigured))
 	require.ErrorContains(t, err, "peer.bootstrap")
 	require.Equal(t, ExitUnchanged, CodeOf(err))
 }

@@ -134,7 +134,7 @@ func (c Console) describeGenesis(g *network.Genesis, chainID *big.Int) (lines []
 			add([]string{"member", "log server", "observer"}[i], "%s at %q", m.Name, m.PeerAddress)
 		}
 	}
-	add("engine", "%s; survives %s", g.Engine, c.Program.Catalog().Terms(g.Spec()).Survives)
+	add("engine", "%s; survives %s", g.Engine, c.Program.Catalog().Guarantees(g.Spec()).Survives)
 	add("administrators", "%d of %d must sign a change", g.Threshold, len(g.Administrators))
 	add("applications", "%s", strings.Join(slices.Sorted(maps.Keys(g.Applications)), ", "))
 	if chainID != nil {

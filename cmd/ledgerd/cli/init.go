@@ -225,7 +225,7 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 		return nil, chain, err
 	}
 	for _, kind := range c.Program.Apps {
-		if kind.Essential && c.chain() != nil && !f.chain && section.Spec().Plays(kind.Name) && len(section.Applications) > 0 {
+		if kind.Essential && c.chain() != nil && !f.chain && section.Spec().Runs(kind.Name) && len(section.Applications) > 0 {
 			return nil, chain, fmt.Errorf("application %s needs a genesis with a chain; omit it, or omit --chain=false", kind.Name)
 		}
 	}

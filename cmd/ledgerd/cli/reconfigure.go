@@ -27,9 +27,9 @@ import (
 // errNotReconfigured means that a request failed and has changed nothing.
 var errNotReconfigured = errors.New("not reconfigured")
 
-// explainStranger adds the cure if a node has refused a member's key. Only the error's text comes
+// explainUnknownNode adds the cure if a node has refused a member's key. Only the error's text comes
 // through JSON-RPC.
-func explainStranger(err error) error {
+func explainUnknownNode(err error) error {
 	if !errors.Is(err, errNotReconfigured) || !strings.Contains(err.Error(), "tls: bad certificate") {
 		return err
 	}
@@ -114,7 +114,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 			f.shaped = slices.ContainsFunc(shapingFlags, cmd.Flags().Changed)
 			f.signing = slices.ContainsFunc(signingFlags, cmd.Flags().Changed)
 			f.expiresGiven = cmd.Flags().Changed("expires") || cmd.Flags().Changed("expires-entries")
-			return explainStranger(c.runReconfigure(cmd.Context(), f))
+			return explainUnknownNode(c.runReconfigure(cmd.Context(), f))
 		},
 	}
 	flags := cmd.Flags()
@@ -210,11 +210,11 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	if f.expiresEntries > math.MaxInt64 {
 		return q, Usagef("--expires-entries %d: want a number of entries", f.expiresEntries)
 	}
-	var chain []consensus.Segment
+	var segments []consensus.Segment
 	var tail consensus.LSN
 	var clock uint64
 	err = f.ask(func(client logapi.Client) (err error) {
-		if chain, err = client.Chain(ctx); err == nil {
+		if segments, err = client.Chain(ctx); err == nil {
 			if tail, err = client.Tail(ctx, consensus.Fast); err == nil {
 				clock, err = logClock(ctx, client, tail)
 			}
@@ -224,7 +224,7 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	if err != nil {
 		return q, err
 	}
-	last := chain[len(chain)-1]
+	last := segments[len(segments)-1]
 	q.Last = last.Spec
 	q.Request = consensus.Request{
 		NetworkID: last.Network, Epoch: last.Epoch + 1, Before: last.Spec.Hash(),
@@ -233,7 +233,7 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	if f.expiresEntries > 0 {
 		q.NotAfter = tail + consensus.LSN(f.expiresEntries)
 	}
-	if q.Spec, err = change.Apply(f.catalog, chain); err != nil {
+	if q.Spec, err = change.Apply(f.catalog, segments); err != nil {
 		return q, usageError{err}
 	}
 	return q, nil

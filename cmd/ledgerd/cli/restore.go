@@ -256,13 +256,13 @@ func (f restoreFlags) propose(t *backup.Timeline, p backup.Point) (request.Asked
 	if err != nil {
 		return request.AskedRecovery{}, usageError{err}
 	}
-	dead, chain := p.Chain[len(p.Chain)-1], t.Chain()
-	newest := &chain[len(chain)-1].Spec
+	dead, segments := p.Chain[len(p.Chain)-1], t.Chain()
+	newest := &segments[len(segments)-1].Spec
 	newest.Apps, newest.Rules = dead.Spec.Apps, dead.Spec.Rules
 	r := request.AskedRecovery{Last: dead.Spec, Recovery: consensus.Recovery{
 		NetworkID: dead.Network, Epoch: dead.Epoch + 1, Count: t.NextCount(), Base: p.LSN + 1, Digest: p.Digest, UnixMilli: p.UnixMilli, Before: dead.Spec.Hash(),
 	}}
-	if r.Spec, err = change.Apply(f.reconfigure.catalog, chain); err != nil {
+	if r.Spec, err = change.Apply(f.reconfigure.catalog, segments); err != nil {
 		return r, err
 	}
 	return r, r.Check(f.reconfigure.catalog)

@@ -64,14 +64,14 @@ func (f *reconfigureFlags) rotated(ctx context.Context, h home.Home) (m network.
 	if err != nil {
 		return m, err
 	}
-	var chain []consensus.Segment
-	if err := f.ask(func(client logapi.Client) (err error) { chain, err = client.Chain(ctx); return err }); err != nil {
+	var segments []consensus.Segment
+	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.Chain(ctx); return err }); err != nil {
 		return m, err
 	}
-	spec := chain[len(chain)-1].Spec
+	spec := segments[len(segments)-1].Spec
 	self, named := spec.Find(key.Public().(ed25519.PublicKey))
 	if !named {
-		return m, Usagef("the node of %s is neither a member nor an observer of epoch %d", h, len(chain))
+		return m, Usagef("the node of %s is neither a member nor an observer of epoch %d", h, len(segments))
 	}
 	if !spec.MayBegin(spec.SetOf(func(other consensus.Member) bool { return other.ID != self.ID })) {
 		return m, Usagef("a switch needs %s, and %v cannot take part while it changes its keys; add a member first", spec.NeedsToBegin(), self)

@@ -54,8 +54,8 @@ func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q reques
 	if q.Spec.Raised(q.Last) == nil {
 		return nil
 	}
-	var chain []consensus.Segment
-	if err := f.ask(func(client logapi.Client) (err error) { chain, err = client.Chain(ctx); return err }); err != nil || len(chain) >= int(q.Epoch) {
+	var segments []consensus.Segment
+	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.Chain(ctx); return err }); err != nil || len(segments) >= int(q.Epoch) {
 		return err
 	}
 	reports, err := f.rehearse(ctx, q)

@@ -325,7 +325,7 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		}
 	}
 	for _, app := range f.apps {
-		if flags.Changed(app) && !stored.Network.Spec().Plays(app) {
+		if flags.Changed(app) && !stored.Network.Spec().Runs(app) {
 			return fmt.Errorf("%w: it was made without --%s", cli.ErrOtherChain, app)
 		}
 	}

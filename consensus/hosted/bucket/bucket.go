@@ -65,17 +65,17 @@ const framePrefix = "frames/"
 
 func frameKey(position uint64) string { return fmt.Sprintf("%s%020d", framePrefix, position) }
 
-func (s *sequence) marker(ctx context.Context) (m hosted.Mark, _ http.Header, _ error) {
+func (s *sequence) marker(ctx context.Context) (m hosted.Cursor, _ http.Header, _ error) {
 	body, header, err := s.do(ctx, http.MethodGet, "first", nil)
 	if errors.Is(err, s3.ErrNoObject) {
 		err = fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.name)
 	} else if err == nil {
-		m, err = hosted.ParseMark(body)
+		m, err = hosted.ParseCursor(body)
 	}
 	return m, header, err
 }
 
-func (s *sequence) mark(ctx context.Context, m hosted.Mark, condition ...string) error {
+func (s *sequence) cursor(ctx context.Context, m hosted.Cursor, condition ...string) error {
 	_, _, err := s.do(ctx, http.MethodPut, "first", m.Text(), condition...)
 	return err
 }
@@ -92,7 +92,7 @@ func (s *sequence) Check(ctx context.Context) error {
 func (s *sequence) Create(ctx context.Context) (err error) {
 	for range 10 { // a conflict does not say that the other writer has won
 		if _, _, err = s.marker(ctx); errors.Is(err, hosted.ErrLost) {
-			err = s.mark(ctx, hosted.Mark{}, "If-None-Match", "*")
+			err = s.cursor(ctx, hosted.Cursor{}, "If-None-Match", "*")
 		}
 		if !errors.Is(err, hosted.ErrTaken) {
 			break
@@ -197,13 +197,13 @@ func (s *sequence) Bounds(ctx context.Context, guess uint64) (b hosted.Bounds, e
 	}
 }
 
-func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
+func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 	first, header, err := s.marker(ctx)
 	if err == nil && first.Position < to.Position {
 		if kept, _, err := s.list(ctx, to.Position); len(kept) == 0 {
 			return cmp.Or(err, hosted.Missing(to.Position))
 		}
-		if first, err = to, s.mark(ctx, to, "If-Match", header.Get("ETag")); errors.Is(err, hosted.ErrTaken) {
+		if first, err = to, s.cursor(ctx, to, "If-Match", header.Get("ETag")); errors.Is(err, hosted.ErrTaken) {
 			return s.Trim(ctx, to)
 		}
 	}

@@ -73,4 +73,4 @@ type adapted struct {
 func (a adapted) Now(context.Context) (time.Time, error) { return a.now(), nil }
 
 // Trim does nothing, because the suite returns all members to earlier copies of their disks.
-func (adapted) Trim(context.Context, hosted.Mark) error { return nil }
+func (adapted) Trim(context.Context, hosted.Cursor) error { return nil }

@@ -27,7 +27,7 @@ type Memory struct {
 
 // Stored is the data of a sequence.
 type Stored struct {
-	First  hosted.Mark
+	First  hosted.Cursor
 	Frames [][]byte // by position; nil: trimmed or deleted
 }
 
@@ -164,7 +164,7 @@ func (c *connection) Bounds(ctx context.Context, _ uint64) (hosted.Bounds, error
 	return b, nil
 }
 
-func (c *connection) Trim(ctx context.Context, to hosted.Mark) error {
+func (c *connection) Trim(ctx context.Context, to hosted.Cursor) error {
 	return c.perform(ctx, "Trim", true, func(s *Stored) error {
 		if to.Position >= uint64(len(s.Frames)) {
 			return fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, to.Position)

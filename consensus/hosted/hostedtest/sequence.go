@@ -73,7 +73,7 @@ func (c *trial) fill(n uint64) (frames [][]byte) {
 }
 
 // holds checks the frames and the bounds on a new connection, with right and wrong guesses.
-func (c *trial) holds(first hosted.Mark, want [][]byte) {
+func (c *trial) holds(first hosted.Cursor, want [][]byte) {
 	s, next := c.dial(), first.Position
 	for len(want) > 0 {
 		frames, err := s.Read(c.Context(), next)
@@ -107,7 +107,7 @@ func (c *trial) missing() {
 	c.NoError(c.s.Check(c.Context()))
 	_, err := c.s.Bounds(c.Context(), 0)
 	c.ErrorIs(err, hosted.ErrLost)
-	c.ErrorIs(c.s.Trim(c.Context(), hosted.Mark{Position: 1}), hosted.ErrLost)
+	c.ErrorIs(c.s.Trim(c.Context(), hosted.Cursor{Position: 1}), hosted.ErrLost)
 	c.ErrorIs(c.s.Put(c.Context(), 0, small(0)), hosted.ErrLost)
 	c.unreadable(0, hosted.ErrLost)
 }
@@ -131,11 +131,11 @@ func (c *trial) together(n int) func(f func(int, hosted.Sequence) error) []error
 
 func (c *trial) create() {
 	c.NoError(errors.Join(c.together(4)(func(_ int, s hosted.Sequence) error { return s.Create(c.Context()) })...))
-	c.holds(hosted.Mark{}, nil)
+	c.holds(hosted.Cursor{}, nil)
 	frames := c.fill(3)
 	c.NoError(c.s.Create(c.Context()))
 	c.ErrorIs(c.s.Put(c.Context(), 2, small(9)), hosted.ErrTaken)
-	c.holds(hosted.Mark{}, frames)
+	c.holds(hosted.Cursor{}, frames)
 	c.unreadable(4, hosted.ErrLost)
 }
 
@@ -151,7 +151,7 @@ func (c *trial) race() {
 		}
 		c.Equal(int(position)+1, len(won), "each race has one winner")
 	}
-	c.holds(hosted.Mark{}, won)
+	c.holds(hosted.Cursor{}, won)
 }
 
 // gap writes as a member does whose last frame the host has lost.
@@ -169,21 +169,21 @@ func (c *trial) large() {
 		_, _ = rand.Read(frames[position])
 		c.NoError(c.s.Put(c.Context(), uint64(position), frames[position]))
 	}
-	c.holds(hosted.Mark{}, frames)
-	c.NoError(c.s.Trim(c.Context(), hosted.Mark{Position: 6}))
-	c.holds(hosted.Mark{Position: 6}, frames[6:])
+	c.holds(hosted.Cursor{}, frames)
+	c.NoError(c.s.Trim(c.Context(), hosted.Cursor{Position: 6}))
+	c.holds(hosted.Cursor{Position: 6}, frames[6:])
 }
 
 func (c *trial) trim() {
 	frames, paused := c.fill(40), c.dial()
-	mark := func(position int) hosted.Mark {
-		return hosted.Mark{Position: uint64(position), Bytes: uint64(position) << 33}
+	cursor := func(position int) hosted.Cursor {
+		return hosted.Cursor{Position: uint64(position), Bytes: uint64(position) << 33}
 	}
 	for _, position := range []int{0, 5, 3, 5} {
-		c.NoError(c.s.Trim(c.Context(), mark(position)))
+		c.NoError(c.s.Trim(c.Context(), cursor(position)))
 	}
-	c.holds(mark(5), frames[5:])
-	c.NoError(errors.Join(c.together(4)(func(i int, s hosted.Sequence) error { return s.Trim(c.Context(), mark(39-7*i)) })...))
+	c.holds(cursor(5), frames[5:])
+	c.NoError(errors.Join(c.together(4)(func(i int, s hosted.Sequence) error { return s.Trim(c.Context(), cursor(39-7*i)) })...))
 	for _, position := range []uint64{0, 38, 39} {
 		c.ErrorIs(paused.Put(c.Context(), position, small(99)), hosted.ErrTaken, "a writer was paused across the trim")
 	}
@@ -191,7 +191,7 @@ func (c *trial) trim() {
 	c.unreadable(38, consensus.ErrTrimmed)
 	c.NoError(c.s.Create(c.Context()))
 	c.NoError(c.s.Put(c.Context(), 40, small(40)))
-	c.holds(mark(39), [][]byte{small(39), small(40)})
+	c.holds(cursor(39), [][]byte{small(39), small(40)})
 }
 
 func (c *trial) deleted(remove func(string, uint64) error) {
@@ -204,8 +204,8 @@ func (c *trial) deleted(remove func(string, uint64) error) {
 	b, err := c.s.Bounds(c.Context(), 2)
 	c.NoError(err)
 	c.Equal(uint64(6), b.Next, "a gap hides no later frame")
-	c.NoError(c.s.Trim(c.Context(), hosted.Mark{Position: 4}))
-	c.holds(hosted.Mark{Position: 4}, want[4:])
+	c.NoError(c.s.Trim(c.Context(), hosted.Cursor{Position: 4}))
+	c.holds(hosted.Cursor{Position: 4}, want[4:])
 	c.NoError(remove(c.target.Name, 5))
 	c.ErrorIs(c.s.Put(c.Context(), 6, small(6)), hosted.ErrLost, "nobody could read past the gap")
 }
@@ -225,7 +225,7 @@ func (c *trial) cancelled() {
 	_, read := c.s.Read(ctx, 0)
 	_, bounds := c.s.Bounds(ctx, 0)
 	_, now := c.s.Now(ctx)
-	for _, err := range []error{read, bounds, now, c.s.Create(ctx), c.s.Put(ctx, 1, small(1)), c.s.Trim(ctx, hosted.Mark{})} {
+	for _, err := range []error{read, bounds, now, c.s.Create(ctx), c.s.Put(ctx, 1, small(1)), c.s.Trim(ctx, hosted.Cursor{})} {
 		c.ErrorIs(err, context.Canceled)
 	}
 }

@@ -242,7 +242,7 @@ func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err e
 }
 
 // Trim deletes in statements of their own, because puts wait while the sequence's row is locked.
-func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
+func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 	var first, next uint64
 	err := s.query(ctx, trimLane, `WITH head AS (UPDATE ledgerd_sequences SET first = $2, first_bytes = $3 WHERE name = $1 AND first < $2 AND $2 < next)
 		SELECT greatest(first, $2), next FROM ledgerd_sequences WHERE name = $1`, []any{s.Name, to.Position, to.Bytes}, &first, &next)

@@ -151,7 +151,7 @@ func (s *sequence) Create(ctx context.Context) error {
 				_ = s.multi(s.create(s.node[:i], nil))
 			}
 		}
-		err := s.multi(s.create(s.node, nil), s.create(s.node+"/first", hosted.Mark{}.Text()), s.create(s.node+"/clock", nil))
+		err := s.multi(s.create(s.node, nil), s.create(s.node+"/first", hosted.Cursor{}.Text()), s.create(s.node+"/clock", nil))
 		if errors.Is(err, zk.ErrNodeExists) {
 			return nil
 		} else if errors.Is(err, zk.ErrNoNode) { // a parent was refused
@@ -208,7 +208,7 @@ func (s *sequence) bounds() (b hosted.Bounds, version int32, err error) {
 		return b, 0, err
 	}
 	b.Next = uint64(head.Version)
-	b.First, err = hosted.ParseMark(text)
+	b.First, err = hosted.ParseCursor(text)
 	return b, first.Version, err
 }
 
@@ -255,7 +255,7 @@ func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err e
 	return b, err
 }
 
-func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
+func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 	return s.call(ctx, func() error {
 		for {
 			_, _ = s.conn.Sync(s.node) // the next call fails too

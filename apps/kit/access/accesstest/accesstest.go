@@ -28,7 +28,7 @@ func New(t testing.TB) *Clients {
 // Apply performs a change, which must be valid.
 func (c *Clients) Apply(change access.Change) {
 	c.t.Helper()
-	_, err := c.table.Apply(change, "", access.Allowance(nil, ""))
+	_, err := c.table.Apply(change, "", access.NodeRights(nil, ""))
 	require.NoError(c.t, err)
 	c.Set(access.State{Enforced: true, Table: maps.Clone(c.table)})
 }
@@ -81,7 +81,7 @@ func (c *Clients) Named(name string) *access.Client {
 	c.t.Helper()
 	var proof access.Proof
 	if credentials := c.table[name].Credentials; len(credentials) > 0 {
-		proof = access.Proof{Name: name, Vouched: credentials[0].ID()}
+		proof = access.Proof{Name: name, Relayed: credentials[0].ID()}
 	}
 	client, err := c.Gate(access.GateOptions{}).Login(c.t.Context(), proof)
 	require.NoError(c.t, err)

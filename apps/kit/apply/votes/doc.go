@@ -2,7 +2,7 @@
 // has the protocol, and ADR 025 has the reasons. A vote has two sources:
 //
 //	Local   this node has seen the application vote
-//	Tally   members have appended a Claim to the log (the decision record of Tango, SOSP '13, §4.1)
+//	Tally   members have appended a Record to the log (the decision record of Tango, SOSP '13, §4.1)
 //
 // A commit needs only the first. The second serves a node on which a partner is stopped, removed or
 // restored from a snapshot.

@@ -43,8 +43,8 @@ func (v Votes) shared(other Votes) int {
 	return min(v.Cast, other.Cast, bits.TrailingZeros64(v.No^other.No))
 }
 
-// A Claim is what a member says about the votes of an application.
-type Claim struct {
+// A Record is what a member says about the votes of an application.
+type Record struct {
 	LSN consensus.LSN
 	App int // index in Entry.Apps
 	Votes
@@ -54,7 +54,7 @@ type Claim struct {
 const goneBit = 0x80
 
 // Append appends the encoded claim to a command.
-func (c Claim) Append(command []byte) []byte {
+func (c Record) Append(command []byte) []byte {
 	cast := byte(c.Cast)
 	if c.Gone {
 		cast |= goneBit
@@ -62,16 +62,16 @@ func (c Claim) Append(command []byte) []byte {
 	return binary.AppendUvarint(append(binary.AppendUvarint(command, uint64(c.LSN)), byte(c.App), cast), c.No)
 }
 
-// Claims yields the claims of a command, as far as it is well-formed.
-func Claims(command []byte) iter.Seq[Claim] {
-	return func(yield func(Claim) bool) {
+// Records yields the claims of a command, as far as it is well-formed.
+func Records(command []byte) iter.Seq[Record] {
+	return func(yield func(Record) bool) {
 		for rest := command; ; {
 			lsn, n := binary.Uvarint(rest)
 			if n <= 0 || len(rest) < n+2 {
 				return
 			}
 			no, m := binary.Uvarint(rest[n+2:])
-			c := Claim{consensus.LSN(lsn), int(rest[n]), Votes{int(rest[n+1] &^ goneBit), no}, rest[n+1]&goneBit != 0}
+			c := Record{consensus.LSN(lsn), int(rest[n]), Votes{int(rest[n+1] &^ goneBit), no}, rest[n+1]&goneBit != 0}
 			if m <= 0 || c.Cast > MaxTransactions || no&^First(c.Cast) != 0 || !yield(c) {
 				return
 			}
@@ -87,8 +87,8 @@ type Entry struct {
 	Apps    []string
 	Decided []Votes // in the order of Apps
 
-	epoch  consensus.Epoch    // of the claims
-	claims []map[string]Claim // in the order of Apps; the last claim of each member
+	epoch       consensus.Epoch     // of the claims
+	voteRecords []map[string]Record // in the order of Apps; the last claim of each member
 }
 
 // NewEntry returns an atomic entry without claims.
@@ -103,8 +103,8 @@ func (e *Entry) Complete() bool {
 }
 
 // Has reports whether a claim is the member's last one in an epoch.
-func (e *Entry) Has(epoch consensus.Epoch, member string, c Claim) bool {
-	return e.epoch == epoch && e.claims[c.App][member] == c
+func (e *Entry) Has(epoch consensus.Epoch, member string, c Record) bool {
+	return e.epoch == epoch && e.voteRecords[c.App][member] == c
 }
 
 // A Tally has the atomic entries whose claims are counted, by LSN.
@@ -112,29 +112,29 @@ type Tally map[consensus.LSN]*Entry
 
 // Count counts the claim of a member of seg, and returns the claim's entry or nil. Only the claims of one
 // segment count together, because the next segment may trust a single member.
-func (t Tally) Count(seg *consensus.Segment, member string, c Claim) *Entry {
+func (t Tally) Count(seg *consensus.Segment, member string, c Record) *Entry {
 	e := t[c.LSN]
 	if e == nil || c.App >= len(e.Apps) || e.Decided[c.App].Complete() {
 		return nil
 	}
 	if e.epoch != seg.Epoch {
-		e.epoch, e.claims = seg.Epoch, make([]map[string]Claim, len(e.Apps))
+		e.epoch, e.voteRecords = seg.Epoch, make([]map[string]Record, len(e.Apps))
 	}
-	if e.claims[c.App] == nil {
-		e.claims[c.App] = make(map[string]Claim)
+	if e.voteRecords[c.App] == nil {
+		e.voteRecords[c.App] = make(map[string]Record)
 	}
-	claims, decided := e.claims[c.App], &e.Decided[c.App]
-	claims[member] = c
+	voteRecords, decided := e.voteRecords[c.App], &e.Decided[c.App]
+	voteRecords[member] = c
 	var shared []int
 	gone := 0
-	for _, other := range claims {
+	for _, other := range voteRecords {
 		if shared = append(shared, c.shared(other.Votes)); other.Gone {
 			gone++
 		}
 	}
-	if liars := seg.Spec.MaxByzantine(); len(shared) > liars && !c.Contradicts(*decided) {
+	if byzantine := seg.Spec.MaxByzantine(); len(shared) > byzantine && !c.Contradicts(*decided) {
 		slices.Sort(shared)
-		cast := shared[len(shared)-1-liars]
+		cast := shared[len(shared)-1-byzantine]
 		*decided = decided.Or(Votes{cast, c.No & First(cast)})
 	}
 	if gone >= max(len(seg.Spec.Members), 1) {

@@ -22,21 +22,21 @@ func newTally() (Tally, *Entry) {
 func TestPrefixes(t *testing.T) {
 	tally, e := newTally()
 	seg := segment(1, consensus.ByzantineFaults)
-	tally.Count(seg, "m1", Claim{LSN: 7, Votes: Votes{5, 0b00110}})
+	tally.Count(seg, "m1", Record{LSN: 7, Votes: Votes{5, 0b00110}})
 	require.Equal(t, Votes{}, e.Decided[0])
-	tally.Count(seg, "m2", Claim{LSN: 7, Votes: Votes{4, 0b01110}})
+	tally.Count(seg, "m2", Record{LSN: 7, Votes: Votes{4, 0b01110}})
 	require.Equal(t, Votes{3, 0b110}, e.Decided[0])
-	tally.Count(seg, "m3", Claim{LSN: 7, Votes: Votes{MaxTransactions, 0b00110}})
+	tally.Count(seg, "m3", Record{LSN: 7, Votes: Votes{MaxTransactions, 0b00110}})
 	require.Equal(t, Votes{5, 0b110}, e.Decided[0])
 }
 
-// TestClaimsOfAnotherSegment: a liar's claim does not count in a later segment that trusts one member.
-func TestClaimsOfAnotherSegment(t *testing.T) {
+// TestRecordsOfAnotherSegment: a liar's claim does not count in a later segment that trusts one member.
+func TestRecordsOfAnotherSegment(t *testing.T) {
 	tally, e := newTally()
-	tally.Count(segment(1, consensus.ByzantineFaults), "liar", Claim{LSN: 7, Votes: Votes{MaxTransactions, 0}})
-	tally.Count(segment(2, consensus.CrashFaults), "m1", Claim{LSN: 7, Votes: Votes{1, 0}})
+	tally.Count(segment(1, consensus.ByzantineFaults), "liar", Record{LSN: 7, Votes: Votes{MaxTransactions, 0}})
+	tally.Count(segment(2, consensus.CrashFaults), "m1", Record{LSN: 7, Votes: Votes{1, 0}})
 	require.Equal(t, Votes{1, 0}, e.Decided[0])
-	tally.Count(segment(2, consensus.CrashFaults), "m2", Claim{LSN: 7, Votes: Votes{2, 1}})
+	tally.Count(segment(2, consensus.CrashFaults), "m2", Record{LSN: 7, Votes: Votes{2, 1}})
 	require.Equal(t, Votes{1, 0}, e.Decided[0], "a decided vote has changed")
 }
 
@@ -45,22 +45,22 @@ func TestGone(t *testing.T) {
 	tally, e := newTally()
 	seg := segment(1, consensus.CrashFaults)
 	for _, member := range []string{"m1", "m2", "m3", "m3"} {
-		tally.Count(seg, member, Claim{LSN: 7, Gone: true})
+		tally.Count(seg, member, Record{LSN: 7, Gone: true})
 	}
 	require.Equal(t, Votes{}, e.Decided[0])
-	tally.Count(seg, "m4", Claim{LSN: 7, Votes: Votes{Cast: 2}, Gone: true})
+	tally.Count(seg, "m4", Record{LSN: 7, Votes: Votes{Cast: 2}, Gone: true})
 	require.Equal(t, Votes{MaxTransactions, First(MaxTransactions) &^ 0b11}, e.Decided[0])
 }
 
-func FuzzClaims(f *testing.F) {
-	f.Add(Claim{300, 1, Votes{3, 5}, true}.Append(Claim{1, 0, Votes{MaxTransactions, 1 << 63}, false}.Append(nil)))
+func FuzzRecords(f *testing.F) {
+	f.Add(Record{300, 1, Votes{3, 5}, true}.Append(Record{1, 0, Votes{MaxTransactions, 1 << 63}, false}.Append(nil)))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		var again []byte
 		tally, _ := newTally()
-		for c := range Claims(command) {
+		for c := range Records(command) {
 			again = c.Append(again)
 			tally.Count(segment(1, consensus.CrashFaults), "m1", c)
 		}
-		require.Equal(t, slices.Collect(Claims(command)), slices.Collect(Claims(again)))
+		require.Equal(t, slices.Collect(Records(command)), slices.Collect(Records(again)))
 	})
 }
