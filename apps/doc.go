@@ -10,7 +10,7 @@
 //	handler        checks the request and makes a command of it        counter/http.go
 //	   │ Player.Propose(command)
 //	   ▼
-//	host           puts all commands that wait into one record         consensus/view
+//	host           puts all commands that wait into one record         apps/kit/apply
 //	   │
 //	   ▼
 //	shared log     gives the record its position; a quorum stores it   consensus
@@ -28,7 +28,7 @@
 // # An application of your own
 //
 //  1. A state machine. A small one lives in memory, and supplies Apply, Save and Load to package
-//     viewmem. A larger one keeps its keys in package viewdb and supplies Apply, as counter does.
+//     memstate. A larger one keeps its keys in package diskstate and supplies Apply, as counter does.
 //     Both packages add the rest of apps.App: position, digest, durability and snapshots.
 //     Apply is a function of the state and the commands: it sees no clock, no random numbers and no
 //     network, and does not depend on the order of a Go map. It answers a bad command with a
@@ -40,7 +40,7 @@
 //  2. A network interface: HTTP below a path (apps.Server), or another protocol with a port of its
 //     own (apps.Listener), as package kv/etcd. It sends writes through Player.Propose, and calls
 //     Player.Sync before it reads. After a consensus.ErrUnknownFate it must not say that nothing
-//     happened. For HTTP, memstate.Replica and package viewhttp follow these rules.
+//     happened. For HTTP, memstate.Replica and package httpapi follow these rules.
 //  3. A declaration (apps.Kind) in the list of a node.Program. The program may be a module of your
 //     own, which edits no file here. `log reconfigure --apps +NAME` adds the application to a network.
 //     The Kind's function Describe says in a line what a command does, for the people who read the log.
@@ -55,6 +55,6 @@
 //  5. A test that calls apptest.Run, which crashes, restarts and restores the application,
 //     compares replicas, and sends hostile commands.
 //
-// Applications import consensus and its border, consensus/view, but not each other. An application
+// Applications import consensus and its border, apps/kit/apply, but not each other. An application
 // with leases also implements apps.Timed, which gives it a clock that is the same on all nodes.
 package apps

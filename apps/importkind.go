@@ -3,7 +3,7 @@ package apps
 import "context"
 
 // An ImportKind declares how an application takes over the state of another system. Package
-// viewimport does the rest.
+// importer does the rest.
 type ImportKind struct {
 	// The help of the command `APP import`: its arguments, an example of them, one line, and the text.
 	Args, Example, Short, Long string

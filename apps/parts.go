@@ -11,7 +11,7 @@ import (
 )
 
 // A PartKind says how an application takes part in atomic transactions. The application's Apply must
-// vote on each command with a Ballot. diskstate.DB.ApplyBatch and package viewmem do so by themselves.
+// vote on each command with a Ballot. diskstate.DB.ApplyBatch and package memstate do so by themselves.
 type PartKind struct {
 	// Make returns the command for a client's request, which is JSON. It checks the rights of the client
 	// in ctx as the application's own protocol does.

@@ -109,7 +109,7 @@ func (d *doorkeeper) refresh() (changed <-chan struct{}, known bool) {
 	app, applier := d.node.App(access.App)
 	now := version{segment: last.Identity}
 	if known = applier != nil && applier == d.mu.applier && applier.Err() == nil && applier.Checked() && applier.Applied()+1 >= d.mu.tail; known {
-		now.table, _ = app.StateHash() // viewmem has no error
+		now.table, _ = app.StateHash() // memstate has no error
 	}
 	if now != d.mu.given {
 		s := access.State{Enforced: enforced, Params: consensus.Params(segments, access.App, last.Epoch), Node: d.name(last.Spec)}

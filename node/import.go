@@ -18,7 +18,7 @@ func (n *Node) proposeImport(ctx context.Context, app string, command []byte) (r
 	out, err := r.applier.Propose(ctx, command)
 	result, played := out.Result.(importer.Result)
 	if err == nil && !played {
-		err = fmt.Errorf("%w: application %s has not given the command to viewimport.Play", consensus.ErrInvalid, app)
+		err = fmt.Errorf("%w: application %s has not given the command to importer.Play", consensus.ErrInvalid, app)
 	}
 	return result, err
 }

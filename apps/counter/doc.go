@@ -42,7 +42,7 @@
 //
 //	add.go        what a command does
 //	http.go       the network interface
-//	counter.go    the state machine and its keys, on package viewdb
+//	counter.go    the state machine and its keys, on package diskstate
 //	part.go       an add as a part of an atomic commit
 //	tables.go     the counters as a table, for SQL
 package counter

@@ -21,7 +21,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// hostile is etcd's grammar for viewtest. The commands of dice reach the odd cases; these are large.
+// hostile is etcd's grammar for apptest. The commands of dice reach the odd cases; these are large.
 type hostile struct{ apptest.Dice }
 
 func (d hostile) key() []byte {

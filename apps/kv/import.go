@@ -24,7 +24,7 @@ import (
 // the command.
 var installingKey = []byte("installing")
 
-// slots is the bucket for the slots of package viewimport.
+// slots is the bucket for the slots of package importer.
 var slots = bucket{1001, "ledgerd-import"}
 
 // A target is the store during a command of an import.

@@ -48,7 +48,7 @@ type status struct {
 func (s *status) hasImage() bool { return s.Begin == s.Cluster.Begin }
 
 // A store keeps the state, the first image and the recent WAL. It has the methods of apps.App that
-// need no server. Package viewdb does not fit, because each node trims the WAL by itself.
+// need no server. Package diskstate does not fit, because each node trims the WAL by itself.
 type store struct {
 	db     *pebble.DB
 	params func(consensus.Epoch) map[string]string

@@ -9,7 +9,7 @@
 //	           ▼                                                   ▼
 //	segment files with the batches            the state in memory: topics, partitions, segments,
 //	           │                              producers, transactions, groups and offsets.
-//	           ▼                              Package viewdb stores each object as a pair.
+//	           ▼                              Package diskstate stores each object as a pair.
 //	client ◄── Partition.Read
 //
 // The log orders everything, so any node takes any request. No node leads a partition or a group.
@@ -22,7 +22,7 @@
 //  2. An operation, such as the end of a transaction, is atomic: the meter is charged first. No
 //     bytes of a command make Apply fail.
 //  3. The state reaches the disk only after the files named in the state. A file is deleted only
-//     after the stored state has dropped the file (package viewdb).
+//     after the stored state has dropped the file (package diskstate).
 //  4. Apply never decompresses. The accepting node inspects a batch. For compaction, a single node
 //     reads the segments and proposes the edits.
 //  5. A lagging node catches up before reporting an unknown topic, offset or member.

@@ -15,7 +15,7 @@ import (
 	"ledgerd/consensus/queue"
 )
 
-// state is everything but the messages, kept in memory. Each object is also a pair in viewdb.
+// state is everything but the messages, kept in memory. Each object is also a pair in diskstate.
 type state struct {
 	meta
 	topics       map[string]*topic  // without deleted topics

@@ -35,7 +35,7 @@ func (s strict) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	return all, err
 }
 
-// hostile is ZooKeeper's grammar for viewtest.
+// hostile is ZooKeeper's grammar for apptest.
 type hostile struct{ apptest.Dice }
 
 func (d hostile) tree() *tree { return d.App.(strict).mu.tree }

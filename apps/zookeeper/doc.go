@@ -44,7 +44,7 @@
 //	acl.go, path.go  ZooKeeper's rules for permissions and names
 //	watch.go         events for the clients of this node
 //	view.go          reads; lists.go for operators
-//	persist.go       the copy on disk, in package viewdb
+//	persist.go       the copy on disk, in package diskstate
 //	import*.go       ZooKeeper's files: read, replayed, checked and installed
 //	tables.go        the tree for SQL clients
 //	quota.go         how large a part of the tree is

@@ -108,7 +108,7 @@ func checkStoredACL(acl []jute.ACL) error {
 	return nil
 }
 
-// slots has the slots of package viewimport during a batch. They are only in the DB.
+// slots has the slots of package importer during a batch. They are only in the DB.
 type slots struct {
 	db      *diskstate.DB
 	changed map[uint32][]byte

@@ -16,7 +16,7 @@ import (
 // The keys in the DB. Parents come before their children. The DB's metadata is a content.
 //
 //	h server   serverState
-//	i number   a slot of package viewimport
+//	i number   a slot of package importer
 //	n path     stat | log's clock at the last change 8 | ACL | data, as a buffer of jute
 //	s session  sessionState
 const (

@@ -37,7 +37,7 @@ func (api *logAPI) Import(ctx context.Context, app string, command Bytes) (*Impo
 	return &ImportProgress{Quantity(result.Staged), result.Installed}, nil
 }
 
-// Import proposes a command of package viewimport to an application.
+// Import proposes a command of package importer to an application.
 func (c Client) Import(ctx context.Context, app string, command []byte) (importer.Progress, error) {
 	at, err := call[ImportProgress](ctx, c, "log_import", app, Bytes(command))
 	return importer.Progress{Staged: int64(at.Staged), Installed: at.Installed}, err

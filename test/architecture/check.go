@@ -35,17 +35,26 @@ const (
 	hosted     = "consensus/hosted"
 	hostedtest = "consensus/hosted/hostedtest"
 
+	fixture = "consensus/internal/fixture"
+
 	// virtual lies between the engines and the applications, and neither may depend on it.
 	virtual = "consensus/virtual"
 
-	// applications has a folder for each application. They may not import each other.
+	// s3 is the client of the engine bucket. The backup uses it too.
+	s3 = "consensus/hosted/s3"
+
+	// contract is package apps with the runtime and the kits in apps/kit. It knows no application.
+	contract = "apps/kit"
+	apptest  = "apps/kit/apptest"
+
+	// applications has a directory for each application. They may not import each other.
 	applications = "apps"
 
 	// listen has the ports. Applications get theirs from the node, so only their tests import it.
 	listen     = "rpc/listen"
 	listentest = "rpc/listen/listentest"
 
-	accesstest = "consensus/access/accesstest"
+	accesstest = "apps/kit/access/accesstest"
 
 	// These work without a chain.
 	cli     = "cmd/ledgerd/cli"
@@ -63,40 +72,44 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", "consensus/view/viewtest", "test/process"}},
-	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
-	{dir: "testnet", imports: []string{"node", "consensus"}},
-	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", applications}, tests: []string{"contracts", local, accesstest}},
-	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", applications}},
-	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts"}},
-	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", "web"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, "consensus/view/viewtest"}},
-	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest, accesstest}},
-	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest, accesstest}},
-	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
-	{dir: listentest, imports: []string{listen, "consensus", accesstest}, testOnly: true},
-	{dir: accesstest, imports: []string{"consensus"}, testOnly: true},
-	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, accesstest, "contracts", local, "consensus/view/viewtest"}},
-	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
+	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus", contract}},
+	{dir: "testnet", imports: []string{"node", "consensus", contract}},
+	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", contract, applications}, tests: []string{"contracts", local, accesstest}},
+	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", contract, applications}},
+	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", contract, "contracts"}},
+	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
+	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
+	{dir: jsonrpc, imports: []string{listen, "consensus", contract}, tests: []string{listentest, accesstest}},
+	{dir: listen, imports: []string{"consensus", contract}, tests: []string{listentest}},
+	{dir: listentest, imports: []string{listen, "consensus", contract, accesstest}, testOnly: true},
+	{dir: accesstest, imports: []string{"consensus", contract}, testOnly: true},
+	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", contract, listen}, tests: []string{listentest, accesstest, "contracts", local, apptest}},
+	{dir: "ledger", imports: []string{"vm", "consensus", contract, "contracts"}, tests: []string{local, apptest}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
-	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest, accesstest}},
+	{dir: applications, imports: []string{"consensus", contract}, tests: []string{apptest, listen, listentest, accesstest}},
 
-	{dir: "consensus", tests: []string{accesstest, listen, listentest, applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
+	{dir: contract, imports: []string{"consensus"}, tests: []string{apptest, accesstest, listen, listentest, applications, local}},
+	{dir: apptest, imports: []string{"consensus", contract}, tests: []string{local}, testOnly: true},
+
+	{dir: "consensus", tests: []string{fixture, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/sim"}},
+	{dir: fixture, imports: []string{"consensus"}, testOnly: true},
+	{dir: s3, imports: []string{"consensus"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: raft, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"go.etcd.io/raft"}},
 	{dir: paxos, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: comet, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"github.com/cometbft"}},
-	{dir: hosted, imports: []string{"consensus"}, tests: []string{hostedtest, "consensus/logtest", "consensus/sim", local}},
+	{dir: hosted, imports: []string{"consensus", s3}, tests: []string{hostedtest, "consensus/logtest", "consensus/sim", local}},
 	{dir: hostedtest, imports: []string{"consensus", hosted, "consensus/logtest"}, testOnly: true},
 	{dir: "consensus/logtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
-	{dir: "consensus/view/viewtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
 	{dir: "consensus/sim", imports: []string{"consensus", local, paxos, raft, comet, hosted, hostedtest}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
 	{dir: "test/internal/netns", testOnly: true},
-	{dir: "test/process", imports: []string{"testnet", "consensus", logapi, jsonrpc, "test/internal/netns"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
+	{dir: "test/process", imports: []string{"testnet", "consensus", contract, logapi, jsonrpc, "test/internal/netns"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", contract, "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", apptest, "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
@@ -179,8 +192,11 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 		rule := ""
 		if dir, ours := strings.CutPrefix(imported, module+"/"); ours {
 			rule = insideRule(from, dir, strings.HasSuffix(name, "_test.go"))
-			if from.dir == applications && within(dir, applications) && application(dir) != application(path.Dir(name)) {
+			if to := roomOf(dir); from.dir == applications && to == from && application(dir) != application(path.Dir(name)) {
 				rule = fmt.Sprintf("imports %s: no application imports another", dir)
+			}
+			if from.dir == applications && slices.Contains(logInternals, dir) && !strings.HasSuffix(name, "_test.go") {
+				rule = fmt.Sprintf("imports %s: applications see only the model of the log", dir)
 			}
 			if dir == virtual && (from.engine() || from.dir == applications) && !strings.HasSuffix(name, "_test.go") {
 				rule = fmt.Sprintf("imports %s: engines and applications import it only in tests", dir)
@@ -197,6 +213,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 	}
 	return found, nil
 }
+
+// logInternals lists the packages in the room consensus that are for engines.
+var logInternals = []string{"consensus/engine", "consensus/store"}
 
 // chainless lists the packages in the room rpc that a node without a chain uses.
 var chainless = []string{"rpc/jsonrpc", "rpc/logapi"}
@@ -255,6 +274,9 @@ func (r *room) engine() bool {
 
 // roomOf returns the room that the package in dir belongs to, nil if there is none.
 func roomOf(dir string) *room {
+	if dir == applications {
+		dir = contract
+	}
 	var found *room
 	for i := range rooms {
 		if within(dir, rooms[i].dir) && (found == nil || len(rooms[i].dir) > len(found.dir)) {

@@ -46,13 +46,13 @@ func TestRulesHaveNoCycle(t *testing.T) {
 		if done[dir] {
 			return
 		}
-		r := roomOf(dir)
-		require.True(t, r != nil && r.dir == dir, "%s is granted by %v and is no room", dir, above)
+		r := roomNamed(dir)
+		require.True(t, r != nil, "%s is granted by %v and is no room", dir, above)
 		for _, next := range r.imports {
 			visit(next, append(slices.Clone(above), dir))
 		}
 		for _, next := range r.tests {
-			if to := roomOf(next); to == nil || to.dir != next {
+			if roomNamed(next) == nil {
 				t.Fatalf("%s is granted to the tests of %s and is no room", next, dir)
 			}
 		}
@@ -61,6 +61,13 @@ func TestRulesHaveNoCycle(t *testing.T) {
 	for _, r := range rooms {
 		visit(r.dir, nil)
 	}
+}
+
+func roomNamed(dir string) *room {
+	if i := slices.IndexFunc(rooms, func(r room) bool { return r.dir == dir }); i >= 0 {
+		return &rooms[i]
+	}
+	return nil
 }
 
 // TestCheckFindsPlantedBreaches tests the checker: each tree holds one file, and the message must
@@ -77,14 +84,14 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"log_ uses the ledger", "rpc/logapi/log.go", "m/ledger", "also serves nodes without a chain"},
 		{"rpc uses the ledger", "rpc/eth.go", "m/ledger", ""},
 		{"rpc uses a package inside the ledger", "rpc/eth.go", "m/ledger/txpool", ""},
-		{"ledger knows rpc", "ledger/apply.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, contracts"},
-		{"ledger's test knows rpc", "ledger/apply_test.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, contracts"},
+		{"ledger knows rpc", "ledger/apply.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, apps/kit, contracts"},
+		{"ledger's test knows rpc", "ledger/apply_test.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, apps/kit, contracts"},
 		{"vm knows the ledger", "vm/run.go", "m/ledger", "but vm imports only contracts"},
 		{"vm knows the log", "vm/run.go", "m/consensus", "but vm imports only contracts"},
 		{"rpc reaches past the ledger", "rpc/eth.go", "m/contracts/bindings/token", "but rpc imports only rpc/logapi, rpc/jsonrpc, ledger, vm, consensus"},
 		{"contracts know the vm", "contracts/genesis.go", "m/vm", "but contracts imports no other room"},
 		{"consensus knows the ledger", "consensus/log.go", "m/ledger", "but consensus imports no other room"},
-		{"a room inside consensus knows the ledger", "consensus/view/player.go", "m/ledger", "but consensus imports no other room"},
+		{"a room inside consensus knows the ledger", "consensus/store/store.go", "m/ledger", "but consensus imports no other room"},
 		{"ledger names an engine", "ledger/open.go", "m/consensus/local", "only cmd/ledgerd and tests import an engine"},
 		{"rpc names an engine", "rpc/open.go", "m/consensus/raft", "only cmd/ledgerd and tests import an engine"},
 		{"the log names an engine", "consensus/open.go", "m/consensus/local", "only cmd/ledgerd and tests import an engine"},
@@ -95,8 +102,12 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"an engine uses the log", "consensus/raft/open.go", "m/consensus", ""},
 		{"an engine's test uses the suite", "consensus/raft/open_test.go", "m/consensus/logtest", ""},
 		{"an engine ships the suite", "consensus/raft/open.go", "m/consensus/logtest", "which only tests may import"},
-		{"an application uses the border", "apps/kv/kv.go", "m/consensus/view", ""},
-		{"an application's test uses the suite", "apps/kv/kv_test.go", "m/consensus/view/viewtest", ""},
+		{"an application uses the contract", "apps/kv/kv.go", "m/apps", ""},
+		{"an application uses a kit", "apps/kv/kv.go", "m/apps/kit/diskstate", ""},
+		{"an application sees the store", "apps/kv/kv.go", "m/consensus/store", "only the model of the log"},
+		{"the contract knows an application", "apps/app.go", "m/apps/kv", "but apps/kit imports only consensus"},
+		{"the log knows the contract", "consensus/virtual/log.go", "m/apps", "but consensus imports no other room"},
+		{"an application's test uses the suite", "apps/kv/kv_test.go", "m/apps/kit/apptest", ""},
 		{"an application uses its own package", "apps/kv/http/server.go", "m/apps/kv", ""},
 		{"an application knows another one", "apps/kv/kv.go", "m/apps/counter", "no application imports another"},
 		{"an application's test knows another one", "apps/kv/kv_test.go", "m/apps/counter", "no application imports another"},
@@ -104,8 +115,8 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"an application opens the log", "apps/kv/kv.go", "m/consensus/virtual", "only in tests"},
 		{"an engine opens the log", "consensus/raft/raft.go", "m/consensus/virtual", "only in tests"},
 		{"an application names an engine", "apps/kv/kv.go", "m/consensus/raft", "only cmd/ledgerd and tests import an engine"},
-		{"the log knows an application", "consensus/view/host.go", "m/apps/counter", "but consensus imports no other room"},
-		{"the log's test uses an application", "consensus/view/host_test.go", "m/apps/counter", ""},
+		{"the log knows an application", "consensus/store/store.go", "m/apps/counter", "but consensus imports no other room"},
+		{"the runtime's test uses an application", "apps/kit/apply/dispatcher_test.go", "m/apps/counter", ""},
 		{"the command is imported", "rpc/open.go", "m/node/config", "but rpc imports only"},
 		{"a test room is imported", "ledger/open.go", "m/test/crash", "which only tests may import"},
 		{"consensus knows go-ethereum", "consensus/types.go", geth + "/common", "consensus knows nothing of the EVM"},
@@ -174,7 +185,7 @@ func repository(t *testing.T) (root, module string) {
 func TestNodeStandsAlone(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "ledgerd/node", "ledgerd/cmd/ledgerd/cli").Output()
 	require.NoError(t, err)
-	require.Contains(t, string(out), "ledgerd/consensus/view\n")
-	foreign := regexp.MustCompile(`(?m)^((ledgerd/apps|ledgerd/ledger|ledgerd/vm|ledgerd/consensus/(local|raft|comet))\b|.*(go-ethereum|etcd|sqlite|cometbft)).*`)
+	require.Contains(t, string(out), "ledgerd/apps/kit/apply\n")
+	foreign := regexp.MustCompile(`(?m)^((ledgerd/apps/(counter|kv|postgres|sql|topics|zookeeper)|ledgerd/ledger|ledgerd/vm|ledgerd/consensus/(local|raft|comet))\b|.*(go-ethereum|etcd|sqlite|cometbft)).*`)
 	require.Empty(t, foreign.FindAllString(string(out), -1))
 }

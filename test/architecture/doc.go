@@ -6,7 +6,7 @@
 //
 //	cmd/ledgerd ─┬─> cli ──> testnet ──> node ──> logapi ──> jsonrpc ──> listen ──> consensus
 //	             ├─> node/ethrpc ──> rpc ──> ledger ──> vm ──> contracts
-//	             ├─> apps ──> consensus
+//	             ├─> apps/<application> ──> apps, apps/kit ──> consensus
 //	             └─> consensus/<engine> ──> consensus
 //
 // The rules:
@@ -17,8 +17,8 @@
 //  3. Only tests import test suites such as consensus/logtest. All tests may import test/testenv.
 //  4. No package below consensus imports go-ethereum. Only the engine that is built on a consensus
 //     library imports it.
-//  5. Applications in apps import consensus and consensus/view, but neither the ledger nor each
-//     other.
+//  5. Applications import their contract (packages apps and apps/kit) and the model of the log, but
+//     neither the log's store, nor the ledger, nor each other. consensus imports nothing of apps.
 //  6. The set of top-level folders is fixed. A new room starts with a line in the table.
 //  7. The table has no cycle.
 //  8. A package exports only what another package uses, or the tests of another package.

@@ -12,8 +12,9 @@ import (
 // published lists packages for code outside of this repository: applications and clients.
 var published = []string{
 	virtual,
-	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
-	"consensus/view/viewhttp", "consensus/view/viewimport", "consensus/view/viewmem", "consensus/view/viewtest",
+	"consensus", "consensus/engine", "consensus/store", "consensus/disk", "consensus/logtest",
+	"apps", "apps/kit/apply", "apps/kit/port", "apps/kit/statehash", "apps/kit/diskstate",
+	"apps/kit/httpapi", "apps/kit/importer", "apps/kit/memstate", "apps/kit/apptest",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
 	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli",

@@ -77,8 +77,8 @@
 //
 // # Packages below
 //
-// Few applications implement App by themselves. Package viewmem makes an App of a state machine in
-// memory, and package viewdb supplies all methods but Apply for a state in pebble. Package viewhttp
-// has the common parts of HTTP interfaces, and package viewimport installs the state of another
-// system. Package viewtest is the test suite for the rules above.
+// Few applications implement App by themselves. Package memstate makes an App of a state machine in
+// memory, and package diskstate supplies all methods but Apply for a state in pebble. Package httpapi
+// has the common parts of HTTP interfaces, and package importer installs the state of another
+// system. Package apptest is the test suite for the rules above.
 package apply

@@ -1,4 +1,4 @@
-// Package viewtest is the contract of apps.App as a test suite.
+// Package apptest is the contract of apps.App as a test suite.
 //
 // The tests of every application call Run. Run plays the same entries in different ways: with other
 // cuts between reads, with entries of other applications in between, with crashes at random points,

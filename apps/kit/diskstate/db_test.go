@@ -16,7 +16,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// The tests of apps/counter and apps/zookeeper run viewtest on a DB without and with an Image.
+// The tests of apps/counter and apps/zookeeper run apptest on a DB without and with an Image.
 
 // words is an application that stores each command as a key with an empty value.
 type words struct{ *DB }

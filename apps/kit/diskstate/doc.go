@@ -1,9 +1,9 @@
-// Package viewdb keeps the state of an application in pebble, as pairs of a key and a value.
+// Package diskstate keeps the state of an application in pebble, as pairs of a key and a value.
 //
 // An application embeds a DB and adds one method, Apply, which calls DB.ApplyBatch. The DB supplies the
 // other methods of apps.App: position, digest, syncs, snapshots and restore. With a method Waiting,
 // the application is also apps.Timed. Package apps/counter is an example. For a small state,
-// package viewmem is simpler.
+// package memstate is simpler.
 //
 // # Invariants
 //

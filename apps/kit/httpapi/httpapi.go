@@ -1,4 +1,4 @@
-// Package viewhttp has the parts that the HTTP interfaces of applications share: requests to the
+// Package httpapi has the parts that the HTTP interfaces of applications share: requests to the
 // log with a timeout, answers in JSON, and streams of events.
 //
 // After status 429 or 503 nothing has changed, and the client may try again or ask another node.

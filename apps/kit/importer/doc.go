@@ -1,4 +1,4 @@
-// Package viewimport brings the state of another system into an application, whole or not at all.
+// Package importer brings the state of another system into an application, whole or not at all.
 //
 // The application's apps.ImportKind reads the other system's files as a list of items. Their stream
 // may be much larger than a record, so it passes through the log in parts:

@@ -1,8 +1,8 @@
-// Package viewmem replicates a state machine that lives in memory.
+// Package memstate replicates a state machine that lives in memory.
 //
 // The Machine supplies Apply, Save and Load. Kind makes it an application with an HTTP interface, and
 // supplies position, digest, checkpoints and snapshots. The example shows a whole application. The
-// machine pauses while it is saved, so a large state belongs in package viewdb.
+// machine pauses while it is saved, so a large state belongs in package diskstate.
 //
 // # Invariants
 //

@@ -66,7 +66,7 @@ func (s server[M]) Handler(p apps.Log) http.Handler {
 }
 
 // A Replica is the machine of one node, as HTTP handlers see it. Its methods answer a request in
-// JSON: with status 200 and a value, or with another status and {"error": text}. Package viewhttp
+// JSON: with status 200 and a value, or with another status and {"error": text}. Package httpapi
 // describes the other statuses.
 type Replica[M Machine] struct {
 	Env apps.Env

@@ -100,7 +100,7 @@ var shards = []part{
 	},
 	{
 		name: "atomic", about: "the runtime of applications; atomic commits under faults, snapshots, a restore and a recovery",
-		folders: words("apps consensus/view test/atomic"), before: words("client-programs"),
+		folders: words("apps test/atomic"), before: words("client-programs"),
 	},
 	{
 		name: "faults", about: "bad input, greedy clients, rights, damaged files, failing applications, and the size of a home",

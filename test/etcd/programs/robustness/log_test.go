@@ -78,7 +78,7 @@ func readLog(url string) (commands [][]byte, err error) {
 	return commands, nil
 }
 
-// split returns the commands of a record. consensus/view/record.go has the format.
+// split returns the commands of a record. apps/kit/apply/record.go has the format.
 func split(payload []byte) (commands [][]byte) {
 	kind, rest := payload[0], payload[1:]
 	if kind&0x80 != 0 { // with a salt
