@@ -1,6 +1,6 @@
 # The verbs of this repository. .ci/run, .ci/shard and .ci/soak call the same ones; docs/testing.md
 # explains the tiers.
-# Nothing is installed outside of this folder and the caches of go and npm.
+# Nothing is installed outside of this directory and the caches of go and npm.
 
 SHELL := /usr/bin/env bash
 .SHELLFLAGS := -euo pipefail -c
@@ -10,7 +10,7 @@ SHELL := /usr/bin/env bash
 GO ?= go
 
 # STEPS makes each of the verbs after it, also after a failure, and prints one summary. It gives
-# each step a folder REPORTS for the reports of its tests.
+# each step a directory REPORTS for the reports of its tests.
 STEPS := $(GO) run ./test/internal/steps '$(MAKE) --no-print-directory'
 
 GOTEST := .ci/gotest
@@ -47,7 +47,7 @@ build: ## bin/ledgerd; with cgo, because Go code recovers the senders of transac
 release: ## bin/release: archives, Debian packages and images of the commit HEAD, for amd64 and arm64
 	.ci/release
 
-# A Debian system in a folder, in which test/release installs the package. Making it needs root.
+# A Debian system in a directory, in which test/release installs the package. Making it needs root.
 bin/debian:
 	rm -rf $@.new && mkdir -p bin
 	mmdebstrap --quiet --variant=apt --include=systemd,sudo,adduser,postgresql bookworm $@.new

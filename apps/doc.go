@@ -1,4 +1,4 @@
-// Package apps has the applications that play the shared log, each in a folder of its own. The
+// Package apps has the applications that play the shared log, each in a directory of its own. The
 // ledger (package ledger) is one too, and larger. The guide docs/applications.md shows a whole
 // program with an application in memory. Package counter is the example with a state on disk.
 //

@@ -160,7 +160,7 @@ type Env struct {
 	Dial func(ctx context.Context, to consensus.Member) (net.Conn, error)
 	// MayAppend reports whether another node may append to the log: a member, or a listed observer.
 	MayAppend func(node ed25519.PublicKey) bool
-	// LocalDir is an existing folder in FS for files that belong to this node and not to the state,
+	// LocalDir is an existing directory in FS for files that belong to this node and not to the state,
 	// such as accepted commands that are not ordered yet. No snapshot, restore or repair touches it.
 	// It is "" without Kind.Local, and if the node has no home or does not serve this state.
 	LocalDir string

@@ -27,7 +27,7 @@ import (
 // The store has the headers of the prefix in their hashed form (package foreign). So no reader needs
 // to know how another client hashes, and only clients see the seals (Sealed).
 
-// Folders beside the ledger's.
+// Directories beside the ledger's.
 const (
 	// importingSuffix marks the store of an unfinished import. While it exists, the node does not
 	// start.
@@ -121,7 +121,7 @@ func unfinished(dir string) error {
 	return fmt.Errorf("ledger: an import was interrupted; repeat `ledgerd import`, which goes on where it has stopped, or give it up by deleting %s", dir+importingSuffix)
 }
 
-// openAtBorder opens a second ledger in the new folder dir, with the prefix and nothing else. It
+// openAtBorder opens a second ledger in the new directory dir, with the prefix and nothing else. It
 // executes the imported blocks again.
 func (l *Ledger) openAtBorder(ctx context.Context, dir string) (*Ledger, error) {
 	border := l.genesis.Border()

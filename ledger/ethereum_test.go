@@ -62,7 +62,7 @@ type outcome struct {
 	ExpectException string
 }
 
-// TestEthereum runs the tests in the folder LEDGERD_ETHEREUM_TESTS; see docs/testing.md.
+// TestEthereum runs the tests in the directory LEDGERD_ETHEREUM_TESTS; see docs/testing.md.
 func TestEthereum(t *testing.T) {
 	testenv.NotShort(t)
 	dir := os.Getenv("LEDGERD_ETHEREUM_TESTS")

@@ -95,7 +95,7 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 // iterator over the store at that moment.
 func (l *Ledger) Capture(ctx context.Context) (apps.Snapshot, error) {
 	if l.dev != nil {
-		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its folder")
+		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its directory")
 	}
 	id, err := l.genesis.NetworkID()
 	if err != nil {

@@ -32,7 +32,7 @@ var (
 	keyRollBack = []byte("\xf0roll-back")
 )
 
-// chainData is the folder of the database in the ledger's.
+// chainData is the directory of the database in the ledger's.
 const chainData = "chaindata"
 
 // store is the data on disk: blocks in go-ethereum's schema, indexes and the state. There is no

@@ -17,8 +17,8 @@ import (
 	"ledgerd/node/home"
 )
 
-// This file chooses the folder of an application's state. Its name says which log the state comes
-// from, so a state of another one is never continued. The folder has the file VERSION, with the
+// This file chooses the directory of an application's state. Its name says which log the state comes
+// from, so a state of another one is never continued. The directory has the file VERSION, with the
 // application's apps.Kind.Format, and the application's own files below "state".
 
 // appDir returns the directory of an application's state.
@@ -38,10 +38,10 @@ func stateBase(segments []consensus.Segment, name string) consensus.LSN {
 	return segments[len(segments)-1].Base
 }
 
-// damagedSuffix marks the folder of a state that a repair has replaced.
+// damagedSuffix marks the directory of a state that a repair has replaced.
 const damagedSuffix = ".damaged"
 
-// earlierDirs returns the existing folders of an application from before a skip or a repair.
+// earlierDirs returns the existing directories of an application from before a skip or a repair.
 func (n *Node) earlierDirs(segments []consensus.Segment, name string) (dirs []string) {
 	present, first := n.appDir(segments, name), consensus.FirstOf(segments, name)
 	for ; len(segments) > 0 && consensus.FirstOf(segments, name) == first; segments = segments[:len(segments)-1] {
@@ -117,7 +117,7 @@ func (n *Node) checkFormat(kind apps.Kind, dir string) (exists bool, err error) 
 
 // prepareDir checks the format of the state in dir, or makes dir for a new state.
 //
-// Only the node's user may enter dir. An application may run a program as another user in a folder
+// Only the node's user may enter dir. An application may run a program as another user in a directory
 // below dir, as postgres does. That program must not climb from there to the other applications.
 func (n *Node) prepareDir(kind apps.Kind, dir string) error {
 	if exists, err := n.checkFormat(kind, dir); exists {
@@ -166,7 +166,7 @@ func (n *Node) canRun(segments []consensus.Segment) error {
 	for name := range last.Spec.Apps {
 		kind, _ := n.catalog.App(name)
 		if _, err := n.checkFormat(kind, n.appDir(segments, name)); errors.Is(err, consensus.ErrVersion) && !slices.Contains(n.opts.Without, name) {
-			return fmt.Errorf("%w (without this folder, the node would rebuild it from the log)", err)
+			return fmt.Errorf("%w (without this directory, the node would rebuild it from the log)", err)
 		}
 	}
 	return nil

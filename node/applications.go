@@ -69,7 +69,7 @@ type running struct {
 	handler func() http.Handler // of a apps.Server; made at the first call
 	marker  *marker             // nil: none
 
-	// earlier has the folders of former states. They are deleted when the application has applied
+	// earlier has the directories of former states. They are deleted when the application has applied
 	// the log up to caughtUp.
 	earlier  []string
 	caughtUp consensus.LSN
@@ -289,7 +289,7 @@ func (n *Node) open(segments []consensus.Segment, r *running) (err error) {
 	return nil
 }
 
-// openApp opens the state of an application in a prepared folder. local is its
+// openApp opens the state of an application in a prepared directory. local is its
 // apps.Env.LocalDir. damaged gets the damage that a non-essential application finds later.
 func (n *Node) openApp(kind apps.Kind, dir, local string, metrics prometheus.Registerer, damaged func(error)) (_ apps.App, err error) {
 	defer contain(kind, &err)

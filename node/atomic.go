@@ -49,7 +49,7 @@ func (n *Node) failVotes(err error) {
 
 // A yes is never written, so after a crash only a replay shows that this node has committed. Therefore a
 // state that a removal or a skip has replaced runs on while the log lacks its votes, also after a restart.
-// The node gives it up only if it fails, or if the operator deletes its folder.
+// The node gives it up only if it fails, or if the operator deletes its directory.
 
 // owesVotes reports whether the log may lack votes of a replaced state. The state was opened with the first
 // epochs of chain.

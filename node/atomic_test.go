@@ -127,7 +127,7 @@ func TestLedgerPart(t *testing.T) {
 	_, err = p.pay(signed(2, 1000, ""), 1)
 	require.ErrorIs(t, err, core.ErrIntrinsicGas)
 
-	// A liar's entry: the second transaction finds no room in the block, and the others are no transactions.
+	// A Byzantine member's entry: the second transaction finds no room in the block, and the others are no transactions.
 	add := []byte(`{"name":"other","add":1}`)
 	app, payload := apply.EncodeParts(map[string][][]byte{
 		ledger.App:  {[]byte("junk"), p.raw(signed(2, 900_000, "fe")), p.raw(signed(3, 900_000, "")), []byte("junk")},

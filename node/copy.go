@@ -12,7 +12,7 @@ import (
 // A copy is a node whose data are a restored log to look at. It has no listener for peers, no engine and
 // no backup, so it cannot reach its network. Its log ends for good, and its applications stay at that entry.
 
-// copyMarker is the file in the folder of the data that makes the node a copy.
+// copyMarker is the file in the directory of the data that makes the node a copy.
 const copyMarker = "COPY"
 
 // frozen is the loglet of a copy. It counts as ordering, so that the ports serve reads.

@@ -42,7 +42,7 @@ const refetchAfter = 30 * time.Second
 // errRefused wraps the reason why a fetched snapshot was of no use.
 var errRefused = errors.New("the snapshot of another node is refused")
 
-// fetch fetches a snapshot that suits into a file of the snapshots' folder, and calls use with it.
+// fetch fetches a snapshot that suits into a file of the snapshots' directory, and calls use with it.
 // The file is removed afterwards, unless use has moved it. Errors: peer.ErrNoSnapshot,
 // peer.ErrNotServing, errRefused with the error of use, and those of the disk.
 func (f *fetcher) fetch(ctx context.Context, n *Node, name string, suits func(snapshot.Info) bool, use func(*snapshot.File) error) (err error) {

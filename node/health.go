@@ -25,7 +25,7 @@ import (
 // report.
 const (
 	vitalsTick   = time.Second
-	ticksPerWalk = 30 // of the applications' folders
+	ticksPerWalk = 30 // of the applications' directories
 	maxReason    = 500
 )
 
@@ -65,7 +65,7 @@ func (n *Node) watchVitals(ctx context.Context) error {
 	return nil
 }
 
-// sizeOfDir returns the bytes of the files in a folder, without those that it cannot see.
+// sizeOfDir returns the bytes of the files in a directory, without those that it cannot see.
 func sizeOfDir(dir string) (size uint64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {

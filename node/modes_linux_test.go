@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOpenClosesFolders: a node makes closed folders, and closes the open ones of version 1.0.0.
+// TestOpenClosesFolders: a node makes closed directories, and closes the open ones of version 1.0.0.
 func TestOpenClosesFolders(t *testing.T) {
 	opts := countingOptions(t)
 	h := opts.Home

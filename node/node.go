@@ -46,7 +46,7 @@ type Options struct {
 	Program Program
 	Config  *config.Config // made by Program.Config
 	Genesis *network.Genesis
-	// Home is the node's home directory. If it is empty, all files are in a temporary folder, which
+	// Home is the node's home directory. If it is empty, all files are in a temporary directory, which
 	// Close deletes. They are not synced, and the node makes no snapshots.
 	Home home.Home
 	// Prepare runs after the node has caught up with the log, before Run reports that it has
@@ -221,7 +221,7 @@ type places struct {
 	log, apps string
 }
 
-// place locks the home, or makes a temporary folder.
+// place locks the home, or makes a temporary directory.
 func (n *Node) place(context.Context) error {
 	if h := n.opts.Home; h != "" {
 		lock, err := h.Open()
@@ -239,17 +239,17 @@ func (n *Node) place(context.Context) error {
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-dev-")
 	if err != nil {
-		return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
+		return fmt.Errorf("%w a temporary directory: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
 	n.at = places{scratchFS{vfs.Default}, filepath.Join(dir, "log"), filepath.Join(dir, "apps")}
 	return nil
 }
 
-// warnExposed logs the error, if any, of closing a folder to other users.
+// warnExposed logs the error, if any, of closing a directory to other users.
 func (n *Node) warnExposed(err error) {
 	if err != nil {
-		n.opts.Logger.Warn("cannot close a folder of the home to other users", "err", err)
+		n.opts.Logger.Warn("cannot close a directory of the home to other users", "err", err)
 	}
 }
 

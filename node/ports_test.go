@@ -13,7 +13,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/counter"
-	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
@@ -28,7 +27,7 @@ type greeter struct {
 	failed bool
 }
 
-func (g *greeter) Serve(ctx context.Context, ln port.Port, _ *apply.Applier) error {
+func (g *greeter) Serve(ctx context.Context, ln port.Port, _ apps.Log) error {
 	if !g.failed {
 		g.failed = true
 		return errors.New("not yet")

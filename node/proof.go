@@ -175,7 +175,7 @@ func (n *Node) proveAll(ctx context.Context, f *snapshot.File) error {
 }
 
 // extend appends the segments that other nodes know after a chain, and accepts their members as peers.
-// Without them a liar would choose its signers by the LSN of its file.
+// Without them a Byzantine member would choose its signers by the LSN of its file.
 func (n *Node) extend(ctx context.Context, segments []consensus.Segment) []consensus.Segment {
 	for n.peers != nil {
 		n.peers.follow(segments, nil)

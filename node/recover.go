@@ -240,7 +240,7 @@ func (n *Node) setAside(snapshots []string) error {
 	return nil
 }
 
-// recoveryFile lies in an application's folder in networks that were recovered.
+// recoveryFile lies in an application's directory in networks that were recovered.
 const recoveryFile = "RECOVERY"
 
 // A recoveryNote is a apply.RecoveryNote in a file, in hexadecimal. Its errors only make the next start

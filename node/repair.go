@@ -60,7 +60,7 @@ type repairer struct {
 	fetcher fetcher
 }
 
-// A repairSource is a snapshot, or with a zero hash the empty state, as the start of a folder.
+// A repairSource is a snapshot, or with a zero hash the empty state, as the start of a directory.
 type repairSource struct {
 	dir  string
 	hash consensus.Digest

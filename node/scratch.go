@@ -20,7 +20,7 @@ func (s scratchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs
 
 func (s scratchFS) OpenDir(name string) (vfs.File, error) { return unsynced(s.FS.OpenDir(name)) }
 
-// GetDiskUsage turns log.reserve off, because a small temporary folder would refuse all writes.
+// GetDiskUsage turns log.reserve off, because a small temporary directory would refuse all writes.
 func (scratchFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{}, vfs.ErrUnsupported
 }

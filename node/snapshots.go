@@ -20,7 +20,7 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// openSnapshots opens the folder of the snapshots, if the node has a home, and serves them to other
+// openSnapshots opens the directory of the snapshots, if the node has a home, and serves them to other
 // nodes.
 func (n *Node) openSnapshots(context.Context) (err error) {
 	if n.opts.Home == "" {
@@ -117,7 +117,7 @@ type Made struct {
 }
 
 // MakeSnapshot writes a snapshot of a stopped node, at the end of its log, to the file out, which
-// must not exist. If out is empty, the snapshot goes to the folder of the node's snapshots.
+// must not exist. If out is empty, the snapshot goes to the directory of the node's snapshots.
 // MakeSnapshot calls written with the number of written bytes. Errors: as of Open and of
 // snapshot.Source; snapshot.ErrExists.
 func MakeSnapshot(ctx context.Context, opts Options, out string, written func(bytes uint64)) (m Made, err error) {

@@ -301,7 +301,7 @@ func TestSnapshotsByThemselves(t *testing.T) {
 	extend(t, opts, 95, nil)
 }
 
-// TestRejoin: a node continues from a newer snapshot and keeps its old history in another folder.
+// TestRejoin: a node continues from a newer snapshot and keeps its old history in another directory.
 // If it cannot use the snapshot, it continues with its old data.
 func TestRejoin(t *testing.T) {
 	testenv.NotShort(t)

@@ -35,7 +35,7 @@ type Verification struct {
 	FirstDifferentLSN consensus.LSN `json:"firstDifferentLsn,omitempty"`
 }
 
-// Verify replays the log of a home into new applications in a temporary folder, and compares each
+// Verify replays the log of a home into new applications in a temporary directory, and compares each
 // with the stored one. The results are in the order of the applications' names. The home must not
 // be in use. Verify calls progress with an application, its current LSN and its last one. Errors:
 // consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one; those of
@@ -53,7 +53,7 @@ func Verify(ctx context.Context, opts Options, progress func(app string, done, t
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-verify-")
 	if err != nil {
-		return nil, fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
+		return nil, fmt.Errorf("%w a temporary directory: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
 	for name, r := range n.apps.running {

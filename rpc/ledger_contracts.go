@@ -58,7 +58,7 @@ type contractInfo struct {
 }
 
 // Contract returns what this node knows of a contract after a block (default: the head), from the
-// registry of its build folders; null if the account has no code. The texts come from users of the
+// registry of its build directories; null if the account has no code. The texts come from users of the
 // node.
 func (api *registryAPI) Contract(ctx context.Context, account common.Address, block *gethrpc.BlockNumberOrHash) (*contractInfo, error) {
 	info, found, err := api.contractAt(ctx, account, block)
@@ -205,7 +205,7 @@ func (api *registryAPI) SetName(account common.Address, name string) (bool, erro
 	return true, api.opts.Registry.SetLabel(account, name)
 }
 
-// SetContract gives the code of an account a name and an ABI, for contracts without a build folder.
+// SetContract gives the code of an account a name and an ABI, for contracts without a build directory.
 // It returns false if the registry knows the code from a compiler.
 func (api *registryAPI) SetContract(ctx context.Context, account common.Address, name string, contractABI json.RawMessage) (bool, error) {
 	if name == "" || len(name) > maxNameLength || !utf8.ValidString(name) {
@@ -256,7 +256,7 @@ type uploaded struct {
 	Known []string `json:"known"` // contracts that were known
 }
 
-// serveRegistry adds a file of a build folder to the registry. JSON-RPC would not take it, because
+// serveRegistry adds a file of a build directory to the registry. JSON-RPC would not take it, because
 // the build-info of a large project is longer than a request may be.
 func (s *Service) serveRegistry(w http.ResponseWriter, r *http.Request) {
 	switch {

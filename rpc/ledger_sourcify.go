@@ -188,7 +188,7 @@ func (s *Service) beginVerification(w http.ResponseWriter, r *http.Request, a co
 	}
 	client.Audit("verify a contract", "address", a)
 	if len(s.opts.Registry.Solc()) == 0 { // at once, because forge does not wait for the job by default
-		refuseSourcify(w, http.StatusNotImplemented, "unsupported_compiler_version", registry.ErrNoCompiler.Error()+": set registry.solc, or add the build folder with `ledgerd registry add`")
+		refuseSourcify(w, http.StatusNotImplemented, "unsupported_compiler_version", registry.ErrNoCompiler.Error()+": set registry.solc, or add the build directory with `ledgerd registry add`")
 		return
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxVerifyBytes))

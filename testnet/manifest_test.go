@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestManifests reads every manifest of this folder.
+// TestManifests reads every manifest of this directory.
 func TestManifests(t *testing.T) {
 	files, err := filepath.Glob("*.toml")
 	require.NoError(t, err)

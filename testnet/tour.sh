@@ -6,7 +6,7 @@
 #   testnet/tour.sh                    builds bin/ledgerd first
 #   LEDGERD_BIN=ledgerd testnet/tour.sh
 #
-# It uses 40 ports of 127.0.0.1 from TOUR_PORT (18545) on, and a temporary folder, which it removes.
+# It uses 40 ports of 127.0.0.1 from TOUR_PORT (18545) on, and a temporary directory, which it removes.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 base=${TOUR_PORT:-18545}

@@ -25,7 +25,7 @@ type App struct {
 	env      apps.Env
 	settings options
 	service  string // of the Embedded
-	home     string // the server's folder, beside the store's
+	home     string // the server's directory, beside the store's
 
 	log      interface{ Sync() error }     // set by Attach; may be nil
 	player   atomic.Pointer[apply.Applier] // set by Work

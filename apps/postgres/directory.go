@@ -73,7 +73,7 @@ func exists(home *os.Root, name string) bool {
 	return err == nil
 }
 
-// walk calls visit for each folder and regular file in dir, beginning with dir.
+// walk calls visit for each directory and regular file in dir, beginning with dir.
 func walk(ctx context.Context, home *os.Root, dir string, visit func(name string, d fs.DirEntry) error) error {
 	return fs.WalkDir(home.FS(), dir, func(name string, d fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil || !d.IsDir() && !d.Type().IsRegular() {
@@ -154,7 +154,7 @@ func extractFile(dir *os.Root, h *tar.Header, content io.Reader) error {
 		_, err = io.Copy(disk.NewBulkFile(f), content)
 		return errors.Join(err, f.Close())
 	}
-	return fmt.Errorf("%.100q is neither a folder nor a regular file", h.Name)
+	return fmt.Errorf("%.100q is neither a directory nor a regular file", h.Name)
 }
 
 // restoreDirectory makes the data directory of a tar archive.

@@ -28,7 +28,7 @@ var usualDirs = []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin", "/opt/
 
 // An installation is a version of PostgreSQL on this machine, and the user who runs it.
 type installation struct {
-	bin      string // the folder of the programs
+	bin      string // the directory of the programs
 	major    int
 	uid, gid int // -1: the node's user
 }

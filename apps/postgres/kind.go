@@ -30,7 +30,7 @@ func Kind(service string) apps.Kind {
 
 // options are the section [postgres] of a node's config.toml.
 type options struct {
-	Bin      string   `setting:"bin,file" doc:"Folder with PostgreSQL's programs; \"\" for the PATH and the usual folders of Debian, Red Hat and Homebrew."`
+	Bin      string   `setting:"bin,file" doc:"Directory with PostgreSQL's programs; \"\" for the PATH and the usual directories of Debian, Red Hat and Homebrew."`
 	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
 	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. A lying writer could then read this node's keys."`
 	Server   []string `setting:"settings" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`

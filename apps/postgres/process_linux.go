@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// inheritedHome is the path of the folder that a child has as its file descriptor 3. It works for a
-// user who may not enter the folders above it, such as /root.
+// inheritedHome is the path of the directory that a child has as its file descriptor 3. It works for a
+// user who may not enter the directories above it, such as /root.
 const inheritedHome = "/proc/self/fd/3"
 
 // checkListener returns an error unless the user uid listens at the other end of conn. A hostile

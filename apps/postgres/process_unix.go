@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// tryLock locks an open file or folder. Child processes inherit the lock with the file.
+// tryLock locks an open file or directory. Child processes inherit the lock with the file.
 func tryLock(f *os.File) (locked bool, err error) {
 	if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return false, nil

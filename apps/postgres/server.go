@@ -47,7 +47,7 @@ type server struct {
 
 	home    *os.Root
 	lock    *os.File // of home; held until the last process of the server has ended
-	sockets string   // a folder with a short path, because a socket's path has 104 bytes at most
+	sockets string   // a directory with a short path, because a socket's path has 104 bytes at most
 
 	// guard leads the process group of all programs. It ends them when leash is closed, which the
 	// system also does after a kill -9 of the node.
@@ -69,7 +69,7 @@ type server struct {
 // SIGQUIT is PostgreSQL's immediate shutdown.
 const guardScript = `trap '' QUIT HUP TERM; read line; kill -QUIT 0; kill -CONT 0; rm -rf "$0"`
 
-// lockHome opens a server's folder. It waits until the processes of an earlier server have ended.
+// lockHome opens a server's directory. It waits until the processes of an earlier server have ended.
 func lockHome(ctx context.Context, dir string) (home *os.Root, lock *os.File, err error) {
 	if err = os.MkdirAll(dir, 0o711); err == nil {
 		home, err = os.OpenRoot(dir)
@@ -92,7 +92,7 @@ func lockHome(ctx context.Context, dir string) (home *os.Root, lock *os.File, er
 	return nil, nil, err
 }
 
-// open prepares the folders and starts the guard. The caller calls close, also after an error.
+// open prepares the directories and starts the guard. The caller calls close, also after an error.
 func (s *server) open(ctx context.Context, dir string) (err error) {
 	if s.home, s.lock, err = lockHome(ctx, dir); err != nil {
 		return err
@@ -206,7 +206,7 @@ func (s *server) listen(ctx context.Context, port int, handle func(context.Conte
 	return errors.Join(os.Chmod(name+".new", 0o600), os.Chown(name+".new", s.uid, s.gid), os.Rename(name+".new", name))
 }
 
-// path returns the path of a folder in home, for the server's programs.
+// path returns the path of a directory in home, for the server's programs.
 func (s *server) path(dir string) string {
 	home, _ := filepath.Abs(s.home.Name()) // fails only without a working directory
 	if s.uid >= 0 {
@@ -238,7 +238,7 @@ func (s *server) run(ctx context.Context, dir, program string, args ...string) (
 }
 
 // adopt gives a data directory to the server's user, and removes the lock file of a server that has
-// ended. The folder itself comes last, so an interrupted call is repeated.
+// ended. The directory itself comes last, so an interrupted call is repeated.
 func (s *server) adopt(ctx context.Context, dir string) error {
 	info, err := s.home.Stat(dir)
 	if err == nil && s.uid >= 0 && owner(info) != s.uid {

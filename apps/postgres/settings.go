@@ -91,6 +91,6 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 	}
 	return errors.Join(s.writeFile(path.Join(dir, "postgresql.conf"), conf), s.writeFile(path.Join(dir, "postgresql.auto.conf"), ""),
 		s.writeFile(path.Join(dir, "pg_hba.conf"), hba), s.home.RemoveAll(path.Join(dir, "standby.signal")),
-		// CREATE TABLESPACE must fail, because the other nodes lack its folder.
+		// CREATE TABLESPACE must fail, because the other nodes lack its directory.
 		s.home.Chmod(path.Join(dir, "pg_tblspc"), 0o500))
 }

@@ -37,7 +37,7 @@ func (s *source) checkJumps() error {
 	}
 	if s.treeDigest() != binary.BigEndian.Uint64(s.digest) {
 		return fmt.Errorf("%w: the tree differs from ZooKeeper's digest, so transactions seem to be missing %s; "+
-			"restart the ensemble without clients, which makes the leader write a snapshot, and import the leader's folder",
+			"restart the ensemble without clients, which makes the leader write a snapshot, and import the leader's directory",
 			consensus.ErrCorrupt, strings.Join(s.jumps, ", or "))
 	}
 	s.jumps = nil

@@ -53,7 +53,7 @@ func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) err
 	}
 	if from.jumps != nil {
 		facts = append(facts, apps.Fact{Name: "warning", Value: "no digest shows whether transactions are missing " + strings.Join(from.jumps, ", or ") +
-			"; make sure that the folder is the leader's and has all its files"})
+			"; make sure that the directory is the leader's and has all its files"})
 	}
 	return facts, from.items(add)
 }
@@ -69,11 +69,11 @@ type file struct {
 	zxid int64 // the last one before a snapshot began, or the first one in a log
 }
 
-// list adds the files of a dataDir, a dataLogDir, or their folder version-2.
+// list adds the files of a dataDir, a dataLogDir, or their directory version-2.
 func (f *directory) list(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return fmt.Errorf("want ZooKeeper's folder, with snapshots and transaction logs: %w", err)
+		return fmt.Errorf("want ZooKeeper's directory, with snapshots and transaction logs: %w", err)
 	}
 	for _, e := range entries {
 		path, parts := filepath.Join(dir, e.Name()), strings.Split(e.Name()+".", ".")

@@ -38,7 +38,7 @@ func command(t *testing.T, args ...string) (stdout, stderr string, code cli.Exit
 var networkID = regexp.MustCompile(`[0-9a-f]{64}`)
 
 // TestCommandLines plays testdata/cli: command lines that need no running node, with what they
-// print and their exit codes. $DIR stands for a folder that lasts through one file. -rewrite
+// print and their exit codes. $DIR stands for a directory that lasts through one file. -rewrite
 // updates the files.
 func TestCommandLines(t *testing.T) {
 	testenv.NotShort(t)

@@ -138,7 +138,7 @@ func TestTestnetOpen(t *testing.T) {
 	m := testnet.Default()
 	m.Nodes, m.Engine, m.Permissioned = 1, "local", false
 	n, err := initNetwork(t, t.TempDir(), m)
-	require.NoError(t, err, "an empty folder is taken")
+	require.NoError(t, err, "an empty directory is taken")
 	_, g := loadHome(t, n.Nodes[0].Home)
 	require.Empty(t, g.Network.Spec().Members)
 	require.Empty(t, n.Nodes[0].Peer)

@@ -35,7 +35,7 @@ type bubbleNode struct {
 	index int
 	ahead atomic.Int64 // lead of its wall clock over the true time, in nanoseconds
 	disk  *logtest.Disk
-	wals  string // folder of CometBFT's write-ahead logs
+	wals  string // directory of CometBFT's write-ahead logs
 	host  *memHost
 
 	engine  *Engine
@@ -180,7 +180,7 @@ func (n *bubbleNode) end(log *virtual.Log) {
 	n.loglets = nil
 }
 
-// newDirectory makes a folder for write-ahead logs.
+// newDirectory makes a directory for write-ahead logs.
 func (n *bubbleNode) newDirectory() string {
 	dir, err := os.MkdirTemp(n.dir, "")
 	require.NoError(n, err)
@@ -254,10 +254,10 @@ func (n process) prove(ctx context.Context, from consensus.Member, seg consensus
 	return proof, Verify(seg, lsn, digest, proof)
 }
 
-// deceives reports whether a member is the liar.
+// deceives reports whether a member is the Byzantine member.
 func (n process) deceives(m consensus.Member) bool { return m.ID == n.members[n.byzantine].ID }
 
-// forge changes the last of some entries, as a liar would. Everything then fits except the proof.
+// forge changes the last of some entries, as a Byzantine member would. Everything then fits except the proof.
 // Segments whose members may only crash have no proofs, and their observers trust the sender.
 func forge(of *virtual.Log, entries []consensus.Entry) []consensus.Entry {
 	last := len(entries) - 1

@@ -53,8 +53,8 @@ import (
 //   - The log's time never goes back, and is never further ahead of the true time than
 //     maxClockAhead, and the error of one clock.
 //   - No honest node stops, and none is found to have signed two things for one place.
-//   - When the faults have ended, and the liar goes on, each honest node appends and is in the last
-//     epoch within a minute. (If a reconfiguration has left an honest member out, the liar pauses
+//   - When the faults have ended, and the Byzantine member goes on, each honest node appends and is in the last
+//     epoch within a minute. (If a reconfiguration has left an honest member out, the Byzantine member pauses
 //     until another one has taken it in again: reunite.)
 //
 // Disks that hang are not simulated: CometBFT holds locks while it writes, and the clock of a
@@ -128,7 +128,7 @@ type bubble struct {
 	window    int // dedup window
 	byzantine int
 	lies      []string
-	good      atomic.Bool // the liar is honest for now
+	good      atomic.Bool // the Byzantine member is honest for now
 
 	asked   sync.WaitGroup // reconfigurations under way
 	using   sync.WaitGroup // clients
@@ -346,8 +346,8 @@ func (b *bubble) calm() {
 }
 
 // reunite makes all honest members order again. A member that was away during a reconfiguration
-// observes until the next one. Until then it counts as faulty, and together with the liar there are
-// too many faulty members: the log may stand still while the liar lies.
+// observes until the next one. Until then it counts as faulty, and together with the Byzantine member there are
+// too many faulty members: the log may stand still while the Byzantine member lies.
 func (b *bubble) reunite() {
 	b.Helper()
 	all := func() bool {
@@ -362,7 +362,7 @@ func (b *bubble) reunite() {
 	}
 	for begun := time.Now(); !all(); time.Sleep(100 * time.Millisecond) {
 		if !b.good.Swap(true) {
-			// The liar sends the messages that it has withheld in a round only after a restart.
+			// The Byzantine member sends the messages that it has withheld in a round only after a restart.
 			b.restart(b.nodes[b.byzantine])
 		}
 		if time.Since(begun) > atRest {
@@ -458,7 +458,7 @@ func (b *bubble) checkEntries(entries []consensus.Entry, all *answers) {
 	}
 }
 
-// checkOffences checks that only the liar was caught signing two things for one place.
+// checkOffences checks that only the Byzantine member was caught signing two things for one place.
 func (n *bubbleNode) checkOffences() {
 	n.Helper()
 	for _, l := range n.loglets {

@@ -40,7 +40,7 @@ const (
 	lieNoVotes    = "withheld-votes"  // votes at every other height only
 )
 
-// errWithheld keeps a liar's vote or proposal from being sent.
+// errWithheld keeps a Byzantine member's vote or proposal from being sent.
 var errWithheld = errors.New("this member keeps it to itself")
 
 // badBlocks turn the transactions of an honest block into those of an invalid one.

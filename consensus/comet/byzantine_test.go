@@ -35,7 +35,7 @@ func TestByzantineLies(t *testing.T) {
 }
 
 // TestByzantineVotes: one of four members always votes for two things. The others continue to
-// order, agree, and name the liar.
+// order, agree, and name the Byzantine member.
 func TestByzantineVotes(t *testing.T) {
 	skipEvidenceUnderRace(t)
 	c := startWithByzantine(t, 4, lieVotes)
@@ -150,8 +150,8 @@ func TestByzantineFlood(t *testing.T) {
 }
 
 // TestByzantineFullPools: one of four members fills its whole room at each of the others with valid
-// records. An honest member's append is ordered before most of these records. The liar's own
-// pool has none of them, so the liar's own blocks hardly matter.
+// records. An honest member's append is ordered before most of these records. The Byzantine member's own
+// pool has none of them, so the Byzantine member's own blocks hardly matter.
 func TestByzantineFullPools(t *testing.T) {
 	c := startWithByzantine(t, 4, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
 	c.Append(1, 1)

@@ -24,7 +24,7 @@ const Name = "comet"
 type Options struct {
 	NodeKey      ed25519.PrivateKey // this node's identity among the members. Required
 	ConsensusKey ed25519.PrivateKey // signs this node's votes. Required
-	// Dir is the folder of CometBFT's own write-ahead logs, one for each epoch. It is on the
+	// Dir is the directory of CometBFT's own write-ahead logs, one for each epoch. It is on the
 	// operating system's file system. Required.
 	Dir string
 	// Listen are the addresses to listen on, in even and in odd epochs. Default: this node's

@@ -124,8 +124,8 @@
 //
 // Old blocks are pruned (prune.go), and the whole area goes when the segment is trimmed.
 // CometBFT's own write-ahead log holds the messages of the current height. It consists of files in
-// Options.Dir: one folder for each epoch, named by the epoch's number and the beginning of its
-// identity. The version in 'm' covers the folder too.
+// Options.Dir: one directory for each epoch, named by the epoch's number and the beginning of its
+// identity. The version in 'm' covers the directory too.
 //
 // # Leaks in CometBFT
 //

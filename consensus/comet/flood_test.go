@@ -123,7 +123,7 @@ func TestFloodTakesTurns(t *testing.T) {
 	require.Positive(t, shares[""])
 	require.Greater(t, shares["liar"], int64(maxProposalBytes-2*record), "the rest of the block is not left empty")
 
-	// This record does not fit into a block after two of the liar's.
+	// This record does not fit into a block after two of the Byzantine member's.
 	waits(p, "honest", maxProposalBytes-record, 1)
 	waits(p, "late", 2*record, 0)
 	require.Zero(t, commit(t, p, maxProposalBytes)["honest"])

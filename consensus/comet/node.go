@@ -33,7 +33,7 @@ import (
 // sync, state sync, peer exchange, RPC and indexes, which are useless or harmful here.
 type node struct {
 	chainID string
-	wal     string // folder of its write-ahead log
+	wal     string // directory of its write-ahead log
 	self    consensus.Member
 	members []consensus.Member // the others
 

@@ -17,12 +17,12 @@ import (
 	"ledgerd/consensus"
 )
 
-// walDir returns the folder of an epoch's write-ahead log.
+// walDir returns the directory of an epoch's write-ahead log.
 func (e *Engine) walDir(seg consensus.Segment) string {
 	return filepath.Join(e.opts.Dir, fmt.Sprintf("%d-%x", seg.Epoch, seg.Identity[:4]))
 }
 
-const walFile = "wal" // in the folder
+const walFile = "wal" // in the directory
 
 // checkWAL opens a write-ahead log like CometBFT does. If CometBFT failed there, it could not be
 // taken down completely.
@@ -123,7 +123,7 @@ func wipeWAL(dir string) error { return os.RemoveAll(dir) }
 func (e *Engine) forgetWALs(epoch consensus.Epoch) {
 	entries, err := os.ReadDir(e.opts.Dir)
 	if err != nil {
-		return // the folder does not exist
+		return // the directory does not exist
 	}
 	for _, f := range entries {
 		number, _, _ := strings.Cut(f.Name(), "-")

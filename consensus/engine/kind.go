@@ -88,7 +88,7 @@ type ServerStatus struct {
 type Env struct {
 	NodeKey      ed25519.PrivateKey   // nil for an engine that orders alone
 	ConsensusKey ed25519.PrivateKey   // nil unless the engine votes
-	Dir          string               // folder for files of the engine's own, which makes it
+	Dir          string               // directory for files of the engine's own, which makes it
 	Listen       []string             // addresses to listen on; nil: those in the members' data
 	Now          func() time.Time     // the node's wall clock
 	Applied      func() consensus.LSN // up to where the applications have applied the log

@@ -48,7 +48,7 @@ type Harness struct {
 	// Switch enables the checks of segment switches for a network of several members. All members
 	// must then order the later segments too. With a single member, these checks always run.
 	Switch bool
-	// RealDisk keeps the members' logs on the operating system's file system, in temporary folders.
+	// RealDisk keeps the members' logs on the operating system's file system, in temporary directories.
 	// The checks that need a disk which can crash or rot are then left out.
 	RealDisk bool
 	// Ungrouped means that the engine orders each record by itself, and never sets Item.More. The

@@ -299,7 +299,7 @@ func (l *loglet) reason(ctx context.Context, err error) error {
 
 // errOtherHistory means that a member's log differs from this node's. A restore can abandon segments that
 // have begun, and this node accepts no such recovery from its peers.
-var errOtherHistory = errors.New("a member has another history; after a restore, this node needs a new data folder")
+var errOtherHistory = errors.New("a member has another history; after a restore, this node needs a new data directory")
 
 // errPeers marks an error of another node.
 var errPeers = errors.New("peers")

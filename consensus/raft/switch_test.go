@@ -681,7 +681,7 @@ func TestLyingPeer(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3, 4)
 	const byzantine = 3
 	for _, n := range v.nodes {
-		// The liar makes only the claims below, because an honest one would withdraw the lie.
+		// The Byzantine member makes only the claims below, because an honest one would withdraw the lie.
 		if n.id != byzantine {
 			n.head = honest
 		}
@@ -700,7 +700,7 @@ func TestLyingPeer(t *testing.T) {
 		require.ErrorIs(t, err, consensus.ErrInvalid, "nobody can lie for another")
 		if seq == 10 { // a claim about the past is not held against the others
 			v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3, 4))
-			// A request completes with a quorum, so the liar may still be behind.
+			// A request completes with a quorum, so the Byzantine member may still be behind.
 			require.Eventually(t, func() bool { return len(log.Segments()) == 2 }, testenv.Timeout, time.Millisecond)
 			claim = consensus.SignStateReport(v.nodes[byzantine-1].key, log.Segments()[1], byzantine, at, consensus.Digest{0xee})
 			_, err = log.Append(v.ctx, claim.Record())

@@ -63,7 +63,7 @@
 //	trim        nodes drop entries that others still need. The others rejoin by a snapshot.
 //	disaster    a quorum loses its disks. The operator recovers the log (log recover) from the
 //	            survivors within reach; the others learn of it when they start.
-//	liar        one member claims states that it does not have
+//	Byzantine member        one member claims states that it does not have
 //	stray       one application diverges. Its node must find out by the members' claims, and stop.
 //	host        is away, for all nodes or for one. It loses and delays requests and answers, and
 //	            stores a put after the writer's error or crash, also after a trim.

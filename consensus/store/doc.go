@@ -48,7 +48,7 @@
 // payloads/NUMBER, without a header (docs/adr/027-large-records.md). The entry's digest finds rot in
 // it. An engine with a log of its own writes the file (EngineBatch.Refer), and the entry takes it over.
 //
-//	engine's write   file, folder synced ─► batch: value with a reference, hold 'h'
+//	engine's write   file, directory synced ─► batch: value with a reference, hold 'h'
 //	Apply            the same file, or a new one ─► batch: entry, 'l'
 //	sweep            the value has lost the reference ─► the hold is deleted
 //	Trim, DropPayloads, Recover ─► 'l' is deleted

@@ -27,7 +27,7 @@ import (
 // too little to be worth a file and its two syncs.
 const FilePayloadBytes = 128 << 10
 
-// payloadDir is the folder of the files, in the store's directory. The first file creates it.
+// payloadDir is the directory of the files, in the store's directory. The first file creates it.
 const payloadDir = "payloads"
 
 func inFile(r consensus.Record) bool {
@@ -74,7 +74,7 @@ type payloadFiles struct {
 	// writing is held while files are written. It is taken before mu.
 	writing struct {
 		sync.Mutex
-		made bool // the folder is durable
+		made bool // the directory is durable
 	}
 
 	mu struct {

@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space, and refuses writes now or soon."
           action: >-
-            Enlarge the disk, or free some space, but delete nothing in the folder data. To bound the log, set
+            Enlarge the disk, or free some space, but delete nothing in the directory data. To bound the log, set
             snapshot.every and log.retain. A failing backup also keeps the node from trimming its log.
 
       - alert: LedgerdDiskFilling
@@ -84,7 +84,7 @@ groups:
         annotations:
           summary: "The backup of {{ $labels.instance }} has not been complete for over 15 minutes."
           action: >-
-            The node's log has the error. Repair the folder, the bucket or its credentials, and the node catches up by
+            The node's log has the error. Repair the directory, the bucket or its credentials, and the node catches up by
             itself. Until then the node does not trim its log, so watch the disk.
 
       - alert: LedgerdBackupFails

@@ -111,7 +111,7 @@ func (d *DB) use(f func() error) error {
 	return f()
 }
 
-// Checkpoint makes the new folder dir a synced copy of the database, with hard links if it can.
+// Checkpoint makes the new directory dir a synced copy of the database, with hard links if it can.
 func (d *DB) Checkpoint(dir string) error {
 	return d.use(func() error { return d.db.Checkpoint(dir, pebble.WithFlushedWAL()) })
 }

@@ -543,7 +543,7 @@ type byzantine struct {
 	ended chan struct{}
 }
 
-// lie connects a liar, which answers each question with a head, or not at all for 0.
+// lie connects a Byzantine member, which answers each question with a head, or not at all for 0.
 func lie(t *testing.T, to *townNode, key ed25519.PublicKey, head uint64) *byzantine {
 	conn, err := to.accept(key)
 	require.NoError(t, err)
@@ -641,7 +641,7 @@ func TestLiarCannotDrop(t *testing.T) {
 	})
 }
 
-// A liar has another transaction that the sender once signed for the nonce.
+// A Byzantine member has another transaction that the sender once signed for the nonce.
 func TestLiarCannotEmptyANonce(t *testing.T) {
 	inTown(t, &town{members: 4, mayLie: 1}, 0, func(t *testing.T, n []*townNode) {
 		n[3].kill()

@@ -61,7 +61,7 @@ type Options struct {
 	// DropHistory is the number of dropped transactions whose reason is kept. Default 16,384.
 	DropHistory int
 
-	// Dir is the existing folder of the journal, in FS. "": the pool is only in memory.
+	// Dir is the existing directory of the journal, in FS. "": the pool is only in memory.
 	Dir string
 	FS  vfs.FS
 	// Fatal is called when the journal cannot write. It must end the process. nil: the process

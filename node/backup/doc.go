@@ -1,4 +1,4 @@
-// Package backup copies the log and snapshots of a node to a folder or a bucket, and reads them back.
+// Package backup copies the log and snapshots of a node to a directory or a bucket, and reads them back.
 // docs/backup.md is the guide, and ADR 030 has the reasons.
 //
 //	node ── Writer ──► chunks of entries, snapshots, ends of segments ──► Timeline ──► Point ──► restore

@@ -47,7 +47,7 @@ func (f directory) path(name string) string {
 
 func (f directory) check() error {
 	if _, err := os.Stat(string(f)); err != nil {
-		return fmt.Errorf("make or mount the folder: %w", err)
+		return fmt.Errorf("make or mount the directory: %w", err)
 	}
 	return nil
 }

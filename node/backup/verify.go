@@ -33,7 +33,7 @@ type Span struct {
 
 // Verify reads all objects. It checks the signatures of their writers, of the administrators, of the
 // records' authors, and of the states in the snapshots. It checks that the digests of each timeline form
-// a chain without gaps. It needs space for one snapshot in the temporary folder. The error means that
+// a chain without gaps. It needs space for one snapshot in the temporary directory. The error means that
 // Verify could not finish.
 func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	l, err := b.list(ctx)
@@ -44,7 +44,7 @@ func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) 
 	if err != nil {
 		return Report{}, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the system empties its temporary folder
+	defer os.RemoveAll(dir) //nolint:errcheck // the system empties its temporary directory
 	v := verifier{backup: b, listing: l, read: make(map[chunk]bool), Report: Report{Network: b.genesis.ID, Problems: slices.Concat(l.foreign, l.broken)}}
 	v.progress = func() { progress(uint64(len(v.read)+v.Snapshots), uint64(len(l.chunks)+len(l.snapshots))) }
 	tips := b.tips(l)

@@ -30,7 +30,7 @@ type Config struct {
 	Metrics  Port     `section:"metrics" doc:"The operator's port: /metrics (Prometheus), /healthz, /readyz and /debug/pprof/."`
 	Apps     Apps     `section:"apps" doc:"The port for applications with an HTTP interface, such as http://ADDRESS/counters/."`
 	Log      Log      `section:"log" doc:"The process's messages on stderr, and the storage of the shared log."`
-	Snapshot Snapshot `section:"snapshot" doc:"Snapshots of all applications, for new nodes and repairs, in the home's folder snapshots."`
+	Snapshot Snapshot `section:"snapshot" doc:"Snapshots of all applications, for new nodes and repairs, in the home's directory snapshots."`
 	Backup   Backup   `section:"backup" doc:"A continuous copy of the log and of snapshots, from which 'ledgerd restore' brings back any position. It has the data of all applications."`
 
 	sections []section
@@ -179,7 +179,7 @@ type Snapshot struct {
 
 // Backup is the section of the node's backup.
 type Backup struct {
-	URL           string        `setting:"url" doc:"Absolute path of an existing folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX] of S3; \"\" for no backup. A [[host]] with this address has the bucket's credentials. Several nodes may use one place."`
+	URL           string        `setting:"url" doc:"Absolute path of an existing directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX] of S3; \"\" for no backup. A [[host]] with this address has the bucket's credentials. Several nodes may use one place."`
 	Key           string        `setting:"key,file" doc:"File of 'ledgerd backup key' that encrypts the backup; \"\" for no encryption. Keep a copy elsewhere, because no restore works without it."`
 	Region        string        `setting:"region" doc:"Region of the bucket."`
 	Interval      time.Duration `setting:"interval" range:"10ms..1h" doc:"Time between two copies of the new entries. A restore may lack the writes of this time. Each copy costs one request, unless the log is idle."`
@@ -194,10 +194,10 @@ func (b *Backup) CheckSettings(bad func(key, format string, args ...any)) {
 	}
 }
 
-// CheckBackupURL returns an error unless url is the absolute path of a folder, or the address of a bucket.
+// CheckBackupURL returns an error unless url is the absolute path of a directory, or the address of a bucket.
 func CheckBackupURL(url string) error {
 	if !filepath.IsAbs(url) && s3.CheckAddress(url) != nil {
-		return errors.New("want the absolute path of a folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]")
+		return errors.New("want the absolute path of a directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func withSample(s *sample) *Config {
 	return c
 }
 
-// TestRoundTrip: Load reads what TOML has written, and puts the folder before a file.
+// TestRoundTrip: Load reads what TOML has written, and puts the directory before a file.
 func TestRoundTrip(t *testing.T) {
 	written, read := &sample{Name: "a"}, &sample{Name: "a"}
 	c := withSample(written)

@@ -15,7 +15,7 @@ import (
 )
 
 // Load reads a config.toml, applies the overrides from the environment and validates the result.
-// getenv may be nil. Relative names of files get the folder of path. The error joins one *Error per
+// getenv may be nil. Relative names of files get the directory of path. The error joins one *Error per
 // problem, or is the error of reading the file. Load validates even after a parse error. A field
 // that could not be parsed has its valid default, so validation only adds errors of other keys.
 func (c *Config) Load(path string, getenv func(string) string) error {

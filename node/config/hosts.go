@@ -84,7 +84,7 @@ func (c *Config) parseHosts(value any, bad func(name, reason string)) {
 	}
 }
 
-// placeHosts makes the relative names of the hosts' files relative to a folder.
+// placeHosts makes the relative names of the hosts' files relative to a directory.
 func (c *Config) placeHosts(dir string) {
 	for i := range c.hosts {
 		h := &c.hosts[i]

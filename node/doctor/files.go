@@ -82,7 +82,7 @@ func (e *exam) checkDisk() {
 	usage, err := vfs.Default.GetDiskUsage(dir)
 	took, syncErr := timeSync(dir)
 	if err := errors.Join(err, syncErr); err != nil {
-		e.add(problem, "disk", "check the disk, and the owner of the folder", "cannot write to %s: %v", dir, err)
+		e.add(problem, "disk", "check the disk, and the owner of the directory", "cannot write to %s: %v", dir, err)
 		return
 	}
 	const free = "free some space, or set log.retain and snapshot.every"
@@ -98,7 +98,7 @@ func (e *exam) checkDisk() {
 	e.otherwise("disk", "%d MiB are free, and a sync takes %v", usage.AvailBytes>>20, took)
 }
 
-// timeSync returns the median time of a small synced write in a folder.
+// timeSync returns the median time of a small synced write in a directory.
 func timeSync(dir string) (_ time.Duration, err error) {
 	f, err := os.CreateTemp(dir, "doctor-")
 	if err != nil {

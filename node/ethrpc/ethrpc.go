@@ -31,9 +31,9 @@ const name = "rpc"
 type Options struct {
 	rpc.Options
 	FeedOptions     feed.Options     `section:"feed" doc:"The resumable feed (docs/feed.md), on the port of the JSON-RPC."`
-	RegistryOptions registry.Options `section:"registry" doc:"Names, ABIs and sources of contracts, which 'ledgerd registry add' and the explorer take from build folders. Each node has its own."`
+	RegistryOptions registry.Options `section:"registry" doc:"Names, ABIs and sources of contracts, which 'ledgerd registry add' and the explorer take from build directories. Each node has its own."`
 
-	// Artifacts are build folders for the registry of contracts.
+	// Artifacts are build directories for the registry of contracts.
 	Artifacts []string
 	// Transcript receives a description of each transaction, for people. Nil: nothing is described.
 	Transcript        io.Writer

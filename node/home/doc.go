@@ -5,11 +5,11 @@
 //	H/node.key        ed25519 key that identifies the node           0600
 //	H/consensus.key   ed25519 key for its votes under CometBFT       0600
 //	H/data/log        store of the shared log
-//	H/data/apps       a folder NAME-LSN for each application, with VERSION and state, APPLYING
+//	H/data/apps       a directory NAME-LSN for each application, with VERSION and state, APPLYING
 //	                  (the entry at work) and, in a recovered network, RECOVERY (see docs/recovery.md)
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
-//	H/local           a folder NAME for each application, with files that belong to this node
+//	H/local           a directory NAME for each application, with files that belong to this node
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id
 //
@@ -37,8 +37,8 @@
 //  3. Only the owner can read a file with a secret. A file that others can read is refused and not
 //     repaired, because only the operator can judge whether the secret is known.
 //  4. Create overwrites nothing, and fails if the home exists. Only UseNextKeys replaces a key.
-//  5. Only the owner can enter the home and its folders with data, whatever the umask. So the modes
+//  5. Only the owner can enter the home and its directories with data, whatever the umask. So the modes
 //     of the files in them do not matter. Make and each start of a node or log server call Protect,
-//     because version 1.0.0 left these folders open. Open changes no mode. A home that others share
+//     because version 1.0.0 left these directories open. Open changes no mode. A home that others share
 //     keeps its own mode.
 package home

@@ -58,25 +58,25 @@ func (h Home) IsServer() bool {
 	return err == nil
 }
 
-// DataDir is the folder that a restore replaces.
+// DataDir is the directory that a restore replaces.
 func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
 
 // LogDir is the store of the log.
 func (h Home) LogDir() string { return filepath.Join(h.DataDir(), "log") }
 
-// AppsDir is the folder with the state of the applications.
+// AppsDir is the directory with the state of the applications.
 func (h Home) AppsDir() string { return filepath.Join(h.DataDir(), "apps") }
 
-// SnapshotsDir is the folder of the node's snapshots.
+// SnapshotsDir is the directory of the node's snapshots.
 func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots") }
 
-// RegistryDir is the folder with the names and ABIs of contracts.
+// RegistryDir is the directory with the names and ABIs of contracts.
 func (h Home) RegistryDir() string { return filepath.Join(string(h), "registry") }
 
-// LocalDir is the folder for an application's files that no restore replaces.
+// LocalDir is the directory for an application's files that no restore replaces.
 func (h Home) LocalDir(app string) string { return filepath.Join(string(h), "local", app) }
 
-// EngineDir is the folder for an engine's own files.
+// EngineDir is the directory for an engine's own files.
 func (h Home) EngineDir(engine string) string { return filepath.Join(h.DataDir(), engine) }
 
 // Exists reports whether Create has completed the home. The genesis is the last file that it

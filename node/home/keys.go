@@ -38,7 +38,7 @@ func EnsureKey(path string) (ed25519.PrivateKey, error) {
 	return key, err
 }
 
-// Next returns the folder with the keys of a rotation. A rotation is pending while the folder's
+// Next returns the directory with the keys of a rotation. A rotation is pending while the directory's
 // NodeKey exists, so that file is made last and moved last.
 func (h Home) Next() Home { return Home(h.File("next")) }
 

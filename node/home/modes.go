@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// DirMode returns the mode of the home and of its folders with data (invariant 5).
+// DirMode returns the mode of the home and of its directories with data (invariant 5).
 //
-// A node that runs as root starts PostgreSQL as another user, in a folder below the home. On Linux the
-// server reaches that folder through an inherited descriptor. On other systems it needs the path, so
-// other users must be able to pass through root's folders.
+// A node that runs as root starts PostgreSQL as another user, in a directory below the home. On Linux the
+// server reaches that directory through an inherited descriptor. On other systems it needs the path, so
+// other users must be able to pass through root's directories.
 func DirMode() fs.FileMode {
 	if runtime.GOOS != "linux" && os.Geteuid() == 0 {
 		return 0o711
@@ -21,9 +21,9 @@ func DirMode() fs.FileMode {
 	return 0o700
 }
 
-// Exposed returns the folders of the home that admit other users. Closing the home itself is not
-// enough, because a folder in it may be a link to another disk, and because the home may be a shared
-// folder or a volume that belongs to another user. A shared home is not among the results, because other
+// Exposed returns the directories of the home that admit other users. Closing the home itself is not
+// enough, because a directory in it may be a link to another disk, and because the home may be a shared
+// directory or a volume that belongs to another user. A shared home is not among the results, because other
 // users depend on its mode.
 func (h Home) Exposed() []string {
 	dirs := h.dirs()
@@ -41,7 +41,7 @@ func (h Home) Exposed() []string {
 	})
 }
 
-// dirs returns the folders that ledgerd keeps directly in the home. Among them are earlier data that
+// dirs returns the directories that ledgerd keeps directly in the home. Among them are earlier data that
 // a restore or the operator has renamed, such as data.old.
 func (h Home) dirs() []string {
 	dirs := []string{h.DataDir(), h.SnapshotsDir(), h.LocalDir(""), h.RegistryDir(), string(h.Next())}
@@ -54,7 +54,7 @@ func (h Home) dirs() []string {
 	return dirs
 }
 
-// SharedFor returns the folder for whose sake the home stays open to other users: one that is not
+// SharedFor returns the directory for whose sake the home stays open to other users: one that is not
 // ledgerd's, as /srv and /var/lib have them. It returns "" if there is none, or if the home is closed.
 func (h Home) SharedFor() string {
 	if _, wide := tooWide(string(h)); !wide {
@@ -71,8 +71,8 @@ func (h Home) SharedFor() string {
 	return ""
 }
 
-// Protect closes the Exposed folders to other users. It tries all of them. An error means that a
-// folder stays open, usually because it belongs to another user; the home still works.
+// Protect closes the Exposed directories to other users. It tries all of them. An error means that a
+// directory stays open, usually because it belongs to another user; the home still works.
 func (h Home) Protect() (err error) {
 	for _, dir := range h.Exposed() {
 		err = errors.Join(err, ProtectDir(dir))
@@ -80,7 +80,7 @@ func (h Home) Protect() (err error) {
 	return err
 }
 
-// ProtectDir removes the permissions beyond DirMode from a folder, if it exists.
+// ProtectDir removes the permissions beyond DirMode from a directory, if it exists.
 func ProtectDir(dir string) error {
 	if mode, wide := tooWide(dir); wide {
 		return os.Chmod(dir, mode&(DirMode()|fs.ModeSetgid))
@@ -88,7 +88,7 @@ func ProtectDir(dir string) error {
 	return nil
 }
 
-// tooWide returns the mode of a folder, and reports whether it exceeds DirMode. A folder with the
+// tooWide returns the mode of a directory, and reports whether it exceeds DirMode. A directory with the
 // sticky bit, such as /tmp, does not count, because other users depend on it. Windows has no such modes.
 func tooWide(dir string) (fs.FileMode, bool) {
 	info, err := os.Stat(dir)

@@ -23,7 +23,7 @@ func requireMode(t *testing.T, want fs.FileMode, dir string) {
 	require.Equal(t, want|fs.ModeDir, info.Mode(), dir)
 }
 
-// TestCreateClosesTheHome: a folder that existed before is closed too, unless it is shared like /tmp.
+// TestCreateClosesTheHome: a directory that existed before is closed too, unless it is shared like /tmp.
 func TestCreateClosesTheHome(t *testing.T) {
 	for before, want := range map[fs.FileMode]fs.FileMode{
 		0o755:                 0o700,

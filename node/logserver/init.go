@@ -24,11 +24,11 @@ import (
 func unusedKey(h home.Home) string { return h.ServerKey() + ".unused" }
 
 // Init makes the home of a log server, and returns self with the server's key. It may be repeated:
-// it keeps an existing key and config.toml, and makes a new key if the data folder is gone. With a
+// it keeps an existing key and config.toml, and makes a new key if the data directory is gone. With a
 // nil genesis it makes no store, because a genesis that names the server needs the key first.
 //
 // Errors: home.ErrExists for the home of a node; consensus.ErrNotMember for an incomplete data
-// folder; consensus.ErrWrongNetwork if the home has another genesis; home.ErrInUse.
+// directory; consensus.ErrWrongNetwork if the home has another genesis; home.ErrInUse.
 func Init(ctx context.Context, h home.Home, self network.Member, settings *config.Config, g *network.Genesis) (network.Member, error) {
 	if exists(h.NodeKey()) {
 		return self, fmt.Errorf("%s %w", h, home.ErrExists)
@@ -97,7 +97,7 @@ func storeOptions(h home.Home, g *network.Genesis) store.Options {
 	return store.Options{Dir: h.LogDir(), NetworkID: g.ID, Genesis: g.Spec(), Window: 1, Small: true} // it has no entries
 }
 
-// incomplete is the consensus.ErrNotMember of a data folder.
+// incomplete is the consensus.ErrNotMember of a data directory.
 type incomplete struct{ error }
 
 func (incomplete) Is(target error) bool { return target == consensus.ErrNotMember }
@@ -106,7 +106,7 @@ func (incomplete) Is(target error) bool { return target == consensus.ErrNotMembe
 func lost(h home.Home, name string, reason error) error {
 	return fmt.Errorf("log server %s must not vote, because it may have forgotten its votes: %w; to make it another server, move %s away, "+
 		"run `ledgerd logserver init --home %s`, start it, and give the new card to `ledgerd log reconfigure --replace`; "+
-		"keep the old folder while the log does not order, because it may have the only copies of writes", name, reason, h.DataDir(), h)
+		"keep the old directory while the log does not order, because it may have the only copies of writes", name, reason, h.DataDir(), h)
 }
 
 func exists(path string) bool {

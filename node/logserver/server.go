@@ -95,7 +95,7 @@ func (st *state) held() (sum engine.ServerStatus) {
 // Of opts it uses Program, Config (config.ForServer), Genesis, Home, Version, Fatal and Logger, which
 // are all required. After a storage failure it calls opts.Fatal, as a node does.
 //
-// Errors: consensus.ErrNotMember if the data folder is lost or incomplete, consensus.ErrCorrupt if it
+// Errors: consensus.ErrNotMember if the data directory is lost or incomplete, consensus.ErrCorrupt if it
 // is damaged, and as of node.Open.
 func Serve(ctx context.Context, opts node.Options, started func(*Server)) error {
 	return with(ctx, opts, func(s *Server) error {
@@ -150,7 +150,7 @@ func (s *Server) open(ctx context.Context) error {
 	}
 	s.closers = append(s.closers, lock.Close)
 	if err := s.opts.Home.Protect(); err != nil {
-		s.opts.Logger.Warn("cannot close a folder of the home to other users", "err", err)
+		s.opts.Logger.Warn("cannot close a directory of the home to other users", "err", err)
 	}
 	if s.disk, s.key, err = openDisk(ctx, s.opts, virtual.SyncTimes(metric.NewSet(s.registry, "log"))); err != nil {
 		return err

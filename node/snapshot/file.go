@@ -397,7 +397,7 @@ func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.file.ReadA
 // Close closes the file.
 func (f *File) Close() error { return f.file.Close() }
 
-// Keep moves the file into the folder of a Manager, which finds it when it is opened.
+// Keep moves the file into the directory of a Manager, which finds it when it is opened.
 func (f *File) Keep(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), disk.SyncDir(vfs.Default, dir))
 }

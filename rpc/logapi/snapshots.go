@@ -26,13 +26,13 @@ type Snapshots interface {
 // Snapshot is a file that replaces the log up to an LSN.
 type Snapshot struct {
 	LSN    consensus.LSN
-	File   string // name without the folder
+	File   string // name without the directory
 	Size   int64  // bytes
 	SHA256 consensus.Digest
 	Apps   []string // in the file
 }
 
-var errNoSnapshots = errors.New("this node keeps no snapshots because it has no home folder")
+var errNoSnapshots = errors.New("this node keeps no snapshots because it has no home directory")
 
 // SnapshotInfo is the answer of log_snapshot, and an element of the answer of log_snapshots.
 type SnapshotInfo struct {
@@ -41,7 +41,7 @@ type SnapshotInfo struct {
 	BlockNumber *Quantity `json:"blockNumber"` // null without a chain, like blockHash and stateRoot
 	BlockHash   *Bytes    `json:"blockHash"`   // newest block, whose state is included
 	StateRoot   *Bytes    `json:"stateRoot"`
-	File        string    `json:"file"` // name in the folder snapshots of the node's home
+	File        string    `json:"file"` // name in the directory snapshots of the node's home
 	Size        Quantity  `json:"size"` // bytes
 	SHA256      Bytes     `json:"sha256"`
 	Apps        []string  `json:"apps"` // in the file; an application that has failed is left out

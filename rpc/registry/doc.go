@@ -1,8 +1,8 @@
 // Package registry names contracts: it knows their compiler output by their code. So one build
-// folder names every copy of a contract, also those that factories create and those of later
+// directory names every copy of a contract, also those that factories create and those of later
 // deployments, and nobody registers addresses.
 //
-//	build folder, verified source ──► Parse ──► Add ──┐
+//	build directory, verified source ──► Parse ──► Add ──┐
 //	                                                  ▼
 //	code of an account ──► Find ──► name, ABI, storage layout, sources
 //

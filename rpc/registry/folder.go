@@ -12,12 +12,12 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
-// MaxFileBytes bounds a file of a build folder.
+// MaxFileBytes bounds a file of a build directory.
 const MaxFileBytes = 64 << 20
 
-// ReadDir calls file for each file of a build folder that Parse accepts, such as those in
-// Foundry's out or Hardhat's artifacts. Foundry's folder has no sources, so ReadDir looks for
-// them in the two folders above, and calls source for those with the hash that the compiler names.
+// ReadDir calls file for each file of a build directory that Parse accepts, such as those in
+// Foundry's out or Hardhat's artifacts. Foundry's directory has no sources, so ReadDir looks for
+// them in the two directories above, and calls source for those with the hash that the compiler names.
 func ReadDir(dir string, file, source func(raw []byte) error) error {
 	seen := make(map[string]bool)
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -52,7 +52,7 @@ func ReadDir(dir string, file, source func(raw []byte) error) error {
 	})
 }
 
-// above returns the sources of a contract in the two folders above dir that were not seen yet.
+// above returns the sources of a contract in the two directories above dir that were not seen yet.
 func above(dir string, c *Contract, seen map[string]bool) (texts [][]byte) {
 	absolute, err := filepath.Abs(dir)
 	if err != nil {

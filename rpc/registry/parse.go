@@ -16,7 +16,7 @@ import (
 // ErrNoArtifact means that a file is not the output of a compiler, or has no contract with code.
 var ErrNoArtifact = errors.New("not the output of a compiler")
 
-// file has the fields of all known files of a build folder:
+// file has the fields of all known files of a build directory:
 //
 //	Foundry     out/FILE/NAME.json
 //	Hardhat     artifacts/FILE/NAME.json, and the build-info with the compiler's input and output
@@ -77,7 +77,7 @@ type metadata struct {
 	} `json:"sources"`
 }
 
-// Parse returns the contracts and the texts of sources in a file of a build folder. Interfaces and
+// Parse returns the contracts and the texts of sources in a file of a build directory. Interfaces and
 // abstract contracts have no code, and are left out. The error is an ErrNoArtifact.
 func Parse(raw []byte) (contracts []*Contract, texts [][]byte, err error) {
 	var f file

@@ -117,7 +117,7 @@ type entry struct {
 	body, whole common.Hash // of the masked code, without and with the hash at its end
 }
 
-// Open opens or creates a registry in a folder.
+// Open opens or creates a registry in a directory.
 func Open(files vfs.FS, dir string, opts Options) (*Registry, error) {
 	opts.MaxBytes = cmp.Or(opts.MaxBytes, DefaultOptions().MaxBytes)
 	r := &Registry{fs: files, dir: dir, opts: opts, found: lru.NewCache[common.Hash, Found](10_000)}
@@ -315,7 +315,7 @@ func (r *Registry) Add(c *Contract) (added bool, err error) {
 	return true, nil
 }
 
-// AddFile adds the contracts and the sources in a file of a build folder. It returns the contracts
+// AddFile adds the contracts and the sources in a file of a build directory. It returns the contracts
 // that are new or better known than before, and the others. Errors: ErrNoArtifact, and those of
 // Add.
 func (r *Registry) AddFile(raw []byte) (added, known []string, err error) {
@@ -343,7 +343,7 @@ func (r *Registry) AddFile(raw []byte) (added, known []string, err error) {
 	return added, known, nil
 }
 
-// AddDir adds a build folder.
+// AddDir adds a build directory.
 func (r *Registry) AddDir(dir string) (contracts int, err error) {
 	err = ReadDir(dir, func(raw []byte) error {
 		added, known, err := r.AddFile(raw)

@@ -201,7 +201,7 @@ func TestFull(t *testing.T) {
 	require.ErrorIs(t, err, ErrFull)
 }
 
-// TestFolder adds a Foundry project. Its sources are beside the build folder; one has changed
+// TestFolder adds a Foundry project. Its sources are beside the build directory; one has changed
 // since.
 func TestFolder(t *testing.T) {
 	project := t.TempDir()

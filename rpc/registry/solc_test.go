@@ -24,7 +24,7 @@ func fakeSolc(t *testing.T, command string) string {
 }
 
 // TestCompile: the compiler gets the sources and the settings that decide the code, in an empty
-// folder, and nothing else of the client's input.
+// directory, and nothing else of the client's input.
 func TestCompile(t *testing.T) {
 	seen := filepath.Join(t.TempDir(), "seen")
 	solc := Solc{fakeSolc(t, fmt.Sprintf(`cat > %q; ls -A >> %q; echo '{"errors":[{"severity":"warning","message":"w"}]}'`, seen, seen))}

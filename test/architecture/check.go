@@ -13,7 +13,7 @@ import (
 
 // A room is a part of the repository.
 type room struct {
-	// dir is its folder. A package belongs to the room with the longest matching dir.
+	// dir is its directory. A package belongs to the room with the longest matching dir.
 	dir string
 	// imports lists the rooms that its code may import.
 	imports []string
@@ -112,7 +112,7 @@ var rooms = []room{
 	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", contract, "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", apptest, "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
 }
 
-// topFolders lists the allowed top-level folders. `make build` writes bin.
+// topFolders lists the allowed top-level directories. `make build` writes bin.
 var topFolders = []string{"apps", "bin", "cmd", "consensus", "contracts", "deploy", "docs", "ledger", "node", "rpc", "test", "testnet", "vm", "web"}
 
 // Only the engine that lists a consensus library as foreign may import it. No package below
@@ -122,10 +122,10 @@ var (
 	goEthereum         = "github.com/ethereum/go-ethereum"
 )
 
-// A Violation is one import, or one folder, that breaks a rule.
+// A Violation is one import, or one directory, that breaks a rule.
 type Violation struct {
 	File string // relative to the root of the repository
-	Line int    // 0 for the whole file or folder
+	Line int    // 0 for the whole file or directory
 	Rule string
 }
 
@@ -149,7 +149,7 @@ func Check(repo fs.FS, module string) ([]Violation, error) {
 				return fs.SkipDir
 			}
 			if name != "." && !strings.Contains(name, "/") && !slices.Contains(topFolders, name) {
-				found = append(found, Violation{File: name, Rule: "not one of the folders that stand at the top: " + strings.Join(topFolders, ", ")})
+				found = append(found, Violation{File: name, Rule: "not one of the directories that stand at the top: " + strings.Join(topFolders, ", ")})
 				return fs.SkipDir
 			}
 			return nil
@@ -164,7 +164,7 @@ func Check(repo fs.FS, module string) ([]Violation, error) {
 	return found, err
 }
 
-// ignored reports whether a folder is ignored: those that the go command ignores, and npm's.
+// ignored reports whether a directory is ignored: those that the go command ignores, and npm's.
 func ignored(base string) bool {
 	return base == "testdata" || base == "node_modules" || strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_")
 }
@@ -262,7 +262,7 @@ func foreignRule(from *room, imported string) string {
 	return ""
 }
 
-// application returns the folder of the application that the package in dir belongs to.
+// application returns the directory of the application that the package in dir belongs to.
 func application(dir string) string {
 	parts := strings.SplitN(dir, "/", 3)
 	return path.Join(parts[:min(2, len(parts))]...)

@@ -24,7 +24,7 @@ func TestImportDirection(t *testing.T) {
 	}
 }
 
-// TestBinaryStandsAlone: the folder of commands holds the one binary (a second command would be a
+// TestBinaryStandsAlone: the directory of commands holds the one binary (a second command would be a
 // second place that wires engines).
 func TestBinaryStandsAlone(t *testing.T) {
 	root, _ := repository(t)
@@ -130,7 +130,7 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"raft's engine knows it", "consensus/raft/types.go", "go.etcd.io/raft/v3", ""},
 		{"a package at the top", "main.go", "fmt", "outside of every room"},
 		{"a second command", "cmd/tool/main.go", "fmt", "outside of every room"},
-		{"a folder at the top", "util/strings.go", "fmt", "not one of the folders"},
+		{"a directory at the top", "util/strings.go", "fmt", "not one of the directories"},
 		{"an import of what is no room", "rpc/open.go", "m/util", "which is outside of every room"},
 		{"test data is not code", "ledger/testdata/bad.go", "m/rpc", ""},
 		{"fetched packages are not ours", "contracts/node_modules/x/bad.go", "m/rpc", ""},
@@ -159,7 +159,7 @@ func TestCheckDoesNotPassWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// repository returns the folder of go.mod above this test, and the module path in it.
+// repository returns the directory of go.mod above this test, and the module path in it.
 func repository(t *testing.T) (root, module string) {
 	t.Helper()
 	dir, err := os.Getwd()

@@ -1,6 +1,6 @@
 // Package architecture tests the direction of imports in the repository, and what packages export.
 //
-// The parts of the repository, called rooms here, are the top-level folders and, below consensus,
+// The parts of the repository, called rooms here, are the top-level directories and, below consensus,
 // the engines and the test suites. The table rooms in check.go lists the allowed imports between
 // them:
 //
@@ -19,7 +19,7 @@
 //     library imports it.
 //  5. Applications import their contract (packages apps and apps/kit) and the model of the log, but
 //     neither the log's store, nor the ledger, nor each other. consensus imports nothing of apps.
-//  6. The set of top-level folders is fixed. A new room starts with a line in the table.
+//  6. The set of top-level directories is fixed. A new room starts with a line in the table.
 //  7. The table has no cycle.
 //  8. A package exports only what another package uses, or the tests of another package.
 //

@@ -68,7 +68,7 @@ func (b *bank) requireAgreed(nodes ...int) {
 }
 
 // TestBank kills and pauses nodes and servers under the tellers' work, while the log moves from Raft
-// to CometBFT and to Paxos. Then nodes lose the folder of one application after the other.
+// to CometBFT and to Paxos. Then nodes lose the directory of one application after the other.
 //
 // Each kind of fault first hits the writer of PostgreSQL, and
 // later ones are drawn from LEDGERD_SEED.
@@ -110,11 +110,11 @@ func TestBank(t *testing.T) {
 	apps := []string{"atomic", "kv", "ledger", "postgres", "topics", "zookeeper"}
 	for _, n := range random.Perm(len(apps))[:testenv.Size(1, 1, len(apps))] {
 		victim := (b.writer(0) + random.IntN(2) + testenv.Size(1, 1, 0)) % 3 // a takeover takes seconds
-		t.Logf("node %d loses the folder of %s", victim, apps[n])
+		t.Logf("node %d loses the directory of %s", victim, apps[n])
 		b.kill(victim)
 		folders, _ := filepath.Glob(filepath.Join(b.Nodes[victim].Home, "data", "apps", apps[n]+"-*"))
 		require.Len(t, folders, 1)
-		testenv.Retry(t, "delete the folder", func() error { return os.RemoveAll(folders[0]) }) // a server may still write
+		testenv.Retry(t, "delete the directory", func() error { return os.RemoveAll(folders[0]) }) // a server may still write
 		b.Nodes[victim].Start()
 		b.awaitApplied(victim)
 		b.awaitCommits()

@@ -25,7 +25,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// A network has a folder for its backup, which no node uses yet.
+// A network has a directory for its backup, which no node uses yet.
 type network struct {
 	*process.Cluster
 	t     *testing.T
@@ -177,7 +177,7 @@ func (n *network) backedUp(node int) consensus.LSN {
 	return last
 }
 
-// tree returns the hash of each file below a folder.
+// tree returns the hash of each file below a directory.
 func tree(t *testing.T, dir string) map[string][32]byte {
 	all := make(map[string][32]byte)
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -47,7 +47,7 @@ func TestTrimsBehindTheBackup(t *testing.T) {
 	}
 	read(0)
 	require.Positive(t, n.Nodes[0].Metric("ledgerd_backup_errors_total"))
-	require.Regexp(t, "the backup fails; .* its disk fills.*make or mount the folder", n.Nodes[0].Stderr())
+	require.Regexp(t, "the backup fails; .* its disk fills.*make or mount the directory", n.Nodes[0].Stderr())
 	require.NoDirExists(t, n.place)
 
 	require.NoError(t, os.Rename(n.place+".away", n.place))

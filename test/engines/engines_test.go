@@ -205,7 +205,7 @@ type player struct {
 	ended  chan error
 }
 
-// openLedger opens the ledger in a folder. Nothing is played yet.
+// openLedger opens the ledger in a directory. Nothing is played yet.
 func openLedger(t testing.TB, dir string, batcher txpool.BatcherOptions) *player {
 	t.Helper()
 	l, err := ledger.Open(dir, newGenesis(), ledger.Options{CacheBytes: 16 << 20, Batcher: batcher})

@@ -4,7 +4,7 @@
 //	                      └─► ledgerd ─► what it prints ─┴─ equal, except for listed differences
 //
 // programs is a module of its own, because etcd's test framework must not enter ours. It builds
-// etcd, etcdctl, etcdutl and the robustness test into the folder bin/etcd. `make etcd` does that
+// etcd, etcdctl, etcdutl and the robustness test into the directory bin/etcd. `make etcd` does that
 // and runs the tests.
 //
 // LEDGERD_TARGETS selects what is judged (targets). A judge that refuses an etcd is wrong:

@@ -24,7 +24,7 @@ type session struct {
 	server  *server
 	etcdctl string
 	steps   []*step
-	hidden  []string // addresses and folders, which differ from run to run
+	hidden  []string // addresses and directories, which differ from run to run
 }
 
 // A step is a command with its output, in which everything is masked that differs between two

@@ -50,7 +50,7 @@ func forEngines(t *testing.T, members int, env []string, test func(*testing.T, s
 	}
 }
 
-// eachFile visits the files in a folder of a running node, which may remove some meanwhile.
+// eachFile visits the files in a directory of a running node, which may remove some meanwhile.
 func eachFile(dir string, visit func(path string, size int64)) {
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {

@@ -22,7 +22,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// A program uses a library for Kafka with its default settings. It is in the folder programs. Its
+// A program uses a library for Kafka with its default settings. It is in the directory programs. Its
 // arguments are the brokers, a name for its topic, group and transactional id, and a step:
 //
 //	create         the topic, with three partitions and a retention of an hour

@@ -112,7 +112,7 @@ func newArchive(t *testing.T) *archive {
 	return a
 }
 
-// add adds a file or a folder under a name. It leaves out PostgreSQL's own files, which the snapshot has.
+// add adds a file or a directory under a name. It leaves out PostgreSQL's own files, which the snapshot has.
 func (a *archive) add(t *testing.T, name, from string) {
 	require.NoError(t, filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
 		header := tar.Header{Name: name + strings.TrimPrefix(path, from), Typeflag: tar.TypeDir, Mode: 0o755}
@@ -179,7 +179,7 @@ func expectedOf(t *testing.T, release string) (want expected) {
 	return want
 }
 
-// releases returns the folders of testdata.
+// releases returns the directories of testdata.
 func releases(t *testing.T) []string {
 	all, err := filepath.Glob("testdata/v*")
 	require.NoError(t, err)

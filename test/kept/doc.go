@@ -1,4 +1,4 @@
-// Package kept tests this program against the data of earlier releases. testdata has a folder for
+// Package kept tests this program against the data of earlier releases. testdata has a directory for
 // each release:
 //
 //	data.tar.zst    a home for each engine with a state of its own, and a snapshot
@@ -11,7 +11,7 @@
 //
 //	LEDGERD_SCALE=shard LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
 //
-// Never replace the folder of a published release. The recording needs the programs of `.ci/install
+// Never replace the directory of a published release. The recording needs the programs of `.ci/install
 // --long`. The archives have no keys: the tests derive them from their names. LEDGERD_BIN names another
 // binary to test.
 package kept

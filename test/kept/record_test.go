@@ -18,7 +18,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// recorded returns the folder of the release that LEDGERD_RECORD names.
+// recorded returns the directory of the release that LEDGERD_RECORD names.
 func recorded(t *testing.T) string {
 	if os.Getenv("LEDGERD_RECORD") == "" {
 		testenv.RunsIn(t, "LEDGERD_SCALE=shard LEDGERD_RECORD=NAME go test ./test/kept")

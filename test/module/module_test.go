@@ -25,7 +25,7 @@ import (
 // spellsModule matches the Go files that may have the module's path outside of their imports.
 var spellsModule = regexp.MustCompile(`^test/|_test\.go$|\.pb\.go$`)
 
-// TestInstallRenamed renames a copy of the repository, and installs it from a proxy in a folder.
+// TestInstallRenamed renames a copy of the repository, and installs it from a proxy in a directory.
 func TestInstallRenamed(t *testing.T) {
 	testenv.Shard(t, "release")
 	testenv.Need(t, "protoc")

@@ -159,7 +159,7 @@ func TestKilledImport(t *testing.T) {
 	start(t, home).send(&user, nil)
 }
 
-// size returns the bytes of the files in a folder that changes meanwhile.
+// size returns the bytes of the files in a directory that changes meanwhile.
 func size(dir string) (bytes int64) {
 	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil {

@@ -26,7 +26,7 @@ type mutant struct {
 	file     string
 	old, new string // old is in the file once, inside a function
 	test     string // the test that must fail
-	in       string // folder of the test; empty: that of the file
+	in       string // directory of the test; empty: that of the file
 }
 
 func (m mutant) folder() string { return cmp.Or(m.in, filepath.Dir(m.file)) }

@@ -1,9 +1,9 @@
 package mutants
 
-// packages are the folders whose doc.go is covered: each of its numbered invariants has a mutant.
+// packages are the directories whose doc.go is covered: each of its numbered invariants has a mutant.
 var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer", "apps/kit/apply/votes"}
 
-// partly are the folders that have mutants for only some of their invariants.
+// partly are the directories that have mutants for only some of their invariants.
 var partly = []string{"apps/postgres", "apps/kit/apply", "ledger/keyhint"}
 
 // without are the invariants that no mutant can break, with the reason.

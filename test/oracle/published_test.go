@@ -22,7 +22,7 @@ import (
 var blobRefused = regexp.MustCompile(`(?m)^<< .*$`)
 
 // TestPublished: the answers on the chain of execution-apis equal those that it publishes.
-// testdata/published is a sample of its folder tests/ (CC0-1.0).
+// testdata/published is a sample of its directory tests/ (CC0-1.0).
 func TestPublished(t *testing.T) {
 	const dir = "testdata/published"
 	text, err := os.ReadFile(filepath.Join(dir, "genesis.json"))

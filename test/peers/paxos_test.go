@@ -265,7 +265,7 @@ func (d *deployment) third() (pid int, dir string) {
 	return d.Nodes[2].Cmd.Process.Pid, d.Nodes[2].Home
 }
 
-// sizeOf returns the bytes of all files below a folder.
+// sizeOf returns the bytes of all files below a directory.
 func sizeOf(b *testing.B, dir string) (size int64) {
 	require.NoError(b, filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {

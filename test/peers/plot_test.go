@@ -101,7 +101,7 @@ func (p *plot) svg() string {
 	return b.String()
 }
 
-// publish writes the plot into the folder img beside LEDGERD_REPORT.
+// publish writes the plot into the directory img beside LEDGERD_REPORT.
 func (p *plot) publish(b *testing.B, name string) {
 	if file := os.Getenv("LEDGERD_REPORT"); file != "" && !b.Failed() && len(p.lines) > 0 {
 		require.NoError(b, os.WriteFile(filepath.Join(filepath.Dir(file), "img", name+".svg"), []byte(p.svg()), 0o644))

@@ -95,7 +95,7 @@ func startNATS(b *testing.B, binary string, servers int) (addresses []string) {
 	return addresses
 }
 
-// evict removes the files of a folder from the kernel's cache.
+// evict removes the files of a directory from the kernel's cache.
 func evict(b *testing.B, dir string) {
 	require.NoError(b, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {

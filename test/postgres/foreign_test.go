@@ -327,13 +327,13 @@ func (f *foreign) testForeignDump(t *testing.T) {
 	require.Equal(t, "(bert,7)", sortedRows(t, postgres.Connect(t, to.first), "SELECT customer, n FROM unpaid, log.audit"))
 }
 
-// register adds a folder of artifacts to the registry of a node.
+// register adds a directory of artifacts to the registry of a node.
 func register(t *testing.T, node *process.Node, folder string) {
 	_, stderr, code := process.Run(t, process.Binary(t), "registry", "add", folder, "--rpc", node.URL)
 	require.Zero(t, code, stderr)
 }
 
-// artifactWith returns a folder with a contract whose events have some names, and all the arguments.
+// artifactWith returns a directory with a contract whose events have some names, and all the arguments.
 func artifactWith(t *testing.T, contract string, events []string, arguments ...string) string {
 	var abi, inputs []any
 	for _, name := range arguments {

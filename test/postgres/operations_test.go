@@ -272,7 +272,7 @@ func TestIdle(t *testing.T) {
 func TestSingleNode(t *testing.T) {
 	t.Parallel()
 	postgres.Program(t, "postgres")
-	home, address := filepath.Join(t.TempDir(), "dev"), testenv.FreeAddress(t) // the server's user cannot enter the folder
+	home, address := filepath.Join(t.TempDir(), "dev"), testenv.FreeAddress(t) // the server's user cannot enter the directory
 	url := postgres.URL(address, "postgres")
 	start := func(home string, env ...string) *process.Node {
 		cmd := exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0", "--kv", "", "--sql", address, "--silent")

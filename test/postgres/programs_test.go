@@ -14,7 +14,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// A program uses a library for PostgreSQL with its default settings. It is in the folder programs,
+// A program uses a library for PostgreSQL with its default settings. It is in the directory programs,
 // finds its database in DATABASE_URL, and takes the argument migrate or tutorial.
 type program struct {
 	name    string

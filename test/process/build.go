@@ -59,7 +59,7 @@ func Edited(t testing.TB, edits map[string][]string) string {
 	return binary
 }
 
-// Bin returns the absolute path of a file in the folder bin of the repository.
+// Bin returns the absolute path of a file in the directory bin of the repository.
 func Bin(t testing.TB, name string) string {
 	t.Helper()
 	root, err := repository()
@@ -130,7 +130,7 @@ const listSources = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}` +
 	`{{range .GoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
 
 // readSources returns the modification times of a program's sources. The test cache does not see
-// what the compiler reads, but it records these calls of the test. Reading each folder makes it
+// what the compiler reads, but it records these calls of the test. Reading each directory makes it
 // notice a new file too.
 func readSources(root string, args []string) (map[string]time.Time, error) {
 	out, err := goCommand(root, append([]string{"list", "-deps", "-f", listSources}, args...)...)

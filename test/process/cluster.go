@@ -48,7 +48,7 @@ type Cluster struct {
 	machines int // the number of Hosts
 }
 
-// NewCluster is [Init] for the binary under test, in a temporary folder.
+// NewCluster is [Init] for the binary under test, in a temporary directory.
 func NewCluster(t testing.TB, members int, flags ...string) *Cluster {
 	t.Helper()
 	return Init(t, Binary(t), filepath.Join(t.TempDir(), "net"), members, flags...)
@@ -97,7 +97,7 @@ func NewDev(t testing.TB, flags ...string) *Cluster {
 func (c *Cluster) addNode(home, url string, args ...string) {
 	i := len(c.Nodes)
 	c.Nodes = append(c.Nodes, &Replica{Index: i, Name: fmt.Sprint("node", i), Home: home, HTTP: url, Args: args, cluster: c})
-	c.T.Cleanup(func() { // the removal of the test's folder tries only once
+	c.T.Cleanup(func() { // the removal of the test's directory tries only once
 		servers, _ := filepath.Glob(filepath.Join(home, "data", "apps", "*", "state.server"))
 		for _, dir := range servers {
 			removeAfterKill(c.T, dir)
@@ -113,7 +113,7 @@ func (c *Cluster) In(t testing.TB) *Cluster {
 	return &copied
 }
 
-// Path returns the path of a file in the cluster's folder, such as admin.key.
+// Path returns the path of a file in the cluster's directory, such as admin.key.
 func (c *Cluster) Path(name string) string { return filepath.Join(c.Dir, name) }
 
 // Addresses returns [Replica.Address] of each node.

@@ -14,7 +14,7 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// Command returns a command of ledgerd that runs in the cluster's folder, so that its arguments may
+// Command returns a command of ledgerd that runs in the cluster's directory, so that its arguments may
 // be paths such as admin.key or node0. It does not get the cluster's Env and Wrapper.
 func (c *Cluster) Command(args ...string) *exec.Cmd {
 	cmd := exec.Command(c.Binary, args...)

@@ -232,7 +232,7 @@ func confineTemp(t testing.TB, cmd *exec.Cmd) {
 	cmd.Env = append(cmd.Environ(), "TMPDIR="+dir)
 }
 
-// removeAfterKill removes a folder of a killed node. PostgreSQL's programs outlive the node for a
+// removeAfterKill removes a directory of a killed node. PostgreSQL's programs outlive the node for a
 // moment, and may add files.
 func removeAfterKill(t testing.TB, dir string) {
 	t.Helper()

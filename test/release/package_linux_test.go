@@ -14,7 +14,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// boot starts Debian with systemd in a container without a network, and returns a shell in the folder
+// boot starts Debian with systemd in a container without a network, and returns a shell in the directory
 // of the release. The container's changes stay in memory.
 func boot(t *testing.T) shell {
 	s := newShell(t, "systemd-nspawn", "nsenter")

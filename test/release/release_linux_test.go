@@ -20,7 +20,7 @@ import (
 	"ledgerd/testnet"
 )
 
-// TestReproducible builds the release's commit again, in another folder and another environment.
+// TestReproducible builds the release's commit again, in another directory and another environment.
 func TestReproducible(t *testing.T) {
 	testenv.Shard(t, "release")
 	s := newShell(t).with("TZ=Asia/Tokyo", "LC_ALL=C.UTF-8", "CGO_CFLAGS=-O0", "GOAMD64=v3", "GOFIPS140=latest", "TMPDIR="+t.TempDir())

@@ -30,7 +30,7 @@ type shell struct {
 	env     []string
 }
 
-// newShell returns a shell in an empty folder. It needs some programs, which may
+// newShell returns a shell in an empty directory. It needs some programs, which may
 // be where .ci/install puts those of conda-forge.
 func newShell(t *testing.T, programs ...string) shell {
 	t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Join(cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda")), "bin"))

@@ -75,8 +75,8 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 		}
 	}
 	for name, damage := range map[string]func(){
-		"the folder is gone":            remove(""),
-		"the folder is empty":           remove("*"),
+		"the directory is gone":         remove(""),
+		"the directory is empty":        remove("*"),
 		"the key is gone":               remove("server.key"),
 		"the store is gone":             remove("log"),
 		"the store is empty":            remove("log/*"),

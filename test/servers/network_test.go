@@ -158,7 +158,7 @@ func (n *network) says(s *process.Server, text string) {
 	})
 }
 
-// diskBytes returns the size of the files in a folder, of which a running process may remove some.
+// diskBytes returns the size of the files in a directory, of which a running process may remove some.
 func diskBytes(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil {

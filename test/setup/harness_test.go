@@ -30,7 +30,7 @@ func page(t *testing.T, heading string) (commands []string) {
 	return commands
 }
 
-// A world has the hosts a, b, … at 10.0.0.1, 10.0.0.2, …, each with its own folder.
+// A world has the hosts a, b, … at 10.0.0.1, 10.0.0.2, …, each with its own directory.
 type world struct {
 	*netns.Network
 	t           *testing.T

@@ -23,7 +23,7 @@ var lies = []string{
 
 // TestByzantine: one of four members lies in all known ways, under load and also after a restart.
 // There is no fork, blocks continue, and no acknowledged transaction is lost. The evidence names
-// the liar, and the administrator removes it.
+// the Byzantine member, and the administrator removes it.
 func TestByzantine(t *testing.T) {
 	testenv.Shard(t, "comet")
 	lying := process.Byzantine(t)

@@ -72,7 +72,7 @@ func (c *cluster) only(nodes ...*node) *cluster {
 	return &some
 }
 
-// manifestFile returns the path of a manifest in the folder testnet, or of a variant.
+// manifestFile returns the path of a manifest in the directory testnet, or of a variant.
 func manifestFile(name string) string {
 	if filepath.IsAbs(name) {
 		return name

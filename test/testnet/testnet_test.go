@@ -352,7 +352,7 @@ func TestUpReports(t *testing.T) {
 	require.Contains(t, stderr, "is not empty")
 
 	// If a node cannot start, `testnet up` stops the others and returns the node's exit code.
-	require.NoError(t, os.Remove(filepath.Join(dir, "node3", "genesis.json"))) // three nodes are left of the folder ...
+	require.NoError(t, os.Remove(filepath.Join(dir, "node3", "genesis.json"))) // three nodes are left of the directory ...
 	require.NoError(t, os.Chmod(filepath.Join(dir, "node1", "node.key"), 0o644))
 	_, stderr, code = process.Run(t, process.Binary(t), "testnet", "up", "--dir", dir)
 	require.Equal(t, 77, code, stderr)

@@ -9,7 +9,7 @@
 // Invariants:
 //
 //  1. Init makes a complete network or nothing. It writes the files beside D and renames the
-//     folder.
+//     directory.
 //  2. Init makes the first log of each member, with a one-time mark that allows the member to vote
 //     in the first segment. A home that has lost its log has no mark, so it does not vote without
 //     knowing its earlier votes. Observers have no mark either.

@@ -24,7 +24,7 @@ import (
 	"ledgerd/testnet"
 )
 
-// ErrNotEmpty is returned by Init for a folder with content.
+// ErrNotEmpty is returned by Init for a directory with content.
 var ErrNotEmpty = errors.New("is not empty; nothing was overwritten")
 
 // A Network describes the result of Init.
@@ -88,7 +88,7 @@ func Init(ctx context.Context, p node.Program, chain Chain, dir string, m testne
 	return made, nil
 }
 
-// write makes the files in the folder aside, which Init renames to dir.
+// write makes the files in the directory aside, which Init renames to dir.
 func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, m testnet.Manifest) (*Network, error) {
 	admin, err := home.NewKey(filepath.Join(aside, "admin.key"))
 	if err != nil {
@@ -276,7 +276,7 @@ func writeMembers(path string, nodes []made) error {
 	return home.WriteFile(path, append(text, '\n'), 0o644)
 }
 
-// name is the folder of a node.
+// name is the directory of a node.
 func name(i int) string { return "node" + strconv.Itoa(i) }
 
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

@@ -24,7 +24,7 @@ type Server struct {
 	Metrics string `json:"metrics"`
 }
 
-// serverName is the folder of a log server.
+// serverName is the directory of a log server.
 func serverName(i int) string { return "server" + strconv.Itoa(i) }
 
 // serverKeys makes the keys of the first segment's log servers, and returns these servers.
@@ -40,7 +40,7 @@ func serverKeys(ctx context.Context, dir string, m testnet.Manifest, nodes []mad
 	return servers, nil
 }
 
-// createServers finishes the homes of all log servers in the folder aside, which Init renames to dir.
+// createServers finishes the homes of all log servers in the directory aside, which Init renames to dir.
 func createServers(ctx context.Context, aside, dir string, m testnet.Manifest, nodes []made, g *network.Genesis) (servers []Server, err error) {
 	for i := range m.Servers + m.SpareServers {
 		s, err := initServer(ctx, aside, m, i, nodes, g)

@@ -20,7 +20,7 @@ import (
 	"ledgerd/node/home"
 )
 
-// ErrNoNetwork is returned by Up if the folder has no nodes.
+// ErrNoNetwork is returned by Up if the directory has no nodes.
 var ErrNoNetwork = errors.New("has no network; make one with `ledgerd testnet init`")
 
 // Ended is the error of a node that ended by itself or did not stop cleanly.

@@ -45,7 +45,7 @@ type Options struct {
 	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
 	// The application changes its image first, so it charges, undoes and counts its Size by itself.
 	NewImage func() Image
-	// HashFile is for an application that keeps bulk data in files, in the folder with the name of the
+	// HashFile is for an application that keeps bulk data in files, in the directory with the name of the
 	// DB's and ".files". It returns the Extent.Hash of some bytes. NewImage must return a FileImage.
 	HashFile func([]byte) consensus.Digest
 }

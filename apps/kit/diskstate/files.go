@@ -206,7 +206,7 @@ func (f *directory) load(e Extent) ([]byte, error) {
 	return data, err
 }
 
-// match makes the folder hold exactly the files of the image.
+// match makes the directory hold exactly the files of the image.
 func (f *directory) match() error {
 	if err := f.fs.MkdirAll(f.dir, 0o755); err != nil {
 		return err
@@ -234,7 +234,7 @@ func (f *directory) match() error {
 	return errors.Join(disk.SyncDir(f.fs, f.dir), disk.SyncDir(f.fs, f.fs.PathDir(f.dir)))
 }
 
-// settle keeps, renames or removes one file of the folder.
+// settle keeps, renames or removes one file of the directory.
 func (f *directory) settle(name string, wanted map[int64]Extent) error {
 	number, staged := strings.CutSuffix(name, stagedSuffix)
 	id, _ := strconv.ParseInt(number, 10, 64) // no file has the ID 0

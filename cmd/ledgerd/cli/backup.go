@@ -23,7 +23,7 @@ func (c Console) backup() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "backup",
 		Short: "Verify a backup, or make its key",
-		Long: `A node with backup.url in its config.toml copies its log and snapshots continuously to a folder or a bucket of S3.
+		Long: `A node with backup.url in its config.toml copies its log and snapshots continuously to a directory or a bucket of S3.
 ` + "`ledgerd restore`" + ` brings back any position of it. docs/backup.md is the guide.`,
 		Example: `  ledgerd backup key ./node/backup.key
   ledgerd backup verify --home ./node`,
@@ -47,7 +47,7 @@ type placeFlags struct{ dir, url, key, network string }
 
 func (f *placeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "from", "", "`URL` of the backup: a folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]; default: backup.url of the home")
+	flags.StringVar(&f.url, "from", "", "`URL` of the backup: a directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]; default: backup.url of the home")
 	flags.StringVar(&f.key, "backup-key", "", "`FILE` with the key of an encrypted backup; default: backup.key of the home")
 	flags.StringVar(&f.network, "network", "", "beginning of the network's `ID`, if there is no home and the place has several networks")
 }

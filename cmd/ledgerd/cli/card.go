@@ -227,7 +227,7 @@ func nodeOf(catalog specs.Catalog, text string) (network.Member, error) {
 	return c.Member, err
 }
 
-// makeParent makes the folder of a new key: for a node, its home, before `ledgerd init` fills it.
+// makeParent makes the directory of a new key: for a node, its home, before `ledgerd init` fills it.
 func makeParent(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, dir, err)

@@ -60,7 +60,7 @@ func (c Console) recoverStatus() *cobra.Command {
 digests of the log at its last LSNs and at increasing distances before them.
 
 First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.
-If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data folder, or
+If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data directory, or
 one from a backup. If a host keeps the log, the command reads the host's further frames, or notes why it cannot.
 
 If a node with further entries turns up after a recovery, repeat the recovery with --epoch on all nodes.`,

@@ -28,7 +28,7 @@ func (c Console) logServer() *cobra.Command {
 		Long: `A log server counts in the quorums of an engine such as paxos. It stores a write only if too few members can, and drops
 it when enough members have it. So two members and one small server tolerate the loss of any one of the three.
 
-A log server's key lies in its data folder. A server that has lost its data is another server.`,
+A log server's key lies in its data directory. A server that has lost its data is another server.`,
 		Example: `  ledgerd logserver init --home ./server --genesis genesis.json --name site-c --host 10.0.0.9
   ledgerd logserver start --home ./server
   ledgerd log reconfigure --engine paxos --add-server "$CARD" --key admin.key`,

@@ -37,7 +37,7 @@ func (c Console) snapshotCreate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create (--home DIR | --rpc URL)",
 		Short: "Make a snapshot of a running or stopped node",
-		Long: `Writes a snapshot to a new file. The default is a file in the node's folder snapshots; there, only the newest
+		Long: `Writes a snapshot to a new file. The default is a file in the node's directory snapshots; there, only the newest
 snapshot.keep (config.toml) snapshots remain. If a crash has left the applications of a stopped node behind the end of the
 log, the command first plays the log to its end.
 
@@ -78,7 +78,7 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 		}
 		fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
 	})
-	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in the node's folder snapshots")
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in the node's directory snapshots")
 	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`, because it has failed")
 	return cmd
 }

@@ -73,7 +73,7 @@ func (c Console) startingNode(cmd *cobra.Command, f initFlags) (opts node.Option
 	return c.complete(opts, opts.Config)
 }
 
-// homeFlag adds the required flag --home. It has no default, because a node in the wrong folder
+// homeFlag adds the required flag --home. It has no default, because a node in the wrong directory
 // would make a new chain there.
 func homeFlag(cmd *cobra.Command, dir *string) {
 	cmd.Flags().StringVar(dir, "home", "", "home `DIR` of the node (required)")

@@ -251,7 +251,7 @@ func (c Console) runTestnetUp(cmd *cobra.Command, f testnetFlags) (err error) {
 		}
 		temporary, tempErr := os.MkdirTemp("", "ledgerd-testnet-")
 		if tempErr != nil {
-			return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, tempErr)
+			return fmt.Errorf("%w a temporary directory: %w", home.ErrCannotCreate, tempErr)
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(temporary)) }()
 		dir = filepath.Join(temporary, "net")

@@ -62,7 +62,7 @@ Topics have a port for clients of Kafka, and one for HTTP. --zookeeper adds a po
 The node answers Hardhat as Hardhat Network does, and every other client as Anvil does. --manner chooses one of the two
 for all clients. Anvil's other flags and aliases are accepted too, or refused with the reason.
 
-Without --datadir, the chain is gone when the node stops. With --datadir, the first start makes the folder with a
+Without --datadir, the chain is gone when the node stops. With --datadir, the first start makes the directory with a
 config.toml and a genesis.json, and later starts use them. Everything acknowledged is durable.
 
 When the node is ready, it prints one line on stdout:
@@ -145,7 +145,7 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 	if h == "" && f.chain.needsHome(c.Program.Catalog()) {
 		dir, err := os.MkdirTemp("", "ledgerd-dev-")
 		if err != nil {
-			return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
+			return fmt.Errorf("%w a temporary directory: %w", home.ErrCannotCreate, err)
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
 		f.datadir, h = dir, home.Home(dir)

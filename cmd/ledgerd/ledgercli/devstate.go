@@ -55,7 +55,7 @@ func (f *devStateFlags) check(datadir string) error {
 	return nil
 }
 
-// stateFile returns the file that a flag means: Anvil takes a folder too.
+// stateFile returns the file that a flag means: Anvil takes a directory too.
 func stateFile(name string) string {
 	if info, err := os.Stat(name); err == nil && info.IsDir() {
 		return filepath.Join(name, "state.json")

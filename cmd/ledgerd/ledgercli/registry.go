@@ -27,9 +27,9 @@ func (c commands) registryAdd() *cobra.Command {
 	var f cli.RPCFlags
 	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   "add DIR",
-		Short: "Add a build folder of Foundry or Hardhat to the registry of a node",
+		Short: "Add a build directory of Foundry or Hardhat to the registry of a node",
 		Long: `Adds the names, ABIs, sources and storage layouts of all contracts in DIR, such as Foundry's out or Hardhat's artifacts,
-to the registry of a running node. The registry finds contracts by their code. So one build folder names every copy of a
+to the registry of a running node. The registry finds contracts by their code. So one build directory names every copy of a
 contract, whoever has deployed it, and also later copies. Each node has a registry of its own.`,
 		Example: `  ledgerd registry add ./out
   ledgerd registry add ./artifacts --home ./node`,
@@ -50,7 +50,7 @@ type uploaded struct {
 	Known []string `json:"known"`
 }
 
-// upload sends the files of a build folder to a node.
+// upload sends the files of a build directory to a node.
 func upload(ctx context.Context, f *cli.RPCFlags, dir string) (*uploaded, error) {
 	client, url, err := f.HTTPClient()
 	if err != nil {
@@ -72,7 +72,7 @@ func upload(ctx context.Context, f *cli.RPCFlags, dir string) (*uploaded, error)
 		return nil, err
 	}
 	if len(all.Added)+len(all.Known) == 0 {
-		return nil, fmt.Errorf("%s has no compiled contracts; compile first, and name the folder with the compiler's output", dir)
+		return nil, fmt.Errorf("%s has no compiled contracts; compile first, and name the directory with the compiler's output", dir)
 	}
 	return all, nil
 }

@@ -26,7 +26,7 @@ storage:
   size: 20Gi
   className: "" # "": the cluster's default
 
-# More volumes of each pod, and their mounts in the node's container, such as a folder for backup.url.
+# More volumes of each pod, and their mounts in the node's container, such as a directory for backup.url.
 volumes: []
 volumeMounts: []
 

@@ -44,7 +44,7 @@ type Document struct {
 
 func main() {
 	check := flag.Bool("check", false, "compare instead of writing")
-	dir := flag.String("dir", "rpc", "folder of the package")
+	dir := flag.String("dir", "rpc", "directory of the package")
 	flag.Parse()
 	if err := run(*dir, *check); err != nil {
 		fmt.Fprintln(os.Stderr, "apidoc:", err)
@@ -71,7 +71,7 @@ func run(dir string, check bool) error {
 	return nil
 }
 
-// Extract returns the document for the packages with methods in and below a folder, without tests.
+// Extract returns the document for the packages with methods in and below a directory, without tests.
 func Extract(dir string) ([]byte, error) {
 	var files []string
 	for _, pattern := range []string{"*.go", "jsonrpc/*.go", "logapi/*.go"} {

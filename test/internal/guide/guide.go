@@ -1,5 +1,5 @@
 // Package guide reads the code blocks of the documentation, so that tests run what users copy. A page
-// is a path from the repository's root, and the test's package is in a folder of test/.
+// is a path from the repository's root, and the test's package is in a directory of test/.
 package guide
 
 import (

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ServerHome returns the folder of a node's server.
+// ServerHome returns the directory of a node's server.
 func ServerHome(t testing.TB, home string) string {
 	t.Helper()
 	found, _ := filepath.Glob(filepath.Join(home, "data", "apps", "postgres-*", "state.server"))

@@ -20,7 +20,7 @@ import (
 )
 
 // Program returns the path of a program of PostgreSQL, such as pg_dump or initdb. It looks in the
-// folder POSTGRES_BIN, or else in Debian's folder of the newest version, and then on the PATH.
+// directory POSTGRES_BIN, or else in Debian's directory of the newest version, and then on the PATH.
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	if folder := os.Getenv("POSTGRES_BIN"); folder != "" {
@@ -66,7 +66,7 @@ func Account(t testing.TB) *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 }
 
-// TempDir is t.TempDir for a folder that the user of a server can enter.
+// TempDir is t.TempDir for a directory that the user of a server can enter.
 func TempDir(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()

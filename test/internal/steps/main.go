@@ -6,7 +6,7 @@
 // time of each step, the skipped tests and the failed tests. The exit code is 1 if a step has
 // failed, or if a test was skipped for a missing program and the variable CI is "true".
 //
-// Each step gets a folder in the variable REPORTS. There it leaves JUnit reports (*.xml), and
+// Each step gets a directory in the variable REPORTS. There it leaves JUnit reports (*.xml), and
 // remarks for the summary (*.note). A step may run this program again; only the outermost run
 // prints a summary. SIGINT and SIGTERM interrupt the running step and omit the later ones.
 package main
@@ -25,7 +25,7 @@ import (
 	"time"
 )
 
-// resultFile is the name of the file with the result in the folder of a step.
+// resultFile is the name of the file with the result in the directory of a step.
 const resultFile = "step.json"
 
 // A result says how a step has ended.

@@ -170,7 +170,7 @@ func runTests(ctx context.Context, out io.Writer, shard string) error {
 		return err
 	}
 	if os.Getenv("REPORTS") == "" {
-		return errors.New("the variable REPORTS names no folder; use .ci/shard")
+		return errors.New("the variable REPORTS names no directory; use .ci/shard")
 	}
 	commands := plan(tests, shard)
 	if len(commands) == 0 {
@@ -187,14 +187,14 @@ func runTests(ctx context.Context, out io.Writer, shard string) error {
 	return checkAllRan(os.DirFS(os.Getenv("REPORTS")), tests, shard)
 }
 
-// checkAllRan returns an error for each test of a shard that has not passed, given the folder with the
+// checkAllRan returns an error for each test of a shard that has not passed, given the directory with the
 // events of `go test -json`. `go test` itself also succeeds after a TestMain that runs nothing.
 func checkAllRan(reports fs.FS, tests []test, shard string) error {
 	files, err := fs.Glob(reports, "go-*.json")
 	if err != nil {
 		return err
 	}
-	last := map[string]string{} // the last action of each test, by folder and name
+	last := map[string]string{} // the last action of each test, by directory and name
 	for _, file := range files {
 		text, err := fs.ReadFile(reports, file)
 		if err != nil {

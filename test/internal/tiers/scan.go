@@ -60,7 +60,7 @@ func scan(files fs.FS, shards []part) ([]test, error) {
 	for _, shard := range shards {
 		for _, folder := range shard.folders {
 			if !slices.ContainsFunc(s.tests, func(t test) bool { return within(t.folder, folder) }) {
-				s.problems = append(s.problems, fmt.Errorf("the shard %s names the folder %s, which has no tests", shard.name, folder))
+				s.problems = append(s.problems, fmt.Errorf("the shard %s names the directory %s, which has no tests", shard.name, folder))
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func (s *scanner) addTest(file string, f *ast.FuncDecl) (mark *ast.CallExpr) {
 	return mark
 }
 
-// shardOf returns the shard that has a folder, or its nearest parent. It is empty if there is none.
+// shardOf returns the shard that has a directory, or its nearest parent. It is empty if there is none.
 func (s *scanner) shardOf(folder string) string {
 	for ; folder != "."; folder = path.Dir(folder) {
 		for _, shard := range s.shards {
@@ -156,7 +156,7 @@ func (s *scanner) shardOf(folder string) string {
 	return ""
 }
 
-// moduleOf returns the folder of the nearest go.mod.
+// moduleOf returns the directory of the nearest go.mod.
 func (s *scanner) moduleOf(folder string) string {
 	for ; folder != "."; folder = path.Dir(folder) {
 		if _, err := fs.Stat(s.files, path.Join(folder, "go.mod")); err == nil {

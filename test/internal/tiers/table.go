@@ -24,8 +24,8 @@ var (
 // A part is a shard, or a part of the soak.
 type part struct {
 	name, about string
-	// folders have the Go tests that belong to the shard unless they name another one. A folder
-	// includes the folders below it that no shard has.
+	// directories have the Go tests that belong to the shard unless they name another one. A directory
+	// includes the directories below it that no shard has.
 	folders []string
 	// before and after are verbs of the Makefile. The first build the programs that the Go tests
 	// need, and the others run further tests.
@@ -147,7 +147,7 @@ var benchPackages = words("test/access test/move test/oracle test/peers test/tes
 // nodeTests matches the test files that the verbs clients, explorer and feed run.
 var nodeTests = regexp.MustCompile(`^((test/clients|web/explorer/test)/[^/]+\.test\.mjs|(web/explorer/src/.+|web/feed/src/[^/]+)\.test\.ts)$`)
 
-// ownSkips are the files and folders that may skip a test by themselves.
+// ownSkips are the files and directories that may skip a test by themselves.
 var ownSkips = []string{
 	"test/testenv",
 	"test/peers",                       // benchmarks that need a peer's binary

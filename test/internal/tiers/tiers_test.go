@@ -63,7 +63,7 @@ func TestHiddenTestsAreFound(t *testing.T) {
 		"two shards":          {file, `func TestB(t *testing.T) { testenv.Shard(t, "log"); testenv.Shard(t, "raft") }`, "once"},
 		"shard in a helper":   {"consensus/b.go", `func helper(t *testing.T) { testenv.Shard(t, "raft") }`, "of the test function itself"},
 		"no name":             {file, `func TestB(t *testing.T) { testenv.ShardOnly(t) }`, "TestB must name its shard"},
-		"new folder":          {"test/new/a_test.go", `func TestB(t *testing.T) {}`, "add test/new to a shard"},
+		"new directory":       {"test/new/a_test.go", `func TestB(t *testing.T) {}`, "add test/new to a shard"},
 		"own skip":            {file, `func (c *cluster) need() { c.t.Skipf("later") }`, "c.t.Skipf can hide"},
 		"unknown command":     {file, `func TestB(t *testing.T) { testenv.RunsIn(t, "make never") }`, "testenv.RunsIn can hide"},
 		"build tag":           {file, "//go:build slow\n\nfunc TestB(t *testing.T) {}", "no command builds"},
@@ -83,7 +83,7 @@ func TestHiddenTestsAreFound(t *testing.T) {
 		})
 	}
 	_, err := scan(repository(), append(twoShards, part{name: "old", folders: words("moved")}))
-	require.ErrorContains(t, err, "the folder moved, which has no tests")
+	require.ErrorContains(t, err, "the directory moved, which has no tests")
 }
 
 func TestChoices(t *testing.T) {

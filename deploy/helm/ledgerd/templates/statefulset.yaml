@@ -48,7 +48,7 @@ spec:
             - |
               umask 077
               {{- if .Values.separatePostgres }}
-              # Otherwise PostgreSQL's user could replace the node's folders.
+              # Otherwise PostgreSQL's user could replace the node's directories.
               chmod o-w . /tmp
               {{- end }}
               if [ -e node/genesis.json ]; then

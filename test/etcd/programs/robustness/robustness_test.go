@@ -5,7 +5,7 @@
 //
 //	ROBUSTNESS_ENDPOINTS  where the members serve clients of etcd, separated by commas
 //	ROBUSTNESS_TRAFFIC    leases (the default), puts or kubernetes
-//	ROBUSTNESS_DATA       the data folders of the members, if they are etcds
+//	ROBUSTNESS_DATA       the data directories of the members, if they are etcds
 //	ROBUSTNESS_LOG        the JSON-RPC address of a member, if they are ledgerds
 package robustness
 
