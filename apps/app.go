@@ -10,13 +10,13 @@ import (
 	"ledgerd/consensus"
 )
 
-// An App is an application as its host sees it. The host calls Apply and Advance from one
-// goroutine; the other methods may be called concurrently with them.
+// An App is the state machine of an application on one node. The node's dispatcher calls Apply and
+// Advance from one goroutine; the other methods may be called concurrently with them.
 type App interface {
-	// Apply plays one batch and returns one result per command, for the command's proposer. A
+	// Apply applies one batch and returns one result per command, for the command's proposer. A
 	// refused command is not an error: it has a result, equal on every replica. An error means that
 	// this replica cannot go on (its disk failed, its state differs), and the application stops for
-	// good. After a crash the state holds the whole batch or none of it, or else a part that Anchor
+	// good. After a crash the state holds the whole batch or none of it, or else a part that LastEntry
 	// reports and the next Apply completes. Apply may keep the payloads, and must not change them.
 	Apply(ctx context.Context, b Batch) (results []any, err error)
 
@@ -26,7 +26,7 @@ type App interface {
 	Advance(ctx context.Context, lsn consensus.LSN) error
 
 	// Applied returns the LSN up to which the state holds the log, 0 for an empty state. After
-	// Open, the host resumes after this LSN. It may be lower than in an earlier run, but never
+	// Open, the dispatcher resumes after this LSN. It may be lower than in an earlier run, but never
 	// below the Durable of that run.
 	Applied() consensus.LSN
 
@@ -35,23 +35,23 @@ type App interface {
 	Durable() consensus.LSN
 
 	// LastEntry returns the LSN of the last entry that Apply has got, and the log's digest there
-	// (Entry.Digest). The host compares the digest with the log, and after a recovery it checks that
+	// (Entry.Digest). The dispatcher compares the digest with the log, and after a recovery it checks that
 	// the log has no later entry of the application up to Applied. LSN 0 means that Apply has got none.
 	// A state that holds a part of a batch returns the last entry of this part, above Applied.
 	LastEntry() (consensus.LSN, consensus.Digest)
 
-	// StateHash returns a fingerprint of the state at Applied. Replicas have the same fingerprint if
-	// and only if they have the same history. The host calls Digest after each batch, so it must
+	// StateHash returns a hash of the state at Applied. Replicas have the same hash if
+	// and only if they have the same history. The dispatcher calls StateHash after each batch, so it must
 	// not read the whole state. Restore must compute it from the content of the snapshot, because
-	// the members' signatures of the fingerprint are the proof of that content.
+	// the members' signatures of the hash are the proof of that content.
 	StateHash() (consensus.Digest, error)
 
-	// Capture returns a snapshot of the state at Applied. The host does not call Apply or Advance
+	// Capture returns a snapshot of the state at Applied. The dispatcher does not call Apply or Advance
 	// before Capture returns, so it must be quick. Apply goes on while the snapshot is written.
 	Capture(ctx context.Context) (Snapshot, error)
 
 	// Restore replaces the state by a snapshot that Snapshot.Write wrote, completely or not at all.
-	// The host plays the application afterwards.
+	// The dispatcher runs the application afterwards.
 	Restore(ctx context.Context, r io.Reader) error
 
 	Close() error
@@ -65,11 +65,11 @@ type Snapshot interface {
 	Release()
 }
 
-// A HashHistory is an App that stores its past fingerprints. For other applications the host keeps
+// A HashHistory is an App that stores its past state hashes. For other applications the dispatcher keeps
 // the most recent ones in memory.
 type HashHistory interface {
-	// StateHashAt returns the Digest that the state had at lsn. Errors: consensus.ErrUnwritten if
-	// lsn is not applied yet, consensus.ErrTrimmed if the fingerprint is no longer stored.
+	// StateHashAt returns the StateHash that the state had at lsn. Errors: consensus.ErrUnwritten if
+	// lsn is not applied yet, consensus.ErrTrimmed if the state hash is no longer stored.
 	StateHashAt(lsn consensus.LSN) (consensus.Digest, error)
 }
 
@@ -80,15 +80,15 @@ type Timed interface {
 	// state.
 	Clock() Clock
 	// Deadline returns the next time on the Clock at which the application has something to do, such
-	// as a lease to expire; false if there is none. The host appends ticks until then, more of them as
-	// the deadline comes near. A tick is a batch without commands. The host calls Deadline after each
+	// as a lease to expire; false if there is none. The dispatcher appends ticks until then, more of them as
+	// the deadline comes near. A tick is a batch without commands. The dispatcher calls Deadline after each
 	// batch, so it must be quick. Too early a deadline costs only ticks.
 	Deadline() (time.Duration, bool)
 }
 
 // A Worker is an App with work of its own, such as a pool that proposes batches.
 type Worker interface {
-	// Attach is called once, before the host reads the log for the application. It may wait for the
+	// Attach is called once, before the dispatcher reads the log for the application. It may wait for the
 	// log, and may lower Applied. An error stops the application.
 	Attach(ctx context.Context, log LogReader) error
 	// Work runs after Attach until ctx ends. An error stops the application.
@@ -96,7 +96,7 @@ type Worker interface {
 }
 
 // A Finisher is a Worker with work that must end in order, such as a role that another node takes
-// over. A node that stops cleanly calls Finish after its last client has left, while it still plays
+// over. A node that stops cleanly calls Finish after its last client has left, while it still applies
 // the log. Finish returns when ctx ends.
 type Finisher interface {
 	Finish(ctx context.Context)
@@ -146,8 +146,8 @@ type Command struct {
 	Awaited bool
 	// Meter pays for the command. It is nil for an Unbatched application, which bounds its own work.
 	Meter *Meter
-	// Vote is nil unless the command is a part of a Transaction. Then Author and Origin are set for an
-	// Unbatched application too.
+	// Vote is nil unless the command is a part of an atomic transaction. Then Author and Origin are
+	// set for an Unbatched application too.
 	Vote Vote
 }
 

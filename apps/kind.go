@@ -21,13 +21,13 @@ import (
 type Kind struct {
 	Name string // in the log's records, and in a Spec
 	// Rules is the newest version of what Apply does with a command. All replicas must do the same, so
-	// a change to a result or to the Digest needs a higher version. A new network begins with it.
+	// a change to a result or to the StateHash needs a higher version. A new network begins with it.
 	Rules uint32
 	// OldestRules is the oldest version that Apply still has; 0 stands for Rules. Apply must then follow
 	// Batch.Rules. Commands that only newer rules know must not be proposed before the last segment has
 	// these rules (Spec.Rules).
 	OldestRules uint32
-	// Format is the version of the application's files and snapshots. A node refuses those of another
+	// Format is the version of the application's files and snapshots. A node refuses files of another
 	// version. To change a layout in a running network, keep Format, and let new Rules convert the state.
 	Format uint32
 	// ValidateParams returns an error unless the application can follow its bytes in a Spec, which
@@ -39,19 +39,19 @@ type Kind struct {
 	// DescribeParams returns the parameters in words, as pairs of a subject and a text, for the
 	// administrators who sign a request. nil: they see NAME=VALUE.
 	DescribeParams func(raw []byte) [][2]string
-	// Fit returns why this node cannot run the application as a member of the last segment of chain,
+	// Fit returns why this node cannot run the application as a member of the last segment,
 	// which is being prepared. The reconfiguration then fails. settings is as in Env, and app is
 	// nil unless the application runs already. nil: every node can.
 	Fit func(ctx context.Context, segments []consensus.Segment, settings any, app App) error
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
-	// Outcome says in a few words how a command has ended, given its result. A rehearsal of new Rules
+	// Outcome says in a few words how a command has ended, given its result. A dry run of new Rules
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.
 	Outcome func(result any) string
-	// Trusts is for an application whose Digest cannot cover its snapshots. A node then uses only the
-	// snapshots of members for which Trusts returns true. params are those of Env.Params.
+	// Trusts is for an application whose StateHash cannot cover its snapshots. A node then uses only the
+	// snapshots of members for which Trusts returns true. params are as in Env.Params.
 	Trusts func(params map[string]string, member string) bool
 	// Import declares an import from another system; nil: there is none.
 	Import *ImportKind
@@ -164,8 +164,8 @@ type Env struct {
 	// such as accepted commands that are not ordered yet. No snapshot, restore or repair touches it.
 	// It is "" without Kind.Local, and if the node has no home or does not serve this state.
 	LocalDir string
-	// Service returns a service of the node by its name, or nil. The services are open when the host
-	// begins to play the log.
+	// Service returns a service of the node by its name, or nil. The services are open when the dispatcher
+	// begins to apply the log.
 	Service func(name string) any
 	// Fatal ends the process, after a failed write. After a consensus.ErrCorrupt it returns instead:
 	// the application stops, and the node repairs it. It may be called from any goroutine.

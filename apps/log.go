@@ -62,7 +62,7 @@ var (
 	ErrNoQuorum = errors.New("this node reaches no quorum")
 )
 
-// A LogReader reads this node's copy of the shared log. The methods are those of virtual.Log.
+// A LogReader reads this node's copy of the shared log. The methods are as in virtual.Log.
 type LogReader interface {
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
 	FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error)

@@ -20,7 +20,7 @@ var (
 	// ErrBudget means that a command needs more than its Budget.
 	ErrBudget = errors.New("the command needs more work than one command may cause")
 	// ErrPostponed means that the earlier commands of an entry have used a whole Budget together. Only
-	// the first Charge of a command returns it. The host proposes the command again, so no client
+	// the first Charge of a command returns it. The dispatcher proposes the command again, so no client
 	// sees this error.
 	ErrPostponed = errors.New("the entry has no room for the command")
 	// ErrQuota means that a command would grow the state beyond QuotaParam.
@@ -56,7 +56,7 @@ type entryUsage struct {
 	begun atomic.Int32 // 1 + the index of the last command that has been charged; for the watchdog
 }
 
-// SetMeters gives the batch and each of its commands a new Meter, as the host does before Apply.
+// SetMeters gives the batch and each of its commands a new Meter, as the dispatcher does before Apply.
 // The commands use less than two Budgets together, and the batch's own Meter has half a Budget.
 func (b *Batch) SetMeters(quota int64) {
 	meters, accounts := make([]Meter, len(b.Commands)+1), &[2]entryUsage{{quota: quota}, {quota: quota}}

@@ -64,7 +64,7 @@ func ParseLimit(value string) (int64, error) {
 
 // SkipParam is a parameter that every application has, unless it is Unbatched: the LSN of a record that
 // the application passes over on all replicas, because it cannot apply it. Administrators sign it
-// with the spec of the next segment, so a replica knows it before it plays the record.
+// with the spec of the next segment, so a replica knows it before it applies the record.
 const SkipParam = "skip"
 
 // ForceSuffix follows the LSN in a value of SkipParam, if the members are to skip the record although

@@ -11,7 +11,7 @@ import (
 )
 
 // A PartKind says how an application takes part in atomic transactions. The application's Apply must
-// vote on each command with a Ballot. diskstate.DB.ApplyBatch and package memstate do so by themselves.
+// vote on each command with a Vote. diskstate.DB.ApplyBatch and package memstate do so by themselves.
 type PartKind struct {
 	// Make returns the command for a client's request, which is JSON. It checks the rights of the client
 	// in ctx as the application's own protocol does.
@@ -20,7 +20,7 @@ type PartKind struct {
 	Make func(ctx context.Context, app App, log Log, request []byte) (command []byte, err error)
 	// Describe replaces Kind.Describe for parts. It may be nil.
 	Describe func(command []byte) string
-	// Casts means that Apply calls Ballot.Cast and not Ballot.Decide, so it never waits for a partner.
+	// Casts means that Apply calls Vote.Cast and not Vote.Decide, so it never waits for a participant.
 	Casts bool
 }
 

@@ -66,7 +66,7 @@ func CheckWriters(spec consensus.Spec, app string, params map[string]string) err
 }
 
 // MayWrite returns an ErrNotWriter unless a node may propose to an application in the last segment of
-// chain. The application is not Unbatched.
+// segment list. The application is not Unbatched.
 func MayWrite(segments []consensus.Segment, app string, node ed25519.PublicKey) error {
 	_, err := WritersOf(segments, app).Node(node)
 	return err

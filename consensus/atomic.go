@@ -7,7 +7,7 @@ import (
 
 // An atomic record belongs to several applications, like a commit record in several streams of Tango
 // (SOSP '13, §4.1). Its Record.App has their names in ascending order, joined by "+": kv+ledger+topics.
-// So the names outlive the payload, and other applications never load the payload. Package view has
+// So the names outlive the payload, and other applications never load the payload. Package apply has
 // the protocol.
 
 // AppAtomic is the application that turns atomic records on. Its own records are the members' decisions

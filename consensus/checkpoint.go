@@ -13,10 +13,10 @@ import (
 // ErrCheckpoint: the log contradicts Options.Checkpoint or Options.Segments.
 var ErrCheckpoint = errors.New("not the chain of the checkpoint")
 
-// A Checkpoint is a hash of the chain of segments up to an epoch. It covers the members, the
-// administrators, and the log before that epoch. A new node cannot tell from signatures alone which
-// of two chains is the network's, because former members and administrators can sign another chain.
-// A checkpoint from a trusted source decides (weak subjectivity, as in Ethereum's proof of stake).
+// A Checkpoint is a hash of the segments up to an epoch. It covers the members, the administrators,
+// and the log before that epoch. A new node cannot tell from signatures alone which of two segment
+// lists is the network's, because former members and administrators can sign another segment list. A
+// checkpoint from a trusted source decides (weak subjectivity, as in Ethereum's proof of stake).
 type Checkpoint struct {
 	Epoch  Epoch // 0: there is none
 	Digest Digest
@@ -24,7 +24,7 @@ type Checkpoint struct {
 
 const checkpointTag = "ledgerd/checkpoint/1\x00"
 
-// CheckpointOf returns the checkpoint at the last segment of a chain. The chain must begin with the
+// CheckpointOf returns the checkpoint at the last segment. The segment list must begin with the
 // genesis.
 func CheckpointOf(segments []Segment) (c Checkpoint) {
 	for _, seg := range segments {
@@ -48,8 +48,8 @@ func ParseCheckpoint(text string) (c Checkpoint, err error) {
 	return Checkpoint{Epoch: Epoch(n), Digest: Digest(raw)}, nil
 }
 
-// Verify returns an ErrCheckpoint if a chain contradicts the checkpoint. A chain that ends before
-// the checkpoint's epoch does not.
+// Verify returns an ErrCheckpoint if a segment list contradicts the checkpoint. A segment list that
+// ends before the checkpoint's epoch does not.
 func (c Checkpoint) Verify(segments []Segment) error {
 	if c.Epoch == 0 || len(segments) < int(c.Epoch) {
 		return nil
@@ -60,8 +60,8 @@ func (c Checkpoint) Verify(segments []Segment) error {
 	return nil
 }
 
-// SameSegments returns an ErrCheckpoint with the first epoch in which two chains differ. One chain may
-// be longer.
+// SameSegments returns an ErrCheckpoint with the first epoch in which two segment lists differ. One
+// segment list may be longer.
 func SameSegments(a, b []Segment) error {
 	for i := range min(len(a), len(b)) {
 		if !bytes.Equal(a[i].Encode(), b[i].Encode()) {

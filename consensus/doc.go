@@ -9,13 +9,13 @@
 //
 // # Model
 //
-// Applications see a virtual.Log. Below it, the log is a chain of segments, each ordered by a
+// Applications see a virtual.Log. Below it, the log is a sequence of segments, each ordered by a
 // loglet: one engine under one fixed configuration (after Delos, OSDI '20). A segment ends with a
 // Seal, which names the next segment.
 //
 //	virtual.Log  lsn 1 . . . . . 7 8 . . . . . . . . 17 18 . . . . . ─► tail
 //	             ┌───────────────┐ ┌───────────────────┐ ┌────────────
-//	chain        │ epoch 1     S │ │ epoch 2         S │ │ epoch 3        S: the Seal,
+//	segments     │ epoch 1     S │ │ epoch 2         S │ │ epoch 3        S: the Seal,
 //	             └───────────────┘ └───────────────────┘ └────────────    a segment's last entry
 //	loglets      offset 0 ..... 6  offset 0 .......... 9  offset 0 ...
 //	ordered by   (ended)           (ended)                the engine that the second Seal names
@@ -31,7 +31,7 @@
 //	  Sequencer        void? duplicate? sealed? ─► entry: lsn, epoch, milliseconds, record, digest
 //	     │
 //	     ▼
-//	  Store            entries + keys + mark (+ the next segment, after a Seal) in one atomic batch
+//	  Store            entries + keys + position (+ the next segment, after a Seal) in one atomic batch
 //	     │
 //	     ▼
 //	  Read, Follow     every entry verified against its predecessor's digest
@@ -47,8 +47,8 @@
 //   - A record's key is a hash of the whole record. W, the dedup window, is the number of newest
 //     entries whose keys the log remembers.
 //   - A record's author is the member that answers for it. Many records have none.
-//   - A segment is a loglet at its place in the chain. Its number is the epoch. Its base is the LSN
-//     of its first entry.
+//   - A segment is a loglet at its place in the segment list. Its number is the epoch. Its base is
+//     the LSN of its first entry.
 //   - Trimming drops a prefix of the log on this node. Dropping payloads keeps the entries, with
 //     the payloads' hashes.
 //
@@ -70,12 +70,12 @@
 //  6. The first valid Seal in a segment's order is its last entry. Validity is a pure function of
 //     segment, LSN, time and record. An invalid Seal is void and seals nothing. So the sealed tail
 //     is the same on every replica. In every epoch after the first, a record that is ordered before
-//     the segment's Base is void.
-//  7. One atomic batch stores new entries, the mark that covers them and, after a Seal, the next
-//     segment. So the stored chain is a function of the stored entries. It is never ahead of the
+//     the segment's SegmentStart is void.
+//  7. One atomic batch stores new entries, the position that covers them and, after a Seal, the next
+//     segment. So the stored segment list is a function of the stored entries. It is never ahead of the
 //     engine. If it is behind, the engine repeats the missing items.
-//  8. The stored chain alone decides which engine is started. Configuration and genesis matter only
-//     for an empty directory.
+//  8. The stored segment list alone decides which engine is started. Configuration and genesis matter
+//     only for an empty directory.
 //  9. The trim point never moves back. A trim keeps the keys of the last W entries, so it does not
 //     change which records are duplicates.
 //  10. After a failed write or fsync, this process writes and acknowledges nothing more. A write
@@ -105,10 +105,10 @@
 // A node that is more than W entries behind stamps records that have already expired. Its appends
 // succeed once the node has caught up, which it must do in any case to read its own writes.
 //
-// A NotAfter of 0 means no limit. The log's own records need none, because their content limits
-// them: a Seal is valid in one segment only, a Base takes no position, and a claim is about one of
-// the last W entries. Application records without a NotAfter come only from callers that use a
-// loglet directly, such as tests. Such a caller must not repeat a record after W other entries.
+// A NotAfter of 0 means no limit. The log's own records need none, because their content limits them:
+// a Seal is valid in one segment only, a SegmentStart takes no position, and a report is about one of
+// the last W entries. Application records without a NotAfter come only from callers that use a loglet
+// directly, such as tests. Such a caller must not repeat a record after W other entries.
 //
 // # Members
 //
@@ -116,23 +116,23 @@
 // above:
 //
 //  12. A node orders in an epoch only if the segment's spec names its key, and its disk either
-//     holds the epoch's identity or is vouched for (Store.AllowVoting) since that epoch or an earlier
-//     one. A disk that has entered an epoch is vouched for from the next epoch on. A disk that was
-//     lost and filled again is not vouched for: see "New disks" in package virtual.
+//     holds the epoch's identity or may vote (Store.AllowVoting) since that epoch or an earlier
+//     one. A disk that has entered an epoch may vote from the next epoch on. A disk that was
+//     lost and filled again may not vote: see "New disks" in package virtual.
 //  13. Once an observer has added entries to a segment, this node never resumes the segment's
 //     engine (Position.Observed).
-//  14. Each member has one vote on the log's history (Claim). A node stops only if enough members
-//     claim the same other history that they cannot all be wrong: a majority where members may
+//  14. Each member has one vote on the log's history (StateReport). A node stops only if enough members
+//     report the same other history that they cannot all be wrong: a majority where members may
 //     crash, more than may lie where members may lie.
-//  15. The signers of a Seal's statements may begin the next segment (Spec.MayBegin). The members
+//  15. The signers of a Seal's attestations may begin the next segment (Spec.MayBegin). The members
 //     among them agree. Each signer names the others as connected to it, at their addresses of the
 //     next epoch; two log servers need not. So the signers could elect a leader and write shortly
 //     before the segment was sealed.
 //
 // # Quorums
 //
-// A segment may have log servers beside its members. They store the engine's data, but play no log,
-// sign no records and claim no history. The spec answers three separate questions:
+// A segment may have log servers beside its members. They store the engine's data, but apply no log,
+// sign no records and report no history. The spec answers three separate questions:
 //
 //	who orders          Quorums, which the engine derives from its parameters. By default a
 //	                    Majority of the members.
@@ -146,23 +146,23 @@
 //
 // # Groups
 //
-// Entries that an engine ordered together are a group: those of one Raft entry, of one CometBFT
-// block, or of one group commit of the local engine. An application can play a group in one step.
+// Entries that an engine ordered together are a group: the entries of one Raft entry, of one CometBFT
+// block, or of one group commit of the local engine. An application can apply a group in one step.
 // All entries of a group but the last have More.
 //
 //	items, as ordered          a   b   a   x   c  │  d        │: Item.More is false before it
 //	verdicts                   1   2   dup void 3  │  4
 //	Entry.More                 yes yes         no │  no
 //
-// The mark of an entry depends on the items after it, because void items take no LSN. So an engine
+// The flag More of an entry depends on the items after it, because void items take no LSN. So an engine
 // applies an item only together with the rest of its group. A node that copies entries from another
-// one copies whole groups, and gets the same marks from the same rule.
+// one copies whole groups, and gets the same flags from the same rule.
 //
 // A group lies in one segment. A Seal is a group by itself, so a Recovery can end the segment
 // before it. A group has at most MaxGroupEntries entries, and payloads of at most MaxFollowBytes if
 // there are several. What an engine ordered together beyond these bounds becomes several groups.
 //
-//  16. The borders of groups (Entry.More) are the same on every replica, and the digest covers
+//  16. The ends of groups (Entry.More) are the same on every replica, and the digest covers
 //     them. A store holds whole groups: Apply takes nothing else, and a Recovery ends a segment
 //     only after the last entry of a group.
 //
@@ -201,19 +201,19 @@
 //
 //	this node holds                                a recovery of epoch e
 //
-//	the committed Base of a later epoch            is refused, whatever its source
+//	the committed SegmentStart of a later epoch    is refused, whatever its source
 //	  that a Seal began                              (Store.Recover, Store.AcceptRecovery)
-//	the Seal of e, or peers report it; no Base     is refused if the members of epoch e+1 prove that
+//	the Seal of e, or peers report it; no start    is refused if the members of epoch e+1 prove that
 //	                                                 it has begun; otherwise it is accepted
 //	neither                                        is accepted
 //
-// The proof is a set of statements, each signed with the node key of a member of epoch e+1, that
-// the member holds the committed Base (StartAttestation). It takes n-q+1 statements, for n members and a
-// Majority of q. A faulty minority cannot make that many, so it cannot keep a dead segment from being
-// recovered. Any quorum can: as long as epoch e+1 orders, the old keys are worth nothing. Some
-// segments go on writing with fewer than n-q+1 members, because of few copies, log servers or a
-// host. The proof then takes only that many statements, which is safe because these members do not
-// lie. Log servers sign none, because they do not learn what is committed.
+// The proof is a set of attestations, each signed with the node key of a member of epoch e+1, that
+// the member holds the committed SegmentStart (StartAttestation). It takes n-q+1 attestations, for n
+// members and a Majority of q. A faulty minority cannot make that many, so it cannot keep a dead
+// segment from being recovered. Any quorum can: as long as epoch e+1 orders, the old keys are worth
+// nothing. Some segments go on writing with fewer than n-q+1 members, because of few copies, log
+// servers or a host. The proof then takes only that many attestations, which is safe because these
+// members do not lie. Log servers sign none, because they do not learn what is committed.
 //
 // Of several recoveries of a segment, the one with the highest count holds. Running nodes accept it
 // instead of an earlier recovery, unless the same proof shows that the earlier recovery's segment
@@ -232,10 +232,10 @@
 //
 // # Checkpoints
 //
-// A new node, or a node that was away for long, learns the chain from other nodes. The chain's
-// signatures prove little, because former members and administrators can sign another chain.
-// Options.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
-// trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Segments holds the
+// A new node, or a node that was away for long, learns the segment list from other nodes. The segment
+// list's signatures prove little, because former members and administrators can sign another segment
+// list. Options.Checkpoint therefore pins the segment list up to an epoch, from a source that the
+// operator trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Segments holds the
 // segments that the node knows from elsewhere. A store rejects a segment that contradicts either.
 //
 //	checkpoint(0) = 32 zero bytes
@@ -305,7 +305,7 @@
 //	signature          "ledgerd/author/1" 0x00 | network id 32 | author 8 | hash of the record
 //	                   (ed25519, the author's node key)
 //
-// # Request, statement and segment
+// # Request, attestation and segment
 //
 // A string, a byte string and a list are preceded by their length in four bytes. A list's length is
 // the number of its elements.
@@ -351,7 +351,7 @@
 //	  hash      SHA-256 of "ledgerd/recovery/1" 0x00 | recovery
 //	  signed    "ledgerd/recover/1" 0x00 | hash
 //	            (ed25519, the key of an administrator of the dead segment)
-//	  identity  of the epoch that it begins: that of a request, with the recovery's hash and count
+//	  identity  of the epoch that it begins: as for a request, with the recovery's hash and count
 //
 //	begun       key 32 | signature 64
 //	  signed    "ledgerd/begun/1" 0x00 | epoch identity 32 | base 8 | base digest 32
@@ -368,9 +368,9 @@
 //	            | list of ready, by ascending key
 //	            The id is made of the request's hash: its first eight bytes with the lowest bit set,
 //	            and the next eight.
-//	Base        2, 1 | epoch identity 32 | base 8 | base digest 32
+//	start       2, 1 | epoch identity 32 | base 8 | base digest 32
 //	            The engine orders it first in the segment. It is not an entry.
-//	claim       3, 1 | member 8 | epoch 8 | lsn 8 | head 32 | signature 64
+//	report      3, 1 | member 8 | epoch 8 | lsn 8 | head 32 | signature 64
 //	            The id is made in the same way of the SHA-256 of the payload.
 //	  signed    "ledgerd/claim/1" 0x00 | epoch identity 32 | member | lsn | head
 //	            (ed25519, the member's node key)

@@ -67,7 +67,7 @@ func DecodeParams(raw []byte) (map[string]string, error) {
 }
 
 // Params returns the parameters of an application that are in force in an epoch: those that the
-// chain's segments have set since the segment that added the application. Bytes that are no
+// segments have set since the segment that added the application. Bytes that are no
 // parameters change nothing, on every replica.
 func Params(segments []Segment, app string, epoch Epoch) map[string]string {
 	params := make(map[string]string)

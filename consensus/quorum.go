@@ -11,7 +11,7 @@ import (
 //
 //	who orders           MayWrite, MayElect, MayOrder
 //	who must be ready    MayBegin, HoldsHistory
-//	whom to believe      Majority, MaxByzantine, ReportQuorum, Confirmations, Witnesses
+//	whom to believe      Majority, MaxByzantine, ReportQuorum, Confirmations, AdmissionQuorum
 
 // Quorums say which sets of a segment's nodes may write, and which may elect a leader (Flexible
 // Paxos, Howard et al., OPODIS '16). The engine derives them from its parameters
@@ -117,7 +117,7 @@ func (s Spec) MayOrder(set MemberSet) bool {
 	return s.MayElect(set) && s.MayWrite(set) && !s.Redundant(func(place int) bool { return !s.IsServer(place) && !set.Has(place) })
 }
 
-// MayBegin reports whether a Seal may begin the segment with the statements of a set. A node that
+// MayBegin reports whether a Seal may begin the segment with the attestations of a set. A node that
 // orders alone without a key cannot sign, so the empty set may begin its segment.
 func (s Spec) MayBegin(set MemberSet) bool {
 	return s.keyless() || s.MayElect(set) && s.MayWrite(set) && s.HoldsHistory(set)

@@ -15,7 +15,7 @@ import (
 // has them cut off (Store.Recover). So acknowledged records may be lost. Before a recovery is
 // applied, the members that do not answer must be kept from ordering by themselves.
 //
-// The dead segment stays in the chain, without a Seal. It may be empty, if it never began.
+// The dead segment stays in the segment list, without a Seal. It may be empty, if it never began.
 //
 // Of several recoveries of a segment, the one with the highest Count holds. So administrators can
 // correct a mistake, or use a longer log that has turned up since. Nodes refuse a second recovery
@@ -26,8 +26,8 @@ import (
 type Recovery struct {
 	NetworkID NetworkID
 	Epoch     Epoch // of the new segment: the dead segment's plus one
-	// Count is higher than that of all earlier recoveries in the chain. It becomes Segment.Recovery
-	// of the new segment.
+	// Count is higher than the counts of all earlier recoveries in the segment list. It becomes
+	// Segment.Recovery of the new segment.
 	Count     uint64
 	Base      LSN    // of the new segment
 	Digest    Digest // of the log before Base
@@ -40,7 +40,7 @@ type Recovery struct {
 
 const recoveryVersion = 7
 
-// Recoverable returns the last segment of a chain, and the segments before it whose recovery can be
+// Recoverable returns the last segment, and the segments before it whose recovery can be
 // repeated, because no Seal has followed.
 func Recoverable(segments []Segment) []Segment {
 	first := len(segments) - 1

@@ -12,7 +12,7 @@ import (
 	"ledgerd/consensus/internal/wire"
 )
 
-// A Request asks for the next segment of a chain. Administrators sign it. NotAfter and Expires keep
+// A Request asks for the next segment. Administrators sign it. NotAfter and Expires keep
 // an abandoned request from coming true much later.
 type Request struct {
 	NetworkID NetworkID
@@ -123,7 +123,7 @@ func (q Request) Follows(seg Segment) error {
 	case seg.Spec.Threshold == 0:
 		return fmt.Errorf("%w: epoch %d has no administrators and cannot be sealed", ErrInvalid, seg.Epoch)
 	case q.Before != Digest{} && q.Before != seg.Spec.Hash():
-		return fmt.Errorf("%w: request changes another configuration than that of epoch %d; make a new request", ErrInvalid, seg.Epoch)
+		return fmt.Errorf("%w: request changes a configuration that epoch %d does not have; make a new request", ErrInvalid, seg.Epoch)
 	case seg.Spec.HasNodeKeys() && !q.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}

@@ -20,8 +20,8 @@ const (
 	sealVersion = 6
 )
 
-// A Ready is a next member's signed statement that it is ready to order the requested segment. The
-// member has prepared the epoch, its disk is vouched for, it holds the log up to At, and its
+// A Ready is a next member's signed attestation that it is ready to order the requested segment. The
+// member has prepared the epoch, its disk may vote, it holds the log up to At, and its
 // application has applied the log up to At.
 //
 // Reach names the next nodes that can exchange messages with the signer, at the addresses of the
@@ -57,7 +57,7 @@ func (s *MemberSet) Add(place int) { s[place/8] |= 1 << (place % 8) }
 // Has reports whether the set has the node at an index of Spec.Nodes.
 func (s *MemberSet) Has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 }
 
-// SignReady signs a statement for a request.
+// SignReady signs an attestation for a request.
 func SignReady(key ed25519.PrivateKey, request Digest, at LSN, digest, head Digest, reach MemberSet) Ready {
 	r := Ready{Key: bytes.Clone(key.Public().(ed25519.PublicKey)), At: at, Digest: digest, StateHash: head, Reach: reach}
 	r.Bytes = [ed25519.SignatureSize]byte(ed25519.Sign(key, r.message(request)))
@@ -72,12 +72,12 @@ func (r Ready) message(request Digest) []byte {
 	return append(b, r.Reach[:]...)
 }
 
-// Verify reports whether the statement is for a request and r.Key has signed it.
+// Verify reports whether the attestation is for a request and r.Key has signed it.
 func (r Ready) Verify(request Digest) bool {
 	return len(r.Key) == ed25519.PublicKeySize && ed25519.Verify(r.Key, r.message(request), r.Bytes[:])
 }
 
-// Agrees reports whether two statements describe the same log and application state.
+// Agrees reports whether two attestations describe the same log and application state.
 func (r Ready) Agrees(other Ready) bool {
 	return r.At == other.At && r.Digest == other.Digest && r.StateHash == other.StateHash
 }
@@ -117,14 +117,14 @@ func decodeReady(r *wire.Reader) Ready {
 }
 
 // A Seal ends a segment and names the next. It holds a request, the signatures that authorise it,
-// and the statements of enough of the next nodes (Spec.MayFollow).
+// and the attestations of enough of the next nodes (Spec.MayFollow).
 type Seal struct {
 	Request    Request
 	Signatures []Signature // by ascending key, each key once
 	Ready      []Ready     // by ascending key, each key once
 }
 
-// Encode returns the payload of the Seal's record. It sorts the signatures and statements.
+// Encode returns the payload of the Seal's record. It sorts the signatures and attestations.
 func (s Seal) Encode() []byte {
 	w := &wire.Writer{Buf: []byte{logKindSeal, sealVersion}}
 	w.Bytes(s.Request.Encode())
@@ -149,7 +149,7 @@ func boundID(h [sha256.Size]byte) RecordID {
 	return RecordID{Session: binary.BigEndian.Uint64(h[:]) | 1, Seq: binary.BigEndian.Uint64(h[8:])}
 }
 
-// IsSeal reports whether a record claims to be a Seal.
+// IsSeal reports whether a record has the form of a Seal.
 func IsSeal(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindSeal
 }
@@ -219,8 +219,8 @@ func (s Seal) valid(seg Segment, lsn LSN, unixMilli uint64) error {
 	return s.ready(seg.Spec, lsn)
 }
 
-// ready returns what is wrong with the statements. Their signers must be next nodes that may begin
-// the segment and are connected to each other. The members' statements must agree.
+// ready returns what is wrong with the attestations. Their signers must be next nodes that may begin
+// the segment and are connected to each other. The members' attestations must agree.
 func (s Seal) ready(last Spec, lsn LSN) error {
 	spec, request := s.Request.Spec, s.Request.Hash()
 	var signers MemberSet
@@ -254,8 +254,8 @@ func (s Seal) ready(last Spec, lsn LSN) error {
 	return nil
 }
 
-// A segmentStart is the Base: the first item that a segment's engine orders. It says which log the
-// members continue, and takes no position in the log.
+// A segmentStart is the SegmentStart: the first item that a segment's engine orders. It says which
+// log the members continue, and takes no position in the log.
 type segmentStart struct {
 	Identity Digest // of the epoch
 	Base     LSN
@@ -264,7 +264,7 @@ type segmentStart struct {
 
 const startVersion = 1
 
-// SegmentStart returns the Base of a segment, as a record for its engine to order.
+// SegmentStart returns the SegmentStart of a segment, as a record for its engine to order.
 func SegmentStart(seg Segment) Record {
 	w := &wire.Writer{Buf: []byte{logKindStart, startVersion}}
 	w.Fixed(seg.Identity[:])
@@ -273,7 +273,7 @@ func SegmentStart(seg Segment) Record {
 	return Record{App: AppLog, ID: RecordID{Session: binary.BigEndian.Uint64(seg.Identity[:]) | 1, Seq: uint64(seg.Epoch)}, Payload: w.Buf}
 }
 
-// IsSegmentStart reports whether a record claims to be a segment's Base.
+// IsSegmentStart reports whether a record has the form of a segment's SegmentStart.
 func IsSegmentStart(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindStart
 }
@@ -281,7 +281,7 @@ func IsSegmentStart(r Record) bool {
 func decodeSegmentStart(payload []byte) (segmentStart, error) {
 	r := &wire.Reader{Rest: payload}
 	if k, v := r.Uint8(), r.Uint8(); k != logKindStart || v != startVersion {
-		r.Fail("version %d of a Base is unknown", v)
+		r.Fail("version %d of a SegmentStart is unknown", v)
 	}
 	b := segmentStart{Identity: r.Digest(), Base: LSN(r.Uint64()), Digest: r.Digest()}
 	if err := r.End(); err != nil {
@@ -290,8 +290,8 @@ func decodeSegmentStart(payload []byte) (segmentStart, error) {
 	return b, nil
 }
 
-// ValidSegmentStart returns an ErrInvalid for a record that is not a Base of this epoch, and an ErrDiverged
-// for a Base that continues another log than this node's.
+// ValidSegmentStart returns an ErrInvalid for a record that is not a SegmentStart of this epoch, and
+// an ErrDiverged for a SegmentStart that continues another log than this node's.
 func ValidSegmentStart(seg Segment, r Record) error {
 	b, err := decodeSegmentStart(r.Payload)
 	switch {
@@ -306,20 +306,20 @@ func ValidSegmentStart(seg Segment, r Record) error {
 	return nil
 }
 
-// A StateReport is a member's statement about its history: its application's fingerprint at an LSN.
-// Members append claims regularly. A node stops if too many members claim another history
+// A StateReport is a member's attestation about its history: its application's state hash at an LSN.
+// Members append reports regularly. A node stops if too many members report another history
 // (invariant 14).
 type StateReport struct {
-	Member    uint64 // id in the segment whose log holds the claim
+	Member    uint64 // id in the segment whose log holds the report
 	Epoch     Epoch  // of that segment
 	At        LSN
-	StateHash Digest // Fingerprint at At
+	StateHash Digest // of the applications at At
 	Bytes     [ed25519.SignatureSize]byte
 }
 
 const reportVersion = 1
 
-// SignStateReport makes a claim with the member's node key.
+// SignStateReport makes a report with the member's node key.
 func SignStateReport(key ed25519.PrivateKey, seg Segment, member uint64, at LSN, head Digest) StateReport {
 	c := StateReport{Member: member, Epoch: seg.Epoch, At: at, StateHash: head}
 	c.Bytes = [ed25519.SignatureSize]byte(ed25519.Sign(key, c.message(seg.Identity)))
@@ -333,7 +333,7 @@ func (c StateReport) message(identity Digest) []byte {
 	return append(b, c.StateHash[:]...)
 }
 
-// Record returns the claim as a record to append. The id is a hash of the whole claim.
+// Record returns the report as a record to append. The id is a hash of the whole report.
 func (c StateReport) Record() Record {
 	w := &wire.Writer{Buf: []byte{logKindReport, reportVersion}}
 	w.Uint64(c.Member)
@@ -344,17 +344,17 @@ func (c StateReport) Record() Record {
 	return Record{App: AppLog, ID: boundID(sha256.Sum256(w.Buf)), Payload: w.Buf}
 }
 
-// decodeStateReport decodes the payload of a claim's record, strictly. It does not check the signature.
+// decodeStateReport decodes the payload of a report's record, strictly. It does not check the signature.
 // The error is ErrInvalid.
 func decodeStateReport(payload []byte) (StateReport, error) {
 	r := &wire.Reader{Rest: payload}
 	if k, v := r.Uint8(), r.Uint8(); k != logKindReport || v != reportVersion {
-		r.Fail("kind %d, version %d is not a claim", k, v)
+		r.Fail("kind %d, version %d is not a report", k, v)
 	}
 	c := StateReport{Member: r.Uint64(), Epoch: Epoch(r.Uint64()), At: LSN(r.Uint64()), StateHash: r.Digest()}
 	copy(c.Bytes[:], r.Take(ed25519.SignatureSize))
 	if err := r.End(); err != nil {
-		return StateReport{}, fmt.Errorf("claim: %w", err)
+		return StateReport{}, fmt.Errorf("report: %w", err)
 	}
 	return c, nil
 }
@@ -363,8 +363,8 @@ func IsStateReport(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindReport
 }
 
-// ValidStateReport decides whether r, ordered at lsn in seg, is a member's claim about one of the last W
-// entries. An older claim could be a copy that the dedup window has forgotten. Like ValidSeal it is
+// ValidStateReport decides whether r, ordered at lsn in seg, is a member's report about one of the last W
+// entries. An older report could be a copy that the dedup window has forgotten. Like ValidSeal it is
 // a pure function.
 func ValidStateReport(seg Segment, lsn LSN, window int, r Record) error {
 	c, err := decodeStateReport(r.Payload)
@@ -374,32 +374,32 @@ func ValidStateReport(seg Segment, lsn LSN, window int, r Record) error {
 	m, ok := seg.Spec.MemberByID(c.Member)
 	switch {
 	case r.ID != boundID(sha256.Sum256(r.Payload)):
-		return fmt.Errorf("%w: the claim's record has the id %v, which is not made of it", ErrInvalid, r.ID)
+		return fmt.Errorf("%w: the report's record has the id %v, which is not made of it", ErrInvalid, r.ID)
 	case c.At < lsn && lsn-c.At > LSN(window):
-		return fmt.Errorf("%w: claim about lsn %d at lsn %d: the dedup window is %d", ErrInvalid, c.At, lsn, window)
+		return fmt.Errorf("%w: report about lsn %d at lsn %d: the dedup window is %d", ErrInvalid, c.At, lsn, window)
 	case c.Epoch != seg.Epoch || c.At >= lsn || !ok || len(m.NodeKey) != ed25519.PublicKeySize:
-		return fmt.Errorf("%w: claim of %s of epoch %d about lsn %d, at lsn %d of epoch %d", ErrInvalid, seg.Spec.NameOf(c.Member), c.Epoch, c.At, lsn, seg.Epoch)
+		return fmt.Errorf("%w: report of %s of epoch %d about lsn %d, at lsn %d of epoch %d", ErrInvalid, seg.Spec.NameOf(c.Member), c.Epoch, c.At, lsn, seg.Epoch)
 	case !ed25519.Verify(m.NodeKey, c.message(seg.Identity), c.Bytes[:]):
-		return fmt.Errorf("%w: claim that %s did not sign", ErrInvalid, seg.Spec.NameOf(c.Member))
+		return fmt.Errorf("%w: report that %s did not sign", ErrInvalid, seg.Spec.NameOf(c.Member))
 	}
 	return nil
 }
 
-// An OrderedReport is a claim in the log of a segment.
+// An OrderedReport is a report in the log of a segment.
 type OrderedReport struct {
 	Segment Segment
 	LSN     LSN
 	Report  StateReport
 }
 
-// ReportOf returns the claim in an entry of a segment; false if the entry holds none.
+// ReportOf returns the report in an entry of a segment; false if the entry holds none.
 func ReportOf(seg Segment, e Entry) (OrderedReport, bool) {
 	if !IsStateReport(e.Record) {
 		return OrderedReport{}, false
 	}
 	report, err := decodeStateReport(e.Record.Payload)
 	if err != nil {
-		panic(fmt.Sprintf("consensus: the claim at lsn %d was valid and does not decode: %v", e.LSN, err))
+		panic(fmt.Sprintf("consensus: the report at lsn %d was valid and does not decode: %v", e.LSN, err))
 	}
 	return OrderedReport{seg, e.LSN, report}, true
 }

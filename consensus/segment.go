@@ -6,7 +6,7 @@ import (
 	"ledgerd/consensus/internal/wire"
 )
 
-// GenesisSegment returns the first segment of a chain, a function of the genesis alone.
+// GenesisSegment returns the first segment, a function of the genesis alone.
 func GenesisSegment(network NetworkID, spec Spec) Segment {
 	request := Request{NetworkID: network, Epoch: 1, Spec: spec}
 	return Segment{
@@ -86,7 +86,7 @@ const (
 	endByRecovery = 2
 )
 
-// LastRecovery returns the Count of the last recovery in a chain of segments; 0 if there was none.
+// LastRecovery returns the Count of the last recovery in a list of segments; 0 if there was none.
 func LastRecovery(segments []Segment) (count uint64) {
 	for _, seg := range segments {
 		count = max(count, seg.Recovery)
@@ -166,7 +166,7 @@ func (e SegmentEnd) Verify(seg Segment) error {
 	return ValidSeal(seg, e.Seal.LSN, e.Seal.UnixMilli, e.Seal.Record)
 }
 
-// SegmentsAt returns the chain up to the segment that has the entry after lsn.
+// SegmentsAt returns the segment list up to the segment that has the entry after lsn.
 func SegmentsAt(segments []Segment, lsn LSN) []Segment {
 	for len(segments) > 1 && segments[len(segments)-1].Base > lsn+1 {
 		segments = segments[:len(segments)-1]

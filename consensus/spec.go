@@ -399,7 +399,7 @@ func decodeStrings(r *wire.Reader, what string) map[string]string {
 	return values
 }
 
-// FirstOf returns the LSN at which an application of a chain's last segment began to play the log:
+// FirstOf returns the LSN at which an application of the last segment began to apply the log:
 // the base of the segment that added it. 0 if the last segment does not have the application.
 func FirstOf(segments []Segment, app string) (first LSN) {
 	for _, seg := range slices.Backward(segments) {

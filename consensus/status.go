@@ -96,7 +96,7 @@ func (r Role) String() string { return [...]string{"orders", "observes"}[r] }
 type Status struct {
 	NetworkID NetworkID
 	Version   string // of the node's program, for people
-	Epoch     Epoch  // of the last segment of the chain
+	Epoch     Epoch  // of the last segment
 	Base      LSN    // of that segment
 	Engine    string
 	Tail      LSN // first unwritten LSN on this node
@@ -109,8 +109,8 @@ type Status struct {
 	Role string
 	// Prepared are the identities of the requested epochs that this node has prepared for.
 	Prepared []Digest
-	// Dissent maps the members that claim another history than this node's to the LSN of their last
-	// claim.
+	// Dissent maps the members that report another history than this node's to the LSN of their last
+	// report.
 	Dissent map[uint64]LSN
 	// Cuts are the cut links between the nodes of the last segment, as far as this node knows.
 	Cuts []CutLink

@@ -17,7 +17,7 @@ type LSN uint64
 // Segment.Base + offset.
 type Offset uint64
 
-// An Epoch numbers a segment in the chain, from 1.
+// An Epoch numbers a segment in the segment list, from 1.
 type Epoch uint64
 
 // A Digest is the SHA-256 hash of the log up to and including one entry. doc.go draws its input.
@@ -80,11 +80,11 @@ type RecordKey [16]byte
 
 func (k RecordKey) String() string { return hex.EncodeToString(k[:]) }
 
-// AppLog is the application name of the log's own records: Seal, Base and Claim.
+// AppLog is the application name of the log's own records: Seal, SegmentStart and StateReport.
 const AppLog = "log"
 
 // AppClock is the application name of the ticks, which move the clocks of several applications
-// (package view). Every segment accepts them. A tick has at most MaxTickBytes and always keeps its
+// (package apply). Every segment accepts them. A tick has at most MaxTickBytes and always keeps its
 // payload, so every reader of the log gets it whole.
 const AppClock = "clock"
 
@@ -115,7 +115,7 @@ type Record struct {
 	// of their own need no author.
 	Author uint64
 	// Origin is the node key of the record's writer, if that node is not a member; otherwise nil. The
-	// member that receives the record from this node signs it, and so vouches for the origin.
+	// member that receives the record from this node signs it, and so confirms the origin.
 	Origin    ed25519.PublicKey
 	Signature []byte // ed25519, by Author; nil without an Author
 	Payload   []byte // opaque, may be empty; immutable after Append and after a read
@@ -209,11 +209,11 @@ type Spec struct {
 	Faults  FaultModel        // that the engine tolerates
 	Params  map[string]string // of the engine
 	Members []Member          // that order the segment
-	// Servers are the log servers: nodes that store the engine's data, but play no log and never
+	// Servers are the log servers: nodes that store the engine's data, but apply no log and never
 	// lead. Ids, names and keys are unique among the members and the servers.
 	Servers []Member
 	// Observers read the log and forward records to the members, but count in no quorum. Each has a
-	// node key, and its id, name and key differ from those of all other nodes.
+	// node key, and its id, name and key are unique among all nodes.
 	Observers []Member
 	Quorums   Quorums             // the sets of members and servers that can order
 	Admins    []ed25519.PublicKey // keys that may sign the request for the next segment
@@ -226,12 +226,12 @@ type Spec struct {
 	Threshold int
 	// Banned are the node keys without any rights, in ascending order. No node of the spec has one.
 	Banned []ed25519.PublicKey
-	// Apps are the applications that play the segment, each with the parameters that change at the
+	// Apps are the applications that run the segment, each with the parameters that change at the
 	// segment's base (nil: none). The log does not interpret them. Records of other applications
 	// are void. A spec without Apps accepts all records.
 	Apps map[string][]byte
 	// Rules has the version of each application's rules (apps.Kind.Rules), by the names in Apps.
-	// Only a program with these versions may play the segment. An absent name has version 0.
+	// Only a program with these versions may run the segment. An absent name has version 0.
 	Rules map[string]uint32
 }
 
@@ -291,7 +291,7 @@ func (m Member) String() string {
 	return "a node without a name"
 }
 
-// A Segment is one link of the chain: a loglet, given by its Spec, at its place in the log.
+// A Segment is one stretch of the log: a loglet, given by its Spec, at its place in the log.
 type Segment struct {
 	Network       NetworkID
 	Epoch         Epoch

@@ -7,7 +7,7 @@ import (
 )
 
 // An upgrade is a request that raises the rules of an application (Spec.Rules). A program that lacks
-// the new rules ends at the Seal. So the Seal of an upgrade needs the statements of all next members,
+// the new rules ends at the Seal. So the Seal of an upgrade needs the attestations of all next members,
 // and not only of a quorum (docs/adr/029-upgrades.md).
 
 // Raised returns the new rules of the applications that have lower ones in last; nil if there are none.
@@ -34,7 +34,7 @@ func (s Spec) keepsRules(last Spec) error {
 }
 
 // MayFollow reports whether a Seal may end a segment of the spec last, and begin one of s, with the
-// statements of a set. It is MayBegin, except for an upgrade.
+// attestations of a set. It is MayBegin, except for an upgrade.
 func (s Spec) MayFollow(last Spec, set MemberSet) bool {
 	return s.MayBegin(set) && (s.keyless() || s.Raised(last) == nil || len(s.membersIn(set)) == len(s.Members))
 }

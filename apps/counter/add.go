@@ -58,7 +58,7 @@ func describe(command []byte) string {
 }
 
 // applyCommand performs one command, and returns a Result. The result depends only on the command and the store, so it is the
-// same on all nodes. A faulty node may have put anything into the log, so play checks the command
+// same on all nodes. A faulty node may have put anything into the log, so applyCommand checks the command
 // again.
 func applyCommand(tx *diskstate.Tx, command apps.Command) any {
 	var a add

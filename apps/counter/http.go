@@ -19,7 +19,7 @@ type server struct {
 	log     apps.Log
 }
 
-// Handler returns the network interface of the counters that p plays. The node checks the rights of
+// Handler returns the network interface of the counters on a log. The node checks the rights of
 // the clients.
 func (c *Counter) Handler(p apps.Log) http.Handler {
 	s := server{c, p}

@@ -33,7 +33,7 @@ func (s *Store) isRoot(user *auth.AuthInfo) bool {
 	return s.users.IsAuthEnabled() && s.users.IsAdminPermitted(user) == nil
 }
 
-// checkRestricted refuses what a apps.Command.Restricted must not do. It looks at all fields, because
+// checkRestricted refuses what an apps.Command.Restricted must not do. It looks at all fields, because
 // a lying member can set several. Each node compacts as root.
 func (s *Store) checkRestricted(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) error {
 	if err := m.Charge(0, s.checkCost(r.Header.GetUsername())); err != nil {

@@ -36,7 +36,7 @@ func versionOf(kv *mvccpb.KeyValue) *Version {
 	return &Version{readable(kv.Key), readable(kv.Value), kv.ModRevision, kv.CreateRevision, kv.Version, kv.Lease}
 }
 
-// MayReadAll returns a apps.ErrRestricted unless the roles of the client of ctx cover all keys.
+// MayReadAll returns an apps.ErrRestricted unless the roles of the client of ctx cover all keys.
 func (s *Store) MayReadAll(ctx context.Context) error {
 	return s.whileOpen(ctx, func() error {
 		client := access.ClientOf(ctx)

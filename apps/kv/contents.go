@@ -153,7 +153,7 @@ func (l link) next(key []byte, old, element consensus.Digest) link {
 	return link(sum[:])
 }
 
-// apply adds a change to the hashes. key is that of the write to the file.
+// apply adds a change to the hashes. key belongs to the write to the file.
 func (c *contents) apply(w change, key []byte) {
 	old, element := c.replace(w)
 	if old != (consensus.Digest{}) {
@@ -192,7 +192,7 @@ func (w change) element() consensus.Digest {
 }
 
 // digest returns the digest of the state with its revisions, size and position. It leaves out the
-// LSNs of the log, which the host compares with the log itself.
+// LSNs of the log, which the dispatcher compares with the log itself.
 func (c *contents) digest(r revisions, size int64, at position) consensus.Digest {
 	b := make([]byte, 0, 8*8+len(at.Clock)+len(c.head)+8*len(c.hash))
 	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, at.Unswept, uint64(at.Block)} {

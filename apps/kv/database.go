@@ -39,13 +39,13 @@ type database struct {
 // A position says which commands a state contains. Its fields have a fixed size, as encoding/binary
 // requires.
 type position struct {
-	Applied   consensus.LSN         // the log has been played up to here
+	Applied   consensus.LSN         // the log has been applied up to here
 	Done      uint64                // number of commands of the next batch that are contained too
 	Spent     uint64                // what those commands have used of their meters
 	Expired   uint64                // what the expiry of leases has used of that batch's meter
 	Unswept   uint64                // compacted tombstones that ranges still pay for; see sweepEach
 	LastEntry consensus.LSN         // the last entry that changed the state; above Applied within a batch
-	LogDigest consensus.Digest      // the log's digest at Anchor
+	LogDigest consensus.Digest      // the log's digest at LastEntry
 	Clock     [apps.ClockBytes]byte // the encoded apps.Clock of the last batch
 	Block     consensus.LSN         // the first LSN whose block is not shown below /evm/; 0: clients own these keys
 	Backlog   bool                  // the blocks from before the parameter evm are shown in part

@@ -26,7 +26,7 @@
 //
 // # Files
 //
-//	store.go      the state machine, as the log's host sees it
+//	store.go      the state machine, as the dispatcher sees it
 //	check.go      which commands are valid
 //	params.go     the parameters in the log
 //	import*.go    a snapshot of etcd: read, checked and installed

@@ -121,7 +121,7 @@ func (c chain) open(t *testing.T, i *instance, before func() error) *Store {
 	return s
 }
 
-// play plays the log to its end, unless the store stops before. It returns the reason.
+// play applies the log to its end, unless the store stops before. It returns the reason.
 func (c chain) play(t *testing.T, s *Store) error {
 	p, stop := apptest.Start(t, c, App, s, false)
 	defer stop()

@@ -118,7 +118,7 @@ func TestExtraTime(t *testing.T) {
 }
 
 // TestCrashAfterExpiry: a commit may store an expired lease without the position of its batch. Such
-// a state is not that of any LSN, so it must have no fingerprint until the batch is applied again.
+// a state belongs to no LSN, so it must have no state hash until the batch is applied again.
 func TestCrashAfterExpiry(t *testing.T) {
 	i := &instance{dir: t.TempDir()}
 	i.Open(t)

@@ -45,7 +45,7 @@ type Limits struct {
 	RequestBytes int // of an encoded command
 }
 
-// LimitsIn returns the limits in an epoch of a chain.
+// LimitsIn returns the limits in an epoch of a segment list.
 func LimitsIn(segments []consensus.Segment, epoch consensus.Epoch) Limits {
 	l, params := Limits{defaultTxnOps, defaultRequestBytes}, consensus.Params(segments, App, epoch)
 	_, _ = l.setTxnOps(params[txnOpsParam]), l.setRequestBytes(params[requestBytesParam]) // absent: the default stays

@@ -154,7 +154,7 @@ func (r partResult) MarshalJSON() ([]byte, error) {
 	return protojson.MarshalOptions{UseProtoNames: true}.Marshal(r.response)
 }
 
-// classify gives a refusal its class in package view.
+// classify gives a refusal its class in package apps.
 func classify(err error) error {
 	class := consensus.ErrInvalid
 	is := func(targets ...error) bool {

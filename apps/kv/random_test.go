@@ -19,7 +19,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// FuzzCommands plays random commands on two replicas. No command panics. One replica has the
+// FuzzCommands applies random commands on two replicas. No command panics. One replica has the
 // clients; the other restarts and crashes often. Both refuse the same commands and have the same
 // digest after each batch.
 func FuzzCommands(f *testing.F) {

@@ -66,13 +66,13 @@ type Options struct {
 	// Logger receives the messages of etcd's packages. Nil discards them.
 	Logger *slog.Logger
 
-	// Segments returns the chain of the log, and Registry is apps.Env.Registry. Without them,
+	// Segments returns the segment list of the log, and Registry is apps.Env.Registry. Without them,
 	// the parameters have no effect.
 	Segments func() []consensus.Segment
 	Registry func(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error)
 }
 
-// A Store is the state machine: it plays the log's commands on etcd's storage.
+// A Store is the state machine: it applies the log's commands on etcd's storage.
 type Store struct {
 	dir    string
 	opts   Options
@@ -91,7 +91,7 @@ type Store struct {
 	limits    Limits          // the last result of limitsIn
 	epoch     consensus.Epoch // of limits
 	evm       struct {        // the last result of evmFrom
-		segments int // of the chain that it comes from
+		segments int // of the segment list that it comes from
 		from     consensus.LSN
 	}
 	history *statehash.History // of the digest
@@ -275,7 +275,7 @@ func (s *Store) Clients(member string) []string { return s.members.get(member) }
 // Backend returns the database file.
 func (s *Store) Backend() backend.Backend { return s.db }
 
-// Apply implements apps.App. The result of a command is an *apply.Result, or a importer.Result.
+// Apply implements apps.App. The result of a command is an *apply.Result, or an importer.Result.
 // The result of a part is a value for encoding/json.
 func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err error) {
 	if err := s.usable(); err != nil {
@@ -351,7 +351,7 @@ func (s *Store) perform(c apps.Command, done uint64) (result any, err error) {
 func (s *Store) notePanic(err *error) {
 	if p := recover(); p != nil {
 		if s.health.fail(fmt.Errorf("%w: %v", consensus.ErrFailed, p)); !errors.Is(s.health.err(), consensus.ErrCorrupt) {
-			panic(p) // the host stops this application
+			panic(p) // the dispatcher stops this application
 		}
 		*err = s.health.err() // the cause of the panic
 	}
@@ -379,7 +379,7 @@ func (s *Store) applyCommand(c apps.Command) *apply.Result {
 	return result
 }
 
-// prepare decodes a command into r, checks it and pays for it. The results are those of charge.
+// prepare decodes a command into r, checks it and pays for it. The results are as in charge.
 func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
 	if err := cmp.Or(c.Meter.Charge(commandSteps, 0), chargeDecoding(c.Meter, c.Payload, r.ProtoReflect().Descriptor(), 0)); err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ type App struct {
 	log      interface{ Sync() error }     // set by Attach; may be nil
 	player   atomic.Pointer[apply.Applier] // set by Work
 	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
-	leading  atomic.Uint64                 // the term that this node claims or writes in; 0: none
+	leading  atomic.Uint64                 // the term that this node takes or writes in; 0: none
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
@@ -154,7 +154,7 @@ func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
 	return m.String(), member && apps.MemberWrites(params, m.String())
 }
 
-// mayWrite reports whether this node is a member that may write. Only such a node can vouch for a
+// mayWrite reports whether this node is a member that may write. Only such a node can authenticate a
 // client (Login), because it could write any row anyway.
 func (a *App) mayWrite() bool {
 	_, may := a.writerWith(a.env.NodeKey)

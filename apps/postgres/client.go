@@ -60,7 +60,7 @@ func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
 
 // Forward serves a client that has sent its first message, until either side ends the session. It
 // passes the bytes to the writer, or to this node's standby. Errors go to the client. who is nil
-// unless this node Vouches, and anonymous for a local client of an open network.
+// unless this node TrustsLogin, and anonymous for a local client of an open network.
 func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.StartupMessage, who *access.Client) {
 	params := startup.Parameters
 	r, denied := sessionRequest(params, who)

@@ -108,7 +108,7 @@ func (w *writer) launch(database, xid, nonce string, parts apply.Transaction, ru
 }
 
 // decide proposes a prepared transaction, and finishes it by the outcome (invariant 10). An error ends
-// the term, and the next claim then settles the fate of the record.
+// the term, and the next takeover then settles the fate of the record.
 func (w *writer) decide(ctx context.Context, f *flight, flushed string) error {
 	if flushed == "" {
 		found, _ := w.server.query(ctx, flushedText) // parsePosition fails too

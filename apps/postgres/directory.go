@@ -171,8 +171,8 @@ func restoreDirectory(ctx context.Context, dir string, archive io.Reader) error 
 	return replaceData(home)
 }
 
-// archiveStopped writes the data directory of a server that does not run, with its mark and its own
-// WAL files.
+// archiveStopped writes the data directory of a server that does not run, with its writer marker and
+// its own WAL files.
 func archiveStopped(ctx context.Context, dir string, w io.Writer) error {
 	home, lock, err := lockHome(ctx, dir)
 	if err != nil {

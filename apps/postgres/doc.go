@@ -16,7 +16,7 @@
 // The replicated state is small: who writes in which term, the timelines, and the end of the WAL.
 // A server's data directory is a cache of the WAL, and supervise.go keeps it usable:
 //
-//	no directory ── image or copy ──► standby ── the writer is gone: claim, promote ──► writer
+//	no directory ── image or copy ──► standby ── the writer is gone: take over, promote ──► writer
 //	     ▲                               ▲                                                │
 //	     └─── pg_rewind fails ───────────┴─────── pg_rewind, or a clean stop ◄────────────┘
 //
@@ -25,8 +25,8 @@
 //
 // # Invariants
 //
-//  1. Apply accepts WAL only from the author of the last claim, in its term, at the end of the WAL.
-//     So a claim fences the former writer.
+//  1. Apply accepts WAL only from the author of the last takeover, in its term, at the end of the WAL.
+//     So a takeover fences the former writer.
 //  2. Apply accepts only records with a valid checksum. A new timeline begins after the last whole
 //     record, so a takeover drops half a record at most.
 //  3. Apply never waits for a server, and a failing server never stops the application.
@@ -39,7 +39,7 @@
 //  7. A directory that a writer has used is marked with its term. It may be ahead of the log, so it
 //     becomes a standby only after a clean stop or pg_rewind.
 //  8. A copy of the writer's directory is used only after the log has all WAL that the copy needs.
-//  9. Apply votes yes on a part only if the writer of the last claim has sent it, for the first time,
+//  9. Apply votes yes on a part only if the writer of the last takeover has sent it, for the first time,
 //     and the log has the WAL of its PREPARE. So every later writer has the prepared transaction.
 //  10. A transaction with parts ends only through the node. The node commits it if the log's outcome
 //     is yes, and rolls it back only if no record can still commit it. A new writer finishes all

@@ -10,9 +10,9 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// This file decides when a member claims the next term.
+// This file decides when a member takes the next term.
 
-// campaign waits until the writer is gone, claims the next term and leads it. start makes the server
+// campaign waits until the writer is gone, takes the next term and leads it. start makes the server
 // a primary. campaign returns errAgain as soon as the state does not suit start.
 func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(context.Context, *writer) error, suits func(status) bool) error {
 	standby := t.standbyCheck()
@@ -44,7 +44,7 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 		}
 		stop()
 		return t.lead(ctx, now.Term+1, func(ctx context.Context, w *writer) error {
-			if !suits(t.status()) { // the former writer's WAL has arrived just before the claim
+			if !suits(t.status()) { // the former writer's WAL has arrived just before the takeover
 				return errAgain
 			}
 			return start(ctx, w)

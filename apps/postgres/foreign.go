@@ -37,7 +37,7 @@ type Embedded interface {
 	// client has opened the reading session; nil: the session is anonymous.
 	ServeForeign(ctx context.Context, conn net.Conn, client *access.Client)
 	// ServeRelayed logs in a client that another node has passed on, and then calls App.Forward.
-	// vouched is as in access.Proof, or "".
+	// authenticated is as in access.Proof, or "".
 	ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string)
 }
 

@@ -25,7 +25,7 @@ type request struct {
 
 	// Of a session.
 	Login          login
-	Credential     string // the id of what a named client has proved to a node that vouches
+	Credential     string // the id of what a named client has proved to the node that has authenticated it
 	Database, User string
 
 	client *access.Client // nil unless it is named, and has logged in at this node

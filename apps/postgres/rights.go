@@ -37,7 +37,7 @@ var (
 )
 
 // sessionRequest returns the request for a client with startup parameters. who is as in Forward. The
-// error is that of access.Client.Check.
+// error comes from access.Client.Check.
 func sessionRequest(params map[string]string, who *access.Client) (request, error) {
 	r := request{Kind: askSession, Login: authenticated, User: params["user"], Database: cmp.Or(params["database"], params["user"])}
 	switch {

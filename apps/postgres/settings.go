@@ -42,7 +42,7 @@ backend_flush_after = 1MB
 client_connection_check_interval = 1s
 `
 
-// hba admits the node and the clients for whom it vouches at the socket, and clients with passwords
+// hba admits the node and the clients that it has authenticated at the socket, and clients with passwords
 // at the TCP port. The method md5 uses SCRAM unless the password is stored as MD5.
 const hba = `local all all trust
 local replication ` + nodeRole + ` trust

@@ -17,7 +17,7 @@ import (
 
 // A command is its kind, the term in 8 bytes, and a body. Numbers are big-endian.
 //
-//	claim    the author writes in this term, which is the next one
+//	takeover the author writes in this term, which is the next one
 //	resign   the writer has closed its clients
 //	create   a cluster, in JSON: the first writer begins a new cluster
 //	image    the next part of the new cluster's data directory, a tar archive in zstd
@@ -73,7 +73,7 @@ type state struct {
 // head is the part of the state that changes once or twice in a term.
 type head struct {
 	Term     uint64
-	Writer   string // the author of the last claim; "" in a network without members
+	Writer   string // the author of the last takeover; "" in a network without members
 	Resigned bool
 	Changed  consensus.LSN // of the last command that has changed the head
 
@@ -136,7 +136,7 @@ func encodeFixed(v any) []byte {
 	return b
 }
 
-// errDeposed is the result of a command from another author or term than the last claim's.
+// errDeposed is the result of a command from another author or term than the last takeover's.
 var errDeposed = errors.New("another writer has taken over")
 
 // files receives the bytes of accepted commands.
@@ -147,7 +147,7 @@ type files interface {
 	putWAL(at position, block []byte, cut bool)
 }
 
-// apply plays a command. A refused command changes nothing, and the error is its result.
+// apply applies a command. A refused command changes nothing, and the error is its result.
 func (s *state) apply(c apps.Command, params map[string]string, to files) error {
 	if err := c.Meter.Charge(8+len(s.Timelines)/4, 2*len(c.Payload)); err != nil {
 		return err

@@ -92,7 +92,7 @@ func createCommand(term uint64, ready position) []byte {
 	return newCommand(kindCreate, term, description)
 }
 
-// A replica is the application without a host and without a server.
+// A replica is the application without a dispatcher and without a server.
 type replica struct {
 	*App
 	t      testing.TB

@@ -34,7 +34,7 @@ func key(prefix byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]
 // A place says which parts of the shared log and of the WAL a store holds.
 type place struct {
 	Applied, LastEntry consensus.LSN
-	LogDigest          consensus.Digest // at Anchor
+	LogDigest          consensus.Digest // at LastEntry
 	Begin              position         // the WAL before it is trimmed
 }
 
@@ -63,7 +63,7 @@ type store struct {
 		sync.Mutex
 		now, synced status
 		resynced    chan struct{} // closed when synced changes
-		termEnded   chan struct{} // closed at the next claim or resignation
+		termEnded   chan struct{} // closed at the next takeover or resignation
 	}
 }
 
@@ -134,7 +134,7 @@ func blockOf(db pebble.Reader, at position) (found []byte, err error) {
 }
 
 // use calls f while pebble is open. Pebble panics after a failed write or at a damaged block, and
-// most callers are outside the host's guard. So use reports a panic to the application's Work.
+// most callers are outside the dispatcher's guard. So use reports a panic to the application's Work.
 func (s *store) use(f func() error) (err error) {
 	s.life.RLock()
 	defer s.life.RUnlock()
@@ -264,7 +264,7 @@ func (s *store) status() status {
 	return now
 }
 
-// term returns the status, and a channel that is closed at the next claim or resignation.
+// term returns the status, and a channel that is closed at the next takeover or resignation.
 func (s *store) term() (status, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

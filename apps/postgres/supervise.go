@@ -17,9 +17,9 @@ import (
 const (
 	poll = 100 * time.Millisecond // of the supervisor's checks
 
-	// suspicion is how long the writer's node may be silent before another member claims.
+	// suspicion is how long the writer's node may be silent before another member takes over.
 	suspicion = 2 * time.Second
-	// A member that would be slow to take over claims after a handicap: a former writer that has
+	// A member that would be slow to take over begins after a handicap: a former writer that has
 	// crashed, or a standby with more than maxLag bytes to replay.
 	handicap = 2 * time.Second
 	maxLag   = 64 << 20
@@ -140,7 +140,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	preparing, stop := a.watch(ctx, func() error { return nil })
 	defer stop()
 	// A node without members begins with the first client, because most users of `dev` want only
-	// the chain.
+	// the segment list.
 	err = until(preparing, poll/4, func() bool {
 		now := a.status()
 		spec, _ := a.rules()

@@ -43,7 +43,7 @@ type writer struct {
 
 	shipped  atomic.Uint64                 // the log has the server's WAL up to here
 	shipping atomic.Pointer[chan struct{}] // closed when shipped rises
-	leaseEnd atomic.Int64                  // nanoseconds after claimed
+	leaseEnd atomic.Int64                  // nanoseconds after tookOver
 	renew    chan struct{}                 // has a token when a client needs the lease
 	cleared  atomic.Uint64                 // the log has the commits of this many abandoned waits
 	clearing sync.Mutex
@@ -52,7 +52,7 @@ type writer struct {
 	commits commits
 }
 
-// lead runs a term that this node has just claimed. start makes the server a primary.
+// lead runs a term that this node has just taken. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	w.shipping.Store(new(make(chan struct{})))
@@ -97,7 +97,7 @@ func (w *writer) check() error {
 }
 
 // markDirectory marks the data directory before the server writes to it (invariant 7). The store is
-// synced first, so that the node notices if a recovery removes the claim from the log.
+// synced first, so that the node notices if a recovery removes the takeover from the log.
 func (w *writer) markDirectory() error {
 	return errors.Join(w.sync(), w.server.writeMarker(writerMarker{Term: w.term}))
 }
@@ -140,7 +140,7 @@ func (t *attempt) recover(ctx context.Context, w *writer) error {
 	return t.promote(ctx, w)
 }
 
-// promote waits until the standby has replayed all WAL before the claim, and makes it a primary.
+// promote waits until the standby has replayed all WAL before the takeover, and makes it a primary.
 func (t *attempt) promote(ctx context.Context, w *writer) error {
 	t.feed.awaited.Store(true)
 	if err := t.sync(); err != nil {
@@ -288,7 +288,7 @@ func (w *writer) serveClients(ctx context.Context) error {
 	return g.Wait()
 }
 
-// extendLease notes that the log had no later claim at a time.
+// extendLease notes that the log had no later takeover at a time.
 func (w *writer) extendLease(asked time.Time) {
 	for end := int64(asked.Sub(w.tookOver) + lease); ; {
 		if old := w.leaseEnd.Load(); old >= end || w.leaseEnd.CompareAndSwap(old, end) {

@@ -32,7 +32,7 @@ import (
 type stallingLog struct {
 	*apptest.Log
 	appends, reads atomic.Bool // they wait
-	wal, parts     atomic.Bool // the appends of this application alone wait; those of atomic records
+	wal, parts     atomic.Bool // the appends of this application alone wait; the appends of atomic records
 }
 
 func (l *stallingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
@@ -58,7 +58,7 @@ type single struct {
 	counters apps.App
 }
 
-// A count is a partner in atomic commits. It counts its parts.
+// A count is a participant in atomic commits. It counts its parts.
 type count struct{ N int }
 
 func (c *count) Apply(apps.Command) any { c.N++; return c.N }

@@ -180,8 +180,8 @@ func TestCompactionOfFullSegments(t *testing.T) {
 	require.Len(t, messagesOf(t, s.Partition, 1<<20), 9001)
 }
 
-// TestReads compares reads from any offset and searches by time with a scan, across the marks of the
-// index and the borders of segments.
+// TestReads compares reads from any offset and searches by time with a scan, across the boundaries of the
+// index and the ends of segments.
 func TestReads(t *testing.T) {
 	testenv.NotShort(t)
 	s := newStream(t, 2, "segment.bytes", "100000")

@@ -15,7 +15,7 @@ const maxItems = 1 << 15
 //	string, []byte   length | bytes
 //	array of bytes   bytes
 //	other slice      length | items
-//	struct           all fields, which are exported; or those of a structure
+//	struct           all fields, which are exported; or the fields of a structure
 //
 // Decoded slices of bytes share the memory of the input.
 type codec struct {

@@ -10,7 +10,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// indexBytes is the distance between two marks of an index.
+// indexBytes is the distance between two boundaries of an index.
 const indexBytes = 16 << 10
 
 // files reads the segment files. A segment file holds only batches.
@@ -47,16 +47,16 @@ type file struct {
 	diskstate.File
 	index struct { // built by readers, on demand
 		sync.Mutex
-		content    // covered by the marks
+		content    // covered by the boundaries
 		boundaries []batchBoundary
 		last       batchBoundary // at the end of the content
 	}
 }
 
-// A batchBoundary is a border between two batches in a file.
+// A batchBoundary lies between two batches in a file.
 type batchBoundary struct {
 	position int64
-	offset   int64 // the end of the batch before; 0 at the first mark
+	offset   int64 // the end of the batch before; 0 at the first boundary
 	maxTime  int64 // of all batches before
 }
 

@@ -129,7 +129,7 @@ func (to route) partition(chosen *int32, key []byte) (PartitionID, error) {
 	return PartitionID{to.ID, *chosen}, nil
 }
 
-// classify gives a refusal the name of its topic, and its class in package view.
+// classify gives a refusal the name of its topic, and its class in package apps.
 func classify(topic string, err error) error {
 	class := consensus.ErrInvalid
 	switch {

@@ -40,7 +40,7 @@ type Request struct {
 	sourceIDs map[TopicID]string
 }
 
-// NewRequest begins a request. p is the store's player.
+// NewRequest begins a request. log belongs to the store.
 func (s *Store) NewRequest(p apps.Log, client *access.Client) *Request {
 	return &Request{Store: s, Client: client, log: p}
 }

@@ -79,7 +79,7 @@ func after(t, duration int64) int64 { return t + min(duration, never-t) }
 type line int8
 
 const (
-	timeouts  line = iota // on the apps.Clock, paused during an outage; the host ticks when due
+	timeouts  line = iota // on the apps.Clock, paused during an outage; the dispatcher ticks when due
 	retention             // on log time; a node appends an empty command when due
 	idle                  // on log time; waits for the next entry, and so costs no entry
 	producers             // as idle; the first may go early to make room

@@ -35,7 +35,7 @@
 // # Files
 //
 //	command.go       what is in the log
-//	store.go         the state machine, as the log's host sees it
+//	store.go         the state machine, as the dispatcher sees it
 //	transaction.go   what a request does
 //	part.go          a multi request as a part of an atomic commit
 //	cost.go          limits, what a request costs, and what a node refuses before it proposes

@@ -227,7 +227,7 @@ func (t *transaction) part(c apps.Command) (results []changed, err error) {
 	return results, nil
 }
 
-// refusalOf returns the error for a code, with its class in package view.
+// refusalOf returns the error for a code, with its class in package apps.
 func refusalOf(op jute.Op, path string, code jute.Code) error {
 	class, reason := consensus.ErrInvalid, "bad arguments"
 	switch code {

@@ -35,7 +35,7 @@ func orRoot(parent string) string {
 	return parent
 }
 
-// validPath reports whether a node may have this path. The rules are those of ZooKeeper's
+// validPath reports whether a node may have this path. The rules come from ZooKeeper's
 // PathUtils.validatePath, with limits of length and depth.
 func validPath(path string) bool {
 	if path == root {

@@ -30,7 +30,7 @@ const sweepEvery = 10 * time.Second
 // defaultQuota lets the tree fit into the default memory of a node, beside the other applications.
 const defaultQuota = 256 << 20
 
-// A Store is the state machine: it plays the log's commands on a tree in memory, and keeps a copy
+// A Store is the state machine: it applies the log's commands on a tree in memory, and keeps a copy
 // of the tree in the DB.
 type Store struct {
 	*diskstate.DB
@@ -109,7 +109,7 @@ func (s *Store) Deadline() (time.Duration, bool) {
 	return next, next != never
 }
 
-// A batchApplier plays the commands of a batch.
+// A batchApplier applies the commands of a batch.
 type batchApplier struct {
 	*tree
 	content

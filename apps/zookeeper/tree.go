@@ -24,7 +24,7 @@ type node struct {
 	acl      []jute.ACL
 	children set              // names
 	changed  time.Duration    // on the log's clock, for the time to live
-	element  consensus.Digest // of the stored node, in the fingerprint; zero: not stored yet
+	element  consensus.Digest // of the stored node, in the state hash; zero: not stored yet
 }
 
 // stat is the stored part of jute.Stat.

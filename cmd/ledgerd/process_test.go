@@ -352,7 +352,7 @@ func TestOtherGenesis(t *testing.T) {
 	require.Equal(t, uint64(1), p.head().Number.Uint64(), "nothing was lost")
 }
 
-// TestOtherLog replaces the log by that of another chain with the same genesis. Both start and
+// TestOtherLog replaces the log by the log of another chain with the same genesis. Both start and
 // verify notice that the log does not match the ledger.
 func TestOtherLog(t *testing.T) {
 	testenv.NotShort(t)

@@ -83,7 +83,7 @@ func metricsPage(t *testing.T) string {
 	require.NoError(t, err)
 	var b strings.Builder
 	b.WriteString("# Metrics\n\n" +
-		"A node serves its metrics at `/metrics` of the operator's port. It has those of the engine and the applications that it runs.\n" +
+		"A node serves its metrics at `/metrics` of the operator's port. It has the metrics of the engine and the applications that it runs.\n" +
 		"A metric with labels may appear only after its first event. `ENGINE` is `raft` or `paxos`.\n\n" +
 		"A node also has the usual metrics `go_…`, `process_…` and `promhttp_…`. With `kv`, it has `grpc_server_…` and the metrics `etcd_…` of\n" +
 		"etcd's storage. With `zookeeper`, it has the numbers of `mntr` under [ZooKeeper's names](../zookeeper.md).\n")

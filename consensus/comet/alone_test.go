@@ -11,7 +11,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestMayNotVote: a disk that is not vouched for takes no part, because the member may have voted
+// TestMayNotVote: a disk that may not vote takes no part, because the member may have voted
 // with another disk.
 func TestMayNotVote(t *testing.T) {
 	c := newCluster(t, 1, nil)

@@ -53,7 +53,7 @@ const (
 	maxClockAhead    = 15 * time.Second                  // of a proposer, relative to this node
 	maxProposalBytes = consensus.MaxRecordBytes + 64<<10 // of the transactions in a block
 	maxBarrierBytes  = 16 << 10                          // the part for barriers
-	proposalOverhead = 4<<10 + maxBarrierBytes           // the part for head, Base and barriers
+	proposalOverhead = 4<<10 + maxBarrierBytes           // the part for head, SegmentStart and barriers
 )
 
 // Info implements abci.Application.
@@ -70,9 +70,9 @@ func (*app) InitChain(context.Context, *abci.RequestInitChain) (*abci.ResponseIn
 	return &abci.ResponseInitChain{AppHash: appHash}, nil
 }
 
-// PrepareProposal implements abci.Application. A block holds a head, the Base if there is none yet,
-// and the pool's transactions that become entries. A Seal goes alone, so that it does not wait and
-// its proof is small.
+// PrepareProposal implements abci.Application. A block holds a head, the SegmentStart if there is
+// none yet, and the pool's transactions that become entries. A Seal goes alone, so that it does not
+// wait and its proof is small.
 func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposal) (*abci.ResponsePrepareProposal, error) {
 	at := a.replica.Position()
 	h := head{unixMilli: max(at.UnixMilli, uint64(max(0, a.now().UnixMilli()))), next: at.Next, digest: at.Digest}
@@ -187,7 +187,7 @@ func (a *app) judge(txs [][]byte) error {
 		}
 	}
 	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != store.Started) {
-		return fmt.Errorf("%w: the block lacks the segment's Base", consensus.ErrInvalid)
+		return fmt.Errorf("%w: the block lacks the segment's SegmentStart", consensus.ErrInvalid)
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (a *app) FinalizeBlock(_ context.Context, req *abci.RequestFinalizeBlock) (
 }
 
 // Commit implements abci.Application: it applies the block's records. CometBFT has stored the
-// answer of FinalizeBlock before, so the mark does not lead CometBFT (invariant 3).
+// answer of FinalizeBlock before, so the position does not lead CometBFT (invariant 3).
 func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit, error) {
 	d := &a.decided
 	if uint64(d.height) <= a.replica.Applied() {

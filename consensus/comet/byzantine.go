@@ -43,7 +43,7 @@ const (
 // errWithheld keeps a Byzantine member's vote or proposal from being sent.
 var errWithheld = errors.New("this member keeps it to itself")
 
-// badBlocks turn the transactions of an honest block into those of an invalid one.
+// badBlocks turn the transactions of an honest block into invalid ones.
 var badBlocks = map[string]func(txs [][]byte) [][]byte{
 	"empty-block": func([][]byte) [][]byte { return nil },
 	"junk-block":  func(txs [][]byte) [][]byte { return append(txs, []byte("junk")) },

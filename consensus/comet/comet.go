@@ -308,7 +308,7 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// A loglet is a engine.Loglet whose members agree by CometBFT.
+// A loglet is an engine.Loglet whose members agree by CometBFT.
 type loglet struct {
 	node // CometBFT and its parts
 
@@ -405,7 +405,7 @@ func (l *loglet) lookup(r consensus.Record) (in bool, offset consensus.Offset, e
 	case store.Data:
 		return false, 0, nil
 	case store.Started:
-		return false, 0, fmt.Errorf("%w: a Base is the engine's to append", consensus.ErrInvalid)
+		return false, 0, fmt.Errorf("%w: a SegmentStart is the engine's to append", consensus.ErrInvalid)
 	default:
 		offset, err = v.Answer(l.replica.Segment())
 		return true, offset, err

@@ -11,7 +11,7 @@
 //	           │                        │
 //	           └───────────┬────────────┘
 //	                       ▼  the proposer of the height
-//	            PrepareProposal    head | Base? | records, by turns of their senders | barriers
+//	            PrepareProposal    head | SegmentStart? | records, by turns of their senders | barriers
 //	                       │
 //	                       ▼  every member
 //	            ProcessProposal    could an honest proposer have made this block?
@@ -46,7 +46,7 @@
 //
 // Prepare starts everything but the consensus. So the members of a possible next epoch are
 // connected before its place in the log is known. A segment is sealed only if a quorum of the next
-// members is connected (Reach). Open then starts the consensus, whose first block holds the Base.
+// members is connected (Reach). Open then starts the consensus, whose first block holds the SegmentStart.
 // Nothing is signed before that. If the epoch does not begin, the next Prepare or a timeout takes
 // it down.
 //
@@ -60,14 +60,14 @@
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has
 //     its own signer state.
 //  2. A node takes part in an epoch only if its store holds the epoch's identity. The identity is
-//     written once, while the disk is vouched for (store.Store.AllowVoting).
-//  3. The segment's mark never leads CometBFT's block store, and is at most one block behind it.
+//     written once, while the disk may vote (store.Store.AllowVoting).
+//  3. The segment's position never leads CometBFT's block store, and is at most one block behind it.
 //     The block is stored and synced before Commit, and everything is in one write-ahead log, so a
-//     crash leaves a prefix of the writes. CometBFT replays the block that the mark lacks.
+//     crash leaves a prefix of the writes. CometBFT replays the block that the position lacks.
 //  4. ProcessProposal is a pure function of the block and the log before it, except for the wall
 //     clock. The wall clock bounds the head's clock from above only (15 s ahead, or the log's own
 //     clock if that is later). So a block on which members are locked cannot become invalid later.
-//  5. A block that honest members vote for holds a head, the Base if and only if the segment has
+//  5. A block that honest members vote for holds a head, the SegmentStart if and only if the segment has
 //     none yet, and records that all become entries, in their order. So the block alone determines
 //     its digests. Honest members reject void records, duplicates, records after a Seal, and more
 //     bytes than one record of the largest size needs.
@@ -75,7 +75,8 @@
 //     (ErrDiverged).
 //  7. Only the epoch's other members get a connection; CometBFT identifies them by their node keys.
 //     There is no peer exchange. Before CometBFT's handshake, a connection begins with the greeting
-//     of package gate, for the epoch's identity. So strangers cannot displace members' connections.
+//     of package floodguard, for the epoch's identity. So unknown nodes cannot displace members'
+//     connections.
 //  8. The pool has separate room for each other member's transactions (MaxForeignBytes, and a few
 //     barriers). So a flood displaces no other sender's records, and no honest proposer makes a
 //     block that is too large for CometBFT. Waiting senders get equal shares, in bytes, of the

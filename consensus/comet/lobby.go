@@ -16,7 +16,7 @@ import (
 )
 
 // A lobby checks every connection before CometBFT's handshake. The dialler begins with a greeting
-// (package gate). So strangers cannot displace members' connections, and never reach CometBFT.
+// (package floodguard). So unknown nodes cannot displace members' connections, and never reach CometBFT.
 type lobby struct {
 	realm   consensus.Digest             // identity of the epoch
 	self    ed25519.PrivateKey           // node key

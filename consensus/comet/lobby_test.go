@@ -39,7 +39,7 @@ func besiege(ctx context.Context, t *testing.T, wait *sync.WaitGroup, address st
 	require.NoError(t, ctx.Err())
 }
 
-// TestSiege: a stranger without a key holds connections to the ports of all members, from the
+// TestSiege: an unknown node without a key holds connections to the ports of all members, from the
 // members' own address. Members that lose each other still find each other again, and continue.
 func TestSiege(t *testing.T) {
 	c := startCluster(t, 4, nil)

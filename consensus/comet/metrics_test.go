@@ -9,7 +9,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestMetrics: the gauges are those of the running loglet. A sealed or closed loglet has none.
+// TestMetrics: the gauges belong to the running loglet. A sealed or closed loglet has none.
 func TestMetrics(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	m, err := newMetrics(registry)

@@ -46,7 +46,7 @@ func openOffences(area *store.EngineArea, name func([]byte) string, logger *slog
 }
 
 // add stores the evidence of a block before the block is applied. A crash leaves a prefix of the
-// writes, so the mark never leads the register. A replayed block is recognised by its height.
+// writes, so the position never leads the register. A replayed block is recognised by its height.
 func (o *offences) add(height int64, evidence []abci.Misbehavior) error {
 	v := o.enter(height, evidence)
 	if v == nil {

@@ -226,7 +226,7 @@ func (p proof) verify(seg consensus.Segment, lsn consensus.LSN, digest consensus
 }
 
 // digestAt returns the log's digest at an LSN in the block, or just before it. Each record of the
-// block but the Base is an entry, because honest members would not have voted for it otherwise.
+// block but the SegmentStart is an entry, because honest members would not have voted for it otherwise.
 func (b block) digestAt(seg consensus.Segment, lsn consensus.LSN) (consensus.Digest, bool) {
 	if lsn+1 == b.head.next {
 		return b.head.digest, true

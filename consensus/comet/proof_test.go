@@ -120,12 +120,12 @@ func TestRetain(t *testing.T) {
 }
 
 // TestStranger: a node that is not a member gets no connection, nor does a member of another epoch.
-// The test asks the members, because the stranger believes to be connected until it learns that it
+// The test asks the members, because the unknown node believes to be connected until it learns that it
 // was refused.
 func TestStranger(t *testing.T) {
 	testenv.NotShort(t)
 	c := newCluster(t, 4, nil)
-	c.Start(1, 2, 3) // the stranger uses the last member's key in one case
+	c.Start(1, 2, 3) // the unknown node uses the last member's key in one case
 	c.Append(1, 1)
 	outside := newTown(t, 1)
 	for name, change := range map[string]func(seg *consensus.Segment, o *Options){

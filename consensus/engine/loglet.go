@@ -45,7 +45,7 @@ type Loglet interface {
 // An Engine opens loglets of one kind.
 type Engine interface {
 	// Open opens the loglet of a segment on this node's store. It is called only for the last
-	// segment of the stored chain. The context bounds the opening, not the loglet's life.
+	// stored segment. The context bounds the opening, not the loglet's life.
 	// ErrNotMember if this node must not order in the segment.
 	Open(ctx context.Context, store *store.Store, seg consensus.Segment) (Loglet, error)
 	// Prepare does in advance what would slow down Open, such as connecting to the other members.
@@ -82,24 +82,27 @@ type Pruner interface {
 	Prune(ctx context.Context, store *store.Store, seg consensus.Segment) (shed bool, err error)
 }
 
-// A Hosted is an Engine whose segments another system keeps (Quorums.Hosted). These methods also
-// work on a stopped node. Their errors name the host, and wrap no sentinel of this package but ErrNotMember.
+// A Hosted is an Engine whose segments another system keeps (Quorums.Hosted). These methods also work
+// on a stopped node. Their errors name the backing store, and wrap no sentinel of this package but
+// ErrNotMember.
 type Hosted interface {
 	Engine
-	// Create is Prepare for a segment that a recovery begins: it tests the host, and creates the segment
-	// there. The caller knows that the segment has not begun.
+	// Create is Prepare for a segment that a recovery begins: it tests the backing store, and creates
+	// the segment there. The caller knows that the segment has not begun.
 	Create(ctx context.Context, seg consensus.Segment) error
-	// Check returns an error if the host is out of reach, refuses this node, has unsafe settings, or lacks
-	// entries of the store, which may be nil. It then reads the segment's frames for at most a minute,
-	// and returns how many are sound, of how many.
+	// Check returns an error if the backing store is out of reach, refuses this node, has unsafe
+	// settings, or lacks entries of the store, which may be nil. It then reads the segment's frames
+	// for at most a minute, and returns how many are sound, of how many.
 	Check(ctx context.Context, store *store.Store, seg consensus.Segment) (sound, frames uint64, err error)
-	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
-	// fence. It fails if the host lacks entries of the store. A later page may fail too.
+	// Unapplied returns the items that the backing store has after the store's entries of a segment, up to a
+	// fence. It fails if the backing store lacks entries of the store. A later page may fail too.
 	Unapplied(ctx context.Context, store *store.Store, seg consensus.Segment) (Unapplied, error)
-	// Fence keeps all members from writing further entries of a segment. placed is false if the segment
-	// was fenced already, or the host has lost it. ErrNotMember if this node is no member of the segment.
+	// Fence keeps all members from writing further entries of a segment. placed is false if the
+	// segment was fenced already, or the backing store has lost it. ErrNotMember if this node is no
+	// member of the segment.
 	Fence(ctx context.Context, seg consensus.Segment) (placed bool, err error)
-	// Release deletes a segment that has ended from the host. The caller knows that enough disks hold it.
+	// Release deletes a segment that has ended from the backing store. The caller knows that enough
+	// disks hold it.
 	Release(ctx context.Context, seg consensus.Segment) error
 }
 

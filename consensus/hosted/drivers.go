@@ -76,7 +76,7 @@ func DialFirst(ctx context.Context, servers string, dial func(ctx context.Contex
 	return first, nil
 }
 
-// Gather reads consecutive frames for Sequence.Read, on a host that returns one frame a request.
+// Gather reads consecutive frames for Sequence.Read, on a backing store that returns one frame a request.
 // The number of concurrent requests grows with the frames found. Gather stops at the position end,
 // or at the first error of get. Only the error of the first frame is returned.
 func Gather(from, end uint64, get func(position uint64) ([]byte, error)) (frames [][]byte, err error) {
@@ -100,7 +100,7 @@ func Gather(from, end uint64, get func(position uint64) ([]byte, error)) (frames
 	return frames, nil
 }
 
-// Missing returns the ErrLost for a frame that the host should have.
+// Missing returns the ErrLost for a frame that the backing store should have.
 func Missing(position uint64) error { return fmt.Errorf("%w: frame %d is missing", ErrLost, position) }
 
 // Absent returns the error of Sequence.Read for a position without a frame: nil for Bounds.Next.
@@ -111,7 +111,7 @@ func (b Bounds) Absent(position uint64) error {
 	return cmp.Or(b.First.Trimmed(position), Missing(position))
 }
 
-// Trimmed returns a consensus.ErrTrimmed for a position before the mark, and otherwise nil.
+// Trimmed returns a consensus.ErrTrimmed for a position before the cursor, and otherwise nil.
 func (m Cursor) Trimmed(position uint64) error {
 	if position < m.Position {
 		return fmt.Errorf("frame %d: %w", position, consensus.ErrTrimmed)

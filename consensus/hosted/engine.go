@@ -22,11 +22,11 @@ import (
 
 // Parameters of the engine, in Spec.Params.
 const (
-	paramAddress  = "address"  // of the host
+	paramAddress  = "address"  // of the backing store
 	paramInterval = "interval" // the least time between a member's puts, and between its consistent reads
 )
 
-// Kind declares the engine on the hosts of a driver.
+// Kind declares the engine on the backing stores of a driver.
 func Kind(d Driver) engine.Kind {
 	return engine.Kind{
 		Name: d.Name, Faults: consensus.CrashFaults, Params: slices.Concat([]string{paramAddress, paramInterval}, d.Params),
@@ -73,7 +73,7 @@ func (d Driver) describe(s consensus.Spec) consensus.Guarantees {
 	return t
 }
 
-// An Engine is a engine.Hosted. Its loglets are *leader.Loglet.
+// An Engine is an engine.Hosted. Its loglets are *leader.Loglet.
 type Engine struct {
 	leader.Engine
 	driver  Driver
@@ -138,8 +138,8 @@ func (e *Engine) with(ctx context.Context, seg consensus.Segment, use func(Seque
 	return use(host)
 }
 
-// describe names the host in an error, and adds the remedy. It hides the sentinels, which would speak
-// of this node's log.
+// describe names the backing store in an error, and adds the remedy. It hides the sentinels, which
+// would speak of this node's log.
 func (e *Engine) describe(seg consensus.Segment, err error) error {
 	remedy := ""
 	if errors.Is(err, ErrLost) {
@@ -150,5 +150,5 @@ func (e *Engine) describe(seg consensus.Segment, err error) error {
 	return fmt.Errorf("%s at %s: %v%s", seg.Spec.Engine, seg.Spec.Params[paramAddress], err, remedy)
 }
 
-// refusal matches the hosts' errors about credentials. It only chooses a remedy.
+// refusal matches the backing stores' errors about credentials. It only chooses a remedy.
 var refusal = regexp.MustCompile(`(?i)authenticat|password|denied|forbidden|access key|signature we calculated|SQLSTATE 28`)

@@ -37,14 +37,14 @@ type header struct {
 
 var headerBytes = binary.Size(header{})
 
-// A frame is a write to the host. A frame without items is a fence.
+// A frame is a write to the backing store. A frame without items is a fence.
 type frame struct {
 	header
 	items []store.Item
 	raw   []byte
 }
 
-// end returns the mark of the next frame.
+// end returns the cursor of the next frame.
 func (f *frame) end() Cursor { return Cursor{f.Position + 1, f.Bytes + uint64(len(f.raw))} }
 
 func signed(seg consensus.Segment, body []byte) []byte {
@@ -71,7 +71,7 @@ func (f *frame) sign(seg consensus.Segment, key ed25519.PrivateKey) {
 	f.raw = append(b, ed25519.Sign(key, signed(seg, b))...)
 }
 
-// errBadFrame means that the host has something at a position that no member has written there.
+// errBadFrame means that the backing store has something at a position that no member has written there.
 var errBadFrame = errors.New("the log goes on when the host has the right frame, or none")
 
 // errFenced means that a recovery has ended the segment.

@@ -56,7 +56,7 @@ func TestFrameOfVersion1(t *testing.T) {
 	require.Equal(t, header{Version: 1, Cursor: Cursor{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}, got.header)
 }
 
-// FuzzFrame decodes any bytes as a stranger's frame, and as a frame with a member's signature.
+// FuzzFrame decodes any bytes as an unknown node's frame, and as a frame with a member's signature.
 func FuzzFrame(f *testing.F) {
 	sample := sampleFrame().raw
 	f.Add(sample)

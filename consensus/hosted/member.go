@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	callTimeout = 5 * time.Second // of a request to the host
+	callTimeout = 5 * time.Second // of a request to the backing store
 	// The pause before the next connection doubles from minPause to maxPause.
 	minPause, maxPause = 25 * time.Millisecond, time.Second
 	// patience is how long a member waits for a writer that is silent, or writes nothing.
 	patience = 250 * time.Millisecond
-	// maxSkew is how far the log's time may be ahead of the host's clock.
+	// maxSkew is how far the log's time may be ahead of the backing store's clock.
 	maxSkew = 2 * time.Second
 	// maxQueuedBytes bounds the frames that wait to be applied.
 	maxQueuedBytes = 16 << 20
@@ -50,7 +50,7 @@ type member struct {
 	faults   int           // tells the connections apart
 	retry    time.Duration // time of the next connection
 	pause    time.Duration
-	hostTime time.Time     // the host's clock at the time 0
+	hostTime time.Time     // the backing store's clock at the time 0
 	checked  time.Duration // time of the last survey
 	polled   time.Duration // time of the last frame or read
 	asked    time.Duration // time of the last round of consistent reads
@@ -59,7 +59,7 @@ type member struct {
 	applied, queued cursor
 	queue           []*frame
 	queueBytes      int
-	known           uint64 // the host has had the frames before this position
+	known           uint64 // the backing store has had the frames before this position
 	more            bool   // it may have further frames
 	sealed          bool
 
@@ -84,8 +84,8 @@ type cursor struct {
 	last   header // of the frame before; zero if this member has not read it
 }
 
-// NewDriver implements leader.Opener. It needs no host, so that a node can start while the host is away.
-// It needs no vouching either, because a member promises nothing.
+// NewDriver implements leader.Opener. It needs no backing store, so that a node can start while the
+// backing store is away. It needs no permission to vote either, because a member promises nothing.
 func (e *Engine) NewDriver(st *store.Store, replica *store.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
 	seg, at, logger := replica.Segment(), replica.Position(), st.Options().Logger
 	_, disk, err := st.Disk()
@@ -186,8 +186,9 @@ func (m *member) advance(at store.Position, verdicts []store.Verdict) {
 	m.Advance(at, verdicts)
 }
 
-// call asks the host beside the steps, and sets a flag meanwhile. After an error but ErrTaken, the member
-// connects again. Otherwise a step calls then. An answer on an earlier connection counts for nothing.
+// call asks the backing store beside the steps, and sets a flag meanwhile. After an error but
+// ErrTaken, the member connects again. Otherwise a step calls then. An answer on an earlier
+// connection counts for nothing.
 func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, then func(error)) {
 	var err error
 	host, faults := m.host, m.faults
@@ -222,8 +223,8 @@ func (m *member) fault(err error) {
 	m.retry, m.pause = m.now+m.pause, min(max(2*m.pause, minPause), maxPause)
 }
 
-// connect dials the host and makes a survey. If a peer has entries that the host cannot supply, it
-// fetches them first.
+// connect dials the backing store and makes a survey. If a peer has entries that the backing store
+// cannot supply, it fetches them first.
 func (m *member) connect() {
 	if m.host != nil || m.connecting || m.fetching || m.applying || m.now < m.retry || m.defers() || m.fetch() {
 		return
@@ -269,7 +270,7 @@ func (m *member) connect() {
 	})
 }
 
-// survey locates a cursor, and reads the host's clock. It runs beside the steps.
+// survey locates a cursor, and reads the backing store's clock. It runs beside the steps.
 func (m *member) survey(ctx context.Context, host Sequence, from cursor) (s survey, clock time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*callTimeout)
 	defer cancel()
@@ -301,10 +302,10 @@ func (m *member) bounded(b Bounds) {
 	}
 }
 
-// behind reports whether the host should have frames that are not queued.
+// behind reports whether the backing store should have frames that are not queued.
 func (m *member) behind() bool { return m.known > m.queued.Position || m.ahead() != nil }
 
-// read asks the host what is due: the next frames, the tail for consistent reads, or a survey.
+// read asks the backing store what is due: the next frames, the tail for consistent reads, or a survey.
 func (m *member) read() {
 	if m.host == nil || m.reading {
 		return
@@ -391,7 +392,7 @@ func (m *member) readFrames() {
 	})
 }
 
-// accept queues a frame that the host has, if it is the next one.
+// accept queues a frame that the backing store has, if it is the next one.
 func (m *member) accept(f *frame) {
 	if m.host == nil || f.Position != m.queued.Position {
 		m.known = max(m.known, f.Position+1)
@@ -415,7 +416,7 @@ func (m *member) accept(f *frame) {
 	}
 }
 
-// apply applies the queue. It needs no fsync, because the host has the frames.
+// apply applies the queue. It needs no fsync, because the backing store has the frames.
 func (m *member) apply() {
 	sync := m.syncDue()
 	if m.applying || m.fetching || m.connecting || len(m.queue) == 0 && !sync {
@@ -516,7 +517,7 @@ func (m *member) stamp() uint64 {
 	return uint64(max(0, min(stamp, host+maxSkew.Milliseconds())))
 }
 
-// skew returns how far this node's wall clock is ahead of the host's.
+// skew returns how far this node's wall clock is ahead of the backing store's.
 func (m *member) skew() time.Duration {
 	const limit = 100 * 365 * 24 * time.Hour // Sub saturates at 292 years
 	return min(max(m.wall.Sub(m.hostTime.Add(m.now)), -limit), limit)

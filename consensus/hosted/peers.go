@@ -16,7 +16,7 @@ import (
 // Kinds of message.
 const (
 	kindReport = 1 // a report
-	kindFrame  = 2 // position 8 | a frame that the host has acknowledged to the sender
+	kindFrame  = 2 // position 8 | a frame that the backing store has acknowledged to the sender
 )
 
 const reportEvery = 100 * time.Millisecond
@@ -90,7 +90,7 @@ func (m *member) take(from *leader.Peer, body []byte) error {
 	return fmt.Errorf("%w: a message of %d bytes", consensus.ErrInvalid, len(body))
 }
 
-// announce sends a frame to the peers, which then need not ask the host.
+// announce sends a frame to the peers, which then need not ask the backing store.
 func (m *member) announce(f *frame) {
 	for _, p := range m.peers {
 		if m.hears(p, maxPause) {
@@ -137,8 +137,8 @@ func (m *member) ahead() *peer {
 	return nil
 }
 
-// contradiction returns an ErrLost if a peer that cannot write has another history. The host has then
-// lost frames, and members that did not know have written others.
+// contradiction returns an ErrLost if a peer that cannot write has another history. The backing store
+// has then lost frames, and members that did not know have written others.
 func (m *member) contradiction() error {
 	for _, p := range m.peers {
 		if p.Ready || !m.hears(p, maxPause) || p.At.Next == 0 {
@@ -171,8 +171,9 @@ func (m *member) source() (best *peer) {
 	return best
 }
 
-// fetch begins to fetch entries from the peers if the host has trimmed, lost or damaged their frames,
-// and reports whether it has. After a failed fetch the member asks the host again.
+// fetch begins to fetch entries from the peers if the backing store has trimmed, lost or damaged
+// their frames, and reports whether it has. After a failed fetch the member asks the backing store
+// again.
 func (m *member) fetch() bool {
 	lacks := errors.Is(m.problem, consensus.ErrTrimmed) || errors.Is(m.problem, ErrLost) || errors.Is(m.problem, errBadFrame)
 	p := m.source()

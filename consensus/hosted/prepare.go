@@ -25,9 +25,9 @@ const (
 	racers, probeRounds       = 3, 8
 )
 
-// Prepare implements engine.Engine. It tests the host, and creates the segment's sequence. The error
-// for a host that fails a test is a consensus.ErrUnfit. consensus.ErrUnreachable if this node does not
-// find a majority of the members on the host.
+// Prepare implements engine.Engine. It tests the backing store, and creates the segment's sequence.
+// The error for a backing store that fails a test is a consensus.ErrUnfit. consensus.ErrUnreachable
+// if this node does not find a majority of the members on the backing store.
 func (e *Engine) Prepare(ctx context.Context, store *store.Store, next consensus.Segment) error {
 	if err := e.Engine.Prepare(ctx, store, next); err != nil {
 		return err
@@ -71,8 +71,9 @@ func (e *Engine) test(ctx context.Context, store *store.Store, seg consensus.Seg
 	return err
 }
 
-// meet waits until the host shows the probes of a majority of a segment's members. One address may lead
-// the members to different data, but only one place can have the probes of a majority (invariant 5).
+// meet waits until the backing store shows the probes of a majority of a segment's members. One
+// address may lead the members to different data, but only one place can have the probes of a
+// majority (invariant 5).
 func (e *Engine) meet(ctx context.Context, seg consensus.Segment) error {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
 	defer cancel()
@@ -113,7 +114,7 @@ func probeName(seg consensus.Segment, member ed25519.PublicKey) string {
 	return fmt.Sprintf("%x-probe-%x", seg.Network[:4], member[:8])
 }
 
-// probe tests a host with a sequence of this node's own, of which one small frame stays.
+// probe tests a backing store with a sequence of this node's own, of which one small frame stays.
 func (e *Engine) probe(ctx context.Context, store *store.Store, seg consensus.Segment) error {
 	if e.env.Login != nil {
 		if _, err := e.env.Login(seg.Spec.Params[paramAddress]); err != nil {
@@ -195,8 +196,8 @@ func race(ctx context.Context, hosts []Sequence, prefix []byte) (uint64, error) 
 	return b.Next, nil
 }
 
-// refuseOwnLog returns an error if a write to the host has appeared in this network's log. Such a host
-// would stop with the Seal, so the next segment could never begin.
+// refuseOwnLog returns an error if a write to the backing store has appeared in this network's log.
+// Such a backing store would stop with the Seal, so the next segment could never begin.
 func (e *Engine) refuseOwnLog(ctx context.Context, store *store.Store, from consensus.LSN, nonce []byte) error {
 	if e.env.CatchUp != nil {
 		if err := e.env.CatchUp(ctx); err != nil {

@@ -102,7 +102,7 @@ func (e *Engine) Unapplied(ctx context.Context, st *store.Store, seg consensus.S
 		return engine.Unapplied{}, e.describe(seg, err)
 	}
 	page, err := r.page(ctx)
-	if len(page.Items) > 0 && !at.Started { // the Base may lie before the first frame that was read
+	if len(page.Items) > 0 && !at.Started { // the SegmentStart may lie before the first frame that was read
 		page.Items = slices.Insert(page.Items, 0, store.Item{Record: consensus.SegmentStart(seg)})
 		page.Indexes = slices.Insert(page.Indexes, 0, page.Indexes[0])
 	}

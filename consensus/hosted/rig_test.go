@@ -21,11 +21,11 @@ import (
 	"ledgerd/consensus/logtest"
 )
 
-// A rig is a logtest.Rig with a host in memory. Its time is the time of package synctest.
+// A rig is a logtest.Rig with a backing store in memory. Its time is the time of package synctest.
 type rig struct {
 	*logtest.Rig[engine.Loglet]
 	host  *hostedtest.Memory
-	apart map[uint64]*hostedtest.Memory // the hosts of members that do not reach the rig's host
+	apart map[uint64]*hostedtest.Memory // the backing stores of members that do not reach the rig's host
 	ahead [4]atomic.Int64               // the error of each member's clock, by id
 	login error                         // of each member's configuration; change it while they are down
 
@@ -101,7 +101,7 @@ func (r *rig) Fetch(ctx context.Context, hint uint64, from, end consensus.LSN) (
 	return nil, consensus.ErrClosed
 }
 
-// with lets a function perform all further requests to the host. nil: the host works.
+// with lets a function perform all further requests to the backing store. nil: the backing store works.
 func (r *rig) with(intercept func(request string, do func() error) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

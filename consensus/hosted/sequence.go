@@ -8,27 +8,28 @@ import (
 	"ledgerd/consensus/engine"
 )
 
-// A Sequence is a connection to one array of frames on a host. Each position is written once, without
-// gaps, from 0. Package hostedtest tests this contract.
+// A Sequence is a connection to one array of frames on a backing store. Each position is written
+// once, without gaps, from 0. Package hostedtest tests this contract.
 //
 // The methods may be called concurrently, are linearizable, and return when their context ends. They
-// show only frames that the host has stored durably. All but Check, Create and Now return ErrLost if
-// the sequence does not exist.
+// show only frames that the backing store has stored durably. All but Check, Create and Now return
+// ErrLost if the sequence does not exist.
 //
-// A Sequence does not reconnect. If it has lost its connection, its calls fail, so that the engine dials
-// again and checks whether the host still has the frames. A driver without connections is exempt.
+// A Sequence does not reconnect. If it has lost its connection, its calls fail, so that the engine
+// dials again and checks whether the backing store still has the frames. A driver without connections
+// is exempt.
 type Sequence interface {
-	// Check returns an error if the host's settings could lose acknowledged frames.
+	// Check returns an error if the backing store's settings could lose acknowledged frames.
 	Check(ctx context.Context) error
 	// Create makes the sequence, unless it exists.
 	Create(ctx context.Context) error
-	// Now returns the host's clock, to a second or better. The sequence exists.
+	// Now returns the backing store's clock, to a second or better. The sequence exists.
 	Now(ctx context.Context) (time.Time, error)
 
-	// Put stores a frame of 1 to MaxFrameBytes bytes at the first unwritten position. The caller has seen
-	// the frame before. ErrTaken if the position is written or trimmed, or another put for it is under
-	// way. ErrLost or ErrTaken if the host has lost its last frames. After any error, the frame may be
-	// stored, now or later. After nil, it is the frame at the position.
+	// Put stores a frame of 1 to MaxFrameBytes bytes at the first unwritten position. The caller has
+	// seen the frame before. ErrTaken if the position is written or trimmed, or another put for it is
+	// under way. ErrLost or ErrTaken if the backing store has lost its last frames. After any error,
+	// the frame may be stored, now or later. After nil, it is the frame at the position.
 	Put(ctx context.Context, position uint64, frame []byte) error
 	// Read returns some consecutive frames from a position on, of about 16 MiB at most. It returns none
 	// if the position is unwritten. The error is ErrTrimmed for a trimmed position, and ErrLost for a
@@ -86,7 +87,7 @@ type Driver struct {
 	Interval time.Duration
 }
 
-// A Target is a sequence on a host.
+// A Target is a sequence on a backing store.
 type Target struct {
 	Address string
 	Params  map[string]string // of the segment

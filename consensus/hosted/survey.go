@@ -27,8 +27,8 @@ func readFrame(ctx context.Context, host Sequence, seg consensus.Segment, positi
 	return decodeFrame(seg, position, frames[0])
 }
 
-// locate finds the end of a log in a sequence, and checks that the host has it (invariant 4). guess is
-// probably survey.next. The node stores no position, so any copy of the log can go on.
+// locate finds the end of a log in a sequence, and checks that the backing store has it (invariant
+// 4). guess is probably survey.next. The node stores no position, so any copy of the log can go on.
 func locate(ctx context.Context, host Sequence, seg consensus.Segment, at point, guess uint64) (s survey, err error) {
 	if s.Bounds, err = host.Bounds(ctx, guess); err != nil {
 		return s, err
@@ -58,7 +58,7 @@ func locate(ctx context.Context, host Sequence, seg consensus.Segment, at point,
 			s.next = probe + 1
 		}
 	}
-	if s.next >= s.Next && at.Next > seg.Base || s.Next == 0 { // a frame may hold only the Base
+	if s.next >= s.Next && at.Next > seg.Base || s.Next == 0 { // a frame may hold only the SegmentStart
 		return s, fmt.Errorf("%w: it has %d frames, and this node has applied more, up to lsn %d", ErrLost, s.Next, at.Next-1)
 	}
 	return s, nil

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// A member syncs its disk after this time or these bytes, so that the host can be trimmed.
+	// A member syncs its disk after this time or these bytes, so that the backing store can be trimmed.
 	syncEvery, syncBytes = time.Second, 8 << 20
 	// The writer trims after this time, or when it frees these bytes or frames.
 	trimEvery, trimBytes, trimFrames = 10 * time.Second, 8 << 20, 4096
-	// spareBytes is how much the host keeps for a present member that lags behind a majority.
+	// spareBytes is how much the backing store keeps for a present member that lags behind a majority.
 	spareBytes = 64 << 20
 )
 
-// retention is what a member knows for trimming the host.
+// retention is what a member knows for trimming the backing store.
 type retention struct {
 	first   Cursor        // Bounds.First
 	held    Cursor        // of the last frame that this member's disk has synced

@@ -150,9 +150,9 @@ func (n *Node) answerSealed() {
 	n.forwarded, n.forwBytes = nil, 0
 }
 
-// owesStart reports whether this node leads a segment whose members have not ordered its Base, and
-// has not proposed it yet. It goes before everything else, so that it is the first item of
-// the segment whoever comes to lead.
+// owesStart reports whether this node leads a segment whose members have not ordered its
+// SegmentStart, and has not proposed it yet. It goes before everything else, so that it is the first
+// item of the segment whoever comes to lead.
 func (n *Node) owesStart() bool {
 	return n.leads() && !n.position.Started && !n.based
 }
@@ -217,7 +217,7 @@ func (n *Node) propose(propose func(group []byte) bool) {
 	}
 	n.cursor = min(n.cursor, held)
 	if !flush() {
-		// The dropped records are proposed again: the Base in the next step, own appends by overdue,
+		// The dropped records are proposed again: the SegmentStart in the next step, own appends by overdue,
 		// and forwarded appends by their senders. A copy of an accepted record is harmless.
 		clear(n.proposed)
 		n.based = false

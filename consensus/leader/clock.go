@@ -151,7 +151,7 @@ func (n *Node) watchClock(id uint64, by time.Duration) {
 		return
 	}
 	n.clocksOff[id] = off
-	level, text := slog.LevelWarn, "a member's clock is off those of a quorum"
+	level, text := slog.LevelWarn, "a member's clock differs from the clocks of a quorum"
 	if !off {
 		level, text = slog.LevelInfo, "a member's clock is right again"
 	}

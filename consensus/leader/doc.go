@@ -1,6 +1,6 @@
 // Package leader has what engines with one leader and crash faults have in common: packages raft,
 // paxos and hosted. Such an engine supplies a Driver, which decides the order. This package brings records
-// and reads to the leader, gives them their time, and runs the Driver as a engine.Loglet.
+// and reads to the leader, gives them their time, and runs the Driver as an engine.Loglet.
 //
 // # Model
 //
@@ -48,7 +48,7 @@
 // # Group
 //
 // The engines order groups: records that the leader proposed together. The time is the leader's, and
-// may be before the previous group's. The Base is a group of its own.
+// may be before the previous group's. The SegmentStart is a group of its own.
 //
 //	0   1   version = 2
 //	1   8   milliseconds since 1970 UTC

@@ -16,7 +16,7 @@ import (
 // (Replica.Enter).
 type Opener func(store *store.Store, replica *store.Replica, opts Options, nonce uint64) (Driver, error)
 
-// An Engine is a engine.Engine whose loglets run a Driver.
+// An Engine is an engine.Engine whose loglets run a Driver.
 type Engine struct {
 	NewDriver Opener
 	Options   Options
@@ -72,7 +72,7 @@ func (e Engine) Reach(seg consensus.Segment) []engine.Link {
 	return e.Options.Transport.Reach(seg)
 }
 
-// A Loglet is a engine.Loglet that runs a member's Driver. It is also a engine.Drainer and a
+// A Loglet is an engine.Loglet that runs a member's Driver. It is also an engine.Drainer and a
 // engine.Stopper.
 type Loglet struct {
 	*Runner
@@ -174,7 +174,7 @@ func (l *Loglet) Status() consensus.LogletStatus {
 	return s
 }
 
-// The states of a loglet besides those of package consensus.
+// The states of a loglet besides the states in package consensus.
 const (
 	StateInstalling = "installing" // this node fetches entries from the logs of other members
 	StateRecovering = "recovering" // this node leads, and first decides the slots of earlier leaders

@@ -55,7 +55,7 @@ type Node struct {
 	forwarded []consensus.Record
 	forwBytes int
 	proposed  map[consensus.RecordKey]struct{} // since this node leads, and not yet applied
-	based     bool                             // it has proposed the Base since then
+	based     bool                             // it has proposed the SegmentStart since then
 	paced     map[string]time.Duration         // elapsed at the last proposal, of applications with an interval
 	wake      time.Duration                    // until the first interval of gathering records ends; 0: none gather
 

@@ -77,7 +77,7 @@ func Engine(opts Options) engine.Engine {
 	})
 }
 
-// A Loglet is a engine.Loglet with one member.
+// A Loglet is an engine.Loglet with one member.
 type Loglet struct {
 	replica *store.Replica
 	opts    Options

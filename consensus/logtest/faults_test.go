@@ -82,7 +82,7 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// TestForgottenBase: the suite catches an engine that begins a segment without its Base.
+// TestForgottenBase: the suite catches an engine that begins a segment without its SegmentStart.
 func TestForgottenBase(t *testing.T) {
 	testenv.NotShort(t)
 	h := logtest.Harness{Timeout: 2 * time.Second, New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
@@ -108,7 +108,7 @@ func TestForgottenBase(t *testing.T) {
 			return
 		}
 	}
-	t.Fatal("the suite has no check for the Base")
+	t.Fatal("the suite has no check for the SegmentStart")
 }
 
 // baseless orders what it is given, and nothing else.

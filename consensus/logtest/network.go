@@ -10,7 +10,7 @@ import (
 	"ledgerd/consensus/engine"
 )
 
-// A Network is a engine.Transport in memory that loses, doubles and delays frames at given rates. Its
+// A Network is an engine.Transport in memory that loses, doubles and delays frames at given rates. Its
 // random numbers come from a seed.
 type Network struct {
 	mu      sync.Mutex

@@ -39,14 +39,14 @@ import (
 type Rig[L engine.Loglet] struct {
 	*testing.T
 	Spec consensus.Spec
-	// Net is the transport for engines that take a engine.Transport.
+	// Net is the transport for engines that take an engine.Transport.
 	Net *Network
 	// Options are used for each store. The Rig fills in FS and Genesis. Without an OnFatal, a failed
 	// write fails the test.
 	Options store.Options
 	// StartServer starts a log server. It is needed only if the Spec has servers.
 	StartServer func(id uint64, store *store.Store) (engine.LogServer, error)
-	// Unadmitted leaves the members' disks as they are. Otherwise each start vouches for the disk.
+	// Unadmitted leaves the members' disks as they are. Otherwise each start allows the disk to vote.
 	Unadmitted bool
 	// UnsyncedPercent is the share of the unsynced data that survives a crash.
 	UnsyncedPercent int

@@ -9,7 +9,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// checkSeal: the first valid Seal is the last entry, for ever, and the store's chain says what
+// checkSeal: the first valid Seal is the last entry, for ever, and the store's segment list says what
 // comes next.
 func checkSeal(tb TB, h Harness) {
 	w := newWorld(tb, h)

@@ -15,7 +15,7 @@ import (
 	"ledgerd/consensus/virtual"
 )
 
-// newLogs makes a world of virtual logs, of which those of the members from 1 on are open.
+// newLogs makes a world of virtual logs, which are open for the members from 1 on.
 func newLogs(tb TB, h Harness, window int) *world {
 	tb.Helper()
 	w := newDisks(tb, h, window)
@@ -120,8 +120,9 @@ func (w *world) entries(v *virtual.Log) []consensus.Entry {
 	return all
 }
 
-// checkStart: the engine of a segment after the first orders the Base before anything else. All
-// replicas void what an engine orders before it, so an engine without a Base acknowledges nothing.
+// checkStart: the engine of a segment after the first orders the SegmentStart before anything else.
+// All replicas void what an engine orders before it, so an engine without a SegmentStart acknowledges
+// nothing.
 func checkStart(tb TB, h Harness) {
 	w := newLogs(tb, h, 1024)
 	v := w.mustOpenLog()
@@ -156,8 +157,8 @@ func checkAuthors(tb TB, h Harness) {
 	require.Equal(tb, []consensus.Record{r}, records(entries))
 }
 
-// checkSwitch: a chain of segments is one log. Appends go on in the next one, duplicates are found
-// across the border, and what is stored, not what is configured, decides what is opened.
+// checkSwitch: a list of segments is one log. Appends go on in the next one, duplicates are found
+// across segments, and what is stored, not what is configured, decides what is opened.
 func checkSwitch(tb TB, h Harness) {
 	w := newLogs(tb, h, 1024)
 	var wait sync.WaitGroup
@@ -351,7 +352,7 @@ func checkSwitchUnderLoad(tb TB, h Harness) {
 	}
 }
 
-// checkSwitchCrash: power fails around a switch. The chain is that of the entries that survived,
+// checkSwitchCrash: power fails around a switch. The segment list follows from the entries that survived,
 // and every acknowledged record is where it was.
 func checkSwitchCrash(tb TB, h Harness) {
 	w := newDisks(tb, h, 1<<16)
@@ -399,7 +400,7 @@ func checkSwitchCrash(tb TB, h Harness) {
 			}
 		}
 		segs := v.Segments()
-		require.Len(tb, segs, len(bases), "round %d: the chain is not that of the entries", round)
+		require.Len(tb, segs, len(bases), "round %d: the chain does not follow from the entries", round)
 		for i, seg := range segs {
 			require.Equal(tb, bases[i], seg.Base, "round %d", round)
 			if int(seg.Base) <= decided+1 {

@@ -14,7 +14,7 @@
 //	Tail, consistent ─┴═════════════════════════════════════════════════► a member that orders
 //
 // The follower takes entries from one node at a time, and continues with the next node when that
-// node fails or contradicts this node's log. Entries are verified against this node's own chain,
+// node fails or contradicts this node's log. Entries are verified against this node's own segment list,
 // applied and synced, and only then visible to readers. A node that is cut off from its peers does
 // not fail, but has no new entries. So the watch regularly asks all nodes for their tails. If the
 // followed node sends nothing while another node is ahead, the follower switches to that node.

@@ -100,7 +100,7 @@ func Engine(opts Options) engine.Engine {
 	})
 }
 
-// A loglet is a engine.Loglet on a node that does not order in the segment.
+// A loglet is an engine.Loglet on a node that does not order in the segment.
 type loglet struct {
 	store   *store.Store
 	replica *store.Replica

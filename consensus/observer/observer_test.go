@@ -496,10 +496,10 @@ func forgeries(v *virtual.Log, lsn consensus.LSN) map[string]func([]consensus.En
 				e.Record = earlier[0].Record
 			}
 		}),
-		"an unsigned claim": fitting(func(e *consensus.Entry) {
+		"an unsigned report": fitting(func(e *consensus.Entry) {
 			e.Record = consensus.StateReport{Member: 1, Epoch: 1, At: 1}.Record()
 		}),
-		"a Base": fitting(func(e *consensus.Entry) {
+		"a SegmentStart": fitting(func(e *consensus.Entry) {
 			e.Record.App, e.Record.NotAfter = consensus.AppLog, 0
 			e.Record.Payload = []byte{2, 1}
 		}),
@@ -795,7 +795,7 @@ func (g gated) Follow(ctx context.Context, from consensus.LSN, limit int) ([]con
 	return g.Log.Follow(ctx, from, limit)
 }
 
-// TestSwitches: an observer follows through the segments of a chain while records are appended at
+// TestSwitches: an observer follows through several segments while records are appended at
 // it and at a member.
 func TestSwitches(t *testing.T) {
 	w := newWorld(t, 2)
@@ -859,8 +859,8 @@ func (w *world) seal(epoch consensus.Epoch) consensus.Record {
 	return s.Record()
 }
 
-// TestBootstrap: all members in this node's chain are gone, and the present members are strangers
-// to it. The node continues with the help of a node in its configuration.
+// TestBootstrap: all members in this node's segment list are gone, and the present members are
+// unknown nodes to it. The node continues with the help of a node in its configuration.
 func TestBootstrap(t *testing.T) {
 	w := newWorld(t, 3)
 	w.fill(20)

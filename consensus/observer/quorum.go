@@ -23,8 +23,8 @@ type lastOrdering struct {
 	at     time.Time
 }
 
-// askQuorum keeps the witness fresh until ctx ends. It asks the other members only while the
-// witness is late.
+// askQuorum keeps lastOrdering fresh until ctx ends. It asks the other members only while the
+// lastOrdering is late.
 func (l *loglet) askQuorum(ctx context.Context) {
 	var asks sync.WaitGroup
 	defer asks.Wait()

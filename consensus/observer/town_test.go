@@ -23,7 +23,7 @@ import (
 )
 
 // A town is a network as `cmd` assembles it: raft orders the logs, nodes connect over TLS, and each
-// node's roster follows its own chain.
+// node's roster follows its own segment list.
 type town struct {
 	testing.TB
 	ctx    context.Context
@@ -84,7 +84,7 @@ func (w *town) listen(id uint64, address string) {
 	w.nodes[id].node = node
 }
 
-// init makes a disk; a member's is vouched for.
+// init makes a disk; a member's may vote.
 func (w *town) init(id uint64) {
 	w.Helper()
 	store, err := store.Open(w.ctx, store.Options{FS: w.nodes[id].disk, Dir: "log", NetworkID: network, Genesis: w.spec})

@@ -20,7 +20,7 @@ import (
 // Only a snapshot leaves the log between two slots. The member is then adrift: it votes, but applies
 // no values and does not campaign, until another member has sent it the entries up to a slot.
 
-// indexBytes is the size of the entries between two marks of the index, and so of an answer. A single
+// indexBytes is the size of the entries between two slot ends of the index, and so of an answer. A single
 // batch may be larger.
 const indexBytes = 1 << 20
 
@@ -34,7 +34,7 @@ type catchUp struct {
 	fetched     *entries // waits to be applied
 	trimmed     []int    // places of the members that no longer have the next entries
 	skipped     uint64   // the highest slot that a proposer of this member has skipped
-	unindexed   int      // bytes applied since the last mark
+	unindexed   int      // bytes applied since the last slot end
 
 	keep    consensus.LSN // consensus.LogletStatus.Keep
 	pending slotEnd       // keep moves there once its slot is stable
@@ -127,7 +127,7 @@ func (d *driver) fetch() {
 	}
 }
 
-// answerFetch sends the entries up to the next mark of the index, or up to the end of the log.
+// answerFetch sends the entries up to the next slot end of the index, or up to the end of the log.
 func (d *driver) answerFetch(from int, m *fetch) error {
 	if d.catchUp.slotUnknown || !d.position.Started || d.position.Applied <= m.applied || d.position.Next < m.next {
 		return nil
@@ -163,7 +163,7 @@ func (d *driver) takeTrimmed(from int) {
 // takeEntries verifies the answer to a fetch, and keeps it for the next batch.
 func (d *driver) takeEntries(from int, m *entries) error {
 	at := d.position
-	if m.base != d.seg.BaseDigest && !at.Started { // the sender has applied the chosen Base
+	if m.base != d.seg.BaseDigest && !at.Started { // the sender has applied the chosen SegmentStart
 		d.failed = fmt.Errorf("%w: %v began epoch %d with digest %v, here it is %v", consensus.ErrDiverged, d.nodes[from], d.seg.Epoch, m.base, d.seg.BaseDigest)
 		return nil
 	}
@@ -204,7 +204,7 @@ func (d *driver) fetchedBatch() *leader.Apply {
 }
 
 // indexBefore makes an Apply add the present position to the index, if its entries would make the
-// stretch since the last mark too long.
+// stretch since the last slot end too long.
 func (d *driver) indexBefore(a *leader.Apply) {
 	c, size := &d.catchUp, 0
 	for _, item := range a.Batch.Items {
@@ -218,7 +218,7 @@ func (d *driver) indexBefore(a *leader.Apply) {
 
 // missingBefore is engine.Kind.MissingBefore. A member may continue from any later snapshot
 // of its segment. For that, missingBefore stores an anchor: the slot and the LSN at which the log
-// stands. If the log later has another LSN at the anchor's slot, the member is adrift.
+// stands. If the log later has another LSN at the anchor's slot, the member does not know its slot.
 func missingBefore(st *store.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := st.Replica(seg.Epoch)
 	if err != nil {

@@ -55,7 +55,7 @@
 //     has reported on that slot. It proposes the reported value with the highest ballot.
 //  2. A dropped slot never looks empty. An acceptor reports up to where it has dropped slots, and
 //     a proposer proposes nothing for them.
-//  3. An acceptor never forgets. A member votes only with a disk that is vouched for
+//  3. An acceptor never forgets. A member votes only with a disk that may vote
 //     (store.Replica.Enter). A log server's key lies on the disk with its votes.
 //  4. No ballot is used twice. A ballot contains a random number of its process, because the
 //     acceptors that elect a restarted member may never have heard of its earlier ballot.

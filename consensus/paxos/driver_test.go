@@ -134,7 +134,7 @@ func TestHighestBallot(t *testing.T) {
 	require.Equal(t, []proposal{{}, {value: []byte{3}}}, p.proposals)
 }
 
-// TestEmptyDisk: a member does not vote with a disk that nobody has vouched for.
+// TestEmptyDisk: a member does not vote with a disk that has no permission to vote.
 func TestEmptyDisk(t *testing.T) {
 	_, err := newBench(t, vfs.NewMem(), 2)
 	require.ErrorIs(t, err, consensus.ErrNotMember)
@@ -212,7 +212,7 @@ func FuzzMessages(f *testing.F) {
 			_, err := b.Step(leader.Inputs{})
 			require.NoError(t, err)
 			if b.hear(2, first) == nil {
-				_ = b.hear(2, then) // a member's Base may stop the node
+				_ = b.hear(2, then) // a member's SegmentStart may stop the node
 			}
 		}
 		if m, err := decodeMessage(first); err == nil {

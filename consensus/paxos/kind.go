@@ -121,7 +121,7 @@ func startServer(store *store.Store, area consensus.Epoch, seg consensus.Segment
 	return server{r, store, area, seg.Identity}, nil
 }
 
-// A server is a engine.LogServer.
+// A server is an engine.LogServer.
 type server struct {
 	*leader.Runner
 	store    *store.Store

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A shape is a spec in short: the ids of the members count from 1, and those of the servers follow.
+// A shape is a spec in short: the ids of the members count from 1, and the servers' ids follow.
 type shape struct {
 	members, servers int
 	params           string // name=value, separated by spaces

@@ -213,12 +213,12 @@ func slotEndOf(p store.Position) slotEnd { return slotEnd{p.Applied, p.Next} }
 
 func (m *slotEnd) code(c *codec) { c.number(&m.slot).lsn(&m.next) }
 
-// index stores a mark, without an fsync.
+// index stores a slot end, without an fsync.
 func (s *storage) index(m slotEnd) error {
 	return s.Write(false, func(to *store.EngineBatch) error { return to.Set(slotKey(keyIndex, m.slot), encode(nil, &m)) })
 }
 
-// endAfter returns the first indexed mark that has a later slot than m, and no earlier LSN; false if
+// endAfter returns the first indexed slot end that has a later slot than m, and no earlier LSN; false if
 // there is none.
 func (s *storage) endAfter(m slotEnd) (found slotEnd, ok bool, err error) {
 	err = s.Scan(slotKey(keyIndex, m.slot+1), slotKey(keyIndex, everything), func(_, b []byte) error {

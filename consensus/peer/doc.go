@@ -42,7 +42,7 @@
 //	               <key>.<network id>.ledgerd, in base32.
 //	TLS            1.3, without session tickets: each connection proves its key anew.
 //
-// Every other node is a stranger and fails the handshake. When the Roster changes, a node closes
+// Every other node is an unknown node and fails the handshake. When the Roster changes, a node closes
 // the connections to and from keys that have lost all rights, and ends calls that the caller no
 // longer has a right to.
 //
@@ -52,7 +52,7 @@
 //	former member                  reads; a member of the segment before the last also stays
 //	                               connected to that segment's engine until it has ended
 //	member of a prepared request   reads, and connects its engine to the others'
-//	log server                     orders wherever a member would; reads the status and the chain
+//	log server                     orders wherever a member would; reads the status and the segment list
 //	                               of segments, but no entry, snapshot or tunnel; appends nothing
 //	observer                       reads, appends (of the last segment, or View.Observers)
 //	bootstrap node                 reads
@@ -79,7 +79,7 @@
 //     LogClient's Append returns ErrUnknownFate whenever it may have sent a record without getting
 //     an answer. It only ever repeats the same record.
 //  7. The entries that a LogClient returns are dense and begin at the requested LSN. The caller
-//     must verify their digests. Peers, however, returns only ends of segments and ready statements
+//     must verify their digests. Peers, however, returns only ends of segments and ready attestations
 //     that carry valid signatures.
 //  8. A record is forwarded over one hop at most, to a node that orders. An observing node does not
 //     accept records from others.
@@ -103,9 +103,9 @@
 // detects a relay that is slow on purpose, so epochs whose nodes may lie have no relays.
 // Reports are not verified: a node can make Cuts name its own links falsely.
 //
-// A stranger gets no further than the TLS handshake, whose time (DialTimeout) and number are
-// bounded. A dialler greets in the first message of TLS (package gate, in the list of protocols).
-// So the handshakes of known nodes never make way for strangers' connections, not even for those
+// An unknown node gets no further than the TLS handshake, whose time (DialTimeout) and number are
+// bounded. A dialler greets in the first message of TLS (package floodguard, in the list of protocols).
+// So the handshakes of known nodes never make way for unknown nodes' connections, not even for those
 // from the same address. A client without a greeting, such as curl, is served too, but a flood may
 // push it out. The names in a ClientHello are readable on the wire, so node keys and the network id
 // are no secrets.
@@ -120,22 +120,22 @@
 // signatures of the administrators, and the log verifies them; the caller needs no right of its
 // own.
 //
-// The caller is a member of a segment of the chain, or an observer. From the preparation until the
+// The caller is a member of a segment, or an observer. From the preparation until the
 // Seal, the members of the request may read and connect to each other (View.Prepared). So the signed
 // request alone lets a new member catch up. A node never dials an unknown node, and returns
 // consensus.ErrUnknownNode at once.
 //
 // # Coming back after a long time
 //
-// A node knows the other nodes from its own copy of the chain. If that copy is old, the current
-// members may be strangers to the node. It then asks the members of the last segment that it knows.
+// A node knows the other nodes from its own copy of the segment list. If that copy is old, the current
+// members may be unknown nodes to the node. It then asks the members of the last segment that it knows.
 // They still hold the log, and they recognise the node as a past member. Each Seal that the node
 // applies tells it the next members.
 //
 // This fails if all members that the node knows have been turned off, or if it has only the
 // genesis. Then it asks the nodes in its configuration (View.Bootstrap: keys with addresses). These
 // nodes must know it too, as a past member or from their lists of observers. Their answers are
-// verified like a member's: entries must continue the node's own chain, and Seals must be signed.
+// verified like a member's: entries must continue the node's own segment list, and Seals must be signed.
 //
 // # What a partition does
 //

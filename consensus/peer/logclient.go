@@ -265,8 +265,8 @@ func surelyNot(err error) bool {
 	return slices.ContainsFunc(refusals, func(kind error) bool { return errors.Is(err, kind) })
 }
 
-// tail returns the first unwritten LSN: with Fast that of the member that answers, with Consistent
-// that of the log. digest is that of the log before this LSN, or zero.
+// tail returns the first unwritten LSN: with Fast the tail of the member that answers, with Consistent
+// the tail of the log. digest is the log's digest before this LSN, or zero.
 func (c *LogClient) tail(ctx context.Context, consistency consensus.Consistency) (tail consensus.LSN, digest consensus.Digest, err error) {
 	err = c.ask(ctx, 0, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Tail(ctx, connect.NewRequest(&peerpb.TailRequest{Consistent: consistency == consensus.Consistent}))
@@ -335,7 +335,7 @@ func (c *LogClient) followOne(ctx context.Context, m consensus.Member, next *con
 // ErrInvalid for the peer's answer to the request.
 func nonsense(err error) error { return fmt.Errorf("answer makes no sense: %v", err) }
 
-// segments returns the stored chain of the member that answers.
+// segments returns the stored segment list of the member that answers.
 func (c *LogClient) segments(ctx context.Context) (segments []consensus.Segment, err error) {
 	err = c.ask(ctx, 0, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Segments(ctx, connect.NewRequest(&peerpb.SegmentsRequest{}))

@@ -39,7 +39,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		sentBytes: bytes.WithLabelValues("sent"), receivedBytes: bytes.WithLabelValues("received"),
 		drops:     set.Counters("dropped_frames_total", "Engine frames that were not carried, by reason.", "reason"),
 		connected: set.Gauge("connected", "Nodes to which this node has a direct stream for frames."),
-		refused:   set.Counter("refused_total", "Handshakes refused: strangers, other networks, wrong certificates."),
+		refused:   set.Counter("refused_total", "Handshakes refused: unknown nodes, other networks, wrong certificates."),
 
 		relayedLinks:  set.Gauge("relayed_links", "Nodes to which this node has a stream for frames through a relay."),
 		relayedFrames: set.Counter("relayed_frames_total", "Engine frames that this node has sent through a relay."),

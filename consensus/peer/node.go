@@ -30,7 +30,7 @@ import (
 // Options of Listen. Zero means the default, if there is one.
 type Options struct {
 	Key     ed25519.PrivateKey  // node key; required
-	Network consensus.NetworkID // required: nodes of another network are strangers
+	Network consensus.NetworkID // required: nodes of another network are unknown nodes
 	Roster  Roster              // required
 	Address string              // host:port to listen on; port 0 lets the system choose
 
@@ -40,7 +40,7 @@ type Options struct {
 	// SegmentEnd.Verify, which does not check the engine's proof.
 	VerifyEnd func(consensus.Segment, consensus.SegmentEnd) error
 	// FromObserver returns why this node refuses an application's records from nodes that are no
-	// members of the chain's last segment. Default: it refuses none.
+	// members of the last segment. Default: it refuses none.
 	FromObserver func(segments []consensus.Segment, app string, observer ed25519.PublicKey) error
 
 	MaxFrameBytes int // size of an engine frame; the same on all nodes. Default 8 MiB
@@ -162,7 +162,7 @@ type Node struct {
 	tunnels   slot[TunnelServer]
 	routes    signal // of changes to the meshes, to a link's paths, or to a peer's routes
 
-	warned       atomic.Int64 // Unix nanoseconds of the last warning about a stranger
+	warned       atomic.Int64 // Unix nanoseconds of the last warning about an unknown node
 	otherVersion sync.Map     // has the keys of the peers whose other version was logged
 
 	mu struct {
@@ -315,7 +315,7 @@ func (n *Node) newServer() *http.Server {
 // protocols returns the protocols that a listener offers (ALPN).
 func protocols() []string { return []string{"h2", streamProtocol, tunnelProtocol, relayProtocol} }
 
-// serverTLS refuses strangers in the handshake. It checks first whether the dialler wanted this
+// serverTLS refuses unknown nodes in the handshake. It checks first whether the dialler wanted this
 // node, before it looks at any key. A dialler of another version gets as far as the certificates,
 // so that both sides learn the reason.
 func (n *Node) serverTLS() *tls.Config {
@@ -362,7 +362,7 @@ func (n *Node) serverTLS() *tls.Config {
 }
 
 // greetingPrefix begins the name of a protocol that a dialler offers besides the one that it wants.
-// The rest of the name is its protocol version, a colon, and its greeting (package gate). The first
+// The rest of the name is its protocol version, a colon, and its greeting (package floodguard). The first
 // message of TLS has no other place for a client's own data.
 const greetingPrefix = "ledgerd-greeting/"
 
@@ -420,12 +420,12 @@ func (n *Node) admit(c *conn, key publicKey) error {
 	c.key.Store(&key)
 	c.visit.Done()
 	if n.opts.Roster.Rights(key[:]).unknownNode() {
-		return fmt.Errorf("is a stranger: %x", key)
+		return fmt.Errorf("is an unknown node: %x", key)
 	}
 	return nil
 }
 
-// refuse counts a stranger, and logs a warning at most once a second.
+// refuse counts an unknown node, and logs a warning at most once a second.
 func (n *Node) refuse(c *conn, err error) error {
 	n.metrics.refused.Inc()
 	now := time.Now().UnixNano()
@@ -546,7 +546,7 @@ func (n *Node) watchRoster(ctx context.Context) {
 }
 
 // recheck ends the calls that are no longer allowed, and closes the connections to and from
-// strangers.
+// unknown nodes.
 func (n *Node) recheck() {
 	n.mu.RLock()
 	for s := range n.mu.sessions {

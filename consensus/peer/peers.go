@@ -117,8 +117,8 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 	return ends, nil
 }
 
-// StartAttestation asks a member of a segment for its statement that the segment has begun. The caller must
-// verify the signature (consensus.Segment.HasStarted).
+// StartAttestation asks a member of a segment for its attestation that the segment has begun. The
+// caller must verify the signature (consensus.Segment.HasStarted).
 func (p *Peers) StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (attestation consensus.StartAttestation, err error) {
 	err = p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Begun(ctx, connect.NewRequest(&peerpb.BegunRequest{Epoch: uint64(seg.Epoch)}))
@@ -151,7 +151,7 @@ func (p *Peers) Attest(ctx context.Context, m consensus.Member, lsn consensus.LS
 	return proof, nil
 }
 
-// Prepare asks a member of the next segment to get ready, and returns its verified statement. Only
+// Prepare asks a member of the next segment to get ready, and returns its verified attestation. Only
 // ctx bounds the call. Sentinels of package consensus in the error describe the member's log, not
 // this node's.
 func (p *Peers) Prepare(ctx context.Context, m consensus.Member, prepare consensus.Prepare) (ready consensus.Ready, err error) {
@@ -175,7 +175,7 @@ func (p *Peers) Prepare(ctx context.Context, m consensus.Member, prepare consens
 	return ready, nil
 }
 
-// Segments returns the stored chain of a node.
+// Segments returns the stored segment list of a node.
 func (p *Peers) Segments(ctx context.Context, m consensus.Member) (segments []consensus.Segment, err error) {
 	if err = p.other(m); err == nil {
 		segments, err = p.only([]consensus.Member{m}).segments(ctx)

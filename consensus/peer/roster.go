@@ -9,10 +9,10 @@ import (
 	"ledgerd/consensus"
 )
 
-// Rights are what another node may do on this node. The zero value is for strangers, who may not
+// Rights are what another node may do on this node. The zero value is for unknown nodes, who may not
 // even connect.
 type Rights struct {
-	chain  bool               // read the status and the chain of segments, but no entry
+	chain  bool               // read the status and the segments, but no entry
 	read   bool               // read all of the log, and the snapshots
 	append bool               // append records
 	order  []consensus.Digest // identities of the epochs in which it may order
@@ -41,12 +41,12 @@ type Roster interface {
 	Changed() <-chan struct{}
 }
 
-// A View is the source of a Directory's rights: the chain, and other nodes that may connect.
+// A View is the source of a Directory's rights: the segment list, and other nodes that may connect.
 type View struct {
-	// Segments is the chain, by epoch. Members of the last segment read, append and order. Former
+	// Segments is the segment list, by epoch. Members of the last segment read, append and order. Former
 	// members read. Members of the segment before the last also stay connected to its engine, which
 	// runs until all its members know the Seal. Log servers order like members, but read only the
-	// chain and append nothing. The last segment's observers read and append. Its banned nodes have
+	// segment list and append nothing. The last segment's observers read and append. Its banned nodes have
 	// no rights, whatever else they are.
 	Segments []consensus.Segment
 	// Prepared are the segments of signed requests without a Seal yet. Only their identities and
@@ -55,13 +55,13 @@ type View struct {
 	// Observers are further nodes that read and append, from the configuration.
 	Observers []ed25519.PublicKey
 	// Bootstrap are nodes from the configuration, with their addresses. They help if no node in the
-	// stored chain can be reached any more: see "Coming back after a long time" in doc.go. They
-	// read. This right also lets this node dial them, because it never dials strangers.
+	// stored segment list can be reached any more: see "Coming back after a long time" in doc.go. They
+	// read. This right also lets this node dial them, because it never dials unknown nodes.
 	Bootstrap []consensus.Member
 }
 
-// A Directory is the Roster made from a chain and a list of observers. The zero value is not ready;
-// use NewDirectory.
+// A Directory is the Roster made from a segment list and a list of observers. The zero value is not
+// ready; use NewDirectory.
 type Directory struct {
 	mu struct {
 		sync.RWMutex
@@ -70,7 +70,7 @@ type Directory struct {
 	}
 }
 
-// NewDirectory returns a directory in which all nodes are strangers.
+// NewDirectory returns a directory in which all nodes are unknown nodes.
 func NewDirectory() *Directory {
 	d := &Directory{}
 	d.mu.changed = make(chan struct{})

@@ -21,7 +21,7 @@ import (
 )
 
 // One body for all engines: durable appends of 1 KiB on one disk. Each appender waits for its
-// acknowledgement. Unlike real members, those of a raft share the disk and the processors here, and
+// acknowledgement. Unlike real members, the members here share the disk and the processors here, and
 // their network is a queue. Run with
 //
 //	go test -run '^$' -bench . -benchtime 2s ./consensus/raft

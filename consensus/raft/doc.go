@@ -13,19 +13,19 @@
 //  1. A vote, or the acknowledgement of an entry, leaves a node only after the promised state has
 //     been synced. (Messages wait for their Write.)
 //  2. A node takes part in a segment only if its store holds the segment's identity. The identity
-//     is written once, while the disk is vouched for (store.Store.AllowVoting), so a wiped disk does
+//     is written once, while the disk may vote (store.Store.AllowVoting), so a wiped disk does
 //     not vote with an empty past. A node that has followed the segment as an observer never takes
 //     part in it again, because its raft log lacks the observed entries.
 //  3. Members are static: raft's log holds no configuration changes, and a message with one is
 //     refused.
 //  4. An entry is applied only after it is synced here. A crash may take later entries from the
-//     raft log, but the mark never leads it.
+//     raft log, but the position never leads it.
 //  5. After it was applied, a raft entry is replaced by a reference to the log's entries, in a
 //     later write. So payloads are stored once. A raft entry with a void record is kept as it is,
 //     until the store drops payloads up to there; then the raft log is compacted.
-//  6. A node does not follow a leader that begins the segment from another log than the node's. So
-//     a Base is committed only if a quorum has the same log; members with a different log then stop
-//     (ErrDiverged). A single diverged member stops only itself, even if it leads first.
+//  6. A node does not follow a leader that begins the segment from another log than the node's. So a
+//     SegmentStart is committed only if a quorum has the same log; members with a different log then
+//     stop (ErrDiverged). A single diverged member stops only itself, even if it leads first.
 //  7. A leader hands the lead over if its disk hangs or its application lags, and another member
 //     is fitter (lead.go). The disk hangs if a write has been in progress for two election
 //     timeouts; a quorum must then have working disks. The application lags if it is more than
@@ -86,5 +86,5 @@
 // because an engine runs until its members have heard of its end, even if later epochs have begun.
 //
 // The hard state's commit index may be old, because it is only written together with other changes.
-// The segment's mark says what was committed and applied.
+// The segment's position says what was committed and applied.
 package raft

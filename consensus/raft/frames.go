@@ -59,12 +59,12 @@ func (d *driver) finishSnapshots() {
 // heeds reports whether this node acts on a message. A leader's log before the segment may differ
 // from this node's. Only a quorum can decide which log is right, so this node neither follows nor
 // elects that leader. This node still answers heartbeats and rejects appends, to hear the leader's
-// commit index. If a quorum commits the leader's Base, this node stops.
+// commit index. If a quorum commits the leader's SegmentStart, this node stops.
 func (d *driver) heeds(p *peer, m *raftpb.Message) bool {
 	var answer *raftpb.Message
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		if !d.compare(p, m) && p.strange { // the leader must send the Base again
+		if !d.compare(p, m) && p.strange { // the leader must send the SegmentStart again
 			answer = &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Index: new(m.GetIndex()), Reject: new(true)}
 		}
 	case raftpb.MsgHeartbeat:
@@ -80,8 +80,8 @@ func (d *driver) heeds(p *peer, m *raftpb.Message) bool {
 	return !p.strange
 }
 
-// compare reports whether a message has a Base of another log. After this node has applied a Base,
-// the answer is always false.
+// compare reports whether a message has a SegmentStart of another log. After this node has applied a
+// SegmentStart, the answer is always false.
 func (d *driver) compare(p *peer, m *raftpb.Message) (another bool) {
 	if d.log.position.Started {
 		return false
@@ -91,7 +91,7 @@ func (d *driver) compare(p *peer, m *raftpb.Message) (another bool) {
 			continue
 		}
 		group, err := leader.DecodeGroup(e.GetData())
-		if err != nil || !consensus.IsSegmentStart(group[0].Record) { // a leader proposes the Base alone
+		if err != nil || !consensus.IsSegmentStart(group[0].Record) { // a leader proposes the SegmentStart alone
 			continue
 		}
 		if err = consensus.ValidSegmentStart(d.seg, group[0].Record); !errors.Is(err, consensus.ErrDiverged) {

@@ -91,8 +91,8 @@ func (d *driver) planRebase() {
 }
 
 // rebaseWrite is the write with which raft's log begins anew. What raft has not written by then is
-// dropped: nobody was promised it. Of what is dropped with the old log, entries up to the mark are
-// in the log, and one behind it could not be committed any more, or the log would have the mark.
+// dropped: nobody was promised it. Of what is dropped with the old log, entries up to the position are
+// in the log, and one behind it could not be committed any more, or the log would have the position.
 func (d *driver) rebaseWrite(r *rebase) {
 	if d.applying != nil {
 		return
@@ -107,7 +107,7 @@ func (d *driver) rebaseWrite(r *rebase) {
 	d.writing, d.act.Write, d.begun = w, d.log.begin(w), d.node.Ticks
 }
 
-// rebased goes on behind the mark.
+// rebased goes on behind the position.
 func (d *driver) rebased() error {
 	r := d.rebase
 	if d.rebase = nil; r.last {

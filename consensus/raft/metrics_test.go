@@ -11,7 +11,7 @@ import (
 )
 
 // TestMetrics: the metrics report the leader, the members' progress and the counts. The gauges are
-// those of an open loglet.
+// the gauges of an open loglet.
 func TestMetrics(t *testing.T) {
 	registries := map[uint64]*prometheus.Registry{1: prometheus.NewPedanticRegistry(), 2: prometheus.NewPedanticRegistry(), 3: prometheus.NewPedanticRegistry()}
 	inBubble(t, 3, func(id uint64, o *Options) { o.Registerer = registries[id] }, func(c *cluster) {

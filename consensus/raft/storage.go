@@ -625,7 +625,7 @@ func (s *storage) had(at place) bool {
 // Fetcher.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	p := s.position
-	// A snapshot stands for the Base, too. While one is pending, the log is ahead of the raft
+	// A snapshot stands for the SegmentStart, too. While one is pending, the log is ahead of the raft
 	// index.
 	if !p.Started || s.pending != nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable

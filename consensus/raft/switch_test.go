@@ -41,7 +41,7 @@ type village struct {
 	lie    *consensus.SignedRecovery
 	window int // dedup window of the logs; 0: the default
 	// grace is how long a reconfiguration waits for the remaining next members after a quorum is
-	// ready. Later ones are not vouched for, and observe.
+	// ready. Later ones may not vote, and observe.
 	grace time.Duration
 	// awaitNew makes a reconfiguration wait for new members even after the grace.
 	awaitNew bool
@@ -56,9 +56,9 @@ type villager struct {
 	key     ed25519.PrivateKey
 	disk    vfs.FS
 
-	// head is the fingerprint of the node's application after an LSN; nil: it has none.
+	// head is the state hash of the node's application after an LSN; nil: it has none.
 	head     func(log *virtual.Log, lsn consensus.LSN) consensus.Digest
-	sound    func() bool // false: the application has no fingerprint yet
+	sound    func() bool // false: the application has no state hash yet
 	diverged chan error  // holds the reason if the node must stop
 	// admits changes the answers to Peers.Admit that the node gets. nil: no change.
 	admits func(store.Admission, error) error
@@ -105,7 +105,7 @@ func (v *village) specOf(engine string, members ...uint64) consensus.Spec {
 	return s
 }
 
-// init makes a home. The disk of a member is vouched for.
+// init makes a home. The disk of a member may vote.
 func (n *villager) init(member bool) {
 	store, err := store.Open(n.village.ctx, store.Options{FS: n.disk, Dir: "log", NetworkID: testNetwork, Genesis: n.village.spec, Window: n.village.window})
 	require.NoError(n.village, err)
@@ -676,12 +676,12 @@ func honest(log *virtual.Log, lsn consensus.LSN) consensus.Digest {
 	return d
 }
 
-// TestLyingPeer: a member makes only false claims. The others name it, and nobody stops.
+// TestLyingPeer: a member makes only false reports. The others name it, and nobody stops.
 func TestLyingPeer(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3, 4)
 	const byzantine = 3
 	for _, n := range v.nodes {
-		// The Byzantine member makes only the claims below, because an honest one would withdraw the lie.
+		// The Byzantine member makes only the reports below, because an honest one would withdraw the lie.
 		if n.id != byzantine {
 			n.head = honest
 		}
@@ -698,7 +698,7 @@ func TestLyingPeer(t *testing.T) {
 		forged := consensus.SignStateReport(v.nodes[0].key, log.Segments()[0], byzantine, at, consensus.Digest{1})
 		_, err = log.Append(v.ctx, forged.Record())
 		require.ErrorIs(t, err, consensus.ErrInvalid, "nobody can lie for another")
-		if seq == 10 { // a claim about the past is not held against the others
+		if seq == 10 { // a report about the past is not held against the others
 			v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3, 4))
 			// A request completes with a quorum, so the Byzantine member may still be behind.
 			require.Eventually(t, func() bool { return len(log.Segments()) == 2 }, testenv.Timeout, time.Millisecond)
@@ -725,7 +725,7 @@ func TestLyingPeer(t *testing.T) {
 func TestDivergence(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3, 4)
 	const wrong = 2
-	// The others claim only after the wrong node has, because a node that has stopped claims nothing.
+	// The others report only after the wrong node has, because a node that has stopped reports nothing.
 	var claimed atomic.Bool
 	for _, n := range v.nodes {
 		n.head, n.sound = honest, claimed.Load

@@ -59,7 +59,7 @@ func (a *app) back(to consensus.LSN) {
 
 // attach compares the log with the log from which the state was made, as Ledger.Run does. They can
 // differ after a recovery: a crash took entries from this node's log, but not from its application,
-// and the recovery removed these entries, or a host has lost them.
+// and the recovery removed these entries, or a backing store has lost them.
 // The application then goes back.
 func (a *app) attach() {
 	n := a.n
@@ -124,7 +124,7 @@ func (a *app) replay() {
 		return
 	}
 	entries := n.entries(a.applied+1, next)
-	for entries[len(entries)-1].More { // it applies whole groups, as package view does
+	for entries[len(entries)-1].More { // it applies whole groups, as package apply does
 		entries = append(entries, n.entries(next, next+1)...)
 		next++
 	}

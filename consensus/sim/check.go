@@ -175,7 +175,7 @@ func (c *checker) entry(n *node, e consensus.Entry) {
 }
 
 // rightClocks reports whether the clocks of a majority of a segment's nodes are up and right. A
-// host's clock is always right, and needs one member's.
+// backing store's clock is always right, and needs one member's.
 func (w *world) rightClocks(seg consensus.Segment) bool {
 	right := 0
 	for _, m := range seg.Spec.Nodes() {
@@ -216,7 +216,7 @@ func (c *checker) time(n *node, e consensus.Entry) {
 	c.lagged = c.w.now
 }
 
-// segments compares a node's chain with the other nodes' chains.
+// segments compares a node's segment list with the other nodes' segment lists.
 func (c *checker) segments(n *node) {
 	if n.rotten != 0 {
 		return
@@ -323,8 +323,8 @@ func (c *checker) syncs(n *node, next consensus.LSN) {
 	n.synced, c.synced[n] = next, max(c.synced[n], next)
 }
 
-// put checks that a host's newest frame continues the one before. A writer cannot know of a loss
-// that has broken no connection, until it checks the host.
+// put checks that a backing store's newest frame continues the one before. A writer cannot know of a loss
+// that has broken no connection, until it checks the backing store.
 func (c *checker) put(n *node, s *sequence) {
 	frames := s.stored().Frames
 	last := len(frames) - 1
@@ -335,7 +335,8 @@ func (c *checker) put(n *node, s *sequence) {
 	}
 }
 
-// trimmed checks that a majority of several members has synced the entries that a host has trimmed.
+// trimmed checks that a majority of several members has synced the entries that a backing store has
+// trimmed.
 func (c *checker) trimmed(n *node, s *sequence) {
 	spec := s.seg.Spec
 	holders := spec.SetOf(func(m consensus.Member) bool { return c.synced[c.w.operator.node(m)] >= s.first() })
@@ -402,7 +403,7 @@ func (c *checker) read(n *node, since time.Duration, tail consensus.LSN, digest 
 	if have := c.log; tail > 1 && have[tail-2].entry.Digest != digest {
 		c.w.fail("%v reads another history up to lsn %d", n, tail-1)
 	}
-	// After a host has lost frames, a member that does not know of them reads an old tail.
+	// After a backing store has lost frames, a member that does not know of them reads an old tail.
 	if c.w.operator.recovering && slices.ContainsFunc(c.w.sequences, func(s *sequence) bool { return s.lost }) {
 		return
 	}
@@ -462,7 +463,7 @@ func step(state, input, output any) (bool, any) {
 	}
 }
 
-// linearizable checks that some order of all appends and reads, within their times, is that of one
+// linearizable checks that some order of all appends and reads, within their times, is the order of one
 // log on one machine.
 func (c *checker) linearizable() {
 	history := append([]porcupine.Operation(nil), c.reads...)

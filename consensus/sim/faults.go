@@ -18,30 +18,30 @@ const (
 	AckEarly             // the leader acknowledges entries that are not committed
 	AcceptSealed         // an append after the Seal is acknowledged
 	LoseReappend         // an append that met a Seal is not repeated in the next segment
-	ApplyTwice           // the application plays an entry again after a restart
+	ApplyTwice           // the application replays an entry after a restart
 	WrongStart           // LSNs are counted from a wrong base after a switch
-	WipedVotes           // a node vouches for a disk that has replaced a lost one
+	WipedVotes           // a node allows a disk to vote that has replaced a lost one
 	StaleTail            // a consistent tail is answered without asking the members
 	Rot                  // not a fault of the code: one node's copy differs. It must stop
-	StartUnchecked       // Rot, and the node takes its own Base for the members'
+	StartUnchecked       // Rot, and the node takes its own SegmentStart for the members'
 
 	TrustFailedSync // the process goes on after a failed fsync
 	TrimUnsaved     // a node trims entries that its application has not saved
 	WrongSnapshot   // a node joins with a state that differs from its snapshot
-	NoReports       // no node claims its state, or compares claims
+	NoReports       // no node reports its state, or compares reports
 	RecoverShortest // a recovery does not take over the survivors' longest log
 	WrongTime       // the leaders' clocks are an hour ahead
 	StayAhead       // an application keeps the effects of entries that a recovery has removed
 
-	TwoWinners    // the host acknowledges a put whose position is taken
-	IgnoreHost    // a recovery does not read the host's further frames
-	WrongHostTime // the host's clock is an hour ahead
+	TwoWinners    // the backing store acknowledges a put whose position is taken
+	IgnoreHost    // a recovery does not read the backing store's further frames
+	WrongHostTime // the backing store's clock is an hour ahead
 )
 
 func (f Fault) String() string {
 	return [...]string{"none", "skip sync", "ack early", "accept sealed", "lose reappend", "apply twice", "wrong base", "wiped votes", "stale tail", "rot", "base unchecked",
 		"trust failed sync", "trim unsaved", "wrong snapshot",
-		"no claims", "recover shortest", "wrong time", "stay ahead", "two winners", "ignore host", "wrong host time"}[f]
+		"no reports", "recover shortest", "wrong time", "stay ahead", "two winners", "ignore host", "wrong host time"}[f]
 }
 
 // answered plants faults in the reaction to a loglet's answer to an append.

@@ -16,7 +16,7 @@ import (
 	"ledgerd/consensus/store"
 )
 
-// This file has the host of the hosted segments, and the way of the members' requests to it.
+// This file has the backing store of the hosted segments, and the way of the members' requests to it.
 // hostfaults.go has the faults that are not a matter of one request.
 
 const (
@@ -26,7 +26,7 @@ const (
 
 var errHostAway = errors.New("the host is away")
 
-// A sequence is the host's data of one segment.
+// A sequence is the backing store's data of one segment.
 type sequence struct {
 	w      *world
 	seg    consensus.Segment
@@ -40,7 +40,7 @@ type sequence struct {
 	silent bool          // the loss has broken no connection
 }
 
-// sequence returns the host's data of a segment, which may not be created yet.
+// sequence returns the backing store's data of a segment, which may not be created yet.
 func (w *world) sequence(seg consensus.Segment) *sequence {
 	for _, s := range w.sequences {
 		if s.seg.Identity == seg.Identity {
@@ -67,7 +67,7 @@ func (s *sequence) stored() (data *hostedtest.Stored) {
 	return data
 }
 
-// first returns the first LSN that the host has not trimmed.
+// first returns the first LSN that the backing store has not trimmed.
 func (s *sequence) first() consensus.LSN {
 	if data := s.stored(); data.First.Position > 0 {
 		return firstLSN(data.Frames[data.First.Position])
@@ -82,7 +82,7 @@ func logAfter(frame []byte) string        { return string(frame[57:97]) }
 func firstLSN(frame []byte) consensus.LSN { return consensus.LSN(binary.BigEndian.Uint64(frame[17:])) }
 
 // hosted returns the node's engine for a hosted segment. The engine's probe has goroutines, so it
-// gets a host of its own, which has no faults and draws nothing from the seed.
+// gets a backing store of its own, which has no faults and draws nothing from the seed.
 func (n *node) hosted(seg consensus.Segment) *hosted.Engine {
 	d, probed := n.w.sequence(seg).memory.Driver(hostedName), new(hostedtest.Memory).Driver(hostedName)
 	dial := d.Dial
@@ -168,14 +168,14 @@ func (e *runner) call(call *leader.Call) {
 	e.n.after(0, c.resume)
 }
 
-// hangUp ends the engine's calls. Their requests may still reach the host.
+// hangUp ends the engine's calls. Their requests may still reach the backing store.
 func (e *runner) hangUp() {
 	for _, c := range e.callers {
 		c.stop()
 	}
 }
 
-// intercept carries a request to the host, and the answer back.
+// intercept carries a request to the backing store, and the answer back.
 func (s *sequence) intercept(ctx context.Context, request string, do func() error) error {
 	c, _ := ctx.Value(timeless{}).(*caller)
 	switch {

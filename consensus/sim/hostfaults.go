@@ -8,10 +8,10 @@ import (
 	"ledgerd/consensus/hosted/hostedtest"
 )
 
-// This file has the faults of a hosted segment: the host is away or loses frames, and a member
+// This file has the faults of a hosted segment: the backing store is away or loses frames, and a member
 // returns with an old backup.
 
-// outage takes the host away for a while: from all nodes, or from one.
+// outage takes the backing store away for a while: from all nodes, or from one.
 func (w *world) outage() {
 	w.stats.Outages++
 	until := w.now + w.between(w.mix.minCut, w.mix.maxCut)
@@ -27,8 +27,9 @@ func (w *world) outage() {
 	}
 }
 
-// hostDisaster ends a hosted segment. The host loses frames, or is gone for good, or is well; and
-// some members lose their disks. The nodes run on for a while, until the operator recovers the log.
+// hostDisaster ends a hosted segment. The backing store loses frames, or is gone for good, or is
+// well; and some members lose their disks. The nodes run on for a while, until the operator recovers
+// the log.
 func (w *world) hostDisaster(last consensus.Segment) {
 	if slices.ContainsFunc(w.all, func(n *node) bool { return n.gone != nil || n.strayed != 0 }) {
 		return
@@ -59,10 +60,10 @@ func (w *world) hostDisaster(last consensus.Segment) {
 	w.after(w.about(2*time.Second), func() { w.operator.recover(others) })
 }
 
-// lose makes the host lose its last frames, or the whole sequence.
+// lose makes the backing store lose its last frames, or the whole sequence.
 func (s *sequence) lose() {
 	w, data := s.w, s.stored()
-	least := int(data.First.Position) + min(1, int(data.First.Position)) // the frame of a trim's mark stays
+	least := int(data.First.Position) + min(1, int(data.First.Position)) // the frame of a trim's cursor stays
 	emptied := len(data.Frames) <= least || w.chance(0.15)
 	if s.lost, s.silent = true, w.chance(0.3); !emptied {
 		s.kept = max(least, len(data.Frames)-pick(w, []int{1, 1, 2, 3, 10}))
@@ -83,8 +84,8 @@ func (s *sequence) lose() {
 	})
 }
 
-// fence does the work of `ledgerd log recover apply` on the host of the dead segment. Without a
-// fence, or with lost frames, the operator takes the host away from the nodes.
+// fence does the work of `ledgerd log recover apply` on the backing store of the dead segment. Without a
+// fence, or with lost frames, the operator takes the backing store away from the nodes.
 func (o *operator) fence(dead consensus.Segment, reached []*survivor) {
 	s, fenced := o.w.sequence(dead), false
 	for _, survivor := range reached {

@@ -226,7 +226,7 @@ func (n *node) orders() bool {
 	return n.switcher.Running() && n.switcher.Role() == consensus.Orders
 }
 
-// applied returns the LSN up to which the application has played the stored log.
+// applied returns the LSN up to which the application has applied the stored log.
 func (n *node) applied() consensus.LSN { return min(n.store.Next()-1, n.app.applied) }
 
 // prepare does the work of virtual.Log.Prepare.
@@ -265,7 +265,7 @@ func (n *node) prepare(p consensus.Prepare, done func(consensus.Ready, error)) {
 	})
 }
 
-// allowVoting is the second part: the node vouches for its disk, and connects to the next members.
+// allowVoting is the second part: the node allows its disk to vote, and connects to the next members.
 func (n *node) allowVoting(p consensus.Prepare, done func(consensus.Ready, error)) {
 	q := p.Request
 	write := func() error { return n.store.AllowVoting(q.Epoch) }
@@ -323,7 +323,7 @@ func (n *node) connect(next consensus.Segment, timeout time.Duration, done func(
 }
 
 // state is the last part: the node waits until its application has reached an LSN, and signs its
-// statement.
+// attestation.
 func (n *node) state(p consensus.Prepare, reach consensus.MemberSet, done func(consensus.Ready, error)) {
 	q := p.Request
 	n.poll(prepareTimeout, func() bool { return n.app.attached && n.applied() >= p.At }, func(err error) {

@@ -35,12 +35,12 @@ type mix struct {
 	crash, cut, clock, wipe, hang    time.Duration // between two faults, mean; 0: never
 	reconfigure, forge, trim         time.Duration
 	stray, disaster                  time.Duration
-	byzantine                        int // index of the node with false claims; -1: none
+	byzantine                        int // index of the node with false reports; -1: none
 	minDown, maxDown, minCut, maxCut time.Duration
 
 	hostLatency    time.Duration // of a request or an answer, mean
 	hostFaults     float64       // share of the requests
-	terse          bool          // the host does not say why a read has no frame
+	terse          bool          // the backing store does not say why a read has no frame
 	outage, backup time.Duration // between two faults, mean; 0: never
 }
 
@@ -95,7 +95,8 @@ func newMix(w *world) mix {
 	if m.clock == 0 && m.paxos == 1 && w.chance(0.3) {
 		m.members = 2
 	}
-	// On a host, a member with another history stops the others if it writes first. So Rot has none.
+	// On a backing store, a member with another history stops the others if it writes first. So Rot
+	// has none.
 	if w.opts.Engine == hostedName {
 		m.hosted = 1
 	} else if w.opts.Engine == "" && !w.opts.rot() {
@@ -104,7 +105,7 @@ func newMix(w *world) mix {
 	if m.hosted > 0 {
 		m.hostLatency, m.hostFaults, m.terse = w.between(200*time.Microsecond, 15*time.Millisecond), level(0.7, 0.08), w.chance(0.3)
 		m.outage, m.backup, m.disaster = sometimes(0.4, 5*time.Second), sometimes(0.4, time.Second), sometimes(0.3, 5*time.Second)
-		if w.chance(0.3) { // long segments, for the trims of the host
+		if w.chance(0.3) { // long segments, for the trims of the backing store
 			m.reconfigure *= 5
 		}
 	}
@@ -200,7 +201,7 @@ func (w *world) jump() {
 	}
 	n, segments := pick(w, w.all), w.check.segs
 	r := w.operator.recovery
-	// After a recovery, the chain may still lack the new segment.
+	// After a recovery, the segment list may still lack the new segment.
 	if len(segments) == 0 || len(segments[len(segments)-1].Spec.Members) < 3 || r != nil && len(segments) < int(r.Epoch) {
 		return
 	}
@@ -412,7 +413,7 @@ func (o *operator) sealing(q consensus.Request) { o.open = append(o.open, q) }
 
 // mayWipe reports whether the network tolerates the loss of a node. The nodes of the last epoch that
 // keep the disks with which they take part must be able to order. Hosted members must be a majority,
-// because only a majority surely has the entries that the host has trimmed.
+// because only a majority surely has the entries that the backing store has trimmed.
 func (o *operator) mayWipe(n *node) bool {
 	if !o.dispensable(n) {
 		return false
@@ -494,11 +495,11 @@ func (o *operator) forge() {
 		q.NetworkID[0]++
 	case 6: // nobody is ready
 		seal.Ready = nil
-	case 7: // statements for another request
+	case 7: // attestations for another request
 		other := q
 		other.NotAfter++
 		seal.Ready = statements(other, at, digest)
-	case 8: // statements about future entries
+	case 8: // attestations about future entries
 		seal.Ready = statements(q, at+10_000, digest)
 	case 9: // too few agree
 		for i, m := range q.Spec.Members {

@@ -34,14 +34,14 @@ type node struct {
 	disk    *disk
 	wipes   int             // number of disks that it has lost
 	fresh   bool            // the disk is empty since a wipe
-	durable consensus.Epoch // length of the chain that no crash can undo
+	durable consensus.Epoch // length of the segment list that no crash can undo
 	up      bool
 	life    int             // grows with each start and each stop
 	gone    error           // why it will never start again
 	rotten  consensus.Epoch // first epoch in which its copy differs (Rot); 0: none
 
 	reporter *virtual.Reporter
-	reported consensus.LSN // its last claim since the start
+	reported consensus.LSN // its last report since the start
 	data     consensus.LSN // last entry of an application that it has seen since the start
 	fenced   bool          // the operator prevents its start until the log is recovered
 	unsure   bool          // an fsync has failed: the last write may be on the disk
@@ -54,8 +54,8 @@ type node struct {
 
 	synced   consensus.LSN // its disk has synced the entries before this one, for a hosted engine
 	owed     consensus.LSN // the log's tail when it last lost a disk
-	hostCut  time.Duration // until when it cannot reach the host
-	hostSlow time.Duration // until when a request of it to the host has a fault
+	hostCut  time.Duration // until when it cannot reach the backing store
+	hostSlow time.Duration // until when a request of it to the backing store has a fault
 
 	hung time.Duration // until when its disk hangs
 	full time.Duration // until when its disk is full

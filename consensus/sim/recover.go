@@ -84,8 +84,8 @@ func (o *operator) recover(nodes []*node) {
 		}
 		n.fenced = true
 	}
-	// As the runbook demands, the operator reaches at least one node that holds the last Base and
-	// the longest chain. Nodes with a longer log may be out of reach.
+	// As the runbook demands, the operator reaches at least one node that holds the last SegmentStart and
+	// the longest segment list. Nodes with a longer log may be out of reach.
 	few := (w.chance(0.4) || w.opts.Plant == StayAhead) && w.opts.Plant != RecoverShortest
 	slices.SortStableFunc(reached, func(a, b *survivor) int {
 		order := cmp.Or(cmp.Compare(b.store.LastStarted(), a.store.LastStarted()), cmp.Compare(len(b.segments), len(a.segments)))
@@ -167,8 +167,8 @@ func (n *node) promised(seg consensus.Segment) (engine.Unapplied, []store.Verdic
 	return tail, verdicts
 }
 
-// unapplied is EngineKind.Unapplied. For a hosted segment it returns the host's further items, as far
-// as the host supplies them.
+// unapplied is engine.Kind.Unapplied. For a hosted segment it returns the backing store's further
+// items, as far as the backing store supplies them.
 func (n *node) unapplied(seg consensus.Segment) (all engine.Unapplied, err error) {
 	if !seg.Spec.Quorums.Hosted {
 		return engines[seg.Spec.Engine].Unapplied(n.store, seg)
@@ -199,7 +199,7 @@ func (s *survivor) reach() consensus.LSN {
 
 // mostPromised returns the survivor in the dead segment whose promises a recovery takes over. Under
 // Raft it would win an election. Under Paxos it is the most advanced member, after it has imported
-// the votes of the others and of the log servers. On a host it has read the furthest.
+// the votes of the others and of the log servers. On a backing store it has read the furthest.
 func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *survivor {
 	w, kind := o.w, engines[dead.Spec.Engine]
 	reached = slices.DeleteFunc(slices.Clone(reached), func(s *survivor) bool { return len(s.segments) != int(dead.Epoch) })
@@ -239,8 +239,8 @@ func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *su
 }
 
 // lossless reports whether a recovery from all survivors must keep every acknowledged record, because
-// too few disks are lost to have held all copies of one. This is the promise of Spec.Guarantees. A host
-// that is well has all records after the longest log, unless it has trimmed them.
+// too few disks are lost to have held all copies of one. This is the promise of Spec.Guarantees. A
+// backing store that is well has all records after the longest log, unless it has trimmed them.
 func (o *operator) lossless(dead consensus.Segment, longest consensus.LSN) bool {
 	c, nodes := o.w.check, dead.Spec.Nodes()
 	if dead.Spec.Quorums.Hosted {
@@ -365,13 +365,13 @@ func (n *node) salvageable(r consensus.Recovery, plan store.RecoveryPlan) (b sto
 	return b, false
 }
 
-// rollBack returns the application to an earlier LSN, from which it plays the log again.
+// rollBack returns the application to an earlier LSN, from which it replays the log.
 func (a *app) rollBack(to consensus.LSN) {
 	if a.applied > to {
 		a.back(to)
 	}
 	if to < a.n.strayed {
-		a.n.strayed = 0 // it plays the entry again at which it diverged
+		a.n.strayed = 0 // it replays the entry at which it diverged
 	}
 	a.saved = min(a.saved, to)
 }

@@ -12,7 +12,7 @@ import (
 // This file has the log servers. A server is a node with a disk, a clock and all their faults, but
 // without a log or an application. It runs a driver of package paxos for each segment that names it.
 
-// serverTick is the interval at which a server looks at another node's chain.
+// serverTick is the interval at which a server looks at another node's segment list.
 const serverTick = 300 * time.Millisecond
 
 // A duty is a segment that a server has taken on. The list of duties is on the server's disk.
@@ -74,7 +74,7 @@ func (n *node) prepareServer(p consensus.Prepare, done func(consensus.Ready, err
 	})
 }
 
-// learn asks a node for its chain. The server takes on the last segment, even if it has missed the
+// learn asks a node for its segment list. The server takes on the last segment, even if it has missed the
 // preparation. It ends a duty if another segment has won the epoch, or if enough members of a later
 // segment hold the entries.
 func (n *node) learn() {

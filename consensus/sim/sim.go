@@ -62,11 +62,11 @@ type Stats struct {
 	Lossless    int // recoveries that had to keep every acknowledged record
 	Repeated    int // records that were ordered again after the window
 	Hosted      int // segments
-	Outages     int // of the host, or of one node's link to it
-	LostAnswers int // of the host
+	Outages     int // of the backing store, or of one node's link to it
+	LostAnswers int // of the backing store
 	LatePuts    int // frames that were stored after the writer's error or crash
 	HostTrims   int
-	HostLosses  int // times that the host has lost frames
+	HostLosses  int // times that the backing store has lost frames
 	Forks       int // among these: a member that did not know has written another frame
 	Fences      int
 	Backups     int // nodes that returned with an old copy of their disk
@@ -158,7 +158,7 @@ const (
 	// timeTolerance is the largest difference between the log's time and the true time: the error
 	// of a leader's clock, and a little for an entry's way to the nodes.
 	timeTolerance = 2 * time.Second
-	// hostDrift is what a hosted segment adds: a writer continues the host's clock by its own
+	// hostDrift is what a hosted segment adds: a writer continues the backing store's clock by its own
 	// monotonic clock, which is up to 5% off, for ten seconds and some.
 	hostDrift = time.Second
 
@@ -230,8 +230,8 @@ type world struct {
 	operator *operator
 	check    *checker
 
-	sequences []*sequence   // on the host
-	hostAway  time.Duration // until when the host is away
+	sequences []*sequence   // on the backing store
+	hostAway  time.Duration // until when the backing store is away
 }
 
 func newWorld(opts Options) *world {

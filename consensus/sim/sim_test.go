@@ -44,7 +44,7 @@ func TestSeeds(t *testing.T) {
 			"clocks that jump": all.Jumps, "disks that hang": all.Hangs, "processes that end because their disk hangs": all.Watchdogs,
 			"failed fsyncs": all.FailedSyncs, "full disks": all.FullDisks, "starts on a full disk": all.FullStarts,
 			"small dedup windows": all.SmallWindow, "lost quorums": all.Disasters, "recovered nodes": all.Recovered, "salvaged logs": all.Salvaged,
-			"claims": all.Reports, "false claims": all.Lies, "diverged applications": all.Strays,
+			"reports": all.Reports, "false reports": all.Lies, "diverged applications": all.Strays,
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
 			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
 			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
@@ -72,7 +72,7 @@ func TestPlanted(t *testing.T) {
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongStart, sim.WipedVotes, sim.StaleTail, sim.StartUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoReports, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
 	}
-	// Hosted members do not vote, and they follow the host's clock.
+	// Hosted members do not vote, and they follow the backing store's clock.
 	hosted := []sim.Fault{sim.SkipSync, sim.AckEarly, sim.StaleTail, sim.TwoWinners, sim.IgnoreHost, sim.WrongHostTime}
 	for engine, faults := range map[string][]sim.Fault{"raft": voting, "paxos": voting, "hosted": hosted} {
 		for _, fault := range faults {

@@ -9,7 +9,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestAdmissionQuorum: two disks of one member can never both be admitted. It takes so many witnesses
+// TestAdmissionQuorum: two disks of one member can never both be admitted. It takes so many nodes
 // that any two sets of them share a member that does not lie, but no more than there are other
 // members.
 func TestAdmissionQuorum(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"ledgerd/consensus/internal/fixture"
 )
 
-// authored makes a chain with members 1 and 2, and a sequencer of its first segment. The keys of
+// authored makes a network with members 1 and 2, and a sequencer of its first segment. The keys of
 // the members are c.keys[3] and c.keys[2].
 func authored() (c fixture.Network, s *sequencer) {
 	c = fixture.New()

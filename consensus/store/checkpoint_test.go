@@ -11,8 +11,8 @@ import (
 	"ledgerd/consensus/internal/fixture"
 )
 
-// TestCheckpoint: a node with a pinned chain refuses Seals, recoveries and stored logs that
-// contradict the chain.
+// TestCheckpoint: a node with a pinned segment list refuses Seals, recoveries and stored logs that
+// contradict the segment list.
 func TestCheckpoint(t *testing.T) {
 	c := fixture.New()
 	seal := func(q consensus.Request) []Item { return []Item{{UnixMilli: 9, Record: c.Sign(q, 0, 2).Record()}} }

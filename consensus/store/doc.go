@@ -14,7 +14,7 @@
 //
 //	'f'            version = 10 | network id 32 | W 8
 //	's' epoch      segment
-//	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
+//	'a' epoch      position: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed
 //	'e' lsn        entry
 //	'j' lsn        payload, if it has at least 1 KiB; the entry then has its hash and the flag 4
@@ -30,12 +30,12 @@
 //	'd'            name of this disk 16
 //	               | state 1: 1 new, 2 admitted, 3 known to all members, 4 refused
 //	'k' member     name of the disk 16 with which that member takes part in the first segment
-//	'v'            epoch 8: the first in which this disk may begin to vote (Vouch); absent if none
+//	'v'            epoch 8: the first in which this disk may begin to vote (AllowVoting); absent if none
 //	'z' epoch      the segment's end
 //	'x' epoch ...  what the engine of that epoch stores (EngineArea); each engine draws its own
 //
 // The record keys are apart from the entries so that the dedup window is loaded without reading
-// payloads. Large payloads are apart so that an application that plays the log alone reads only its
+// payloads. Large payloads are apart so that an application that applies the log alone reads only its
 // own. The digests lie with them so that a read can begin anywhere.
 //
 // Beside pebble's files lies one of ours, `synced`. See "The end of the write-ahead log".
@@ -69,7 +69,7 @@
 //	| their ends: list of end bytes, one fewer
 //	| list of (record key 16, digest 32), of the last min(W, lsn) entries, ascending
 //
-// The chain in it is verified from the genesis on, by the administrators' signatures. The digests
+// The segment list in it is verified from the genesis on, by the administrators' signatures. The digests
 // are as trustworthy as their source: see LogState.Verify.
 //
 // # The end of the write-ahead log

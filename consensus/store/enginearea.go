@@ -13,7 +13,7 @@ import (
 )
 
 // This file gives an engine with a log of its own a place in the Store's pebble instance
-// (EngineArea), and access to its segment's mark (Position).
+// (EngineArea), and access to its segment's position (Position).
 //
 // The area and the entries share one write-ahead log, so a crash leaves a prefix of all writes,
 // synced or not. If a write to an engine's area begins after an Apply has returned, it never
@@ -33,8 +33,8 @@ type EngineArea struct {
 	prefix []byte
 }
 
-// EngineArea returns the area of an epoch's engine. The epoch need not be in the chain yet, because
-// engines already write during Prepare.
+// EngineArea returns the area of an epoch's engine. The epoch need not be in the segment list yet,
+// because engines already write during Prepare.
 func (s *Store) EngineArea(epoch consensus.Epoch) *EngineArea {
 	return &EngineArea{store: s, prefix: key(keyEngine, epoch)}
 }
@@ -171,7 +171,7 @@ func (b *EngineBatch) DeleteRange(lo, hi []byte) error {
 	return b.b.DeleteRange(b.area.key(lo), b.area.key(hi), nil)
 }
 
-// Enter records that this disk has entered the engine's epoch. The disk is vouched for from the
+// Enter records that this disk has entered the engine's epoch. The disk may vote from the
 // next epoch on. Replica.Enter calls it; so does an engine that stores its membership itself.
 func (b *EngineBatch) Enter() error {
 	return b.b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(b.area.epoch())+1), nil)
@@ -181,8 +181,9 @@ func (b *EngineBatch) Enter() error {
 // 13). An engine with votes calls it before it reads its area. version covers everything that the
 // engine stores. ErrVersion if the area has another one, ErrNotMember if the disk must not vote.
 //
-// The first call in an epoch returns true. In one synced batch it uses up the vouching, empties the
-// area unless keep is set, and stores under the key "m": version 1 | epoch identity 32 | member 8.
+// The first call in an epoch returns true. In one synced batch it uses up the permission to vote,
+// empties the area unless keep is set, and stores under the key "m": version 1 | epoch identity 32 |
+// member 8.
 func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err error) {
 	seg, area, at := r.seg, r.store.EngineArea(r.seg.Epoch), r.Position()
 	entered, err := area.Entered(seg.Identity, version)
@@ -203,7 +204,7 @@ func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err
 	case err != nil:
 		return false, err
 	case !mayVote:
-		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and nothing vouches for it; it may have replaced a lost disk", consensus.ErrNotMember, seg.Epoch)
+		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and no permission to vote; it may have replaced a lost disk", consensus.ErrNotMember, seg.Epoch)
 	case at.Applied > 0 || at.Next > seg.Base:
 		return false, fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", consensus.ErrNotMember, seg.Epoch)
 	}
@@ -237,7 +238,7 @@ func (a *EngineArea) Entered(identity consensus.Digest, version byte) (member ui
 // So the node cannot have voted in that epoch, or a later one, with a disk that is gone.
 //
 // For the first epoch, the other members confirm this ("New disks" in package virtual), or `init`
-// if there are none. For a later epoch, the preparation of a reconfiguration calls Vouch after a
+// if there are none. For a later epoch, the preparation of a reconfiguration calls AllowVoting after a
 // quorum has confirmed that the epoch has not begun. The record stays true if the preparation is
 // abandoned.
 func (s *Store) AllowVoting(epoch consensus.Epoch) error {
@@ -246,7 +247,7 @@ func (s *Store) AllowVoting(epoch consensus.Epoch) error {
 	}
 	defer s.leave()
 	since, err := s.mayVoteSince()
-	// The disk is vouched for already, or has entered an epoch and is vouched for from the next one
+	// The disk may vote already, or has entered an epoch and may vote from the next one
 	// on.
 	if err != nil || since != 0 {
 		return err
@@ -257,7 +258,7 @@ func (s *Store) AllowVoting(epoch consensus.Epoch) error {
 }
 
 // MayVote reports whether this disk may begin to vote in an epoch. A disk that was wiped and filled
-// again by following the log is not vouched for, because it has forgotten the node's votes.
+// again by following the log may not vote, because it has forgotten the node's votes.
 func (s *Store) MayVote(epoch consensus.Epoch) (bool, error) {
 	if err := s.enter(); err != nil {
 		return false, err
@@ -275,12 +276,12 @@ func (s *Store) mayVoteSince() (consensus.Epoch, error) {
 	case err != nil:
 		return 0, openError(err)
 	case len(v) != 8:
-		return 0, fmt.Errorf("%w: vouching record of %d bytes", consensus.ErrCorrupt, len(v))
+		return 0, fmt.Errorf("%w: permission to vote of %d bytes", consensus.ErrCorrupt, len(v))
 	}
 	return consensus.Epoch(binary.BigEndian.Uint64(v)), nil
 }
 
-// SegmentEnd returns how a segment of the chain ended; false if this node knows no end.
+// SegmentEnd returns how a segment ended; false if this node knows no end.
 func (s *Store) SegmentEnd(epoch consensus.Epoch) (consensus.SegmentEnd, bool, error) {
 	if err := s.enter(); err != nil {
 		return consensus.SegmentEnd{}, false, err
@@ -304,7 +305,7 @@ func (s *Store) segmentEnd(epoch consensus.Epoch) (consensus.SegmentEnd, bool, e
 	return end, true, nil
 }
 
-// VerifyEnd returns an error if a Seal that another node reports for a segment of the chain does
+// VerifyEnd returns an error if a Seal that another node reports for a segment does
 // not fit this node's log, its Checkpoint or its Chain. The end must have passed SegmentEnd.Verify.
 func (s *Store) VerifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error {
 	if _, known, err := s.SegmentEnd(seg.Epoch); err != nil || known { // this node holds the Seal by now

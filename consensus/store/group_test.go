@@ -33,7 +33,7 @@ func groupEnds(list []Item) (ends []int) {
 }
 
 // TestGroups: replicas that cut the ordered items into other batches, that restart, or that copy
-// the entries from another node hold the same marks.
+// the entries from another node hold the same flags.
 func TestGroups(t *testing.T) {
 	testenv.NotShort(t)
 	for seed := range uint64(20) {
@@ -109,7 +109,7 @@ func TestGroupBounds(t *testing.T) {
 	require.Equal(t, entries[4:8], again)
 }
 
-// TestBatchEndsWithinGroup: a batch that would make the marks depend on this replica is refused.
+// TestBatchEndsWithinGroup: a batch that would make the flags More depend on this replica is refused.
 func TestBatchEndsWithinGroup(t *testing.T) {
 	s := openStore(t, vfs.NewMem())
 	defer s.Close()

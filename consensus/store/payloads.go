@@ -292,7 +292,7 @@ func (s *Store) readDropped(from, upTo consensus.LSN, allowed func(apps string) 
 			return nil, last, readError(last, err)
 		}
 		if len(past) != pastBytes || pastEntry(past) != (PastEntry{e.Record.Key(), e.Digest}) {
-			return nil, last, consensus.Corrupt(last, "the payload is not that of the record's key")
+			return nil, last, consensus.Corrupt(last, "the payload does not match the record's key")
 		}
 		e.Record = e.Record.Bare()
 		found = append(found, e)

@@ -381,7 +381,7 @@ func (s *Store) Trim(upTo consensus.LSN) error {
 	return nil
 }
 
-// dropAreas deletes the EngineAreas of segments that a trim drops entirely. It keeps those of the
+// dropAreas deletes the EngineAreas of segments that a trim drops entirely. It keeps the areas of the
 // last two segments, because a sealed engine runs until all its members know the Seal.
 func (s *Store) dropAreas(b *pebble.Batch, upTo consensus.LSN) error {
 	s.mu.RLock()

@@ -24,23 +24,23 @@ import (
 //	           │                           │                keep the rest in a file, cut it off
 //	           │                           │                  (Recover; Await returns ErrCutOff)
 //	           ▼                           ▼                           │
-//	observe the dead segment    extend the chain, in one ◄─────────────┘
+//	observe the dead segment    add the segment, in one  ◄─────────────┘
 //	until it is complete  ────► synced batch
 //	(Pending)           Apply
 //
 // # Who may vote in the new segment
 //
-// A disk is vouched for from an epoch on (Vouch) if the node cannot have voted in that epoch, or a
+// A disk may vote from an epoch on (AllowVoting) if the node cannot have voted in that epoch, or a
 // later one, with a disk that is gone.
 //
 // A member of the dead segment that still has its disk needs nothing: entering the dead epoch has
-// vouched for its disk from the next epoch on.
+// allowed its disk to vote from the next epoch on.
 //
-// A disk that has entered epochs which the recovery cuts off is vouched for the new segment. It has
+// A disk that has entered epochs which the recovery cuts off may vote in the new segment. It has
 // been the node's disk all along, and has not voted under the new segment's identity.
 //
-// A recovery vouches for no other disk. On an observer that becomes a member, and on a member that
-// lost its disk, the operator must confirm (Vouch) that the node has not applied the recovery with
+// A recovery allows no other disk to vote. On an observer that becomes a member, and on a member that
+// lost its disk, the operator must confirm (AllowVoting) that the node has not applied the recovery with
 // another disk before.
 
 // A RecoveryPlan describes the effect of a Recovery on a node's store.
@@ -49,7 +49,7 @@ type RecoveryPlan struct {
 	Segment  consensus.Segment   // the new segment after it
 	Held     consensus.LSN       // the first LSN that this node does not hold before the recovery
 	Cut      consensus.LSN       // the first LSN that is cut off; Held if none is
-	Segments []consensus.Segment // segments that are removed from the chain
+	Segments []consensus.Segment // segments that are removed from the segment list
 	File     string              // file that keeps the cut entries; empty if there are none
 	Pending  bool                // this node must first get missing entries before Base from others
 	Done     bool                // the recovery was applied before
@@ -73,14 +73,14 @@ func (s *Store) PlanRecovery(r consensus.SignedRecovery) (RecoveryPlan, error) {
 // Recover ends the dead segment on this node as the recovery says, and begins the next segment. If
 // this node lacks entries before the recovery's base, the next segment begins when they have
 // arrived. If it holds later entries, Recover first writes them to a file beside the store. One
-// synced batch then removes them and changes the chain. So Recover can be repeated, after a crash
+// synced batch then removes them and changes the segment list. So Recover can be repeated, after a crash
 // too. No loglet or Replica may be open: a running node uses
 // AcceptRecovery.
 //
 // ErrInvalid: the recovery is not authorised, recovers a segment that this node does not know, or
 // comes too late. It is too late if a recovery with a higher count was applied, if the segment
 // ended by a Seal before the recovery's base, or if a later segment that a Seal began has ordered
-// its Base. ErrDiverged: this node has another log before the base, and must be rebuilt.
+// its SegmentStart. ErrDiverged: this node has another log before the base, and must be rebuilt.
 // ErrTrimmed: too much was trimmed to cut so far back; the node can be rebuilt from a snapshot.
 func (s *Store) Recover(r consensus.SignedRecovery) (RecoveryPlan, error) { return s.recover(r, true) }
 
@@ -186,21 +186,22 @@ func (s *Store) recovered(r consensus.SignedRecovery) (done bool, err error) {
 	return false, s.final(r.Epoch)
 }
 
-// final returns an ErrInvalid if this node holds the committed Base of an epoch >= from that a Seal
-// began. The administrators of earlier segments can then no longer change the log before that Base.
+// final returns an ErrInvalid if this node holds the committed SegmentStart of an epoch >= from that
+// a Seal began. The administrators of earlier segments can then no longer change the log before that
+// SegmentStart.
 func (s *Store) final(from consensus.Epoch) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for i := int(from) - 1; i < len(s.mu.segments); i++ {
 		if seg := s.mu.segments[i]; seg.Recovery == 0 && s.mu.positions[i].started {
-			return fmt.Errorf("%w: epoch %d was sealed, and epoch %d has begun: its members have committed its Base; if the log has no quorum now, the segment to recover is epoch %d",
+			return fmt.Errorf("%w: epoch %d was sealed, and epoch %d has begun: its members have committed its SegmentStart; if the log has no quorum now, the segment to recover is epoch %d",
 				consensus.ErrInvalid, seg.Epoch-1, seg.Epoch, len(s.mu.segments))
 		}
 	}
 	return nil
 }
 
-// locate sets the dead segment's mark to the cut, after checking that the cut is possible and that
+// locate sets the dead segment's position to the cut, after checking that the cut is possible and that
 // the log before it is the recovered log.
 func (s *Store) locate(r consensus.Recovery, c *cutback, trimmed consensus.LSN) error {
 	if err := s.canCut(c.Cut); err != nil {
@@ -409,8 +410,8 @@ func (s *Store) Pending() (consensus.SignedRecovery, bool) {
 	return *s.mu.pending, true
 }
 
-// AttestStart returns this node's statement that a segment of its chain has begun. ErrUnwritten if
-// the node does not hold the segment's committed Base.
+// AttestStart returns this node's attestation that a segment has begun. ErrUnwritten if
+// the node does not hold the segment's committed SegmentStart.
 func (s *Store) AttestStart(key ed25519.PrivateKey, epoch consensus.Epoch) (consensus.StartAttestation, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -420,7 +421,8 @@ func (s *Store) AttestStart(key ed25519.PrivateKey, epoch consensus.Epoch) (cons
 	return consensus.AttestStart(key, s.mu.segments[epoch-1]), nil
 }
 
-// LastStarted returns the last epoch whose committed Base this node holds. It may be called after Close.
+// LastStarted returns the last epoch whose committed SegmentStart this node holds. It may be called
+// after Close.
 func (s *Store) LastStarted() consensus.Epoch {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -369,7 +369,7 @@ func TestRecoverTrimmed(t *testing.T) {
 func TestRecoverAllowsVoting(t *testing.T) {
 	c := fixture.New()
 	for _, tt := range []struct {
-		entered consensus.Epoch // the last epoch that the disk entered; 0: it is not vouched for
+		entered consensus.Epoch // the last epoch that the disk entered; 0: it may not vote
 		want    bool
 	}{{0, false}, {1, true}, {2, true}} {
 		fs := vfs.NewMem()
@@ -477,7 +477,7 @@ func TestReadCut(t *testing.T) {
 	require.Equal(t, stop, ReadCut(bytes.NewReader(good), func(consensus.Entry) error { return stop }))
 }
 
-// TestRecoveredSnapshot: a node that is made of a snapshot has the recovery in its chain, and goes
+// TestRecoveredSnapshot: a node that is made of a snapshot has the recovery in its segment list, and goes
 // on as the original.
 func TestRecoveredSnapshot(t *testing.T) {
 	c := fixture.New()
@@ -575,7 +575,7 @@ func TestExpiryByRecovery(t *testing.T) {
 }
 
 // TestLastDataAfterRestart: a node finds the newest application entry after a restart and after a
-// recovery. Members of a quiet log claim this entry, which may not be the log's last.
+// recovery. Members of a quiet log report this entry, which may not be the log's last.
 func TestLastDataAfterRestart(t *testing.T) {
 	c, fs := fixture.New(), vfs.NewMem()
 	s := openStore(t, fs)

@@ -20,7 +20,7 @@ import (
 //
 //	the new log takes over                       because
 //
-//	from which epoch on the disk is vouched for  it is true of the disk, whatever log is on it
+//	from which epoch on the disk may vote        it is true of the disk, whatever log is on it
 //	the names of this disk and of the other      so are these; without them the node could not
 //	members' disks                               tell which disks are new
 //	the last epoch's EngineArea, and the         they hold the node's votes and acknowledgements
@@ -50,7 +50,7 @@ func Rejoin(ctx context.Context, opts Options, state LogState, old *Store, keepE
 
 // A retainedState is the part of a node's old log that its new log takes over.
 type retainedState struct {
-	mayVote consensus.Epoch           // first epoch that the disk is vouched for (Store.AllowVoting); 0: none
+	mayVote consensus.Epoch           // first epoch in which the disk may vote (Store.AllowVoting); 0: none
 	disks   []pair                    // names of this node's disk and of the other members' disks
 	pending *consensus.SignedRecovery // recovery of the state's last segment; nil: none
 	engine  bool                      // the last epoch's engine continues

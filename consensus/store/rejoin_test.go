@@ -75,7 +75,7 @@ func TestRejoinStore(t *testing.T) {
 	earlier := behind(20)
 	promise(earlier, 1)
 	_, err = rejoin(earlier, 45, true)
-	require.ErrorIs(t, err, consensus.ErrInvalid, "its engine is not that of the state's last segment")
+	require.ErrorIs(t, err, consensus.ErrInvalid, "its engine differs from the engine of the state's last segment")
 	s, err = rejoin(earlier, 45, false)
 	require.NoError(t, err)
 	require.True(t, mayVote(s, 2), "it is the node's disk still")

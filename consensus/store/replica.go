@@ -28,14 +28,14 @@ type Batch struct {
 	// Applied is the engine's own position of the last item: a Raft index, a CometBFT height, a
 	// counter. It never decreases. After a restart the engine continues after it.
 	Applied uint64
-	// Items are whole groups: the last one has no More. Otherwise the marks in the log would depend
+	// Items are whole groups: the last one has no More. Otherwise the flags More in the log would depend
 	// on where a replica cuts its batches.
 	Items []Item
 	// Sync makes the batch durable before Apply returns. An engine that stores its items itself
 	// does not need it. A batch with the Seal is always synced.
 	Sync bool
-	// Started: the segment's Base was ordered before the items. It is set for entries that were
-	// copied from another node, because those never include the Base.
+	// Started: the segment's SegmentStart was ordered before the items. It is set for entries that were
+	// copied from another node, because those never include the SegmentStart.
 	Started bool
 	// Observed: the items do not come from the segment's engine. The engine never orders the
 	// segment on this node again (Position.Observed).
@@ -50,12 +50,12 @@ type Batch struct {
 type Replica struct {
 	store *Store
 	seg   consensus.Segment
-	index int // of the segment in the chain
+	index int // of the segment in the segment list
 	done  chan struct{}
 	close sync.Once
 }
 
-// Replica returns the replica of a segment of the chain. It must be closed.
+// Replica returns the replica of a segment. It must be closed.
 func (s *Store) Replica(epoch consensus.Epoch) (*Replica, error) {
 	if err := s.enter(); err != nil {
 		return nil, err
@@ -81,8 +81,8 @@ func (r *Replica) Applied() uint64 {
 }
 
 // Apply sequences the items of a batch, and returns a verdict for each item. It stores the new
-// entries and the mark in one atomic batch, then shows them to readers. If the Seal is among the
-// items, the same atomic batch extends the chain. Payloads are kept, not copied.
+// entries and the position in one atomic batch, then shows them to readers. If the Seal is among the
+// items, the same atomic batch extends the segment list. Payloads are kept, not copied.
 //
 // If a recovery ends the segment (Store.AcceptRecovery), Apply ends the segment with the entry
 // before the recovery's base, as if that entry were the Seal.
@@ -327,7 +327,7 @@ func LastData(entries []consensus.Entry) int {
 	return -1
 }
 
-// setEnd extends the chain, and drops the pending recovery.
+// setEnd extends the segment list, and drops the pending recovery.
 func setEnd(pb *pebble.Batch, end consensus.SegmentEnd, next consensus.Segment) error {
 	return errors.Join(
 		pb.Set(key(keySealed, next.Epoch-1), end.Encode(), nil),

@@ -7,9 +7,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// errNotStarted: the engine ordered the record before the segment's Base, so this copy is void on
+// errNotStarted: the engine ordered the record before the segment's SegmentStart, so this copy is void on
 // every replica. virtual.Log appends the record again.
-var errNotStarted = errors.New("ordered before the segment's Base")
+var errNotStarted = errors.New("ordered before the segment's SegmentStart")
 
 // A VerdictKind says what the sequencer made of an item.
 type VerdictKind int
@@ -21,7 +21,7 @@ const (
 	Duplicate
 	// Void: the record is void for another reason, given in Verdict.Err.
 	Void
-	// Started: the record is the segment's Base, which takes no position.
+	// Started: the record is the segment's SegmentStart, which takes no position.
 	Started
 )
 
@@ -36,7 +36,7 @@ type Verdict struct {
 	Next  *consensus.Segment  // only if the entry is the Seal: the segment that follows
 
 	// Err says why the record is Void: ErrSealed after the segment's Seal, errNotStarted before its
-	// Base, ErrDiverged for a Base of another log, otherwise ErrInvalid or ErrTooLarge.
+	// SegmentStart, ErrDiverged for a SegmentStart of another log, otherwise ErrInvalid or ErrTooLarge.
 	Err error
 
 	bare consensus.Record // the record with the hash of its payload instead of the payload; only if Data
@@ -51,7 +51,7 @@ type sequencerState struct {
 	UnixMilli uint64           // of the entry at Next-1; 0 in an empty log
 	Window    *window          // keys of the last entries
 	Sealed    bool             // the entry at Next-1 is the segment's Seal
-	Started   bool             // the segment's Base was ordered; unused in epoch 1, which has no Base
+	Started   bool             // the segment's SegmentStart was ordered; unused in epoch 1, which has no SegmentStart
 	Recovery  uint64           // Count of the log's last recovery, up to this segment; 0: there was none
 }
 
@@ -63,10 +63,10 @@ type sequencerState struct {
 //
 //	record malformed or too large                 void       only a Byzantine engine orders these
 //	key was ordered at l, and next - l <= W       duplicate  of l, also after the Seal
-//	app `log`, a Base                             based      if it is this segment's Base;
+//	app `log`, a SegmentStart                             based      if it is this segment's SegmentStart;
 //	                                              void       otherwise: ErrInvalid or ErrDiverged
 //	segment is sealed, or ended by a recovery     void       ErrSealed
-//	epoch > 1, and no Base was ordered yet        void       errNotStarted
+//	epoch > 1, and no SegmentStart was ordered yet        void       errNotStarted
 //	app is not `clock` or one of the segment's    void       ErrInvalid
 //	app `log`, and ValidSeal refuses it           void       ErrInvalid
 //	app `log`, and ValidClaim refuses it          void       ErrInvalid

@@ -229,7 +229,7 @@ func TestForeignIDs(t *testing.T) {
 	v := s.Next(1, seal)
 	require.Equal(t, Data, v.Kind)
 	s = newSequencer(*v.Next, sequencerState{Next: v.LSN + 1, Digest: v.Entry.Digest, UnixMilli: v.Entry.UnixMilli, Window: s.State().Window})
-	require.Equal(t, consensus.SegmentStart(next).ID, consensus.SegmentStart(*v.Next).ID, "what will be the Base's id is known before the Seal")
+	require.Equal(t, consensus.SegmentStart(next).ID, consensus.SegmentStart(*v.Next).ID, "what will be the SegmentStart's id is known before the Seal")
 	kind(Started, 0, consensus.SegmentStart(*v.Next))
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // A LogState is all that a node needs to continue a log after LSN without the earlier entries: the
-// chain of segments, the position and time of the log, and the record keys of the dedup window. It
+// list of segments, the position and time of the log, and the record keys of the dedup window. It
 // is a function of the log alone, so every node that still has the data makes the same LogState.
 // doc.go draws its encoding.
 type LogState struct {
@@ -23,7 +23,7 @@ type LogState struct {
 	Window    int                    // W
 	LSN       consensus.LSN          // of the last entry that the state covers; at least 1
 	UnixMilli uint64                 // of that entry
-	Segments  []consensus.Segment    // the chain up to the segment that LSN+1 falls into
+	Segments  []consensus.Segment    // the segment list up to the segment that LSN+1 falls into
 	Ends      []consensus.SegmentEnd // Ends[i] is the end of Segments[i]; the last segment has none
 	// Last holds the keys and digests of the last min(W, LSN) entries. Its last element is at LSN.
 	Last []PastEntry
@@ -201,7 +201,7 @@ func (s LogState) verifyKeys() error {
 	return nil
 }
 
-// verifySegments verifies the chain from the genesis on. verifyForm has succeeded before.
+// verifySegments verifies the segment list from the genesis on. verifyForm has succeeded before.
 func (s LogState) verifySegments(genesis consensus.Spec) error {
 	want := consensus.GenesisSegment(s.Network, genesis)
 	for i, seg := range s.Segments {
@@ -253,8 +253,8 @@ func (s LogState) verifyLast(seg consensus.Segment) error {
 	return nil
 }
 
-// position returns the last segment's mark, as Apply leaves it after the entry at LSN. A LogState does
-// not hold the engine's position. The LSN takes its place, which suits an observer.
+// position returns the last segment's position, as Apply leaves it after the entry at LSN. A LogState
+// does not hold the engine's position. The LSN takes its place, which suits an observer.
 func (s LogState) position() storedPosition {
 	seg := s.Segments[len(s.Segments)-1]
 	m := firstPosition(seg)
@@ -387,7 +387,7 @@ func (s *Store) unixMilliAt(ctx context.Context, lsn consensus.LSN) (uint64, err
 // The directory must not hold a log: otherwise ErrInvalid, ErrWrongNetwork or ErrCorrupt. The state
 // must have the options' network, genesis and window, and pass Verify.
 //
-// The new log is not vouched for (Store.AllowVoting), because the node may have voted after LSN with a
+// The new log may not vote (Store.AllowVoting), because the node may have voted after LSN with a
 // disk that is gone. So the node observes until a reconfiguration makes it a member again. This
 // does not matter to an engine without votes.
 func Restore(ctx context.Context, opts Options, state LogState) error {

@@ -140,7 +140,7 @@ func mixedHistory() (history []Item) {
 }
 
 // TestRestoredTwin: a store restored from a state at any LSN continues like the original, with the
-// same verdicts, chain, mark and final state.
+// same verdicts, segment list, position and final state.
 func TestRestoredTwin(t *testing.T) {
 	testenv.NotShort(t)
 	history := mixedHistory()

@@ -39,8 +39,8 @@ type Options struct {
 	Genesis   consensus.Spec      // of the first segment; used only to create the log
 	Window    int                 // W, a constant of the network; 0: DefaultWindow
 
-	// Checkpoint pins the log's chain of segments up to an epoch; zero: there is none. Chain holds
-	// the segments that are known from elsewhere, from the genesis on. The log's chain may be
+	// Checkpoint pins the log's segments up to an epoch; zero: there is none. Chain holds
+	// the segments that are known from elsewhere, from the genesis on. The log's segment list may be
 	// shorter or longer, but must not contradict them: ErrCheckpoint.
 	Checkpoint consensus.Checkpoint
 	Segments   []consensus.Segment
@@ -66,7 +66,7 @@ type Options struct {
 	OnSync func(took time.Duration) // called after each synced write; must not block; may be nil
 
 	OnTail   func(consensus.LSN)                      // called with the tail after each commit, in order; may be nil
-	OnReport func(consensus.Segment, consensus.Entry) // called with each claim, in order; must not block; may be nil
+	OnReport func(consensus.Segment, consensus.Entry) // called with each report, in order; must not block; may be nil
 }
 
 // ensureDefaults fills in what is zero.
@@ -110,12 +110,12 @@ func (o *Options) validate() error {
 	return errors.Join(append(errs, o.Genesis.Validate())...)
 }
 
-// A Store is a node's own copy of the whole log: entries, record keys, marks and the chain of
+// A Store is a node's own copy of the whole log: entries, record keys, positions and the list of
 // segments, in one pebble instance with payload files beside it. Engines write to it through a
 // Replica. The Store alone decides which segment is the last on this node.
 //
 // Methods may be called concurrently. Locks are taken in the order life, apply, trim, admission,
-// mu; those of files come last.
+// mu; the locks of files come last.
 type Store struct {
 	opts   Options
 	db     *pebble.DB
@@ -148,8 +148,8 @@ type Store struct {
 
 	mu struct {
 		sync.RWMutex
-		segments  []consensus.Segment       // the chain, by epoch, from 1
-		positions []storedPosition          // marks[i] belongs to segments[i]
+		segments  []consensus.Segment       // the segment list, by epoch, from 1
+		positions []storedPosition          // positions[i] belongs to segments[i]
 		pending   *consensus.SignedRecovery // of the last segment, from an LSN after next; or nil
 		next      consensus.LSN             // tail: the first unwritten LSN
 		data      consensus.LSN             // of the newest application entry that is not trimmed; or 0
@@ -162,7 +162,7 @@ type Store struct {
 	}
 }
 
-// A storedPosition says how far a segment was applied on this node. The store writes the mark and the
+// A storedPosition says how far a segment was applied on this node. The store writes the position and the
 // entries up to it in one batch (invariant 7).
 type storedPosition struct {
 	applied   uint64        // the engine's own position, up to which the store holds everything
@@ -171,7 +171,7 @@ type storedPosition struct {
 	digest    consensus.Digest
 	sealed    bool
 	observed  bool // some entries did not come from the segment's engine
-	started   bool // the members have ordered the Base; always true in the first segment
+	started   bool // the members have ordered the SegmentStart; always true in the first segment
 }
 
 // Open opens the log in the directory, or creates it. ErrLocked if the directory is already
@@ -413,7 +413,7 @@ func decodePosition(b []byte) (storedPosition, error) {
 	m := storedPosition{applied: r.Uint64(), next: consensus.LSN(r.Uint64()), unixMilli: r.Uint64(), digest: r.Digest()}
 	flags := r.Uint8()
 	if flags&^(flagSealed|flagStarted|flagObserved) != 0 {
-		r.Fail("mark with the flags %x", flags)
+		r.Fail("position with the flags %x", flags)
 	}
 	m.sealed, m.started, m.observed = flags&flagSealed != 0, flags&flagStarted != 0, flags&flagObserved != 0
 	return m, r.End()
@@ -522,7 +522,7 @@ func (s *Store) loadFormat() (bool, error) {
 	return true, nil
 }
 
-// loadSegments reads the segments and their marks, and checks that each begins where its predecessor
+// loadSegments reads the segments and their positions, and checks that each begins where its predecessor
 // ends.
 func (s *Store) loadSegments() error {
 	err := s.scan(keySegment, 0, func(n uint64, v []byte) error {
@@ -532,11 +532,11 @@ func (s *Store) loadSegments() error {
 		}
 		raw, err := s.get(key(keyApplied, n))
 		if err != nil {
-			return fmt.Errorf("%w: applied mark of epoch %d: %w", consensus.ErrCorrupt, n, err)
+			return fmt.Errorf("%w: applied position of epoch %d: %w", consensus.ErrCorrupt, n, err)
 		}
 		m, err := decodePosition(raw)
 		if err != nil {
-			return unreadable("applied mark", n, err)
+			return unreadable("applied position", n, err)
 		}
 		i := len(s.mu.segments)
 		if n != uint64(i+1) || seg.Epoch != consensus.Epoch(n) || seg.Network != s.opts.NetworkID {
@@ -599,7 +599,7 @@ func (s *Store) loadWindow(head storedPosition, end []byte) (*window, error) {
 		case len(v) != pastBytes:
 			return consensus.Corrupt(lsn, "its record key has %d bytes", len(v))
 		case lsn == head.next-1 && consensus.Digest(v[recordKeyBytes:]) != head.digest:
-			return consensus.Corrupt(lsn, "its digest is not that of the applied mark")
+			return consensus.Corrupt(lsn, "its digest does not match the applied position")
 		}
 		window.add(consensus.LSN(n), consensus.RecordKey(v[:recordKeyBytes]))
 		return nil
@@ -615,7 +615,7 @@ func (s *Store) loadWindow(head storedPosition, end []byte) (*window, error) {
 const checkedAtOpen = 64
 
 // checkEnd checks that the last entries exist, that no entry follows them, and that the last has
-// the mark's digest.
+// the position's digest.
 func (s *Store) checkEnd(head storedPosition, trimmed consensus.LSN) error {
 	if trimmed >= head.next {
 		return fmt.Errorf("%w: trimmed up to lsn %d, applied up to %d", consensus.ErrCorrupt, trimmed, head.next-1)
@@ -650,7 +650,7 @@ func (s *Store) checkEnd(head storedPosition, trimmed consensus.LSN) error {
 		return err
 	}
 	if last[0].Digest != head.digest {
-		return consensus.Corrupt(head.next-1, "digest is %v, the applied mark says %v", last[0].Digest, head.digest)
+		return consensus.Corrupt(head.next-1, "digest is %v, the applied position says %v", last[0].Digest, head.digest)
 	}
 	return nil
 }
@@ -815,14 +815,14 @@ func waitOn(c *chan struct{}) <-chan struct{} {
 	return *c
 }
 
-// Segments returns the chain. The slice is the caller's; what its Specs point to is not.
+// Segments returns the segment list. The slice is the caller's; what its Specs point to is not.
 func (s *Store) Segments() []consensus.Segment {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return slices.Clone(s.mu.segments)
 }
 
-// Extended returns a channel that is closed when the chain gets another segment after the call.
+// Extended returns a channel that is closed when the segment list gets another segment after the call.
 func (s *Store) Extended() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -861,7 +861,7 @@ func (s *Store) Trimmed() consensus.LSN {
 // system and the logger.
 func (s *Store) Options() Options { return s.opts }
 
-// expected returns an ErrCheckpoint if the chain contradicts Checkpoint or Chain.
+// expected returns an ErrCheckpoint if the segment list contradicts Checkpoint or Chain.
 func (o *Options) expected(segments []consensus.Segment) error {
 	return errors.Join(o.Checkpoint.Verify(segments), consensus.SameSegments(segments, o.Segments))
 }

@@ -64,7 +64,7 @@ func items(from, to uint64) (list []Item) {
 	return list
 }
 
-// apply applies items as if the segment's Base lay before them.
+// apply applies items as if the segment's SegmentStart lay before them.
 func apply(t *testing.T, r *Replica, list []Item) []Verdict {
 	t.Helper()
 	v, err := r.Apply(Batch{Started: true, Applied: r.Applied() + uint64(len(list)), Items: list, Sync: true})
@@ -269,7 +269,7 @@ func TestUnsyncedApply(t *testing.T) {
 }
 
 // TestApplyCrash: a crash before any write or fsync of Apply, or after the last, whatever of the
-// unsynced is lost, leaves a batch whole or not at all: entries, mark and, with the Seal, the next
+// unsynced is lost, leaves a batch whole or not at all: entries, position and, with the Seal, the next
 // segment.
 func TestApplyCrash(t *testing.T) {
 	c, mem := fixture.New(), vfs.NewCrashableMem()

@@ -155,7 +155,7 @@ func (v *Log) tellOthers(ctx context.Context, seg consensus.Segment, disk store.
 	}
 }
 
-// others returns the witnesses of this node's disk: the other members, and the log servers.
+// others returns the nodes that admit this node's disk: the other members, and the log servers.
 func (v *Log) others(seg consensus.Segment) []consensus.Member {
 	return slices.DeleteFunc(seg.Spec.Nodes(), v.isSelf)
 }

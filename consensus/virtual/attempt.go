@@ -78,7 +78,7 @@ type nextMember struct {
 	err    error
 	lost   bool // the member cannot get ready in this attempt
 	needed bool // the Seal waits for the member (AttemptOptions.AwaitNew)
-	over   bool // the member has the new segment in its chain
+	over   bool // the member has the new segment in its segment list
 }
 
 // AttemptOptions of an Attempt. Zero means the default.
@@ -90,8 +90,9 @@ type AttemptOptions struct {
 	// Connect is how long a next member waits for connections to a quorum, before it answers that
 	// it is not ready. After a quorum it waits half of Grace for the other members. Default 5 s.
 	Connect time.Duration
-	// AwaitNew delays the Seal until all members with a new id are ready, and abandons the attempt
-	// if one is not. Such a member could not vote in the segment, because nothing vouches for its disk.
+	// AwaitNew delays the Seal until all members with a new id are ready, and abandons the attempt if
+	// one is not. Such a member could not vote in the segment, because its disk has no permission to
+	// vote.
 	AwaitNew bool
 	// Address returns the address at which the next members reach a member, for errors. Default:
 	// its PeerAddress.
@@ -112,7 +113,7 @@ func (o *AttemptOptions) ensureDefaults() {
 // AttemptInputs are the events since the last step. All fields but Now and Segments may be empty.
 type AttemptInputs struct {
 	Now      time.Time
-	Segments []consensus.Segment // the chain
+	Segments []consensus.Segment // the segment list
 	Started  bool                // the last of Segments has begun to order
 	Prepared []PrepareAnswer
 	Appended *AppendAnswer
@@ -144,7 +145,7 @@ type AttemptActions struct {
 	Ask     []consensus.Member // members whose Status is needed
 }
 
-// NewAttempt returns an Attempt that begins now. chain is this node's chain. at is the LSN at which
+// NewAttempt returns an Attempt that begins now. segments are this node's. at is the LSN at which
 // the next members compare their logs; this node's application has reached it. ErrInvalid if the
 // request is invalid, ErrSuperseded if it comes too late.
 func NewAttempt(opts AttemptOptions, segments []consensus.Segment, q consensus.Request, sigs []consensus.Signature, at consensus.LSN, now time.Time) (*Attempt, error) {
@@ -159,7 +160,7 @@ func NewAttempt(opts AttemptOptions, segments []consensus.Segment, q consensus.R
 		return nil, fmt.Errorf("%w: request for epoch %d of network %v; the next is %d of %v", consensus.ErrInvalid, q.Epoch, q.NetworkID, last.Epoch+1, last.Network)
 	}
 	a.seg = segments[q.Epoch-2]
-	if q.Epoch <= last.Epoch { // the chain already has that epoch
+	if q.Epoch <= last.Epoch { // the segment list already has that epoch
 		if segments[q.Epoch-1].Identity != a.next.Identity {
 			return nil, fmt.Errorf("epoch %d: %w", q.Epoch, ErrSuperseded)
 		}
@@ -211,7 +212,7 @@ func (a *Attempt) expired() time.Time {
 // sealSlack is how long an Attempt waits for a Seal's append after the request has expired.
 const sealSlack = 15 * time.Second
 
-// followSegments notices Seals in the chain, also those that other nodes have appended.
+// followSegments notices Seals in the segment list, also those that other nodes have appended.
 func (a *Attempt) followSegments(in AttemptInputs) {
 	if len(in.Segments) < int(a.request.Epoch) || a.stage == Abandoned {
 		return
@@ -270,7 +271,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			}
 		}
 	}
-	// If the chain has the epoch, followSegments knows the better reason.
+	// If the segment list has the epoch, followSegments knows the better reason.
 	if in.Appended != nil && in.Appended.Err != nil && a.stage == Sealing && len(in.Segments) < int(a.request.Epoch) {
 		if errors.Is(in.Appended.Err, consensus.ErrInvalid) { // the Seal is not in the log and never will be
 			a.abandon(in.Appended.Err)
@@ -308,7 +309,7 @@ func (a *Attempt) member(id uint64) *nextMember {
 
 func (a *Attempt) isServer(m *nextMember) bool { return a.request.Spec.IsServer(m.place) }
 
-// mayBegin reports whether the statements of some nodes are enough for the Seal.
+// mayBegin reports whether the attestations of some nodes are enough for the Seal.
 func (a *Attempt) mayBegin(some []*nextMember) bool {
 	return a.request.Spec.MayFollow(a.seg.Spec, setOf(some))
 }
@@ -375,7 +376,7 @@ func (a *Attempt) reachesAll(m *nextMember) bool {
 	return !slices.ContainsFunc(a.members, func(other *nextMember) bool { return !a.reaches(m, other) })
 }
 
-// agree returns the best set of nodes that reach each other, and whose members' statements agree.
+// agree returns the best set of nodes that reach each other, and whose members' attestations agree.
 func (a *Attempt) agree() (best []*nextMember) {
 	ready := pick(a.members, func(m *nextMember) bool { return m.ready != nil && a.reaches(m, m) })
 	for i, m := range ready {

@@ -85,7 +85,7 @@ func TestAttemptUnreachable(t *testing.T) {
 		members int
 		faults  consensus.FaultModel
 		apart   [][2]int // places of members that do not reach each other; the second need not know
-		sealed  int      // how many statements are in the Seal; 0: there is none
+		sealed  int      // how many attestations are in the Seal; 0: there is none
 	}{
 		"all":                              {4, consensus.ByzantineFaults, nil, 4},
 		"one line is cut":                  {4, consensus.ByzantineFaults, [][2]int{{0, 1}}, 3},
@@ -165,7 +165,7 @@ func TestAttemptWithFlexibleQuorums(t *testing.T) {
 		zones            string
 		absent           []int    // places
 		apart            [][2]int // places
-		sealed           int      // statements in the Seal; 0: there is none
+		sealed           int      // attestations in the Seal; 0: there is none
 	}{
 		"a majority cannot elect":      {5, 0, consensus.Quorums{Copies: 2}, "", []int{3, 4}, nil, 0},
 		"four of five":                 {5, 0, consensus.Quorums{Copies: 2}, "", []int{3}, nil, 4},

@@ -11,7 +11,7 @@ import (
 )
 
 // This file reports a new segment whose members do not begin to order. They reached each other when
-// they signed their statements, but a firewall may have closed a port since.
+// they signed their attestations, but a firewall may have closed a port since.
 
 const (
 	beginningCheck  = time.Second      // between checks of a segment that does not begin

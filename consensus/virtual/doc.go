@@ -1,4 +1,4 @@
-// Package virtual joins a chain of segments to the one log that applications use (the VirtualLog of
+// Package virtual joins a list of segments to the one log that applications use (the VirtualLog of
 // Delos, OSDI '20). A Log runs the engine of the last segment, repeats appends until their fate is
 // known, carries out reconfigurations, and compares this node's history with the members'.
 //
@@ -16,19 +16,19 @@
 //
 //	1 prepare    Each next member learns from a quorum that the epoch has not begun, and catches up.
 //	             It connects to the other next members, at their addresses of the next epoch. Its
-//	             disk is vouched for. It signs a Ready: its log and its application's state at one
+//	             disk may vote. It signs a Ready: its log and its application's state at one
 //	             LSN, the same LSN for all members, and the nodes that it is connected to. A log
 //	             server only connects to the members, and signs whom it reaches (Connect).
-//	             After a crash: nothing has changed, except that the disk stays vouched for, which
+//	             After a crash: nothing has changed, except that the disk may still vote, which
 //	             is harmless if the epoch never comes.
-//	2 seal       The Seal is appended. It holds the request, the signatures, and the statements of
+//	2 seal       The Seal is appended. It holds the request, the signatures, and the attestations of
 //	             nodes that reach each other, and can elect and write (Spec.MayBegin). Without such
 //	             nodes nothing is sealed (ErrUnreachable). The first valid Seal wins. The record's
 //	             key is made of the request, so any node may append the Seal again.
 //	             After a crash: either nothing has changed, or the segment has ended on every
 //	             replica that reaches the Seal.
-//	3 base       Each member that has applied the Seal opens the next engine, which orders the Base
-//	             first. A replica whose log differs from the Base stops (ErrDiverged). The new
+//	3 base       Each member that has applied the Seal opens the next engine, which orders the SegmentStart
+//	             first. A replica whose log differs from the SegmentStart stops (ErrDiverged). The new
 //	             segment then orders records ("switched").
 //	4 complete   Enough of the next members are known to have stored the Seal, and so everything
 //	             before it (Spec.HoldsHistory).
@@ -44,7 +44,7 @@
 // Seal reported by a peer must verify as the next entry of this node's log, or lie after it. The
 // entries up to the Seal are verified against its digest when they arrive.
 //
-// The network can still fail between the statements and the new segment's first item. Then the
+// The network can still fail between the attestations and the new segment's first item. Then the
 // segment does not begin. After Options.BeginTimeout, every member and observer reports this, with
 // the addresses that cannot be reached. The segment begins as soon as a quorum of its members reach
 // each other. A Recovery abandons it.

@@ -18,7 +18,7 @@ import (
 // compete for the next epoch. Engines, disks and the network are as simple as they can be:
 //
 //   - The log has only the Seals that ended a segment. An engine orders when a quorum of the
-//     members runs it, and orders a Base first.
+//     members runs it, and orders a SegmentStart first.
 //   - A node applies one entry at a time: from its engine if a quorum runs the engine, otherwise
 //     from another node.
 //   - Answers may come at any time, and may be lost. An append whose answer is lost may be ordered
@@ -53,9 +53,9 @@ type exRequest struct {
 type exNode struct {
 	// On its disk.
 	disk     uint8           // how many it has lost
-	applied  uint8           // Seals, and so how many segments its chain has beside the first
+	applied  uint8           // Seals, and so how many segments it has beside the first
 	mayVote  uint8           // the first epoch that the disk may begin to vote in; 0: none
-	entered  [exEpochs]uint8 // 1: the disk is that of a member of the epoch
+	entered  [exEpochs]uint8 // 1: the disk belongs to a member of the epoch
 	observed [exEpochs]uint8 // 1: entries of the epoch came from another node
 
 	// In its process.
@@ -82,7 +82,7 @@ type exWorld struct {
 	id      int32
 	nodes   [exMembers]exNode
 	sealed  string                      // the requests whose Seals the log has, as digits
-	based   uint8                       // 1: the last segment has its Base
+	based   uint8                       // 1: the last segment has its SegmentStart
 	offered [exEpochs]*consensus.Record // Seals that were handed to the log, by request
 	refused [exEpochs]uint8             // 1: the Seal was ordered and is void
 	started [exEpochs]uint8
@@ -248,7 +248,7 @@ func (w *exWorld) moves() (all []move) {
 	}
 	last := w.last()
 	if w.based == 0 && w.runs(last) {
-		add(fmt.Sprintf("epoch %d begins: its Base is ordered", last), func(w *exWorld) { w.based = 1 })
+		add(fmt.Sprintf("epoch %d begins: its SegmentStart is ordered", last), func(w *exWorld) { w.based = 1 })
 	}
 	for k, seal := range w.offered {
 		if seal != nil && w.based == 1 && w.runs(last) {
@@ -410,7 +410,7 @@ func (w *exWorld) apply(i int) {
 	}
 }
 
-// attemptMoves are those of the attempt that a node makes, or may begin.
+// attemptMoves are the moves of the attempt that a node makes, or may begin.
 func (w *exWorld) attemptMoves(i int, add func(string, func(*exWorld))) {
 	n, name := &w.nodes[i], exName(i)
 	if n.attempt == nil {
@@ -477,7 +477,7 @@ func (w *exWorld) prepares(i int, r exRequest) bool {
 	return n.up == 1 && w.based == 1 && w.runs(w.last()) && n.epoch() == w.last() && r.Epoch == consensus.Epoch(w.last())+1
 }
 
-// prepared answers for all members that were asked: some are ready, and vouched for from the next
+// prepared answers for all members that were asked: some are ready, and may vote from the next
 // epoch on.
 func (w *exWorld) prepared(i int, ready uint8) {
 	n := &w.nodes[i]

@@ -67,7 +67,7 @@ func (c *canon) value(v reflect.Value) {
 	case *consensus.Member:
 		c.u64(at.ID)
 		return
-	case *consensus.Record: // the Seals of one request differ only in whose statements they hold
+	case *consensus.Record: // the Seals of one request differ only in whose attestations they hold
 		c.b = append(c.b, 'r')
 		return
 	case *consensus.Ready:
@@ -315,7 +315,7 @@ func (x *exploration) stuck() int32 {
 	return int32(slices.Index(good, false))
 }
 
-// result makes a dialogue of the shortest way to a state: it plays the moves again.
+// result makes a dialogue of the shortest way to a state: it replays the moves.
 func (x *exploration) result(first *exWorld, violation string, at int32) explored {
 	e := explored{states: len(x.from), moves: len(x.edges), depth: x.depth, violation: violation}
 	if violation == "" {

@@ -31,7 +31,7 @@ type Options struct {
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
 	Engines map[string]engine.Engine
-	// Guarantees returns the words of a spec's engine (EngineKind.Terms). Default Spec.Guarantees.
+	// Guarantees returns the words of a spec's engine (engine.Kind.Terms). Default Spec.Guarantees.
 	Guarantees func(consensus.Spec) consensus.Guarantees
 	// Observe opens the loglets of segments that this node does not order. nil: only members can
 	// open the log (ErrNotMember).
@@ -41,7 +41,7 @@ type Options struct {
 	// epoch nor sign records.
 	Self        ed25519.PrivateKey
 	Peers       Peers           // nil: no peers
-	Application Application     // that plays the log
+	Application Application     // that applies the log
 	Switcher    SwitcherOptions // Open sets its Self and Alone
 	Attempt     AttemptOptions  // of Reconfigure and Prepare
 	// BeginTimeout is how long the members of the last segment may take to order their first item.
@@ -53,8 +53,8 @@ type Options struct {
 	RecoveryHint string
 	Reports      ReportOptions
 
-	// OnSegments is called with the stored chain and the prepared segments, before this node acts on a
-	// change of either. It decides which nodes may connect. It must not block.
+	// OnSegments is called with the stored segment list and the prepared segments, before this node
+	// acts on a change of either. It decides which nodes may connect. It must not block.
 	OnSegments func(segments, prepared []consensus.Segment)
 	// Remedy tells the operator of a member that must not order in a segment how to make it a
 	// member again. The text is added to the reason. nil: no text.
@@ -72,18 +72,18 @@ type Options struct {
 	Essential []string
 	FreeSpace func() (uint64, error)
 
-	Checkpoint consensus.Checkpoint // see StoreOptions
-	Segments   []consensus.Segment  // see StoreOptions
-	CacheBytes int64                // see StoreOptions
-	MaxWrite   time.Duration        // see StoreOptions
+	Checkpoint consensus.Checkpoint // see store.Options
+	Segments   []consensus.Segment  // see store.Options
+	CacheBytes int64                // see store.Options
+	MaxWrite   time.Duration        // see store.Options
 	Logger     *slog.Logger         // nil: discards
 	// Registerer receives the metrics; nil: none. Logs with the same Registerer share their
 	// metrics, unless it is wrapped with labels.
 	Registerer prometheus.Registerer
-	OnFatal    func(error) // see StoreOptions
+	OnFatal    func(error) // see store.Options
 }
 
-// A Log is the log that applications use: one sequence of entries over a chain of segments.
+// A Log is the log that applications use: one sequence of entries over a list of segments.
 // Its methods may be called concurrently. A blocked call returns the context's error when its
 // context ends. After Close, every call that can fail returns ErrClosed, and so do blocked calls.
 type Log struct {
@@ -115,7 +115,7 @@ type Log struct {
 		explaining bool // an engine stopped with ErrDiverged
 
 		// State of watchBeginning.
-		awaited  consensus.Epoch // epoch whose Base this node waits for
+		awaited  consensus.Epoch // epoch whose SegmentStart this node waits for
 		begun    bool            // this node knows that the epoch has begun
 		since    time.Time       // when the wait began
 		looked   time.Time       // when the epoch was last checked
@@ -134,7 +134,7 @@ type Log struct {
 		denied   error               // why this member does not order in the last segment
 		prepared []consensus.Segment // next epochs for which this node has prepared
 
-		// successor is a segment outside this node's chain whose members are being asked
+		// successor is a segment outside this node's segment list whose members are being asked
 		// (introduce), or nil.
 		successor *consensus.Segment
 	}
@@ -154,7 +154,7 @@ const (
 )
 
 // Open opens the log in opts.Dir, or creates it, and starts the engine of the last segment in the
-// stored chain. The context bounds the opening. ErrLocked, ErrVersion, ErrWrongNetwork and
+// stored segment list. The context bounds the opening. ErrLocked, ErrVersion, ErrWrongNetwork and
 // ErrCorrupt as in OpenStore; ErrInvalid for invalid options or an engine that opts.Engines lacks.
 func Open(ctx context.Context, opts Options) (*Log, error) {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
@@ -375,7 +375,7 @@ func (v *Log) Follow(ctx context.Context, from consensus.LSN, limit int) ([]cons
 	return v.FollowApp(ctx, "", from, limit)
 }
 
-// FollowApp is Follow for a reader that plays one application; all of them if app is "". The
+// FollowApp is Follow for a reader that serves one application; all of them if app is "". The
 // payloads of the others may be missing (Record.Dropped): large ones are not read from the disk.
 func (v *Log) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
 	if err := v.live(); err != nil {
@@ -401,7 +401,7 @@ func (v *Log) Sync() error { return v.store.Sync() }
 
 // DropPayloads drops the payloads of one application up to and including upTo, from this node only.
 // The entries stay, with the hashes of their payloads (Record.Dropped). So this node can still
-// read, verify and copy the log, but the application cannot play these entries. Another call
+// read, verify and copy the log, but the application cannot apply these entries. Another call
 // continues after the last one. ErrUnwritten if upTo is not below the tail; ErrInvalid for the
 // log's own records.
 func (v *Log) DropPayloads(ctx context.Context, app string, upTo consensus.LSN) error {
@@ -450,7 +450,7 @@ func (v *Log) DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest
 	return v.store.DigestAt(lsn)
 }
 
-// Segments returns the chain as this node has stored it. The slice is the caller's; what its Specs
+// Segments returns the segment list as this node has stored it. The slice is the caller's; what its Specs
 // point to is not.
 func (v *Log) Segments() []consensus.Segment { return v.store.Segments() }
 

@@ -27,7 +27,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		retries: set.Counter("append_retries_total", "Appends that were repeated because the fate of the attempt before was unknown."),
 		latency: set.Histogram("append_seconds", "Time from the call of an append to its acknowledgement.", prometheus.ExponentialBuckets(100e-6, 2, 16)), // to 3.3 s
 		tail:    set.Gauge("tail_lsn", "First unwritten LSN on this node."),
-		dissent: set.Counter("dissent_total", "Claims of members that contradict this node's history."),
+		dissent: set.Counter("dissent_total", "Reports of members that contradict this node's history."),
 		epoch:   set.Gauge("epoch", "Epoch of the last segment that this node knows."),
 		orders:  set.Gauge("orders", "1 if this node orders in the last segment, 0 if it observes."),
 		synced:  SyncTimes(set),

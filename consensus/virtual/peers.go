@@ -16,10 +16,11 @@ type Peers interface {
 	// error if no node answered. Only if a quorum of seg's members has another version is the error
 	// an ErrVersion; this node then stops.
 	SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error)
-	// StartAttestation calls Log.StartAttestation on a member of seg: its statement that the segment has begun.
+	// StartAttestation calls Log.StartAttestation on a member of seg: its attestation that the
+	// segment has begun.
 	StartAttestation(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.StartAttestation, error)
 	// Prepare calls Log.Prepare on a member of the next segment, or asks one of its log servers for
-	// its statement. ErrUnknownNode if this node has no right to call that node.
+	// its attestation. ErrUnknownNode if this node has no right to call that node.
 	Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error)
 	// Admit calls Log.Admit on a member of the first segment, or asks one of its log servers, with
 	// this node's key: has that node seen this node with another disk?
@@ -31,13 +32,13 @@ type Peers interface {
 // An Application describes the application above the log. Nil functions stand for an application
 // without state that applies every entry at once.
 type Application struct {
-	// Applied returns the LSN up to which the application has played the log.
+	// Applied returns the LSN up to which the application has applied the log.
 	Applied func() consensus.LSN
 	// StateHash returns a hash of the application's state after an LSN. Replicas with equal
-	// fingerprints have the same history. ErrUnwritten if the application has not applied the LSN;
+	// state hashes have the same history. ErrUnwritten if the application has not applied the LSN;
 	// ErrTrimmed if the application has forgotten the state.
 	StateHash func(consensus.LSN) (consensus.Digest, error)
-	// LastEntry returns the LSN of the last entry that has changed the fingerprint. Members claim it when
+	// LastEntry returns the LSN of the last entry that has changed the state hash. Members report it when
 	// the application is idle. Nil: the last entry of any application.
 	LastEntry func() consensus.LSN
 	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
@@ -45,7 +46,7 @@ type Application struct {
 	ValidSpec func(consensus.Spec) error
 	// Fit returns why this node cannot run the applications as a member of the next segment, or nil.
 	Fit func(ctx context.Context, next consensus.Segment) error
-	// CanRun returns why this program cannot play the stored chain, or nil. Open calls it before
+	// CanRun returns why this program cannot run the stored segments, or nil. Open calls it before
 	// any engine starts, and returns its error.
 	CanRun func([]consensus.Segment) error
 }

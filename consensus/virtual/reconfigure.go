@@ -44,7 +44,7 @@ func (v *Log) Reconfigure(ctx context.Context, q consensus.Request, signatures [
 	case slices.ContainsFunc(q.Spec.Members, v.isSelf):
 		// Make the other next members known here before they are asked. Prepare reports errors.
 		_ = v.enlist(ctx, q.Segment())
-	default: // new members and log servers are strangers until now
+	default: // new members and log servers are unknown nodes until now
 		v.expect(q.Segment())
 	}
 	v.logger.Info("reconfigure", "segment", q.Epoch, "engine", q.Spec.Engine, "members", len(q.Spec.Members), "lsn", a.at)
@@ -120,7 +120,7 @@ func (v *Log) applied() consensus.LSN {
 	return min(held, v.opts.Application.Applied())
 }
 
-// attached reports whether the application can return its fingerprint. After opening, it may first
+// attached reports whether the application can return its state hash. After opening, it may first
 // have to compare its state with the log.
 func (v *Log) attached() bool {
 	_, err := v.opts.Application.stateHash(v.applied())
@@ -231,7 +231,7 @@ func (v *Log) isSelf(m consensus.Member) bool {
 }
 
 // Prepare prepares this node to order the requested epoch as one of its members, and returns its
-// statement. The steps may be repeated:
+// attestation. The steps may be repeated:
 //
 //	learn from a quorum that the epoch has not begun, and catch up with the log
 //	let the other next members connect, and the engine prepare
@@ -386,7 +386,7 @@ func (v *Log) expect(next consensus.Segment) {
 	}
 }
 
-// state waits until the application has reached an LSN, and signs the statement.
+// state waits until the application has reached an LSN, and signs the attestation.
 func (v *Log) state(ctx context.Context, q consensus.Request, at consensus.LSN, reach consensus.MemberSet) (consensus.Ready, error) {
 	if err := v.waitFor(ctx, func() bool { return v.applied() >= at && v.attached() }); err != nil {
 		return consensus.Ready{}, fmt.Errorf("apply up to lsn %d, now at %d: %w", at, v.applied(), err)
@@ -450,7 +450,7 @@ func (v *Log) Attest(_ context.Context, lsn consensus.LSN) ([]byte, error) {
 	return a.Attest(v.store, seg, lsn)
 }
 
-// SegmentEnd returns how a segment of the chain ended; false if this node knows no end.
+// SegmentEnd returns how a segment ended; false if this node knows no end.
 func (v *Log) SegmentEnd(_ context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, bool, error) {
 	if err := v.live(); err != nil {
 		return consensus.SegmentEnd{}, false, err

@@ -9,10 +9,10 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Switcher decides what serves the last segment of a node's chain. It is a step function from
+// A Switcher decides what serves the last segment of a node's segment list. It is a step function from
 // events to actions, without clock, goroutines or I/O. Log and package sim drive it.
 //
-//	          the chain has a new last segment
+//	          the segment list has a new last segment
 //	                      │
 //	  member of it, and it is not known to be dead? ──no──────────┐
 //	                      │yes                                    │
@@ -88,7 +88,7 @@ func NewSwitcher(opts SwitcherOptions) *Switcher {
 // SwitchInputs are the events since the last step. All fields but Now may be empty.
 type SwitchInputs struct {
 	Now    time.Time
-	Last   *consensus.Segment // the chain's last segment, if it has changed
+	Last   *consensus.Segment // the last segment, if it has changed
 	Opened *OpenAnswer        // answer to SwitchActions.Open
 	Ended  *EndedAnswer       // answer to SwitchActions.Ask
 	Closed consensus.Epoch    // epoch of a loglet that has closed; 0: none

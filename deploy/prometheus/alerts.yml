@@ -171,7 +171,7 @@ groups:
         expr: increase(ledgerd_log_dissent_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "A member claims another history than {{ $labels.instance }}."
+          summary: "A member reports another history than {{ $labels.instance }}."
           action: >-
             `ledgerd log status` names the member. Keep its home. Stop it, and run `ledgerd verify` there. If it is damaged
             or lies, remove it with `ledgerd log reconfigure --remove`.

@@ -271,7 +271,7 @@ func lingering(client string, processes int) string {
 	return fmt.Sprintf("SELECT 1 / (count(*) = %d)::int FROM pg_stat_activity WHERE usename = '%s' AND wait_event = 'PgSleep'", processes, client)
 }
 
-// testTakeover: no session of a standby outlives its promotion. Afterwards node0 vouches for its
+// testTakeover: no session of a standby outlives its promotion. Afterwards node0 authenticates its
 // clients at another writer, which keeps them within node0's allowance.
 func (n *network) testTakeover(t *testing.T) {
 	v := n.add(t, "reader", "postgres:read")

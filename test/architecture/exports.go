@@ -125,7 +125,7 @@ func (m *module) useImplementation(t types.Type, methods *types.MethodSet, i *ty
 	}
 }
 
-// allInterfaces returns the interfaces in our code and those of the packages that it imports.
+// allInterfaces returns the interfaces in our code and in the packages that it imports.
 func (m *module) allInterfaces() map[*types.Interface]bool {
 	all := maps.Clone(m.interfaces)
 	all[types.Universe.Lookup("error").Type().Underlying().(*types.Interface)] = true

@@ -148,7 +148,7 @@ func (m *module) check(p *pkg) error {
 }
 
 // checkTests ignores type errors. A test may import a package that itself imports the tested one.
-// That package refers to the types of the first check, and the test to those of the second.
+// That package refers to the types of the first check, and the test to the types of the second.
 func (m *module) checkTests(p *pkg) error {
 	inside, err := m.parse(p, p.TestGoFiles)
 	if err != nil {
@@ -202,7 +202,7 @@ func (m *module) record(p *pkg, info *types.Info) {
 }
 
 // declaration returns where an object is declared: for a method or field of an instantiated generic
-// type, that of the generic one.
+// type, the declaration in the generic type.
 func declaration(o types.Object) token.Pos {
 	switch o := o.(type) {
 	case *types.Func:

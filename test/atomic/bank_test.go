@@ -308,7 +308,7 @@ func amount(value []byte) int64 {
 	return n
 }
 
-// verify stops the nodes of an idle bank. Each application must have the fingerprint that a replay
+// verify stops the nodes of an idle bank. Each application must have the state hash that a replay
 // of the log gives, and the same one on all nodes.
 func (b *bank) verify(nodes ...int) {
 	var replicas []*process.Replica

@@ -54,7 +54,7 @@ var (
 	observerKey  = key("observer")
 )
 
-// newSite makes a site whose disk is vouched for, as `init` does.
+// newSite makes a site whose disk may vote, as `init` does.
 func newSite(t testing.TB, engine string, now func() time.Time) *site {
 	t.Helper()
 	s := &site{t: t, engine: engine, now: now, network: networkID(t), disk: vfs.NewMem(), dir: t.TempDir(), spec: consensus.Spec{
@@ -195,7 +195,7 @@ func (o orderer) prove(ctx context.Context, _ consensus.Member, seg consensus.Se
 	return proof, comet.Verify(seg, lsn, digest, proof)
 }
 
-// A player is a ledger that plays a log.
+// A player is a ledger that applies a log.
 type player struct {
 	t      testing.TB
 	ledger *ledger.Ledger
@@ -205,7 +205,7 @@ type player struct {
 	ended  chan error
 }
 
-// openLedger opens the ledger in a directory. Nothing is played yet.
+// openLedger opens the ledger in a directory. Nothing is applied yet.
 func openLedger(t testing.TB, dir string, batcher txpool.BatcherOptions) *player {
 	t.Helper()
 	l, err := ledger.Open(dir, newGenesis(), ledger.Options{CacheBytes: 16 << 20, Batcher: batcher})

@@ -172,7 +172,7 @@ func (h history) require(t testing.TB, got history) {
 	}
 }
 
-// perform appends a script at a site, one record after the other, while a ledger plays it. In the
+// perform appends a script at a site, one record after the other, while a ledger applies it. In the
 // middle both are closed and opened again.
 func (s *site) perform(sc *script, clock *atomic.Int64) history {
 	t := s.t
@@ -210,7 +210,7 @@ func (p *player) await(lsn consensus.LSN) {
 	p.until(func(h ledger.HeadEvent) bool { return h.Position.LSN >= lsn })
 }
 
-// replay plays a log from its first entry on into a new ledger.
+// replay applies a log from its first entry on into a new ledger.
 func replay(t testing.TB, log *virtual.Log) history {
 	t.Helper()
 	p := openLedger(t, filepath.Join(t.TempDir(), "ledger"), txpool.BatcherOptions{})

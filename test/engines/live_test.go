@@ -120,7 +120,7 @@ func work() (all [][]*types.Transaction) {
 	return all
 }
 
-// live sends the work to a ledger over a log of that engine, and plays it.
+// live sends the work to a ledger over a log of that engine, and applies it.
 func live(t testing.TB, engine string, batcher txpool.BatcherOptions, work [][]*types.Transaction) (r result) {
 	t.Helper()
 	log, closeLog := newSite(t, engine, time.Now).open()

@@ -105,7 +105,7 @@ func shorten(text string) string {
 	return text
 }
 
-// unjudged has the commands that ask no server, and those of etcd's benchmarks, which run for a
+// unjudged has the commands that ask no server, and etcd's benchmarks, which run for a
 // minute and print times.
 var unjudged = []string{"help", "completion", "options", "migrate", "check"}
 

@@ -69,7 +69,7 @@ func randomValue(size int) string {
 	return string(b)
 }
 
-// TestHomeStopsGrowing rewrites 100 keys with values of 1 MB. The only settings are those of the
+// TestHomeStopsGrowing rewrites 100 keys with values of 1 MB. The only settings come from the
 // store's compaction. The shard has a tenth of the keys, the history and the retained payloads.
 func TestHomeStopsGrowing(t *testing.T) {
 	testenv.Shard(t, "faults")

@@ -82,7 +82,8 @@ func sqlState(err error) string {
 	return fmt.Sprint(err)
 }
 
-// TestGreedyStatements: SQL answers beside silent strangers, and refuses what it cannot afford.
+// TestGreedyStatements: SQL answers beside silent unauthenticated connections, and refuses what it
+// cannot afford.
 func TestGreedyStatements(t *testing.T) {
 	t.Parallel()
 	s, ctx := startAlone(t), testenv.Context(t)

@@ -60,7 +60,7 @@ func TestBadHosts(t *testing.T) {
 	})
 }
 
-// trimAll writes at node0 until the host has trimmed all present frames, and one more.
+// trimAll writes at node0 until the backing store has trimmed all present frames, and one more.
 func trimAll(n *network, h *Host) {
 	host, c := await(n.t, h, firstSequence(n.t, h)), n.dial(0)
 	defer c.Close()
@@ -76,7 +76,8 @@ func trimAll(n *network, h *Host) {
 	})
 }
 
-// TestBehindTheTrim: a paused writer and an old backup go on after the host has trimmed their position.
+// TestBehindTheTrim: a paused writer and an old backup go on after the backing store has trimmed
+// their position.
 func TestBehindTheTrim(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	onEach(t, func(t *testing.T, h *Host) {

@@ -25,7 +25,7 @@ import (
 
 // BucketServers are the Servers of [Bucket].
 type BucketServers struct {
-	Secure    string // the host's address with TLS
+	Secure    string // the backing store's address with TLS
 	Authority *testenv.Authority
 
 	t       testing.TB
@@ -35,8 +35,8 @@ type BucketServers struct {
 	running *process.Process
 }
 
-// Bucket starts SeaweedFS, but not in the gate. The access key "reader" has the host's secret key too,
-// but may not write.
+// Bucket starts SeaweedFS, but not in the gate. The access key "reader" has the backing store's
+// secret key too, but may not write.
 func Bucket(t testing.TB) *Host {
 	t.Helper()
 	testenv.ShardOnly(t)

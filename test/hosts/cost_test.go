@@ -60,7 +60,7 @@ func TestZooKeeperStaysSmall(t *testing.T) {
 // TestIdleNetworkSparesItsBucket counts the requests of three members with the default applications.
 func TestIdleNetworkSparesItsBucket(t *testing.T) {
 	testenv.Shard(t, "hosts")
-	const members, idle = 3, 40 * time.Second // two periods of a member's check of the host
+	const members, idle = 3, 40 * time.Second // two periods of a member's check of the backing store
 	h := Bucket(t)
 	store, err := url.Parse(h.Address)
 	require.NoError(t, err)

@@ -73,7 +73,8 @@ func empty(t *testing.T, h *Host, name string) {
 	}
 }
 
-// fill leaves a host no room for a frame of 1 MiB, until free. reason is a part of the driver's error.
+// fill leaves a backing store no room for a frame of 1 MiB, until free. reason is a part of the
+// driver's error.
 func fill(t *testing.T, h *Host) (reason string, free func()) {
 	switch s := h.Servers.(type) {
 	case *PostgresServers:

@@ -20,7 +20,7 @@ type Host struct {
 	Servers
 }
 
-// Servers controls the processes of a host. Call its methods on the test's goroutine.
+// Servers controls the processes of a backing store. Call its methods on the test's goroutine.
 type Servers interface {
 	// KillLeader kills the server that accepts writes. Another server takes over, if there is one.
 	KillLeader()
@@ -36,7 +36,7 @@ type Servers interface {
 	Bytes() int64
 }
 
-// Target returns a sequence on the host.
+// Target returns a sequence on the backing store.
 func (h *Host) Target(name string) hosted.Target {
 	return hosted.Target{Address: h.Address, Params: h.Params, Name: name, Login: h.Login}
 }

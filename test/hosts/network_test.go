@@ -34,7 +34,7 @@ func newNetwork(t *testing.T, members int, flags ...string) *network {
 	return &network{Cluster: process.NewCluster(t, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...), t: t}
 }
 
-// begin starts a network whose first segment is on a host.
+// begin starts a network whose first segment is on a backing store.
 func begin(t *testing.T, members int, h *Host, flags ...string) *network {
 	n := newNetwork(t, members, append(h.Flags(), flags...)...)
 	n.login(h.Address, h.User, h.Password)

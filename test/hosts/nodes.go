@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Flags returns the flags of `testnet init` and `log reconfigure` that choose the host.
+// Flags returns the flags of `testnet init` and `log reconfigure` that choose the backing store.
 func (h *Host) Flags() []string {
 	flags := []string{"--engine", h.Driver.Name, "--param", "address=" + h.Address}
 	for name, value := range h.Params {
@@ -18,7 +18,7 @@ func (h *Host) Flags() []string {
 	return flags
 }
 
-// Admit adds the host's login to the config.toml in a node's home.
+// Admit adds the backing store's login to the config.toml in a node's home.
 func (h *Host) Admit(t testing.TB, home string) {
 	t.Helper()
 	path := filepath.Join(home, "config.toml")

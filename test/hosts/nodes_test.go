@@ -15,7 +15,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestAnyMemberIsEnough: a network begins on a host, and members lose their processes and disks.
+// TestAnyMemberIsEnough: a network begins on a backing store, and members lose their processes and disks.
 func TestAnyMemberIsEnough(t *testing.T) {
 	testenv.NotShort(t)
 	n := begin(t, 3, Postgres(t, NoStandby))
@@ -35,7 +35,7 @@ func TestAnyMemberIsEnough(t *testing.T) {
 	n.verify(1)
 }
 
-// TestMoveToAHostAndBack also tries the hosts that a network must refuse.
+// TestMoveToAHostAndBack also tries the backing stores that a network must refuse.
 func TestMoveToAHostAndBack(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	h, n := ZooKeeper(t, 1), newNetwork(t, 2, "--engine", "raft", "--apps", "kv,zookeeper")
@@ -85,7 +85,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.write(0, 5)
 	n.verify(0)
 
-	// The host is emptied, and the network continues on Raft.
+	// The backing store is emptied, and the network continues on Raft.
 	admin("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION " + user)
 	n.says(0, "the host has lost frames")
 	require.Regexp(t, `host .*has lost frames`, n.doctor(0))
@@ -116,7 +116,7 @@ func TestLoneMemberLosesItsDisk(t *testing.T) {
 }
 
 // TestJoinBySnapshot: a member without data orders again, while only one other member is up.
-// The host has trimmed its first frames.
+// The backing store has trimmed its first frames.
 func TestJoinBySnapshot(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
@@ -135,7 +135,8 @@ func TestJoinBySnapshot(t *testing.T) {
 	n.write(2, 5)
 }
 
-// TestRejoinBySnapshot: a member returns with its data after the host and the other members have trimmed.
+// TestRejoinBySnapshot: a member returns with its data after the backing store and the other members
+// have trimmed.
 func TestRejoinBySnapshot(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
@@ -180,7 +181,7 @@ func TestHostIsAway(t *testing.T) {
 	n.says(0, "postgres at "+h.Address)
 	n.verify(0, clientv3.WithSerializable())
 
-	// The recovery cannot fence the host, so the member does that later.
+	// The recovery cannot fence the backing store, so the member does that later.
 	n.Nodes[0].Terminate(t)
 	_, apply := n.propose(0, "--engine", "raft")
 	require.Contains(t, n.Must(apply...), "not fenced")

@@ -22,7 +22,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// prepare returns the answer of a new member's Prepare for a segment on a host.
+// prepare returns the answer of a new member's Prepare for a segment on a backing store.
 func prepare(t *testing.T, h *Host) error {
 	public, key, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)

@@ -39,7 +39,7 @@ func TestLoglet(t *testing.T) {
 	})
 }
 
-// open creates a sequence on a host that passes its check.
+// open creates a sequence on a backing store that passes its check.
 func open(t *testing.T, h *Host, target hosted.Target) (hosted.Sequence, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -54,7 +54,7 @@ func open(t *testing.T, h *Host, target hosted.Target) (hosted.Sequence, error) 
 	return s, s.Create(ctx)
 }
 
-// await is open for a host that may still be starting.
+// await is open for a backing store that may still be starting.
 func await(t *testing.T, h *Host, name string) (s hosted.Sequence) {
 	testenv.Retry(t, "the host serves", func() (err error) {
 		s, err = open(t, h, h.Target(name))

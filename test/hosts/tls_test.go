@@ -29,7 +29,7 @@ func bundle(t *testing.T, a *testenv.Authority) string {
 	return file
 }
 
-// TestTLS: a node refuses a host with the certificate of another authority.
+// TestTLS: a node refuses a backing store with the certificate of another authority.
 func TestTLS(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	test := func(t *testing.T, h *Host, a *testenv.Authority) {

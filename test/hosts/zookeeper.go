@@ -26,7 +26,7 @@ type ZooKeeperServers struct {
 	t testing.TB
 }
 
-// ZooKeeper starts an ensemble of n servers. Only the host's login has access to /ledgerd. The
+// ZooKeeper starts an ensemble of n servers. Only the backing store's login has access to /ledgerd. The
 // settings extend zoo.cfg.
 func ZooKeeper(t testing.TB, n int, settings ...string) *Host {
 	t.Helper()
@@ -48,7 +48,7 @@ type silent struct{}
 
 func (silent) Printf(string, ...any) {}
 
-// Admin returns a client with the host's login.
+// Admin returns a client with the backing store's login.
 func (s *ZooKeeperServers) Admin() *zk.Conn {
 	c, _, err := zk.Connect(s.addresses(), 10*time.Second, zk.WithLogger(silent{}))
 	require.NoError(s.t, err)

@@ -57,7 +57,7 @@ func newDev(t testing.TB, flags ...string) *cluster {
 	return &cluster{dev, []*node{{dev.Nodes[0], address}}}
 }
 
-// newNetwork returns a network that has not started yet. The flags are those of `testnet init`.
+// newNetwork returns a network that has not started yet. The flags are as for `testnet init`.
 // Observers follow the members in nodes.
 func newNetwork(t testing.TB, members int, flags ...string) *cluster {
 	t.Helper()

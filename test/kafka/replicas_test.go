@@ -171,7 +171,7 @@ func (c *cluster) testJoin(t *testing.T, joiner *node) {
 	assert.Equal(t, lines(open), lines(consume(t, reader, 10)))
 }
 
-// verify stops the nodes of an idle network. Their topics must have one fingerprint, which a replay
+// verify stops the nodes of an idle network. Their topics must have one state hash, which a replay
 // of the log has too.
 func (c *cluster) verify(t *testing.T) {
 	for _, n := range c.nodes { // a node catches up before it answers

@@ -2,11 +2,11 @@
 // each release:
 //
 //	data.tar.zst    a home for each engine with a state of its own, and a snapshot
-//	expected.json   the rules, the engines of the log, and the fingerprints of each home
+//	expected.json   the rules, the engines of the log, and the state hashes of each home
 //	backup.tar.zst  a backup with two timelines, and the digests at their ends
 //
 // All homes are stages of one log, which passes through every engine and has commands of every
-// application. A change to Apply that alters a fingerprint fails the tests. Make it depend on
+// application. A change to Apply that alters a state hash fails the tests. Make it depend on
 // apps.Batch.Rules, and raise the application's Rules. The tests then demand a log of the new rules:
 //
 //	LEDGERD_SCALE=shard LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord

@@ -14,15 +14,16 @@ import (
 // nextRelease raises the rules of every application, and changes no behaviour.
 var nextRelease = map[string][]string{"node/program.go": {
 	"return specs.Catalog{Engines: p.Engines, Apps: append(", "c := specs.Catalog{Engines: p.Engines, Apps: append(",
-	"view.Decisions(p.Apps...))}", `view.Decisions(p.Apps...))}
+	"apply.Decisions(p.Apps...))}", `apply.Decisions(p.Apps...))}
 	for i, k := range c.Apps {
 		c.Apps[i].OldestRules, c.Apps[i].Rules = cmp.Or(k.OldestRules, k.Rules), max(k.Rules, 1)+1
 	}
 	return c`,
 }}
 
-// TestUpgradeOfEverything upgrades all applications at once, under each engine. The rehearsals begin at the start
-// of a kept log, or at the kept snapshot. They cover commands of each application, and find no difference.
+// TestUpgradeOfEverything upgrades all applications at once, under each engine. The dry runs begin at
+// the start of a kept log, or at the kept snapshot. They cover commands of each application, and find
+// no difference.
 func TestUpgradeOfEverything(t *testing.T) {
 	testenv.Shard(t, "operations")
 	postgres.Program(t, "postgres")

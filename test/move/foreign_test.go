@@ -46,7 +46,7 @@ func TestGeneratedChainIsFresh(t *testing.T) {
 	require.Equal(t, blocks[len(blocks)-1].Hash(), importInto(t, newHome(t, genesisOf("clique")), filepath.Join(dir, "blocks.rlp.gz")).Head)
 }
 
-// TestSubsquid: an indexer gets all transfers before and after the border.
+// TestSubsquid: an indexer gets all transfers before and after the last imported block.
 func TestSubsquid(t *testing.T) {
 	testenv.Shard(t, "ledger")
 	for chain, export := range map[string]string{"clique": "testdata/clique/blocks.rlp.gz", "bft": file(t, encode(t, beforeLargeContract(t)...))} {

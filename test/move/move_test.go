@@ -117,7 +117,7 @@ func (n node) checkOldBlocks(blocks []*types.Block) []types.Log {
 	return logs
 }
 
-// checkToken makes the first transfer after the border, and returns its receipt.
+// checkToken makes the first transfer after the last imported block, and returns its receipt.
 func (n node) checkToken(border uint64) *types.Receipt {
 	t := n.t
 	before := n.view(border, "balanceOf(address)", user.Big()).Big()

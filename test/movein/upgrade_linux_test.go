@@ -253,7 +253,7 @@ func TestUpgrade(t *testing.T) {
 	taken := must(replayed.Get(ctx, "/stage/", clientv3.WithPrefix()))
 	require.Equal(t, must(kv.Get(ctx, "/stage/", clientv3.WithPrefix())).Kvs, taken.Kvs)
 	require.Len(t, taken.Kvs, len(stages))
-	// The members sign a snapshot only if they have its fingerprints.
+	// The members sign a snapshot only if they have its state hashes.
 	require.NoError(t, fresh.Client.Client().CallContext(ctx, nil, "log_snapshot"))
 	fresh.Terminate(t)
 	require.NotRegexp(t, "too few members have signed|diverged|application restored", fresh.Stderr())

@@ -173,7 +173,7 @@ var table = []mutant{
 	},
 	{
 		id: "consensus-14", bug: "a node stops though no more members contradict it than may lie",
-		file: "consensus/virtual/claims.go",
+		file: "consensus/virtual/reports.go",
 		old:  `agree >= enough`,
 		new:  `agree >= enough-1`,
 		test: "TestTally",
@@ -590,7 +590,7 @@ var table = []mutant{
 	{
 		id: "peer-1", bug: "a listener lets a key in that the Roster does not know",
 		file: "consensus/peer/node.go",
-		old:  `return fmt.Errorf("is a stranger: %x", key)`,
+		old:  `return fmt.Errorf("is an unknown node: %x", key)`,
 		new:  `return nil`,
 		test: "TestStrangers",
 	},

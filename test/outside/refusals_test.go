@@ -136,7 +136,7 @@ func TestLaterSegment(t *testing.T) {
 	}
 }
 
-// TestRemovedApplication: a new node passes the segments of an application that it cannot play, once
+// TestRemovedApplication: a new node passes the segments of an application that it cannot run, once
 // the network has removed it. So an application can return with new rules.
 func TestRemovedApplication(t *testing.T) {
 	t.Parallel()

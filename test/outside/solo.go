@@ -29,7 +29,7 @@ func soloEngine(now func() time.Time) engine.Func {
 		if err != nil {
 			return nil, err
 		}
-		if !replica.Started() { // an engine begins its segment with the Base
+		if !replica.Started() { // an engine begins its segment with the SegmentStart
 			base := []store.Item{{Record: consensus.SegmentStart(seg)}}
 			if _, err := replica.Apply(store.Batch{Applied: replica.Applied() + 1, Items: base, Sync: true}); err != nil {
 				return nil, err
@@ -39,7 +39,7 @@ func soloEngine(now func() time.Time) engine.Func {
 	}
 }
 
-// solo is a engine.Loglet. The Replica gives records their positions, drops duplicates, and seals.
+// solo is an engine.Loglet. The Replica gives records their positions, drops duplicates, and seals.
 type solo struct {
 	replica *store.Replica
 	now     func() time.Time

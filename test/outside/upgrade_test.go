@@ -131,8 +131,8 @@ func TestUpgrade(t *testing.T) {
 	n.expect(3, "GET /votes/", "200 "+state)
 }
 
-// TestUpgradeIsRefused: rules that fail in the rehearsal are not sealed, and neither are rules that an absent
-// member may lack.
+// TestUpgradeIsRefused: rules that fail in the dry run are not sealed, and neither are rules that an
+// absent member may lack.
 func TestUpgradeIsRefused(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "old", "--nodes=3", "--apps=votes")

@@ -89,7 +89,7 @@ func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 }
 
 // BenchmarkEtcd compares the key-value store with etcd: values of 100 bytes, 10,000 keys. The
-// variables are those of BenchmarkPeers.
+// variables are as in BenchmarkPeers.
 func BenchmarkEtcd(b *testing.B) {
 	server := etcd.Program(b, "server")
 	require.Equal(b, "etcd Version: "+version.Version, firstLine(b, server, "--version"), "not the etcd of go.mod")

@@ -22,7 +22,7 @@ const natsSettings = "sync_interval: always"
 
 // BenchmarkTopics compares the topics with NATS JetStream, on one server and on three. Each round
 // has new servers. test/kafka/programs/load is the client, and describes the load. The variables are
-// those of BenchmarkPeers, but there are five rounds.
+// as in BenchmarkPeers, but there are five rounds.
 func BenchmarkTopics(b *testing.B) {
 	b.Setenv("LEDGERD_ROUNDS", env("LEDGERD_ROUNDS", "5"))
 	binary, nats, load := process.Binary(b), testenv.Need(b, process.Bin(b, "kafka/nats-server")), testenv.Need(b, process.Bin(b, "kafka/load"))

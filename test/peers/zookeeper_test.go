@@ -34,7 +34,7 @@ var zooSettings = []string{
 
 // BenchmarkZooKeeper compares ledgerd with Debian's ZooKeeper: three servers each, values of 100
 // bytes, 10,000 nodes. Each client is a session with a connection of its own. The variables are
-// those of BenchmarkPeers.
+// as in BenchmarkPeers.
 func BenchmarkZooKeeper(b *testing.B) {
 	java := zookeeper.Java(b)
 	version := firstLine(b, java, "-cp", zookeeper.Jar, "org.apache.zookeeper.version.VersionInfoMain")

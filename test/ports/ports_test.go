@@ -19,8 +19,9 @@ import (
 	"ledgerd/testnet"
 )
 
-// flood opens more strangers than a port has room for, and sends text on each. Neither a new client
-// nor an established one may notice. flood has a time limit, so its tests do not run in parallel.
+// flood opens more unauthenticated connections than a port has room for, and sends text on each.
+// Neither a new client nor an established one may notice. flood has a time limit, so its tests do not
+// run in parallel.
 func (n *node) flood(t *testing.T, p port, config *tls.Config, text string) {
 	old := n.connect(t, p, config, nil)
 	first := n.dial(t, p.offset, nil)

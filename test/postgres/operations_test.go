@@ -134,7 +134,7 @@ func (r *rig) testSuperuser(t *testing.T) {
 }
 
 // testWriters: the writer hands over when the administrators name another one, and its node then
-// vouches for nobody.
+// authenticates nobody.
 func (r *rig) testWriters(t *testing.T) {
 	old := r.writer(t)
 	next := (old + 1) % 3
@@ -154,7 +154,7 @@ func (r *rig) testWriters(t *testing.T) {
 // another version of PostgreSQL.
 func (r *rig) testJoin(t *testing.T) {
 	writer := r.writer(t)
-	r.exec(t, writer, "ALTER ROLE anna SUPERUSER") // an observer cannot vouch for postgres
+	r.exec(t, writer, "ALTER ROLE anna SUPERUSER") // an observer cannot authenticate postgres
 	r.awaitTrimmed(t, writer)
 	makeSnapshot(t, r.Nodes[writer].Node, testenv.Timeout)
 	require.NoError(t, os.RemoveAll(filepath.Join(r.Nodes[3].Home, "data")))

@@ -64,11 +64,11 @@ func (r *Replica) Card(flags ...string) string {
 type State struct {
 	App    string
 	LSN    consensus.LSN // the last that it has applied
-	Stored string        // its fingerprint
+	Stored string        // its state hash
 	Equal  bool
 }
 
-// Verify stops running nodes and replays their logs. Each application must have the fingerprint of
+// Verify stops running nodes and replays their logs. Each application must have the state hash of
 // the replay. It returns the states of each node, which the caller may compare.
 func (c *Cluster) Verify(nodes ...*Replica) (all [][]State) {
 	c.T.Helper()

@@ -16,7 +16,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// Kill sends SIGKILL to those of the nodes that run, all at once, and waits for their end.
+// Kill sends SIGKILL to the running ones among the nodes, all at once, and waits for their end.
 func (c *Cluster) Kill(nodes ...*Replica) {
 	running := slices.DeleteFunc(slices.Clone(c.orAll(nodes)), func(r *Replica) bool { return !r.runs() })
 	for _, r := range running {

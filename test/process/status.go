@@ -98,7 +98,7 @@ func (c *Cluster) Leader(among ...*Replica) (leader *Replica) {
 // block if there is a chain. Their logs must have the same digest at the last of these entries. It
 // returns the status of the first node. Stop the load before, or the heads may never meet.
 //
-// Agree compares no fingerprints of other applications than the chain, because a running node does not
+// Agree compares no state hashes of other applications than the chain, because a running node does not
 // report them. [Cluster.Verify] returns them.
 func (c *Cluster) Agree(nodes ...*Replica) (first logapi.Status) {
 	c.T.Helper()

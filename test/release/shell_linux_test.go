@@ -31,7 +31,7 @@ type shell struct {
 }
 
 // newShell returns a shell in an empty directory. It needs some programs, which may
-// be where .ci/install puts those of conda-forge.
+// be where .ci/install puts the programs of conda-forge.
 func newShell(t *testing.T, programs ...string) shell {
 	t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Join(cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda")), "bin"))
 	for _, name := range programs {

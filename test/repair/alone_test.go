@@ -22,7 +22,7 @@ func TestSkipOfPoison(t *testing.T) {
 	for poison, reason := range map[string]string{"error": "planted", "hang": "hangs for"} {
 		t.Run(poison, func(t *testing.T) {
 			if poison == "hang" {
-				testenv.ShardOnly(t) // the watchdog needs ten seconds; package view has a quick test
+				testenv.ShardOnly(t) // the watchdog needs ten seconds; package apply has a quick test
 			}
 			n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
 			require.NoError(t, n.add(0, "kept"))

@@ -21,7 +21,7 @@ import (
 )
 
 // forge puts a key at a stopped member, past the log, and makes a snapshot there. So the snapshot has
-// a fingerprint that matches its content, and the member's signature.
+// a state hash that matches its content, and the member's signature.
 func (n *network) forge(i int, key, value string) (path string) {
 	t := n.t
 	store, err := kv.Open(filepath.Join(n.folders(i, kv.App)[0], "state"), kv.Options{})
@@ -75,7 +75,7 @@ func testForgedSnapshot(t *testing.T, engine string) {
 	require.Contains(t, n.Nodes[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
 }
 
-// TestRepairFromPeer: the members have dropped old payloads. A new observer plays the log without
+// TestRepairFromPeer: the members have dropped old payloads. A new observer applies the log without
 // them, and gets the store from a member's snapshot of that application.
 func TestRepairFromPeer(t *testing.T) {
 	const joiner = 1

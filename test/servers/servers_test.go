@@ -170,7 +170,7 @@ func TestStrangersAreRefused(t *testing.T) {
 	n.write(0, 20, 1000)
 	stranger := n.newServer("stranger")
 	stranger.Start()
-	n.Nodes[0].AwaitMessage(t, "is a stranger")
+	n.Nodes[0].AwaitMessage(t, "is an unknown node")
 	n.says(stranger, "is not a log server")
 
 	n.Must("init", "--home", n.Path("thief"), "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--observer")

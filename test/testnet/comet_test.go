@@ -73,7 +73,7 @@ func TestSwitchEngines(t *testing.T) {
 }
 
 // TestCrashDuringSwitch kills a member at different times during a switch of engines: while the
-// next members prepare, around the Seal, around the Base, and at the end. It repeats the request
+// next members prepare, around the Seal, around the SegmentStart, and at the end. It repeats the request
 // until it succeeds. Then all nodes agree, and nothing is lost.
 func TestCrashDuringSwitch(t *testing.T) {
 	testenv.Shard(t, "switch")

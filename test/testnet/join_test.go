@@ -66,7 +66,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	require.Contains(t, late.Running().Stderr(), "joined by a snapshot")
 	require.GreaterOrEqual(t, uint64(late.Status().Trimmed), uint64(100), "the log begins at the snapshot")
 	var made string
-	standby := postgres.Connect(t, postgres.Standby(c.postgresURL(late.Index))+"&password=secret") // an observer cannot vouch for a client
+	standby := postgres.Connect(t, postgres.Standby(c.postgresURL(late.Index))+"&password=secret") // an observer cannot authenticate a client
 	require.NoError(t, standby.QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))
 	require.Equal(t, "before the snapshot", made)
 	_, err = b.submit(t.Context(), 0, late.Index)

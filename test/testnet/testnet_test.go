@@ -224,7 +224,7 @@ func startNoMember(t *testing.T, manifest string) {
 	c.start(n)
 	stdout = c.Must("log", "status", "--rpc", n.HTTP)
 	require.Regexp(t, `(?m)^epoch .*; this node observes$`, stdout)
-	require.Regexp(t, `(?m)^notice .*nothing vouches for it`, stdout)
+	require.Regexp(t, `(?m)^notice .*no permission to vote`, stdout)
 	_, err = b.submit(t.Context(), 1, n.Index)
 	require.NoError(t, err, "it hands on what it is sent")
 	b.verify()

@@ -28,7 +28,7 @@ type player struct {
 }
 
 // play returns what the servers answered to each step, with the events that the step caused in all
-// sessions. Ids and times are masked, and a zxid is replaced by its rank among those of the script.
+// sessions. Ids and times are masked, and a zxid is replaced by its rank among the zxids of the script.
 func (p *player) play(script []step) ([]string, error) {
 	p.owners = make(map[int64]string)
 	for i := range p.conns {

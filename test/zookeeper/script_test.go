@@ -265,7 +265,7 @@ func (w writer) children() step {
 	return s
 }
 
-// watch adds, removes or checks watches, or restores those of an earlier connection.
+// watch adds, removes or checks watches, or restores the watches of an earlier connection.
 func (w writer) watch() step {
 	path, lasting := w.path(), make(map[string]int32)
 	switch w.IntN(4) {

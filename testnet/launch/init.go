@@ -57,7 +57,7 @@ type Node struct {
 type Chain func(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 
 // Init makes a network of a program in dir, which must be empty or not exist. chain is needed if the
-// manifest has a chain. Errors: ErrNotEmpty, home.ErrCannotCreate, specs.ErrUnknown, and those of an
+// manifest has a chain. Errors: ErrNotEmpty, home.ErrCannotCreate, specs.ErrUnknown, and the errors of an
 // invalid genesis or manifest.
 func Init(ctx context.Context, p node.Program, chain Chain, dir string, m testnet.Manifest) (*Network, error) {
 	if err := m.Validate(); err != nil {

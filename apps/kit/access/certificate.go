@@ -88,5 +88,5 @@ func verifyChain(chain []*x509.Certificate, text string) (expires time.Time, err
 	return expires, nil
 }
 
-// maxChain bounds the signatures that a stranger's chain makes this node check.
+// maxChain bounds the signatures that an unauthenticated client's chain makes this node check.
 const maxChain = 4

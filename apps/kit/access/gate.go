@@ -17,7 +17,7 @@ import (
 	"github.com/xdg-go/scram"
 )
 
-// A Proof is what a client has shown. The first of Vouched, Response, Secret and the certificate decides.
+// A Proof is what a client has shown. The first of Relayed, Response, Secret and the certificate decides.
 type Proof struct {
 	Remote string               // host:port
 	TLS    *tls.ConnectionState // nil: no TLS
@@ -198,8 +198,8 @@ func (r *roster) byToken(token string) (*Client, error) {
 	return r.bySecret(name, false, func(v Verifier) bool { return hmac.Equal(v.Token, hash[:]) })
 }
 
-// byResponse does not throttle tokens. Tokens cannot be guessed, and a throttle would let a stranger
-// lock their clients out.
+// byResponse does not throttle tokens. Tokens cannot be guessed, and a throttle would let an
+// unauthenticated client lock their clients out.
 func (g *Guard) byResponse(r *roster, p Proof) (*Client, error) {
 	if c, err := r.bySecret(p.Name, false, p.Response); err == nil {
 		return c, nil

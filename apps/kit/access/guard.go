@@ -59,7 +59,7 @@ type proofKey struct {
 
 const (
 	maxProven = 4096
-	maxSyncs  = 100 // a second, because strangers cause them
+	maxSyncs  = 100 // a second, because unauthenticated connections cause them
 )
 
 // NewGuard returns the guard of an open network.

@@ -204,7 +204,7 @@ func (r Rights) intersect(other Rights) (both Rights) {
 // parameter AllowParam.NAME replaces it for one node.
 const AllowParam = "allow"
 
-// NodeRights returns the rights that the administrators allow a node. params are those of App.
+// NodeRights returns the rights that the administrators allow a node. params belong to App.
 // Without a parameter, the node has all rights. With a malformed one, it has none.
 func NodeRights(params map[string]string, node string) Rights {
 	for _, name := range []string{AllowParam + "." + node, AllowParam} {

@@ -16,14 +16,14 @@ import (
 )
 
 var (
-	// ErrDivergence means that an application got another state when it played entries again.
+	// ErrDivergence means that an application got another state when it replayed entries.
 	ErrDivergence = errors.New("divergence")
 	// ErrLogBehind means that the log ends below the application's applied LSN. Either the log lost
 	// its end, or the application comes from another log.
 	ErrLogBehind = errors.New("the log ends before the last applied entry")
 )
 
-// StopError names the entry that an application could not play. errors.Is(err, ErrStopped) holds.
+// StopError names the entry that an application could not apply. errors.Is(err, ErrStopped) holds.
 type StopError struct {
 	App string
 	LSN consensus.LSN
@@ -40,7 +40,7 @@ func (e *StopError) Unwrap() error { return e.Err }
 // Is reports that every StopError is an ErrStopped.
 func (e *StopError) Is(target error) bool { return target == apps.ErrStopped }
 
-// AppOptions say how a host plays an application. They never change for an application.
+// AppOptions say how a dispatcher runs an application. They never change for an application.
 type AppOptions struct {
 	// Unbatched makes each proposal a record of its own, unchanged. Otherwise waiting proposals share a
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
@@ -67,7 +67,7 @@ type AppOptions struct {
 	Observe func(b apps.Batch, results []any) error
 }
 
-// A Applier plays the log for one application.
+// An Applier applies the log for one application.
 type Applier struct {
 	dispatcher *Dispatcher
 	name       string
@@ -100,14 +100,14 @@ type Applier struct {
 	waiting    atomic.Pointer[Wait]
 	applying   consensus.LSN // the last argument of AppOptions.Applying
 
-	attached bool // the host's reader delivers; guarded by Dispatcher.mu
+	attached bool // the dispatcher's reader delivers; guarded by Dispatcher.mu
 
 	course   course
 	watchdog watchdog
 
 	running context.Context
 	cancel  context.CancelFunc
-	failed  chan error    // the reason to end play, from another goroutine
+	failed  chan error    // the reason to end replay, from another goroutine
 	done    chan struct{} // closed when the application has stopped
 	err     error         // the reason; set before done is closed
 }
@@ -154,14 +154,14 @@ func (p *Applier) Admit(ctx context.Context, level access.Level) error {
 	return access.ClientOf(ctx).Check(p.name, level)
 }
 
-// Applied returns the LSN up to which the log has been played. It follows the entries of other
+// Applied returns the LSN up to which the log has been applied. It follows the entries of other
 // applications after some milliseconds, or at once for WaitApplied and CatchUp.
 func (p *Applier) Applied() consensus.LSN { return consensus.LSN(p.applied.Load()) }
 
-// Commands returns the number of commands that this player has applied. Ticks do not count.
+// Commands returns the number of commands that this applier has applied. Ticks do not count.
 func (p *Applier) Commands() uint64 { return p.commands.Load() }
 
-// Checked reports whether the host has compared the state with the log. Before that, the state may
+// Checked reports whether the dispatcher has compared the state with the log. Before that, the state may
 // hold entries that are not in the log.
 func (p *Applier) Checked() bool { return p.checked.Load() }
 
@@ -207,7 +207,7 @@ func (p *Applier) Stop(err error) {
 	}
 }
 
-// run plays the application until the host ends, the application is removed, or it fails.
+// run runs the application until the dispatcher ends, the application is removed, or it fails.
 func (p *Applier) run() {
 	applied := make(chan error, 1)
 	go func() {
@@ -218,7 +218,7 @@ func (p *Applier) run() {
 		p.making.Lock()
 		defer p.making.Unlock()
 		select {
-		case err = <-p.failed: // the cause, if play only noticed that it has to end
+		case err = <-p.failed: // the cause, if replay only noticed that it has to end
 		default:
 		}
 		applied <- err
@@ -264,7 +264,7 @@ func (p *Applier) replay() error {
 			if err := p.advanceThrough(g.first - 1); err != nil {
 				return err
 			}
-			p.approach(g.last) // no mark lies within a group
+			p.approach(g.last) // no snapshot point lies within a group
 			if err := p.applyGroup(g); err != nil {
 				return err
 			}
@@ -340,7 +340,7 @@ func (p *Applier) checkLog(ctx context.Context, applied consensus.LSN) error {
 	return nil
 }
 
-// feed reads the log for this application alone, until the host's reader serves it.
+// feed reads the log for this application alone, until the dispatcher's reader serves it.
 func (p *Applier) feed() {
 	from := p.inbox.end() + 1
 	for {
@@ -362,7 +362,7 @@ func (p *Applier) feed() {
 	}
 }
 
-// fail makes play return err.
+// fail makes replay return err.
 func (p *Applier) fail(err error) {
 	select {
 	case p.failed <- err:
@@ -370,10 +370,10 @@ func (p *Applier) fail(err error) {
 	}
 }
 
-// receive takes a group from the host's reader. It returns false if there is no room.
+// receive takes a group from the dispatcher's reader. It returns false if there is no room.
 func (p *Applier) receive(entries []consensus.Entry) bool {
 	if entries[len(entries)-1].LSN <= p.inbox.end() {
-		return true // this player was ahead of the reader when it was attached
+		return true // this applier was ahead of the reader when it was attached
 	}
 	return p.inbox.put(p.own(entries))
 }
@@ -420,7 +420,7 @@ func (p *Applier) concerns(r *consensus.Record) bool {
 	return named
 }
 
-// applyGroup plays a group to its end (invariant 6).
+// applyGroup applies a group to its end (invariant 6).
 func (p *Applier) applyGroup(g group) error {
 	size := 1
 	if p.opts.Unbatched {
@@ -437,7 +437,7 @@ func (p *Applier) applyGroup(g group) error {
 	return p.advance(g.last)
 }
 
-// apply plays one batch. An application cannot play an entry without its payload, and must not see
+// apply applies one batch. An application cannot apply an entry without its payload, and must not see
 // it, unless the entry is skipped anyway.
 func (p *Applier) apply(entries []consensus.Entry) error {
 	rules := p.rulesIn(entries[0].Epoch)
@@ -514,7 +514,7 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 	return nil
 }
 
-// remember notes the fingerprint of the state at lsn.
+// remember notes the state hash of the state at lsn.
 func (p *Applier) remember(lsn consensus.LSN) error {
 	digest, err := p.app.StateHash()
 	if err == nil {
@@ -573,7 +573,7 @@ func (p *Applier) decode(e *consensus.Entry) (commands [][]byte, author, origin 
 	return commands, author, origin, reading
 }
 
-// advanceThrough advances up to seen, the end of a group. It pauses at a mark.
+// advanceThrough advances up to seen, the end of a group. It pauses at a snapshot point.
 func (p *Applier) advanceThrough(seen consensus.LSN) (err error) {
 	for err == nil && p.Applied() < seen {
 		err = p.advance(p.approach(seen))
@@ -633,11 +633,11 @@ func (p *Applier) Sync(ctx context.Context) (consensus.LSN, error) {
 	return p.Applied(), nil
 }
 
-// CatchUp waits until the application has applied the entries that the host has handed to it. It
+// CatchUp waits until the application has applied the entries that the dispatcher has handed to it. It
 // asks no other node. Unless the application lags by a whole inbox, Applied then covers everything
 // that the other applications of this node had applied before the call. Errors as in WaitApplied.
 func (p *Applier) CatchUp(ctx context.Context) error {
-	p.dispatcher.mu.Lock() // deliver hands a group to all players under this lock
+	p.dispatcher.mu.Lock() // deliver hands a group to all appliers under this lock
 	handed := p.inbox.end()
 	p.dispatcher.mu.Unlock()
 	return p.WaitApplied(ctx, handed)

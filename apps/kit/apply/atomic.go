@@ -88,7 +88,7 @@ func decodeParts(r *consensus.Record, app string) (parts map[string][][]byte, re
 // Each other parameter has the name of an Essential application, which takes part only with "true".
 const enabledParam = "enabled"
 
-// atomicIn returns why the last segment of chain refuses all transactions, or nil.
+// atomicIn returns why the last segment refuses all transactions, or nil.
 func atomicIn(segments []consensus.Segment) error {
 	switch last := segments[len(segments)-1]; {
 	case !last.Spec.Runs(consensus.AppAtomic):
@@ -99,7 +99,7 @@ func atomicIn(segments []consensus.Segment) error {
 	return nil
 }
 
-// partsIn returns why the application refuses all parts in the last segment of chain, or nil.
+// partsIn returns why the application refuses all parts in the last segment, or nil.
 func (p *Applier) partsIn(segments []consensus.Segment) error {
 	switch err := atomicIn(segments); {
 	case err != nil:

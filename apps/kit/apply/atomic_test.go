@@ -90,7 +90,7 @@ func (*purse) LastEntry() (consensus.LSN, consensus.Digest) { return 0, consensu
 func (*purse) StateHash() (consensus.Digest, error)         { return consensus.Digest{}, nil }
 
 // A consortium is a log of four members, of which one may lie. It has the purses a, b and c, and an
-// application that takes no part. A host on it appends as the first member.
+// application that takes no part. A dispatcher on it appends as the first member.
 type consortium struct {
 	*apptest.Log
 	seq uint64
@@ -147,7 +147,7 @@ func (all purses) balances() map[string]int {
 	return balances
 }
 
-// dispatcher plays the purses until the test ends.
+// dispatcher applies the purses until the test ends.
 func (all purses) dispatcher(t *testing.T, log apply.SharedLog, opts apply.Options) *apply.Dispatcher {
 	h := newHost(t, log, opts)
 	for name, p := range all {
@@ -231,7 +231,7 @@ func TestFalseDecisions(t *testing.T) {
 }
 
 // TestDecisionsAreAppended: a member appends its votes. It stops an application whose votes differ from
-// those of the other members.
+// the votes of the other members.
 func TestDecisionsAreAppended(t *testing.T) {
 	log, all := newConsortium(), allPurses()
 	h := all.dispatcher(t, log, apply.Options{})
@@ -241,7 +241,7 @@ func TestDecisionsAreAppended(t *testing.T) {
 	_, err = h.Add(kind.Name, app, apply.OptionsOf(kind))
 	require.NoError(t, err)
 	lsn := log.move("a", "b", 20, 3)
-	awaitAll(t, h, lsn+1) // this member's claims
+	awaitAll(t, h, lsn+1) // this member's vote records
 	require.True(t, h.Undecided("a", lsn+1))
 	log.recordVotes(2, lsn, 0, 1)
 	log.recordVotes(2, lsn, 1, 0)
@@ -298,7 +298,7 @@ func TestRecordsOfAByzantineMember(t *testing.T) {
 	require.Equal(t, pursed+1, all["b"].balance())
 }
 
-// TestMissingVote: an application that passes over a ballot stops, because that would count as a yes.
+// TestMissingVote: an application that passes over a vote stops, because that would count as a yes.
 func TestMissingVote(t *testing.T) {
 	log, all := newConsortium(), allPurses()
 	all["b"].mute = true

@@ -59,5 +59,5 @@ func (p *Applier) mayPropose(r *consensus.Record, commands [][]byte) error {
 	if check(p.newest.Load().writers) == nil {
 		return nil
 	}
-	return check(p.limitsIn(math.MaxUint64).writers) // the player may not have read the last Seal
+	return check(p.limitsIn(math.MaxUint64).writers) // the applier may not have read the last Seal
 }

@@ -21,7 +21,7 @@ type Part struct {
 
 // Capture returns snapshots of applications at one LSN, the end of a group. The caller releases them.
 //
-// No application waits for another. The host marks an LSN that none has passed, and each captures
+// No application waits for another. The dispatcher marks an LSN that none has passed, and each captures
 // itself when it gets there. The error joins the failures of single applications, such as an
 // ErrStopped or an ErrHangs. The parts of the other applications are returned beside it.
 func (h *Dispatcher) Capture(ctx context.Context, appliers ...*Applier) (at consensus.LSN, parts []Part, err error) {
@@ -68,7 +68,7 @@ func (p *Applier) stage(ctx context.Context) (release func(), err error) {
 }
 
 // groupEnd returns the last LSN of the group of an applied entry. A recovered application may stand
-// within a group, but no step of a player ends there.
+// within a group, but no step of an applier ends there.
 func (h *Dispatcher) groupEnd(ctx context.Context, lsn consensus.LSN) (consensus.LSN, error) {
 	if lsn <= h.log.Trimmed() { // then all applications stand there
 		return lsn, nil
@@ -80,7 +80,7 @@ func (h *Dispatcher) groupEnd(ctx context.Context, lsn consensus.LSN) (consensus
 	return groups[0][len(groups[0])-1].LSN, nil
 }
 
-// A snapshotPoint asks a player for a snapshot at an LSN.
+// A snapshotPoint asks an applier for a snapshot at an LSN.
 type snapshotPoint struct {
 	at   consensus.LSN
 	done chan struct{} // closed when part or err is set
@@ -88,14 +88,14 @@ type snapshotPoint struct {
 	err  error
 }
 
-// A course is how far a player's present step goes, and where it must pause for a snapshot.
+// A course is how far an applier's present step goes, and where it must pause for a snapshot.
 type course struct {
 	sync.Mutex
 	goal          consensus.LSN  // the end of a group
-	snapshotPoint *snapshotPoint // nil: none. Invariant: goal <= mark.at
+	snapshotPoint *snapshotPoint // nil: none. Invariant: goal <= snapshotPoint.at
 }
 
-// askAll gives all players a mark at the lowest LSN from least on that no step passes.
+// askAll gives all appliers a snapshot point at the lowest LSN from least on that no step passes.
 func askAll(appliers []*Applier, least consensus.LSN) (at consensus.LSN, points []*snapshotPoint) {
 	at = least
 	for _, p := range appliers {
@@ -107,12 +107,12 @@ func askAll(appliers []*Applier, least consensus.LSN) (at consensus.LSN, points 
 		p.course.snapshotPoint = &snapshotPoint{at: at, done: make(chan struct{})}
 		points = append(points, p.course.snapshotPoint)
 		p.inbox.want(at)
-		wait.Notify(p.inbox.filled) // it may be idle at the mark
+		wait.Notify(p.inbox.filled) // it may be idle at the snapshot point
 	}
 	return at, points
 }
 
-// collect waits until the player has passed its mark.
+// collect waits until the applier has passed its snapshot point.
 func (p *Applier) collect(ctx context.Context, m *snapshotPoint) (Part, error) {
 	for poll := time.Tick(capturePoll); ; {
 		select {
@@ -126,7 +126,7 @@ func (p *Applier) collect(ctx context.Context, m *snapshotPoint) (Part, error) {
 	}
 }
 
-// remove removes a mark. It returns false if the mark is gone already.
+// remove removes a snapshot point. It returns false if the snapshot point is gone already.
 func (c *course) remove(m *snapshotPoint) bool {
 	c.Lock()
 	defer c.Unlock()
@@ -137,7 +137,7 @@ func (c *course) remove(m *snapshotPoint) bool {
 	return true
 }
 
-// approach returns the end of the next step towards goal. If the application stands at a mark,
+// approach returns the end of the next step towards goal. If the application stands at a snapshot point,
 // approach captures it first.
 func (p *Applier) approach(goal consensus.LSN) consensus.LSN {
 	for {
@@ -156,7 +156,7 @@ func (p *Applier) approach(goal consensus.LSN) consensus.LSN {
 	}
 }
 
-// capture answers a mark. A failed snapshot does not stop the application.
+// capture answers a snapshot point. A failed snapshot does not stop the application.
 func (p *Applier) capture(m *snapshotPoint) {
 	part := Part{App: p.name}
 	err := p.step(m.at, nil, func() (err error) {

@@ -43,10 +43,10 @@ func (e *PartError) Error() string { return fmt.Sprintf("%.64s: %v", e.App, e.Er
 // Unwrap returns the reason.
 func (e *PartError) Unwrap() error { return e.Err }
 
-// Dispatcher returns the host of the player.
+// Dispatcher returns the dispatcher of the applier.
 func (p *Applier) Dispatcher() *Dispatcher { return p.dispatcher }
 
-// applier returns the player of an application, or nil.
+// applier returns the applier of an application, or nil.
 func (h *Dispatcher) applier(name string) *Applier {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -56,8 +56,8 @@ func (h *Dispatcher) applier(name string) *Applier {
 	return nil
 }
 
-// participants returns the players of a transaction, or why one of them cannot take part now. An application
-// that waits is refused, because its new partners would have to wait too.
+// participants returns the appliers of a transaction, or why one of them cannot take part now. An
+// application that waits is refused, because its new other participants would have to wait too.
 func (h *Dispatcher) participants(names []string) (appliers []*Applier, _ error) {
 	if err := h.Atomic(); err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (h *Dispatcher) Commit(ctx context.Context, tx Transaction) (Committed, err
 }
 
 // A committer appends the transactions of one set of applications. So an application waits only for
-// the partners of its own transactions.
+// the other participants of its own transactions.
 type committer struct {
 	batcher
 	names   []string

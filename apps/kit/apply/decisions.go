@@ -65,10 +65,10 @@ func describeVotes(command []byte) string {
 }
 
 const (
-	// recordEvery is the interval at which a member appends claims. No commit waits for them.
+	// recordEvery is the interval at which a member appends vote records. No commit waits for them.
 	recordEvery = 100 * time.Millisecond
-	// As many members as a decision needs claim at once. The others do so for an entry that is still
-	// open after standInAfter. Then all members also claim the votes of an application that has stopped
+	// As many members as a decision needs record them at once. The others do so for an entry that is still
+	// open after standInAfter. Then all members also record the votes of an application that has stopped
 	// within the entry.
 	standInAfter = 400 * time.Millisecond
 	maxVoteBytes = 64 << 10 // of a command; further bytes do not count
@@ -172,7 +172,7 @@ func (d *decisions) Attach(_ context.Context, log apps.LogReader) error {
 	return nil
 }
 
-// Apply implements App. The host gives it the atomic entries too, without commands.
+// Apply implements App. The dispatcher gives it the atomic entries too, without commands.
 func (d *decisions) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

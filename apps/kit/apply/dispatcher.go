@@ -18,7 +18,7 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// Options configure a host. The zero value is usable.
+// Options configure a dispatcher. The zero value is usable.
 type Options struct {
 	// InboxEntries bounds how many entries of an application wait for Apply. Default 256.
 	InboxEntries int
@@ -30,14 +30,15 @@ type Options struct {
 	// HangAfter is how long a call of an application may take until Applier.Problem reports it.
 	// Default 10 s.
 	HangAfter time.Duration
-	// Votes has this node's votes on atomic entries. nil: the host keeps them in memory.
+	// Votes has this node's votes on atomic entries. nil: the dispatcher keeps them in memory.
 	Votes *votes.Local
 	// Kept returns the last epoch of the newest state of an application that this node runs or could run,
 	// or 0 without such a state. A member that keeps a replaced state may have acted on its votes, and so
 	// does not say that they are gone. nil: the node keeps all states.
 	Kept func(app string) consensus.Epoch
-	// Verify is the whole log, for a host that replays applications to check them. Their partners' votes
-	// then come from this log and from Votes. So do their own, and another vote stops the application.
+	// Verify is the whole log, for a dispatcher that replays applications to check them. Their other
+	// participants' votes then come from this log and from Votes. So do their own, and another vote
+	// stops the application.
 	Verify SharedLog
 
 	Logger     *slog.Logger
@@ -55,38 +56,38 @@ func (o *Options) ensureDefaults() {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
-// A Dispatcher plays the log for the applications of one node. Applications may be added and removed
+// A Dispatcher applies the log for the applications of one node. Applications may be added and removed
 // while it runs.
 type Dispatcher struct {
 	log     SharedLog
 	opts    Options
-	session uint64        // names this host in its ticks
+	session uint64        // names this dispatcher in its ticks
 	ticker  atomic.Uint64 // session of the last tick that was applied; 0: none
 	barrier barrier
 	quorum  quorum
 
 	capturing sync.Mutex // held by Capture
 
-	atomicOff  atomic.Pointer[error] // the result of Atomic, since a player has read the last Seal
+	atomicOff  atomic.Pointer[error] // the result of Atomic, since an applier has read the last Seal
 	committers sync.Map              // by Record.App
 
 	running context.Context // ends when Run does
 	stop    context.CancelFunc
-	wait    sync.WaitGroup // for the goroutines of the players and the barrier
+	wait    sync.WaitGroup // for the goroutines of the appliers and the barrier
 
 	mu struct {
 		sync.Mutex
 		started  bool
 		ended    bool
-		appliers []*Applier         // by name; includes stopped players
+		appliers []*Applier         // by name; includes stopped appliers
 		next     consensus.LSN      // first LSN that the reader has not delivered
-		attached int                // players that the reader serves
-		changed  chan struct{}      // has a token when a player was attached
+		attached int                // appliers that the reader serves
+		changed  chan struct{}      // has a token when an applier was attached
 		reread   context.CancelFunc // makes the reader resume at next
 	}
 }
 
-// NewDispatcher returns a host on a log. Nothing happens until Run.
+// NewDispatcher returns a dispatcher on a log. Nothing happens until Run.
 func NewDispatcher(log SharedLog, opts Options) (*Dispatcher, error) {
 	opts.ensureDefaults()
 	h := &Dispatcher{log: log, opts: opts, session: consensus.NewSession()}
@@ -105,10 +106,10 @@ func NewDispatcher(log SharedLog, opts Options) (*Dispatcher, error) {
 
 func (h *Dispatcher) verifies() bool { return h.opts.Verify != nil }
 
-// Add makes the host play an application, from App.Applied()+1 on. It replaces a stopped
+// Add makes the dispatcher run an application, from App.Applied()+1 on. It replaces a stopped
 // application of the same name. If that application is still running, Add returns ErrInvalid.
 func (h *Dispatcher) Add(name string, app apps.App, opts AppOptions) (*Applier, error) {
-	p := newApplier(h, name, app, opts, consensus.NewSession()) // a session for each player, since sequences start at 1
+	p := newApplier(h, name, app, opts, consensus.NewSession()) // a session for each applier, since sequences start at 1
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	at, known := h.find(name)
@@ -143,13 +144,13 @@ func (h *Dispatcher) Remove(name string) {
 	p.Stop(nil)
 }
 
-// find returns the index of an application in players, and whether it is there. The caller holds
+// find returns the index of an application in appliers, and whether it is there. The caller holds
 // mu.
 func (h *Dispatcher) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(h.mu.appliers, name, func(p *Applier, name string) int { return cmp.Compare(p.name, name) })
 }
 
-// Appliers returns the players of all applications, stopped ones included, in the order of their
+// Appliers returns the appliers of all applications, stopped ones included, in the order of their
 // names.
 func (h *Dispatcher) Appliers() []*Applier {
 	h.mu.Lock()
@@ -157,7 +158,7 @@ func (h *Dispatcher) Appliers() []*Applier {
 	return slices.Clone(h.mu.appliers)
 }
 
-// Run plays the log until ctx ends (then it returns nil) or the log fails. It goes on when an
+// Run applies the log until ctx ends (then it returns nil) or the log fails. It goes on when an
 // application stops. Run is called once. It returns after all applications have stopped.
 func (h *Dispatcher) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, h.stop)()
@@ -198,7 +199,7 @@ func (h *Dispatcher) spawn(f func()) bool {
 	return true
 }
 
-// read reads the log for all attached players.
+// read reads the log for all attached appliers.
 func (h *Dispatcher) read(ctx context.Context) error {
 	for ctx.Err() == nil {
 		following, from, ok := h.follow(ctx)
@@ -226,7 +227,7 @@ func (h *Dispatcher) read(ctx context.Context) error {
 }
 
 // follow returns the next LSN to read, and a context that ends when this LSN changes. It returns
-// false if no player is attached.
+// false if no applier is attached.
 func (h *Dispatcher) follow(ctx context.Context) (context.Context, consensus.LSN, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -237,7 +238,7 @@ func (h *Dispatcher) follow(ctx context.Context) (context.Context, consensus.LSN
 }
 
 // readGroups waits for entries from an LSN on, and returns at least one whole group. The log may
-// return a part of a group at a time. Unless app is "", only that application can play the entries.
+// return a part of a group at a time. Unless app is "", only that application can apply the entries.
 func (h *Dispatcher) readGroups(ctx context.Context, app string, from consensus.LSN) (groups [][]consensus.Entry, err error) {
 	var entries []consensus.Entry
 	for len(consensus.WholeGroups(entries)) == 0 {
@@ -261,7 +262,7 @@ func (h *Dispatcher) readGroups(ctx context.Context, app string, from consensus.
 	return groups, nil
 }
 
-// deliver hands a group to the attached players. A player without room is detached: it reads the
+// deliver hands a group to the attached appliers. An applier without room is detached: it reads the
 // log by itself until it has caught up. deliver returns false if the reader has to resume at
 // another LSN.
 func (h *Dispatcher) deliver(group []consensus.Entry) bool {
@@ -284,7 +285,7 @@ func (h *Dispatcher) deliver(group []consensus.Entry) bool {
 }
 
 // attach lets the reader serve p, whose next entry is at from. It returns false if the reader is
-// already past from; then p continues to read by itself. A reader without other players moves to
+// already past from; then p continues to read by itself. A reader without other appliers moves to
 // from.
 func (h *Dispatcher) attach(p *Applier, from consensus.LSN) bool {
 	h.mu.Lock()

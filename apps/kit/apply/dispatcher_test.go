@@ -69,7 +69,7 @@ func (*fragile) Close() error                                   { return nil }
 
 func echo(command string) (any, error) { return command, nil }
 
-// newHost runs a host until the test ends.
+// newHost runs a dispatcher until the test ends.
 func newHost(t *testing.T, log apply.SharedLog, opts apply.Options) *apply.Dispatcher {
 	h, err := apply.NewDispatcher(log, opts)
 	require.NoError(t, err)
@@ -383,7 +383,7 @@ func TestWrongLog(t *testing.T) {
 	stop()
 }
 
-// TestStateHash reads past fingerprints of an application that stores none.
+// TestStateHash reads past state hashes of an application that stores none.
 func TestStateHash(t *testing.T) {
 	log := newLog()
 	counters, err := counter.Open(vfs.NewMem(), "c", nil)
@@ -475,7 +475,7 @@ func TestCapture(t *testing.T) {
 		appliers = append(appliers, add(t, dispatcher, name, counters))
 	}
 	for _, p := range appliers {
-		_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`)) // it is played from now on
+		_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`)) // it is applied from now on
 		require.NoError(t, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -1,14 +1,14 @@
-// Package view is the border between the shared log and the applications above it.
+// Package apply runs the applications of one node on the shared log. It implements the node's side of
+// the contract in package apps. The author of an application rarely needs it.
 //
-// An application is a deterministic state machine that plays the log: a view of the log in the
-// sense of Tango (SOSP '13), an applicator in that of Delos (SOSP '21). Several applications share
-// one log. Each sees its own records, in the order of the log. A Dispatcher does what all of them need:
+// A Dispatcher reads the log once for all applications. Each application has an Applier, which calls its
+// Apply in a goroutine of its own, and which the application sees as an apps.Log:
 //
 //	client ──► Propose(command)                         client ──► Sync()
 //	               │ waiting commands share a record                  │ calls share a barrier
 //	               ▼                                                  ▼
 //	┌────────────────────────────── the shared log ───────────────────────────────┐
-//	               │ the host reads each entry once
+//	               │ the dispatcher reads each entry once
 //	      ┌────────┴─────────┬──────────────────┐
 //	      ▼                  ▼                  ▼
 //	   inbox              inbox              inbox          bounded; Prefetch runs ahead of Apply
@@ -17,7 +17,7 @@
 //	      │
 //	      └──► the result of each command ──► its proposer
 //
-// An application that falls behind reads the log by itself until it has caught up with the host's
+// An application that falls behind reads the log by itself until it has caught up with the dispatcher's
 // reader. It never holds up the others, also not during a snapshot, except at an atomic entry.
 //
 // # Invariants
@@ -29,20 +29,20 @@
 //  3. A proposer learns the result after its command was applied here, so its next read contains
 //     its own write. A command is applied at most once, however often its record was sent.
 //  4. An application that fails (an error or a panic in any of its methods, or a log that does not
-//     match its state) stops alone. Its player names the entry, answers nothing and appends
+//     match its state) stops alone. Its applier names the entry, answers nothing and appends
 //     nothing more. The log and the other applications go on. A watchdog names an entry that takes
-//     too long (Applier.Problem). The host does not catch a panic in another goroutine.
+//     too long (Applier.Problem). The dispatcher does not catch a panic in another goroutine.
 //  5. Durable() never passes Applied(). The log may be trimmed up to the least Durable() of all
 //     applications, and no further.
 //  6. A batch holds one entry, so a failure names the right one. For an Unbatched application, it
-//     holds all of its entries that were ordered together. Its borders are the same on all replicas.
+//     holds all of its entries that were ordered together. Batches are the same on all replicas.
 //  7. A command names the member that accepted it (Command.Author), unless the application is
 //     Unbatched. A record without an author is void, except in a segment without authors. So a lying
 //     member can propose only in its own name. A record is void too unless its author, and the origin
 //     of a forwarded record, are writers of the application (WritersParam).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
-//  9. An entry is played under the rules that its segment names (Batch.Rules), by every later program.
+//  9. An entry is applied under the rules that its segment names (Batch.Rules), by every later program.
 //     An application stops before an entry whose rules the program lacks (rules.go).
 //
 // # Atomic commits
@@ -50,20 +50,20 @@
 // A record may name several applications, and hold transactions with one part for each (Tango §4.1,
 // ADR 025). There is no second append, and no lock between entries:
 //
-//	Dispatcher.Commit      appends the record                                               commit.go
-//	each player      waits until its partners have reached the entry                  ballot.go
-//	each Apply       tries its part, votes, and keeps the part if all votes are yes
-//	each member      appends the votes afterwards, as the application atomic          decisions.go
-//	a player         whose partner is absent on this node reads the votes there       inquiry.go
+//	Dispatcher.Commit   appends the record                                            commit.go
+//	each applier        waits until the other participants have reached the entry     round.go
+//	each Apply          tries its part, votes, and keeps the part if all votes are yes
+//	each member         appends the votes afterwards, as the application atomic       decisions.go
+//	an applier          reads them there, if a participant is absent on this node     votereader.go
 //
 // A vote depends only on earlier transactions, so the waits have no cycle. If an application stops on
-// all nodes, its partners wait at their next common entry (Applier.Waits). That is the exception to
-// invariant 4. Package votes has the rules that make a vote survive a crash.
+// all nodes, the other participants wait at their next common entry (Applier.Waits). That is the
+// exception to invariant 4. Package votes has the rules that make a vote survive a crash.
 //
-// # Shares
+// # Limits
 //
 // Each command has a Meter, which refuses it when its steps and bytes exceed the Budget. The commands
-// of an entry share a limit too, and the host proposes again what an entry had no room for. Two
+// of an entry share a limit too, and the dispatcher proposes again what an entry had no room for. Two
 // parameters bound an application as a whole: "rate" the bytes that a node proposes in a second, and
 // "quota" the bytes of the state.
 //
@@ -71,14 +71,9 @@
 //
 // The time of an application is a function of the log (Clock), so a lease expires at the same
 // position on every replica. Time stands still while nothing is ordered, so leases survive an outage
-// and a change of the engine. While applications wait for a deadline, one host appends ticks for all
-// of them: records of consensus.AppClock, which name the applications. Commands move the clock too,
-// so a lease that is renewed in time needs few ticks or none.
+// and a change of the engine. While applications wait for a deadline, one dispatcher appends ticks
+// for all of them: records of consensus.AppClock, which name the applications. Commands move the
+// clock too, so a lease that is renewed in time needs few ticks or none.
 //
-// # Packages below
-//
-// Few applications implement App by themselves. Package memstate makes an App of a state machine in
-// memory, and package diskstate supplies all methods but Apply for a state in pebble. Package httpapi
-// has the common parts of HTTP interfaces, and package importer installs the state of another
-// system. Package apptest is the test suite for the rules above.
+// optional.go has the interfaces that only the ledger or PostgreSQL implements.
 package apply

@@ -9,14 +9,14 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// A group is what one application has to play of a group of the log.
+// A group is what one application has to apply of a group of the log.
 type group struct {
 	first, last consensus.LSN     // of the whole group
 	entries     []consensus.Entry // the application's entries; at least one
 	seals       bool              // the group ends a segment, so new parameters apply after it
 }
 
-// An inbox holds the groups that an application has yet to play. It is bounded in entries and
+// An inbox holds the groups that an application has yet to apply. It is bounded in entries and
 // bytes, but an empty inbox takes a group of any size.
 type inbox struct {
 	maxEntries, maxBytes int
@@ -139,7 +139,7 @@ func (i *inbox) take() (groups []group, seen consensus.LSN) {
 	return groups, i.mu.seen
 }
 
-// give frees the room of a group that was played.
+// give frees the room of a group that was applied.
 func (i *inbox) give(g group) {
 	i.mu.Lock()
 	i.mu.entries -= len(g.entries)

@@ -47,7 +47,7 @@ func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
 	return s
 }
 
-// renewLimits reads the share of the last segment, in which new commands are ordered.
+// renewLimits reads the limits of the last segment, in which new commands are ordered.
 func (p *Applier) renewLimits() {
 	p.newest.Store(new(p.limitsIn(math.MaxUint64)))
 	p.dispatcher.atomicOff.Store(new(atomicIn(p.dispatcher.log.Segments())))

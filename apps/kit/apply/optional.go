@@ -31,9 +31,9 @@ type Supervisor interface {
 	Trouble() error
 }
 
-// A SnapshotPreparer is an App whose snapshot needs slow work before Capture, such as a copy of another
-// program's files. The host calls Stage while Apply goes on, then Capture, and then release, also if
-// it has not called Capture. It stages one snapshot at a time.
+// A SnapshotPreparer is an App whose snapshot needs slow work before Capture, such as a copy of
+// another program's files. The dispatcher calls PrepareSnapshot while Apply goes on, then Capture,
+// and then release, also if it has not called Capture. It prepares one snapshot at a time.
 type SnapshotPreparer interface {
 	PrepareSnapshot(ctx context.Context) (release func(), err error)
 }

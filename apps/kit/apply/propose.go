@@ -161,7 +161,7 @@ func (q *proposer) expect(r consensus.Record) *sent {
 	return s
 }
 
-// await returns when the application has applied a record, or with the error of ctx or of the player.
+// await returns when the application has applied a record, or with the error of ctx or of the applier.
 func (q *proposer) await(ctx context.Context, s *sent) (err error) {
 	select {
 	case <-s.done:

@@ -13,7 +13,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestQuorum: the host reports a lost quorum soon, but neither an election nor a busy log.
+// TestQuorum: the dispatcher reports a lost quorum soon, but neither an election nor a busy log.
 func TestQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()

@@ -17,8 +17,8 @@ import (
 //	│ 0x02 │ reading │ length │ command │ …               a reading has 8 bytes, big-endian
 //	└──────┴─────────┴────────┴─────────┴───
 //
-// A host sets the bit 0x80 in the first byte, and puts 16 random bytes after that byte. Clients without
-// a right to a payload see its hash, and could otherwise confirm a guess of the commands.
+// A dispatcher sets the bit 0x80 in the first byte, and puts 16 random bytes after that byte. Clients
+// without a right to a payload see its hash, and could otherwise confirm a guess of the commands.
 //
 // The payload of a tick has a reading for each application that gets the tick:
 //
@@ -38,7 +38,7 @@ const (
 	maxCommandBytes = 512 << 10 // of all commands together; a single command may be larger
 )
 
-// errMalformed means that no correct host wrote the record. The record is void.
+// errMalformed means that no correct dispatcher wrote the record. The record is void.
 var errMalformed = errors.New("malformed record")
 
 // encodeCommands returns the payload of a record. reading is 0 for none.

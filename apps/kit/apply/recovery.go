@@ -10,7 +10,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// recoveries has the Batch.Recovery of a player's last batch.
+// recoveries has the Batch.Recovery of an applier's last batch.
 type recoveries struct {
 	epoch consensus.Epoch // of that batch; only the goroutine of Apply uses it
 	count atomic.Uint64
@@ -39,11 +39,11 @@ type RecoveryNote interface {
 }
 
 // checkPassed returns a consensus.ErrDiverged if the state has passed one of its own entries without
-// applying it. The anchor cannot show that: the state may have advanced over other applications' entries,
-// which a recovery has then abandoned, and their LSNs now belong to new entries.
+// applying it. The last entry cannot show that: the state may have advanced over other applications'
+// entries, which a recovery has then abandoned, and their LSNs now belong to new entries.
 func (p *Applier) checkPassed(ctx context.Context, applied consensus.LSN) error {
 	last, note := lastRecovered(p.dispatcher.log), p.opts.Recoveries
-	// The application atomic has no anchor, because its whole state is a position.
+	// The application atomic has no last entry, because its whole state is a position.
 	if last.Recovery == 0 || note != nil && note.Load() == last.Identity || p.name == consensus.AppAtomic {
 		return nil
 	}

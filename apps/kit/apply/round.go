@@ -81,7 +81,7 @@ var ErrOtherVote = fmt.Errorf("%w: the log has another vote", consensus.ErrDiver
 
 var errSkipped = errors.New("the administrators have skipped a record")
 
-// A round is an atomic entry while one application plays it.
+// A round is an atomic entry while one application applies it.
 type round struct {
 	applier *Applier
 	entry   *votes.Entry
@@ -89,18 +89,18 @@ type round struct {
 	awaited bool
 
 	// settled are the application's votes that others may have acted on. Another vote is a divergence,
-	// unless a skip has changed the state: then the poll is lenient, and the settled vote stands.
+	// unless a skip has changed the state: then the round is lenient, and the settled vote stands.
 	settled votes.Votes
 	lenient bool
 
 	transactions int   // 0 if the record is void
 	refusal      error // of the transactions without a command
-	resumed      bool  // the state holds a part of the batch, whose ballots the application passes over
+	resumed      bool  // the state holds a part of the batch, whose votes the application passes over
 }
 
-// openRound returns the batch of an atomic entry. The host refuses the parts that the application must
-// not see. For the others it waits until the partners have reached the entry, so that a long wait
-// holds no lock of the application.
+// openRound returns the batch of an atomic entry. The dispatcher refuses the parts that the
+// application must not see. For the others it waits until the other participants have reached the
+// entry, so that a long wait holds no lock of the application.
 func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, err error) {
 	e := &entries[0]
 	if p.limits.epoch != e.Epoch {
@@ -176,7 +176,8 @@ func (t *round) settle() error {
 }
 
 // commands returns the parts that the application votes on, and its reading. A skipped entry keeps
-// only the parts with an earlier yes, because the partners may have committed. A forced skip keeps none.
+// only the parts with an earlier yes, because the other participants may have committed. A forced
+// skip keeps none.
 func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading uint64) {
 	p := t.applier
 	parts, reading, malformed := decodeParts(&e.Record, p.name)
@@ -200,7 +201,7 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 	return commands, reading
 }
 
-// check returns an error if Apply has passed over a ballot, which would count as a yes.
+// check returns an error if Apply has passed over a vote, which would count as a yes.
 func (t *round) check(commands []apps.Command) error {
 	passing := t.resumed
 	for _, c := range commands {
@@ -234,7 +235,7 @@ func (t *round) close(b apps.Batch, results []any) {
 
 type refusedPart struct{ reason error }
 
-// ErrWaits means that an application has waited for a partner for longer than Options.HangAfter.
+// ErrWaits means that an application has waited for a participant for longer than Options.HangAfter.
 var ErrWaits = errors.New("the application waits")
 
 // A Wait is the reason why an application stands at an atomic entry.
@@ -265,7 +266,7 @@ func (t *round) await(missing func() []string) error {
 	} else if p.dispatcher.verifies() {
 		return fmt.Errorf("neither the log nor this node has the votes of %v yet; start the node once", absent)
 	}
-	if p.applying != 0 { // if the process ends now, a partner is the cause
+	if p.applying != 0 { // if the process ends now, a participant is the cause
 		p.opts.Applying(0)
 		defer p.opts.Applying(p.applying)
 	}

@@ -27,8 +27,8 @@ func (r Rules) Check(what string, version uint32) error {
 	return fmt.Errorf("%w: %s has version %d, and this program has versions %d to %d", consensus.ErrVersion, what, version, r.Oldest, r.Newest)
 }
 
-// ReplayableFrom returns the least LSN of a state that a program with these rules can continue in chain:
-// the last LSN under older rules of the application, or 0 if there is none.
+// ReplayableFrom returns the least LSN of a state that a program with these rules can continue in the
+// segments: the last LSN under older rules of the application, or 0 if there is none.
 func (r Rules) ReplayableFrom(segments []consensus.Segment, app string) consensus.LSN {
 	return r.scheduleOf(segments, app, consensus.FirstOf(segments, app)).after
 }
@@ -38,7 +38,7 @@ type schedule struct {
 	byEpoch []uint32 // from epoch 1 on
 	// The program has the rules of the entries in (after, until].
 	after, until consensus.LSN
-	tooNew       error // why it lacks those of the entry after until
+	tooNew       error // why it lacks the rules of the entry after until
 }
 
 // scheduleOf returns the schedule of the state that began at the LSN first. A segment that names no
@@ -61,7 +61,7 @@ func (r Rules) scheduleOf(segments []consensus.Segment, app string, first consen
 	return s
 }
 
-// renewSchedule is called before the player gets an entry after a Seal.
+// renewSchedule is called before the applier gets an entry after a Seal.
 func (p *Applier) renewSchedule() {
 	p.schedule.Store(p.opts.Rules.scheduleOf(p.dispatcher.log.Segments(), p.name, p.first))
 }
@@ -78,7 +78,7 @@ func (p *Applier) rulesIn(epoch consensus.Epoch) uint32 {
 }
 
 // mayApply returns a StopError unless this program has the rules of the entries up to last that the
-// application has yet to play (invariant 9).
+// application has yet to apply (invariant 9).
 func (p *Applier) mayApply(last consensus.LSN) error {
 	switch s, next := p.schedule.Load(), p.Applied()+1; {
 	case next <= s.after:

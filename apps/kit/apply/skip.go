@@ -19,7 +19,7 @@ func Skipped(segments []consensus.Segment, app string) (all []consensus.LSN) {
 }
 
 type skip struct {
-	lsn, base consensus.LSN // base is that of the segment with the parameter
+	lsn, base consensus.LSN // base belongs to the segment with the parameter
 	forced    bool
 }
 
@@ -55,7 +55,7 @@ func (p *Applier) warnSkipped(lsn consensus.LSN) {
 	p.dispatcher.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
 }
 
-// Replaces reports whether segment i of chain ends the state that an application had before: by a removal
+// Replaces reports whether segments[i] ends the state that an application had before: by a removal
 // or by a skip.
 func Replaces(segments []consensus.Segment, i int, app string) bool {
 	return i > 0 && segments[i-1].Spec.Runs(app) && (!segments[i].Spec.Runs(app) || skipsOf(segments[i:i+1], app) != nil)
@@ -73,7 +73,7 @@ func ReplacedAt(segments []consensus.Segment, app string, lsn consensus.LSN) con
 }
 
 // Continues reports whether a state of an application at lsn can continue in the last segment of
-// chain. It cannot if the application was added later, or if the state has a record that the
+// segment list. It cannot if the application was added later, or if the state has a record that the
 // administrators have skipped later.
 func Continues(segments []consensus.Segment, app string, lsn consensus.LSN) bool {
 	first := consensus.FirstOf(segments, app)
@@ -84,7 +84,7 @@ func Continues(segments []consensus.Segment, app string, lsn consensus.LSN) bool
 	return !slices.ContainsFunc(Skipped(segments, app)[passed:], func(skipped consensus.LSN) bool { return skipped <= lsn })
 }
 
-// StateName names the state of an application in the last segment of chain. An application gets
+// StateName names the state of an application in the last segment. An application gets
 // another name when it is added again, and with each skip. Only states of one name can be compared.
 func StateName(segments []consensus.Segment, app string) string {
 	name := fmt.Sprintf("%s-%d", app, consensus.FirstOf(segments, app))

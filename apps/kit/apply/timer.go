@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	tickPoll    = 100 * time.Millisecond // interval at which the host looks at the clocks
+	tickPoll    = 100 * time.Millisecond // interval at which the dispatcher looks at the clocks
 	minTickGap  = 500 * time.Millisecond // near a deadline; below MaxStep, so it needs no reading
 	maxTickGap  = 20 * time.Second       // leaves room below maxReading for another node to take over
 	tickerQuiet = time.Second            // how late the ticker may be before the others tick
@@ -79,16 +79,16 @@ func (p *Applier) Now() time.Duration {
 	return c.At(p.timer.reading.Load())
 }
 
-// keepTime watches the time for all applications until the host ends. When a tick is due for one of
+// keepTime watches the time for all applications until the dispatcher ends. When a tick is due for one of
 // them, it appends a tick for all that wait.
 //
-// Normally only the ticker does so: the host that has sent the last tick. The others wait between
+// Normally only the ticker does so: the dispatcher that has sent the last tick. The others wait between
 // tickerQuiet and twice that for its tick, so that mostly a single node takes over.
 func (h *Dispatcher) keepTime() {
 	id := consensus.RecordID{Session: h.session}
 	polled, quiet := time.Now(), tickerQuiet+rand.N(tickerQuiet)
 	var sent time.Time
-	var ordered consensus.LSN // of this host's last tick
+	var ordered consensus.LSN // of this dispatcher's last tick
 	for range wait.Ticks(h.running, tickPoll) {
 		passed := min(time.Since(polled), apps.MaxStep) // a suspended process has seen nothing
 		polled = time.Now()

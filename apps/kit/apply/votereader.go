@@ -13,7 +13,7 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// A counter counts the claims in the entries of the log.
+// A counter counts the vote records in the entries of the log.
 type counter struct {
 	log     apps.LogReader
 	tally   votes.Tally
@@ -180,7 +180,7 @@ func (h *Dispatcher) awaitVerdict(ctx context.Context, lsn consensus.LSN, index 
 }
 
 // Outcome waits until a transaction of an atomic entry is decided, and reports whether it has committed.
-// index is the Ballot.Index of a part. Errors: ctx's, and consensus.ErrTrimmed if the entry is trimmed.
+// index is the Vote.Index of a part. Errors: ctx's, and consensus.ErrTrimmed if the entry is trimmed.
 func (h *Dispatcher) Outcome(ctx context.Context, lsn consensus.LSN, index int) (committed bool, err error) {
 	v, err := h.awaitVerdict(ctx, lsn, index)
 	return err == nil && v.Refusers == nil, err

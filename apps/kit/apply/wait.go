@@ -59,7 +59,7 @@ func (w *waiters) reached(applied consensus.LSN) {
 type barrier struct {
 	log     SharedLog
 	running context.Context     // bounds the queries
-	spawn   func(f func()) bool // starts a goroutine; false: the host has ended
+	spawn   func(f func()) bool // starts a goroutine; false: the dispatcher has ended
 
 	mu   sync.Mutex
 	next *query // the next query; nil without waiting calls

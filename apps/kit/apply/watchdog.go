@@ -115,7 +115,7 @@ func (p *Applier) describe(commands []apps.Command) string {
 // hangGrace is how long an application that hangs has to notice the end of its context.
 const hangGrace = time.Second
 
-// await returns the result of play. Go cannot end a goroutine, so a player that has to stop leaves
+// await returns the result of replay. Go cannot end a goroutine, so an applier that has to stop leaves
 // an application behind if it hangs.
 func (p *Applier) await(applied <-chan error) error {
 	select {

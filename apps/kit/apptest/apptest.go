@@ -1,8 +1,8 @@
 // Package apptest is the contract of apps.App as a test suite.
 //
-// The tests of every application call Run. Run plays the same entries in different ways: with other
+// The tests of every application call Run. Run applies the same entries in different ways: with other
 // cuts between reads, with entries of other applications in between, with crashes at random points,
-// and with a snapshot on the way. The digest must be the same each time. The tests of package
+// and with a snapshot on the way. The state hash must be the same each time. The tests of package
 // apps/counter are an example.
 //
 // Run also sends a hostile client, which fails the test if a command stops the application, costs
@@ -48,7 +48,7 @@ type Instance interface {
 	Crash(t testing.TB)
 }
 
-// InMemory returns a Harness.New for an application that keeps its files in AppEnv.FS. A crash loses
+// InMemory returns a Harness.New for an application that keeps its files in Env.FS. A crash loses
 // half of the data that was not synced.
 func InMemory(kind apps.Kind) func(testing.TB) Instance {
 	return func(testing.TB) Instance {
@@ -100,8 +100,9 @@ type Harness struct {
 	// Hostile returns a well-formed command with extreme sizes and counts, from the grammar of the
 	// application's protocol. nil: the hostile client only mutates the commands of Payload.
 	Hostile func(Dice) []byte
-	// Parts is apps.Kind.Parts. Unless it is nil, the suite also plays atomic entries with a partner that
-	// refuses some transactions. An aborted part must leave no trace, and a stop during a vote must be clean.
+	// Parts is apps.Kind.Parts. Unless it is nil, the suite also applies atomic entries with a
+	// participant that refuses some transactions. An aborted part must leave no trace, and a stop
+	// during a vote must be clean.
 	Parts *apps.PartKind
 	// Part returns the i-th part, like Payload. nil: the payloads are parts too.
 	Part func(i int) []byte
@@ -174,8 +175,8 @@ func (*scratch) Capture(context.Context) (apps.Snapshot, error) { return nil, er
 func (*scratch) Restore(context.Context, io.Reader) error       { return errors.ErrUnsupported }
 func (*scratch) Close() error                                   { return nil }
 
-// Start plays an application on a log with a host of its own. stop ends the host; afterwards the
-// caller may close the application.
+// Start runs an application on a log with a dispatcher of its own. stop ends the dispatcher;
+// afterwards the caller may close the application.
 func Start(t testing.TB, log apply.SharedLog, name string, app apps.App, whole bool) (p *apply.Applier, stop func()) {
 	t.Helper()
 	dispatcher, err := apply.NewDispatcher(log, apply.Options{})
@@ -185,7 +186,7 @@ func Start(t testing.TB, log apply.SharedLog, name string, app apps.App, whole b
 	return p, start(t, dispatcher)
 }
 
-// start runs a host. stop ends it and waits for it.
+// start runs a dispatcher. stop ends it and waits for it.
 func start(t testing.TB, dispatcher *apply.Dispatcher) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -196,7 +197,7 @@ func start(t testing.TB, dispatcher *apply.Dispatcher) (stop func()) {
 	})
 }
 
-// Apply applies commands as one batch at the next LSN, without a host, and returns their results.
+// Apply applies commands as one batch at the next LSN, without a dispatcher, and returns their results.
 func Apply[C string | []byte](t testing.TB, app apps.App, commands ...C) []any {
 	t.Helper()
 	b := apps.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1}}, Rules: apply.NewestRules}
@@ -225,7 +226,7 @@ func WriteSnapshot(t testing.TB, app apps.App, w io.Writer) {
 	require.NoError(t, s.Write(t.Context(), w))
 }
 
-// Unbatched returns the batch of a group, as a host hands it to an application that is Unbatched.
+// Unbatched returns the batch of a group, as a dispatcher hands it to an application that is Unbatched.
 func Unbatched(group ...consensus.Entry) apps.Batch {
 	b := apps.Batch{Entries: group, Rules: apply.NewestRules}
 	for i := range group {
@@ -234,7 +235,7 @@ func Unbatched(group ...consensus.Entry) apps.Batch {
 	return b
 }
 
-// replay plays the first n entries of log with a host, and the rest of the last entry's group.
+// replay applies the first n entries of log with a dispatcher, and the rest of the last entry's group.
 func (h *Harness) replay(t testing.TB, v apps.App, log *Log, n int) {
 	t.Helper()
 	part := log.first(n)
@@ -262,7 +263,7 @@ func (h *Harness) applyStraight(t testing.TB, log *Log, n int) consensus.Digest 
 	return d
 }
 
-// testCuts plays logs that deliver different numbers of entries at a time.
+// testCuts applies logs that deliver different numbers of entries at a time.
 func (h *Harness) testCuts(t *testing.T, log *Log, want consensus.Digest) {
 	for i, cut := range []int{1, 2, 7, 1000} {
 		queues := []int{1, 64}
@@ -390,7 +391,7 @@ func (h *Harness) testDamagedSnapshot(t *testing.T, log *Log) {
 	}
 }
 
-// testMissing plays a log without some payloads. Those of another application do not matter. The
+// testMissing applies a log without some payloads. Those of another application do not matter. The
 // application stops before an entry of its own whose payload is missing, and continues from a
 // snapshot after it.
 func (h *Harness) testMissing(t *testing.T, log *Log, want consensus.Digest) {
@@ -447,7 +448,7 @@ type Log struct {
 	// Apps has the parameters of the log's only segment, as in consensus.Spec.
 	Apps map[string][]byte
 
-	// replayed makes Append fail. A host appends ticks by the real clock, so the entries of a replay
+	// replayed makes Append fail. A dispatcher appends ticks by the real clock, so the entries of a replay
 	// would otherwise depend on the speed of the machine.
 	replayed bool
 
@@ -505,7 +506,7 @@ func (l *Log) Put(group ...consensus.Record) consensus.LSN {
 	return consensus.LSN(len(l.entries))
 }
 
-// before returns the digest of the first n entries. The caller holds mu.
+// before returns the state hash of the first n entries. The caller holds mu.
 func (l *Log) before(n int) consensus.Digest {
 	if n == 0 {
 		return consensus.Digest(l.network)

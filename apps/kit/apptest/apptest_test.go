@@ -11,7 +11,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// waiting is an application that always waits for time to pass, so its host appends ticks.
+// waiting is an application that always waits for time to pass, so its dispatcher appends ticks.
 type waiting struct{ scratch }
 
 func (*waiting) Clock() apps.Clock               { return apps.Clock{} }

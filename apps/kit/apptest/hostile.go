@@ -66,7 +66,7 @@ type record struct {
 	command, entry time.Duration
 }
 
-// An attack plays hostile entries on one replica, without a host.
+// An attack applies hostile entries on one replica, without a dispatcher.
 type attack struct {
 	*Harness
 	t      testing.TB

@@ -43,8 +43,8 @@ func (p *participant) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	return p.scratch.Apply(ctx, b)
 }
 
-// partsHistory makes a log with atomic entries of up to four transactions. The partner refuses a third
-// of them, and some parts are mutated.
+// partsHistory makes a log with atomic entries of up to four transactions. The participant refuses a
+// third of them, and some parts are mutated.
 func (h *Harness) partsHistory(t *testing.T) *Log {
 	log, dice := NewLog(consensus.NetworkID{1}), Dice{Rand: rand.New(rand.NewPCG(3, 4))}
 	log.Member, log.Apps = "bank-a", map[string][]byte{h.App: nil, participantApp: nil, consensus.AppAtomic: nil}
@@ -88,7 +88,7 @@ func (h *Harness) rewrite(t *testing.T, log *Log, edit func(own, vote *[]byte)) 
 	return other
 }
 
-// beside plays an application beside a partner. known has the node's votes.
+// beside runs an application beside a participant. known has the node's votes.
 func (h *Harness) beside(t *testing.T, v apps.App, other *participant, log *Log, known *votes.Local) (_ *apply.Applier, stop func()) {
 	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: known})
 	require.NoError(t, err)
@@ -99,7 +99,7 @@ func (h *Harness) beside(t *testing.T, v apps.App, other *participant, log *Log,
 	return p, start(t, dispatcher)
 }
 
-// applyParts plays the first n entries, and returns the digest.
+// applyParts applies the first n entries, and returns the state hash.
 func (h *Harness) applyParts(t *testing.T, v apps.App, log *Log, n int, known *votes.Local) consensus.Digest {
 	t.Helper()
 	p, stop := h.beside(t, v, new(participant), log.first(n), known)

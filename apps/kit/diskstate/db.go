@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// syncEvery is the number of LSNs between two syncs. After a power failure, the host plays the
+	// syncEvery is the number of LSNs between two syncs. After a power failure, the dispatcher applies the
 	// entries since the last sync again.
 	syncEvery = 256
 	// releaseTimeout is how long Close waits for readers.
@@ -42,7 +42,7 @@ type Options struct {
 	// Quota is the default of apps.QuotaParam. 0: 256 MiB.
 	Quota int64
 	// NewImage is for an application that keeps all pairs in memory too. Open and Restore fill a new
-	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
+	// Image. Open then computes the state hash on the way, so no write has to store its 2 KiB.
 	// The application changes its image first, so it charges, undoes and counts its Size by itself.
 	NewImage func() Image
 	// HashFile is for an application that keeps bulk data in files, in the directory with the name of the
@@ -93,16 +93,16 @@ type state struct {
 }
 
 type position struct {
-	applied   consensus.LSN    // the log has been played up to here
+	applied   consensus.LSN    // the log has been applied up to here
 	lastEntry consensus.LSN    // the last entry that was for this application
-	logDigest consensus.Digest // the log's digest at anchor
+	logDigest consensus.Digest // the log's digest at lastEntry
 	clock     apps.Clock
 	meta      []byte
 }
 
 const (
 	// version is the first byte of an encoded position. It covers the store and the snapshots, but
-	// not the content of the pairs (AppKind.Format).
+	// not the content of the pairs (Kind.Format).
 	version     = 2
 	clockOffset = 1 + 8 + 8 + sha256.Size // in an encoded position
 )
@@ -140,7 +140,7 @@ func (s *state) encodeSummary() []byte {
 func (s *state) decodeSummary(b []byte) error {
 	n, err := binary.Decode(b, binary.BigEndian, s.stateHash[:])
 	if err != nil || len(b) != n+8 {
-		return fmt.Errorf("%w: a fingerprint of %d bytes", consensus.ErrCorrupt, len(b))
+		return fmt.Errorf("%w: a state hash of %d bytes", consensus.ErrCorrupt, len(b))
 	}
 	s.size = int64(binary.BigEndian.Uint64(b[n:]))
 	return nil
@@ -233,12 +233,12 @@ func (d *DB) Get(key string) ([]byte, error) {
 // ApplyBatch is Apply for an application without work of its own: it calls Tx.Run for each command. It votes
 // on a part of an atomic commit: a result that is an error refuses the part. It undoes a part that does
 // not commit.
-func (d *DB) ApplyBatch(b apps.Batch, play func(*Tx, apps.Command) any) ([]any, error) {
+func (d *DB) ApplyBatch(b apps.Batch, perform func(*Tx, apps.Command) any) ([]any, error) {
 	results := make([]any, len(b.Commands))
 	return results, d.Update(b, func(tx *Tx) {
 		for i, c := range b.Commands {
 			meta := tx.Meta
-			if err := tx.Run(c.Meter, len(c.Payload), func() { results[i] = play(tx, c) }); err != nil {
+			if err := tx.Run(c.Meter, len(c.Payload), func() { results[i] = perform(tx, c) }); err != nil {
 				results[i] = err
 			}
 			if refusal, _ := results[i].(error); c.Vote != nil && !tx.Vote(c.Vote, refusal) {

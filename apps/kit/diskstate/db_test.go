@@ -58,7 +58,7 @@ func TestIdleStateDoesNotHoldTheLog(t *testing.T) {
 	require.NoError(t, left.Close())
 }
 
-// TestRestore: every damaged snapshot is refused, and a forged one has another digest (invariant 2).
+// TestRestore: every damaged snapshot is refused, and a forged one has another state hash (invariant 2).
 func TestRestore(t *testing.T) {
 	source, w := open(t, vfs.NewMem()), open(t, vfs.NewMem(), "old")
 	defer source.Close()

@@ -1,15 +1,15 @@
 // Package diskstate keeps the state of an application in pebble, as pairs of a key and a value.
 //
 // An application embeds a DB and adds one method, Apply, which calls DB.ApplyBatch. The DB supplies the
-// other methods of apps.App: position, digest, syncs, snapshots and restore. With a method Waiting,
+// other methods of apps.App: position, state hash, syncs, snapshots and restore. With a method Waiting,
 // the application is also apps.Timed. Package apps/counter is an example. For a small state,
 // package memstate is simpler.
 //
 // # Invariants
 //
 //  1. The changes of a batch are stored together with its position, completely or not at all.
-//  2. The digest covers all pairs, the metadata and the clock. Restore computes it from the content
-//     of the snapshot, so a forged snapshot has another digest than the honest replicas.
+//  2. The state hash covers all pairs, the metadata and the clock. Restore computes it from the content
+//     of the snapshot, so a forged snapshot has another state hash than the honest replicas.
 //  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands. With
 //     files it lags twice as far, because the DB syncs in the background.
 //  4. Pebble is closed only after its last reader has finished.
@@ -22,9 +22,9 @@
 //
 // Numbers are big-endian. Pebble has these keys:
 //
-//	'a'       position: version = 2 | applied 8 | anchor 8 | the log's digest 32 | apps.Clock 16
+//	'a'       position: version = 2 | applied 8 | last entry 8 | the log's digest 32 | apps.Clock 16
 //	          | metadata
-//	'f'       fingerprint of the pairs, a statehash.Set | their size 8; absent with Options.NewImage
+//	'f'       state hash of the pairs, a statehash.Set | their size 8; absent with Options.NewImage
 //	'p' key   value
 //
 // A snapshot has the position, and then the pairs by ascending key:

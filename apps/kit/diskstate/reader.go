@@ -13,8 +13,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Reader reads the state at one moment, while Update goes on. It is a apps.Snapshot, and with a
-// method Rows it becomes a apps.TableReader.
+// A Reader reads the state at one moment, while Update goes on. It is an apps.Snapshot, and with a
+// method Rows it becomes an apps.TableReader.
 type Reader struct {
 	db       *DB
 	at       position

@@ -60,7 +60,7 @@ func pairSize(key string, value []byte) int64 {
 // Run calls f as one command with size bytes, and charges m for them and for each Get and Set. An
 // empty budget ends f with a panic, which f must not recover. f charges m for its other work.
 //
-// Run undoes the writes of f if it returns an error: one of m, apps.ErrQuota, or a apps.Panic.
+// Run undoes the writes of f if it returns an error: one of m, apps.ErrQuota, or an apps.Panic.
 func (tx *Tx) Run(m *apps.Meter, size int, f func()) (err error) {
 	tx.undo = tx.undo[:0]
 	if err := m.Charge(runSteps, 2*size); err != nil {
@@ -152,7 +152,7 @@ func (tx *Tx) Replace(key string, before consensus.Digest, value []byte) consens
 	return after
 }
 
-// hashPair returns a pair's element of the fingerprint, or zero if value is nil.
+// hashPair returns a pair's element of the state hash, or zero if value is nil.
 func hashPair(key string, value []byte) (sum consensus.Digest) {
 	if value != nil {
 		h := sha256.New()

@@ -96,7 +96,7 @@ func (s *EventStream) Comment(text string) error {
 	return s.Flush()
 }
 
-// Flush writes the buffered events, which the port charges to the request's account. It fails if
+// Flush writes the buffered events, which the port charges to the request's reservation. It fails if
 // the client has ended, or does not read in time.
 func (s *EventStream) Flush() error {
 	if s.err == nil {
@@ -106,7 +106,7 @@ func (s *EventStream) Flush() error {
 		s.end()
 	}
 	if s.buffer = s.buffer[:0]; cap(s.buffer) > 2*port.FreeBytes {
-		s.buffer = nil // no account counts the buffer of an idle stream
+		s.buffer = nil // no reservation counts the buffer of an idle stream
 	}
 	return s.err
 }

@@ -21,8 +21,8 @@ import (
 // Timeout is how long a request waits for the log.
 const Timeout = 10 * time.Second
 
-// Propose is Player.Propose for a request. It returns the command's result, or the error if the
-// result is apps.ErrBudget, apps.ErrQuota or a apps.Panic.
+// Propose is Log.Propose for a request. It returns the command's result, or the error if the
+// result is apps.ErrBudget, apps.ErrQuota or an apps.Panic.
 func Propose(r *http.Request, p apps.Log, command []byte) (any, error) {
 	if err := p.Admit(r.Context(), access.Write); err != nil { // a handler of GET may propose too
 		return nil, err
@@ -49,7 +49,7 @@ func refusalStatus(err error) int {
 	return 0
 }
 
-// Sync is Player.Sync for a request: a read after it is linearizable. With ?local=true, Sync does not
+// Sync is Log.Sync for a request: a read after it is linearizable. With ?local=true, Sync does not
 // ask the log, so the read works without a quorum but may be stale.
 func Sync(r *http.Request, p apps.Log) error {
 	if r.URL.Query().Get("local") == "true" {

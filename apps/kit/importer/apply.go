@@ -56,7 +56,7 @@ type status struct {
 func (s status) parts() uint32 { return uint32((s.Staged + partBytes - 1) / partBytes) }
 
 const (
-	// partBytes is below the size from which the host slows a command down the most.
+	// partBytes is below the size from which the dispatcher slows a command down the most.
 	partBytes = 500 << 10
 	// commandSteps pays for a commit of the application's files.
 	commandSteps = 2048

@@ -61,7 +61,7 @@ func send(t *testing.T, items [][]byte, propose func([]byte) (Progress, error)) 
 	return err
 }
 
-// threeParts has a length and an item across the borders of parts.
+// threeParts has a length and an item across the ends of parts.
 var threeParts = [][]byte{bytes.Repeat([]byte{1}, partBytes-4), bytes.Repeat([]byte{2}, partBytes+7), {3}}
 
 // TestCut checks invariants 2 and 3, with a cut before each command.

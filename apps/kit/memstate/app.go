@@ -11,7 +11,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// An app is a Machine as a apps.App.
+// An app is a Machine as an apps.App.
 type app[M Machine] struct {
 	env    apps.Env
 	create func(apps.Env) M
@@ -33,9 +33,9 @@ type app[M Machine] struct {
 
 // A position is saved with the machine. Its fields have a fixed size, as encoding/binary requires.
 type position struct {
-	Applied   consensus.LSN    // the log has been played up to here
+	Applied   consensus.LSN    // the log has been applied up to here
 	LastEntry consensus.LSN    // the last entry that was for this application
-	LogDigest consensus.Digest // the log's digest at Anchor
+	LogDigest consensus.Digest // the log's digest at LastEntry
 }
 
 // errInterrupted means that the machine holds a part without an outcome. The last checkpoint stays.

@@ -18,7 +18,7 @@ import (
 	"ledgerd/consensus/disk"
 )
 
-// version is the first byte of a checkpoint. AppKind.Format covers only what the machine saves.
+// version is the first byte of a checkpoint. Kind.Format covers only what the machine saves.
 const version = 3
 
 func (a *app[M]) path() string { return a.env.FS.PathJoin(a.env.Dir, "checkpoint") }
@@ -108,7 +108,7 @@ func (a *app[M]) checkpoint() error {
 	return a.store(b, at)
 }
 
-// store replaces the file. A failure goes to AppEnv.Fatal. The caller holds writing.
+// store replaces the file. A failure goes to Env.Fatal. The caller holds writing.
 func (a *app[M]) store(b []byte, at position) error {
 	err := a.replaceFile(b)
 	if err != nil {

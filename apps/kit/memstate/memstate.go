@@ -34,7 +34,7 @@ type Machine interface {
 // Kind completes the declaration of an application: it sets kind.Open. Rules and Format default to
 // 1, and Path to /NAME/.
 //
-// create returns a machine with the first state. Of its AppEnv, only Params may influence Apply.
+// create returns a machine with the first state. Of its Env, only Params may influence Apply.
 // routes adds the application's HTTP handlers, with patterns below Path. Browsers cannot send
 // writes to them from a page of another site.
 func Kind[M Machine](kind apps.Kind, create func(apps.Env) M, routes func(*http.ServeMux, Replica[M])) apps.Kind {
@@ -52,7 +52,7 @@ func Kind[M Machine](kind apps.Kind, create func(apps.Env) M, routes func(*http.
 	return kind
 }
 
-// A server is a Machine as a apps.Server.
+// A server is a Machine as an apps.Server.
 type server[M Machine] struct {
 	*app[M]
 	routes func(*http.ServeMux, Replica[M])
@@ -141,7 +141,7 @@ func encodeResult(value any, refused int) result {
 		status, value = refused, map[string]string{"error": err.Error()}
 	}
 	body, err := json.Marshal(value)
-	if err != nil { // the text is fixed because it enters the digest
+	if err != nil { // the text is fixed because it enters the state hash
 		return result{http.StatusInternalServerError, []byte(`{"error":"the result cannot be encoded in JSON"}`)}
 	}
 	return result{status, body}

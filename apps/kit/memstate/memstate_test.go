@@ -70,7 +70,7 @@ func open(t *testing.T, env apps.Env) apps.App {
 	return app
 }
 
-// serve plays an application. ask returns the status and the body of an answer.
+// serve runs an application. ask returns the status and the body of an answer.
 func serve(t *testing.T, log apply.SharedLog, app apps.App) (ask func(method, target string) string) {
 	p, stop := apptest.Start(t, log, "votes", app, false)
 	t.Cleanup(stop)
@@ -166,7 +166,7 @@ func digestOf(t *testing.T, app apps.App) consensus.Digest {
 	return sum
 }
 
-// TestForgedSnapshot: a lie in the image or in the journal changes the digest (invariant 2).
+// TestForgedSnapshot: a lie in the image or in the journal changes the state hash (invariant 2).
 func TestForgedSnapshot(t *testing.T) {
 	app := open(t, apps.Env{FS: vfs.NewMem()})
 	apptest.Apply(t, app, "tea"+strings.Repeat(".", 10_000), "gin")

@@ -22,7 +22,7 @@ type state[M Machine] struct {
 	params  map[string]string // of the running command; nil between commands
 	digest  consensus.Digest  // invariant 2
 
-	before  consensus.Digest // the digest when the image was made
+	before  consensus.Digest // the state hash when the image was made
 	image   []byte           // what Save wrote
 	journal []byte           // the accepted commands since, each with a header
 	weight  int              // of the journal; the next image is due at len(image)
@@ -108,7 +108,7 @@ func vote(b apps.Vote, r result, refusal error) (_, err error) {
 
 func admit(c apps.Command) error { return c.Meter.Charge(commandSteps, commandCost*len(c.Payload)) }
 
-// perform calls the machine, and adds the command to the journal and the digest. After an error the
+// perform calls the machine, and adds the command to the journal and the state hash. After an error the
 // machine may hold a part of the command.
 func (s *state[M]) perform(c apps.Command, params []byte) (r result, err error) {
 	defer func() {
@@ -122,7 +122,7 @@ func (s *state[M]) perform(c apps.Command, params []byte) (r result, err error) 
 	}
 	c.Entry = &consensus.Entry{LSN: c.Entry.LSN, Epoch: c.Entry.Epoch, UnixMilli: c.Entry.UnixMilli} // as in the journal
 	c.Vote = nil
-	c.Awaited = true // every replica needs the whole result for its digest
+	c.Awaited = true // every replica needs the whole result for its state hash
 	r = encodeResult(s.machine.Apply(c), http.StatusConflict)
 	if err := c.Meter.Charge(0, commandCost*len(r.body)); err != nil {
 		return r, err

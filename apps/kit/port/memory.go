@@ -17,15 +17,15 @@ var ErrNoMemory = errors.New("out of memory for requests")
 var errBudgetFull = fmt.Errorf("%w: the node is busy; try again", ErrNoMemory)
 
 const (
-	// FreeBytes is the memory of each account that the budget does not count. A connection's buffers
+	// FreeBytes is the memory of each reservation that the budget does not count. A connection's buffers
 	// cost as much, and the ports limit their number. So most requests take no lock and never fail.
 	FreeBytes = 16 << 10
-	// smallBytes is the size up to which an account may use the last eighth of the budget.
+	// smallBytes is the size up to which a reservation may use the last eighth of the budget.
 	smallBytes = 1 << 20
 )
 
-// An waitLimit is the time for which an account may wait for its client: a base, and a further second
-// for each rate bytes of the account.
+// An waitLimit is the time for which a reservation may wait for its client: a base, and a further second
+// for each rate bytes of the reservation.
 type waitLimit struct {
 	base time.Duration
 	rate int64
@@ -45,11 +45,11 @@ func (l waitLimit) exceeded(a *Reservation) bool {
 //
 // Invariants:
 //
-//  1. The accounts together hold at most the budget, apart from their FreeBytes.
-//  2. Large accounts leave an eighth of it to small ones. A remote client has at most three quarters,
-//     and lasting accounts have at most half.
-//  3. An account waits for its client only for an allowance, which is short while another connection
-//     needs the memory. Then the budget evicts the account: it is closed with its connection.
+//  1. The reservations together hold at most the budget, apart from their FreeBytes.
+//  2. Large reservations leave an eighth of it to small ones. A remote client has at most three quarters,
+//     and lasting reservations have at most half.
+//  3. A reservation waits for its client only for an allowance, which is short while another connection
+//     needs the memory. Then the budget evicts the reservation: it is closed with its connection.
 type Memory struct {
 	size  int64
 	begin time.Time // the origin of Reservation.waiting
@@ -57,9 +57,9 @@ type Memory struct {
 	mu struct {
 		sync.Mutex
 		stats    MemoryStats
-		lasting  int64                     // the part of stats.Used in lasting accounts
+		lasting  int64                     // the part of stats.Used in lasting reservations
 		clients  map[string]int64          // the parts of stats.Used; no zeros
-		charged  map[*Reservation]struct{} // the accounts above FreeBytes
+		charged  map[*Reservation]struct{} // the reservations above FreeBytes
 		sweeping bool                      // a timer will call sweep
 	}
 }
@@ -67,7 +67,7 @@ type Memory struct {
 // MemoryStats are the numbers of a Memory.
 type MemoryStats struct {
 	Used             int64 // in bytes
-	Refused, Evicted int64 // reservations and accounts, so far
+	Refused, Evicted int64 // reservations and reservations, so far
 }
 
 // NewMemory returns a budget of size bytes.
@@ -77,8 +77,8 @@ func NewMemory(size int64) *Memory {
 	return b
 }
 
-// Open returns an empty account of a client (access.Network). To evict the account, the budget closes
-// conn, which must be comparable. A nil budget returns a nil account.
+// Open returns an empty reservation of a client (access.Network). To evict the reservation, the
+// budget closes conn, which must be comparable. A nil budget returns a nil reservation.
 func (b *Memory) Open(client string, conn io.Closer) *Reservation {
 	if b == nil {
 		return nil
@@ -93,7 +93,7 @@ func (b *Memory) Stats() MemoryStats {
 	return b.mu.stats
 }
 
-// grow charges an account for its size.
+// grow charges a reservation for its size.
 func (b *Memory) grow(a *Reservation) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,8 +128,8 @@ func (b *Memory) grow(a *Reservation) (err error) {
 	return nil
 }
 
-// makeRoom frees some bytes for an account, by evicting the largest slow accounts of other
-// connections; with own, only those of its client. It evicts none if that is not enough. The caller
+// makeRoom frees some bytes for a reservation, by evicting the largest slow reservations of other
+// connections; with own, only connections of its client. It evicts none if that is not enough. The caller
 // holds mu.
 func (b *Memory) makeRoom(a *Reservation, bytes int64, own bool) bool {
 	if bytes <= 0 {
@@ -153,14 +153,14 @@ func (b *Memory) makeRoom(a *Reservation, bytes int64, own bool) bool {
 	return false
 }
 
-// shrink takes back the charge for memory that an account has released.
+// shrink takes back the charge for memory that a reservation has released.
 func (b *Memory) shrink(a *Reservation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.charge(a, min(a.due(), a.charged.Load()))
 }
 
-// sweep evicts the accounts whose clients are too slow. It runs each second while any is charged.
+// sweep evicts the reservations whose clients are too slow. It runs each second while any is charged.
 func (b *Memory) sweep() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -174,7 +174,7 @@ func (b *Memory) sweep() {
 	}
 }
 
-// evict closes an account and its connection. The memory is free as soon as the request's goroutine
+// evict closes a reservation and its connection. The memory is free as soon as the request's goroutine
 // has noticed. The caller holds mu, as for charge.
 func (b *Memory) evict(a *Reservation) {
 	a.closed.Store(true)
@@ -183,7 +183,7 @@ func (b *Memory) evict(a *Reservation) {
 	go a.conn.Close() // TLS may block
 }
 
-// charge sets the bytes that an account has of the budget.
+// charge sets the bytes that a reservation has of the budget.
 func (b *Memory) charge(a *Reservation, bytes int64) {
 	more := bytes - a.charged.Swap(bytes)
 	b.mu.stats.Used += more

@@ -23,7 +23,7 @@ func (l *line) Close() error {
 	return nil
 }
 
-// holding returns an account that has reserved some bytes until the test ends.
+// holding returns a reservation that has reserved some bytes until the test ends.
 func holding(t *testing.T, b *port.Memory, client string, bytes int) (*port.Reservation, *line) {
 	t.Helper()
 	conn := new(line)
@@ -89,7 +89,7 @@ func TestReceive(t *testing.T) {
 		for _, length := range []int64{mib, -1} {
 			a, _ := holding(t, b, "", 0)
 			text, err := io.ReadAll(a.Receive(t.Context(), strings.NewReader(strings.Repeat("x", mib-1)+"y"), length))
-			if length < 0 { // the last step doubles the account
+			if length < 0 { // the last step doubles the reservation
 				require.ErrorIs(t, err, port.ErrNoMemory)
 			} else {
 				require.NoError(t, err)

@@ -46,8 +46,9 @@ type Port interface {
 	ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error
 }
 
-// A Conn is a connection to a Port. It is a stranger until the first Hold. The port closes a
-// stranger after ten seconds, or earlier to make room for other strangers.
+// A Conn is a connection to a Port. It is unauthenticated until the first Hold. The port closes a
+// unauthenticated connection after ten seconds, or earlier to make room for other unauthenticated
+// connections.
 type Conn interface {
 	net.Conn
 	// Client returns the access.Network of the remote address.
@@ -57,7 +58,7 @@ type Conn interface {
 	// StartTLS runs the handshake on a port that offers TLS, and returns the encrypted connection.
 	StartTLS() (Conn, error)
 	// Hold protects the connection from eviction until a matching Release. Call it after a login or
-	// a valid request. It returns an error if the connection is closed, or if it is a stranger and
+	// a valid request. It returns an error if the connection is closed, or if it is unauthenticated and
 	// the port or the client has too many connections.
 	Hold() error
 	// Release undoes one Hold. A connection without holds is idle: at a limit, the port closes it

@@ -14,9 +14,9 @@ import (
 // An Reservation has the memory of one request, as a part of the node's Memory. The request reserves
 // bytes before it allocates them, and marks the times in which it waits for its client.
 //
-// An HTTP request has an account in its context, and the port reserves for its body and for each
-// Write. Another protocol opens accounts with Port.Memory. The methods may be called concurrently.
-// A nil account has no limit.
+// An HTTP request has a reservation in its context, and the port reserves for its body and for each
+// Write. Another protocol opens reservations with Port.Memory. The methods may be called concurrently.
+// A nil reservation has no limit.
 type Reservation struct {
 	budget  *Memory
 	client  string
@@ -36,13 +36,13 @@ func WithReservation(ctx context.Context, a *Reservation) context.Context {
 	return context.WithValue(ctx, reservationKey{}, a)
 }
 
-// ReservationOf returns the account of a request, or nil.
+// ReservationOf returns the reservation of a request, or nil.
 func ReservationOf(ctx context.Context) *Reservation {
 	a, _ := ctx.Value(reservationKey{}).(*Reservation)
 	return a
 }
 
-// Another returns an empty account for a further request on the same connection.
+// Another returns an empty reservation for a further request on the same connection.
 func (a *Reservation) Another() *Reservation {
 	if a == nil {
 		return nil
@@ -86,7 +86,7 @@ const (
 )
 
 // Await is Reserve for a caller that has not allocated much yet: it waits some seconds for room.
-// A large account does not wait, because large accounts could wait for each other.
+// A large reservation does not wait, because large reservations could wait for each other.
 func (a *Reservation) Await(ctx context.Context, n int) error {
 	err := a.Reserve(n)
 	for left := awaitTime; errors.Is(err, errBudgetFull) && left > 0 && a.Size() <= smallBytes && wait.Sleep(ctx, awaitPause) == nil; left -= awaitPause {
@@ -102,7 +102,7 @@ func (a *Reservation) Release(n int) {
 	}
 }
 
-// Resize reserves or releases, so that the account has n bytes.
+// Resize reserves or releases, so that the reservation has n bytes.
 func (a *Reservation) Resize(n int) error {
 	more := n - a.Size()
 	a.Release(-more)
@@ -128,7 +128,7 @@ func (a *Reservation) due() int64 {
 }
 
 // BeginWait says that the request waits for its client to send or to read, from now until EndWait.
-// Meanwhile the budget may evict the account (invariant 3 of Memory).
+// Meanwhile the budget may evict the reservation (invariant 3 of Memory).
 func (a *Reservation) BeginWait() {
 	if a != nil {
 		a.waiting.Store(int64(time.Since(a.budget.begin)))
@@ -150,7 +150,7 @@ func (a *Reservation) waited() time.Duration {
 	return -1
 }
 
-// Send calls write, which sends n bytes to the client. The account waits meanwhile, and has at least
+// Send calls write, which sends n bytes to the client. The reservation waits meanwhile, and has at least
 // n bytes. The error is write's, or an ErrNoMemory if write was not called.
 func (a *Reservation) Send(n int, write func() error) error {
 	if max(n, a.Size()) <= FreeBytes {

@@ -9,24 +9,24 @@ import (
 	"ledgerd/consensus"
 )
 
-// maxHistory bounds the fingerprints that a History holds.
+// maxHistory bounds the state hashes that a History holds.
 const maxHistory = 4096
 
-// A History remembers the last fingerprints of an application. Its methods may be called
+// A History remembers the last state hashes of an application. Its methods may be called
 // concurrently.
 type History struct {
 	mu      sync.Mutex
-	first   consensus.LSN // the oldest LSN with a known fingerprint
+	first   consensus.LSN // the oldest LSN with a known state hash
 	last    consensus.LSN
 	changes []change // ascending
 }
 
 type change struct {
-	from   consensus.LSN // the fingerprint holds from here to the next change
+	from   consensus.LSN // the state hash holds from here to the next change
 	digest consensus.Digest
 }
 
-// Add notes the fingerprint after lsn. lsn ascends from call to call.
+// Add notes the state hash after lsn. lsn ascends from call to call.
 func (h *History) Add(lsn consensus.LSN, d consensus.Digest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -43,7 +43,7 @@ func (h *History) Add(lsn consensus.LSN, d consensus.Digest) {
 	}
 }
 
-// Advance notes that the fingerprint did not change up to lsn.
+// Advance notes that the state hash did not change up to lsn.
 func (h *History) Advance(lsn consensus.LSN) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -56,9 +56,9 @@ func (h *History) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 	defer h.mu.Unlock()
 	switch {
 	case lsn > h.last:
-		return consensus.Digest{}, fmt.Errorf("fingerprint at lsn %d: applied up to lsn %d: %w", lsn, h.last, consensus.ErrUnwritten)
+		return consensus.Digest{}, fmt.Errorf("state hash at lsn %d: applied up to lsn %d: %w", lsn, h.last, consensus.ErrUnwritten)
 	case len(h.changes) == 0 || lsn < h.first:
-		return consensus.Digest{}, fmt.Errorf("fingerprint at lsn %d: known from lsn %d on: %w", lsn, h.first, consensus.ErrTrimmed)
+		return consensus.Digest{}, fmt.Errorf("state hash at lsn %d: known from lsn %d on: %w", lsn, h.first, consensus.ErrTrimmed)
 	}
 	i, found := slices.BinarySearchFunc(h.changes, lsn, func(m change, lsn consensus.LSN) int { return cmp.Compare(m.from, lsn) })
 	if !found {

@@ -25,7 +25,7 @@ func TestDamageIsNoAnswer(t *testing.T) {
 		},
 	} {
 		site := nowhere(t)
-		site.Fatal = func(error) {} // the player goes on, as it does for a moment in a node
+		site.Fatal = func(error) {} // the applier goes on, as it does for a moment in a node
 		n := startNode(t, newLog(), settings{}, site)
 		c := n.connect(clientv3.Config{})
 		require.NoError(t, second(c.Put(ctx, "limit", "balance=1000000")))

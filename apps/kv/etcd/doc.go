@@ -19,7 +19,7 @@
 //	locks.go         locks and elections, on the services above
 //	interceptor.go   clients that need a leader
 //	limits.go        streams and watches of each client
-//	memory.go        accounts for ranges and answers; intake.go for incomplete requests
+//	memory.go        reservations for ranges and answers; intake.go for incomplete requests
 //	history.go       watches that are far behind
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd

@@ -108,7 +108,7 @@ func outcomeOf(err error) metric.Outcome {
 	return metric.Refused
 }
 
-// An observerError is a apps.ErrNotWriter for a client. Its code is that of etcd's learners.
+// An observerError is an apps.ErrNotWriter for a client. It has the code that etcd's learners return.
 type observerError struct{ error }
 
 func (e observerError) Unwrap() error { return e.error }

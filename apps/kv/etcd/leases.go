@@ -96,9 +96,9 @@ func (s leases) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) e
 	}
 }
 
-// renewAll answers keep-alives until the client ends the stream. A client sends those of all its
-// leases on one stream, so they wait for the log together. A failed renewal calls fail, because
-// only the end of the handler interrupts Recv.
+// renewAll answers keep-alives until the client ends the stream. A client sends the keep-alives of
+// all its leases on one stream, so they wait for the log together. A failed renewal calls fail,
+// because only the end of the handler interrupts Recv.
 func (s leases) renewAll(stream etcdserverpb.Lease_LeaseKeepAliveServer, fail func(error)) error {
 	renewals, ctx := errgroup.WithContext(stream.Context())
 	renewals.SetLimit(maxRenewals)

@@ -67,7 +67,7 @@ func (s chargedStream) SendMsg(message any) error {
 	return s.ServerStream.SendMsg(message)
 }
 
-// A charged message has an account until gRPC has sent it, which may be long after its handler has
+// A charged message has a reservation until gRPC has sent it, which may be long after its handler has
 // returned. gRPC then returns the buffer to its pool, so the message is that pool.
 type charged struct {
 	message     proto.Message

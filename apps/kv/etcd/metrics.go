@@ -25,7 +25,7 @@ var etcdMetrics = prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 })
 
 // These metrics come from the server. etcd's packages do not know the quota, and their gauges describe the
-// store that was opened last, which may be that of a rehearsal.
+// store that was opened last, which may belong to a dry run.
 const (
 	quotaMetric     = "etcd_server_quota_backend_bytes"
 	sizeMetric      = "etcd_mvcc_db_total_size_in_bytes"

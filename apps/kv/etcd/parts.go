@@ -9,8 +9,8 @@ import (
 const (
 	// txnPartBytes is the memory of a decoded comparison or operation, which may have two bytes in a message.
 	txnPartBytes = 256
-	// maxParts bounds those of a transaction, with the nested ones. The codec does not know the client,
-	// so it decodes them before any account is charged.
+	// maxParts bounds the parts of a transaction, with the nested ones. The codec does not know the client,
+	// so it decodes them before any reservation is charged.
 	maxParts = 1 << 14
 )
 

@@ -289,7 +289,7 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 	return s.to.Send(resp)
 }
 
-// withPrevious returns copies of events with the pair before each change, and charges an account for
+// withPrevious returns copies of events with the pair before each change, and charges a reservation for
 // them. Other watches share the originals.
 func (s *watchStream) withPrevious(events []*mvccpb.Event, reservation *port.Reservation) ([]*mvccpb.Event, error) {
 	all := make([]*mvccpb.Event, len(events))

@@ -16,7 +16,7 @@
 //     with the SQLSTATE 0A000. The locale is C.UTF-8, and the time zone is UTC.
 //  2. Values of a type sort as in PostgreSQL, under the type's Collation. Times sort as texts,
 //     because their years have four digits.
-//  3. A function reserves memory from the Runtime's account before allocating.
+//  3. A function reserves memory from the Runtime's reservation before allocating.
 //  4. A function takes linear time, or else limits its work or checks for an interrupt.
 //
 // Inside the package, an error unwinds to the callback of SQLite as a panic of the type failure, as

@@ -17,7 +17,7 @@ import (
 )
 
 // TestSessions runs the commands in testdata/sessions. The answers were recorded from PostgreSQL, as
-// those of TestAnswers.
+// as in TestAnswers.
 func TestSessions(t *testing.T) {
 	testenv.NotShort(t)
 	url := os.Getenv("LEDGERD_POSTGRES")

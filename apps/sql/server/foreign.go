@@ -52,7 +52,7 @@ func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable b
 }
 
 // ServeRelayed is ServeForeign for a client of the other databases, which another node has passed on.
-// The client logs in at gate. vouched is as in access.Proof, or "" to ask for the password.
+// The client logs in at gate. authenticated is as in access.Proof, or "" to ask for the password.
 func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate, node, authenticated string) {
 	defer conn.Close()
 	relayed := relayedConn{privateConn{conn}, time.AfterFunc(loginTime, func() { conn.Close() })}

@@ -25,7 +25,7 @@ const (
 )
 
 // A wire is a connection after the first message. It reserves for each message before pgproto3
-// allocates it, and tells the account when the session waits for its client.
+// allocates it, and tells the reservation when the session waits for its client.
 type wire struct {
 	conn        io.Writer
 	from        *bufio.Reader
@@ -100,7 +100,7 @@ func (w *wire) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// memory has the accounts of a session.
+// memory has the reservations of a session.
 type memory struct {
 	reservation *port.Reservation // of messages, of SQLite's heap and of values
 	kept        *port.Reservation // of prepared statements and portals
@@ -116,7 +116,7 @@ func heapOf(db *sqlite3.Conn) reflect.Value {
 	return reflect.ValueOf(db).Elem().FieldByName("wrp").Elem().FieldByName("Memory").Elem().FieldByName("Buf")
 }
 
-// need charges the account for SQLite's heap, and for values of some bytes on Go's heap.
+// need charges the reservation for SQLite's heap, and for values of some bytes on Go's heap.
 func (m *memory) need(bytes int64) error {
 	values := max(m.values, int(bytes))
 	more := max(m.heap.Len()-baseHeap, 0) + values - m.charged
@@ -132,7 +132,7 @@ func (m *memory) need(bytes int64) error {
 type charging struct {
 	context.Context
 	memory *memory
-	err    error // of the account
+	err    error // of the reservation
 }
 
 // Err implements context.Context.

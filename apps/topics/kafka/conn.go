@@ -39,7 +39,7 @@ type conn struct {
 	gone   chan struct{} // closed when no further frame will come
 }
 
-// A frame is an undecoded request. account pays for all memory of the request.
+// A frame is an undecoded request. reservation pays for all memory of the request.
 type frame struct {
 	bytes       []byte
 	reservation *port.Reservation
@@ -162,7 +162,7 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 			r.observe(time.Since(begin))
 		}
 	}()
-	if c.trusted.Load() { // an untrusted client stays a stranger to the port, and is closed soon
+	if c.trusted.Load() { // an untrusted client stays unauthenticated at the port, and is closed soon
 		if err := c.Hold(); err != nil {
 			return err
 		}

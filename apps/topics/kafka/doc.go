@@ -8,7 +8,7 @@
 //
 // # Invariants
 //
-//  1. A connection has at most one command in flight, because the host may reorder records. This
+//  1. A connection has at most one command in flight, because the dispatcher may reorder records. This
 //     keeps the order of a producer's batches.
 //  2. A non-Kafka error or the loss of the quorum closes the connection. Every client then retries
 //     in order, at any node.

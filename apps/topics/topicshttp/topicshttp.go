@@ -52,7 +52,7 @@ type handler struct {
 	opts  Options
 }
 
-// New returns the handler for a store. p is the store's player.
+// New returns the handler for a store. log belongs to the store.
 func New(store *topics.Store, p apps.Log, opts Options) http.Handler {
 	h, mux := handler{store, p, opts}, http.NewServeMux()
 	mux.Handle("GET "+Path+"{$}", h.route((*request).list))

@@ -84,7 +84,7 @@ type client struct {
 	zxid     int64 // the last one seen
 }
 
-// connect begins a session, or continues that of before.
+// connect begins a session, or continues the earlier one.
 func connect(t *testing.T, address string, before *client) *client {
 	conn, err := net.Dial("tcp", address)
 	require.NoError(t, err)

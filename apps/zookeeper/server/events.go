@@ -73,7 +73,7 @@ func (c *conn) holdEventsAfter(zxid int64) {
 	}
 }
 
-// answerChange answers a write after its own events, and before those of later transactions.
+// answerChange answers a write after its own events, and before the events of later transactions.
 func (c *conn) answerChange(h header, r zookeeper.Result) {
 	c.holdEventsAfter(r.Zxid)
 	c.answer(h, r.Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })

@@ -20,7 +20,7 @@ type login struct {
 	client  *access.Client
 	unwatch func()
 	proved  bool      // by a secret
-	shown   []jute.ID // the ids beside those of client
+	shown   []jute.ID // the ids beside the client's own
 	super   bool      // conn.ids has the superuser's id
 	nonce   string    // of the open challenge of SASL
 }
@@ -33,7 +33,7 @@ func (c *conn) identify(ctx context.Context) error {
 	}
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	c.shown = []jute.ID{{Scheme: "ip", ID: host}}
-	// With named clients, the client_ca of one node vouches for nobody.
+	// With named clients, the client_ca of one node authenticates nobody.
 	if secure := c.TLS(); secure != nil && (!client.Anonymous() || !c.port.Gate().Enforced() && len(secure.VerifiedChains) > 0) {
 		c.shown = append(c.shown, jute.ID{Scheme: "x509", ID: secure.PeerCertificates[0].Subject.String()})
 	}
@@ -129,7 +129,7 @@ func (c *conn) authenticate(ctx context.Context, h header, record []byte) (err e
 }
 
 // logIn gives the connection to the client of a proof, unless that client cannot use it. A connection
-// may change its name once, from that of its certificate.
+// may change its name once, from the name in its certificate.
 func (c *conn) logIn(ctx context.Context, p access.Proof) error {
 	client, err := c.prove(ctx, p)
 	switch {

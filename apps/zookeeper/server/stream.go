@@ -123,7 +123,7 @@ func (o *output) init(conn net.Conn, reservation *port.Reservation) {
 	o.conn, o.reservation, o.free.L = conn, reservation, &o.mu
 }
 
-// charged returns the bytes of a buffer in its account.
+// charged returns the bytes of a buffer in its reservation.
 func charged(buffer []byte) int {
 	if cap(buffer) > largeBuffer {
 		return cap(buffer)

@@ -26,7 +26,7 @@ func (c *conn) watch(v zookeeper.View, path string, mode zookeeper.WatchMode) ju
 	return jute.OK
 }
 
-// chargeWatches makes the account of the watches agree with them. It logs the first refusal of each
+// chargeWatches makes the reservation of the watches agree with them. It logs the first refusal of each
 // connection.
 func (c *conn) chargeWatches(v zookeeper.View) error {
 	err := c.watches.Resize(v.WatchBytes())

@@ -56,7 +56,7 @@ func (f *placeFlags) add(cmd *cobra.Command) {
 const placeHelp = `The credentials of a bucket come from the home's [[host]], or else from the variables AWS_ACCESS_KEY_ID and
 AWS_SECRET_ACCESS_KEY. Without a home, AWS_REGION is the bucket's region.`
 
-// find opens the backup of a home. If opts has no home, it opens that of the flags alone.
+// find opens the backup of a home. If opts has no home, it opens the backup that the flags name.
 func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *backup.Backup, err error) {
 	place := backup.Place{Region: c.Getenv("AWS_REGION"), Login: func(string) (engine.Login, error) { return engine.Login{}, nil }}
 	if opts.Genesis != nil {

@@ -22,7 +22,7 @@ import (
 	"ledgerd/testnet/launch"
 )
 
-// An ExitCode tells scripts and supervisors why the process ended. Most numbers are those of BSD's
+// An ExitCode tells scripts and supervisors why the process ended. Most numbers come from BSD's
 // sysexits.h, which differ from the codes of the shell and of the Go runtime.
 type ExitCode int
 

@@ -52,7 +52,7 @@ func (c Console) init() *cobra.Command {
 		Long: `Makes DIR with a commented config.toml, the genesis.json of the network and new keys. It overwrites nothing.
 
 --genesis names the genesis file of an existing network. For a new network of several hosts, make it with ` + "`ledgerd card`" + `
-and ` + "`ledgerd genesis`" + `; the node then serves all applications with TLS. Otherwise it serves those of --apps on loopback.
+and ` + "`ledgerd genesis`" + `; the node then serves all applications with TLS. Otherwise it serves the applications in --apps on loopback.
 
 Every network needs an administrator. For a single node without --admin, the command makes DIR/admin.key.
 
@@ -138,7 +138,7 @@ func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, 
 	}
 	prepare := func() error { return node.Prepare(cmd.Context(), c.Program, h, g) }
 	if f.observe {
-		prepare = nil // only the disk of a member is vouched for
+		prepare = nil // only the disk of a member may vote
 	}
 	return g, chain, h.Create(settings.TOML(), g.Text, prepare)
 }
@@ -290,7 +290,7 @@ func appendNodes(catalog specs.Catalog, nodes []network.Member, lines []string) 
 	return nodes, nil
 }
 
-// overlay returns the parameters of a file with those of the flags on top. An empty value removes one.
+// overlay returns the parameters of a file with the flags' parameters on top. An empty value removes one.
 func overlay(file, flags map[string]string) map[string]string {
 	all := make(map[string]string)
 	maps.Copy(all, file)

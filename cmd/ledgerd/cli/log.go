@@ -102,7 +102,7 @@ BEHIND the number of entries after it. Each stopped application of each member h
 			fmt.Fprintf(t, "notice\t%s\n", s.Notice)
 		}
 		for _, d := range s.Dissent {
-			fmt.Fprintf(t, "dissent\t%s claims another history at lsn %d\n", d.Name, d.LSN)
+			fmt.Fprintf(t, "dissent\t%s reports another history at lsn %d\n", d.Name, d.LSN)
 		}
 		printCuts(t, s.Cuts)
 		if s.Problem != "" {

@@ -312,15 +312,15 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		Held      consensus.LSN   `json:"held"` // the first LSN that was not held
 		Cut       uint64          `json:"cut"`  // entries
 		File      string          `json:"file,omitempty"`
-		Segments  int             `json:"segments"` // that leave the chain
+		Segments  int             `json:"segments"` // that leave the segment list
 		Pending   bool            `json:"pending"`  // the node has to fetch entries first
 		Salvaged  bool            `json:"salvaged,omitempty"`
 		Snapshots []string        `json:"snapshots,omitempty"`
 		Vouched   bool            `json:"vouched"`
 		Asked     bool            `json:"asked"` // whether another node knows that the segment is finished
 		Fenced    bool            `json:"fenced,omitempty"`
-		Unfenced  string          `json:"unfenced,omitempty"` // why the host is not fenced
-		Unread    string          `json:"unread,omitempty"`   // why the host has not supplied the missing entries
+		Unfenced  string          `json:"unfenced,omitempty"` // why the backing store is not fenced
+		Unread    string          `json:"unread,omitempty"`   // why the backing store has not supplied the missing entries
 	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.Vouched, done.Asked,
 		done.Fenced, done.Unfenced, done.Unread}
 	return c.Print(asJSON, form, func(w io.Writer) {

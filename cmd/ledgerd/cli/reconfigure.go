@@ -195,7 +195,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 	return c.printDryRun(f, q, signatures, now)
 }
 
-// load reads the request, or makes it from the node's chain and the flags.
+// load reads the request, or makes it from the node's segment list and the flags.
 func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error) {
 	if f.file != "" {
 		return readRequest(f.catalog, f.file)

@@ -1,2 +1,2 @@
-// Package hostedtest has a host in memory, and the contract of hosted.Sequence as a test suite.
+// Package hostedtest has a backing store in memory, and the contract of hosted.Sequence as a test suite.
 package hostedtest

@@ -20,7 +20,7 @@ import (
 )
 
 // RunLoglet runs the suite of package logtest with the engine on a driver. It chooses the names of the
-// sequences, and leaves them on the host.
+// sequences, and leaves them on the backing store.
 func RunLoglet(t *testing.T, driver hosted.Driver, target hosted.Target, members int) {
 	logtest.Run(t, logtest.Harness{Members: members, Switch: true, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 		network, driver := logtest.NewNetwork(1), adapt(driver, env.Now)

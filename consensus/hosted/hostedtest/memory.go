@@ -12,10 +12,10 @@ import (
 	"ledgerd/consensus/hosted"
 )
 
-// Memory is a host in memory. It starts no goroutine, so a simulation can use it. Set its fields
+// Memory is a backing store in memory. It starts no goroutine, so a simulation can use it. Set its fields
 // before the first use. Its methods may be called concurrently.
 type Memory struct {
-	Now func() time.Time // the host's clock; nil: time.Now
+	Now func() time.Time // the backing store's clock; nil: time.Now
 	// Intercept, if not nil, performs each request to a sequence. It may call do now, later or never, and
 	// return any error instead of do's. request is the name of the method.
 	Intercept func(ctx context.Context, request string, do func() error) error
@@ -71,7 +71,7 @@ type connection struct {
 
 var errBroken = errors.New("the connection is broken")
 
-// perform runs a request under the host's lock.
+// perform runs a request under the backing store's lock.
 func (c *connection) perform(ctx context.Context, request string, exists bool, run func(*Stored) error) error {
 	do := func() (err error) {
 		c.host.Edit(func(all map[string]*Stored) {

@@ -154,7 +154,7 @@ func (c *trial) race() {
 	c.holds(hosted.Cursor{}, won)
 }
 
-// gap writes as a member does whose last frame the host has lost.
+// gap writes as a member does whose last frame the backing store has lost.
 func (c *trial) gap() {
 	c.fill(2)
 	err := c.s.Put(c.Context(), 3, small(3))

@@ -94,7 +94,7 @@ func (g *Guard) heaviest() (old *Visit) {
 }
 
 // Greeted notes that the connection has begun with the greeting of a key. From then on it competes
-// with those of the same key only.
+// with connections of the same key only.
 func (v *Visit) Greeted(key ed25519.PublicKey) {
 	g := v.gate
 	g.mu.Lock()

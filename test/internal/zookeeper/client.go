@@ -88,7 +88,7 @@ type Answer struct {
 }
 
 // A Conn is a connection of a session. Its calls wait for their answers one after the other; no
-// goroutine reads or sends in between. So the order of events and answers is that of the wire, and
+// goroutine reads or sends in between. So the order of events and answers is as on the wire, and
 // a session without calls expires.
 type Conn struct {
 	Session Session
@@ -166,7 +166,7 @@ func (c *Conn) read() (*Reader, error) {
 }
 
 // Do sends a request and returns the answer, whose Body is valid until the next call. The error is
-// that of the connection; Answer.Code is that of the request.
+// the connection's; Answer.Code is the request's.
 func (c *Conn) Do(op Op, body Request) (Answer, error) {
 	xid, err := c.Send(op, body)
 	if err != nil {

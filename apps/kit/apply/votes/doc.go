@@ -1,10 +1,10 @@
-// Package votes knows how applications have voted on the transactions of atomic entries. Package view
+// Package votes knows how applications have voted on the transactions of atomic entries. Package apply
 // has the protocol, and ADR 025 has the reasons. A vote has two sources:
 //
 //	Local   this node has seen the application vote
 //	Tally   members have appended a Record to the log (the decision record of Tango, SOSP '13, §4.1)
 //
-// A commit needs only the first. The second serves a node on which a partner is stopped, removed or
+// A commit needs only the first. The second serves a node on which a participant is stopped, removed or
 // restored from a snapshot.
 //
 // # Invariants
@@ -20,7 +20,7 @@
 //
 // # Formats
 //
-// A command of the application atomic is a list of claims:
+// A command of the application atomic is a list of vote records:
 //
 //	LSN, uvarint | place of the application in the entry's names 1 | Cast, plus 128 if Gone 1 | No, uvarint
 //

@@ -146,7 +146,7 @@ func (l *Local) update(create bool, edit func(change)) (err error) {
 	return errors.Join(err, b.Commit(pebble.Sync), b.Close())
 }
 
-// Begin notes that an application plays the log after applied. first is the application's first LSN.
+// Begin notes that an application applies the log after applied. first is the application's first LSN.
 // The state must be known to come from this log.
 func (l *Local) Begin(app string, first, applied consensus.LSN) error {
 	return l.update(false, func(writes change) {

@@ -53,7 +53,7 @@ type Record struct {
 
 const goneBit = 0x80
 
-// Append appends the encoded claim to a command.
+// Append appends the encoded vote record to a command.
 func (c Record) Append(command []byte) []byte {
 	cast := byte(c.Cast)
 	if c.Gone {
@@ -62,7 +62,7 @@ func (c Record) Append(command []byte) []byte {
 	return binary.AppendUvarint(append(binary.AppendUvarint(command, uint64(c.LSN)), byte(c.App), cast), c.No)
 }
 
-// Records yields the claims of a command, as far as it is well-formed.
+// Records yields the vote records of a command, as far as it is well-formed.
 func Records(command []byte) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		for rest := command; ; {
@@ -87,11 +87,11 @@ type Entry struct {
 	Apps    []string
 	Decided []Votes // in the order of Apps
 
-	epoch       consensus.Epoch     // of the claims
-	voteRecords []map[string]Record // in the order of Apps; the last claim of each member
+	epoch       consensus.Epoch     // of the vote records
+	voteRecords []map[string]Record // in the order of Apps; the last vote record of each member
 }
 
-// NewEntry returns an atomic entry without claims.
+// NewEntry returns an atomic entry without vote records.
 func NewEntry(e *consensus.Entry) *Entry {
 	apps := consensus.AppsOf(e.Record.App)
 	return &Entry{LSN: e.LSN, Digest: e.Digest, Apps: apps, Decided: make([]Votes, len(apps))}
@@ -102,16 +102,16 @@ func (e *Entry) Complete() bool {
 	return !slices.ContainsFunc(e.Decided, func(v Votes) bool { return !v.Complete() })
 }
 
-// Has reports whether a claim is the member's last one in an epoch.
+// Has reports whether a vote record is the member's last one in an epoch.
 func (e *Entry) Has(epoch consensus.Epoch, member string, c Record) bool {
 	return e.epoch == epoch && e.voteRecords[c.App][member] == c
 }
 
-// A Tally has the atomic entries whose claims are counted, by LSN.
+// A Tally has the atomic entries whose vote records are counted, by LSN.
 type Tally map[consensus.LSN]*Entry
 
-// Count counts the claim of a member of seg, and returns the claim's entry or nil. Only the claims of one
-// segment count together, because the next segment may trust a single member.
+// Count counts the vote record of a member of seg, and returns the vote record's entry or nil. Only
+// the vote records of one segment count together, because the next segment may trust a single member.
 func (t Tally) Count(seg *consensus.Segment, member string, c Record) *Entry {
 	e := t[c.LSN]
 	if e == nil || c.App >= len(e.Apps) || e.Decided[c.App].Complete() {

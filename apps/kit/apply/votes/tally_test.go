@@ -30,7 +30,8 @@ func TestPrefixes(t *testing.T) {
 	require.Equal(t, Votes{5, 0b110}, e.Decided[0])
 }
 
-// TestRecordsOfAnotherSegment: a Byzantine member's claim does not count in a later segment that trusts one member.
+// TestRecordsOfAnotherSegment: a Byzantine member's vote record does not count in a later segment
+// that trusts one member.
 func TestRecordsOfAnotherSegment(t *testing.T) {
 	tally, e := newTally()
 	tally.Count(segment(1, consensus.ByzantineFaults), "liar", Record{LSN: 7, Votes: Votes{MaxTransactions, 0}})

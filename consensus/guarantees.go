@@ -27,7 +27,7 @@ func (s Spec) Guarantees() Guarantees {
 	return Guarantees{Needs: s.needs(), Survives: s.survives()}
 }
 
-// survivesHosted counts the members' disks. Only a single member never trims the host.
+// survivesHosted counts the members' disks. Only a single member never trims the backing store.
 func (s Spec) survivesHosted() string {
 	if len(s.Members) == 1 {
 		return "the loss of the member's disk, if a backup has all earlier epochs; no loss of the host's data"

@@ -7,7 +7,7 @@ import (
 )
 
 // This file performs a virtual.Reporter, as virtual.Log does. It also has the two faults that
-// claims detect: a member that lies about its state, and a member whose application has diverged.
+// reports detect: a member that lies about its state, and a member whose application has diverged.
 
 const (
 	reportTick  = 250 * time.Millisecond
@@ -15,7 +15,7 @@ const (
 	reportIdle  = 2 * time.Second
 )
 
-// scan notes the claims and the last entry of an application among the entries in [lo, hi).
+// scan notes the reports and the last entry of an application among the entries in [lo, hi).
 func (n *node) scan(lo, hi consensus.LSN) {
 	if lo >= hi {
 		return
@@ -42,7 +42,7 @@ func (n *node) newestData() consensus.LSN {
 	return 0
 }
 
-// reports makes the node's next claim, if one is due, and compares the other nodes' claims with this
+// reports makes the node's next report, if one is due, and compares the other nodes' reports with this
 // node's state.
 func (n *node) reports() {
 	if !n.app.attached || n.missed || n.w.opts.Plant == NoReports || n.w.opts.Plant == StartUnchecked {
@@ -99,7 +99,7 @@ func (w *world) stray() {
 }
 
 // undetected reports whether the node should have noticed by now that its application has diverged.
-// It should after the appends at the end of the run, if enough other members make claims about
+// It should after the appends at the end of the run, if enough other members make reports about
 // them.
 func (n *node) undetected() bool {
 	c := n.w.check

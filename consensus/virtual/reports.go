@@ -14,12 +14,12 @@ import (
 	"ledgerd/consensus"
 )
 
-// ReportOptions say how often a member claims its history. Zero means the default.
+// ReportOptions say how often a member reports its history. Zero means the default.
 type ReportOptions struct {
-	// Every is a power of two. Members claim multiples of it, so that they claim the same LSNs, at
+	// Every is a power of two. Members report multiples of it, so that they report the same LSNs, at
 	// most one a tick. Default 1,024.
 	Every consensus.LSN
-	// Idle is how long the application's last entry must be the newest before a member claims it
+	// Idle is how long the application's last entry must be the newest before a member reports it
 	// too. Default 5 s.
 	Idle time.Duration
 }
@@ -30,7 +30,7 @@ func (o *ReportOptions) ensureDefaults() {
 	o.Idle = cmp.Or(o.Idle, 5*time.Second)
 }
 
-// A Reporter decides which LSNs a member claims, and compares other members' claims with this
+// A Reporter decides which LSNs a member reports, and compares other members' reports with this
 // node's history. Like the Switcher it has no clock, goroutine or I/O. Log and package sim
 // drive it. Not safe for concurrent use.
 type Reporter struct {
@@ -40,17 +40,17 @@ type Reporter struct {
 	tally tally
 }
 
-// NewReporter returns a Reporter that has seen no claim.
+// NewReporter returns a Reporter that has seen no report.
 func NewReporter(opts ReportOptions) *Reporter {
 	opts.ensureDefaults()
 	return &Reporter{opts: opts, inbox: inbox{}}
 }
 
-// Ordered adds a claim from the log. The claim waits until the application has reached its LSN.
+// Ordered adds a report from the log. The report waits until the application has reached its LSN.
 func (c *Reporter) Ordered(o consensus.OrderedReport) { c.inbox.add(o) }
 
-// Due returns the next LSN that the member with the node key self should claim, and the member's
-// id; 0 if none is due. made is its last claimed LSN, applied the last LSN that its application has
+// Due returns the next LSN that the member with the node key self should report, and the member's
+// id; 0 if none is due. made is its last reported LSN, applied the last LSN that its application has
 // applied, and data the application's last entry in the log.
 func (c *Reporter) Due(seg consensus.Segment, self ed25519.PublicKey, made, applied, data consensus.LSN, now time.Time) (consensus.LSN, uint64) {
 	quiet := c.quiet.since(data, now)
@@ -71,14 +71,14 @@ func (c *Reporter) Due(seg consensus.Segment, self ed25519.PublicKey, made, appl
 	return at, m.ID
 }
 
-// Ready removes and returns the claims about LSNs up to applied, in the order of the log. The
+// Ready removes and returns the reports about LSNs up to applied, in the order of the log. The
 // caller hands each to Compare, or back to Ordered.
 func (c *Reporter) Ready(applied consensus.LSN) []consensus.OrderedReport {
 	return c.inbox.take(applied)
 }
 
-// Compare compares a claim with own, this node's fingerprint at the claim's LSN. If they differ,
-// wrong is the number of that member's claims that have contradicted this node; otherwise 0.
+// Compare compares a report with own, this node's state hash at the report's LSN. If they differ,
+// wrong is the number of that member's reports that have contradicted this node; otherwise 0.
 // ErrDiverged: enough members agree on another history to prove this node's wrong.
 func (c *Reporter) Compare(o consensus.OrderedReport, own consensus.Digest) (wrong uint64, err error) {
 	return c.tally.add(o.Segment, o.Report, own)
@@ -106,7 +106,7 @@ func newReports(v *Log) *reports {
 	return c
 }
 
-// ordered takes in a claim from the log.
+// ordered takes in a report from the log.
 func (c *reports) ordered(seg consensus.Segment, e consensus.Entry) {
 	if report, ok := consensus.ReportOf(seg, e); ok {
 		c.mu.Lock()
@@ -115,8 +115,8 @@ func (c *reports) ordered(seg consensus.Segment, e consensus.Entry) {
 	}
 }
 
-// An inbox holds each member's claims that wait to be compared, in the order of the log. When a
-// member has too many, its oldest claim is dropped, because a newer claim covers the whole history.
+// An inbox holds each member's reports that wait to be compared, in the order of the log. When a
+// member has too many, its oldest report is dropped, because a newer report covers the whole history.
 type inbox map[uint64][]consensus.OrderedReport
 
 func (b inbox) add(o consensus.OrderedReport) {
@@ -124,7 +124,7 @@ func (b inbox) add(o consensus.OrderedReport) {
 	b[o.Report.Member] = list[max(0, len(list)-maxReports):]
 }
 
-// take removes the claims about applied LSNs, and returns them in the order of the log.
+// take removes the reports about applied LSNs, and returns them in the order of the log.
 func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedReport) {
 	for member, list := range b {
 		var rest []consensus.OrderedReport
@@ -143,7 +143,7 @@ func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedReport) {
 	return ready
 }
 
-// run claims and compares until ctx ends.
+// run reports and compares until ctx ends.
 func (c *reports) run(ctx context.Context) {
 	if c.log.opts.Application.StateHash == nil {
 		return
@@ -200,7 +200,7 @@ func landmark(lo, hi consensus.LSN) consensus.LSN {
 	return 0
 }
 
-// due returns the next LSN that this node should claim, and its member id; 0 if none is due.
+// due returns the next LSN that this node should report, and its member id; 0 if none is due.
 func (c *reports) due(made consensus.LSN) (consensus.LSN, uint64) {
 	v := c.log
 	if v.opts.Self == nil {
@@ -216,7 +216,7 @@ func (c *reports) due(made consensus.LSN) (consensus.LSN, uint64) {
 	return c.mu.reporter.Due(segments[len(segments)-1], v.self, made, applied, data, time.Now())
 }
 
-// report appends a claim. A failed claim is not repeated: the next one replaces it.
+// report appends a StateReport. A failed one is not repeated: the next one replaces it.
 func (c *reports) report(ctx context.Context, member uint64, at consensus.LSN, done chan<- struct{}) {
 	defer close(done)
 	ctx, cancel := context.WithTimeout(ctx, reportBound)
@@ -232,7 +232,7 @@ func (c *reports) report(ctx context.Context, member uint64, at consensus.LSN, d
 	}
 }
 
-// compareAll compares the claims up to the application's LSN.
+// compareAll compares the reports up to the application's LSN.
 func (c *reports) compareAll() {
 	applied := c.log.applied()
 	c.mu.Lock()
@@ -243,7 +243,7 @@ func (c *reports) compareAll() {
 	}
 }
 
-// compare compares a claim with this node's history.
+// compare compares a report with this node's history.
 func (c *reports) compare(o consensus.OrderedReport) {
 	own, err := c.log.opts.Application.StateHash(o.Report.At)
 	switch {
@@ -261,8 +261,8 @@ func (c *reports) compare(o consensus.OrderedReport) {
 	if wrong > 0 {
 		c.log.metrics.dissent.Inc()
 	}
-	if wrong&(wrong-1) == 0 && wrong > 0 { // log the 1st, 2nd, 4th, 8th … wrong claim
-		c.log.logger.Error("a member claims another history", "segment", o.Segment.Epoch, "member", o.Segment.Spec.NameOf(o.Report.Member), "lsn", o.Report.At,
+	if wrong&(wrong-1) == 0 && wrong > 0 { // log the 1st, 2nd, 4th, 8th … wrong report
+		c.log.logger.Error("a member reports another history", "segment", o.Segment.Epoch, "member", o.Segment.Spec.NameOf(o.Report.Member), "lsn", o.Report.At,
 			"head", o.Report.StateHash.String(), "here", own.String(), "claims", wrong)
 	}
 	if err != nil {
@@ -270,7 +270,7 @@ func (c *reports) compare(o consensus.OrderedReport) {
 	}
 }
 
-// dissenters returns the members whose last claim contradicts this node's history, with the claimed
+// dissenters returns the members whose last report contradicts this node's history, with the reported
 // LSN.
 func (c *reports) dissenters() map[uint64]consensus.LSN {
 	c.mu.Lock()
@@ -278,22 +278,22 @@ func (c *reports) dissenters() map[uint64]consensus.LSN {
 	return maps.Clone(c.mu.reporter.tally.dissent)
 }
 
-// A tally counts the claims of one segment's members. Each member has one vote. A history is
-// believed once more members claim it than may be faulty.
+// A tally counts the reports of one segment's members. Each member has one vote. A history is
+// believed once more members report it than may be faulty.
 type tally struct {
 	epoch    consensus.Epoch
 	reported map[uint64]*memberReports // by member
 	dissent  map[uint64]consensus.LSN
 }
 
-// memberReports holds a member's claims.
+// memberReports holds a member's reports.
 type memberReports struct {
 	heads map[consensus.LSN]consensus.Digest
-	lsns  []consensus.LSN // in the order of the claims
-	wrong uint64          // claims that contradicted this node's history
+	lsns  []consensus.LSN // in the order of the reports
+	wrong uint64          // reports that contradicted this node's history
 }
 
-// maxTally bounds the claims kept of each member. It is enough, because members claim the same LSN
+// maxTally bounds the reports kept of each member. It is enough, because members report the same LSN
 // within seconds of each other.
 const maxTally = 64
 

@@ -9,6 +9,6 @@ type byzantineHooks interface {
 
 	// begin is called when the member's consensus has started.
 	begin()
-	// propose returns the transactions of a block, given those of an honest member's.
+	// propose returns the transactions of a block, given the transactions of an honest member's block.
 	propose(height int64, txs [][]byte) [][]byte
 }

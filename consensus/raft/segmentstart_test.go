@@ -128,8 +128,8 @@ func TestBaseOfAnotherLog(t *testing.T) {
 }
 
 // TestBaseDropped: the first leader of a segment lags, and tries to hand over the lead before it
-// has proposed the Base. Raft drops proposals meanwhile. The other member never hears of the
-// transfer, so the leader stays. It must propose the Base again.
+// has proposed the SegmentStart. Raft drops proposals meanwhile. The other member never hears of the
+// transfer, so the leader stays. It must propose the SegmentStart again.
 func TestBaseDropped(t *testing.T) {
 	s := &stage{t: t, frames: map[[2]uint64][][]byte{}, actors: successors(t, 3)}
 	s.opts.HeartbeatTicks, s.opts.ElectionTicks = 1, 10
@@ -231,5 +231,5 @@ func TestBaseDropped(t *testing.T) {
 		require.True(t, p.Started, "member %d", a.id)
 		require.Equal(t, consensus.LSN(8), p.Next, "member %d", a.id)
 	}
-	require.Equal(t, map[uint64]bool{3: true}, diverged, "the Base shows member 3 that its log is another one")
+	require.Equal(t, map[uint64]bool{3: true}, diverged, "the SegmentStart shows member 3 that its log is another one")
 }

@@ -71,7 +71,7 @@ func AskStart(ctx context.Context, seg consensus.Segment, ask func(context.Conte
 	return false, errors.Join(errs...)
 }
 
-// introduce makes the members of a segment outside this node's chain known, so that this node can
+// introduce makes the members of a segment outside this node's segment list known, so that this node can
 // ask them. nil ends this.
 func (v *Log) introduce(next *consensus.Segment) {
 	v.mu.Lock()

@@ -20,7 +20,7 @@ const (
 	askTimeout = 2 * time.Second       // for peers to say whether a segment has ended
 )
 
-// openLast opens the engine or the observer for the last segment of the stored chain. The
+// openLast opens the engine or the observer for the last stored segment. The
 // goroutines that it starts end with running.
 func (v *Log) openLast(ctx, running context.Context) error {
 	opts := v.opts.Switcher
@@ -53,7 +53,7 @@ func (v *Log) switchSegments(ctx context.Context) {
 	ticker := time.NewTicker(switchTick)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		extended := v.store.Extended() // before reading the chain, to miss no change
+		extended := v.store.Extended() // before reading the segment list, to miss no change
 		event := func(*SwitchInputs) {}
 		if consensus.Epoch(len(v.store.Segments())) <= v.switching.switcher.seg.Epoch { // the Switcher is up to date
 			select {
@@ -142,8 +142,8 @@ func (v *Log) tell(event func(*SwitchInputs)) {
 	}
 }
 
-// announce passes the chain to Options.OnSegments, and drops preparations for epochs that are in the
-// chain.
+// announce passes the segment list to Options.OnSegments, and drops preparations for epochs that are
+// in the segment list.
 func (v *Log) announce() {
 	segments := v.store.Segments()
 	last := segments[len(segments)-1].Epoch
@@ -297,7 +297,7 @@ func (v *Log) askOne(ctx context.Context, seg consensus.Segment) (ended bool, er
 }
 
 // takeRecovery accepts a recovery that peers report, unless the segment's successor has begun. The
-// successor is the next segment in this node's chain, or else the one named by the reported Seal.
+// successor is the next segment in this node's segment list, or else the one named by the reported Seal.
 // takeRecovery reports whether the recovery has ended the segment.
 func (v *Log) takeRecovery(ctx context.Context, seg consensus.Segment, r consensus.SignedRecovery, seal *consensus.SegmentEnd) bool {
 	plan, err := v.store.PlanRecovery(r)

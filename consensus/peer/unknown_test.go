@@ -461,7 +461,7 @@ func (c *slowConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// TestIdleStrangers: a stranger with many silent connections pushes out no member, whether the
+// TestIdleStrangers: an unknown node with many silent connections pushes out no member, whether the
 // member is connected, connects later, or has a slow handshake. All have the same address.
 func TestIdleStrangers(t *testing.T) {
 	// So that the timeout plays no role.

@@ -11,13 +11,13 @@ import (
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
 )
 
-// A Attester returns this node's fingerprint of a named state at an LSN, with its signature. It waits
+// An Attester returns this node's state hash of a named state at an LSN, with its signature. It waits
 // until the node has applied the LSN. Errors: consensus.ErrTrimmed if the node has forgotten the
-// fingerprint, ErrNotServing if it has no such state.
+// state hash, ErrNotServing if it has no such state.
 type Attester func(ctx context.Context, state string, lsn consensus.LSN) (stateHash consensus.Digest, signature []byte, err error)
 
 // ServeAttestations answers other nodes with w; nil refuses them. It returns after all calls of the
-// previous Witness have ended.
+// previous Attester have ended.
 func (n *Node) ServeAttestations(w Attester) { n.attester.set(w, w != nil) }
 
 // Witness implements peerpbconnect.LogHandler.
@@ -29,7 +29,7 @@ func (s logService) Witness(ctx context.Context, req *connect.Request[peerpb.Wit
 	})
 }
 
-// Attestation calls the Witness of a node. The caller verifies the signature.
+// Attestation calls the Attester of a node. The caller verifies the signature.
 func (p *Peers) Attestation(ctx context.Context, m consensus.Member, state string, lsn consensus.LSN) (stateHash consensus.Digest, signature []byte, err error) {
 	err = p.client.attempt(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Witness(ctx, connect.NewRequest(&peerpb.WitnessRequest{Lsn: uint64(lsn), State: state}))

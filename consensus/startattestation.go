@@ -10,13 +10,13 @@ import (
 // This file distinguishes a finished segment from a dead one, by the rules in "Recoveries of
 // finished segments" (doc.go).
 
-// A StartAttestation is a member's signed statement that it holds the segment's committed Base.
+// A StartAttestation is a member's signed attestation that it holds the segment's committed SegmentStart.
 type StartAttestation struct {
 	key   ed25519.PublicKey // node key
 	bytes [ed25519.SignatureSize]byte
 }
 
-// AttestStart signs the statement. The caller must know that the Base is committed.
+// AttestStart signs the attestation. The caller must know that the SegmentStart is committed.
 func AttestStart(key ed25519.PrivateKey, seg Segment) StartAttestation {
 	return StartAttestation{key: bytes.Clone(publicOf(key)), bytes: [ed25519.SignatureSize]byte(ed25519.Sign(key, seg.startMessage()))}
 }
@@ -27,7 +27,7 @@ func (s Segment) startMessage() []byte {
 	return append(b, s.BaseDigest[:]...)
 }
 
-// Encode returns the statement as nodes hand it to each other.
+// Encode returns the attestation as nodes hand it to each other.
 func (b StartAttestation) Encode() []byte { return append(bytes.Clone(b.key), b.bytes[:]...) }
 
 // DecodeStartAttestation is the strict inverse of Encode. It does not check the signature. The error is
@@ -39,9 +39,10 @@ func DecodeStartAttestation(b []byte) (StartAttestation, error) {
 	return StartAttestation{key: bytes.Clone(b[:ed25519.PublicKeySize]), bytes: [ed25519.SignatureSize]byte(b[ed25519.PublicKeySize:])}, nil
 }
 
-// HasStarted reports whether the statements prove that the members have committed the segment's Base.
-// It takes more signers than may be faulty, so that a faulty minority cannot forge the proof. But
-// any nodes that go on ordering must be able to provide it, even if they include few members.
+// HasStarted reports whether the attestations prove that the members have committed the segment's
+// SegmentStart. It takes more signers than may be faulty, so that a faulty minority cannot forge the
+// proof. But any nodes that go on ordering must be able to provide it, even if they include few
+// members.
 func (s Segment) HasStarted(attestations []StartAttestation) bool {
 	signed := make(map[uint64]bool)
 	for _, b := range attestations {

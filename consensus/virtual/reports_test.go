@@ -21,7 +21,7 @@ func TestLandmark(t *testing.T) {
 	}
 }
 
-// TestLandmarksMeet: however members cut a log that grows, they claim the same LSNs now and then.
+// TestLandmarksMeet: however members cut a log that grows, they report the same LSNs now and then.
 func TestLandmarksMeet(t *testing.T) {
 	reported := func(first, step consensus.LSN) map[consensus.LSN]bool {
 		all := map[consensus.LSN]bool{}
@@ -109,7 +109,7 @@ func TestTallyForgets(t *testing.T) {
 	require.Equal(t, map[uint64]consensus.LSN{2: 1}, ty.dissent)
 }
 
-// TestInbox: a member with too many claims loses its own oldest claims only. Claims come out in the
+// TestInbox: a member with too many reports loses its own oldest reports only. Reports come out in the
 // order of the log once the application has reached them.
 func TestInbox(t *testing.T) {
 	b := inbox{}
@@ -133,7 +133,7 @@ func TestInbox(t *testing.T) {
 	require.Empty(t, b)
 }
 
-// TestFloodOfReports: many false claims of one member neither hide the claims of others nor flood
+// TestFloodOfReports: many false reports of one member neither hide the reports of others nor flood
 // the node's messages.
 func TestFloodOfReports(t *testing.T) {
 	const history, flood = 500, 5 * maxReports
