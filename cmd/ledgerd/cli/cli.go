@@ -118,6 +118,29 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 	return CodeOf(err)
 }
 
+// A Task is the heading under which --help lists a command.
+type Task string
+
+// The tasks, in the order of the help.
+const (
+	TaskTry     Task = "Try it on one machine:"
+	TaskSetUp   Task = "Set up a network:"
+	TaskRun     Task = "Run a node:"
+	TaskChange  Task = "Inspect and change a running network:"
+	TaskProtect Task = "Back up, restore and verify:"
+	TaskMigrate Task = "Migrate from another system:"
+)
+
+// Add adds commands for the task to the root command. A task without commands has no heading.
+func (t Task) Add(root *cobra.Command, commands ...*cobra.Command) {
+	for _, cmd := range commands {
+		if cmd.GroupID = string(t); !root.ContainsGroup(cmd.GroupID) {
+			root.AddGroup(&cobra.Group{ID: cmd.GroupID, Title: string(t)})
+		}
+		root.AddCommand(cmd)
+	}
+}
+
 // Root returns the tree of commands.
 func (c Console) Root() *cobra.Command {
 	root := &cobra.Command{
@@ -136,13 +159,18 @@ func (c Console) Root() *cobra.Command {
 		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.AddCommand(c.start(), c.init(), c.card(), c.genesis(), c.doctor(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.backup(), c.restore(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
+	TaskTry.Add(root, c.testnet())
+	TaskSetUp.Add(root, c.init(), c.card(), c.genesis(), c.keys())
+	TaskRun.Add(root, c.start(), c.logServer(), c.doctor())
+	TaskChange.Add(root, c.log(), c.clients())
+	TaskProtect.Add(root, c.backup(), c.restore(), c.snapshot(), c.verify())
+	root.AddCommand(c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {
 		if e.Commands != nil {
 			e.Commands(c, root)
 		}
 	}
-	root.AddCommand(c.imports()...)
+	TaskMigrate.Add(root, c.imports()...)
 	asUsage(root)
 	rename(root, strings.NewReplacer("ledgerd ", c.Program.Name+" "))
 	return root

@@ -181,7 +181,7 @@ func withZone(name, zone string) string {
 func (c Console) logSegments() *cobra.Command {
 	return asking(c, &cobra.Command{
 		Use:     "segments",
-		Short:   "Show the chain of segments, oldest first",
+		Short:   "Show the segments of the log, oldest first",
 		Example: "  ledgerd log segments --rpc http://127.0.0.1:8545",
 	}, logapi.Client.Segments, func(w io.Writer, segments []logapi.Segment) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

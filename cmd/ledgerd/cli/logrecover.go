@@ -56,7 +56,7 @@ func (c Console) recoverStatus() *cobra.Command {
 	cmd := Offline(c, &cobra.Command{
 		Use:   "status --home DIR",
 		Short: "Show the state of a stopped node's log",
-		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the chain of segments, and
+		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the segments, and
 digests of the log at its last LSNs and at increasing distances before them.
 
 First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.

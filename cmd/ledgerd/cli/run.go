@@ -3,13 +3,22 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
+	"time"
 
+	"ledgerd/consensus"
 	"ledgerd/node"
+	"ledgerd/node/config"
 )
 
 // Serve runs a node of the program until ctx ends. It calls opened after the node has opened and
@@ -55,4 +64,59 @@ func (c Console) complete(opts node.Options, level slog.Leveler) (_ node.Options
 		}
 	}
 	return opts, nil
+}
+
+// reloadOnHangup reads config.toml again at each SIGHUP, until stop is called. defaults returns the
+// settings of an empty file.
+func (c Console) reloadOnHangup(opts node.Options, defaults func() *config.Config) (stop func()) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	var reloading sync.WaitGroup
+	reloading.Go(func() {
+		for range hangups {
+			c.reload(opts, defaults())
+		}
+	})
+	return func() { signal.Stop(hangups); close(hangups); reloading.Wait() }
+}
+
+// reload logs at the level of warnings, because the operator waits for the answer.
+func (c Console) reload(opts node.Options, next *config.Config) {
+	if err := next.Load(opts.Home.Config(), c.Getenv); err != nil {
+		opts.Logger.Error("settings not reloaded; the previous ones stay", "err", err)
+		return
+	}
+	applied, restart := opts.Config.Reload(next)
+	tuneCollector(next, c.Getenv)
+	opts.Logger.Warn("settings reloaded", "changed", strings.Join(applied, ","))
+	if len(restart) > 0 {
+		opts.Logger.Error("these settings change only with a restart", "settings", strings.Join(restart, ","))
+	}
+}
+
+// NewLogger makes the logger of a node. format is text or json.
+func NewLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, error) {
+	options := &slog.HandlerOptions{Level: level}
+	switch format {
+	case "text":
+		return slog.New(slog.NewTextHandler(w, options)), nil
+	case "json":
+		return slog.New(slog.NewJSONHandler(w, options)), nil
+	}
+	return nil, Usagef("log format %q: want text or json", format)
+}
+
+// die ends the process after a storage failure, or after damage in an essential application. It skips
+// deferred functions, because nothing can be closed cleanly, and nothing more may be acknowledged.
+func (c Console) die(logger *slog.Logger) func(error) {
+	return func(err error) {
+		code, message := ExitStorage, "storage failed; the process ends, because it cannot make further appends durable"
+		if errors.Is(err, consensus.ErrCorrupt) && !errors.Is(err, consensus.ErrFailed) {
+			code, message = ExitData, "a store is damaged; the process ends, because it could give wrong answers"
+		}
+		time.AfterFunc(time.Second, func() { os.Exit(int(code)) }) // the messages may go to the disk that has failed
+		logger.Error(message, "err", err)
+		fmt.Fprintf(os.Stderr, "%s: %v\n", c.Program.Name, err)
+		os.Exit(int(code))
+	}
 }

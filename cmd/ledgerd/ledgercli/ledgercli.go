@@ -45,7 +45,10 @@ func Extension(devApps ...string) cli.Extension {
 		},
 		Commands: func(console cli.Console, root *cobra.Command) {
 			c := commands{console, devApps}
-			root.AddCommand(c.dev(), c.importChain(), c.compare(), c.permissions(), c.registry(), &cobra.Command{
+			cli.TaskTry.Add(root, c.dev())
+			cli.TaskChange.Add(root, c.permissions(), c.registry())
+			cli.TaskMigrate.Add(root, c.importChain(), c.compare())
+			root.AddCommand(&cobra.Command{
 				Use: rpc.TracerCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
 				RunE: func(cmd *cobra.Command, _ []string) error { return rpc.RunTracer(cmd.InOrStdin(), c.Stdout) },
 			})
