@@ -12,4 +12,10 @@
 //	             │
 //	             ▼
 //	           chain       virtual tables over the node's own indexes
+//
+// # The dialect is frozen
+//
+// These packages get no new function, type or syntax, because real PostgreSQL runs beside them and can
+// read the same tables (docs/postgres.md). Corrections and new tables are welcome. TestFrozen in package
+// dialect and the ceilings in test/architecture enforce this.
 package sql
