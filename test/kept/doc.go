@@ -11,6 +11,8 @@
 //
 //	LEDGERD_SCALE=shard LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
 //
+// TestMixedNetwork runs this program in one network with the binary of release 1.0.0.
+//
 // Never replace the directory of a published release. The recording needs the programs of `.ci/install
 // --long`. The archives have no keys: the tests derive them from their names. LEDGERD_BIN names another
 // binary to test.

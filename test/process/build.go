@@ -59,6 +59,20 @@ func Edited(t testing.TB, edits map[string][]string) string {
 	return binary
 }
 
+// Release builds the ledgerd of an earlier commit. It needs git, and a clone that has the commit.
+func Release(t testing.TB, commit string) string {
+	t.Helper()
+	root, dir := filepath.Dir(Bin(t, "")), t.TempDir()
+	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "ledgerd")
+	for _, args := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
+		out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
+		require.NoError(t, err, "%s(a shallow clone needs `git fetch --unshallow`)", out)
+	}
+	_, err := goCommand(dir, "build", "-trimpath", "-buildvcs=false", "-o", binary, "./cmd/ledgerd") // without its path, the build cache finds it
+	require.NoError(t, err)
+	return binary
+}
+
 // Bin returns the absolute path of a file in the directory bin of the repository.
 func Bin(t testing.TB, name string) string {
 	t.Helper()
