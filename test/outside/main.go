@@ -1,4 +1,5 @@
-// Command votesd is a replicated poll. docs/applications.md explains it.
+// Command votesd is the poll of docs/applications.md, with a setting, atomic commits and an engine of
+// its own.
 package main
 
 import (

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -18,24 +19,27 @@ import (
 	"ledgerd/testnet"
 )
 
-// TestGuide: main.go fits on a screen, is the code of the guide, and links none of the large libraries.
+// TestGuide: the whole programs of the guide compile as printed. test/setup also runs them.
 func TestGuide(t *testing.T) {
-	code, err := os.ReadFile("main.go")
-	require.NoError(t, err)
-	require.LessOrEqual(t, strings.Count(string(code), "\n"), 60)
 	guide, err := os.ReadFile("../../docs/applications.md")
 	require.NoError(t, err)
-	require.Contains(t, string(guide), "```go\n"+string(code)+"```")
-	code, err = os.ReadFile("parts.go")
-	require.NoError(t, err)
-	_, declaration, _ := strings.Cut(string(code), ")\n\n") // after the imports
-	require.Contains(t, string(guide), "```go\n"+declaration+"```")
+	programs := regexp.MustCompile("(?s)```go\n(// Command .*?)```").FindAllSubmatch(guide, -1)
+	require.Len(t, programs, 2)
+	for _, program := range programs {
+		file := filepath.Join(t.TempDir(), "main.go")
+		require.NoError(t, os.WriteFile(file, program[1], 0o600))
+		succeed(t, "go", "vet", file)
+	}
+}
+
+// TestLinks: a program links none of the large libraries unless it lists their application or engine.
+func TestLinks(t *testing.T) {
 	linked := succeed(t, "go", "list", "-deps")
 	require.Contains(t, linked, "ledgerd/node\n")
 	require.NotRegexp(t, `go-ethereum|go.etcd.io/etcd|sqlite|cometbft`, linked)
 }
 
-// TestNetwork follows the guide with the real binary.
+// TestNetwork adds the poll to a running network, and switches to the program's own engine.
 func TestNetwork(t *testing.T) {
 	t.Parallel()
 	votesd := filepath.Join(t.TempDir(), "votesd")

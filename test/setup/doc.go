@@ -1,4 +1,4 @@
 // Package setup runs the commands of docs/first-network.md, each on its own host in a network
 // namespace. It then changes members, observers, keys, addresses and settings, and lets `ledgerd doctor`
-// find faults.
+// find faults. It also follows the tutorial, and the guide for authors of applications.
 package setup

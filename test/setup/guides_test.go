@@ -1,0 +1,35 @@
+package setup
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/guide"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// TestTutorial follows docs/tutorial.md with the real clients.
+func TestTutorial(t *testing.T) {
+	testenv.Shard(t, "operations")
+	testenv.Need(t, "curl")
+	testenv.Need(t, "etcdctl")
+	casts, _ := filepath.Glob(filepath.Join(process.Bin(t, ".."), "test/clients/node_modules/@foundry-rs/cast-*/bin"))
+	if len(casts) == 0 {
+		testenv.Missing(t, "cast: run `make client-programs`")
+	}
+	bin := t.TempDir()
+	require.NoError(t, os.Symlink(process.Binary(t), filepath.Join(bin, "ledgerd")))
+	guide.Follow(t, "docs/tutorial.md", "PATH="+strings.Join([]string{bin, casts[0], os.Getenv("PATH")}, ":"))
+}
+
+// TestApplicationsGuide builds, runs and tests the two programs of docs/applications.md, as printed.
+func TestApplicationsGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	testenv.Need(t, "curl")
+	guide.Follow(t, "docs/applications.md", "CLONE="+process.Bin(t, ".."))
+}
