@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 )
 
 // announcement is a head with its encodings. Each encoding is made when the first subscriber needs
@@ -18,7 +19,7 @@ type announcement struct {
 
 	header          json.RawMessage
 	logs            []json.RawMessage
-	forms           []*receipt
+	forms           []*ethjson.Receipt
 	receipts        []json.RawMessage
 	allReceipts     []json.RawMessage // one message, or none
 	haveAllReceipts bool
@@ -33,28 +34,28 @@ func newAnnouncement(ev ledger.HeadEvent, n *node) *announcement {
 
 func (a *announcement) encodedHeader() json.RawMessage {
 	if a.header == nil {
-		a.header = encode(newHeader(a.Block.Header(), a.node.engines))
+		a.header = ethjson.Encode(a.node.chain.Forms.Header(a.Block.Header()))
 	}
 	return a.header
 }
 
 func (a *announcement) encodedLog(i int) json.RawMessage {
 	if a.logs[i] == nil {
-		a.logs[i] = encode(a.Logs[i])
+		a.logs[i] = ethjson.Encode(a.Logs[i])
 	}
 	return a.logs[i]
 }
 
-func (a *announcement) receiptForms() []*receipt {
+func (a *announcement) receiptForms() []*ethjson.Receipt {
 	if a.forms == nil {
-		a.forms = a.node.newReceipts(a.Receipts, a.Block.Transactions())
+		a.forms = a.node.chain.Forms.Receipts(a.Receipts, a.Block.Transactions())
 	}
 	return a.forms
 }
 
 func (a *announcement) encodedReceipt(i int) json.RawMessage {
 	if a.receipts[i] == nil {
-		a.receipts[i] = encode(a.receiptForms()[i])
+		a.receipts[i] = ethjson.Encode(a.receiptForms()[i])
 	}
 	return a.receipts[i]
 }
@@ -88,7 +89,7 @@ func listed(messages []json.RawMessage) []json.RawMessage {
 // pendingAnnouncement is a group of new transactions of the pool with their encodings.
 type pendingAnnouncement struct {
 	transactions []*types.Transaction
-	signer       types.Signer
+	forms        *ethjson.Forms
 
 	hashes, full []json.RawMessage
 }
@@ -97,7 +98,7 @@ func (a *pendingAnnouncement) encodedHashes() []json.RawMessage {
 	if a.hashes == nil {
 		a.hashes = make([]json.RawMessage, len(a.transactions))
 		for i, tx := range a.transactions {
-			a.hashes[i] = encode(tx.Hash())
+			a.hashes[i] = ethjson.Encode(tx.Hash())
 		}
 	}
 	return a.hashes
@@ -107,7 +108,7 @@ func (a *pendingAnnouncement) encodedTransactions() []json.RawMessage {
 	if a.full == nil {
 		a.full = make([]json.RawMessage, len(a.transactions))
 		for i, tx := range a.transactions {
-			a.full[i] = encode(newTransaction(tx, a.signer, nil))
+			a.full[i] = ethjson.Encode(a.forms.Pending(tx))
 		}
 	}
 	return a.full

@@ -6,54 +6,27 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/event"
-	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
+	"ledgerd/rpc/ethjson"
+	"ledgerd/rpc/query"
 	"ledgerd/vm"
 )
 
 // Backend is the part of the ledger that this package uses; *ledger.Ledger implements it. Its
 // methods may be called concurrently. The results are shared and must not be changed.
 type Backend interface {
-	ChainConfig() *params.ChainConfig
-	Executor() *vm.Executor
+	query.Ledger
+	ethjson.Source
 
-	// CurrentHeader returns the head: the newest block that can be queried completely.
-	CurrentHeader() *types.Header
-	// OldestBlock returns the block from which on the ledger has all headers.
-	OldestBlock() uint64
-	// Sealed returns a header as clients expect it; see ledger.Ledger.
-	Sealed(h *types.Header) *types.Header
-	// The lookups return nil for unknown blocks and for blocks beyond the head.
-	HeaderByNumber(number uint64) *types.Header
-	HeaderByHash(hash common.Hash) *types.Header
-	BlockByNumber(number uint64) *types.Block
-	BlockByHash(hash common.Hash) *types.Block
-	// ReceiptsByHash returns the receipts of a block with all derived fields.
-	ReceiptsByHash(hash common.Hash) types.Receipts
-	// RevertData returns the data with which the transaction of a receipt reverted, or nil.
-	RevertData(r *types.Receipt) []byte
-	// Transaction returns an included transaction and its place.
-	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
-	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
-	// stops before a block whose logs would exceed q.Limit or q.MaxBytes, unless there are no logs
-	// yet, and when ctx ends, with ctx's error.
-	SearchLogs(ctx context.Context, q ledger.LogQuery) (logs []*types.Log, next uint64, err error)
-
-	Explorer
-
-	// WithState runs f on the state after block h. f may run twice, so it must reset its results
-	// first. f may write to the StateDB, which is discarded afterwards.
-	WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error
-
-	// OldestState and OldestProof return the number of the oldest block whose state can be read or
-	// proved. StateRetention returns how many recent blocks of each are kept; 0: all.
-	OldestState() uint64
+	// Code returns the contract code with this hash, nil if there is none.
+	Code(hash common.Hash) []byte
+	// OldestProof returns the number of the oldest block whose state can be proved. StateRetention
+	// returns of how many recent blocks the states and the proofs are kept; 0: all.
 	OldestProof() uint64
 	StateRetention() (states, proofs uint64)
 
@@ -64,9 +37,6 @@ type Backend interface {
 	// after parent.
 	BaseFee() *big.Int
 	BaseFeeAfter(parent *types.Header) *big.Int
-	// NextHeader returns the header of the next block on head if it were ordered at the given time;
-	// see ledger.Ledger.
-	NextHeader(head *types.Header, now time.Time) *types.Header
 	// NextParameters returns the parameters of the next block, including its base fee.
 	NextParameters() ledger.Parameters
 	// Limits returns the limits for the transactions of the next block.

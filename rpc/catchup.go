@@ -4,14 +4,15 @@ import (
 	"context"
 	"encoding/json"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger/txpool"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -36,7 +37,7 @@ const (
 // catchUp is the jsonrpc.Hook of a node in a network.
 type catchUp struct {
 	*node
-	methods map[string]needs
+	methods func() map[string]needs   // made at the first call, when all packages have added their methods
 	synced  atomic.Pointer[time.Time] // the start of a Sync that has returned
 }
 
@@ -51,9 +52,14 @@ type needs struct {
 type blockReader func(json.RawMessage) gethrpc.BlockNumberOrHash
 
 func newCatchUp(n *node) *catchUp {
-	c := &catchUp{node: n, methods: make(map[string]needs)}
+	c := &catchUp{node: n, methods: sync.OnceValue(func() map[string]needs { return needsOf(n.rpc.Methods()) })}
 	c.synced.Store(new(time.Time))
-	for _, m := range n.rpc.Methods() {
+	return c
+}
+
+func needsOf(registered []jsonrpc.Method) map[string]needs {
+	methods := make(map[string]needs)
+	for _, m := range registered {
 		need := needs{byHash: len(m.Params) > 0 && m.Params[0] == reflect.TypeFor[common.Hash]()}
 		for _, t := range m.Params {
 			if t.Kind() == reflect.Pointer {
@@ -61,25 +67,28 @@ func newCatchUp(n *node) *catchUp {
 			}
 			need.blocks = append(need.blocks, readerOf(t))
 		}
-		c.methods[m.Namespace+"_"+m.Name] = need
+		methods[m.Namespace+"_"+m.Name] = need
 	}
-	delete(c.methods, "eth_newFilter") // its range may lie in the future
-	delete(c.methods, "admin_dropTransaction")
-	return c
+	delete(methods, "eth_newFilter") // its range may lie in the future
+	delete(methods, "admin_dropTransaction")
+	return methods
 }
 
 func readerOf(t reflect.Type) blockReader {
 	switch t {
-	case reflect.TypeFor[gethrpc.BlockNumber](), reflect.TypeFor[gethrpc.BlockNumberOrHash](), reflect.TypeFor[plainNumber](), reflect.TypeFor[plainRef]():
+	case reflect.TypeFor[gethrpc.BlockNumber](), reflect.TypeFor[gethrpc.BlockNumberOrHash](), reflect.TypeFor[ethjson.PlainNumber](), reflect.TypeFor[ethjson.PlainRef]():
 		return readBlock
-	case reflect.TypeFor[filters.FilterCriteria](), reflect.TypeFor[traceFilter]():
-		return readRange
+	}
+	if t.Kind() == reflect.Struct {
+		if _, isRange := t.FieldByName("ToBlock"); isRange { // a filter of logs or traces
+			return readRange
+		}
 	}
 	return nil
 }
 
 func readBlock(param json.RawMessage) (ref gethrpc.BlockNumberOrHash) {
-	if string(param) == `"latest"` || (*plainRef)(&ref).UnmarshalJSON(param) != nil {
+	if string(param) == `"latest"` || (*ethjson.PlainRef)(&ref).UnmarshalJSON(param) != nil {
 		return gethrpc.BlockNumberOrHash{}
 	}
 	return ref
@@ -87,17 +96,17 @@ func readBlock(param json.RawMessage) (ref gethrpc.BlockNumberOrHash) {
 
 func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 	var r struct {
-		FromBlock, ToBlock plainNumber
+		FromBlock, ToBlock ethjson.PlainNumber
 		BlockHash          *common.Hash
 	}
 	if json.Unmarshal(param, &r) != nil {
 		return gethrpc.BlockNumberOrHash{}
 	}
-	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).rpc()), BlockHash: r.BlockHash}
+	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).Number()), BlockHash: r.BlockHash}
 }
 
 func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
-	need := c.methods[method]
+	need := c.methods()[method]
 	if q, ok := c.query(method, params); ok {
 		c.sync(ctx, q)
 		if q.Senders != nil { // a client would sign with a used nonce
@@ -156,7 +165,7 @@ func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query
 		if len(params) > 1 {
 			ref = readBlock(params[1])
 		}
-		if !isPending(&ref) {
+		if !ethjson.IsPending(&ref) {
 			number, ok := ref.Number()
 			return q, ref.BlockHash == nil && (!ok || number < 0)
 		}

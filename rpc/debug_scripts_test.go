@@ -8,13 +8,15 @@ import (
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/trace"
 )
 
 // TestMain lets the test's program be the child of its nodes.
 func TestMain(m *testing.M) {
-	if len(os.Args) != 2 || os.Args[1] != TracerCommand {
+	if len(os.Args) != 2 || os.Args[1] != trace.ChildCommand {
 		m.Run()
-	} else if RunTracer(os.Stdin, os.Stdout) != nil {
+	} else if trace.RunChild(os.Stdin, os.Stdout) != nil {
 		os.Exit(1)
 	}
 }
@@ -28,7 +30,7 @@ func TestChildExecutesAlike(t *testing.T) {
 	compare := func(more map[string]any, method string, args ...any) {
 		var results [2]any
 		for i, other := range []string{"noopTracer", script} {
-			config := map[string]any{"tracer": muxTracer, "timeout": "1m", "tracerConfig": map[string]any{
+			config := map[string]any{"tracer": "muxTracer", "timeout": "1m", "tracerConfig": map[string]any{
 				"callTracer": map[string]bool{"withLog": true}, "prestateTracer": map[string]bool{"diffMode": true}, other: struct{}{},
 			}}
 			maps.Copy(config, more)

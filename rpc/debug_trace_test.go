@@ -42,11 +42,11 @@ func TestDebugAnswersHaveTheSpecifiedShape(t *testing.T) {
 	for _, b := range blocks {
 		for _, tx := range b.Transactions() {
 			check("debug_getRawTransaction", tx.Hash())
-			for _, config := range tracerConfigs() {
+			for _, config := range tracerConfigs(t, n.dial(t, "http")) {
 				check("debug_traceTransaction", tx.Hash(), config)
 			}
 		}
-		for _, config := range tracerConfigs() {
+		for _, config := range tracerConfigs(t, n.dial(t, "http")) {
 			check("debug_traceBlockByHash", b.Hash(), config)
 			check("debug_traceBlockByNumber", hexutil.Big(*b.Number()), config)
 		}
@@ -101,6 +101,15 @@ func TestRawForms(t *testing.T) {
 	require.Equal(t, codeNoBlockAccessList, code)
 }
 
+// storagePage is the answer of debug_storageRangeAt.
+type storagePage struct {
+	Storage map[common.Hash]struct {
+		Key   *common.Hash
+		Value common.Hash
+	}
+	NextKey *common.Hash
+}
+
 // TestStorageRangeAt lists the storage between the transactions of a block.
 func TestStorageRangeAt(t *testing.T) {
 	n := startNode(t, Options{})
@@ -123,7 +132,7 @@ func TestStorageRangeAt(t *testing.T) {
 		t.Helper()
 		got := map[byte]byte{}
 		for start := (common.Hash{}); ; {
-			var page storageRange
+			var page storagePage
 			require.NoError(t, json.Unmarshal(call(t, c, "debug_storageRangeAt", ref, index, contract, start, limit), &page))
 			require.LessOrEqual(t, len(page.Storage), limit)
 			for hash, entry := range page.Storage {

@@ -139,7 +139,7 @@ func tracedChain(c *testChain) []*types.Block {
 }
 
 // tracerConfigs returns the configurations of tracers that a test compares, by name.
-func tracerConfigs() map[string]map[string]any {
+func tracerConfigs(t *testing.T, c *gethrpc.Client) map[string]map[string]any {
 	configs := map[string]map[string]any{
 		"struct logs":             nil,
 		"struct logs, everything": {"enableMemory": true, "enableReturnData": true},
@@ -153,17 +153,20 @@ func tracerConfigs() map[string]map[string]any {
 			"callTracer": map[string]any{"withLog": true}, "4byteTracer": nil, "prestateTracer": map[string]any{"diffMode": true},
 		}},
 	}
-	for _, name := range nativeTracers {
-		if name != muxTracer {
+	_, refusal, _ := callError(t, c, "debug_traceBlockByNumber", "0x1", object{"tracer": "fooTracer"})
+	_, native, listed := strings.Cut(refusal, "the native ones are ")
+	require.True(t, listed, refusal)
+	for name := range strings.SplitSeq(native, ", ") {
+		if name != "muxTracer" {
 			configs[name] = map[string]any{"tracer": name}
 		}
 	}
 	return configs
 }
 
-// TestTracesAreThoseOfGoEthereum compares the traces of the same blocks with those of go-ethereum's
-// tracing API, byte by byte.
-func TestTracesAreThoseOfGoEthereum(t *testing.T) {
+// TestTracesMatchGoEthereum compares the traces of the same blocks with the traces of go-ethereum's
+// API, byte by byte.
+func TestTracesMatchGoEthereum(t *testing.T) {
 	testenv.NotShort(t)
 	n := startNode(t, Options{})
 	blocks := tracedChain(n.testChain)
@@ -179,7 +182,7 @@ func TestTracesAreThoseOfGoEthereum(t *testing.T) {
 		require.JSONEq(t, string(want), string(got), "%s(%v)", method, args)
 		return got
 	}
-	for name, config := range tracerConfigs() {
+	for name, config := range tracerConfigs(t, ours) {
 		t.Run(name, func(t *testing.T) {
 			for i, b := range blocks {
 				same("debug_traceBlockByNumber", hexutil.Uint64(i+1), config)
@@ -218,18 +221,6 @@ func TestTracesAreThoseOfGoEthereum(t *testing.T) {
 	}
 	same("debug_intermediateRoots", blocks[1].Hash())
 	same("debug_intermediateRoots", blocks[2].Hash(), map[string]any{})
-
-	require.ElementsMatch(t, nativeTracers, knownTracers())
-}
-
-// knownTracers returns the names of all tracers in the directory.
-func knownTracers() (known []string) {
-	for _, name := range append([]string{"opcodeCounterTracer", "callTracerLegacy", "prestateTracerLegacy", "supplyTracer", "jsTracer"}, nativeTracers...) {
-		if !tracers.DefaultDirectory.IsJS(name) {
-			known = append(known, name)
-		}
-	}
-	return known
 }
 
 // TestTracesAgreeWithReceipts compares every transaction's trace with its receipt.
@@ -361,7 +352,7 @@ func TestTracesOfBadRequests(t *testing.T) {
 		{-32602, "cannot be nested", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "muxTracer", "tracerConfig": map[string]any{"noopTracer": nil, "muxTracer": map[string]any{"noopTracer": nil}}}}},
 		{-32602, "cannot be nested", "debug_traceBlockByNumber", []any{"0x1", map[string]any{"tracer": "muxTracer", "tracerConfig": map[string]any{"muxTracer": nil}}}},
 		{-32602, "cannot be nested", "debug_traceCall", []any{map[string]any{"to": emitter}, "latest", map[string]any{"tracer": "muxTracer", "tracerConfig": map[string]any{"muxTracer": nil}}}},
-		{-32602, "tracerConfig has 65538 bytes, at most 65536 are read", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "noopTracer", "tracerConfig": strings.Repeat("a", maxTracerConfig)}}},
+		{-32602, "tracerConfig has 65538 bytes, at most 65536 are read", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "noopTracer", "tracerConfig": strings.Repeat("a", 64<<10)}}},
 		{-32602, "tracerConfig must map", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "muxTracer"}}},
 		{-32602, "tracer callTracer", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "callTracer", "tracerConfig": []int{1}}}},
 		{-32602, "cannot use diffMode with includeEmpty", "debug_traceTransaction", []any{tx, map[string]any{"tracer": "prestateTracer", "tracerConfig": map[string]any{"diffMode": true, "includeEmpty": true}}}},
@@ -403,25 +394,6 @@ func TestJSTracer(t *testing.T) {
 	call(t, c, "debug_traceBlockByNumber", "0x2") // the only slot is free again
 }
 
-// TestTracersStop stops every tracer, as their timeout does. Before, a muxTracer with the
-// keccak256PreimageTracer ended the process.
-func TestTracersStop(t *testing.T) {
-	n := startNode(t, Options{JSTracers: true})
-	all := make(map[string]json.RawMessage)
-	for _, name := range nativeTracers {
-		if name != muxTracer {
-			all[name] = nil
-		}
-	}
-	config, err := json.Marshal(all)
-	require.NoError(t, err)
-	for _, name := range nativeTracers {
-		made, err := n.server.makeTracer(name, new(tracers.Context), config)
-		require.NoError(t, err, name)
-		require.NotPanics(t, func() { made.Stop(errTraceTimeout) }, name)
-	}
-}
-
 // TestTracingEndsWithItsClient cancels a request that would otherwise run for a minute.
 func TestTracingEndsWithItsClient(t *testing.T) {
 	n := startNode(t, Options{CallGas: 1 << 50, CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
@@ -433,6 +405,14 @@ func TestTracingEndsWithItsClient(t *testing.T) {
 	call(t, c, "debug_traceBlockByNumber", "0x2") // the only slot is free again
 }
 
+// chainTraces is an announcement of "traceChain".
+type chainTraces struct {
+	Block  hexutil.Uint64
+	Hash   common.Hash
+	Traces json.RawMessage
+	Error  string
+}
+
 // TestTraceChain subscribes to the traces of a range of blocks.
 func TestTraceChain(t *testing.T) {
 	n := startNode(t, Options{}, jsonrpc.Options{MaxSubscriptions: 2})
@@ -442,13 +422,11 @@ func TestTraceChain(t *testing.T) {
 	sub, err := c.Subscribe(t.Context(), "debug", results, "traceChain", "0x0", "latest", map[string]any{"tracer": "callTracer"})
 	require.NoError(t, err)
 	for i, b := range blocks {
-		var got blockTraces
+		var got chainTraces
 		require.NoError(t, json.Unmarshal(testenv.Receive(t, results), &got))
 		require.EqualValues(t, i+1, got.Block)
 		require.Equal(t, b.Hash(), got.Hash)
-		want, err := json.Marshal(got.Traces)
-		require.NoError(t, err)
-		require.JSONEq(t, string(call(t, c, "debug_traceBlockByHash", b.Hash(), map[string]any{"tracer": "callTracer"})), string(want))
+		require.JSONEq(t, string(call(t, c, "debug_traceBlockByHash", b.Hash(), map[string]any{"tracer": "callTracer"})), string(got.Traces))
 	}
 	sub.Unsubscribe()
 
@@ -470,43 +448,44 @@ func TestTraceChain(t *testing.T) {
 func TestTraceChainsAreFew(t *testing.T) {
 	n := startNode(t, Options{CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
 	tracedChain(n.testChain)
-	require.NoError(t, n.server.chains.Acquire("", maxChainTraces-1))
-	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
+	release, err := n.server.chain.Acquire(contextOf("10.0.0.1:1"))
 	require.NoError(t, err)
 	defer release()
 	c := n.dial(t, "ws")
-	_, err = c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
-	require.NoError(t, err)
-	_, err = c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
-	require.EqualError(t, err, `too many "traceChain" subscriptions, at most 16 in total and 8 of one client`)
-	testenv.Eventually(t, "it waits", func() bool { _, waiting := n.server.rpc.HeavyLoad(); return waiting == 1 })
-	c.Close()
-	testenv.Eventually(t, "it has ended", func() bool { return n.server.chains.Acquire("", 1) == nil })
-	_, waiting := n.server.rpc.HeavyLoad()
-	require.Zero(t, waiting)
-}
-
-// brokenChain lacks block 1 and panics for block 2.
-type brokenChain struct{ *testChain }
-
-func (c brokenChain) BlockByNumber(number uint64) *types.Block {
-	switch number {
-	case 1:
-		return nil
-	case 2:
-		panic("a bug")
+	subscribe := func() error {
+		_, err := c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
+		return err
 	}
-	return c.testChain.BlockByNumber(number)
+	waiting := func() int { _, waiting := n.server.rpc.HeavyLoad(); return waiting }
+	const most = 16
+	for range most {
+		require.NoError(t, subscribe())
+	}
+	require.EqualError(t, subscribe(), `too many "traceChain" subscriptions, at most 16 in total and 8 of one client`)
+	testenv.Eventually(t, "they wait", func() bool { return waiting() == most })
+	c.Close()
+	testenv.Eventually(t, "they have ended", func() bool { return waiting() == 0 })
+	c = n.dial(t, "ws")
+	for range most {
+		testenv.Eventually(t, "another may begin", func() bool { return subscribe() == nil })
+	}
 }
 
 // TestTraceChainFails: a missing block or a panic ends the subscription, but not the node.
 func TestTraceChainFails(t *testing.T) {
-	chain := newChain(t, true)
-	blocks := tracedChain(chain)
-	server := newService(t, brokenChain{chain}, chain.Pool(), nil, Options{}, jsonrpc.Options{})
-	require.Equal(t, blockTraces{Block: 1, Traces: []transactionTrace{}, Error: "block #1 not found"}, server.traceForChain(t.Context(), 1, nil))
-	require.Equal(t, blockTraces{Block: 2, Traces: []transactionTrace{}, Error: "method handler crashed"}, server.traceForChain(t.Context(), 2, nil))
-	result := server.traceForChain(t.Context(), 3, nil)
+	n := startNode(t, Options{})
+	blocks, c := tracedChain(n.testChain), n.dial(t, "ws")
+	n.broken.Store(true)
+	traces := func(number hexutil.Uint64) chainTraces {
+		results := make(chan chainTraces, 1)
+		sub, err := c.Subscribe(t.Context(), "debug", results, "traceChain", number-1, number)
+		require.NoError(t, err)
+		defer sub.Unsubscribe()
+		return testenv.Receive(t, results)
+	}
+	require.Equal(t, chainTraces{Block: 1, Traces: []byte("[]"), Error: "block #1 not found"}, traces(1))
+	require.Equal(t, chainTraces{Block: 2, Traces: []byte("[]"), Error: "method handler crashed"}, traces(2))
+	result := traces(3)
 	require.Empty(t, result.Error)
 	require.Equal(t, blocks[2].Hash(), result.Hash)
 }

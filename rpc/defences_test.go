@@ -115,7 +115,7 @@ func TestPoolContentIsHeavy(t *testing.T) {
 	for method, args := range requests {
 		call(t, c, method, args...)
 	}
-	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
+	release, err := n.server.chain.Acquire(contextOf("10.0.0.1:1"))
 	require.NoError(t, err)
 	for method, args := range requests {
 		code, message, _ := callError(t, c, method, args...)

@@ -1,17 +1,25 @@
-// Package rpc serves the ledger to Ethereum's tools: it adds methods, subscriptions, filters, the
-// feed and the registry to a server of package jsonrpc. It has no rules of its own. The packages
+// Package rpc serves the ledger to Ethereum's tools: it adds the standard methods, subscriptions,
+// filters and the feed to a server of package jsonrpc. It has no rules of its own. The packages
 // ledger and vm decide what a transaction may do. Their errors reach the client with unchanged
 // text, because tools match it.
 //
 //	jsonrpc.Server ─┬─► namespaces ─────────────────────────┬─► Backend
-//	      ▲         ├─► /feed, /feed/sse (package feed) ────┤      │
-//	      │         └─► /registry, /sourcify ───────────────┘      │ heads, transactions
+//	      ▲         └─► /feed, /feed/sse (package feed) ────┘      │
+//	      │                                                        │ heads, transactions
 //	      └── bounded queue ◄── one dispatcher (hub) ◄── bounded intake
+//
+// Other packages add further methods to the same server. This package imports none of the first three.
+//
+//	trace     tracers: trace_, and the debug_ methods that execute blocks again
+//	explorer  lists, search and the registry of contracts: ots_, and most of ledger_
+//	dev       the methods of Anvil and Hardhat; it changes this package's behaviour through Mode
+//	logapi    log_, which also works without a chain
+//
+// The methods read the chain through package query, and use the JSON forms of package ethjson.
 //
 // A namespace is one or more receiver types whose exported methods are the RPC methods. Each
 // receiver embeds *node, which holds the shared fields and has no exported methods. A new exported
-// method is a new RPC method. A file with methods is named after their namespace; dev_ files hold
-// the methods of development chains. Package logapi has the namespace log_.
+// method is a new RPC method. A file with methods is named after their namespace.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and
@@ -20,7 +28,7 @@
 // pending nonce includes the pool. In a network, a call first fetches what it needs from the other
 // nodes (catchup.go).
 //
-// Invariants:
+// Invariants, which the packages trace, explorer and dev keep too:
 //
 //  1. Everything announced (newHeads, logs, receipts, filters) can already be queried.
 //     Announcements come in chain order, each exactly once. Heads that the intake had to drop are
@@ -30,13 +38,12 @@
 //     announcement silently. Pending transactions are the exception: they are only hints, and their
 //     intake drops the oldest.
 //  3. A block has the same JSON form in all methods and subscriptions. So have transactions,
-//     receipts and logs.
+//     receipts and logs (package ethjson).
 //  4. An unknown object is null, not an error. Invalid arguments are -32602.
-//  5. This package assigns the error codes (errors.go), except the code of vm.RevertError. The
-//     texts of lower packages stay unchanged.
+//  5. Only this package and the packages below its directory assign error codes, except the code of
+//     vm.RevertError. The texts of the ledger's errors stay unchanged.
 //  6. A panic in a method is a -32603 for that request. The node keeps running.
 //  7. The cost of each request is bounded: gas, time, logs, traces. Expensive requests share a few
-//     slots (acquire), so that they cannot starve cheap ones. Package jsonrpc bounds the rest.
-//  8. The gas and status of a trace equal those of the transaction's receipt; otherwise the trace
-//     is an error (debug_tracers.go).
+//     slots (query.Chain.Acquire), so that they cannot starve cheap ones. Package jsonrpc bounds the
+//     rest.
 package rpc

@@ -54,7 +54,7 @@ func keptBlocks(oldest, window uint64) capability {
 // snapshot has no earlier states.
 func (api *chainAPI) Capabilities() capabilities {
 	head, all := api.backend.CurrentHeader(), keptBlocks(0, 0)
-	if api.forked() == nil { // a fork asks its upstream
+	if !api.mode.Forked() { // a fork asks its upstream
 		all = keptBlocks(api.backend.OldestBlock(), 0)
 	}
 	states, proofs := api.backend.StateRetention()
@@ -92,7 +92,7 @@ type forkRules struct {
 
 // Config returns the rules of the chain.
 func (api *chainAPI) Config() chainRules {
-	config, now := api.backend.ChainConfig(), api.next(api.backend.CurrentHeader()).Time
+	config, now := api.backend.ChainConfig(), api.chain.Next(api.backend.CurrentHeader()).Time
 	current, last := config.LatestFork(now), config.LatestFork(^uint64(0))
 	rules := chainRules{Current: api.rulesOf(current)}
 	for next := current + 1; next <= last && rules.Next == nil; next++ {

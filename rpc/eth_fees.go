@@ -11,6 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/consensus/misc/eip4844"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/rpc/ethjson"
 )
 
 // maxPercentiles bounds the third argument of eth_feeHistory, as in go-ethereum.
@@ -22,14 +24,11 @@ type feeAPI struct{ *node }
 
 // GasPrice returns the base fee, which is the lowest possible gas price. A development chain adds its
 // tip.
-func (api *feeAPI) GasPrice() *hexutil.Big {
-	tip := api.tip()
-	return (*hexutil.Big)(tip.Add(tip, api.backend.BaseFee()))
-}
+func (api *feeAPI) GasPrice() *hexutil.Big { return api.BaseFee() }
 
 // MaxPriorityFeePerGas returns 0, because tips are not needed. A development chain suggests 1 gwei,
 // unless its gas is free.
-func (api *feeAPI) MaxPriorityFeePerGas() *hexutil.Big { return (*hexutil.Big)(api.tip()) }
+func (api *feeAPI) MaxPriorityFeePerGas() *hexutil.Big { return new(hexutil.Big) }
 
 // BaseFee returns the base fee of the next block.
 func (api *feeAPI) BaseFee() *hexutil.Big { return (*hexutil.Big)(api.backend.BaseFee()) }
@@ -71,13 +70,13 @@ func (api *feeAPI) FeeHistory(ctx context.Context, count gethmath.HexOrDecimal64
 		return answer, nil
 	}
 	head := api.backend.CurrentHeader().Number.Uint64()
-	end := api.number(last)
+	end := api.chain.Number(last)
 	if end > head {
 		return nil, fmt.Errorf("request beyond head block: requested %d, head %d", end, head)
 	}
 	n := min(uint64(count), api.opts.MaxFeeHistory, end+1-min(end, api.backend.OldestBlock()))
 	if len(percentiles) > 0 {
-		release, err := api.acquire(ctx)
+		release, err := api.chain.Acquire(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +95,7 @@ func (api *feeAPI) FeeHistory(ctx context.Context, count gethmath.HexOrDecimal64
 	if end < head {
 		h := api.backend.HeaderByNumber(end + 1)
 		if h == nil {
-			return nil, errHeaderNotFound
+			return nil, ethjson.ErrHeaderNotFound
 		}
 		next, nextBlob = baseFee(h), api.blobBaseFee(h)
 	}
@@ -130,7 +129,7 @@ func baseFee(h *types.Header) *big.Int {
 func (n *node) addBlock(answer *feeHistory, number uint64, percentiles []float64) error {
 	h := n.backend.HeaderByNumber(number)
 	if h == nil {
-		return errHeaderNotFound
+		return ethjson.ErrHeaderNotFound
 	}
 	answer.BaseFeePerGas = append(answer.BaseFeePerGas, (*hexutil.Big)(baseFee(h)))
 	answer.GasUsedRatio = append(answer.GasUsedRatio, float64(h.GasUsed)/float64(h.GasLimit))
@@ -142,7 +141,7 @@ func (n *node) addBlock(answer *feeHistory, number uint64, percentiles []float64
 	hash := h.Hash()
 	b, receipts := n.backend.BlockByHash(hash), n.backend.ReceiptsByHash(hash)
 	if b == nil || len(b.Transactions()) != len(receipts) {
-		return errHeaderNotFound
+		return ethjson.ErrHeaderNotFound
 	}
 	answer.Reward = append(answer.Reward, rewards(b, receipts, percentiles))
 	return nil
@@ -164,7 +163,7 @@ func rewards(b *types.Block, receipts types.Receipts, percentiles []float64) []*
 	}
 	all := make([]paid, len(receipts))
 	for i, tx := range b.Transactions() {
-		tip := effectiveGasPrice(tx, baseFee(b.Header()))
+		tip := ethjson.EffectiveGasPrice(tx, baseFee(b.Header()))
 		all[i] = paid{new(big.Int).Sub(tip, baseFee(b.Header())), receipts[i].GasUsed}
 	}
 	slices.SortStableFunc(all, func(a, b paid) int { return a.tip.Cmp(b.tip) })

@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -23,7 +24,7 @@ type filterAPI struct{ *node }
 // GetLogs returns the matching logs in order. If the query exceeds a limit on blocks or logs, the
 // error is -32005 and suggests a smaller range.
 func (api *filterAPI) GetLogs(ctx context.Context, crit filters.FilterCriteria) ([]*types.Log, error) {
-	return api.queryLogs(ctx, crit)
+	return api.chain.Logs(ctx, crit)
 }
 
 // NewFilter creates a filter for logs of blocks after the current head.
@@ -71,7 +72,7 @@ func (api *filterAPI) GetFilterChanges(ctx context.Context, id gethrpc.ID) (any,
 			api.filters.uninstall(id)
 			return nil, errFilterNotFound
 		}
-		return notNil(f.pending.takeAll()), nil
+		return ethjson.NotNil(f.pending.takeAll()), nil
 	case f.match != nil:
 		return api.newLogs(ctx, f)
 	default:
@@ -85,7 +86,7 @@ func (api *filterAPI) GetFilterLogs(ctx context.Context, id gethrpc.ID) ([]*type
 	if f == nil || f.match == nil {
 		return nil, errFilterNotFound
 	}
-	return api.queryLogs(ctx, f.crit)
+	return api.chain.Logs(ctx, f.crit)
 }
 
 // newLogs searches from the filter's cursor. An answer that would be too large stops at the end of
@@ -96,7 +97,7 @@ func (n *node) newLogs(ctx context.Context, f *filter) ([]*types.Log, error) {
 	if head < f.next {
 		return found, nil
 	}
-	logs, next, _, err := n.searchSome(ctx, ledger.LogQuery{From: f.next, To: head, Addresses: f.crit.Addresses, Topics: f.crit.Topics})
+	logs, next, _, err := n.chain.SomeLogs(ctx, ledger.LogQuery{From: f.next, To: head, Addresses: f.crit.Addresses, Topics: f.crit.Topics})
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +113,7 @@ func (n *node) newLogs(ctx context.Context, f *filter) ([]*types.Log, error) {
 func (n *node) newBlocks(f *filter) []common.Hash {
 	hashes := []common.Hash{}
 	for head := n.backend.CurrentHeader().Number.Uint64(); f.next <= head; f.next++ {
-		f.next = n.announced(f.next, true)
+		f.next = n.mode.Announced(f.next, true)
 		if h := n.backend.HeaderByNumber(f.next); h != nil {
 			hashes = append(hashes, h.Hash())
 		}
@@ -177,7 +178,7 @@ func (t *filterTable) install(ctx context.Context, f *filter) (gethrpc.ID, error
 		return "", jsonrpc.Busyf("too many filters, at most %d", t.opts.MaxFilters)
 	}
 	if t.clients[f.client] >= t.opts.MaxClientFilters {
-		return "", limitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxClientFilters)
+		return "", ethjson.LimitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxClientFilters)
 	}
 	t.clients[f.client]++
 	id := gethrpc.NewID()

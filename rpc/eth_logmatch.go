@@ -1,18 +1,58 @@
 package rpc
 
 import (
+	"math"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/eth/filters"
+	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/rpc/ethjson"
+	"ledgerd/rpc/query"
 )
 
 // logMatcher matches the logs of a subscription or a filter. A log has several places to match:
 // first its address, then its topics.
 type logMatcher struct {
 	from, to uint64
-	depth    int                          // smallest number of topics
-	places   [1 + maxTopics][]common.Hash // accepted values by place, sorted; empty: any
+	depth    int                                // smallest number of topics
+	places   [1 + query.MaxTopics][]common.Hash // accepted values by place, sorted; empty: any
+}
+
+// newLogMatcher returns the matcher for new logs of a subscription or filter. A range that only
+// covers past blocks is an error.
+func (n *node) newLogMatcher(crit filters.FilterCriteria) (*logMatcher, error) {
+	if err := n.chain.CheckCriteria(crit); err != nil {
+		return nil, err
+	}
+	if crit.BlockHash != nil {
+		return nil, ethjson.ErrInvalidBlockRange
+	}
+	from, to := uint64(0), uint64(math.MaxUint64)
+	if crit.FromBlock != nil {
+		switch tag := crit.FromBlock.Int64(); {
+		case tag == gethrpc.PendingBlockNumber.Int64():
+			return nil, ethjson.ErrPendingLogs
+		case tag >= 0:
+			from = uint64(tag)
+		}
+	}
+	if crit.ToBlock != nil {
+		switch tag := crit.ToBlock.Int64(); {
+		case tag == gethrpc.PendingBlockNumber.Int64():
+			return nil, ethjson.ErrPendingLogs
+		case tag == gethrpc.EarliestBlockNumber.Int64():
+			return nil, ethjson.ErrInvalidBlockRange
+		case tag >= 0:
+			to = uint64(tag)
+		}
+	}
+	if from > to {
+		return nil, ethjson.ErrInvalidBlockRange
+	}
+	return newLogMatcher(from, to, crit.Addresses, crit.Topics), nil
 }
 
 func newLogMatcher(from, to uint64, addresses []common.Address, topics [][]common.Hash) *logMatcher {
@@ -64,7 +104,7 @@ func (m *logMatcher) matches(l *types.Log) bool {
 // matchers.
 type logIndex struct {
 	logs   []*types.Log
-	places [1 + maxTopics]map[common.Hash][]int // indices of logs by value, ascending
+	places [1 + query.MaxTopics]map[common.Hash][]int // indices of logs by value, ascending
 }
 
 func (x *logIndex) at(place int) map[common.Hash][]int {

@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -99,7 +100,7 @@ func TestEncodingsAreShared(t *testing.T) {
 		require.Same(t, &ours[0][0], &theirs[0][0])
 		return ours[0]
 	}
-	require.JSONEq(t, string(encode(tx.Hash())), string(same(pairs[0][0], pairs[1][0])))
-	require.JSONEq(t, string(encode(newTransaction(tx, server.signer, nil))), string(same(pairs[0][1], pairs[1][1])))
-	require.JSONEq(t, string(encode(server.newReceipts(ev.Receipts, ev.Block.Transactions()))), string(same(receipts[0], receipts[1])))
+	require.JSONEq(t, string(ethjson.Encode(tx.Hash())), string(same(pairs[0][0], pairs[1][0])))
+	require.JSONEq(t, string(ethjson.Encode(server.chain.Forms.Pending(tx))), string(same(pairs[0][1], pairs[1][1])))
+	require.JSONEq(t, string(ethjson.Encode(server.chain.Forms.Receipts(ev.Receipts, ev.Block.Transactions()))), string(same(receipts[0], receipts[1])))
 }

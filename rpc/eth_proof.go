@@ -14,6 +14,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -64,7 +65,7 @@ type proofKey struct {
 
 func proofKeys(texts []string) ([]proofKey, error) {
 	if len(texts) > maxSlots {
-		return nil, invalidParams("too many storage keys requested (max %d, got %d)", maxSlots, len(texts))
+		return nil, ethjson.InvalidParams("too many storage keys requested (max %d, got %d)", maxSlots, len(texts))
 	}
 	keys := make([]proofKey, len(texts))
 	for i, text := range texts {
@@ -84,33 +85,30 @@ func proofKeys(texts []string) ([]proofKey, error) {
 // block. Proofs for old blocks need a node that keeps their tries (ledger.archive_proofs); see
 // eth_capabilities.
 func (api *stateAPI) GetProof(ctx context.Context, account common.Address, storageKeys []string, ref *gethrpc.BlockNumberOrHash) (*accountProof, error) {
-	if api.forked() != nil {
+	if api.mode.Forked() {
 		return nil, errForkProof
 	}
 	keys, err := proofKeys(storageKeys)
 	if err != nil {
 		return nil, err
 	}
-	h, err := api.header(ref)
+	h, err := api.chain.HeaderOf(ref)
 	if err != nil {
 		return nil, err
 	}
-	release, err := api.acquire(ctx)
+	release, err := api.chain.Acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	if api.dev != nil { // commands may have changed the state after the block
-		h = types.CopyHeader(h)
-		h.Root = api.dev.cheats.StateRoot(h)
-	}
+	h = api.mode.ProofHeader(h)
 	var proof *accountProof
 	err = api.backend.WithState(ctx, h, func(st *state.StateDB) (err error) {
 		proof, err = proveAccount(ctx, st, h, account, keys)
 		return err
 	})
 	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) {
-		return nil, &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf(
+		return nil, &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf(
 			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.archive_proofs)", h.Number, api.backend.OldestProof())}
 	}
 	return proof, err
@@ -173,9 +171,9 @@ func (api *stateAPI) GetStorageValues(ctx context.Context, requests map[common.A
 	case total > maxSlots:
 		return nil, &jsonrpc.Error{Code: codeSimulationLimit, Message: fmt.Sprintf("too many slots (max %d)", maxSlots)}
 	case total == 0:
-		return nil, invalidParams("empty request")
+		return nil, ethjson.InvalidParams("empty request")
 	}
-	err = api.read(ctx, ref, func(st *state.StateDB) {
+	err = api.chain.Read(ctx, ref, func(st *state.StateDB) {
 		values = make(map[common.Address][]common.Hash, len(requests))
 		for account, slots := range requests {
 			values[account] = make([]common.Hash, len(slots))

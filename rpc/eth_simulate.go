@@ -18,6 +18,7 @@ import (
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 	"ledgerd/vm/foreign"
@@ -35,7 +36,7 @@ type simulation struct {
 type simulationBlock struct {
 	BlockOverrides *vm.BlockOverrides `json:"blockOverrides"`
 	StateOverrides vm.StateOverride   `json:"stateOverrides"`
-	Calls          []callArgs         `json:"calls"`
+	Calls          []ethjson.CallArgs `json:"calls"`
 }
 
 // UnmarshalJSON refuses unknown keys in overrides, since a misspelt override would silently
@@ -87,7 +88,7 @@ func knownKeys(object json.RawMessage, t reflect.Type, what string) error {
 
 // simulatedBlock is the JSON form of a simulated block: a block with the results of its calls.
 type simulatedBlock struct {
-	*block
+	*ethjson.Block
 	Calls []simulatedCall `json:"calls"`
 }
 
@@ -112,11 +113,11 @@ type simulatedError struct {
 // overrides of state and block before each, and returns the blocks with the results of their calls.
 // It stores nothing. On "pending" the first block is the next one, at the current time.
 func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc.BlockNumberOrHash) (blocks []simulatedBlock, err error) {
-	h, err := api.header(ref)
+	h, err := api.chain.HeaderOf(ref)
 	if err != nil {
 		return nil, err
 	}
-	release, err := api.acquire(ctx)
+	release, err := api.chain.Acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +127,7 @@ func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc
 		if err != nil {
 			return err
 		}
-		if next := api.asNamed(ref, h); foreign.Seconds(next) > foreign.Seconds(h) && len(in) > 0 {
+		if next := api.chain.AsNamed(ref, h); foreign.Seconds(next) > foreign.Seconds(h) && len(in) > 0 {
 			in[0].Block = atTime(in[0].Block, next.Time)
 		}
 		out, err := api.backend.Executor().Simulate(ctx, st, h, in, vm.SimulateOptions{
@@ -138,7 +139,7 @@ func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc
 		}
 		blocks = make([]simulatedBlock, len(out))
 		for i := range out {
-			blocks[i] = newSimulatedBlock(&out[i], sim.ReturnFullTransactions, api.signer)
+			blocks[i] = newSimulatedBlock(&out[i], sim.ReturnFullTransactions, api.chain.Forms)
 		}
 		return nil
 	})
@@ -168,25 +169,25 @@ func (n *node) simulateBlocks(blocks []simulationBlock) ([]vm.SimulateBlock, err
 			if len(args.BlobVersionedHashes) == 0 {
 				args.MaxFeePerBlobGas = nil // without effect, and in the published exchanges
 			}
-			if err := args.check(chainID); err != nil {
+			if err := args.Check(chainID); err != nil {
 				return nil, err
 			}
-			in[i].Calls[j] = vm.SimulateCall{CallMsg: args.message(), Nonce: (*uint64)(args.Nonce), GasLimit: (*uint64)(args.Gas)}
+			in[i].Calls[j] = vm.SimulateCall{CallMsg: args.Message(), Nonce: (*uint64)(args.Nonce), GasLimit: (*uint64)(args.Gas)}
 		}
 	}
 	return in, nil
 }
 
-func newSimulatedBlock(b *vm.SimulatedBlock, full bool, signer types.Signer) simulatedBlock {
-	j := simulatedBlock{block: newBlock(b.Block, full, signer, nil), Calls: make([]simulatedCall, len(b.Calls))}
-	if objects, ok := j.Transactions.([]*transaction); ok {
+func newSimulatedBlock(b *vm.SimulatedBlock, full bool, forms *ethjson.Forms) simulatedBlock {
+	j := simulatedBlock{Block: forms.DetachedBlock(b.Block, full), Calls: make([]simulatedCall, len(b.Calls))}
+	if objects, ok := j.Transactions.([]*ethjson.Transaction); ok {
 		for i, tx := range objects {
 			tx.From = b.Senders[i] // the transaction has no signature
 		}
 	}
 	for i, c := range b.Calls {
 		j.Calls[i] = simulatedCall{
-			ReturnData: c.ReturnData, Logs: notNil(c.Logs), GasUsed: hexutil.Uint64(c.GasUsed), MaxUsedGas: hexutil.Uint64(c.MaxUsedGas),
+			ReturnData: c.ReturnData, Logs: ethjson.NotNil(c.Logs), GasUsed: hexutil.Uint64(c.GasUsed), MaxUsedGas: hexutil.Uint64(c.MaxUsedGas),
 			Status: hexutil.Uint64(types.ReceiptStatusSuccessful), Error: newSimulatedError(c.Err),
 		}
 		if c.Err != nil {
@@ -232,8 +233,8 @@ func simulationError(err error) error {
 		{core.ErrInsufficientFundsForTransfer, codeInsufficientFunds},
 		{core.ErrIntrinsicGas, codeIntrinsicGas},
 		{gethvm.ErrMaxInitCodeSizeExceeded, codeInitCodeTooLarge},
-		{vm.ErrSendNotPermitted, codeTransactionRejected},
-		{vm.ErrDeployNotPermitted, codeTransactionRejected},
+		{vm.ErrSendNotPermitted, ethjson.CodeTransactionRejected},
+		{vm.ErrDeployNotPermitted, ethjson.CodeTransactionRejected},
 	} {
 		if errors.Is(err, known.err) {
 			return &jsonrpc.Error{Code: known.code, Message: err.Error()}

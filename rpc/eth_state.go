@@ -9,35 +9,22 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/rpc/ethjson"
 )
 
 // stateAPI has the eth_ methods that read the state after a block (default: the head).
 type stateAPI struct{ *node }
 
-// read runs f on the state after the referenced block.
-func (n *node) read(ctx context.Context, ref *gethrpc.BlockNumberOrHash, f func(*state.StateDB)) error {
-	h, err := n.header(ref)
-	if err != nil {
-		return err
-	}
-	return n.withState(ctx, ref, h, func(st *state.StateDB) error {
-		if isPending(ref) {
-			n.backend.Executor().Install(st, h.Number.Uint64())
-		}
-		f(st)
-		return st.Error()
-	})
-}
-
 // GetBalance returns an account's balance in wei.
 func (api *stateAPI) GetBalance(ctx context.Context, account common.Address, ref *gethrpc.BlockNumberOrHash) (balance *hexutil.Big, err error) {
-	err = api.read(ctx, ref, func(st *state.StateDB) { balance = (*hexutil.Big)(st.GetBalance(account).ToBig()) })
+	err = api.chain.Read(ctx, ref, func(st *state.StateDB) { balance = (*hexutil.Big)(st.GetBalance(account).ToBig()) })
 	return balance, err
 }
 
 // GetCode returns an account's code, "0x" if it has none.
 func (api *stateAPI) GetCode(ctx context.Context, account common.Address, ref *gethrpc.BlockNumberOrHash) (code hexutil.Bytes, err error) {
-	err = api.read(ctx, ref, func(st *state.StateDB) { code = st.GetCode(account) })
+	err = api.chain.Read(ctx, ref, func(st *state.StateDB) { code = st.GetCode(account) })
 	return code, err
 }
 
@@ -47,7 +34,7 @@ func (api *stateAPI) GetStorageAt(ctx context.Context, account common.Address, k
 	if err != nil {
 		return nil, err
 	}
-	err = api.read(ctx, ref, func(st *state.StateDB) {
+	err = api.chain.Read(ctx, ref, func(st *state.StateDB) {
 		v := st.GetState(account, slot)
 		value = v[:]
 	})
@@ -60,11 +47,11 @@ func storageKey(s string) (common.Hash, error) {
 		digits = "0" + digits
 	}
 	if len(digits) > 2*common.HashLength {
-		return common.Hash{}, invalidParams("storage key too long (want at most 32 bytes): %q", s)
+		return common.Hash{}, ethjson.InvalidParams("storage key too long (want at most 32 bytes): %q", s)
 	}
 	b, err := hex.DecodeString(digits)
 	if err != nil {
-		return common.Hash{}, invalidParams("invalid hex in storage key: %q", s)
+		return common.Hash{}, ethjson.InvalidParams("invalid hex in storage key: %q", s)
 	}
 	return common.BytesToHash(b), nil
 }
@@ -72,9 +59,9 @@ func storageKey(s string) (common.Hash, error) {
 // GetTransactionCount returns an account's nonce. For "pending" it is the next nonce after the
 // transactions in the pool.
 func (api *stateAPI) GetTransactionCount(ctx context.Context, account common.Address, ref *gethrpc.BlockNumberOrHash) (nonce hexutil.Uint64, err error) {
-	if isPending(ref) {
+	if ethjson.IsPending(ref) {
 		return hexutil.Uint64(api.pool.Nonce(account)), nil
 	}
-	err = api.read(ctx, ref, func(st *state.StateDB) { nonce = hexutil.Uint64(st.GetNonce(account)) })
+	err = api.chain.Read(ctx, ref, func(st *state.StateDB) { nonce = hexutil.Uint64(st.GetNonce(account)) })
 	return nonce, err
 }

@@ -16,8 +16,8 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
-	"ledgerd/vm"
 )
 
 // submitAPI has the eth_ methods that submit transactions.
@@ -33,28 +33,17 @@ func newSubmitAPI(n *node) *submitAPI { return &submitAPI{n, new(sync.Mutex)} }
 // SendRawTransaction adds a signed transaction to the pool and returns its hash. The transaction
 // then survives a crash of the node. With rpc.acknowledge = "ordered" it is in a block.
 func (api *submitAPI) SendRawTransaction(ctx context.Context, raw hexutil.Bytes) (common.Hash, error) {
-	tx, err := decodeTransaction(raw)
+	tx, err := ethjson.DecodeTransaction(raw)
 	if err != nil {
 		return common.Hash{}, err
 	}
 	return api.submit(ctx, tx)
 }
 
-// decodeTransaction decodes a transaction that a client has signed.
-func decodeTransaction(raw []byte) (*types.Transaction, error) {
-	tx, err := vm.DecodeTransaction(raw)
-	if err == nil {
-		if _, ok := vm.Impersonated(tx); ok {
-			err = types.ErrInvalidSig
-		}
-	}
-	return tx, err
-}
-
 // submit gives a transaction to the pool. The answer to the running call then waits until the node
 // can promise the transaction (Options.Acknowledge).
 func (n *node) submit(ctx context.Context, tx *types.Transaction) (common.Hash, error) {
-	hash, err := tx.Hash(), n.accept(ctx, tx)
+	hash, err := tx.Hash(), n.mode.Accept(ctx, tx)
 	known := errors.Is(err, gethpool.ErrAlreadyKnown)
 	if err != nil && !known {
 		return common.Hash{}, err
@@ -70,20 +59,10 @@ func (n *node) submit(ctx context.Context, tx *types.Transaction) (common.Hash, 
 	return hash, nil
 }
 
-// accept gives a transaction to the pool, and promises nothing.
-func (n *node) accept(ctx context.Context, tx *types.Transaction) error {
-	if n.dev != nil {
-		return n.dev.accept(ctx, tx)
-	}
-	return n.add(ctx, tx)
-}
-
+// add gives a transaction to the pool, and promises nothing.
 func (n *node) add(ctx context.Context, tx *types.Transaction) error {
 	if !tx.Protected() && !n.opts.AllowUnprotected {
 		return errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
-	}
-	if err := n.warm(ctx, tx); err != nil {
-		return err
 	}
 	err := n.pool.Submit(ctx, tx, jsonrpc.Arrival(ctx))
 	if errors.Is(err, consensus.ErrNoSpace) {
@@ -127,15 +106,15 @@ func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
 // SendRawTransactionSync submits a signed transaction and waits for its receipt (EIP-7966), for at
 // most timeout milliseconds. After that the error has code 4 with the hash as data, and the
 // transaction stays in the pool.
-func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.Bytes, timeout *gethmath.HexOrDecimal64) (*receipt, error) {
-	tx, err := decodeTransaction(raw)
+func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.Bytes, timeout *gethmath.HexOrDecimal64) (*ethjson.Receipt, error) {
+	tx, err := ethjson.DecodeTransaction(raw)
 	if err != nil {
 		return nil, err
 	}
 	included, forget := api.hub.await(tx.Hash())
 	defer forget()
 	// A receipt needs no journal. Every other answer after an accepted transaction does.
-	hash, err := tx.Hash(), api.accept(ctx, tx)
+	hash, err := tx.Hash(), api.mode.Accept(ctx, tx)
 	if errors.Is(err, gethpool.ErrAlreadyKnown) {
 		return nil, cmp.Or(api.journal(ctx), err)
 	} else if err != nil {
@@ -145,7 +124,7 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 }
 
 // awaitReceipt waits for the receipt that the hub sends to included, for at most timeout milliseconds.
-func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-chan *receipt, timeout *gethmath.HexOrDecimal64) (*receipt, error) {
+func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-chan *ethjson.Receipt, timeout *gethmath.HexOrDecimal64) (*ethjson.Receipt, error) {
 	wait := n.opts.SyncTimeout
 	if timeout != nil && *timeout > 0 {
 		wait = n.opts.MaxSyncTimeout
@@ -159,7 +138,7 @@ func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-ch
 	case r := <-included:
 		return r, nil
 	case <-timer.C:
-		if r := n.receipt(hash); r != nil {
+		if r := n.chain.ReceiptOf(hash); r != nil {
 			return r, nil
 		}
 		return nil, cmp.Or[error](n.journal(ctx), syncTimeoutError(hash, wait))

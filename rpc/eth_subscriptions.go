@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/eth/filters"
 
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -72,7 +73,7 @@ func (api *subscribeAPI) TransactionReceipts(ctx context.Context, query *receipt
 	wanted := make(map[common.Hash]struct{})
 	if query != nil {
 		if len(query.TransactionHashes) > maxReceiptHashes {
-			return nil, invalidParams("exceed max number of transaction hashes allowed per transactionReceipts subscription")
+			return nil, ethjson.InvalidParams("exceed max number of transaction hashes allowed per transactionReceipts subscription")
 		}
 		for _, h := range query.TransactionHashes {
 			wanted[h] = struct{}{}
@@ -118,12 +119,12 @@ func (api *subscribeAPI) Syncing(ctx context.Context) (jsonrpc.Subscription, err
 			switch {
 			case progress != nil:
 				caughtUp = false
-				return []json.RawMessage{encode(syncingNotification{true, progress})}
+				return []json.RawMessage{ethjson.Encode(syncingNotification{true, progress})}
 			case caughtUp:
 				return nil
 			}
 			caughtUp = true
-			return []json.RawMessage{encode(false)}
+			return []json.RawMessage{ethjson.Encode(false)}
 		},
 	})
 }

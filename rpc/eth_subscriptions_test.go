@@ -19,6 +19,7 @@ import (
 
 	logconsensus "ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
@@ -103,7 +104,7 @@ func TestHubFollowsPoolForSubscribers(t *testing.T) {
 		tx := alice.transfer(nonce)
 		require.NoError(t, c.SendTransaction(t.Context(), tx))
 		testenv.Receive(t, stays.wake)
-		require.Equal(t, []json.RawMessage{encode(tx.Hash())}, stays.takeAll())
+		require.Equal(t, []json.RawMessage{ethjson.Encode(tx.Hash())}, stays.takeAll())
 		hub.unsubscribe(stays)
 		select {
 		case <-hub.mu.pool.Err():
@@ -246,7 +247,7 @@ func TestIntakeOverflow(t *testing.T) {
 	hub := server.hub
 	var got []string
 	sub := &subscriber{kind: "test", onHead: func(a *announcement) []json.RawMessage {
-		return []json.RawMessage{encode(fmt.Sprintf("%d: %d logs", a.Block.NumberU64(), len(a.Logs))), a.encodedLog(0)}
+		return []json.RawMessage{ethjson.Encode(fmt.Sprintf("%d: %d logs", a.Block.NumberU64(), len(a.Logs))), a.encodedLog(0)}
 	}}
 	hub.subscribe(sub)
 	events := make(chan ledger.HeadEvent, blocks)

@@ -19,11 +19,8 @@ func (s *Service) addFeed() (err error) {
 		return nil
 	}
 	opts := s.opts.Feed
-	opts.Signer, opts.Peer = s.signer, feedPeer
+	opts.Signer, opts.Peer = s.chain.Signer, feedPeer
 	opts.Logger, opts.Registerer = s.opts.Logger, s.opts.Registerer
-	if s.opts.Cheats != nil {
-		opts.Rewound = s.opts.Cheats.Rewound
-	}
 	if s.log != nil {
 		opts.Segments = s.log.Segments
 	}
@@ -41,20 +38,20 @@ func feedPeer(r *http.Request) (name string, local bool) {
 	return caller.Client(), caller.QuotaKey() == ""
 }
 
-// feedForms are the JSON forms of this package (invariant 3).
+// feedForms are the JSON forms of the methods (invariant 3).
 type feedForms struct {
 	*node
 	shared SharedLog // nil: the feed has no segments
 }
 
-func (f feedForms) Header(h *types.Header) any { return newHeader(h, f.engines) }
+func (f feedForms) Header(h *types.Header) any { return f.chain.Forms.Header(h) }
 
 func (f feedForms) Transaction(tx *types.Transaction, block *types.Header, hash common.Hash, index uint64) any {
-	return newTransaction(tx, f.signer, &place{block, hash, index})
+	return f.chain.Forms.Transaction(tx, block, hash, index)
 }
 
 func (f feedForms) Receipt(r *types.Receipt, tx *types.Transaction) any {
-	return f.newReceipt(r, tx)
+	return f.chain.Forms.Receipt(r, tx)
 }
 
 // Segment returns the form of log_segments without the fields that are only known at the end of the

@@ -14,9 +14,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
@@ -37,9 +39,12 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/rpc/explorer"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
+	"ledgerd/rpc/registry"
+	"ledgerd/rpc/trace"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
@@ -126,10 +131,11 @@ type testChain struct {
 	tb  testing.TB
 	log *epochLog
 
-	oldest     uint64 // the oldest block that has a state
-	stallAfter uint64 // searches and verifications reach their time limit after this block; 0: never
-	badBlock   uint64 // fails its verification; 0: none
-	nextTime   int64  // of the next block, in seconds; 0: now
+	oldest     uint64      // the oldest block that has a state
+	stallAfter uint64      // searches and verifications reach their time limit after this block; 0: never
+	badBlock   uint64      // fails its verification; 0: none
+	broken     atomic.Bool // block 1 is missing, and reading block 2 panics
+	nextTime   int64       // of the next block, in seconds; 0: now
 
 	mu       sync.Mutex
 	behind   logconsensus.LSN // entries ordered but not applied
@@ -203,6 +209,16 @@ func (c *testChain) setBaseFee(wei int64) {
 	})
 	c.apply()
 	require.NoError(c.tb, c.Drain(context.Background()))
+}
+
+func (c *testChain) BlockByNumber(number uint64) *types.Block {
+	switch {
+	case c.broken.Load() && number == 1:
+		return nil
+	case c.broken.Load() && number == 2:
+		panic("a bug")
+	}
+	return c.Ledger.BlockByNumber(number)
 }
 
 func (c *testChain) OldestState() uint64 { return c.oldest }
@@ -478,17 +494,41 @@ type testNode struct {
 	stop    func()               // waits until the server has stopped
 }
 
-// newService returns a service on a new server that does not serve yet.
-func newService(tb testing.TB, backend Backend, pool Pool, log SharedLog, opts Options, serverOpts jsonrpc.Options) *Service {
+// A Constructor is a function like New.
+type Constructor = func(*jsonrpc.Server, Backend, Pool, SharedLog, Options) (*Service, error)
+
+// indexedBackend is a ledger with its indexes.
+type indexedBackend interface {
+	Backend
+	explorer.Index
+}
+
+// newService returns a service with the packages trace and explorer, on a new server that does not
+// serve yet. more may have a registry, and a Constructor to use in place of New.
+func newService(tb testing.TB, backend indexedBackend, pool Pool, log SharedLog, opts Options, serverOpts jsonrpc.Options, more ...any) *Service {
 	tb.Helper()
 	server, err := jsonrpc.New(serverOpts)
 	require.NoError(tb, err)
-	service, err := New(server, backend, pool, log, opts)
+	contracts, err := registry.Open(vfs.NewMem(), "registry", registry.Options{})
 	require.NoError(tb, err)
+	construct := New
+	for _, option := range more {
+		switch option := option.(type) {
+		case *registry.Registry:
+			contracts = option
+		case Constructor:
+			construct = option
+		}
+	}
+	service, err := construct(server, backend, pool, log, opts)
+	require.NoError(tb, err)
+	trace.Register(service.Query())
+	explorer.Register(service.Query(), explorer.Sources{Index: backend, Registry: contracts, Pool: pool, Log: log})
 	return service
 }
 
-// startNode starts a node. more may have a jsonrpc.Options, a logapi.Options and a net.Listener.
+// startNode starts a node. more may have a jsonrpc.Options, a logapi.Options, a net.Listener and
+// the options of newService.
 func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	t.Helper()
 	testenv.NoLeaks(t)
@@ -502,14 +542,14 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 			serverOpts = option
 		case logapi.Options:
 			logOpts = option
-		default:
-			l = option.(net.Listener)
+		case net.Listener:
+			l = option
 		}
 	}
 	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	serverOpts.Gate = cmp.Or(serverOpts.Gate, openGate())
 	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
-	n.server = newService(t, n.testChain, n.Pool(), fakeLog{n.testChain}, opts, serverOpts)
+	n.server = newService(t, n.testChain, n.Pool(), fakeLog{n.testChain}, opts, serverOpts, more...)
 	logapi.Register(n.server.rpc, fakeLog{n.testChain}, logOpts).SetChain(n.server.Chain())
 	if l == nil {
 		l = loopback(t)

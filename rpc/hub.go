@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 )
 
 // Bounds of the intake. Heads that do not fit are read from the store, so the bound only limits
@@ -48,7 +49,7 @@ type hub struct {
 	mu struct {
 		sync.Mutex
 		subscribers map[*subscriber]struct{}
-		waiters     map[common.Hash][]chan<- *receipt // for eth_sendRawTransactionSync; capacity 1
+		waiters     map[common.Hash][]chan<- *ethjson.Receipt // for eth_sendRawTransactionSync; capacity 1
 		// The hub follows the pool only for subscribers with onTransactions, because each
 		// announcement wakes two goroutines.
 		pending int                // number of such subscribers
@@ -60,7 +61,7 @@ func newHub(n *node) *hub {
 	h := &hub{node: n, done: make(chan struct{}), wake: make(chan struct{}, 1)}
 	h.txs = make(chan []*types.Transaction, maxIntakeTransactions) // another node may send its whole pool at once
 	h.mu.subscribers = make(map[*subscriber]struct{})
-	h.mu.waiters = make(map[common.Hash][]chan<- *receipt)
+	h.mu.waiters = make(map[common.Hash][]chan<- *ethjson.Receipt)
 	return h
 }
 
@@ -185,7 +186,7 @@ func (h *hub) dispatchFrom(ctx context.Context, next uint64, ev ledger.HeadEvent
 	if !h.listened() {
 		next = max(next, number)
 	}
-	for next = h.announced(next, h.subscribed()); next < number && ctx.Err() == nil; next = h.announced(next+1, h.subscribed()) {
+	for next = h.mode.Announced(next, h.subscribed()); next < number && ctx.Err() == nil; next = h.mode.Announced(next+1, h.subscribed()) {
 		missed, ok := h.load(next)
 		if !ok && next > h.backend.CurrentHeader().Number.Uint64() {
 			return next // a development chain has removed the blocks, and announces that next
@@ -270,7 +271,7 @@ func (h *hub) dispatchTransactions(txs []*types.Transaction) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	a := &pendingAnnouncement{transactions: txs, signer: h.signer}
+	a := &pendingAnnouncement{transactions: txs, forms: h.chain.Forms}
 	for s := range h.mu.subscribers {
 		if s.onTransactions != nil {
 			s.offer(s.onTransactions(a))
@@ -279,15 +280,15 @@ func (h *hub) dispatchTransactions(txs []*types.Transaction) {
 }
 
 // await registers for the receipt of a future transaction. The caller must call forget in the end.
-func (h *hub) await(hash common.Hash) (ch <-chan *receipt, forget func()) {
-	w := make(chan *receipt, 1)
+func (h *hub) await(hash common.Hash) (ch <-chan *ethjson.Receipt, forget func()) {
+	w := make(chan *ethjson.Receipt, 1)
 	h.mu.Lock()
 	h.mu.waiters[hash] = append(h.mu.waiters[hash], w)
 	h.mu.Unlock()
 	return w, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		left := slices.DeleteFunc(h.mu.waiters[hash], func(other chan<- *receipt) bool { return other == w })
+		left := slices.DeleteFunc(h.mu.waiters[hash], func(other chan<- *ethjson.Receipt) bool { return other == w })
 		if h.mu.waiters[hash] = left; len(left) == 0 {
 			delete(h.mu.waiters, hash)
 		}

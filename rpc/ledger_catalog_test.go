@@ -1,76 +1,17 @@
 package rpc
 
 import (
-	"fmt"
 	"math/big"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/stretchr/testify/require"
-
-	"ledgerd/ledger"
 )
-
-// TestTransfersIn decodes the events of all kinds of tokens, and ignores similar ones.
-func TestTransfersIn(t *testing.T) {
-	list, err := abi.NewType("uint256[]", "", nil)
-	require.NoError(t, err)
-	batch := func(ids, amounts []*big.Int) []byte {
-		data, err := abi.Arguments{{Type: list}, {Type: list}}.Pack(ids, amounts)
-		require.NoError(t, err)
-		return data
-	}
-	number := func(n int64) common.Hash { return common.BigToHash(big.NewInt(n)) }
-	numbers := func(all ...int64) (out []*big.Int) {
-		for _, n := range all {
-			out = append(out, big.NewInt(n))
-		}
-		return out
-	}
-	from, to, operator := common.BytesToHash(alice.address[:]), common.BytesToHash(bob.address[:]), number(9)
-	two := batch(numbers(1, 2), numbers(10, 20))
-	for name, tc := range map[string]struct {
-		topics []common.Hash
-		data   []byte
-		want   string
-	}{
-		"ERC-20":         {[]common.Hash{ledger.TransferTopic, from, to}, number(5).Bytes(), "ERC-20 <nil> 0x5"},
-		"ERC-721":        {[]common.Hash{ledger.TransferTopic, from, to, number(7)}, nil, "ERC-721 0x7 0x1"},
-		"single":         {[]common.Hash{ledger.TransferSingleTopic, operator, from, to}, append(number(3).Bytes(), number(4).Bytes()...), "ERC-1155 0x3 0x4"},
-		"batch":          {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, two, "ERC-1155 0x1 0xa, ERC-1155 0x2 0x14"},
-		"empty batch":    {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, batch(nil, nil), ""},
-		"uneven batch":   {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, batch(numbers(1), nil), ""},
-		"cut batch":      {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, two[:len(two)-1], ""},
-		"no batch":       {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, nil, ""},
-		"cut single":     {[]common.Hash{ledger.TransferSingleTopic, operator, from, to}, number(3).Bytes(), ""},
-		"other event":    {[]common.Hash{{1}, from, to}, number(5).Bytes(), ""},
-		"without topics": {nil, nil, ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var got []string
-			for _, one := range transfersIn(&types.Log{Topics: tc.topics, Data: tc.data}) {
-				require.Equal(t, alice.address, one.From)
-				require.Equal(t, bob.address, one.To)
-				got = append(got, fmt.Sprint(one.Kind, " ", one.ID, " ", one.Amount))
-			}
-			require.Equal(t, tc.want, strings.Join(got, ", "))
-		})
-	}
-}
-
-// FuzzWordsAt: no data make the decoder read beyond them.
-func FuzzWordsAt(f *testing.F) {
-	f.Add([]byte{31: 32, 63: 1, 95: 7}, 0)
-	f.Fuzz(func(t *testing.T, data []byte, i int) {
-		require.LessOrEqual(t, 32*len(wordsAt(data, i%4)), len(data))
-	})
-}
 
 // TestCatalogArguments: invalid arguments of the lists are refused.
 func TestCatalogArguments(t *testing.T) {
@@ -82,7 +23,7 @@ func TestCatalogArguments(t *testing.T) {
 		args   []any
 	}{
 		{"ledger_contracts", []any{nil, 0}},
-		{"ledger_contracts", []any{nil, maxListed + 1}},
+		{"ledger_contracts", []any{nil, 101}},
 		{"ledger_contracts", []any{short}},
 		{"ledger_tokens", []any{short}},
 		{"ledger_holders", []any{emitter, short}},
@@ -94,9 +35,9 @@ func TestCatalogArguments(t *testing.T) {
 		{"ledger_transactions", []any{nil, short}},
 		{"ledger_series", []any{"day", 0, 1}},
 		{"ledger_series", []any{"hour", 1, 0}},
-		{"ledger_series", []any{"second", 0, maxSamples + 1}},
+		{"ledger_series", []any{"second", 0, 1501}},
 		{"ledger_search", []any{" "}},
-		{"ledger_search", []any{strings.Repeat("a", maxSearch+1)}},
+		{"ledger_search", []any{strings.Repeat("a", 101)}},
 	} {
 		code, message, _ := callError(t, c, tc.method, tc.args...)
 		require.Equal(t, -32602, code, "%s %v: %s", tc.method, tc.args, message)
@@ -112,7 +53,7 @@ func TestTransactions(t *testing.T) {
 	}
 	n.mine(alice.transfer(0), alice.emit(1, common.Hash{1}), with(2, nil, []byte{0}))
 	n.mine(with(3, &emitter, nil)) // reverts
-	n.mine(alice.transfer(4), bob.transfer(0), with(5, &emitter, make([]byte, maxListedInput+1)))
+	n.mine(alice.transfer(4), bob.transfer(0), with(5, &emitter, make([]byte, 4097)))
 	type listed struct {
 		Transaction struct {
 			Hash  common.Hash

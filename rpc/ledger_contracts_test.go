@@ -70,7 +70,7 @@ func TestRegistry(t *testing.T) {
 	}{
 		{"no artifact", "{}", nil, 422},
 		{"source", "contract A {}", map[string]string{"Content-Type": "text/plain"}, 200},
-		{"long source", strings.Repeat(" ", maxSourceBytes+1), map[string]string{"Content-Type": "text/plain"}, 413},
+		{"long source", strings.Repeat(" ", 4<<20+1), map[string]string{"Content-Type": "text/plain"}, 413},
 		{"other page", string(artifact), map[string]string{"Origin": "https://evil.example"}, 403},
 	} {
 		status, answer := n.upload(t, tc.body, tc.header)
@@ -88,8 +88,8 @@ func TestRegistryArguments(t *testing.T) {
 		method string
 		args   []any
 	}{
-		{"ledger_names", []any{make([]common.Address, maxNames+1)}},
-		{"ledger_signatures", []any{make([]hexutil.Bytes, maxNames+1)}},
+		{"ledger_names", []any{make([]common.Address, 501)}},
+		{"ledger_signatures", []any{make([]hexutil.Bytes, 501)}},
 		{"ledger_setName", []any{alice.address, strings.Repeat("ä", registry.MaxLabelLength+1)}},
 		{"ledger_setContract", []any{alice.address, "Alice", json.RawMessage(`[]`)}},
 		{"ledger_setContract", []any{emitter, "", json.RawMessage(`[]`)}},
@@ -104,7 +104,7 @@ func TestRegistryArguments(t *testing.T) {
 func TestImplementation(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
-	clone := append(append(append([]byte{}, minimalProxyHead...), emitter[:]...), minimalProxyTail...)
+	clone := common.FromHex(fmt.Sprintf("363d3d373d3d3d363d73%x5af43d82803e903d91602b57fd5bf3", emitter[:])) // ERC-1167
 	// PUSH1 length, DUP1, PUSH1 9, RETURNDATASIZE, CODECOPY, RETURNDATASIZE, RETURN
 	deploy := append(common.FromHex(fmt.Sprintf("60%02x8060093d393df3", len(clone))), clone...)
 	authorization, err := types.SignSetCode(delegator.key, types.SetCodeAuthorization{ChainID: *uint256.NewInt(testChainID), Address: emitter})

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/registry"
@@ -20,7 +19,7 @@ import (
 // TestSourcify makes the requests of `forge verify-contract`. A script stands for the compiler; the
 // acceptance test with forge uses a real one.
 func TestSourcify(t *testing.T) {
-	const version = "0.8.30+commit.73712a01"
+	const base, version = "/sourcify/v2/", "0.8.30+commit.73712a01"
 	dir := t.TempDir()
 	output := fmt.Sprintf(`{"contracts":{"src/E.sol":{"Emitter":{"abi":[],"evm":{"deployedBytecode":{"object":"%x"}}},"Other":{"abi":[],"evm":{"deployedBytecode":{"object":"01"}}}}}}`, emitterCode)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "out.json"), []byte(output), 0o600))
@@ -28,27 +27,34 @@ func TestSourcify(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "solc"), []byte(script), 0o700)) //nolint:gosec // a program
 	contracts, err := registry.Open(vfs.NewMem(), "registry", registry.Options{Solc: []string{filepath.Join(dir, "solc")}})
 	require.NoError(t, err)
-	n := startNode(t, Options{Registry: contracts})
+	n := startNode(t, Options{}, contracts)
 
 	at := fmt.Sprintf("%d/%v", testChainID, emitter)
 	body := func(version, contract string) string {
 		return fmt.Sprintf(`{"stdJsonInput":{"language":"Solidity","sources":{"src/E.sol":{"content":"contract Emitter {}"}}},"compilerVersion":%q,"contractIdentifier":%q}`, version, contract)
 	}
-	verify := func(version, contract string) (job verifyJob) {
+	type result struct {
+		Done     bool `json:"isJobCompleted"`
+		Contract struct{ RuntimeMatch *string }
+		Error    *struct {
+			Code string `json:"customCode"`
+		}
+	}
+	verify := func(version, contract string) (job result) {
 		t.Helper()
-		status, _, answer := n.do(t, exchange{"POST", sourcifyPath + "verify/" + at, body(version, contract), nil})
+		status, _, answer := n.do(t, exchange{"POST", base + "verify/" + at, body(version, contract), nil})
 		require.Equal(t, 202, status, answer)
 		var begun struct{ VerificationID string }
 		require.NoError(t, json.Unmarshal([]byte(answer), &begun))
 		require.Eventually(t, func() bool {
-			status, _, answer = n.do(t, exchange{"GET", sourcifyPath + "verify/" + begun.VerificationID, "", nil})
+			status, _, answer = n.do(t, exchange{"GET", base + "verify/" + begun.VerificationID, "", nil})
 			require.Equal(t, 200, status)
 			require.NoError(t, json.Unmarshal([]byte(answer), &job))
 			return job.Done
 		}, testenv.Timeout, 10*time.Millisecond)
 		return job
 	}
-	status, _, answer := n.do(t, exchange{"GET", sourcifyPath + "contract/" + at, "", nil})
+	status, _, answer := n.do(t, exchange{"GET", base + "contract/" + at, "", nil})
 	require.Equal(t, 404, status)
 	require.Contains(t, answer, `"match":null`)
 	require.Equal(t, "unsupported_compiler_version", verify("0.8.29+commit.00000000", "src/E.sol:Emitter").Error.Code)
@@ -58,12 +64,12 @@ func TestSourcify(t *testing.T) {
 	job := verify(version, "src/E.sol:Emitter")
 	require.Nil(t, job.Error)
 	require.Equal(t, "exact_match", *job.Contract.RuntimeMatch)
-	status, _, answer = n.do(t, exchange{"GET", sourcifyPath + "contract/" + at, "", nil})
+	status, _, answer = n.do(t, exchange{"GET", base + "contract/" + at, "", nil})
 	require.Equal(t, 200, status)
 	require.Contains(t, answer, `"runtimeMatch":"exact_match"`)
-	status, _, answer = n.do(t, exchange{"POST", sourcifyPath + "verify/" + at, body(version, "src/E.sol:Emitter"), nil})
+	status, _, answer = n.do(t, exchange{"POST", base + "verify/" + at, body(version, "src/E.sol:Emitter"), nil})
 	require.Equal(t, 409, status, answer)
-	var info contractInfo
+	var info struct{ Match string }
 	require.NoError(t, n.dial(t, "http").Call(&info, "ledger_contract", emitter))
 	require.Equal(t, "source recompiled", info.Match)
 
@@ -72,46 +78,22 @@ func TestSourcify(t *testing.T) {
 		in     exchange
 		status int
 	}{
-		{"other chain", exchange{"GET", sourcifyPath + "contract/1/" + emitter.Hex(), "", nil}, 400},
-		{"no address", exchange{"GET", sourcifyPath + fmt.Sprintf("contract/%d/0x1", testChainID), "", nil}, 400},
-		{"no code", exchange{"POST", sourcifyPath + fmt.Sprintf("verify/%d/%v", testChainID, alice.address), body(version, "a:A"), nil}, 400},
-		{"no JSON", exchange{"POST", sourcifyPath + "verify/" + at, "{", nil}, 400},
-		{"other page", exchange{"POST", sourcifyPath + "verify/" + at, body(version, "a:A"), map[string]string{"Origin": "https://evil.example"}}, 403},
-		{"unknown job", exchange{"GET", sourcifyPath + "verify/x", "", nil}, 404},
-		{"unknown route", exchange{"GET", sourcifyPath + "files/x/y", "", nil}, 404},
-		{"reading by POST", exchange{"POST", sourcifyPath + "contract/" + at, "{}", nil}, 404},
-		{"long", exchange{"POST", sourcifyPath + "verify/" + at, strings.Repeat(" ", maxVerifyBytes+1), nil}, 400},
+		{"other chain", exchange{"GET", base + "contract/1/" + emitter.Hex(), "", nil}, 400},
+		{"no address", exchange{"GET", base + fmt.Sprintf("contract/%d/0x1", testChainID), "", nil}, 400},
+		{"no code", exchange{"POST", base + fmt.Sprintf("verify/%d/%v", testChainID, alice.address), body(version, "a:A"), nil}, 400},
+		{"no JSON", exchange{"POST", base + "verify/" + at, "{", nil}, 400},
+		{"other page", exchange{"POST", base + "verify/" + at, body(version, "a:A"), map[string]string{"Origin": "https://evil.example"}}, 403},
+		{"unknown job", exchange{"GET", base + "verify/x", "", nil}, 404},
+		{"unknown route", exchange{"GET", base + "files/x/y", "", nil}, 404},
+		{"reading by POST", exchange{"POST", base + "contract/" + at, "{}", nil}, 404},
+		{"long", exchange{"POST", base + "verify/" + at, strings.Repeat(" ", 16<<20+1), nil}, 400},
 	} {
 		status, _, answer := n.do(t, tc.in)
 		require.Equal(t, tc.status, status, "%s: %s", tc.name, answer)
 	}
 
 	without := startNode(t, Options{})
-	status, _, answer = without.do(t, exchange{"POST", sourcifyPath + "verify/" + at, body(version, "src/E.sol:Emitter"), nil})
+	status, _, answer = without.do(t, exchange{"POST", base + "verify/" + at, body(version, "src/E.sol:Emitter"), nil})
 	require.Equal(t, 501, status)
 	require.Contains(t, answer, "registry.solc")
-}
-
-// TestVerifyJobs: the table forgets the oldest jobs, and refuses too many waiting ones.
-func TestVerifyJobs(t *testing.T) {
-	var v verifyJobs
-	first, ok := v.begin(sourcifyMatch{Address: common.Address{1}})
-	require.True(t, ok)
-	for range maxWaitingJobs - 1 {
-		_, ok := v.begin(sourcifyMatch{})
-		require.True(t, ok)
-	}
-	_, ok = v.begin(sourcifyMatch{})
-	require.False(t, ok)
-	v.end(first)
-	found, ok := v.find(first.ID)
-	require.True(t, ok && found.Done)
-	for range maxJobs {
-		job, ok := v.begin(sourcifyMatch{})
-		require.True(t, ok)
-		v.end(job)
-	}
-	_, ok = v.find(first.ID)
-	require.False(t, ok)
-	require.Len(t, v.jobs, maxJobs)
 }

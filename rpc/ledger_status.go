@@ -10,7 +10,9 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/query"
 	"ledgerd/vm"
 )
 
@@ -57,11 +59,11 @@ type accountPermissions struct {
 // Permissions returns the permissions of an account after a block (default: the head), from the
 // Permissions contract. The pool and the executor enforce them.
 func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, block *gethrpc.BlockNumberOrHash) (answer accountPermissions, err error) {
-	h, err := api.header(block)
+	h, err := api.chain.HeaderOf(block)
 	if err != nil {
 		return answer, err
 	}
-	err = api.withState(ctx, block, h, func(st *state.StateDB) error {
+	err = api.chain.WithStateOf(ctx, block, h, func(st *state.StateDB) error {
 		api.backend.Executor().Install(st, h.Number.Uint64()) // after an import, the next block creates the contract
 		p := vm.PermissionsOf(st, account)
 		answer = accountPermissions{
@@ -127,14 +129,14 @@ type badBlock struct {
 // range is not limited, but the time is: toBlock is the last verified block. An error names the
 // first bad block, also in its data.
 func (api *ledgerAPI) Verify(ctx context.Context, fromBlock, toBlock gethrpc.BlockNumber, execute *bool) (*ledgerVerification, error) {
-	from, to := api.number(fromBlock), api.number(toBlock)
+	from, to := api.chain.Number(fromBlock), api.chain.Number(toBlock)
 	switch {
 	case from > to:
-		return nil, errInvalidBlockRange
+		return nil, ethjson.ErrInvalidBlockRange
 	case to > api.backend.CurrentHeader().Number.Uint64():
-		return nil, errRangeIntoFuture
+		return nil, ethjson.ErrRangeIntoFuture
 	}
-	ctx, release, err := api.acquireLong(ctx)
+	ctx, release, err := api.chain.AcquireLong(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -148,8 +150,8 @@ func (api *ledgerAPI) Verify(ctx context.Context, fromBlock, toBlock gethrpc.Blo
 	switch {
 	case errors.As(err, &bad):
 		return nil, &jsonrpc.Error{Code: jsonrpc.CodeDefault, Message: err.Error(), Data: badBlock{hexutil.Uint64(bad.Number), bad.Hash}}
-	case err != nil && (v.Blocks == 0 || !errors.Is(context.Cause(ctx), errTraceTimeout)):
-		return nil, timedOut(ctx, err)
+	case err != nil && (v.Blocks == 0 || !errors.Is(context.Cause(ctx), query.ErrTimeout)):
+		return nil, query.TimedOut(ctx, err)
 	}
 	return &ledgerVerification{
 		FromBlock: hexutil.Uint64(from), ToBlock: hexutil.Uint64(from + v.Blocks - 1), BlockHash: v.Hash, Transactions: hexutil.Uint64(v.Transactions),

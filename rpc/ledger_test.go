@@ -91,9 +91,9 @@ func TestTracesOfOldBlocks(t *testing.T) {
 	// The traces of an account equal those selected from all traces.
 	all := tracesOf(t, l.client, "trace_filter", map[string]any{"fromBlock": "0x1", "toBlock": hexutil.Uint64(30)})
 	for _, a := range []common.Address{target, emitter, pauper.address, alice.address} {
-		var want []*parityTrace
+		var want []*flatTrace
 		for _, trace := range all {
-			if (&traceFilter{ToAddress: []common.Address{a}}).matches(trace) {
+			if trace.matches(nil, []common.Address{a}, "") {
 				want = append(want, trace)
 			}
 		}
@@ -101,14 +101,15 @@ func TestTracesOfOldBlocks(t *testing.T) {
 		require.ElementsMatch(t, want, got)
 	}
 	child := crypto.CreateAddress(target, 2)
-	var creator otsCreator
+	var creator contractCreator
 	require.NoError(t, json.Unmarshal(call(t, l.client, "ots_getContractCreator", child), &creator))
-	require.Equal(t, otsCreator{l.BlockByNumber(2).Transactions()[0].Hash(), target}, creator)
+	require.Equal(t, contractCreator{l.BlockByNumber(2).Transactions()[0].Hash(), target}, creator)
 
+	const notEnumerable = "the keys of this state cannot be listed: the node has them only for the newest 128 blocks"
 	_, message, _ := callError(t, l.client, "debug_storageRangeAt", "0x5", 0, target, "0x", 10)
-	require.Equal(t, errNotEnumerable.Error(), message)
+	require.Equal(t, notEnumerable, message)
 	_, message, _ = callError(t, l.client, "debug_accountRange", "0x5", "0x", 10, true, true, true)
-	require.Equal(t, errNotEnumerable.Error(), message)
+	require.Equal(t, notEnumerable, message)
 	_, message, _ = callError(t, l.client, "debug_intermediateRoots", l.HeaderByNumber(5).Hash())
 	require.Contains(t, message, "historical state is not available")
 
@@ -119,7 +120,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 	var roots []common.Hash
 	require.NoError(t, json.Unmarshal(call(t, l.client, "debug_intermediateRoots", newest.Hash()), &roots))
 	require.Len(t, roots, len(newest.Transactions()))
-	var page storageRange
+	var page storagePage
 	require.NoError(t, json.Unmarshal(call(t, l.client, "debug_storageRangeAt", "latest", 0, target, "0x", 10), &page))
 	require.Len(t, page.Storage, 2)
 	require.Nil(t, page.NextKey)

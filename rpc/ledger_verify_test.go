@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/query"
 	"ledgerd/test/testenv"
 )
 
@@ -31,7 +32,7 @@ func TestVerify(t *testing.T) {
 	n.stallAfter = 2
 	require.EqualValues(t, 2, verify("0x1", "latest").ToBlock)
 	_, message, _ := callError(t, c, "ledger_verify", "0x3", "latest")
-	require.Equal(t, errTraceTimeout.Error(), message)
+	require.Equal(t, query.ErrTimeout.Error(), message)
 
 	n.badBlock = 2
 	code, message, data := callError(t, c, "ledger_verify", "0x1", "latest")

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/rpc/feed"
-	"ledgerd/rpc/registry"
+	"ledgerd/rpc/query"
 )
 
 // Options select what a Service exposes, and its limits. Zero means the default. The tagged fields
@@ -39,22 +39,17 @@ type Options struct {
 	Version string
 	// KeyStore has the accounts for which the node signs. Nil: none.
 	KeyStore KeyStore
-	// Cheats is the chain, if it is a development chain whose clients may change it. Nil: they may
-	// not.
-	Cheats Cheats
-	// Dev says how such a chain answers.
-	Dev DevOptions
+	// Mode is set by a development chain. Nil: a production chain.
+	Mode Mode
 	// Reverted is told of each eth_call and eth_estimateGas that reverted with output. It must not
 	// wait for the node. Nil: nobody is told.
 	Reverted func(method string, to *common.Address, input, output []byte)
 	// Network describes this node and its connections to others. Nil: the node has no peers.
 	Network Network
-	// Registry names contracts. Nil: an empty one in memory.
-	Registry *registry.Registry
 	// Feed has the limits of the feed.
 	Feed feed.Options
 
-	MaxQueueBytes   int           // unsent, per subscription. Default 4 MiB; with Cheats 256 MiB
+	MaxQueueBytes   int           // unsent, per subscription. Default 4 MiB
 	FilterTimeout   time.Duration // after which an unpolled filter is removed. Default 5 min
 	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync, and the wait for "ordered". Default 20 s
 	MaxSyncTimeout  time.Duration // default 1 min
@@ -99,9 +94,6 @@ func (o *Options) defaultSettings() {
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
 	o.defaultSettings()
-	if o.Cheats != nil { // one call can make as many blocks as other chains in a day
-		o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 256<<20)
-	}
 	o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 4<<20)
 	o.Version = cmp.Or(o.Version, "dev")
 	o.FilterTimeout = cmp.Or(o.FilterTimeout, 5*time.Minute)
@@ -128,4 +120,12 @@ func (o *Options) validate() error {
 		return fmt.Errorf("unknown value %q of Latest", o.Latest)
 	}
 	return nil
+}
+
+func (o *Options) limits() query.Limits {
+	return query.Limits{
+		CallGas: o.CallGas, CallTimeout: o.CallTimeout,
+		LogTimeout: o.LogTimeout, MaxLogBlocks: o.MaxLogBlocks, MaxLogs: o.MaxLogs, MaxLogCriteria: o.MaxLogCriteria,
+		TraceTimeout: o.TraceTimeout, MaxTraceBytes: o.MaxTraceBytes, MaxTraces: o.MaxTraces, JSTracers: o.JSTracers,
+	}
 }

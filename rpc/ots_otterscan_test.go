@@ -10,7 +10,15 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/ethjson"
 )
+
+// contractCreator is the answer of ots_getContractCreator.
+type contractCreator struct {
+	Hash    common.Hash
+	Creator common.Address
+}
 
 // testdata/explorer has the forms. These tests compare the methods with each other.
 
@@ -36,7 +44,7 @@ func TestAccountSearchPages(t *testing.T) {
 		}
 		for _, size := range []int{1, 3, 25} {
 			page := func(method string, number uint64) (search struct {
-				Txs                 []transaction
+				Txs                 []ethjson.Transaction
 				Receipts            []map[string]any
 				FirstPage, LastPage bool
 			}) {
@@ -102,7 +110,7 @@ func TestBlockPagesAreTheBlock(t *testing.T) {
 			var hashes []common.Hash
 			for page := 0; page <= len(b.Transactions())/size+1; page++ {
 				var got struct {
-					FullBlock struct{ Transactions []transaction }
+					FullBlock struct{ Transactions []ethjson.Transaction }
 					Receipts  []struct{ TransactionHash common.Hash }
 				}
 				require.NoError(t, json.Unmarshal(call(t, c, "ots_getBlockTransactions", b.NumberU64(), page, size), &got))
@@ -199,19 +207,19 @@ func TestCreatorWhereStatesBegin(t *testing.T) {
 	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	target := crypto.CreateAddress(alice.address, 6)
-	var want otsCreator
+	var want contractCreator
 	require.NoError(t, json.Unmarshal(call(t, c, "ots_getContractCreator", target), &want))
 	_, _, created, _, ok := n.Transaction(want.Hash)
 	require.True(t, ok)
 	for n.oldest = range created {
-		var got otsCreator
+		var got contractCreator
 		require.NoError(t, json.Unmarshal(call(t, c, "ots_getContractCreator", target), &got))
 		require.Equal(t, want, got)
 	}
 	require.Less(t, created, n.CurrentHeader().Number.Uint64())
 	for n.oldest = created; n.oldest <= n.CurrentHeader().Number.Uint64(); n.oldest++ {
 		code, message, _ := callError(t, c, "ots_getContractCreator", target)
-		require.Equal(t, codePruned, code)
+		require.Equal(t, ethjson.CodePruned, code)
 		require.Contains(t, message, fmt.Sprintf("created before block %d,", n.oldest+1))
 		require.Equal(t, "null", string(call(t, c, "ots_getContractCreator", pauper.address)))
 	}

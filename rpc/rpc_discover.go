@@ -21,8 +21,10 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/rpc/query"
 )
 
 // This file implements rpc.discover: an OpenRPC document of all registered methods. It is built
@@ -247,12 +249,12 @@ var wellKnown = map[reflect.Type]schema{
 	reflect.TypeFor[filters.FilterCriteria](): {"title": "selection of logs", "type": "object", "properties": schema{
 		"fromBlock": blockNumber, "toBlock": blockNumber, "blockHash": anyHash,
 		"address": schema{"anyOf": []any{address, schema{"type": "array", "items": address}, schema{"type": "null"}}},
-		"topics": schema{"type": "array", "maxItems": maxTopics, "items": schema{"anyOf": []any{
+		"topics": schema{"type": "array", "maxItems": query.MaxTopics, "items": schema{"anyOf": []any{
 			schema{"type": "null"}, anyHash, schema{"type": "array", "items": schema{"anyOf": []any{anyHash, schema{"type": "null"}}}},
 		}}},
 	}},
 	reflect.TypeFor[types.Log](): {"title": "log", "type": "object", "properties": schema{
-		"address": address, "topics": schema{"type": "array", "items": hash, "maxItems": maxTopics}, "data": data,
+		"address": address, "topics": schema{"type": "array", "items": hash, "maxItems": query.MaxTopics}, "data": data,
 		"blockNumber": quantity, "blockHash": hash, "blockTimestamp": quantity, "transactionHash": hash, "transactionIndex": quantity,
 		"logIndex": quantity, "removed": schema{"type": "boolean"},
 	}, "required": []any{"address", "topics", "data"}},
@@ -262,7 +264,7 @@ var wellKnown = map[reflect.Type]schema{
 	reflect.TypeFor[types.SetCodeAuthorization](): {"title": "authorization (EIP-7702)", "type": "object", "properties": schema{
 		"chainId": quantity, "address": address, "nonce": quantity, "yParity": quantity, "r": quantity, "s": quantity,
 	}},
-	reflect.TypeFor[typedData](): {"title": "EIP-712 data, or a string that holds it"},
+	reflect.TypeFor[ethjson.TypedData](): {"title": "EIP-712 data, or a string that holds it"},
 }
 
 // of returns the schema of a type's JSON.
@@ -331,12 +333,18 @@ func (d *describer) component(t reflect.Type) schema {
 	return schema{"$ref": "#/components/schemas/" + name}
 }
 
-var notInName = regexp.MustCompile(`[^A-Za-z0-9]+`)
+var (
+	notInName  = regexp.MustCompile(`[^A-Za-z0-9]+`)
+	importPath = regexp.MustCompile(`[a-zA-Z0-9.-]+/`)
+	belowRPC   = regexp.MustCompile(`rpc/\w+\.\w`) // with the first letter of the type
+)
 
 // newName returns a struct's Go name, with a number if the name is taken.
 func (d *describer) newName(t reflect.Type) string {
-	// Shorten the packages of type arguments.
-	short := regexp.MustCompile(`[a-zA-Z0-9.-]+/`).ReplaceAllString(t.Name(), "")
+	// Shorten the packages of type arguments. A type from a package below rpc is spelled like a private
+	// type of rpc, because clients are generated from these names and must survive a move of the type.
+	short := belowRPC.ReplaceAllStringFunc(t.Name(), func(s string) string { return "rpc." + strings.ToLower(s[len(s)-1:]) })
+	short = importPath.ReplaceAllString(short, "")
 	base := notInName.ReplaceAllString(short, "_")
 	base = upperFirst(strings.Trim(base, "_"))
 	base = cmp.Or(base, "Object")

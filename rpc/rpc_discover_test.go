@@ -175,10 +175,9 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 		string(call(t, c, "ledger_permissions", pauper.address)))
 }
 
-// TestEverythingIsDocumented: each method has a comment, and each parameter has a name.
-func TestEverythingIsDocumented(t *testing.T) {
-	testenv.NotShort(t)
-	n := startNode(t, Options{Cheats: struct{ Cheats }{}})
+// CheckDocumented checks that each method of a service has a comment, and each parameter a name.
+func CheckDocumented(t *testing.T, construct Constructor) {
+	n := startNode(t, Options{KeyStore: fakeKeys{alice}}, construct)
 	for _, m := range n.server.document().Methods {
 		require.Greater(t, len(m.Summary), len("."), "%s has no comment in the source, or `make apidoc` was not run", m.Name)
 		for _, p := range m.Params {

@@ -3,24 +3,24 @@ package rpc
 import (
 	"context"
 	"fmt"
-	"net/http"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/apps/kit/port"
+	"ledgerd/consensus"
+	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/registry"
+	"ledgerd/rpc/query"
 )
 
-// A Service is the ledger's part of a JSON-RPC server: its namespaces, the feed and the registry.
+// A Service is the ledger's part of a JSON-RPC server: the standard namespaces and the feed.
 type Service struct {
 	*node
-	feed      *feed.Feed    // nil: not served
-	uploading chan struct{} // held by the upload to the registry that runs
-	verifying verifyJobs
+	sender *submitAPI
+	feed   *feed.Feed // nil: not served
 }
 
 // node has the shared fields of all receivers. It has no exported methods, because they would
@@ -31,13 +31,10 @@ type node struct {
 	pool    Pool
 	log     SharedLog // nil: none
 	opts    Options
-	signer  types.Signer
-	engines *engineNames
-	dev     *development // nil, except in a development chain
+	mode    Mode
+	chain   *query.Chain
 	hub     *hub
 	filters *filterTable
-	tokens  *tokenTable
-	chains  *jsonrpc.Quota // subscriptions "traceChain"
 	metrics *metrics
 	started uint64 // head when the service was made, for eth_syncing
 }
@@ -53,44 +50,30 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	if err != nil {
 		return nil, fmt.Errorf("rpc metrics: %w", err)
 	}
-	if opts.Registry == nil {
-		if opts.Registry, err = registry.Open(vfs.NewMem(), "registry", registry.Options{}); err != nil {
-			return nil, err
-		}
+	n := &node{rpc: server, backend: backend, pool: pool, log: log, opts: opts, mode: opts.Mode, metrics: m, started: backend.CurrentHeader().Number.Uint64()}
+	if n.mode == nil {
+		n.mode = production{n}
 	}
-	n := &node{
-		rpc:     server,
-		backend: backend,
-		pool:    pool,
-		log:     log,
-		opts:    opts,
-		signer:  backend.Executor().Signer(),
-		engines: &engineNames{imported: backend.Executor().Prefix() != nil, sealed: backend.Sealed},
-		metrics: m,
-		tokens:  newTokenTable(),
-		chains:  jsonrpc.NewQuota(maxChainTraces, maxChainTraces/2),
-		started: backend.CurrentHeader().Number.Uint64(),
-	}
+	var segments func() []consensus.Segment
 	if log != nil {
-		n.engines.segments = log.Segments
+		segments = log.Segments
+	}
+	n.chain = &query.Chain{
+		Ledger: backend, Mode: n.mode, Limits: opts.limits(), Forms: ethjson.NewForms(backend, segments), Signer: backend.Executor().Signer(),
+		Server: server, Logger: opts.Logger,
 	}
 	n.hub = newHub(n)
 	n.filters = newFilterTable(n)
-	s := &Service{node: n, verifying: verifyJobs{turn: make(chan struct{}, 1)}, uploading: make(chan struct{}, 1)}
+	s := &Service{node: n, sender: newSubmitAPI(n)}
 	if err := s.addFeed(); err != nil {
 		return nil, err
 	}
-	submit := newSubmitAPI(n)
 	requireRights(server)
-	n.register(submit)
-	n.registerFrequent(submit)
-	if opts.Cheats != nil {
-		n.develop(submit)
-	} else if pool.Networked() {
+	n.register(s.sender)
+	n.registerFrequent(s.sender)
+	if pool.Networked() {
 		server.SetHook(newCatchUp(n).hook)
 	}
-	server.Handle("/registry", http.HandlerFunc(s.serveRegistry))
-	server.Handle(sourcifyPath, http.HandlerFunc(s.serveSourcify))
 	server.ExtendTimeout(max(opts.TraceTimeout, opts.MaxSyncTimeout))
 	return s, nil
 }
@@ -108,6 +91,31 @@ func (s *Service) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// Query returns the chain as this service reads it, for the packages that add methods.
+func (s *Service) Query() *query.Chain { return s.chain }
+
+// BlockJSON returns a block as eth_getBlockByNumber does, with the hashes of its transactions.
+func (s *Service) BlockJSON(b *types.Block) []byte {
+	return ethjson.Encode(s.chain.Forms.Block(b, false))
+}
+
+// TransactionJSON returns a transaction of a block as eth_getTransactionByHash does, with the
+// outcome from its receipt: status, gasUsed, contractAddress and revertReason. It also returns the
+// sender.
+func (s *Service) TransactionJSON(tx *types.Transaction, block *types.Header, r *types.Receipt) ([]byte, common.Address) {
+	outcome := s.chain.Forms.Receipt(r, tx)
+	return ethjson.Encode(struct {
+		*ethjson.Transaction
+		Status          *hexutil.Uint64 `json:"status,omitempty"`
+		GasUsed         hexutil.Uint64  `json:"gasUsed"`
+		ContractAddress *common.Address `json:"contractAddress"`
+		RevertReason    hexutil.Bytes   `json:"revertReason,omitempty"`
+	}{
+		s.chain.Forms.Transaction(tx, block, r.BlockHash, uint64(r.TransactionIndex)),
+		outcome.Status, outcome.GasUsed, outcome.ContractAddress, outcome.RevertReason,
+	}), outcome.From
+}
+
 // register adds all namespaces to the server.
 func (n *node) register(submit *submitAPI) {
 	add := func(namespace string, receivers ...any) {
@@ -119,11 +127,8 @@ func (n *node) register(submit *submitAPI) {
 	add("net", &netAPI{n})
 	add("eth", &chainAPI{n}, &blockAPI{n}, &stateAPI{n}, &callAPI{n}, &feeAPI{n}, submit, &filterAPI{n}, &subscribeAPI{n})
 	add("txpool", &txpoolAPI{n})
-	add("ledger", &ledgerAPI{n}, &registryAPI{n}, &catalogAPI{n})
-	add("debug", &debugTraceAPI{n}, &debugStoreAPI{n})
-	add("trace", &traceAPI{n})
-	add("ots", &otsAPI{n})
-	add("erigon", &erigonAPI{n})
+	add("ledger", &ledgerAPI{n})
+	add("debug", &debugStoreAPI{n})
 	add("admin", &adminAPI{n})
 	add("rpc", &discoverAPI{n})
 	n.rpc.RegisterFunc("rpc.discover", jsonrpc.Getter0(n.document))
@@ -154,22 +159,5 @@ func (n *node) registerFrequent(submit *submitAPI) {
 	} {
 		n.rpc.RegisterFunc(name, f)
 	}
-	n.rpc.SetEncoder(encodeFrequent)
-}
-
-// acquire waits for a slot for an expensive request. release returns the slot.
-func (n *node) acquire(ctx context.Context) (release func(), err error) {
-	return n.rpc.AcquireHeavy(ctx, false, n.opts.CallTimeout)
-}
-
-// acquireLong is acquire for requests that may take up to TraceTimeout. The returned context then
-// ends with the cause errTraceTimeout.
-func (n *node) acquireLong(ctx context.Context) (_ context.Context, release func(), err error) {
-	leave, err := n.rpc.AcquireHeavy(ctx, true, n.opts.CallTimeout)
-	if err != nil {
-		return nil, nil, err
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, n.opts.TraceTimeout, errTraceTimeout)
-	reservation := port.ReservationOf(ctx).Another() // of the work; the server reserves for the result
-	return port.WithReservation(ctx, reservation), func() { reservation.Close(); cancel(); leave() }, nil
+	n.rpc.SetEncoder(ethjson.EncodeFrequent)
 }

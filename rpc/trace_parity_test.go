@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,14 +18,50 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/vm"
-
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
+	"ledgerd/vm"
 )
 
+// flatTrace is a call frame as a client reads it. Two are equal only if their whole JSON is.
+type flatTrace struct {
+	Action struct {
+		From, To, Address, RefundAddress *common.Address
+		Gas                              *hexutil.Uint64
+	}
+	Result *struct {
+		Address *common.Address
+		GasUsed *hexutil.Uint64
+	}
+	BlockHash, TransactionHash       *common.Hash
+	BlockNumber, TransactionPosition *uint64
+	Type, Error                      string
+	Subtraces                        int
+	TraceAddress                     []int
+	whole                            string
+}
+
+func (f *flatTrace) UnmarshalJSON(raw []byte) error {
+	type fields flatTrace
+	f.whole = string(raw)
+	return json.Unmarshal(raw, (*fields)(f))
+}
+
+// matches reports whether trace_filter must return f.
+func (f *flatTrace) matches(senders, recipients []common.Address, mode string) bool {
+	from, to := cmp.Or(f.Action.From, f.Action.Address), cmp.Or(f.Action.To, f.Action.RefundAddress)
+	if to == nil && f.Result != nil {
+		to = f.Result.Address
+	}
+	sent, received := slices.Contains(senders, *from), to != nil && slices.Contains(recipients, *to)
+	if mode == "union" && len(senders)+len(recipients) > 0 {
+		return sent || received
+	}
+	return (sent || len(senders) == 0) && (received || len(recipients) == 0)
+}
+
 // tracesOf calls a method that returns a list of traces.
-func tracesOf(t *testing.T, c *gethrpc.Client, method string, args ...any) (traces []*parityTrace) {
+func tracesOf(t *testing.T, c *gethrpc.Client, method string, args ...any) (traces []*flatTrace) {
 	t.Helper()
 	require.NoError(t, json.Unmarshal(call(t, c, method, args...), &traces))
 	return traces
@@ -34,9 +71,9 @@ func tracesOf(t *testing.T, c *gethrpc.Client, method string, args ...any) (trac
 func TestTraceMethodsAgree(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
-	var whole []*parityTrace
+	var whole []*flatTrace
 	for _, b := range tracedChain(n.testChain) {
-		var ofBlock []*parityTrace
+		var ofBlock []*flatTrace
 		for i, tx := range b.Transactions() {
 			traces := tracesOf(t, c, "trace_transaction", tx.Hash())
 			r := n.ReceiptsByHash(b.Hash())[i]
@@ -54,7 +91,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 				if at := trace.TraceAddress; len(at) > 0 {
 					children[fmt.Sprint(at[:len(at)-1])]++
 				}
-				got := new(parityTrace)
+				got := new(flatTrace)
 				require.NoError(t, json.Unmarshal(call(t, c, "trace_get", tx.Hash(), trace.TraceAddress), got))
 				require.Equal(t, trace, got)
 			}
@@ -67,11 +104,11 @@ func TestTraceMethodsAgree(t *testing.T) {
 		require.Equal(t, ofBlock, tracesOf(t, c, "trace_block", b.Hash()))
 		whole = append(whole, ofBlock...)
 
-		var replays []parityReplay
+		var replays []object
 		require.NoError(t, json.Unmarshal(call(t, c, "trace_replayBlockTransactions", b.Hash(), []string{"trace", "stateDiff"}), &replays))
 		for i, tx := range b.Transactions() {
-			require.Equal(t, tx.Hash(), *replays[i].TransactionHash)
-			replays[i].TransactionHash = nil
+			require.Equal(t, tx.Hash().Hex(), replays[i]["transactionHash"])
+			delete(replays[i], "transactionHash")
 			one, err := json.Marshal(replays[i])
 			require.NoError(t, err)
 			require.JSONEq(t, string(call(t, c, "trace_replayTransaction", tx.Hash(), []string{"stateDiff", "trace"})), string(one))
@@ -101,9 +138,9 @@ func TestTraceFilter(t *testing.T) {
 					if to != nil {
 						filter["toAddress"] = to
 					}
-					want := []*parityTrace{}
+					want := []*flatTrace{}
 					for _, trace := range all {
-						if number := int(*trace.BlockNumber); number >= bounds[0] && number <= bounds[1] && (&traceFilter{FromAddress: from, ToAddress: to, Mode: mode}).matches(trace) {
+						if number := int(*trace.BlockNumber); number >= bounds[0] && number <= bounds[1] && trace.matches(from, to, mode) {
 							want = append(want, trace)
 						}
 					}
@@ -165,7 +202,8 @@ func TestTraceFilterIsBoundedInBytes(t *testing.T) {
 // block takes one.
 func TestTraceFilterHoldsOnePlaceAtATime(t *testing.T) {
 	n := startNode(t, Options{CallTimeout: time.Second}, jsonrpc.Options{MaxHeavy: 1})
-	const blocks = 2*maxCandidates + 10
+	const window = 64 // trace.maxCandidates
+	const blocks = 2*window + 10
 	for i := range uint64(blocks) {
 		n.mine(alice.transfer(i))
 	}
@@ -175,9 +213,9 @@ func TestTraceFilterHoldsOnePlaceAtATime(t *testing.T) {
 	for i, trace := range found {
 		require.EqualValues(t, i+1, *trace.BlockNumber)
 	}
-	require.Len(t, tracesOf(t, c, "trace_filter", object{"fromBlock": "0x2", "toBlock": hexutil.Uint64(maxCandidates + 1)}), maxCandidates, "a full window")
+	require.Len(t, tracesOf(t, c, "trace_filter", object{"fromBlock": "0x2", "toBlock": hexutil.Uint64(window + 1)}), window, "a full window")
 
-	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
+	release, err := n.server.chain.Acquire(contextOf("10.0.0.1:1"))
 	require.NoError(t, err)
 	defer release()
 	_, message, _ := callError(t, c, "trace_filter", object{"fromAddress": []any{pauper.address}})
@@ -260,7 +298,7 @@ func TestRawTransactionTrace(t *testing.T) {
 	c := n.dial(t, "http")
 	for i, tx := range allTypes() { // their nonces are used, which is ignored
 		raw := rawOf(tx)
-		var got parityReplay
+		var got struct{ Trace []flatTrace }
 		require.NoError(t, json.Unmarshal(call(t, c, "trace_rawTransaction", raw, []string{"trace"}), &got))
 		require.Equal(t, alice.address, *got.Trace[0].Action.From, "%d", i)
 		require.EqualValues(t, tx.Gas(), *got.Trace[0].Action.Gas)

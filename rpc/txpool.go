@@ -7,6 +7,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/rpc/ethjson"
 )
 
 // txpoolAPI is the txpool_ namespace: the waiting transactions of all nodes.
@@ -23,8 +25,8 @@ type poolContent[T any] struct {
 
 // accountContent is the content of the pool for one account.
 type accountContent struct {
-	Pending byNonce[*transaction] `json:"pending"`
-	Queued  byNonce[*transaction] `json:"queued"`
+	Pending byNonce[*ethjson.Transaction] `json:"pending"`
+	Queued  byNonce[*ethjson.Transaction] `json:"queued"`
 }
 
 // poolStatus is the number of transactions in the pool.
@@ -40,34 +42,34 @@ func (api *txpoolAPI) Status() poolStatus {
 }
 
 // Content returns the pool's transactions by sender and nonce.
-func (api *txpoolAPI) Content(ctx context.Context) (content poolContent[*transaction], err error) {
-	release, err := api.acquire(ctx) // expensive for a full pool
+func (api *txpoolAPI) Content(ctx context.Context) (content poolContent[*ethjson.Transaction], err error) {
+	release, err := api.chain.Acquire(ctx) // expensive for a full pool
 	if err != nil {
 		return content, err
 	}
 	defer release()
-	forms := func(content map[common.Address][]*types.Transaction) map[string]byNonce[*transaction] {
-		out := make(map[string]byNonce[*transaction], len(content))
+	forms := func(content map[common.Address][]*types.Transaction) map[string]byNonce[*ethjson.Transaction] {
+		out := make(map[string]byNonce[*ethjson.Transaction], len(content))
 		for account, txs := range content {
 			out[account.Hex()] = api.pooled(txs)
 		}
 		return out
 	}
 	pending, queued := api.pool.Content()
-	return poolContent[*transaction]{forms(pending), forms(queued)}, nil
+	return poolContent[*ethjson.Transaction]{forms(pending), forms(queued)}, nil
 }
 
-func (n *node) pooled(txs []*types.Transaction) byNonce[*transaction] {
-	out := make(byNonce[*transaction], len(txs))
+func (n *node) pooled(txs []*types.Transaction) byNonce[*ethjson.Transaction] {
+	out := make(byNonce[*ethjson.Transaction], len(txs))
 	for _, tx := range txs {
-		out[strconv.FormatUint(tx.Nonce(), 10)] = newTransaction(tx, n.signer, nil)
+		out[strconv.FormatUint(tx.Nonce(), 10)] = n.chain.Forms.Pending(tx)
 	}
 	return out
 }
 
 // ContentFrom returns one sender's transactions by nonce.
 func (api *txpoolAPI) ContentFrom(ctx context.Context, account common.Address) (content accountContent, err error) {
-	release, err := api.acquire(ctx)
+	release, err := api.chain.Acquire(ctx)
 	if err != nil {
 		return content, err
 	}
@@ -78,7 +80,7 @@ func (api *txpoolAPI) ContentFrom(ctx context.Context, account common.Address) (
 
 // Inspect returns a line of text for each transaction.
 func (api *txpoolAPI) Inspect(ctx context.Context) (content poolContent[string], err error) {
-	release, err := api.acquire(ctx)
+	release, err := api.chain.Acquire(ctx)
 	if err != nil {
 		return content, err
 	}

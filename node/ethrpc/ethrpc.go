@@ -1,5 +1,6 @@
 // Package ethrpc is the service that puts the ledger on a node's JSON-RPC port: Ethereum's methods,
-// the feed and the registry of contracts. In a network without a chain it does nothing.
+// the feed, the tracers, the explorer's methods and, on a development chain, the methods of Anvil and
+// Hardhat. In a network without a chain it does nothing.
 package ethrpc
 
 import (
@@ -20,8 +21,11 @@ import (
 	"ledgerd/node/config"
 	"ledgerd/node/ethrpc/transcript"
 	"ledgerd/rpc"
+	"ledgerd/rpc/dev"
+	"ledgerd/rpc/explorer"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/registry"
+	"ledgerd/rpc/trace"
 )
 
 // name is the name of the service. It extends the node's section of this name.
@@ -33,6 +37,8 @@ type Options struct {
 	FeedOptions     feed.Options     `section:"feed" doc:"The resumable feed (docs/feed.md), on the port of the JSON-RPC."`
 	RegistryOptions registry.Options `section:"registry" doc:"Names, ABIs and sources of contracts, which 'ledgerd registry add' and the explorer take from build directories. Each node has its own."`
 
+	// Dev says how a development chain answers.
+	Dev dev.Options
 	// Artifacts are build directories for the registry of contracts.
 	Artifacts []string
 	// Transcript receives a description of each transaction, for people. Nil: nothing is described.
@@ -85,11 +91,8 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	}
 	server, logAPI := n.RPC()
 	opts := settings.Options
-	opts.Feed, opts.Registry = settings.FeedOptions, s.Contracts
+	opts.Feed = settings.FeedOptions
 	opts.Version, opts.Logger, opts.Registerer = n.Options().Version, n.Options().Logger.With("part", "rpc"), n.Metrics()
-	if opts.KeyStore != nil && s.Ledger.HasCheats() {
-		opts.Cheats = s.Ledger
-	}
 	if listener, key := n.Peer(); listener != nil {
 		opts.Network = peers{listener, key, n.Log()}
 	}
@@ -102,9 +105,17 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 			return s.Ledger.CurrentHeader().Number.Uint64(), changed
 		}
 	}
-	if s.Methods, err = rpc.New(server, s.Ledger, spacedPool{s.Ledger.Pool(), n.Log()}, n.Log(), opts); err != nil {
+	pool := spacedPool{s.Ledger.Pool(), n.Log()}
+	if opts.KeyStore != nil && s.Ledger.HasCheats() {
+		s.Methods, err = dev.New(server, s.Ledger, pool, n.Log(), opts, s.Ledger, settings.Dev)
+	} else {
+		s.Methods, err = rpc.New(server, s.Ledger, pool, n.Log(), opts)
+	}
+	if err != nil {
 		return nil, err
 	}
+	trace.Register(s.Methods.Query())
+	explorer.Register(s.Methods.Query(), explorer.Sources{Index: s.Ledger, Registry: s.Contracts, Pool: pool, Log: n.Log()})
 	logAPI.SetChain(s.Methods.Chain())
 	return s, nil
 }

@@ -61,6 +61,9 @@ const (
 	jsonrpc = "rpc/jsonrpc"
 	logapi  = "rpc/logapi"
 
+	// rpcdev imitates Anvil and Hardhat. The other packages of rpc must work without it.
+	rpcdev = "rpc/dev"
+
 	// These services are the only parts of node that know applications.
 	ethrpc  = "node/ethrpc"
 	sqlport = "node/sqlport"
@@ -72,19 +75,20 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", rpcdev, listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus", contract}},
 	{dir: "testnet", imports: []string{"node", "consensus", contract}},
 	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", contract, applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", contract, applications}},
-	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", contract, "contracts"}},
+	{dir: ethrpc, imports: []string{"node", "rpc", rpcdev, jsonrpc, "ledger", "consensus", contract, "contracts"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus", contract}, tests: []string{listentest, accesstest}},
 	{dir: listen, imports: []string{"consensus", contract}, tests: []string{listentest}},
 	{dir: listentest, imports: []string{listen, "consensus", contract, accesstest}, testOnly: true},
 	{dir: accesstest, imports: []string{"consensus", contract}, testOnly: true},
-	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", contract, listen}, tests: []string{listentest, accesstest, "contracts", local, apptest}},
+	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", contract, listen}, tests: []string{rpcdev, listentest, accesstest, "contracts", local, apptest}},
+	{dir: rpcdev, imports: []string{"rpc", jsonrpc, "ledger", "vm"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", contract, "contracts"}, tests: []string{local, apptest}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
@@ -201,6 +205,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 			if dir == virtual && (from.engine() || from.dir == applications) && !strings.HasSuffix(name, "_test.go") {
 				rule = fmt.Sprintf("imports %s: engines and applications import it only in tests", dir)
 			}
+			if path.Dir(name) == "rpc" && slices.Contains(rpcExtensions, dir) && !strings.HasSuffix(name, "_test.go") {
+				rule = fmt.Sprintf("imports %s: the program adds it to the server", dir)
+			}
 		} else {
 			rule = foreignRule(from, imported)
 		}
@@ -216,6 +223,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 
 // logInternals lists the packages in the room consensus that are for engines.
 var logInternals = []string{"consensus/engine", "consensus/store"}
+
+// rpcExtensions lists the packages in the room rpc that package rpc must not know.
+var rpcExtensions = []string{"rpc/explorer", "rpc/trace"}
 
 // chainless lists the packages in the room rpc that a node without a chain uses.
 var chainless = []string{"rpc/jsonrpc", "rpc/logapi"}

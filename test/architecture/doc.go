@@ -13,7 +13,8 @@
 //
 //  1. A package imports only rooms that the table allows for its room.
 //  2. Only cmd/ledgerd and tests import an engine. Engines do not import each other. cli and node
-//     depend on no application, and on none of their libraries.
+//     depend on no application, and on none of their libraries. Package rpc imports neither rpc/trace
+//     nor rpc/explorer, and no package below rpc imports rpc/dev.
 //  3. Only tests import test suites such as consensus/logtest. All tests may import test/testenv.
 //  4. No package below consensus imports go-ethereum. Only the engine that is built on a consensus
 //     library imports it.

@@ -21,6 +21,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/rpc"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/trace"
 	"ledgerd/test/testenv"
 )
 
@@ -80,8 +81,9 @@ func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url str
 	require.Equal(t, len(blocks), n)
 	server, err := jsonrpc.New(jsonrpc.Options{})
 	require.NoError(t, err)
-	_, err = rpc.New(server, stoppedClock{l}, l.Pool(), nil, rpc.Options{})
+	service, err := rpc.New(server, stoppedClock{l}, l.Pool(), nil, rpc.Options{})
 	require.NoError(t, err)
+	trace.Register(service.Query())
 	web := httptest.NewServer(server)
 	t.Cleanup(web.Close)
 	return web.URL

@@ -11,7 +11,7 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
-	"ledgerd/rpc"
+	"ledgerd/rpc/dev"
 )
 
 // devMiningFlags say how a development chain makes blocks and answers in this run.
@@ -68,8 +68,8 @@ func (f *devMiningFlags) settings() cheat.Settings {
 	}
 }
 
-func (f *devMiningFlags) options() rpc.DevOptions {
-	return rpc.DevOptions{Manner: f.want.Manner, Initial: f.settings(), NoTip: f.noTip}
+func (f *devMiningFlags) options() dev.Options {
+	return dev.Options{Manner: f.want.Manner, Initial: f.settings(), NoTip: f.noTip}
 }
 
 // start gives the chain the settings of this run, unless it has them.

@@ -22,7 +22,7 @@ import (
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
-	"ledgerd/rpc"
+	"ledgerd/rpc/trace"
 	"ledgerd/testnet"
 )
 
@@ -49,8 +49,8 @@ func Extension(devApps ...string) cli.Extension {
 			cli.TaskChange.Add(root, c.permissions(), c.registry())
 			cli.TaskMigrate.Add(root, c.importChain(), c.compare())
 			root.AddCommand(&cobra.Command{
-				Use: rpc.TracerCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
-				RunE: func(cmd *cobra.Command, _ []string) error { return rpc.RunTracer(cmd.InOrStdin(), c.Stdout) },
+				Use: trace.ChildCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
+				RunE: func(cmd *cobra.Command, _ []string) error { return trace.RunChild(cmd.InOrStdin(), c.Stdout) },
 			})
 			initialise, _, _ := root.Find([]string{"init"})
 			initialise.Long += "\n\n" + initHelp

@@ -1,6 +1,6 @@
 // Command apidoc extracts comments and parameter names of the RPC methods from the source of
-// the packages rpc, jsonrpc and logapi. The running program uses them to describe
-// itself (rpc.discover).
+// package rpc and the packages below it. The running program uses them to describe itself
+// (rpc.discover).
 //
 //	go run ./rpc/internal/apidoc           writes rpc/apidoc.json
 //	go run ./rpc/internal/apidoc -check    exits with status 1 if that file is stale
@@ -74,7 +74,7 @@ func run(dir string, check bool) error {
 // Extract returns the document for the packages with methods in and below a directory, without tests.
 func Extract(dir string) ([]byte, error) {
 	var files []string
-	for _, pattern := range []string{"*.go", "jsonrpc/*.go", "logapi/*.go"} {
+	for _, pattern := range []string{"*.go", "dev/*.go", "ethjson/*.go", "explorer/*.go", "jsonrpc/*.go", "logapi/*.go", "trace/*.go"} {
 		found, err := filepath.Glob(filepath.Join(dir, pattern))
 		if err != nil {
 			return nil, err
