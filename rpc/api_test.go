@@ -324,7 +324,7 @@ func TestSendRawTransactionSync(t *testing.T) {
 	})
 }
 
-// TestAccounts: the node's signatures equal those of the account itself.
+// TestAccounts: the node's signatures equal the account's own.
 func TestAccounts(t *testing.T) {
 	n := startNode(t, Options{KeyStore: fakeKeys{alice, bob}})
 	c := n.dial(t, "http")
@@ -597,7 +597,7 @@ func TestCreateAccessList(t *testing.T) {
 	var used hexutil.Uint64
 	sim := n.simulate(t, blocksOf(object{"calls": []object{{"from": alice.address, "to": emitter, "input": common.Hash{1}, "accessList": slot}}}), "latest")
 	used = sim[0].Calls[0].GasUsed
-	require.Equal(t, used, got.GasUsed, "the gas is that of the message with the list")
+	require.Equal(t, used, got.GasUsed, "the message uses this gas with the list")
 	require.Equal(t, `{"accessList":[],"gasUsed":"0x5208"}`, string(call(t, c, "eth_createAccessList", object{"from": alice.address, "to": bob.address})))
 	failed := list(object{"from": alice.address, "to": emitter})
 	require.Equal(t, "execution reverted", failed.Error)

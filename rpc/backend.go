@@ -33,8 +33,8 @@ type Backend interface {
 	// SubscribeHeads announces new heads; see ledger.HeadEvent.
 	SubscribeHeads(ch chan<- ledger.HeadEvent) event.Subscription
 
-	// BaseFee returns the base fee of the next block, in wei, and BaseFeeAfter that of the block
-	// after parent.
+	// BaseFee returns the base fee of the next block, in wei. BaseFeeAfter returns the base fee of
+	// the block after parent.
 	BaseFee() *big.Int
 	BaseFeeAfter(parent *types.Header) *big.Int
 	// NextParameters returns the parameters of the next block, including its base fee.

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestExplorerDialogue plays testdata/explorer: calls of trace_, ots_ and erigon_ on the blocks of
+// TestExplorerDialogue runs testdata/explorer: calls of trace_, ots_ and erigon_ on the blocks of
 // tracedChain, with their answers. Names replace hashes, addresses and roots, to make the answers
 // readable.
 func TestExplorerDialogue(t *testing.T) {

@@ -139,9 +139,9 @@ func field(t *testing.T, object json.RawMessage, name string) json.RawMessage {
 	return fields[name]
 }
 
-// TestFramesAreThoseOfTheCallTracer compares ots_traceTransaction with the callTracer of
+// TestFramesMatchTheCallTracer compares ots_traceTransaction with the callTracer of
 // go-ethereum.
-func TestFramesAreThoseOfTheCallTracer(t *testing.T) {
+func TestFramesMatchTheCallTracer(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
 	type frame struct {

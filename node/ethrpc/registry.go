@@ -10,8 +10,8 @@ import (
 	"ledgerd/rpc/registry"
 )
 
-// openRegistry opens the registry of contracts, with the contracts of every genesis block and those
-// of Options.Artifacts.
+// openRegistry opens the registry of contracts, with the contracts of every genesis block and the
+// contracts in Options.Artifacts.
 func openRegistry(n node.Options, opts *Options) (*registry.Registry, error) {
 	var files vfs.FS = vfs.NewMem()
 	dir := "registry"
@@ -28,10 +28,10 @@ func openRegistry(n node.Options, opts *Options) (*registry.Registry, error) {
 		_, _, problem := r.AddFile(artifact)
 		err = errors.Join(err, problem)
 	}
-	for _, folder := range opts.Artifacts {
-		added, problem := r.AddDir(folder)
+	for _, artifacts := range opts.Artifacts {
+		added, problem := r.AddDir(artifacts)
 		err = errors.Join(err, problem)
-		n.Logger.Info("registry of contracts", "folder", folder, "contracts", added)
+		n.Logger.Info("registry of contracts", "folder", artifacts, "contracts", added)
 	}
 	return r, err
 }

@@ -31,7 +31,7 @@ type subject int
 
 const (
 	aboutBlock       subject = iota // a block: the upstream has those up to the fork's
-	aboutState                      // the state after a block: this chain has that of the fork's block
+	aboutState                      // the state after a block: this chain has the state of the fork's block
 	aboutTransaction                // a transaction, by its hash
 	aboutLogs                       // a range of blocks, perhaps of both chains
 )

@@ -64,7 +64,7 @@ func (p transactionPlace) bytes() []byte {
 }
 
 // Transactions returns the transactions of a kind, newest first. The limit is at most 100 (default:
-// 25). The input of a call is cut to 4096 bytes, and that of a creation is left out. A page may be
+// 25). The input of a call is cut to 4096 bytes, and a creation's input is left out. A page may be
 // shorter if the search takes long; it continues at the cursor. The cursor is a block's number in 8
 // bytes and an index in 4, and the page begins with the transaction before it.
 func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilter, cursor *hexutil.Bytes, limit *ethjson.PlainUint) (*listPage[listedTransaction], error) {

@@ -57,7 +57,7 @@ type Backend interface {
 	Drain(ctx context.Context) error
 }
 
-// Forms returns the JSON forms of the events' data, which are those of the JSON-RPC methods. Logs
+// Forms returns the JSON forms of the events' data, which the JSON-RPC methods use too. Logs
 // are *types.Log.
 type Forms interface {
 	Header(h *types.Header) any

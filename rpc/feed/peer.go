@@ -12,8 +12,8 @@ import (
 type peer struct {
 	open int // guarded by Feed.clients
 	// searching has a token for each running or waiting search of this peer. Its capacity equals
-	// that of Feed.searching. So a peer with many clients delays the others by no more than that
-	// many searches.
+	// the capacity of Feed.searching. So a peer with many clients delays the others by no more than
+	// that many searches.
 	searching chan struct{}
 }
 

@@ -143,7 +143,7 @@ func (f *Feed) cursorAt(at protocol.Position) (protocol.Cursor, error) {
 	return f.cursor(at.Block, at.Index, hash), err
 }
 
-// hashAt returns the hash in the cursor of a position: that of the newest block that begins before
+// hashAt returns the hash in the cursor of a position. It names the newest block that begins before
 // the position.
 func (f *Feed) hashAt(at protocol.Position) (common.Hash, error) {
 	number := at.Block

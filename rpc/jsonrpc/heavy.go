@@ -44,7 +44,7 @@ type heavyPool struct {
 	}
 }
 
-// heavyRequest is the pool's view of a request.
+// heavyRequest is what the pool knows of a request.
 type heavyRequest struct {
 	client string // "": this process, whose requests have no limit of their own
 	long   bool   // see Server.AcquireHeavy

@@ -104,7 +104,7 @@ func (s *socket) read(ctx context.Context) {
 	}
 }
 
-// incoming is a message that is valid JSON, with its account.
+// incoming is a message that is valid JSON, with its reservation.
 type incoming struct {
 	reservation *port.Reservation
 	message     []byte
@@ -131,8 +131,8 @@ func (s *socket) start(ctx context.Context, first incoming) {
 	})
 }
 
-// answer answers a message, and closes its account. The message stays in the window until the answer
-// is written, because the answer occupies memory until then.
+// answer answers a message, and closes its reservation. The message stays in the window until the
+// answer is written, because the answer occupies memory until then.
 func (s *socket) answer(ctx context.Context, in *incoming) {
 	reservation, r := in.reservation, s.server.parse(in.message)
 	in.message = nil // an idle goroutine must not keep it

@@ -3,16 +3,17 @@
 //
 // A connection is in one of three states:
 //
-//	accept ──► stranger ── Hold ──► held ◄── Hold, Release ──► idle
+//	accept ──► unauthenticated ── Hold ──► held ◄── Hold, Release ──► idle
 //
-// Strangers and established connections (held or idle) are counted apart. Each count has a limit
-// for the client, for the port and for the process. At a limit, the port evicts the oldest stranger
-// or idle connection of the client that has the most.
+// An unauthenticated connection has neither logged in nor sent a request; the metrics label it
+// "stranger". Unauthenticated and established connections (held or idle) are counted apart. Each count
+// has a limit for the client, for the port and for the process. At a limit, the port evicts the oldest
+// unauthenticated or idle connection of the client that has the most.
 //
 // Invariants:
 //
-//  1. A stranger evicts only strangers, and is never refused. So silent connections neither shut
-//     out a new client nor disturb an established one.
+//  1. A new connection evicts only unauthenticated ones, and is never refused. So silent connections
+//     neither shut out a new client nor disturb an established one.
 //  2. A held connection is never evicted. An HTTP request holds it only after its body has arrived.
 //  3. All ports of a Front together use at most 5/8 of the process's file descriptors. They leave
 //     512 to the rest of the process, or 3/4 if that is less.

@@ -11,7 +11,7 @@ import (
 	"ledgerd/apps/kit/port"
 )
 
-// An exchange is an HTTP request with its answer. It charges both to the request's account.
+// An exchange is an HTTP request with its answer. It charges both to the request's reservation.
 type exchange struct {
 	http.ResponseWriter
 	socket      *socket
@@ -69,7 +69,7 @@ type body struct {
 	from    io.Reader
 	socket  *socket
 	left    int64 // bytes; negative: unknown
-	refused bool  // by the account
+	refused bool  // by the reservation
 	once    sync.Once
 }
 

@@ -16,8 +16,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestHandlerHasReservation: a handler that knows nothing of accounts is protected from requests that are
-// too large, from slow senders and from slow readers.
+// TestHandlerHasReservation: a handler that knows nothing of reservations is protected from requests
+// that are too large, from slow senders and from slow readers.
 func TestHandlerHasReservation(t *testing.T) {
 	port, answer := listentest.OpenWithin(t, listen.Options{}, 40<<20), make([]byte, 30<<20)
 	ctx, stop := context.WithCancel(t.Context())

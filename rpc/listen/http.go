@@ -156,7 +156,7 @@ func socketOf(c net.Conn) *socket {
 	return c.(*socket)
 }
 
-// guard checks Host and Origin, answers preflight requests, and gives the others an account. It holds
+// guard checks Host and Origin, answers preflight requests, and gives the others a reservation. It holds
 // the connection while next runs.
 func (p *Port) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

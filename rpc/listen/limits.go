@@ -17,8 +17,8 @@ import (
 const (
 	// loginTimeout is the time for the TLS handshake and the login or the first request.
 	loginTimeout = 10 * time.Second
-	// minUnauthenticated is the room for strangers on a port with a low limit. A flood from a client's own
-	// address must open this many connections during the client's login to evict it.
+	// minUnauthenticated is the room for unauthenticated connections on a port with a low limit. A
+	// flood from a client's own address must open this many during the client's login to evict it.
 	minUnauthenticated = 1024
 )
 
@@ -44,7 +44,7 @@ func (q *quota) full(c class) bool { return q.open[c] >= q.limit[c] }
 type client struct {
 	name string
 	quota
-	evictable [classes]list.List // of *socket, oldest first: all strangers, and the idle connections
+	evictable [classes]list.List // of *socket, oldest first: all unauthenticated and all idle connections
 }
 
 // A socket is an accepted connection, below TLS.
@@ -52,7 +52,7 @@ type socket struct {
 	net.Conn
 	port    *Port
 	client  *client
-	timeout *time.Timer // closes a stranger
+	timeout *time.Timer // closes an unauthenticated connection
 	used    atomic.Bool // a request has reached the handler of ServeWeb
 
 	// Guarded by Front.mu.
@@ -64,7 +64,7 @@ type socket struct {
 	closed bool          // no longer counted
 }
 
-// admit adds a stranger, and evicts another one if necessary (invariant 1).
+// admit adds an unauthenticated connection, and evicts another one if necessary (invariant 1).
 func (p *Port) admit(raw net.Conn) *socket {
 	name := access.Network(raw.RemoteAddr().String())
 	var victim *socket
@@ -88,7 +88,7 @@ func (p *Port) admit(raw net.Conn) *socket {
 	return s
 }
 
-// expire closes the socket if it is still a stranger.
+// expire closes the socket if it is still unauthenticated.
 func (s *socket) expire() {
 	s.port.front.mu.Lock()
 	late := s.class == unauthenticated && s.remove()
@@ -146,7 +146,7 @@ func (s *socket) evict() {
 	}
 }
 
-// evictUnauthenticated frees one file descriptor, if any port has a stranger.
+// evictUnauthenticated frees one file descriptor, if any port has an unauthenticated connection.
 func (f *Front) evictUnauthenticated() {
 	f.mu.Lock()
 	victim := removeOldest(f.clients, unauthenticated)

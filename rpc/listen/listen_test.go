@@ -95,14 +95,14 @@ func TestLimits(t *testing.T) {
 		clients []client
 		want    string
 	}{
-		"held connections stay":             {[]client{{a, "h"}, {b, "h"}, {local, "hhr"}, {local, "h"}}, "+++-"},
-		"strangers evict no idle ones":      {[]client{{a, "hr"}, {a, "hr"}, {b, "hr"}, {a, ""}, {local, ""}}, "+++++"},
-		"the greediest client makes room":   {[]client{{b, "hr"}, {a, "hr"}, {a, "hr"}, {local, "h"}}, "+-++"},
-		"a client evicts its own":           {[]client{{b, "hr"}, {a, "h"}, {a, "hr"}, {a, "h"}}, "++-+"},
-		"a client evicts its own strangers": {[]client{{b, ""}, {a, ""}, {a, ""}, {a, ""}}, "+-++"},
-		"an IPv6 network is one client":     {[]client{{"2001:db8::1", "h"}, {"2001:db8::2", "h"}, {"2001:db8::3", "h"}, {"2001:db9::1", "h"}}, "++-+"},
-		"this machine has no limit":         {[]client{{"::1", "h"}, {local, "h"}, {"127.0.0.2", "h"}}, "+++"},
-		"closed connections do not count":   {[]client{{a, "hp"}, {a, "hp"}, {a, "h"}, {a, "h"}}, "--++"},
+		"held connections stay":            {[]client{{a, "h"}, {b, "h"}, {local, "hhr"}, {local, "h"}}, "+++-"},
+		"new ones evict no idle ones":      {[]client{{a, "hr"}, {a, "hr"}, {b, "hr"}, {a, ""}, {local, ""}}, "+++++"},
+		"the greediest client makes room":  {[]client{{b, "hr"}, {a, "hr"}, {a, "hr"}, {local, "h"}}, "+-++"},
+		"a client evicts its own":          {[]client{{b, "hr"}, {a, "h"}, {a, "hr"}, {a, "h"}}, "++-+"},
+		"a client evicts its own new ones": {[]client{{b, ""}, {a, ""}, {a, ""}, {a, ""}}, "+-++"},
+		"an IPv6 network is one client":    {[]client{{"2001:db8::1", "h"}, {"2001:db8::2", "h"}, {"2001:db8::3", "h"}, {"2001:db9::1", "h"}}, "++-+"},
+		"this machine has no limit":        {[]client{{"::1", "h"}, {local, "h"}, {"127.0.0.2", "h"}}, "+++"},
+		"closed connections do not count":  {[]client{{a, "hp"}, {a, "hp"}, {a, "h"}, {a, "h"}}, "--++"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -117,8 +117,9 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestStrangers: only strangers time out, or make room when descriptors run out (invariant 4).
-func TestStrangers(t *testing.T) {
+// TestUnauthenticated: only unauthenticated connections time out, or make room when descriptors run
+// out (invariant 4).
+func TestUnauthenticated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := serve(t, listen.Options{})
 		idle, first, second := l.dial("::1", "hr"), l.dial("::1", ""), l.dial("::1", "")

@@ -51,13 +51,13 @@ func New(budget *port.Memory, logger *slog.Logger, registerer prometheus.Registe
 		budget: budget, registerer: registerer, guard: access.NewGuard(access.Options{}),
 		logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
 		connections: metrics.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "ledgerd_port_connections", Help: "Open connections. A stranger has neither logged in nor sent a request.",
+			Name: "ledgerd_port_connections", Help: "Open connections. The state stranger means unauthenticated: the connection has neither logged in nor sent a request.",
 		}, []string{"port", "state"}),
 		refused: metrics.NewCounterVec(prometheus.CounterOpts{
 			Name: "ledgerd_port_refused_total", Help: "Connections and HTTP requests that a port has refused.",
 		}, []string{"port", "reason"}),
 		evicted: metrics.NewCounterVec(prometheus.CounterOpts{
-			Name: "ledgerd_port_evicted_total", Help: "Strangers and idle connections that a port has closed to make room.",
+			Name: "ledgerd_port_evicted_total", Help: "Unauthenticated and idle connections that a port has closed to make room.",
 		}, []string{"port", "state"}),
 	}
 	if registerer != nil {
@@ -75,15 +75,15 @@ func New(budget *port.Memory, logger *slog.Logger, registerer prometheus.Registe
 		}, func() float64 { return float64(budget.Stats().Evicted) })
 	}
 	n := disk.FileLimit()
-	share := max(min(n/8*5, n-reservedFiles), n/4)
-	f.mu.limit, f.mu.ports = counts{unauthenticated: max(share/5, 1), established: share / 5 * 4}, make(map[*Port]struct{})
+	files := max(min(n/8*5, n-reservedFiles), n/4)
+	f.mu.limit, f.mu.ports = counts{unauthenticated: max(files/5, 1), established: files / 5 * 4}, make(map[*Port]struct{})
 	f.warnFiles = sync.OnceFunc(func() {
 		f.logger.Warn("too few file descriptors for all clients; raise the limit with `ulimit -n`, or with LimitNOFILE under systemd", "limit", n)
 	})
 	return f
 }
 
-// SetGuard sets the guard of the ports that are opened later. The default is that of an open network.
+// SetGuard sets the guard of the ports that are opened later. The default is an open network's guard.
 func (f *Front) SetGuard(g *access.Guard) { f.guard = g }
 
 // A Port implements port.Port. It stays open between the calls of its Serve methods; new clients

@@ -30,7 +30,7 @@ type SharedLog interface {
 	Reconfigurer
 }
 
-// Atomic makes and explains atomic commits. Its first three methods are those of *apply.Dispatcher. All
+// Atomic makes and explains atomic commits. Its first three methods are *apply.Dispatcher's. All
 // may be called concurrently.
 type Atomic interface {
 	Atomic() error
@@ -56,7 +56,7 @@ type AppStatus struct {
 	Waits   *Wait
 }
 
-// A Reconfigurer changes the chain of segments. A reconfiguration takes longer than a request
+// A Reconfigurer adds segments to the log. A reconfiguration takes longer than a request
 // should, so clients start it and then poll.
 type Reconfigurer interface {
 	// BeginReconfiguration starts an attempt to carry out a request, which continues after the

@@ -65,15 +65,15 @@ func (c Client) SeekTime(ctx context.Context, unixMilli uint64) (consensus.LSN, 
 	return consensus.LSN(lsn), err
 }
 
-// Segments returns the chain of segments, oldest first.
+// Segments returns the segments, oldest first.
 func (c Client) Segments(ctx context.Context) ([]Segment, error) {
 	return call[[]Segment](ctx, c, "log_segments")
 }
 
-// Chain returns the segments as the base of a request for the next one: at least one, each with its
-// network, epoch, base and spec. It validates the specs, because administrators will sign the
-// request.
-func (c Client) Chain(ctx context.Context) ([]consensus.Segment, error) {
+// CheckedSegments returns the segments on which a request for the next one builds: at least one, each
+// with its network, epoch, base and spec. It validates the specs, because administrators will sign
+// the request.
+func (c Client) CheckedSegments(ctx context.Context) ([]consensus.Segment, error) {
 	forms, err := c.Segments(ctx)
 	if err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func (c Client) CheckRequest(ctx context.Context, q consensus.Request) (Check, e
 	return call[Check](ctx, c, "log_checkRequest", Bytes(q.Encode()))
 }
 
-// Rehearse returns the nodes' reports on an upgrade. Repeat it with the same id while one is running. A
-// request that cannot succeed is an error; see Refused.
+// Rehearse returns the nodes' reports on the dry run of an upgrade. Repeat it with the same id while
+// one is running. A request that cannot succeed is an error; see Refused.
 func (c Client) Rehearse(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error) {
 	return call[[]Rehearsal](ctx, c, "log_rehearse", Bytes(q.Encode()), id)
 }

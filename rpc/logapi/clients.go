@@ -101,7 +101,7 @@ func (api *accessAPI) Change(ctx context.Context, change ClientChange) (*ClientI
 	}
 	by := access.ClientOf(ctx)
 	if end := mandate(by); end != 0 && len(c.Credentials) > 0 && (change.Expires == 0 || change.Expires > end) {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "%v: a new credential must not outlive that of %s, which expires at %s",
+		return nil, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "%v: a new credential must not outlive the credential of %s, which expires at %s",
 			access.ErrDenied, by.Name(), time.Unix(end, 0).UTC().Format(time.RFC3339))
 	}
 	c.By, c.Within = by.Name(), by.Bound()

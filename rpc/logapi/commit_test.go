@@ -164,7 +164,7 @@ func TestAtomicEntries(t *testing.T) {
 	}
 	commands := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
 	for _, tc := range []struct {
-		remote, other string // the ledger's partner; only kv is exposed
+		remote, other string // the participant beside the ledger; only kv is exposed
 		shown         bool
 	}{{"127.0.0.1:1", "kv", true}, {"192.0.2.1:1", "kv", false}, {"127.0.0.1:1", "counter", false}} {
 		app, payload := apply.EncodeParts(map[string][][]byte{"ledger": commands, tc.other: commands})

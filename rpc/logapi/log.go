@@ -191,7 +191,7 @@ type Member struct {
 	EngineData   map[string]string `json:"engineData,omitempty"` // for an engine, by its name
 }
 
-// Segments returns the chain of segments, oldest first.
+// Segments returns the segments, oldest first.
 func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 	segments := api.log.Segments()
 	forms := make([]Segment, len(segments))
@@ -283,14 +283,14 @@ type Status struct {
 	Apps      []App     `json:"apps"`
 	HeadBlock *Quantity `json:"headBlock,omitempty"` // absent without a chain, like headHash
 	HeadHash  Bytes     `json:"headHash,omitempty"`
-	// Checkpoint identifies the chain of segments up to epoch. A new node with this checkpoint
+	// Checkpoint identifies the segments up to epoch. A new node with this checkpoint
 	// cannot be deceived about the history.
 	Checkpoint string `json:"checkpoint"`
 	Loglet     Loglet `json:"loglet"`
 	// Prepared are the identities of possible next epochs for which this node is ready.
 	Prepared []Bytes `json:"prepared,omitempty"`
-	// Dissent are the members that claim a different history than this node, with the LSN of their
-	// last claim.
+	// Dissent are the members that report a different history than this node, with the LSN of their
+	// last report.
 	Dissent []Dissent `json:"dissent,omitempty"`
 	// Cuts are the cut links between the segment's nodes, as far as this node knows.
 	Cuts []CutLink `json:"cuts,omitempty"`
@@ -318,7 +318,7 @@ type Wait struct {
 	Advice string   `json:"advice"` // what ends the wait
 }
 
-// Dissent is a member that claims another history.
+// Dissent is a member that reports another history.
 type Dissent struct {
 	Member Quantity `json:"member"` // id
 	Name   string   `json:"name"`

@@ -89,7 +89,7 @@ func TestWithoutAChain(t *testing.T) {
 	require.Equal(t, "0x7", status["applied"])
 	require.NotContains(t, status, "headBlock")
 	require.NotContains(t, status, "headHash")
-	segments, err := c.Chain(t.Context())
+	segments, err := c.CheckedSegments(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, fakeLog{}.Segments(), segments)
 	entries, err := c.Read(t.Context(), 2, 9)
@@ -158,7 +158,7 @@ func TestDownload(t *testing.T) {
 }
 
 // TestCallersShareASnapshot: concurrent callers share an attempt, which outlives its first caller.
-// Strangers and callers that have gone start none.
+// Unauthenticated callers and callers that have gone start none.
 func TestCallersShareASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		snapshots := make(fakeSnapshots)

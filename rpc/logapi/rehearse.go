@@ -7,8 +7,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Rehearsal is a node's report on an upgrade. The node replays the newest entries of each application
-// twice, under the present rules and under the new ones, and compares the two.
+// A Rehearsal is a node's report on the dry run of an upgrade. The node replays the newest entries of
+// each application twice, under the present rules and under the new ones, and compares the two.
 type Rehearsal struct {
 	Node     string `json:"node"` // its name
 	Observer bool   `json:"observer"`
@@ -28,7 +28,7 @@ type RehearsedApp struct {
 	// The number of commands that would have ended otherwise, and the first ten of them.
 	Differing   int          `json:"differing"`
 	Differences []Difference `json:"differences"`
-	// The first LSN after which the states have different fingerprints; null if they stay equal.
+	// The first LSN after which the state hashes differ; null if they stay equal.
 	StateDiffers *Quantity `json:"stateDiffers"`
 	Note         string    `json:"note,omitempty"` // why the replays do not cover the newest entries
 }
@@ -41,12 +41,12 @@ type Difference struct {
 	Would   string   `json:"would"`   // its outcome under the new rules
 }
 
-var errNoRehearsals = errors.New("this node cannot rehearse an upgrade")
+var errNoDryRuns = errors.New("this node cannot make a dry run of an upgrade")
 
-// Rehearse lets the members and observers rehearse a request that raises the rules of applications,
-// and returns the report of each. The work continues after the call: repeat the call with the same
-// id until no report is running. Another id, of up to 64 bytes, asks for new reports. A request that
-// cannot succeed or raises no rules is -32602. It needs the right log:admin.
+// Rehearse lets the members and observers make a dry run of a request that raises the rules of
+// applications, and returns the report of each. The work continues after the call: repeat the call
+// with the same id until no report is running. Another id, of up to 64 bytes, asks for new reports. A
+// request that cannot succeed or raises no rules is -32602. It needs the right log:admin.
 func (api *logAPI) Rehearse(ctx context.Context, request Bytes, id string) ([]Rehearsal, error) {
 	q, err := consensus.DecodeRequest(request)
 	switch {
@@ -55,7 +55,7 @@ func (api *logAPI) Rehearse(ctx context.Context, request Bytes, id string) ([]Re
 	case id == "" || len(id) > 64:
 		return nil, invalidParams("an id of %d bytes; want 1 to 64", len(id))
 	case api.opts.Rehearse == nil:
-		return nil, errNoRehearsals
+		return nil, errNoDryRuns
 	}
 	reports, err := api.opts.Rehearse(ctx, q, id)
 	return reports, logError(err)

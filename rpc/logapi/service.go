@@ -22,7 +22,7 @@ type Options struct {
 	Atomic Atomic
 	// Quorum returns why the node cannot order now, or nil. Nil: it always can.
 	Quorum func() error
-	// Rehearse answers log_rehearse. Nil: there are no rehearsals.
+	// Rehearse answers log_rehearse. Nil: the node makes no dry runs.
 	Rehearse func(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error)
 
 	MaxReadEntries int           // of one log_read. Default 1000

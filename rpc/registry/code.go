@@ -12,9 +12,9 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
-// fingerprints returns the hashes of code with zeros in its holes: without and with the metadata
+// codeHashes returns the hashes of code with zeros in its holes: without and with the metadata
 // that the compiler has put at its end.
-func fingerprints(code []byte, holes []Range) (body, whole common.Hash) {
+func codeHashes(code []byte, holes []Range) (body, whole common.Hash) {
 	if len(holes) > 0 {
 		code = slices.Clone(code)
 		for _, h := range holes {

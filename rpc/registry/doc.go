@@ -1,5 +1,5 @@
 // Package registry names contracts: it knows their compiler output by their code. So one build
-// directory names every copy of a contract, also those that factories create and those of later
+// directory names every copy of a contract, also copies that factories create and copies in later
 // deployments, and nobody registers addresses.
 //
 //	build directory, verified source ──► Parse ──► Add ──┐

@@ -123,24 +123,24 @@ func Open(files vfs.FS, dir string, opts Options) (*Registry, error) {
 	r := &Registry{fs: files, dir: dir, opts: opts, found: lru.NewCache[common.Hash, Found](10_000)}
 	r.mu.contracts, r.mu.lengths = make(map[string]*entry), make(map[int][]*entry)
 	r.mu.names, r.mu.texts, r.mu.labels = make(map[string]int), make(map[string]textSet), make(map[common.Address]string)
-	for _, folder := range []string{"contracts", "sources"} {
-		if err := files.MkdirAll(r.path(folder), 0o700); err != nil {
+	for _, subdir := range []string{"contracts", "sources"} {
+		if err := files.MkdirAll(r.path(subdir), 0o700); err != nil {
 			return nil, fmt.Errorf("registry: %w", err)
 		}
-		names, err := files.List(r.path(folder))
+		names, err := files.List(r.path(subdir))
 		if err != nil {
 			return nil, fmt.Errorf("registry: %w", err)
 		}
 		for _, name := range names {
-			info, err := files.Stat(r.path(folder, name))
+			info, err := files.Stat(r.path(subdir, name))
 			if err != nil {
 				return nil, fmt.Errorf("registry: %w", err)
 			}
 			r.mu.size += info.Size()
-			if folder == "sources" || strings.HasSuffix(name, temporary) {
+			if subdir == "sources" || strings.HasSuffix(name, temporary) {
 				continue
 			}
-			raw, err := r.read(folder, name)
+			raw, err := r.read(subdir, name)
 			if err != nil {
 				return nil, err
 			}
@@ -232,7 +232,7 @@ func (r *Registry) write(raw []byte, elements ...string) error {
 // index adds a contract to the tables in memory. The caller holds the lock.
 func (r *Registry) index(id string, c *Contract) {
 	e := &entry{id: id, name: c.Name, file: c.File, match: c.Match, holes: c.Holes}
-	e.body, e.whole = fingerprints(c.Code, c.Holes)
+	e.body, e.whole = codeHashes(c.Code, c.Holes)
 	if old := r.mu.contracts[id]; old != nil {
 		r.mu.lengths[len(c.Code)] = slices.DeleteFunc(r.mu.lengths[len(c.Code)], func(e *entry) bool { return e == old })
 		if r.mu.names[old.name]--; r.mu.names[old.name] == 0 {
@@ -291,7 +291,7 @@ func (r *Registry) Add(c *Contract) (added bool, err error) {
 	if len(c.Code) == 0 || c.Name == "" {
 		return false, errors.New("registry: a contract needs a name and code")
 	}
-	_, whole := fingerprints(c.Code, c.Holes)
+	_, whole := codeHashes(c.Code, c.Holes)
 	id := hex.EncodeToString(whole[:])
 	raw, err := json.Marshal(c)
 	if err != nil {
@@ -316,8 +316,8 @@ func (r *Registry) Add(c *Contract) (added bool, err error) {
 }
 
 // AddFile adds the contracts and the sources in a file of a build directory. It returns the contracts
-// that are new or better known than before, and the others. Errors: ErrNoArtifact, and those of
-// Add.
+// that are new or better known than before, and the others. Errors: ErrNoArtifact, and Add's
+// errors.
 func (r *Registry) AddFile(raw []byte) (added, known []string, err error) {
 	contracts, texts, err := Parse(raw)
 	if err != nil {
@@ -388,8 +388,8 @@ func (c *Contract) Fits(code []byte) (fits, exact bool) {
 	if len(code) != len(c.Code) {
 		return false, false
 	}
-	body, whole := fingerprints(code, c.Holes)
-	ownBody, ownWhole := fingerprints(c.Code, c.Holes)
+	body, whole := codeHashes(code, c.Holes)
+	ownBody, ownWhole := codeHashes(c.Code, c.Holes)
 	return body == ownBody, whole == ownWhole
 }
 
@@ -418,7 +418,7 @@ func (r *Registry) Find(codeHash common.Hash, code func() []byte) (f Found, ok b
 // search compares the code with all contracts of the same length. The caller holds the lock.
 func (r *Registry) search(code []byte) (best Found) {
 	for _, e := range r.mu.lengths[len(code)] {
-		body, whole := fingerprints(code, e.holes)
+		body, whole := codeHashes(code, e.holes)
 		if body != e.body {
 			continue
 		}

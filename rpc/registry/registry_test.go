@@ -67,9 +67,9 @@ func openMem(t *testing.T, opts Options) *Registry {
 	return r
 }
 
-// TestBuildFolders: each tool's output names the contract on the chain, whatever its immutables and
+// TestBuildDirectories: each tool's output names the contract on the chain, whatever its immutables and
 // libraries are.
-func TestBuildFolders(t *testing.T) {
+func TestBuildDirectories(t *testing.T) {
 	for name, raw := range buildDirs() {
 		t.Run(name, func(t *testing.T) {
 			r := openMem(t, Options{})
@@ -124,7 +124,7 @@ func TestNoArtifacts(t *testing.T) {
 func TestHolesOutsideTheCode(t *testing.T) {
 	code := []byte{1, 2, 3}
 	for _, h := range []Range{{-1, 2}, {0, -1}, {4, 1}, {2, 2}, {1 << 62, 1 << 62}} {
-		body, whole := fingerprints(code, []Range{h})
+		body, whole := codeHashes(code, []Range{h})
 		require.Equal(t, crypto.Keccak256Hash(code), body)
 		require.Equal(t, body, whole)
 	}
@@ -201,9 +201,9 @@ func TestFull(t *testing.T) {
 	require.ErrorIs(t, err, ErrFull)
 }
 
-// TestFolder adds a Foundry project. Its sources are beside the build directory; one has changed
+// TestAddDir adds a Foundry project. Its sources are beside the build directory; one has changed
 // since.
-func TestFolder(t *testing.T) {
+func TestAddDir(t *testing.T) {
 	project := t.TempDir()
 	write := func(path, text string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(project, path)), 0o700))

@@ -190,7 +190,7 @@ func (rn *runner) traceCallOn(ctx context.Context, st *state.StateDB, header *ty
 }
 
 // nextIfAsked returns the header in which a message runs. If the message overrides the number with
-// that of the next block, the header is a child of h, so that BLOCKHASH knows h.
+// the next block's number, the header is a child of h, so that BLOCKHASH knows h.
 func nextIfAsked(h *types.Header, overrides *vm.BlockOverrides) *types.Header {
 	next := new(big.Int).Add(h.Number, common.Big1)
 	if overrides == nil || overrides.Number == nil || overrides.Number.ToInt().Cmp(next) != 0 {

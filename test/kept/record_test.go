@@ -80,7 +80,7 @@ func TestRecord(t *testing.T) {
 
 	log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})
 	defer log.Close()
-	segments, err := log.Chain(t.Context())
+	segments, err := log.CheckedSegments(t.Context())
 	require.NoError(t, err)
 	engines := make(map[string]bool)
 	for _, seg := range segments {

@@ -46,7 +46,7 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 			if err != nil {
 				return nil, logapi.Status{}, err
 			}
-			segments, err := client.Chain(ctx)
+			segments, err := client.CheckedSegments(ctx)
 			return segments, status, err
 		})
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {

@@ -214,7 +214,7 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	var tail consensus.LSN
 	var clock uint64
 	err = f.ask(func(client logapi.Client) (err error) {
-		if segments, err = client.Chain(ctx); err == nil {
+		if segments, err = client.CheckedSegments(ctx); err == nil {
 			if tail, err = client.Tail(ctx, consensus.Fast); err == nil {
 				clock, err = logClock(ctx, client, tail)
 			}

@@ -65,7 +65,7 @@ func (f *reconfigureFlags) rotated(ctx context.Context, h home.Home) (m network.
 		return m, err
 	}
 	var segments []consensus.Segment
-	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.Chain(ctx); return err }); err != nil {
+	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.CheckedSegments(ctx); return err }); err != nil {
 		return m, err
 	}
 	spec := segments[len(segments)-1].Spec

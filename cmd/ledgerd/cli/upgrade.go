@@ -55,7 +55,7 @@ func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q reques
 		return nil
 	}
 	var segments []consensus.Segment
-	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.Chain(ctx); return err }); err != nil || len(segments) >= int(q.Epoch) {
+	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.CheckedSegments(ctx); return err }); err != nil || len(segments) >= int(q.Epoch) {
 		return err
 	}
 	reports, err := f.rehearse(ctx, q)
