@@ -43,7 +43,7 @@ type version struct {
 func (n *Node) openGuard(context.Context) error {
 	d := &doorkeeper{node: n}
 	if n.peers != nil {
-		d.key = n.peers.publicKey()
+		d.key = n.peers.PublicKey()
 	} else if n.opts.Home != "" {
 		key, err := home.ReadKey(n.opts.Home.NodeKey())
 		if err != nil {

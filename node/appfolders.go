@@ -205,6 +205,6 @@ func (n *Node) mayPass(segments []consensus.Segment) bool {
 			}
 		}
 	}
-	_, member := spec.Member(n.peers.publicKey())
+	_, member := spec.Member(n.peers.PublicKey())
 	return !member
 }

@@ -53,13 +53,13 @@ func (n *Node) dialer(app string) func(context.Context, consensus.Member) (net.C
 		if n.peers == nil {
 			return nil, errNoPeers
 		}
-		return n.peers.node.Tunnel(ctx, to, app)
+		return n.peers.Node.Tunnel(ctx, to, app)
 	}
 }
 
 // mayAppend implements apps.Env.MayAppend.
 func (n *Node) mayAppend(key ed25519.PublicKey) bool {
-	return n.peers != nil && n.peers.directory.Rights(key).MayAppend()
+	return n.peers != nil && n.peers.MayAppend(key)
 }
 
 // serveTunnel implements peer.TunnelServer. A tunnel ends with its application.

@@ -319,7 +319,7 @@ func (n *Node) appEnv(kind apps.Kind, dir string, metrics prometheus.Registerer,
 		Fatal:     fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {
-		env.NodeKey = n.peers.publicKey()
+		env.NodeKey = n.peers.PublicKey()
 	}
 	return env
 }
@@ -328,7 +328,7 @@ func (n *Node) appEnv(kind apps.Kind, dir string, metrics prometheus.Registerer,
 // the first segment.
 func (n *Node) segments() []consensus.Segment {
 	if n.log == nil {
-		return n.opts.FirstChain()
+		return n.opts.FirstSegments()
 	}
 	return n.log.Segments()
 }
@@ -450,7 +450,7 @@ func (n *Node) watchEssential(ctx context.Context, r running) error {
 	n.opts.Logger.Warn("the application returns to the end of the recovered log", "app", r.kind.Name, "lsn", uint64(back.LSN))
 	if n.opts.Home != "" {
 		names, err := snapshot.After(n.opts.Home.SnapshotsDir(), back.LSN+1)
-		if err = errors.Join(err, n.setAside(names)); err != nil {
+		if err = errors.Join(err, snapshot.SetAside(n.opts.Home.SnapshotsDir(), names)); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
@@ -67,7 +68,7 @@ func (n *Node) checked() bool {
 func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	least, hold := tail-1, n.opts.Config.Now().Log.Hold
 	open, failed := n.appsNow()
-	for name := range lastSpec(n.log).Apps {
+	for name := range specs.Last(n.log).Apps {
 		r, runs := open[name]
 		f, fails := failed[name]
 		switch {
@@ -127,7 +128,7 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 	if name != "" {
 		i := slices.IndexFunc(all, func(s logapi.AppStatus) bool { return s.Name == name })
 		switch {
-		case i < 0 && lastSpec(n.log).Runs(name):
+		case i < 0 && specs.Last(n.log).Runs(name):
 			return fmt.Errorf("application %s is being opened", name)
 		case i < 0:
 			return fmt.Errorf("the network does not have the application %.32q", name)

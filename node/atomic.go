@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
@@ -182,7 +183,7 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	switch {
 	case errors.Is(problem, errWithout):
 		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
-	case replaced && problem != nil && failed[name].untried() && !lastSpec(n.log).Runs(name):
+	case replaced && problem != nil && failed[name].untried() && !specs.Last(n.log).Runs(name):
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)

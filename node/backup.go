@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
@@ -17,6 +18,7 @@ import (
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 // This file connects the node with its backup: it writes the backup, and reads from it what the log has
@@ -60,7 +62,7 @@ func (n *Node) runBackup(ctx context.Context) error {
 // connectBackup lets a stopped node read from its backup, if its log lacks an entry or a payload.
 func (n *Node) connectBackup(ctx context.Context) error {
 	lacks := n.log.Trimmed() > 0
-	for app := range lastSpec(n.log).Apps {
+	for app := range specs.Last(n.log).Apps {
 		dropped, err := n.log.Dropped(app)
 		if lacks = lacks || dropped > 0; err != nil {
 			return err
@@ -74,17 +76,17 @@ func (n *Node) connectBackup(ctx context.Context) error {
 
 // snapshotForBackup implements backup.WriterOptions.Snapshot.
 func (n *Node) snapshotForBackup(ctx context.Context) (_ *snapshot.File, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	for !n.checked() { // right after the start
 		if err := wait.Sleep(ctx, chorePause); err != nil {
 			return nil, err
 		}
 	}
-	info, err := n.snapshots.Make(ctx, slices.Sorted(maps.Keys(lastSpec(n.log).Apps))...)
+	info, err := n.snapshots.Make(ctx, slices.Sorted(maps.Keys(specs.Last(n.log).Apps))...)
 	if err != nil {
 		return nil, err
 	}
-	f, err := n.openOwn(ctx, info)
+	f, err := n.snapshots.Open(ctx, info)
 	if err != nil {
 		return nil, err
 	}

@@ -34,15 +34,15 @@ func (n *Node) learnChain(ctx context.Context) error {
 			return err
 		}
 	}
-	if n.peers == nil || len(n.peers.bootstrap()) == 0 && n.checkpoint.Epoch == 0 {
+	if n.peers == nil || len(n.peers.Bootstrap()) == 0 && n.checkpoint.Epoch == 0 {
 		return nil
 	}
 	if _, err := os.Stat(n.at.log); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: the node has data, and the log compares them with the checkpoint
 	}
-	ask := n.peers.bootstrap()
+	ask := n.peers.Bootstrap()
 	if n.checkpoint.Epoch != 0 {
-		ask = n.peers.known()
+		ask = n.peers.Known()
 	}
 	for {
 		told := n.askChains(ctx, ask)
@@ -72,7 +72,7 @@ func (n *Node) askChains(ctx context.Context, nodes []consensus.Member) []toldCh
 	var asking sync.WaitGroup
 	for i, m := range nodes {
 		asking.Go(func() {
-			segments, err := n.peers.all.Segments(ctx, m)
+			segments, err := n.peers.All.Segments(ctx, m)
 			told[i] = toldChain{m, segments, err}
 		})
 	}

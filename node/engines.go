@@ -61,7 +61,7 @@ func (n *Node) engineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
 	if n.peers == nil {
 		return env, errNoPeers, nil
 	}
-	env.NodeKey, env.Transport, env.Fetcher, env.Dir = n.peers.key, n.peers.node, n.peers.client, n.opts.Home.EngineDir(kind.Name)
+	env.NodeKey, env.Transport, env.Fetcher, env.Dir = n.peers.Key, n.peers.Node, n.peers.Client, n.opts.Home.EngineDir(kind.Name)
 	env.Login, env.CatchUp, env.Interval, env.BackedUp = n.opts.Config.Login, n.holdTail, n.interval, n.backedUp
 	if kind.Votes {
 		path := n.opts.Home.ConsensusKey()
@@ -193,9 +193,9 @@ func (n *Node) observer() engine.Engine {
 		if err := n.rotate(seg); err != nil {
 			return nil, err
 		}
-		opts := observer.Options{Peers: n.peers.all, Needs: n.essentialNames()}
+		opts := observer.Options{Peers: n.peers.All, Needs: n.essentialNames()}
 		if kind, err := n.catalog.Engine(seg.Spec.Engine); err == nil && kind.Verify != nil {
-			opts.Prove = n.peers.prove
+			opts.Prove = n.peers.Prove
 		}
 		return observer.Engine(opts).Open(ctx, store, seg)
 	})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math"
 	"os"
@@ -51,7 +50,7 @@ func (f *fetcher) fetch(ctx context.Context, n *Node, name string, suits func(sn
 	}
 	maps.DeleteFunc(f.refused, func(_ snapshot.Info, r refusal) bool { return time.Since(r.at) > refetchAfter })
 	path := filepath.Join(n.opts.Home.SnapshotsDir(), name)
-	defer func() { err = errors.Join(err, removed(path)) }()
+	defer func() { err = errors.Join(err, snapshot.Remove(path)) }()
 	var chosen peer.Offer
 	var earlier error
 	err = n.fetchSnapshot(ctx, path, func(offers []peer.Offer) (snapshot.Info, bool) {
@@ -77,7 +76,7 @@ func (f *fetcher) fetch(ctx context.Context, n *Node, name string, suits func(sn
 		}
 		err = errors.Join(err, file.Close())
 	}
-	if err == nil || ctx.Err() != nil || storageFailed(err) {
+	if err == nil || ctx.Err() != nil || disk.Failed(err) {
 		return err
 	}
 	for _, m := range chosen.From {
@@ -110,13 +109,6 @@ func (n *Node) hasRoom(size int64) bool {
 	return err != nil || uint64(size)+uint64(n.opts.Config.Log.Reserve) <= usage.AvailBytes
 }
 
-func removed(path string) error {
-	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
 // fetchSnapshot fetches a snapshot of another node into a file.
 func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]peer.Offer) (peer.SnapshotInfo, bool)) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -127,7 +119,7 @@ func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]pee
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}
 	last := time.Now()
-	info, err := n.peers.client.FetchSnapshot(ctx, disk.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
+	info, err := n.peers.Client.FetchSnapshot(ctx, disk.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
 		if time.Since(last) > 2*time.Second {
 			last = time.Now()
 			n.opts.Logger.Info("fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
@@ -125,7 +126,7 @@ func (n *Node) tidyHosts(ctx context.Context) (err error) {
 	if n.peers == nil {
 		return nil
 	}
-	defer guard(&err)
+	defer disk.Guard(&err)
 	type retry struct {
 		at    time.Time
 		pause time.Duration
@@ -159,8 +160,8 @@ func (n *Node) tidyHosts(ctx context.Context) (err error) {
 
 // tidyHost does what is due for an ended segment.
 func (n *Node) tidyHost(ctx context.Context, segments []consensus.Segment, seg consensus.Segment) error {
-	_, was := seg.Spec.Member(n.peers.publicKey())
-	_, is := segments[len(segments)-1].Spec.Member(n.peers.publicKey())
+	_, was := seg.Spec.Member(n.peers.PublicKey())
+	_, is := segments[len(segments)-1].Spec.Member(n.peers.PublicKey())
 	once := func(key string, due func() bool, do func(engine.Hosted) error) error {
 		area := n.log.EngineArea(seg.Epoch)
 		if mark, err := area.Get([]byte(key)); err != nil || bytes.Equal(mark, seg.Identity[:]) || !due() {
@@ -202,12 +203,12 @@ func (n *Node) outlived(ctx context.Context, segments []consensus.Segment, seg c
 	}
 	past := 0
 	for _, m := range spec.Members {
-		if m.NodeKey.Equal(n.peers.publicKey()) {
+		if m.NodeKey.Equal(n.peers.PublicKey()) {
 			past++
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, memberTimeout)
-		if s, err := n.peers.all.Status(asking, m); err == nil && s.Epoch > seg.Epoch {
+		if s, err := n.peers.All.Status(asking, m); err == nil && s.Epoch > seg.Epoch {
 			past++
 		}
 		cancel()

@@ -118,7 +118,7 @@ func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
 		}
 	}
 	want := spec.Confirmations()
-	if _, member := spec.Member(n.peers.publicKey()); member && spec.Faults == consensus.CrashFaults {
+	if _, member := spec.Member(n.peers.PublicKey()); member && spec.Faults == consensus.CrashFaults {
 		want-- // this node may be part of the only quorum
 	}
 	if want = max(want, against+1); good < want && len(spec.Members) > 0 {
@@ -135,7 +135,7 @@ func (n *Node) digestAt(ctx context.Context, m consensus.Member, lsn consensus.L
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	got := errors.New("got it")
-	err = n.peers.all.Follow(ctx, m, lsn, func(entries []consensus.Entry) error {
+	err = n.peers.All.Follow(ctx, m, lsn, func(entries []consensus.Entry) error {
 		digest = entries[0].Digest
 		return got
 	})

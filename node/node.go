@@ -9,10 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,6 +22,7 @@ import (
 	"ledgerd/apps/kit/apply/votes"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/virtual"
@@ -31,6 +30,7 @@ import (
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
+	"ledgerd/node/peering"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
@@ -86,7 +86,7 @@ type Node struct {
 	catalog    specs.Catalog
 	registry   *prometheus.Registry
 	at         places
-	peers      *peers // nil if the genesis has no members
+	peers      *peering.Peers // nil if the genesis has no members
 	log        *virtual.Log
 	dispatcher *apply.Dispatcher // plays the log for the applications
 	votes      *votes.Local
@@ -107,6 +107,12 @@ type Node struct {
 	clock     *engine.Clock
 
 	rehearsals rehearsals
+
+	// rotation serialises the moves of the key files.
+	rotation struct {
+		sync.Mutex
+		ended error // why the node must not go on with its key; nil: it may
+	}
 
 	ports   map[string]*listen.Port // the open ports for clients, by section
 	budget  *port.Memory            // of their requests
@@ -156,12 +162,12 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 }
 
 func (n *Node) logOpen() {
-	attributes := []any{"version", n.opts.Version, "engine", lastSpec(n.log).Engine, "lsn", uint64(min(n.executed(), n.log.Status().Tail-1)), "home", string(n.opts.Home)}
+	attributes := []any{"version", n.opts.Version, "engine", specs.Last(n.log).Engine, "lsn", uint64(min(n.executed(), n.log.Status().Tail-1)), "home", string(n.opts.Home)}
 	if head := n.Head(); head != nil {
 		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
 	}
 	n.opts.Logger.Info("node open", attributes...)
-	for key, reason := range n.opts.Ineffective(lastSpec(n.log)) {
+	for key, reason := range n.opts.Ineffective(specs.Last(n.log)) {
 		n.opts.Logger.Warn("a setting does not have its full effect", "setting", key, "reason", reason)
 	}
 	if url := n.URL("metrics"); url != "" {
@@ -256,37 +262,9 @@ func (n *Node) warnExposed(err error) {
 // placeAt returns the places in a home.
 func placeAt(h home.Home) places { return places{vfs.Default, h.LogDir(), h.AppsDir()} }
 
-// guard recovers from a panic of pebble or go-ethereum after a failed write or sync, and returns it
-// as consensus.ErrFailed. A panic in another goroutine ends the process with the runtime's exit
-// code.
-func guard(err *error) {
-	switch p := recover().(type) {
-	case nil:
-	case error:
-		if !strings.HasPrefix(p.Error(), "fatal: ") && !storageFailed(p) {
-			panic(p)
-		}
-		*err = errors.Join(*err, fmt.Errorf("%w: %w", consensus.ErrFailed, p))
-	default:
-		panic(p)
-	}
-}
-
-// Guarded calls f, which uses a store. It returns a panic after a failed write or sync as a
-// consensus.ErrFailed.
-func Guarded(f func() error) (err error) {
-	defer guard(&err)
-	return f()
-}
-
-// storageFailed reports whether err comes from a failed write or sync.
-func storageFailed(err error) bool {
-	return errors.Is(err, consensus.ErrFailed) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
-
 // openStorage opens the log with these engines, then the applications.
 func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	g, logger := n.opts.Genesis, n.opts.Logger
 	opts := virtual.Options{
 		FS:           n.at.fs,
@@ -333,8 +311,8 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	n.apps.running, n.apps.failed = make(map[string]running), make(map[string]failure)
 	n.onClose(n.closeApps)
 	if n.peers != nil {
-		n.peers.node.ServeTunnels(n.serveTunnel)
-		n.onClose(func() error { n.peers.node.ServeTunnels(nil); return nil })
+		n.peers.Node.ServeTunnels(n.serveTunnel)
+		n.onClose(func() error { n.peers.Node.ServeTunnels(nil); return nil })
 	}
 	n.matchChain()
 	select {
@@ -353,7 +331,7 @@ func (n *Node) Run(ctx context.Context, started func()) error {
 	stopped := make(chan error, 1)
 	go func() {
 		err := n.serve(ctx, started)
-		if !storageFailed(err) { // after a storage failure, Close could wait for the disk for ever
+		if !disk.Failed(err) { // after a storage failure, Close could wait for the disk for ever
 			err = errors.Join(err, n.Close())
 		}
 		stopped <- err
@@ -472,7 +450,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		checked = func() bool { return true } // without a quorum, an application may never be compared with the log
 		absent := "no quorum"
-		if lastSpec(n.log).Quorums.Hosted {
+		if specs.Last(n.log).Quorums.Hosted {
 			absent = "no answer from the log's host"
 		}
 		n.opts.Logger.Warn(absent+"; serving the entries that this node has", "engine", n.log.Status().Loglet.State)
@@ -525,7 +503,7 @@ func (n *Node) onClose(f func() error) { n.closers = append(n.closers, f) }
 func (n *Node) Close() error {
 	var errs []error
 	for _, f := range slices.Backward(n.closers) {
-		errs = append(errs, Guarded(f))
+		errs = append(errs, disk.Guarded(f))
 	}
 	n.closers = nil
 	return errors.Join(errs...)

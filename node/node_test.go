@@ -2,12 +2,10 @@ package node
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -174,19 +172,4 @@ func TestOtherNetwork(t *testing.T) {
 	opts.Genesis = fileOf(t, genesis.Dev(7, nil))
 	_, err = Open(t.Context(), opts)
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
-}
-
-func TestGuard(t *testing.T) {
-	try := func(p any) (err error) {
-		defer guard(&err)
-		if p != nil {
-			panic(p)
-		}
-		return nil
-	}
-	require.NoError(t, try(nil))
-	require.ErrorIs(t, try(errors.New("fatal: commit")), consensus.ErrFailed)
-	require.ErrorIs(t, try(&os.PathError{Op: "sync", Path: "x", Err: syscall.EIO}), consensus.ErrFailed)
-	require.Panics(t, func() { _ = try(errors.New("index out of range")) })
-	require.Panics(t, func() { _ = try("invariant 3") })
 }

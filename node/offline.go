@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/store"
@@ -66,7 +67,7 @@ func (s Stopped) SetGenesis(ctx context.Context, text []byte) error {
 // WithApp calls use with the state of an essential application of a stopped node. It does not open
 // the log. Errors: as of Open and of use.
 func WithApp(ctx context.Context, opts Options, name string, use func(Stopped) error) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n := newNode(opts)
 	n.stopped = true
 	defer func() { err = errors.Join(err, n.Close()) }()

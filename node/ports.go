@@ -17,6 +17,7 @@ import (
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
 )
 
@@ -74,7 +75,7 @@ func (n *Node) port(name string) port.Port {
 // idlePort reports whether a port belongs to an application that the network does not have.
 func (n *Node) idlePort(port string) bool {
 	kind, _ := n.catalog.App(port)
-	return kind.Port != nil && !lastSpec(n.log).Runs(port)
+	return kind.Port != nil && !specs.Last(n.log).Runs(port)
 }
 
 func (o Options) absent(app string) string {
@@ -149,7 +150,7 @@ func (n *Node) appsHandler(port *listen.Port) http.Handler {
 		mux.Handle(kind.Path, port.Measure(kind.Name, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
-			} else if lastSpec(n.log).Runs(kind.Name) {
+			} else if specs.Last(n.log).Runs(kind.Name) {
 				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
 			} else {
 				http.Error(w, n.opts.absent(kind.Name), http.StatusNotFound)
@@ -166,7 +167,7 @@ func (n *Node) awaitApp(ctx context.Context, name string) (r running, runs bool)
 		r, runs = n.apps.running[name]
 		_, failed := n.apps.failed[name]
 		n.apps.mu.Unlock()
-		if runs || failed || !lastSpec(n.log).Runs(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
+		if runs || failed || !specs.Last(n.log).Runs(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			return r, runs
 		}
 	}

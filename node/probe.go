@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/store"
 	"ledgerd/node/specs"
@@ -64,7 +65,7 @@ func (n *Node) serveProbe(ctx context.Context, from ed25519.PublicKey, conn net.
 		return
 	}
 	dials := make(map[string]string)
-	for _, address := range Addresses(n.catalog, lastSpec(n.log), from) {
+	for _, address := range Addresses(n.catalog, specs.Last(n.log), from) {
 		dials[address] = ""
 		if err := Knock(ctx, address); err != nil {
 			dials[address] = err.Error()
@@ -136,7 +137,7 @@ type PortSettings interface {
 // StoredChain returns the chain of segments of a stopped node. A node without a log has only the
 // first segment. Errors: home.ErrInUse, and those of store.Open.
 func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error) {
-	segments := opts.FirstChain()
+	segments := opts.FirstSegments()
 	err := withStoredLog(ctx, opts, func(store *store.Store) error {
 		if store != nil {
 			segments = store.Segments()
@@ -148,7 +149,7 @@ func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error)
 
 // withStoredLog calls use with the log of a stopped node, or with nil if the node has none.
 func withStoredLog(ctx context.Context, opts Options, use func(*store.Store) error) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	lock, err := opts.Home.Open()
 	if err != nil {
 		return err

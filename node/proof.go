@@ -16,10 +16,11 @@ import (
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 // This file proves states: a node uses a state of another node only if one more member than may lie
-// has signed its fingerprint (snapshot.Statement). Each node also compares its own applications with
+// has signed its fingerprint (snapshot.Attestation). Each node also compares its own applications with
 // the members'.
 
 // witness implements peer.Attester.
@@ -30,19 +31,19 @@ func (n *Node) witness(ctx context.Context, state string, lsn consensus.LSN) (co
 	if err != nil {
 		return consensus.Digest{}, nil, err
 	}
-	return s.Fingerprint, s.Sign(n.peers.key).Signature, nil
+	return s.StateHash, s.Sign(n.peers.Key).Signature, nil
 }
 
 // statement returns what this node knows of a state at an LSN. It waits until the node is there.
-func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (s snapshot.Statement, err error) {
-	s = snapshot.Statement{Network: n.opts.Genesis.ID, LSN: lsn, State: state}
+func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (s snapshot.Attestation, err error) {
+	s = snapshot.Attestation{Network: n.opts.Genesis.ID, LSN: lsn, State: state}
 	if state == consensus.AppLog {
 		for n.log.Status().Tail <= lsn && err == nil {
 			err = wait.Sleep(ctx, 10*time.Millisecond)
 		}
 		log, failed := n.log.Snapshot(ctx, lsn)
 		if err = cmp.Or(err, failed); err == nil {
-			s.Digest, s.Fingerprint = log.Digest(), log.StateHash()
+			s.Digest, s.StateHash = log.Digest(), log.StateHash()
 		}
 		return s, err
 	}
@@ -57,7 +58,7 @@ func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (
 		if err != nil {
 			return s, fmt.Errorf("%w: %v", peer.ErrNotServing, err)
 		}
-		if s.Fingerprint, err = r.applier.StateHashAt(lsn); err == nil {
+		if s.StateHash, err = r.applier.StateHashAt(lsn); err == nil {
 			s.Digest, err = n.log.DigestAt(ctx, lsn)
 		}
 		return s, err
@@ -73,7 +74,7 @@ type testimony struct {
 
 // testimonies asks the other members of a spec for their fingerprints at the place of a statement.
 // It yields the valid answers as they arrive.
-func (n *Node) testimonies(ctx context.Context, spec consensus.Spec, about snapshot.Statement) iter.Seq[testimony] {
+func (n *Node) testimonies(ctx context.Context, spec consensus.Spec, about snapshot.Attestation) iter.Seq[testimony] {
 	return func(yield func(testimony) bool) {
 		ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 		answers := make(chan *testimony, len(spec.Members))
@@ -91,26 +92,26 @@ func (n *Node) testimonies(ctx context.Context, spec consensus.Spec, about snaps
 	}
 }
 
-func (n *Node) testimonyOf(ctx context.Context, m consensus.Member, s snapshot.Statement) *testimony {
-	if n.peers == nil || m.NodeKey.Equal(n.peers.publicKey()) {
+func (n *Node) testimonyOf(ctx context.Context, m consensus.Member, s snapshot.Attestation) *testimony {
+	if n.peers == nil || m.NodeKey.Equal(n.peers.PublicKey()) {
 		return nil
 	}
 	t := &testimony{signature: snapshot.Signature{Key: m.NodeKey}}
 	var err error
-	t.stateHash, t.signature.Signature, err = n.peers.all.Attestation(ctx, m, s.State, s.LSN)
-	if s.Fingerprint = t.stateHash; err != nil || !s.SignedBy(t.signature) {
+	t.stateHash, t.signature.Signature, err = n.peers.All.Attestation(ctx, m, s.State, s.LSN)
+	if s.StateHash = t.stateHash; err != nil || !s.SignedBy(t.signature) {
 		return nil
 	}
 	return t
 }
 
 // complete adds members' signatures of a statement until it is proven, or no member is left.
-func (n *Node) complete(ctx context.Context, spec consensus.Spec, s snapshot.Statement, have []snapshot.Signature) (_ []snapshot.Signature, proven bool) {
+func (n *Node) complete(ctx context.Context, spec consensus.Spec, s snapshot.Attestation, have []snapshot.Signature) (_ []snapshot.Signature, proven bool) {
 	if s.Proven(spec, have) {
 		return have, true
 	}
 	for t := range n.testimonies(ctx, spec, s) {
-		if t.stateHash == s.Fingerprint {
+		if t.stateHash == s.StateHash {
 			if have = slices.Insert(slices.Clip(have), 0, t.signature); s.Proven(spec, have) {
 				return have, true
 			}
@@ -126,7 +127,7 @@ func (n *Node) source() (snapshot.Source, error) {
 		return s, nil
 	}
 	key, err := home.ReadKey(n.opts.Home.NodeKey())
-	s.Key, s.Prove = key, func(ctx context.Context, s snapshot.Statement) []snapshot.Signature {
+	s.Key, s.Prove = key, func(ctx context.Context, s snapshot.Attestation) []snapshot.Signature {
 		segments := consensus.SegmentsAt(n.log.Segments(), s.LSN)
 		signatures, proven := n.complete(ctx, segments[len(segments)-1].Spec, s, []snapshot.Signature{s.Sign(key)})
 		if !proven && !n.stopped {
@@ -150,7 +151,7 @@ func (n *Node) prove(ctx context.Context, f *snapshot.File, segments []consensus
 		return nil
 	}
 	for _, app := range apps {
-		s, signatures := f.Statement(app)
+		s, signatures := f.Attestation(app)
 		if !slices.ContainsFunc(signers, func(spec consensus.Spec) bool {
 			_, proven := n.complete(ctx, spec, s, signatures)
 			return proven
@@ -178,10 +179,10 @@ func (n *Node) proveAll(ctx context.Context, f *snapshot.File) error {
 // Without them a Byzantine member would choose its signers by the LSN of its file.
 func (n *Node) extend(ctx context.Context, segments []consensus.Segment) []consensus.Segment {
 	for n.peers != nil {
-		n.peers.follow(segments, nil)
+		n.peers.Follow(segments, nil)
 		last := segments[len(segments)-1]
 		asking, cancel := context.WithTimeout(ctx, confirmTimeout)
-		ends, _ := n.peers.all.SegmentEnds(asking, last) // a backup must be usable when no node is left
+		ends, _ := n.peers.All.SegmentEnds(asking, last) // a backup must be usable when no node is left
 		cancel()
 		if len(ends) == 0 {
 			break
@@ -197,8 +198,8 @@ func (n *Node) runsElsewhere(ctx context.Context, state string, lsn consensus.LS
 	if err != nil {
 		return false
 	}
-	spec, answers := lastSpec(n.log), 0
-	for range n.testimonies(ctx, spec, snapshot.Statement{Network: n.opts.Genesis.ID, LSN: lsn, Digest: digest, State: state}) {
+	spec, answers := specs.Last(n.log), 0
+	for range n.testimonies(ctx, spec, snapshot.Attestation{Network: n.opts.Genesis.ID, LSN: lsn, Digest: digest, State: state}) {
 		if answers++; answers > spec.MaxByzantine() {
 			return true
 		}
@@ -223,8 +224,8 @@ func (n *Node) audit(ctx context.Context) error {
 				continue
 			}
 			own, err := n.statement(ctx, filepath.Base(r.dir), r.applier.Applied())
-			if err == nil && own.LSN > 0 && own.Fingerprint != agreed[name] && n.compare(ctx, r, own) {
-				agreed[name] = own.Fingerprint
+			if err == nil && own.LSN > 0 && own.StateHash != agreed[name] && n.compare(ctx, r, own) {
+				agreed[name] = own.StateHash
 			}
 		}
 	}
@@ -232,22 +233,22 @@ func (n *Node) audit(ctx context.Context) error {
 }
 
 // compare reports whether enough members have this node's fingerprint (consensus invariant 14).
-func (n *Node) compare(ctx context.Context, r running, own snapshot.Statement) bool {
-	spec, votes := lastSpec(n.log), make(map[consensus.Digest]int)
-	if _, member := spec.Member(n.peers.publicKey()); member {
-		votes[own.Fingerprint]++
+func (n *Node) compare(ctx context.Context, r running, own snapshot.Attestation) bool {
+	spec, votes := specs.Last(n.log), make(map[consensus.Digest]int)
+	if _, member := spec.Member(n.peers.PublicKey()); member {
+		votes[own.StateHash]++
 	}
 	for t := range n.testimonies(ctx, spec, own) {
-		if votes[t.stateHash]++; t.stateHash == own.Fingerprint && votes[t.stateHash] >= spec.ReportQuorum() {
+		if votes[t.stateHash]++; t.stateHash == own.StateHash && votes[t.stateHash] >= spec.ReportQuorum() {
 			break
 		} else if votes[t.stateHash] >= spec.ReportQuorum() {
 			r.applier.Fail(fmt.Errorf("%w: %d of %d members have the fingerprint %v after lsn %d, here it is %v",
-				consensus.ErrDiverged, votes[t.stateHash], len(spec.Members), t.stateHash, own.LSN, own.Fingerprint))
+				consensus.ErrDiverged, votes[t.stateHash], len(spec.Members), t.stateHash, own.LSN, own.StateHash))
 			return false
 		}
 	}
-	if len(votes) > 1 && votes[own.Fingerprint] < spec.ReportQuorum() {
+	if len(votes) > 1 && votes[own.StateHash] < spec.ReportQuorum() {
 		n.opts.Logger.Error("the members differ in the state of an application", "app", r.kind.Name, "lsn", uint64(own.LSN))
 	}
-	return votes[own.Fingerprint] >= spec.ReportQuorum()
+	return votes[own.StateHash] >= spec.ReportQuorum()
 }

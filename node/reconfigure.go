@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
@@ -79,7 +80,7 @@ func (n *Node) openReconfigurations() *reconfigurations {
 	var self ed25519.PublicKey
 	var peers virtual.Peers
 	if n.peers != nil {
-		self, peers = n.peers.publicKey(), n.peers.all
+		self, peers = n.peers.PublicKey(), n.peers.All
 	}
 	r := newReconfigurations(n.log, self, peers)
 	n.onClose(r.Close)
@@ -217,13 +218,13 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 
 // orders returns the reason why the log cannot order now, or nil.
 func (r *reconfigurations) orders(ctx context.Context) error {
-	if err := r.log.Status().Ordering(lastSpec(r.log), r.log.Guarantees); err != nil {
+	if err := r.log.Status().Ordering(specs.Last(r.log), r.log.Guarantees); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	if _, err := r.log.Tail(ctx, consensus.Consistent); err != nil {
-		if lastSpec(r.log).Quorums.Hosted {
+		if specs.Last(r.log).Quorums.Hosted {
 			return fmt.Errorf("the log's host has not answered within %v: %w", checkTimeout, err)
 		}
 		return fmt.Errorf("no quorum of the members has answered within %v: %w", checkTimeout, err)

@@ -6,12 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/peering"
 	"ledgerd/node/recovery"
 	"ledgerd/node/snapshot"
 )
@@ -113,7 +114,7 @@ var errAlone = errors.New("no other node answers")
 // Recover applies a recovery to a stopped node. It can be repeated, also after a crash. An
 // application that has applied removed entries returns to an earlier state when the node starts. Errors: as of store.Store.Recover; errAlone.
 func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say RecoverOptions) (done Recovered, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	store, err := n.openStore(ctx)
@@ -151,7 +152,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 	if err := n.fenceDead(ctx, store, r.Recovery, say, &done); err != nil || say.Dry {
 		return done, err
 	}
-	if err := n.setAside(done.Snapshots); err != nil {
+	if err := snapshot.SetAside(n.opts.Home.SnapshotsDir(), done.Snapshots); err != nil {
 		return done, err
 	}
 	if say.Vouch && !vouched && !done.Done {
@@ -170,10 +171,10 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 // callFrom lets a stopped node call the nodes in the chain of its store, if it has peers.
 func (n *Node) callFrom(store *store.Store) (err error) {
 	if n.peers == nil {
-		err = n.openPeersAt(anyLoopback)
+		err = n.openPeersAt(peering.AnyLoopback)
 	}
 	if n.peers != nil {
-		n.peers.follow(store.Segments(), nil)
+		n.peers.Follow(store.Segments(), nil)
 	}
 	return err
 }
@@ -191,7 +192,7 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 	segments := store.Segments()
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	ends, err := n.peers.all.SegmentEnds(asking, dead)
+	ends, err := n.peers.All.SegmentEnds(asking, dead)
 	if err != nil {
 		n.opts.Logger.Debug("no other node answers whether the segment has ended", "segment", dead.Epoch, "err", err)
 		return false, ctx.Err()
@@ -208,9 +209,9 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 	if next == nil {
 		return true, nil
 	}
-	n.peers.follow(append(segments[:dead.Epoch:dead.Epoch], *next), nil)
+	n.peers.Follow(append(segments[:dead.Epoch:dead.Epoch], *next), nil)
 	begun, _ := virtual.AskStart(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.StartAttestation, error) {
-		return n.peers.all.StartAttestation(ctx, m, *next)
+		return n.peers.All.StartAttestation(ctx, m, *next)
 	})
 	if begun && next.Recovery != 0 {
 		return true, fmt.Errorf("%w: members of epoch %d still run; stop them before you replace the recovery that began it", consensus.ErrInvalid, next.Epoch)
@@ -227,17 +228,6 @@ func (n *Node) askFinished(ctx context.Context, store *store.Store, dead consens
 func vouchedAfter(store *store.Store) bool {
 	vouched, err := store.MayVote(consensus.Epoch(len(store.Segments()) + 1))
 	return err == nil && vouched
-}
-
-// setAside renames snapshots that contain removed entries.
-func (n *Node) setAside(snapshots []string) error {
-	for _, name := range snapshots {
-		path := filepath.Join(n.opts.Home.SnapshotsDir(), name)
-		if err := os.Rename(path, path+".cut"); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // recoveryFile lies in an application's directory in networks that were recovered.

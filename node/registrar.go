@@ -11,6 +11,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/clients"
+	"ledgerd/node/specs"
 )
 
 // A registrar lists and changes the clients. It implements logapi.Clients.
@@ -21,7 +22,7 @@ func (d registrar) app(ctx context.Context) (running, error) {
 	switch r, runs := d.node.awaitApp(ctx, access.App); {
 	case runs:
 		return r, d.node.dispatcher.Quorum()
-	case lastSpec(d.node.log).Runs(access.App):
+	case specs.Last(d.node.log).Runs(access.App):
 		return r, access.ErrUnavailable
 	}
 	return running{}, errors.New(d.node.opts.absent(access.App))
@@ -45,7 +46,7 @@ func (d registrar) Change(ctx context.Context, c access.Change) (access.Record, 
 	if err != nil {
 		return access.Record{}, err
 	}
-	spec := lastSpec(d.node.log)
+	spec := specs.Last(d.node.log)
 	if c.Name == access.Anonymous {
 		c.Name = access.AnonymousAt(d.name(spec))
 	}

@@ -144,7 +144,7 @@ func (n *Node) setStage(ctx context.Context, s *stage) (note string, err error) 
 	}
 	for _, own := range slices.Backward(n.snapshots.Of(name)) {
 		if least <= own.LSN && own.LSN < s.last {
-			s.file, err = n.openOwn(ctx, own)
+			s.file, err = n.snapshots.Open(ctx, own)
 			return "", err
 		}
 	}
@@ -172,9 +172,9 @@ func (n *Node) beginsEmpty(r running) bool {
 // would end the node.
 func (n *Node) roomToRehearse(dir string) error {
 	need := 2*sizeOfDir(dir) + 2*uint64(max(0, n.opts.Config.Log.Reserve)) // a copy, and perhaps a snapshot
-	disk, err := n.at.fs.GetDiskUsage(dir)
-	if err == nil && disk.AvailBytes < need {
-		err = fmt.Errorf("the disk has %d MiB free, and a copy of the state needs %d MiB with the reserves", disk.AvailBytes>>20, need>>20)
+	usage, err := n.at.fs.GetDiskUsage(dir)
+	if err == nil && usage.AvailBytes < need {
+		err = fmt.Errorf("the disk has %d MiB free, and a copy of the state needs %d MiB with the reserves", usage.AvailBytes>>20, need>>20)
 	}
 	return err
 }

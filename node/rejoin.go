@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
@@ -110,11 +111,11 @@ func (n *Node) rejoin(ctx context.Context) error {
 		n.opts.Logger.Error("cannot use the snapshot; continuing with the old data", "lsn", uint64(r.lsn), "err", err)
 		err = nil
 	}
-	return errors.Join(err, removed(r.path))
+	return errors.Join(err, snapshot.Remove(r.path))
 }
 
 func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	f, err := snapshot.OpenFile(ctx, r.path, func(uint64, uint64) {})
 	if err != nil {
 		return err
@@ -150,7 +151,7 @@ func (n *Node) hostedMember(segments []consensus.Segment) bool {
 	if !spec.Quorums.Hosted || n.peers == nil {
 		return false
 	}
-	_, member := spec.Member(n.peers.publicKey())
+	_, member := spec.Member(n.peers.PublicKey())
 	return member
 }
 

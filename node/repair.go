@@ -172,7 +172,7 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 
 func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) error {
 	n := r.node
-	file, err := n.openOwn(ctx, own)
+	file, err := n.snapshots.Open(ctx, own)
 	if err != nil {
 		return err
 	}
@@ -187,15 +187,6 @@ func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) er
 		}
 	}
 	return r.replace(ctx, f, file)
-}
-
-// openOwn opens a snapshot of this node and verifies its checksums. It discards a damaged file.
-func (n *Node) openOwn(ctx context.Context, own snapshot.Info) (*snapshot.File, error) {
-	file, err := snapshot.OpenFile(ctx, n.snapshots.Path(own), func(uint64, uint64) {})
-	if errors.Is(err, snapshot.ErrBad) {
-		n.snapshots.Discard(own)
-	}
-	return file, err
 }
 
 // ofThisLog returns an error unless a snapshot has the digest and the segments of this node's log.

@@ -14,10 +14,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/store"
 	"ledgerd/node/backup"
 	"ledgerd/node/home"
+	"ledgerd/node/peering"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 // This file makes the data of a home from a backup.
@@ -60,7 +63,7 @@ func RestoreBackup(ctx context.Context, opts Options, p backup.Point, how Restor
 }
 
 func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOptions) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err := n.place(ctx); err != nil {
@@ -86,7 +89,7 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 	snapshots := opts.Home.SnapshotsDir()
 	target.Finish = func(dir string) error {
 		later, err := snapshot.After(snapshots, p.LSN+1) // of the abandoned history
-		if err = errors.Join(err, n.setAside(later)); err != nil {
+		if err = errors.Join(err, snapshot.SetAside(n.opts.Home.SnapshotsDir(), later)); err != nil {
 			return err
 		}
 		return finish(dir)
@@ -95,7 +98,7 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, snapshots, err)
 	}
 	path := filepath.Join(snapshots, "restoring")
-	defer func() { err = errors.Join(err, removed(path)) }()
+	defer func() { err = errors.Join(err, snapshot.Remove(path)) }()
 	f, err := p.Snapshot(ctx, path, func(done, total uint64) { how.Progress("fetching the snapshot", done, total) })
 	if err != nil {
 		return err
@@ -153,19 +156,19 @@ func (n *Node) beginRestore(ctx context.Context, p backup.Point, how RestoreOpti
 // refuseRunning returns an error if another node of the last two segments of a chain answers. It would go on
 // with the abandoned history.
 func (n *Node) refuseRunning(ctx context.Context, segments []consensus.Segment) error {
-	if err := n.openPeersAt(anyLoopback); err != nil || n.peers == nil {
+	if err := n.openPeersAt(peering.AnyLoopback); err != nil || n.peers == nil {
 		return err
 	}
-	n.peers.follow(segments, nil)
+	n.peers.Follow(segments, nil)
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	var asks errgroup.Group
 	for _, m := range slices.Concat(segments[len(segments)-2].Spec.Members, segments[len(segments)-1].Spec.Members, segments[len(segments)-1].Spec.Observers) {
 		asks.Go(func() error {
-			if m.NodeKey.Equal(n.peers.publicKey()) {
+			if m.NodeKey.Equal(n.peers.PublicKey()) {
 				return nil
 			}
-			if _, err := n.peers.all.Status(asking, m); err != nil {
+			if _, err := n.peers.All.Status(asking, m); err != nil {
 				return nil
 			}
 			return fmt.Errorf("%w: the node %v still runs; stop all nodes before you restore the network, or use --copy or --follow", consensus.ErrInvalid, m)
@@ -244,7 +247,7 @@ func applyRestored(st *store.Store, p backup.Point, epoch consensus.Epoch, entri
 
 // playRestored plays the log of a restored home up to its last LSN.
 func playRestored(ctx context.Context, opts Options, last consensus.LSN, progress func(what string, done, total uint64)) (states []AppState, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n, err := openStopped(ctx, opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err != nil {
@@ -252,7 +255,7 @@ func playRestored(ctx context.Context, opts Options, last consensus.LSN, progres
 	}
 	err = n.playStopped(ctx, func(ctx context.Context) error {
 		open, failed := n.appsNow()
-		names := slices.Sorted(maps.Keys(lastSpec(n.log).Apps))
+		names := slices.Sorted(maps.Keys(specs.Last(n.log).Apps))
 		for i, name := range names {
 			progress("playing the log", uint64(i), uint64(len(names)))
 			s, err := AppState{Name: name}, failed[name].err

@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
+	"ledgerd/node/peering"
 )
 
 // This file completes a rotation of the node's keys (docs/adr/022-cards-and-keys.md). The node takes
@@ -33,7 +34,7 @@ func (n *Node) nextKey() (ed25519.PrivateKey, error) {
 
 // rotate takes the next keys if a segment names them. From then on, it returns errNewKeys.
 func (n *Node) rotate(seg consensus.Segment) error {
-	r := &n.peers.rotation
+	r := &n.rotation
 	r.Lock()
 	defer r.Unlock()
 	if r.ended != nil {
@@ -90,7 +91,7 @@ func (n *Node) askAsNext(ctx context.Context) error {
 func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, segments []consensus.Segment) (*peer.Node, []consensus.Segment, error) {
 	directory := peer.NewDirectory()
 	scout, err := peer.Listen(peer.Options{
-		Key: key, Network: opts.Genesis.ID, Roster: directory, Address: anyLoopback, VerifyEnd: opts.Program.Catalog().VerifyEnd,
+		Key: key, Network: opts.Genesis.ID, Roster: directory, Address: peering.AnyLoopback, VerifyEnd: opts.Program.Catalog().VerifyEnd,
 	})
 	if err != nil {
 		return nil, nil, err

@@ -119,5 +119,5 @@ func (n *Node) Peer() (*peer.Node, ed25519.PublicKey) {
 	if n.peers == nil {
 		return nil, nil
 	}
-	return n.peers.node, n.peers.publicKey()
+	return n.peers.Node, n.peers.PublicKey()
 }

@@ -40,7 +40,7 @@ func (n *Node) canSkip(ctx context.Context, segments []consensus.Segment, app st
 		if own.LSN < playable || own.LSN >= lsn {
 			return false
 		}
-		file, err := n.openOwn(ctx, own)
+		file, err := n.snapshots.Open(ctx, own)
 		return err == nil && file.Close() == nil
 	}
 	if n.snapshots != nil && slices.ContainsFunc(n.snapshots.Of(app), usable) {

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/store"
 	"ledgerd/node/home"
@@ -48,7 +49,7 @@ func ExportSlots(ctx context.Context, opts Options, to io.Writer) error {
 
 // withStore calls use with the log and the public key of a stopped node.
 func withStore(ctx context.Context, opts Options, use func(*Node, *store.Store, ed25519.PublicKey) error) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	key, err := home.ReadKey(opts.Home.NodeKey())
@@ -105,7 +106,7 @@ func (n *Node) mergeSlots(ctx context.Context, store *store.Store, want StatusOp
 		sources := slices.Concat(want.Files, servers)
 		for i, s := range sources {
 			if err := n.mergeSource(store, &m, s, want.Epoch == m.seg.Epoch); err != nil {
-				if i < len(want.Files) || storageFailed(err) || ctx.Err() != nil {
+				if i < len(want.Files) || disk.Failed(err) || ctx.Err() != nil {
 					return m, fmt.Errorf("slots of %w", err)
 				}
 				m.miss(s.NodeKey, want.Files, err)
@@ -173,7 +174,7 @@ func (n *Node) dialServers(ctx context.Context, store *store.Store, m *merge, fi
 	var dialling sync.WaitGroup
 	for i, server := range servers {
 		dialling.Go(func() {
-			all[i], errs[i] = recovery.Dial(func() (net.Conn, error) { return n.peers.node.Tunnel(ctx, server, recovery.Tunnel) })
+			all[i], errs[i] = recovery.Dial(func() (net.Conn, error) { return n.peers.Node.Tunnel(ctx, server, recovery.Tunnel) })
 		})
 	}
 	dialling.Wait()

@@ -14,8 +14,10 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/store"
 	"ledgerd/node/home"
+	"ledgerd/node/peering"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
 )
@@ -32,9 +34,9 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	}
 	n.snapshots, err = n.openManager(source)
 	if err == nil && n.peers != nil {
-		n.peers.node.ServeSnapshots(n.snapshots)
-		n.peers.node.ServeAttestations(n.witness)
-		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); n.peers.node.ServeAttestations(nil); return nil })
+		n.peers.Node.ServeSnapshots(n.snapshots)
+		n.peers.Node.ServeAttestations(n.witness)
+		n.onClose(func() error { n.peers.Node.ServeSnapshots(nil); n.peers.Node.ServeAttestations(nil); return nil })
 	}
 	return err
 }
@@ -121,7 +123,7 @@ type Made struct {
 // MakeSnapshot calls written with the number of written bytes. Errors: as of Open and of
 // snapshot.Source; snapshot.ErrExists.
 func MakeSnapshot(ctx context.Context, opts Options, out string, written func(bytes uint64)) (m Made, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n, err := openStopped(ctx, opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err == nil {
@@ -177,7 +179,7 @@ type Restored struct {
 // progress with the current step and its progress. Other errors: as of snapshot.OpenFile,
 // snapshot.File.Restore and home.Home.Open.
 func Restore(ctx context.Context, opts Options, path string, trust bool, progress func(what string, done, total uint64)) (r Restored, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err := n.place(ctx); err != nil {
@@ -192,7 +194,7 @@ func Restore(ctx context.Context, opts Options, path string, trust bool, progres
 	}
 	defer f.Close()
 	if !trust && n.opts.Genesis.Spec().HasAuthors() {
-		if err = n.openPeersAt(anyLoopback); err == nil && !n.peers.publicKey().Equal(f.Maker()) {
+		if err = n.openPeersAt(peering.AnyLoopback); err == nil && !n.peers.PublicKey().Equal(f.Maker()) {
 			err = n.proveAll(ctx, f)
 		}
 	}
@@ -207,7 +209,7 @@ func Restore(ctx context.Context, opts Options, path string, trust bool, progres
 
 // restore makes the data of a node that has locked its home but not opened its log.
 func (n *Node) restore(ctx context.Context, f *snapshot.File, progress func(done, total uint64)) (r Restored, err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	head, err := f.Restore(ctx, n.restoreTarget(), progress)
 	if err != nil {
 		return r, err

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 )
@@ -47,7 +48,7 @@ func (n *Node) boundDisk(ctx context.Context) error {
 
 // repeat runs a chore until ctx ends or the storage fails. It logs other errors.
 func (n *Node) repeat(ctx context.Context, name string, chore func(context.Context) error) (err error) {
-	defer guard(&err)
+	defer disk.Guard(&err)
 	for pause := chorePause; wait.Sleep(ctx, pause) == nil; {
 		pause = chorePause
 		switch err := chore(ctx); {

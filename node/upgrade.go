@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
@@ -101,7 +102,7 @@ func (n *Node) runRehearsals(ctx context.Context) error {
 
 // canUpgrade returns why this node cannot follow the new rules of the next segment, or nil.
 func (n *Node) canUpgrade(ctx context.Context, next consensus.Spec) error {
-	q := rehearsalQuestion{Rules: next.Raised(lastSpec(n.log))}
+	q := rehearsalQuestion{Rules: next.Raised(specs.Last(n.log))}
 	if q.Rules == nil {
 		return nil
 	}
@@ -119,7 +120,7 @@ func (n *Node) canUpgrade(ctx context.Context, next consensus.Spec) error {
 
 // ownRehearsal answers a question without waiting.
 func (n *Node) ownRehearsal(q rehearsalQuestion) (report logapi.Rehearsal, err error) {
-	last := lastSpec(n.log)
+	last := specs.Last(n.log)
 	for name, version := range q.Rules {
 		if !last.Runs(name) || version <= last.Rules[name] {
 			return report, fmt.Errorf("it is in another epoch, in which rules %d of %.32q are no upgrade", version, name)
@@ -139,7 +140,7 @@ func (n *Node) ownRehearsal(q rehearsalQuestion) (report logapi.Rehearsal, err e
 func (n *Node) serveRehearsal(from ed25519.PublicKey, conn net.Conn) {
 	conn.SetDeadline(time.Now().Add(checkTimeout))
 	var q rehearsalQuestion
-	if _, known := lastSpec(n.log).Find(from); !known || json.NewDecoder(io.LimitReader(conn, 16<<10)).Decode(&q) != nil {
+	if _, known := specs.Last(n.log).Find(from); !known || json.NewDecoder(io.LimitReader(conn, 16<<10)).Decode(&q) != nil {
 		return
 	}
 	report, err := n.ownRehearsal(q)
@@ -151,12 +152,12 @@ func (n *Node) serveRehearsal(from ed25519.PublicKey, conn net.Conn) {
 
 // rehearsalOf asks a node, which may be this one.
 func (n *Node) rehearsalOf(ctx context.Context, m consensus.Member, q rehearsalQuestion) (report logapi.Rehearsal, err error) {
-	if n.peers == nil || m.NodeKey.Equal(n.peers.publicKey()) {
+	if n.peers == nil || m.NodeKey.Equal(n.peers.PublicKey()) {
 		return n.ownRehearsal(q)
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	conn, err := n.peers.node.Tunnel(ctx, m, rehearsalTunnel)
+	conn, err := n.peers.Node.Tunnel(ctx, m, rehearsalTunnel)
 	if err == nil {
 		defer conn.Close()
 		conn.SetDeadline(time.Now().Add(checkTimeout))
@@ -174,7 +175,7 @@ func (n *Node) collectRehearsals(ctx context.Context, q consensus.Request, id st
 	if err := n.log.Check(q); err != nil {
 		return nil, err
 	}
-	last := lastSpec(n.log)
+	last := specs.Last(n.log)
 	question := rehearsalQuestion{q.Spec.Raised(last), id}
 	if question.Rules == nil {
 		return nil, fmt.Errorf("%w: the request raises no rules", consensus.ErrInvalid)

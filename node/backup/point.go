@@ -285,7 +285,7 @@ func Complete(f *snapshot.File) error {
 		if app != consensus.AppLog && !f.Has(app) {
 			return fmt.Errorf("the snapshot lacks the application %s", app)
 		}
-		if statement, signatures := f.Statement(app); spec.HasAuthors() && !statement.Proven(spec, signatures) {
+		if statement, signatures := f.Attestation(app); spec.HasAuthors() && !statement.Proven(spec, signatures) {
 			return fmt.Errorf("%w: too few members have signed the state of %s", snapshot.ErrUnproven, app)
 		}
 	}

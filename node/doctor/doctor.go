@@ -99,7 +99,7 @@ func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
 		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
 			e.add(fine, "node", "", "runs without rpc.listen")
-			return e.FirstChain()
+			return e.FirstSegments()
 		}
 		segments, e.status, err = ask(ctx)
 		if e.status.NoQuorum != "" {
@@ -113,7 +113,7 @@ func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	}
 	if err != nil {
 		e.add(problem, "node", advice, "%s, and its log cannot be read: %v", state, err)
-		return e.FirstChain()
+		return e.FirstSegments()
 	}
 	e.add(fine, "node", "", "%s, in epoch %d", state, len(segments))
 	return segments

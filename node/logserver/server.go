@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/peer"
@@ -124,7 +125,7 @@ func Serve(ctx context.Context, opts node.Options, started func(*Server)) error 
 // with opens a server without its listeners, calls use, and closes the server.
 func with(ctx context.Context, opts node.Options, use func(*Server) error) error {
 	s := &Server{opts: opts, logger: opts.Logger, registry: node.NewRegistry(opts), directory: peer.NewDirectory(), wake: make(chan struct{}, 1)}
-	err := node.Guarded(func() error {
+	err := disk.Guarded(func() error {
 		if err := s.open(ctx); err != nil {
 			return err
 		}
@@ -137,7 +138,7 @@ func with(ctx context.Context, opts node.Options, use func(*Server) error) error
 		err = lost(opts.Home, opts.Config.Node.Name, err)
 	}
 	for _, f := range slices.Backward(s.closers) {
-		err = errors.Join(err, node.Guarded(f))
+		err = errors.Join(err, disk.Guarded(f))
 	}
 	return err
 }

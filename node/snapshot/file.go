@@ -67,7 +67,7 @@ type Source struct {
 	Capture func(ctx context.Context, apps ...string) (consensus.LSN, []apply.Part, error)
 	// Prove returns the members' signatures of a statement, as many as it can get. Key signs the file.
 	// Both are nil in a network without members.
-	Prove   func(context.Context, Statement) []Signature
+	Prove   func(context.Context, Attestation) []Signature
 	Key     ed25519.PrivateKey
 	Catalog specs.Catalog      // has the applications, with the versions of their formats
 	Told    func(bytes uint64) // is called with the number of written bytes; may be nil
@@ -120,11 +120,11 @@ type table struct {
 }
 
 type part struct {
-	App         string
-	Format      uint32
-	Size        int64
-	Fingerprint consensus.Digest
-	Signatures  []Signature
+	App        string
+	Format     uint32
+	Size       int64
+	StateHash  consensus.Digest `json:"Fingerprint"`
+	Signatures []Signature
 
 	at int64 // offset in the file
 }
@@ -135,10 +135,10 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 	var proving sync.WaitGroup
 	defer proving.Wait()
 	if s.Prove != nil {
-		proving.Go(func() { t.LogSignatures = s.Prove(ctx, statementOf(state, consensus.AppLog, state.StateHash())) })
+		proving.Go(func() { t.LogSignatures = s.Prove(ctx, attestationOf(state, consensus.AppLog, state.StateHash())) })
 		for i, p := range parts {
 			proving.Go(func() {
-				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, apply.StateName(state.Segments, p.App), p.StateHash))
+				t.Parts[i].Signatures = s.Prove(ctx, attestationOf(state, apply.StateName(state.Segments, p.App), p.StateHash))
 			})
 		}
 	}
@@ -155,10 +155,10 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 		if err := p.Write(ctx, out); err != nil {
 			return fmt.Errorf("application %s: %w", p.App, err)
 		}
-		listed.App, listed.Format, listed.Size, listed.Fingerprint = p.App, kind.Format, out.size-from, p.StateHash
+		listed.App, listed.Format, listed.Size, listed.StateHash = p.App, kind.Format, out.size-from, p.StateHash
 	}
 	if proving.Wait(); s.Key != nil {
-		t.Maker = statementOf(state, fileState, consensus.Digest(out.sum.Sum(nil))).Sign(s.Key)
+		t.Maker = attestationOf(state, fileState, consensus.Digest(out.sum.Sum(nil))).Sign(s.Key)
 	}
 	text, _ := json.Marshal(t) // never fails for these types
 	if _, err := out.Write(binary.BigEndian.AppendUint32(text, uint32(len(text)))); err != nil {

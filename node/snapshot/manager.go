@@ -71,6 +71,20 @@ func After(dir string, lsn consensus.LSN) (names []string, err error) {
 	return names, nil
 }
 
+// SetAside renames the snapshots that After has returned, so that no Manager uses them.
+func SetAside(dir string, names []string) error {
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if err := os.Rename(path, path+".cut"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Remove deletes a snapshot file. A missing file is no error.
+func Remove(path string) error { return ignoreMissing(os.Remove(path)) }
+
 // OpenManager opens the directory, which need not exist. It removes incomplete snapshots of a
 // crashed process, and no other files. The manager removes a snapshot when keep newer ones, at least
 // one, have all of its applications. usable reports whether a state of an application at an LSN is
@@ -83,7 +97,7 @@ func OpenManager(dir string, keep int, source Source, usable func(app string, ls
 	}
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), "making-") && strings.HasSuffix(f.Name(), partSuffix) {
-			if err := ignoreMissing(os.Remove(filepath.Join(dir, f.Name()))); err != nil {
+			if err := Remove(filepath.Join(dir, f.Name())); err != nil {
 				return nil, fmt.Errorf("open snapshots: %w", err)
 			}
 		}
@@ -120,6 +134,15 @@ func (m *Manager) add(i Info) {
 	}
 }
 
+// Open opens a snapshot and verifies its checksums. It discards a damaged file. Errors: as of OpenFile.
+func (m *Manager) Open(ctx context.Context, i Info) (*File, error) {
+	file, err := OpenFile(ctx, m.Path(i), func(uint64, uint64) {})
+	if errors.Is(err, ErrBad) {
+		m.Discard(i)
+	}
+	return file, err
+}
+
 // Adopt keeps a verified snapshot of another node like one of this node.
 func (m *Manager) Adopt(f *File) error {
 	if err := f.Keep(m.dir); err != nil {
@@ -134,7 +157,7 @@ func (m *Manager) Discard(i Info) {
 	m.mu.Lock()
 	m.mu.list = slices.DeleteFunc(m.mu.list, func(other Info) bool { return other == i })
 	m.mu.Unlock()
-	if err := ignoreMissing(os.Remove(m.Path(i))); err != nil { // the next OpenManager finds it again
+	if err := Remove(m.Path(i)); err != nil { // the next OpenManager finds it again
 		m.logger.Warn("remove a snapshot", "lsn", i.LSN, "err", err)
 	}
 }

@@ -15,25 +15,25 @@ import (
 // the maker of the file.
 var ErrUnproven = errors.New("the snapshot is not proven")
 
-// A Statement says that a state has a fingerprint at one place of the log.
-type Statement struct {
-	Network     consensus.NetworkID
-	LSN         consensus.LSN
-	Digest      consensus.Digest // of the log at LSN
-	State       string           // a apply.StateName, or consensus.AppLog for the log's own state
-	Fingerprint consensus.Digest
+// A Attestation says that a state has a fingerprint at one place of the log.
+type Attestation struct {
+	Network   consensus.NetworkID
+	LSN       consensus.LSN
+	Digest    consensus.Digest // of the log at LSN
+	State     string           // a apply.StateName, or consensus.AppLog for the log's own state
+	StateHash consensus.Digest
 }
 
 // fileState is the State of the statement by which a maker signs its file.
 const fileState = "/file"
 
-func statementOf(log store.LogState, state string, stateHash consensus.Digest) Statement {
-	return Statement{log.Network, log.LSN, log.Digest(), state, stateHash}
+func attestationOf(log store.LogState, state string, stateHash consensus.Digest) Attestation {
+	return Attestation{log.Network, log.LSN, log.Digest(), state, stateHash}
 }
 
-func (s Statement) message() []byte {
+func (s Attestation) message() []byte {
 	b := binary.BigEndian.AppendUint64(append([]byte("ledgerd/state/1\x00"), s.Network[:]...), uint64(s.LSN))
-	return slices.Concat(b, s.Digest[:], s.Fingerprint[:], []byte(s.State))
+	return slices.Concat(b, s.Digest[:], s.StateHash[:], []byte(s.State))
 }
 
 // A Signature is a node's signature of a Statement.
@@ -43,17 +43,17 @@ type Signature struct {
 }
 
 // Sign signs the statement with a node key.
-func (s Statement) Sign(key ed25519.PrivateKey) Signature {
+func (s Attestation) Sign(key ed25519.PrivateKey) Signature {
 	return Signature{key.Public().(ed25519.PublicKey), ed25519.Sign(key, s.message())}
 }
 
 // SignedBy reports whether a signature is valid for the statement.
-func (s Statement) SignedBy(by Signature) bool {
+func (s Attestation) SignedBy(by Signature) bool {
 	return len(by.Key) == ed25519.PublicKeySize && ed25519.Verify(by.Key, s.message(), by.Signature)
 }
 
 // Proven reports whether one more member of a spec than may lie has signed the statement.
-func (s Statement) Proven(spec consensus.Spec, signatures []Signature) bool {
+func (s Attestation) Proven(spec consensus.Spec, signatures []Signature) bool {
 	signers := 0
 	for _, m := range spec.Members {
 		i := slices.IndexFunc(signatures, func(by Signature) bool { return by.Key.Equal(m.NodeKey) })
@@ -64,20 +64,20 @@ func (s Statement) Proven(spec consensus.Spec, signatures []Signature) bool {
 	return signers > spec.MaxByzantine()
 }
 
-// Statement returns what the file says about an application, or about the log for consensus.AppLog,
+// Attestation returns what the file says about an application, or about the log for consensus.AppLog,
 // with the signatures that the maker has collected. File.RestoreApp checks that the content has
 // this fingerprint.
-func (f *File) Statement(app string) (Statement, []Signature) {
+func (f *File) Attestation(app string) (Attestation, []Signature) {
 	p := f.parts[app]
 	if app == consensus.AppLog {
-		return statementOf(f.State, app, f.State.StateHash()), f.table.LogSignatures
+		return attestationOf(f.State, app, f.State.StateHash()), f.table.LogSignatures
 	}
-	return statementOf(f.State, apply.StateName(f.State.Segments, app), p.Fingerprint), p.Signatures
+	return attestationOf(f.State, apply.StateName(f.State.Segments, app), p.StateHash), p.Signatures
 }
 
 // Maker returns the key of the node that has signed the file's bytes, or nil.
 func (f *File) Maker() ed25519.PublicKey {
-	if statementOf(f.State, fileState, f.content).SignedBy(f.table.Maker) {
+	if attestationOf(f.State, fileState, f.content).SignedBy(f.table.Maker) {
 		return f.table.Maker.Key
 	}
 	return nil

@@ -138,8 +138,8 @@ func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, pro
 	if known, ok := f.State.DigestAt(lastEntry); lastEntry > 0 && ok && known != digest { // 0: it has had no entry
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, lastEntry, digest, known)
 	}
-	if have, err := app.StateHash(); err != nil || have != part.Fingerprint {
-		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.Fingerprint))
+	if have, err := app.StateHash(); err != nil || have != part.StateHash {
+		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.StateHash))
 	}
 	return nil
 }

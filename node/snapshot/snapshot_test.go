@@ -479,7 +479,7 @@ func TestSnapshotsOfSingleApplications(t *testing.T) {
 
 // TestProven: a state needs the signatures of more members than may lie, each counted once.
 func TestProven(t *testing.T) {
-	spec, s := consensus.Spec{Faults: consensus.ByzantineFaults}, Statement{LSN: 7, State: "kv-1"}
+	spec, s := consensus.Spec{Faults: consensus.ByzantineFaults}, Attestation{LSN: 7, State: "kv-1"}
 	var keys []ed25519.PrivateKey
 	for i := range 5 {
 		keys = append(keys, ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(i)}, ed25519.SeedSize)))
@@ -487,7 +487,7 @@ func TestProven(t *testing.T) {
 	}
 	spec.Members = spec.Members[:4]
 	byzantine, other := s.Sign(keys[0]), s
-	other.Fingerprint[0]++
+	other.StateHash[0]++
 	require.True(t, s.Proven(spec, []Signature{byzantine, s.Sign(keys[3])}))
 	for name, second := range map[string]Signature{"twice": byzantine, "no member": s.Sign(keys[4]), "another state": other.Sign(keys[1]), "no key": {}} {
 		require.False(t, s.Proven(spec, []Signature{byzantine, second}), name)

@@ -124,3 +124,9 @@ func reachable(s consensus.Spec) error {
 	}
 	return errors.Join(errs...)
 }
+
+// Last returns the spec of the newest segment of a log.
+func Last(log interface{ Segments() []consensus.Segment }) consensus.Spec {
+	segments := log.Segments()
+	return segments[len(segments)-1].Spec
+}

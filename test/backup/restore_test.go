@@ -173,8 +173,8 @@ func TestBeforeDropTable(t *testing.T) {
 		require.Equal(t, live.LSN, r.LSN)
 		require.Len(t, r.Apps, len(live.State.Segments[0].Spec.Apps))
 		for _, app := range r.Apps {
-			statement, _ := live.Statement(app.Name)
-			require.Equal(t, statement.Fingerprint.String(), strings.TrimPrefix(app.Digest, "0x"), app.Name)
+			statement, _ := live.Attestation(app.Name)
+			require.Equal(t, statement.StateHash.String(), strings.TrimPrefix(app.Digest, "0x"), app.Name)
 		}
 		address, _, _ := strings.Cut(strings.TrimPrefix(node.SQL, "postgres://"), "/")
 		c = postgres.Connect(t, postgres.URL(address, "postgres"))

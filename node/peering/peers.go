@@ -1,0 +1,171 @@
+package peering
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/node/config"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/listen"
+)
+
+// AnyLoopback is the address of a node without a configured address. Other nodes cannot reach the
+// node, but it can connect to them.
+const AnyLoopback = "127.0.0.1:0"
+
+// Options of Open. All fields but the addresses are required.
+type Options struct {
+	Key     ed25519.PrivateKey // of this node
+	Network consensus.NetworkID
+	// Segments names the nodes that may connect until the first call of Follow.
+	Segments []consensus.Segment
+	// Address is the listener's address. "": the address that the segments have for this node.
+	Address string
+	// Fallback is the listener's address if no segment has one. "": AnyLoopback.
+	Fallback string
+
+	Catalog    specs.Catalog
+	Config     *config.Config
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+}
+
+// Peers is a node's connection to the other nodes. Its methods may be called concurrently.
+type Peers struct {
+	Key    ed25519.PrivateKey // of this node
+	Node   *peer.Node         // the listener
+	All    *peer.Peers        // asks the Known nodes
+	Client *peer.LogClient    // fetches entries and snapshots from the Known nodes
+
+	catalog   specs.Catalog
+	settings  *config.Config
+	logger    *slog.Logger
+	directory *peer.Directory
+	segments  atomic.Pointer[[]consensus.Segment]
+
+	// roster serialises the changes of directory and listener.
+	roster struct {
+		sync.Mutex
+		prepared []consensus.Segment
+		fixed    bool   // the listener's address does not come from the log
+		fallback string // for a node that no segment names
+		address  string // of the listener
+		moved    error  // of the last change of the address
+	}
+}
+
+// Open opens the listener. The caller closes Peers.Node. Errors: listen.ErrListen.
+func Open(opts Options) (_ *Peers, err error) {
+	p := &Peers{Key: opts.Key, catalog: opts.Catalog, directory: peer.NewDirectory(), settings: opts.Config, logger: opts.Logger}
+	p.segments.Store(&opts.Segments)
+	p.admit()
+	p.roster.fixed, p.roster.fallback = opts.Address != "", cmp.Or(opts.Fallback, AnyLoopback)
+	address := cmp.Or(opts.Address, AnyLoopback)
+	p.Node, err = peer.Listen(peer.Options{
+		Key: opts.Key, Network: opts.Network, Roster: p.directory, Address: address, VerifyEnd: opts.Catalog.VerifyEnd, FromObserver: p.fromObserver,
+		Logger: opts.Logger.With("part", "peer"), Registerer: opts.Registerer,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)
+	}
+	p.All, p.Client = p.Node.Peers(p.Known), p.Node.LogClient(p.Known)
+	p.settings.OnReload(func() {
+		p.roster.Lock()
+		defer p.roster.Unlock()
+		p.admit()
+	})
+	if p.roster.fixed {
+		p.logAddress()
+	}
+	return p, nil
+}
+
+// PublicKey returns this node's key.
+func (p *Peers) PublicKey() ed25519.PublicKey { return p.Key.Public().(ed25519.PublicKey) }
+
+// Follow updates the nodes that may connect, and this node's address, from the log's segments and
+// the prepared ones.
+func (p *Peers) Follow(segments, prepared []consensus.Segment) {
+	r := &p.roster
+	r.Lock()
+	defer r.Unlock()
+	p.segments.Store(&segments)
+	r.prepared = prepared
+	p.admit()
+	address := r.fallback
+	for _, seg := range segments {
+		self, _ := seg.Spec.Find(p.PublicKey())
+		address = cmp.Or(self.PeerAddress, address)
+	}
+	if r.moved = nil; r.fixed || address == r.address {
+		return
+	}
+	if err := p.Node.Move(address); err != nil {
+		r.moved = fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)
+		p.logger.Error("the other nodes cannot dial this node", "err", r.moved)
+		return
+	}
+	r.address = address
+	p.logAddress()
+}
+
+// Unreachable returns an error if the node could not listen on its address in the log.
+func (p *Peers) Unreachable() error {
+	p.roster.Lock()
+	defer p.roster.Unlock()
+	return p.roster.moved
+}
+
+// Known returns the nodes that this node may ask.
+func (p *Peers) Known() []consensus.Member {
+	return peer.View{Segments: *p.segments.Load(), Bootstrap: p.Bootstrap()}.Known()
+}
+
+// Bootstrap returns the nodes of the setting peer.bootstrap.
+func (p *Peers) Bootstrap() []consensus.Member { return p.settings.Now().Peer.BootstrapNodes() }
+
+// MayAppend reports whether the node with a key may append to the log.
+func (p *Peers) MayAppend(key ed25519.PublicKey) bool { return p.directory.Rights(key).MayAppend() }
+
+// Prove asks a node for its engine's proof of the log's digest at an LSN, and verifies the proof.
+func (p *Peers) Prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
+	proof, err := p.All.Attest(ctx, from, lsn)
+	if err != nil {
+		return nil, err
+	}
+	return proof, p.catalog.VerifyProof(seg, lsn, digest, proof)
+}
+
+// admit sets the rights of the other nodes. The caller holds the roster.
+func (p *Peers) admit() {
+	p.directory.Set(peer.View{Segments: *p.segments.Load(), Prepared: p.roster.prepared, Observers: p.settings.Now().Peer.ObserverKeys(), Bootstrap: p.Bootstrap()})
+}
+
+// fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer
+// turns to the next one.
+func (p *Peers) fromObserver(segments []consensus.Segment, names string, observer ed25519.PublicKey) error {
+	for _, app := range consensus.AppsOf(names) {
+		kind, err := p.catalog.App(app)
+		if err == nil && !kind.Unbatched {
+			err = cmp.Or(apps.MayWrite(segments, app, observer), apps.MayWrite(segments, app, p.PublicKey()))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *Peers) logAddress() {
+	p.logger.Info("peers", "listen", p.Node.Addr().String(), "nodeKey", fmt.Sprintf("%x", []byte(p.PublicKey())))
+}
