@@ -149,7 +149,7 @@ func (d *doorkeeper) ready() error {
 // await returns when this node knows the clients, when their application has failed, or when ctx ends.
 func (d *doorkeeper) await(ctx context.Context) {
 	for d.ready() != nil {
-		if _, runs := d.node.awaitApp(ctx, access.App); !runs || wait.Sleep(ctx, 5*time.Millisecond) != nil {
+		if _, runs := d.node.apps.Await(ctx, access.App); !runs || wait.Sleep(ctx, 5*time.Millisecond) != nil {
 			return
 		}
 	}

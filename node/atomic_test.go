@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -28,15 +28,18 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/node/devkeys"
+	"ledgerd/node/offline"
+	"ledgerd/node/supervisor"
 	"ledgerd/test/testenv"
 )
 
 // A payer commits transactions of the first account together with a counter and a key.
 type payer struct {
 	*testing.T
-	*Node
-	opts Options
+	*node.Node
+	opts node.Options
 	stop func() error
 }
 
@@ -52,7 +55,7 @@ func newPayer(t *testing.T, withLedger string) *payer {
 
 func (p *payer) start() {
 	var err error
-	p.Node, err = Open(p.Context(), p.opts)
+	p.Node, err = node.Open(p.Context(), p.opts)
 	require.NoError(p, err)
 	p.stop = run(p.T, p.Node)
 }
@@ -72,14 +75,14 @@ func (p *payer) raw(tx *types.Transaction) []byte {
 
 // pay commits tx if the counter has a value.
 func (p *payer) pay(tx *types.Transaction, value int) (apply.Committed, error) {
-	parts, err := p.dispatcher.MakeParts(p.Context(), map[string]json.RawMessage{
+	parts, err := p.Supervisor().Dispatcher().MakeParts(p.Context(), map[string]json.RawMessage{
 		ledger.App: fmt.Appendf(nil, `"%#x"`, p.raw(tx)), counter.App: fmt.Appendf(nil, `{"name":"paid","if":%d}`, value),
 		kv.App: []byte(`{"success":[{"request_put":{"key":"aw=="}}]}`),
 	})
 	if err != nil {
 		return apply.Committed{}, err
 	}
-	return p.dispatcher.Commit(p.Context(), parts)
+	return p.Supervisor().Dispatcher().Commit(p.Context(), parts)
 }
 
 // status returns the status of a transaction, or -1 if no block has it.
@@ -106,7 +109,7 @@ func TestLedgerPart(t *testing.T) {
 
 	bound := l.Pool().Add(first)
 	require.ErrorContains(t, bound, "binds the transaction")
-	lsn, err := p.log.Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: batch.Encode([][]byte{p.raw(first)})})
+	lsn, err := p.Log().Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: batch.Encode([][]byte{p.raw(first)})})
 	require.NoError(t, err)
 	done, err := p.pay(first, 0)
 	require.NoError(t, err, "the nonce is free after a refusal, and after a batch with the bound transaction")
@@ -114,7 +117,7 @@ func TestLedgerPart(t *testing.T) {
 	result, err := json.Marshal(done.Results[ledger.App])
 	require.NoError(t, err)
 	require.JSONEq(t, fmt.Sprintf(`{"transactionHash":"%v","blockNumber":"0x1"}`, first.Hash()), string(result))
-	entries, err := p.log.Read(t.Context(), lsn, lsn+1)
+	entries, err := p.Log().Read(t.Context(), lsn, lsn+1)
 	require.NoError(t, err)
 	require.Equal(t, []ledger.SkippedTransaction{{Hash: first.Hash(), Reason: bound.Error()}}, l.Outcome(entries[0]).Skipped)
 
@@ -133,20 +136,20 @@ func TestLedgerPart(t *testing.T) {
 		ledger.App:  {[]byte("junk"), p.raw(signed(2, 900_000, "fe")), p.raw(signed(3, 900_000, "")), []byte("junk")},
 		counter.App: {add, add, add, add},
 	})
-	lsn, err = p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 2}, Payload: payload})
+	lsn, err = p.Log().Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 2}, Payload: payload})
 	require.NoError(t, err)
 	for index := range 4 {
-		committed, err := p.dispatcher.Outcome(testenv.Context(t), lsn, index)
+		committed, err := p.Supervisor().Dispatcher().Outcome(testenv.Context(t), lsn, index)
 		require.NoError(t, err)
 		require.False(t, committed, index)
 	}
 	_, err = p.pay(signed(3, 900_000, ""), 1)
 	require.NoError(t, err, "no refused commit has added to the counter")
 
-	_, err = l.Verify(t.Context(), ledger.VerifyQuery{From: 1, To: 4, Log: p.log, Execute: true})
+	_, err = l.Verify(t.Context(), ledger.VerifyQuery{From: 1, To: 4, Log: p.Log(), Execute: true})
 	require.NoError(t, err)
 	require.NoError(t, p.stop())
-	all, err := Verify(t.Context(), p.opts, noProgress)
+	all, err := offline.Verify(t.Context(), p.opts, noProgress)
 	require.NoError(t, err)
 	require.Len(t, all, 3)
 	for _, v := range all {
@@ -161,9 +164,9 @@ func TestLedgerStaysOut(t *testing.T) {
 	_, err := p.pay(tx, 0)
 	require.ErrorContains(t, err, "--app-param atomic.ledger=true")
 	_, counters := p.App(counter.App)
-	counters.Stop(errWithout)
+	counters.Stop(supervisor.ErrWithout)
 	app, payload := apply.EncodeParts(map[string][][]byte{ledger.App: {p.raw(tx)}, counter.App: {[]byte(`{"name":"paid","add":1}`)}})
-	lsn, err := p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
+	lsn, err := p.Log().Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
 	require.NoError(t, err)
 	_, chain := p.App(ledger.App)
 	require.NoError(t, chain.WaitApplied(testenv.Context(t), lsn))
@@ -197,14 +200,14 @@ func TestWaitWithinAnEntry(t *testing.T) {
 		return app, err
 	}
 	opts.Program.Apps = []apps.Kind{failing, locking, ledger.Kind()}
-	opts.Finish = func(context.Context, *Node) error { read(); return nil } // as a port's last request
+	opts.Finish = func(context.Context, *node.Node) error { read(); return nil } // as a port's last request
 	p := &payer{T: t, opts: opts}
 	p.start()
 	app, payload := apply.EncodeParts(map[string][][]byte{ledger.App: {p.raw(signed(0, 100_000, ""))}, counter.App: {{1}}, kv.App: {{1}}})
-	_, err := p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
+	_, err := p.Log().Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
 	require.NoError(t, err)
-	testenv.Eventually(t, "the node is not ready", func() bool { return strings.Contains(fmt.Sprint(p.ready(t.Context(), "")), "ledger waits at lsn") })
-	families, err := p.gather()
+	testenv.Eventually(t, "the node is not ready", func() bool { return strings.Contains(fmt.Sprint(p.Ready(t.Context(), "")), "ledger waits at lsn") })
+	families, err := p.Gather()
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(families), "ledgerd_app_waits")
 	require.NoError(t, p.stop())
@@ -224,13 +227,13 @@ func TestDamagedVotes(t *testing.T) {
 	require.ErrorIs(t, err, apps.ErrConflict)
 	done, err := p.pay(paid, 0)
 	require.NoError(t, err)
-	testenv.Eventually(t, "the decisions are in the log", func() bool { return !p.dispatcher.Undecided("", done.LSN+1) })
+	testenv.Eventually(t, "the decisions are in the log", func() bool { return !p.Supervisor().Dispatcher().Undecided("", done.LSN+1) })
 	require.NoError(t, p.stop())
 
 	manifests, err := filepath.Glob(filepath.Join(p.opts.Home.AppsDir(), "votes", "MANIFEST-*"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(manifests[len(manifests)-1], []byte("this is no manifest of pebble"), 0o600))
-	require.NoError(t, os.RemoveAll(p.firstDir(ledger.App)))
+	require.NoError(t, os.RemoveAll(p.Supervisor().States().FirstDir(ledger.App)))
 	p.start()
 	require.Equal(t, -1, p.status(refused))
 	require.Equal(t, 1, p.status(paid))

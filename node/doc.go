@@ -2,19 +2,40 @@
 // the engines, applications and services; this package names none of them. Most programs call
 // package cmd/ledgerd/cli, which calls [Serve].
 //
-//	Open, from the bottom up           Run                         stop, from the top down
+// A [Node] keeps the log with its engines, the ports, and what it reports about itself. It leaves the
+// rest to these packages, and none of them sees the Node:
 //
-//	ports and services                 ┌─► ports and services      1. finish the running requests
-//	        ▲                          │
-//	applications                       └─► apply.Dispatcher.Run           2. host
-//	        ▲                                                      3. applications
-//	virtual.Open: log and engine
-//	        ▲                                                      4. log service for the peers
-//	listener for the peers                                         5. log and engine
-//	        ▲                                                      6. listener for the peers
-//	lock of the home                                               7. lock of the home
+//	peering     the listener for the other nodes, and their rights
+//	supervisor  starts, stops, repairs, skips and upgrades applications
+//	statesync   makes, fetches, proves and installs snapshots
+//	retention   trims the log, drops payloads, runs the backup
+//	offline     recovers, restores and verifies a stopped node, through a [Locked] or a [Stopped]
 //
-// Invariants:
+// # Order
+//
+//	Open                                     stop
+//
+//	1. lock of the home                      1. finish the running requests
+//	2. listener for the peers                2. Options.Finish, then each apps.Finisher
+//	3. join or rejoin by a snapshot          3. end the dispatcher and the background loops
+//	4. engines, log, backup                  4. close the parts, from 8. back to 1.
+//	5. log service for the peers
+//	6. applications and their tunnels
+//	7. snapshots
+//	8. ports and services
+//
+// # Locks
+//
+// No lock of this package is held while an application is opened or closed. Where two locks are held,
+// this is their order:
+//
+//	accessFollower.mu   before the supervisor's mu, and the locks of the log and of the application access
+//	supervisor's changing before its mu (package supervisor)
+//
+// The log calls peering.Peers.Follow, which locks the roster, and opens an observer, which locks
+// Node.rotation. So the holder of either never calls the log. reconfigurations.mu is held alone.
+//
+// # Invariants
 //
 //  1. A part starts only after the parts below it are open, and closes only after the parts above
 //     it. A failed Open closes the parts that it has opened.
@@ -28,10 +49,4 @@
 //     clean after a failed fsync. It also closes nothing, because closing could wait for the disk.
 //  5. A node orders only as the member with its node key, and only with the log store that Prepare
 //     made or with which it has ordered before.
-//  6. The log is trimmed only below the oldest kept snapshot, and only entries that no application
-//     needs after a power failure (trim.go). The same holds for the dropped payloads of each
-//     application (payloads.go). Neither runs ahead of the node's backup (backup.go).
-//  7. A snapshot replaces the data of a home completely or not at all. It replaces data with log
-//     entries only if it is ahead of them, and if the new log takes over the node's votes
-//     (rejoin.go).
 package node

@@ -9,13 +9,14 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/store"
-	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 )
@@ -54,7 +55,7 @@ func (n *Node) engines() (map[string]engine.Engine, error) {
 
 // engineEnv returns what this node offers an engine. lacks is the reason why the engine cannot run here.
 func (n *Node) engineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
-	env = engine.Env{Now: n.clock.Now, Applied: n.executed, Logger: n.opts.Logger, Registerer: n.registry}
+	env = engine.Env{Now: n.clock.Now, Applied: n.apps.Applied, Logger: n.opts.Logger, Registerer: n.registry}
 	if kind.SingleNode {
 		return env, nil, nil
 	}
@@ -129,14 +130,6 @@ func (l lacking) Reach(seg consensus.Segment) []engine.Link {
 	return links
 }
 
-// application returns the callbacks of the log to the applications, which open after the log.
-func (n *Node) application() virtual.Application {
-	return virtual.Application{
-		Applied: n.executed, StateHash: n.stateHash, LastEntry: n.lastEntry, CanRun: n.canRun, Fit: n.fit,
-		ValidSpec: func(s consensus.Spec) error { return n.catalog.ValidateNext(n.opts.Genesis.Spec(), s) },
-	}
-}
-
 // Prepare makes the first log of a new home, for a member of the first segment. It marks the disk
 // as new. A single member may vote with this mark. Other members ask each other first
 // (store.Store.MarkNew). On a host, only a disk with this mark may begin the log. Errors:
@@ -157,7 +150,7 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 	if err := h.MakeDataDir(); err != nil {
 		return err
 	}
-	store, err := store.Open(ctx, storeOptions(g, placeAt(h)))
+	store, err := store.Open(ctx, Options{Genesis: g, Home: h}.StoreOptions())
 	if err != nil {
 		return err
 	}
@@ -171,9 +164,33 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 	return errors.Join(err, store.Close())
 }
 
-// storeOptions returns the options for the log of a stopped node. A failed write returns its error.
-func storeOptions(g *network.Genesis, at places) store.Options {
-	return store.Options{FS: at.fs, Dir: at.log, NetworkID: g.ID, Genesis: g.Spec(), Window: int(g.DedupWindow), OnFatal: func(error) {}}
+// StoreOptions returns the options with which a command opens the log in the home of a stopped node. A
+// failed write returns its error.
+func (o Options) StoreOptions() store.Options {
+	g := o.Genesis
+	return store.Options{FS: vfs.Default, Dir: o.Home.LogDir(), NetworkID: g.ID, Genesis: g.Spec(), Window: int(g.DedupWindow), OnFatal: func(error) {}}
+}
+
+// HostedEngine returns the engine of a hosted segment, for work on its backing store. The engine has no
+// transport, and so orders nothing. now is its clock.
+func (o Options) HostedEngine(seg consensus.Segment, now func() time.Time) (engine.Hosted, error) {
+	kind, err := o.Program.Catalog().Engine(seg.Spec.Engine)
+	if err != nil {
+		return nil, err
+	}
+	key, err := home.ReadKey(o.Home.NodeKey())
+	if err != nil {
+		return nil, err
+	}
+	eng, err := kind.New(engine.Env{NodeKey: key, Now: now, Logger: o.Logger, Login: o.Config.Login})
+	if err != nil {
+		return nil, err
+	}
+	hosted, ok := eng.(engine.Hosted)
+	if !ok {
+		return nil, fmt.Errorf("%w: engine %s has no host", consensus.ErrInvalid, kind.Name)
+	}
+	return hosted, nil
 }
 
 // essentialNames returns the names of the program's essential applications.

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/test/testenv"
 )
 
@@ -31,22 +32,22 @@ func TestEngineHearsOfTheInterval(t *testing.T) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(opts.Home.NodeKey(), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600))
-	require.NoError(t, Prepare(t.Context(), opts.Program, opts.Home, opts.Genesis))
-	node, err := Open(t.Context(), opts)
+	require.NoError(t, node.Prepare(t.Context(), opts.Program, opts.Home, opts.Genesis))
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
-	stop := run(t, node)
+	stop := run(t, n)
 	defer func() { require.NoError(t, stop()) }()
-	env, _, err := node.engineEnv(raft.Kind())
+	env, _, err := n.EngineEnv(raft.Kind())
 	require.NoError(t, err)
 	require.Zero(t, env.Interval(ledger.App))
 
 	var txs [][]byte
-	for n := uint64(1); n <= 2; n++ {
-		one, err := batch.Decode(transferRecord(t, n).Payload, batch.Limits{})
+	for i := uint64(1); i <= 2; i++ {
+		one, err := batch.Decode(transferRecord(t, i).Payload, batch.Limits{})
 		require.NoError(t, err)
 		txs = append(txs, one...)
 	}
-	_, err = node.log.Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 9, Payload: batch.Encode(txs)})
+	_, err = n.Log().Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 9, Payload: batch.Encode(txs)})
 	require.NoError(t, err)
 	testenv.Eventually(t, "the ledger asks for an interval", func() bool { return env.Interval(ledger.App) > 0 })
 	require.Zero(t, env.Interval(counter.App))

@@ -32,7 +32,7 @@ import (
 
 // ethOptions are those of a node with the service.
 func ethOptions(t *testing.T, change func(*genesis.Genesis)) node.Options {
-	opts := node.SnapshotOptions(t, change)
+	opts := snapshotOptions(t, change)
 	opts.Program.Services = []node.Service{ethrpc.Service()}
 	opts.Config = opts.Program.Config()
 	opts.Config.RPC.Listen, opts.Config.Metrics.Listen = "127.0.0.1:0", ""
@@ -62,11 +62,11 @@ func TestLogPage(t *testing.T) {
 	opts.Config.Apps.Expose = []string{counter.App}
 	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
-	stop := node.RunNode(t, n)
-	_, err = n.Log().Append(t.Context(), node.TransferRecord(t, 1))
+	stop := run(t, n)
+	_, err = n.Log().Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
-	node.AddToCounter(t, n, "orders")
-	repeated := node.TransferRecord(t, 1)
+	add(t, n, "orders")
+	repeated := transferRecord(t, 1)
 	repeated.ID.Seq, repeated.NotAfter = 9, 0
 	_, err = n.Log().Append(t.Context(), repeated)
 	require.NoError(t, err)
@@ -166,7 +166,7 @@ func TestExplorer(t *testing.T) {
 	ethrpc.Settings(opts.Config).Artifacts = []string{build}
 	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
-	stop := node.RunNode(t, n)
+	stop := run(t, n)
 	alice, bob := devkeys.Accounts()[0].Address, devkeys.Accounts()[1].Address
 
 	hostile := "<script>\u202e" + strings.Repeat("x", 200)
@@ -310,7 +310,7 @@ func TestEveryNamespaceIsServed(t *testing.T) {
 // TestVerifyAndSnapshotOverRPC calls ledger_verify and log_snapshot on a running node.
 func TestVerifyAndSnapshotOverRPC(t *testing.T) {
 	opts := ethOptions(t, nil)
-	node.Extend(t, opts, 10, func(n *node.Node) {
+	extend(t, opts, 10, func(n *node.Node) {
 		c, err := rpc.Dial(n.URL("rpc"))
 		require.NoError(t, err)
 		defer c.Close()

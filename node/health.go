@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -42,18 +40,17 @@ func (n *Node) watchVitals(ctx context.Context) error {
 	var counts [window]map[*apply.Applier]uint64 // of the last ticks
 	var files map[string]uint64
 	for tick := 0; ctx.Err() == nil; tick++ {
-		open, _ := n.appsNow()
 		before, now := counts[tick%window], make(map[*apply.Applier]uint64)
 		v := &vitals{commands: make(map[string]uint64), files: make(map[string]uint64)}
-		for name, r := range open {
-			now[r.applier] = r.applier.Commands()
-			v.commands[name] = now[r.applier] - before[r.applier]
-			if _, sized := r.applier.Size(); sized {
+		for name, r := range n.apps.Running() {
+			now[r.Applier] = r.Applier.Commands()
+			v.commands[name] = now[r.Applier] - before[r.Applier]
+			if _, sized := r.Applier.Size(); sized {
 				continue
 			}
 			size, known := files[name]
 			if !known || tick%ticksPerWalk == 0 {
-				size = sizeOfDir(r.dir)
+				size = r.FileBytes()
 			}
 			v.files[name] = size
 		}
@@ -65,19 +62,6 @@ func (n *Node) watchVitals(ctx context.Context) error {
 	return nil
 }
 
-// sizeOfDir returns the bytes of the files in a directory, without those that it cannot see.
-func sizeOfDir(dir string) (size uint64) {
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			if info, err := e.Info(); err == nil {
-				size += uint64(info.Size())
-			}
-		}
-		return nil
-	})
-	return size
-}
-
 // health returns the state of this node. It is zero before Run. It does not block.
 func (n *Node) health() (h consensus.Health) {
 	v := n.vitals.Load()
@@ -85,7 +69,7 @@ func (n *Node) health() (h consensus.Health) {
 		return h
 	}
 	h.DiskFree, h.DiskSize = v.disk.AvailBytes, v.disk.TotalBytes
-	for _, s := range n.appStates() {
+	for _, s := range n.apps.Summaries() {
 		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name]}
 		if _, p := n.App(s.Name); p != nil {
 			if size, sized := p.Size(); sized {
@@ -101,15 +85,9 @@ func (n *Node) health() (h consensus.Health) {
 		}
 		h.Apps = append(h.Apps, app)
 	}
-	if n.backup.Load() != nil {
-		lsn, at, err := n.lastBackup()
-		h.Backup = &consensus.BackupHealth{LSN: lsn, UnixMilli: uint64(max(0, at.UnixMilli())), Failing: err != nil}
-	}
+	h.Backup = n.archive.Load().BackupHealth()
 	return h
 }
-
-// Health is an optional method of peer.Log.
-func (l servedLog) Health() consensus.Health { return l.node.health() }
 
 // healthMetrics collects the metrics that are the same under every engine.
 type healthMetrics struct {
@@ -138,8 +116,8 @@ func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
 	set := func(d *prometheus.Desc, value float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	set(descQuorum, metric.Bool(m.node.dispatcher.Quorum() == nil))
-	for _, s := range m.node.appStates() {
+	set(descQuorum, metric.Bool(m.node.apps.Dispatcher().Quorum() == nil))
+	for _, s := range m.node.apps.Summaries() {
 		set(descRunning, metric.Bool(s.Err == nil), s.Name)
 	}
 	if v := m.node.vitals.Load(); v != nil {

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"io/fs"
@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/node"
 )
 
 // TestOpenClosesFolders: a node makes closed directories, and closes the open ones of version 1.0.0.
@@ -14,9 +16,9 @@ func TestOpenClosesFolders(t *testing.T) {
 	opts := countingOptions(t)
 	h := opts.Home
 	for _, age := range []string{"new", "old"} {
-		node, err := Open(t.Context(), opts)
+		n, err := node.Open(t.Context(), opts)
 		require.NoError(t, err)
-		require.NoError(t, node.Close())
+		require.NoError(t, n.Close())
 		apps, err := filepath.Glob(filepath.Join(h.AppsDir(), "*-1"))
 		require.NoError(t, err)
 		require.Len(t, apps, 2)

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps/kit/apply"
-	"ledgerd/apps/kit/apply/votes"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
@@ -27,12 +26,14 @@ import (
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
-	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
+	"ledgerd/node/retention"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
+	"ledgerd/node/statesync"
+	"ledgerd/node/supervisor"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
@@ -59,9 +60,9 @@ type Options struct {
 	OnePort bool
 	// Version is the version of the program, for its status and the metric ledgerd_build_info.
 	Version string
-	// Rejoin is the error of the previous Run, if it was a Rejoin. The node then continues from its
-	// snapshot. nil: the node continues with its data.
-	Rejoin *Rejoin
+	// Rejoin is the error of the previous Run, if it was a statesync.Rejoin. The node then continues
+	// from that snapshot. nil: the node continues with its data.
+	Rejoin *statesync.Rejoin
 	// Fatal is called after a storage failure of the log (invariant 4) or of an application. It
 	// should end the process and must not wait for the node. If it is nil, the node panics.
 	Fatal func(error)
@@ -82,48 +83,45 @@ func (o Options) checkWithout() error {
 
 // Node is an open node. Open returns it. Run serves it, and closes it at the end.
 type Node struct {
-	opts       Options
-	catalog    specs.Catalog
-	registry   *prometheus.Registry
-	at         places
-	peers      *peering.Peers // nil if the genesis has no members
-	log        *virtual.Log
-	dispatcher *apply.Dispatcher // plays the log for the applications
-	votes      *votes.Local
-	apps       applications
-	vitals     atomic.Pointer[vitals] // nil before Run
-	failed     chan error             // has the error that ends Run
+	opts     Options
+	catalog  specs.Catalog
+	registry *prometheus.Registry
+	clock    *engine.Clock
+	at       places
+	stopped  bool       // the node only reads its data (stopped.go)
+	isCopy   bool       // the data are a copy to look at (see frozen)
+	failed   chan error // has the error that ends Run
+	closers  []func() error
 
-	checkpoint consensus.Checkpoint // the log must contain it; zero: none
-	segs       []consensus.Segment  // a node without data must follow it; nil: any chain
+	// The parts, in the order in which they open.
+	peers   *peering.Peers // nil if the genesis has no members
+	apps    *supervisor.Supervisor
+	log     *virtual.Log
+	archive atomic.Pointer[retention.Archive]
+	syncer  *statesync.Syncer // nil if there is no home
+	keeper  *retention.Keeper // nil if there is no home
+	door    *doorkeeper
+	budget  *port.Memory            // of the ports' requests
+	ports   map[string]*listen.Port // the open ports for clients, by section
+	rpc     *jsonrpc.Server
+	logAPI  *logapi.Service
+	runners map[string]Runner // the open services, by name
 
-	rejoinFailed bool // the last snapshot could not replace the data
-	stopped      bool // the node only reads its log (openStopped)
-	verifying    bool // the applications are not played (Verify)
-	isCopy       bool // the data are a copy to look at (copy.go)
+	// The results of install.
+	checkpoint   consensus.Checkpoint // the log must contain it; zero: none
+	learnt       []consensus.Segment  // a node without data must follow them; nil: any
+	rejoinFailed bool                 // the last snapshot could not replace the data
 
-	backup    atomic.Pointer[backup.Writer] // nil: the node has no backup
-	snapshots *snapshot.Manager             // nil if there is no home
-	clock     *engine.Clock
-
-	rehearsals rehearsals
+	vitals atomic.Pointer[vitals] // nil before Run
 
 	// rotation serialises the moves of the key files.
 	rotation struct {
 		sync.Mutex
 		ended error // why the node must not go on with its key; nil: it may
 	}
-
-	ports   map[string]*listen.Port // the open ports for clients, by section
-	budget  *port.Memory            // of their requests
-	door    *doorkeeper
-	rpc     *jsonrpc.Server
-	logAPI  *logapi.Service
-	runners map[string]Runner // the open services, by name
-	closers []func() error
 }
 
-// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, a apply.Rollback or a
+// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, an apply.Rollback or a
 // rotation of its keys. It calls opened once before the node serves, and started once when the node
 // has caught up. Both may be nil. Errors: as of Open and Run.
 func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)) error {
@@ -162,9 +160,10 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 }
 
 func (n *Node) logOpen() {
-	attributes := []any{"version", n.opts.Version, "engine", specs.Last(n.log).Engine, "lsn", uint64(min(n.executed(), n.log.Status().Tail-1)), "home", string(n.opts.Home)}
-	if head := n.Head(); head != nil {
-		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
+	attributes := []any{"version", n.opts.Version, "engine", specs.Last(n.log).Engine, "lsn", uint64(min(n.apps.Applied(), n.log.Status().Tail-1)), "home", string(n.opts.Home)}
+	if chain := n.apps.Blockchain(); chain != nil {
+		head := chain.Head()
+		attributes = append(attributes, "block", head.Block, "hash", "0x"+head.Hash.String())
 	}
 	n.opts.Logger.Info("node open", attributes...)
 	for key, reason := range n.opts.Ineffective(specs.Last(n.log)) {
@@ -180,26 +179,49 @@ func (n *Node) logOpen() {
 //
 // Errors: home.ErrInUse, home.ErrNotHome, consensus.ErrNotMember, consensus.ErrWrongNetwork (the
 // data belong to another genesis), consensus.ErrVersion, consensus.ErrCheckpoint,
-// consensus.ErrCorrupt, consensus.ErrLocked, listen.ErrListen, specs.ErrUnknown, and those of an
+// consensus.ErrCorrupt, consensus.ErrLocked, listen.ErrListen, specs.ErrUnknown, and the errors of an
 // essential application.
 func Open(ctx context.Context, opts Options) (*Node, error) {
 	if err := errors.Join(opts.Program.Validate(), opts.checkWithout()); err != nil {
 		return nil, err
 	}
 	n := newNode(opts)
-	openStorage := func(ctx context.Context) error {
-		engines, err := n.engines()
-		if err != nil {
-			return err
-		}
-		return n.openStorage(ctx, engines)
-	}
-	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.checkAddress, n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
-		if err := step(ctx); err != nil {
-			return nil, errors.Join(err, n.Close())
-		}
+	if err := n.open(ctx); err != nil {
+		return nil, errors.Join(err, n.Close())
 	}
 	return n, nil
+}
+
+// open opens the parts from the bottom up (invariant 1).
+func (n *Node) open(ctx context.Context) error {
+	if err := n.place(); err != nil {
+		return err
+	}
+	if err := n.openPeers(n.opts.Config.Peer.Listen); err != nil {
+		return err
+	}
+	n.newSupervisor()
+	if err := n.install(ctx); err != nil {
+		return err
+	}
+	engines, err := n.engines()
+	if err != nil {
+		return err
+	}
+	if err := n.openStorage(ctx, engines); err != nil {
+		return err
+	}
+	if n.peers != nil {
+		if err := n.peers.Unreachable(); err != nil {
+			return err
+		}
+	}
+	for _, step := range []func(context.Context) error{n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func newNode(opts Options) *Node {
@@ -207,10 +229,7 @@ func newNode(opts Options) *Node {
 	if opts.Fatal == nil {
 		opts.Fatal = func(err error) { panic(err) }
 	}
-	return &Node{
-		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: engine.NewClock(nil, opts.Logger),
-		rehearsals: rehearsals{waiting: make(chan *rehearsal, 1)},
-	}
+	return &Node{opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: engine.NewClock(nil, opts.Logger)}
 }
 
 // fail makes Run return err.
@@ -228,7 +247,7 @@ type places struct {
 }
 
 // place locks the home, or makes a temporary directory.
-func (n *Node) place(context.Context) error {
+func (n *Node) place() error {
 	if h := n.opts.Home; h != "" {
 		lock, err := h.Open()
 		if err != nil {
@@ -238,9 +257,11 @@ func (n *Node) place(context.Context) error {
 		if err := snapshot.CleanUp(h.DataDir()); err != nil {
 			return err
 		}
-		n.warnExposed(h.Protect())
-		n.at = placeAt(h)
-		n.isCopy = n.exists(filepath.Join(h.DataDir(), copyMarker))
+		if err := h.Protect(); err != nil {
+			n.opts.Logger.Warn("cannot close a directory of the home to other users", "err", err)
+		}
+		_, err = os.Stat(filepath.Join(h.DataDir(), home.CopyMarker))
+		n.at, n.isCopy = places{vfs.Default, h.LogDir(), h.AppsDir()}, err == nil
 		return h.MakeDataDir()
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-dev-")
@@ -252,17 +273,7 @@ func (n *Node) place(context.Context) error {
 	return nil
 }
 
-// warnExposed logs the error, if any, of closing a directory to other users.
-func (n *Node) warnExposed(err error) {
-	if err != nil {
-		n.opts.Logger.Warn("cannot close a directory of the home to other users", "err", err)
-	}
-}
-
-// placeAt returns the places in a home.
-func placeAt(h home.Home) places { return places{vfs.Default, h.LogDir(), h.AppsDir()} }
-
-// openStorage opens the log with these engines, then the applications.
+// openStorage opens the log with these engines, then the backup and the applications.
 func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine) (err error) {
 	defer disk.Guard(&err)
 	g, logger := n.opts.Genesis, n.opts.Logger
@@ -276,8 +287,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Guarantees:   n.catalog.Guarantees,
 		Checkpoint:   n.checkpoint,
 		Version:      n.opts.Version,
-		Segments:     n.segs,
-		Application:  n.application(),
+		Segments:     n.learnt,
 		Logger:       logger.With("part", "log"),
 		Registerer:   n.registry,
 		MaxWrite:     n.opts.Config.Log.MaxWrite,
@@ -286,6 +296,10 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",
+		Application: virtual.Application{
+			Applied: n.apps.Applied, StateHash: n.apps.StateHash, LastEntry: n.apps.LastEntry, CanRun: n.apps.CanRun, Fit: n.apps.Fit,
+			ValidSpec: func(s consensus.Spec) error { return n.catalog.ValidateNext(g.Spec(), s) },
+		},
 	}
 	n.logPeers(&opts)
 	n.log, err = virtual.Open(ctx, opts)
@@ -297,34 +311,32 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	var watch sync.WaitGroup
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
-	if err := n.openBackup(); err != nil {
-		return err
-	}
-	n.serveLog()
-	if err := n.openVotes(); err != nil {
-		return err
-	}
-	n.dispatcher, err = apply.NewDispatcher(n.log, apply.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
+	archive, err := retention.OpenArchive(n.log, retention.ArchiveOptions{
+		Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
+	})
 	if err != nil {
 		return err
 	}
-	n.apps.running, n.apps.failed = make(map[string]running), make(map[string]failure)
-	n.onClose(n.closeApps)
-	if n.peers != nil {
-		n.peers.Node.ServeTunnels(n.serveTunnel)
-		n.onClose(func() error { n.peers.Node.ServeTunnels(nil); return nil })
+	n.onClose(archive.CloseBackup)
+	n.archive.Store(archive)
+	n.apps.Attach(n.log, archive.FromGenesis())
+	if n.peers != nil { // from here on, the other nodes read the log, append to it, and propose segments
+		n.peers.Node.Serve(archive.ForPeers(n.health))
+		n.onClose(func() error { n.peers.Node.Serve(nil); return nil })
 	}
-	n.matchChain()
-	select {
-	case err := <-n.failed: // an essential application cannot be opened
-		return err
-	default:
-		return nil
+	return n.openApps()
+}
+
+// advise adds the command that helps a node with entries outside of the recovered log.
+func advise(err error) error {
+	if errors.Is(err, consensus.ErrCutOff) {
+		return fmt.Errorf("%w; `ledgerd log recover apply` moves them to a file for good; to bring them back instead, repeat the recovery (`ledgerd log recover status --epoch`)", err)
 	}
+	return err
 }
 
 // Run serves clients until ctx ends or a part fails, and closes the node. It returns nil after a
-// clean stop, or the cause of the failure (invariant 3). After a Rejoin or a apply.Rollback, the
+// clean stop, or the cause of the failure (invariant 3). After a Rejoin or an apply.Rollback, the
 // caller must open the node again. If started is not nil, Run calls it once, when the node has
 // applied the entries that the log had at the start.
 func (n *Node) Run(ctx context.Context, started func()) error {
@@ -359,30 +371,30 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	below, stopBelow := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopBelow()
 
-	var applications errgroup.Group
-	applications.Go(func() error { defer stop(); return n.play(below) })
-	applications.Go(func() error { defer stop(); return n.followSegments(below) })
-	applications.Go(func() error { return n.door.follow(below) })
-	applications.Go(func() error { return n.boundDisk(below) })
-	applications.Go(func() error { return n.runBackup(below) })
-	applications.Go(func() error { return n.tidyHosts(below) })
-	applications.Go(func() error { return n.repairApps(below) })
-	applications.Go(func() error { return n.audit(below) })
-	applications.Go(func() error { return n.runRehearsals(below) })
-	applications.Go(func() error { return n.watchRotation(below) })
-	applications.Go(func() error { return n.watchHangs(below) })
-	applications.Go(func() error { return n.watchVitals(below) })
-	applications.Go(func() error { return n.watchBehind(below) })
-	applications.Go(func() error { <-ctx.Done(); return n.endWaits(below) })
+	var parts errgroup.Group
+	parts.Go(func() error { defer stop(); return n.apps.Apply(below) })
+	parts.Go(func() error { n.apps.Run(below); return nil })
+	parts.Go(func() error { <-ctx.Done(); n.apps.EndWaits(below); return nil })
+	parts.Go(func() error { return n.door.follow(below) })
+	parts.Go(func() error { return n.watchRotation(below) })
+	parts.Go(func() error { return n.watchVitals(below) })
+	if n.opts.Home != "" {
+		parts.Go(func() error { return n.keeper.Run(below) })
+		parts.Go(func() error { return n.keeper.TidyHosted(below) })
+		parts.Go(func() error {
+			n.syncer.Run(below, n.rejoinFailed, func(r *statesync.Rejoin) { n.fail(r) })
+			return nil
+		})
+	}
 	err := n.serveRequests(ctx, started)
 	if n.opts.Finish != nil && err == nil {
 		err = n.opts.Finish(below, n)
 	}
 	if err == nil {
-		n.finishApps(below)
+		n.apps.Finish(below)
 	}
 	stopBelow()
-	return errors.Join(applications.Wait(), err)
+	return errors.Join(parts.Wait(), err)
 }
 
 // serveRequests runs the ports and the services.
@@ -435,18 +447,18 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 // log. After it, the node serves the entries that it has, and /readyz reports the missing quorum.
 const leaderWait = 5 * time.Second
 
-// catchUp waits until the applications of apps.pace have applied all entries up to the current tail. If a quorum
+// catchUp waits until the node has applied all entries up to the current tail. If a quorum
 // answers, these are all entries that were acknowledged before the call.
 func (n *Node) catchUp(ctx context.Context) error {
 	begin := time.Now()
-	from := n.executed()
+	from := n.apps.Applied()
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	tail, err := n.log.Tail(asking, consensus.Consistent)
-	for err == nil && n.dispatcher.Quorum() != nil && asking.Err() == nil { // the engine's status follows its answer
+	for err == nil && n.apps.Dispatcher().Quorum() != nil && asking.Err() == nil { // the engine's status follows its answer
 		_ = wait.Sleep(asking, 10*time.Millisecond)
 	}
 	cancel()
-	checked := n.checked
+	checked := n.apps.Checked
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		checked = func() bool { return true } // without a quorum, an application may never be compared with the log
 		absent := "no quorum"
@@ -459,12 +471,12 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("catch up: %w", err)
 	}
-	for !checked() || n.slowest()+1 < tail && !n.waits() {
+	for !checked() || n.apps.Lags(tail) {
 		if err := wait.Sleep(ctx, 2*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	if chain, _, ok := essential[apply.Blockchain](n); ok {
+	if chain := n.apps.Blockchain(); chain != nil {
 		if err := chain.Drain(ctx); err != nil { // applied is not yet published
 			return fmt.Errorf("catch up: %w", err)
 		}
@@ -479,7 +491,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 }
 
 // ready returns the reason why this node should get no requests for an application, or nil. The name
-// "" stands for the node as a whole (appReady).
+// "" stands for the node as a whole (supervisor.Supervisor.Ready). Everybody may ask, so a
+// network with clients hides why an application has failed.
 func (n *Node) ready(ctx context.Context, app string) error {
 	tail, err := n.log.Tail(ctx, consensus.Fast)
 	if err != nil {
@@ -489,10 +502,10 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if app != "" {
 		space = n.log.SpaceFor(app)
 	}
-	if err := errors.Join(n.appReady(app, tail), space, n.door.ready()); err != nil {
+	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.door.ready()); err != nil {
 		return err
 	}
-	return n.dispatcher.Quorum()
+	return n.apps.Dispatcher().Quorum()
 }
 
 // onClose adds a function that Close calls, in reverse order.
@@ -510,16 +523,12 @@ func (n *Node) Close() error {
 }
 
 // gather returns the node's own metrics and the metrics of its applications.
-func (n *Node) gather() ([]*dto.MetricFamily, error) { return n.gatherers().Gather() }
-
-func (n *Node) gatherers() prometheus.Gatherers {
+func (n *Node) gather() ([]*dto.MetricFamily, error) {
 	all := prometheus.Gatherers{n.registry}
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	for _, r := range n.apps.running {
-		if r.kind.Metrics != nil {
-			all = append(all, r.kind.Metrics)
+	for _, r := range n.apps.Running() {
+		if r.Kind.Metrics != nil {
+			all = append(all, r.Kind.Metrics)
 		}
 	}
-	return all
+	return all.Gather()
 }

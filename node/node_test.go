@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -22,13 +22,14 @@ import (
 	"ledgerd/consensus/raft"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
 )
 
-var testProgram = Program{
+var testProgram = node.Program{
 	Engines: []engine.Kind{local.Kind(), raft.Kind()},
 	Apps:    []apps.Kind{counter.Kind(), etcd.Kind(), ledger.Kind()},
 }
@@ -42,24 +43,24 @@ func fileOf(t *testing.T, g *genesis.Genesis) *network.Genesis {
 	return file
 }
 
-func ledgerOf(n *Node) *ledger.Ledger {
+func ledgerOf(n *node.Node) *ledger.Ledger {
 	app, _ := n.App(ledger.App)
 	return ledger.Of(app)
 }
 
 // options are those of a node on free ports, at h or, if that is empty, nowhere.
-func options(t *testing.T, h home.Home) Options {
+func options(t *testing.T, h home.Home) node.Options {
 	t.Helper()
 	c, g := testProgram.Config(), fileOf(t, genesis.Dev(1337, nil))
 	c.RPC.Listen, c.Metrics.Listen = "127.0.0.1:0", "127.0.0.1:0"
 	if h != "" && !h.Exists() {
 		require.NoError(t, h.Create(c.TOML(), g.Text, nil))
 	}
-	return Options{Program: testProgram, Config: c, Genesis: g, Home: h}
+	return node.Options{Program: testProgram, Config: c, Genesis: g, Home: h}
 }
 
 // run runs a node until the test calls stop, which returns what Run returned.
-func run(t *testing.T, n *Node) (stop func() error) {
+func run(t *testing.T, n *node.Node) (stop func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	started, ended := make(chan struct{}), make(chan error, 1)
@@ -82,7 +83,7 @@ func run(t *testing.T, n *Node) (stop func() error) {
 func TestNothingIsLeft(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	t.Setenv("TMPDIR", t.TempDir())
-	n, err := Open(t.Context(), options(t, ""))
+	n, err := node.Open(t.Context(), options(t, ""))
 	require.NoError(t, err)
 	stop := run(t, n)
 	resp, err := http.Get(n.URL("metrics") + "/readyz")
@@ -98,7 +99,7 @@ func TestNothingIsLeft(t *testing.T) {
 	left, err := os.ReadDir(os.Getenv("TMPDIR"))
 	require.NoError(t, err)
 	require.Empty(t, left)
-	for _, a := range []net.Addr{n.ports["rpc"].Addr(), n.ports["metrics"].Addr()} {
+	for _, a := range []net.Addr{n.Addr("rpc"), n.Addr("metrics")} {
 		l, err := net.Listen("tcp", a.String())
 		require.NoError(t, err, "the port is free again")
 		l.Close()
@@ -114,15 +115,15 @@ func TestFailedOpenClosesAll(t *testing.T) {
 	defer taken.Close()
 	opts := options(t, home.Home(filepath.Join(t.TempDir(), "node")))
 	opts.Config.Metrics.Listen = taken.Addr().String()
-	_, err = Open(t.Context(), opts)
+	_, err = node.Open(t.Context(), opts)
 	require.ErrorIs(t, err, listen.ErrListen)
 	require.ErrorContains(t, err, "metrics.listen")
 
 	opts.Config.Metrics.Listen = ""
-	n, err := Open(t.Context(), opts)
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	require.Empty(t, n.URL("metrics"))
-	_, err = Open(t.Context(), opts)
+	_, err = node.Open(t.Context(), opts)
 	require.ErrorIs(t, err, home.ErrInUse)
 	require.NoError(t, n.Close())
 	require.NoError(t, n.Close(), "twice is fine")
@@ -130,15 +131,15 @@ func TestFailedOpenClosesAll(t *testing.T) {
 
 // TestPartFails closes the log under a running node: Run ends by itself and says why (invariant 3).
 func TestPartFails(t *testing.T) {
-	n, err := Open(t.Context(), options(t, ""))
+	n, err := node.Open(t.Context(), options(t, ""))
 	require.NoError(t, err)
 	ended := make(chan error, 1)
 	started := make(chan struct{})
 	go func() { ended <- n.Run(t.Context(), func() { close(started) }) }()
 	<-started
-	require.NoError(t, n.log.Close())
+	require.NoError(t, n.Log().Close())
 	require.ErrorIs(t, testenv.Receive(t, ended), consensus.ErrClosed)
-	_, err = net.DialTimeout("tcp", n.ports["rpc"].Addr().String(), time.Second)
+	_, err = net.DialTimeout("tcp", n.Addr("rpc").String(), time.Second)
 	require.Error(t, err, "still listening")
 }
 
@@ -146,19 +147,19 @@ func TestPartFails(t *testing.T) {
 func TestStopTimeout(t *testing.T) {
 	opts := options(t, "")
 	opts.Config.Node.StopTimeout = time.Millisecond
-	n, err := Open(t.Context(), opts)
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	hold := make(chan struct{})
-	n.onClose(func() error { <-hold; return nil })
+	n.OnClose(func() error { <-hold; return nil })
 	stop := run(t, n)
-	require.ErrorIs(t, stop(), errStopTimeout)
+	require.ErrorIs(t, stop(), node.ErrStopTimeout)
 	close(hold)
 }
 
 func TestUnknownEngine(t *testing.T) {
 	opts := options(t, "")
 	opts.Genesis.Engine = "pigeon"
-	_, err := Open(t.Context(), opts)
+	_, err := node.Open(t.Context(), opts)
 	require.ErrorIs(t, err, specs.ErrUnknown)
 	require.ErrorContains(t, err, "local")
 }
@@ -166,10 +167,10 @@ func TestUnknownEngine(t *testing.T) {
 // TestOtherNetwork opens a home with another genesis than it was made with.
 func TestOtherNetwork(t *testing.T) {
 	opts := options(t, home.Home(filepath.Join(t.TempDir(), "node")))
-	n, err := Open(t.Context(), opts)
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	require.NoError(t, n.Close())
 	opts.Genesis = fileOf(t, genesis.Dev(7, nil))
-	_, err = Open(t.Context(), opts)
+	_, err = node.Open(t.Context(), opts)
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
 }

@@ -14,16 +14,14 @@ import (
 	"ledgerd/node/card"
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
+	"ledgerd/node/retention"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
-// openPeers opens the listener for the other nodes, if the genesis has members. Until the log is
-// open, the listener only serves messages of the engines.
-func (n *Node) openPeers(context.Context) error { return n.openPeersAt(n.opts.Config.Peer.Listen) }
-
-// openPeersAt is openPeers with a peering.Options.Address.
-func (n *Node) openPeersAt(address string) error {
+// openPeers opens the listener for the other nodes, if the genesis has members. Until the log is open,
+// the listener only serves messages of the engines. address is peering.Options.Address.
+func (n *Node) openPeers(address string) error {
 	if n.opts.Home == "" || len(n.opts.Genesis.Spec().Members) == 0 || n.isCopy {
 		return nil
 	}
@@ -53,23 +51,6 @@ func (o Options) FirstSegments() []consensus.Segment {
 	return []consensus.Segment{first}
 }
 
-// checkAddress returns an error if the node could not listen on its address in the log.
-func (n *Node) checkAddress(context.Context) error {
-	if n.peers == nil {
-		return nil
-	}
-	return n.peers.Unreachable()
-}
-
-// serveLog lets the other nodes read the log and append to it.
-func (n *Node) serveLog() {
-	if n.peers == nil {
-		return
-	}
-	n.peers.Node.Serve(servedLog{n.archive(), n})
-	n.onClose(func() error { n.peers.Node.Serve(nil); return nil })
-}
-
 // logPeers sets the log's options for the other nodes.
 func (n *Node) logPeers(o *virtual.Options) {
 	if n.peers == nil {
@@ -90,7 +71,7 @@ func takeInAgain(seg consensus.Segment, m consensus.Member) string {
 
 // sharedLog adapts the log to logapi.SharedLog.
 type sharedLog struct {
-	archive
+	*retention.Archive
 	*reconfigurations
 	catalog  specs.Catalog
 	peers    *peering.Peers

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"slices"
@@ -118,7 +119,7 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 	}
 	for _, kind := range n.catalog.Apps {
 		if port := n.ports[kind.Name]; port != nil && kind.Port != nil {
-			g.Go(func() error { n.serveClients(ctx, kind.Name, port); return nil })
+			g.Go(func() error { serveClients(ctx, n.apps, kind.Name, port, n.port(kind.Name), n.opts.Logger); return nil })
 		}
 	}
 }
@@ -148,8 +149,8 @@ func (n *Node) appsHandler(port *listen.Port) http.Handler {
 			protect = gate.ProtectSome
 		}
 		mux.Handle(kind.Path, port.Measure(kind.Name, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
-				app.handler().ServeHTTP(w, r)
+			if app, runs := n.apps.Await(r.Context(), kind.Name); runs {
+				app.Handler().ServeHTTP(w, r)
 			} else if specs.Last(n.log).Runs(kind.Name) {
 				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
 			} else {
@@ -160,42 +161,35 @@ func (n *Node) appsHandler(port *listen.Port) http.Handler {
 	return mux
 }
 
-// awaitApp returns an application that runs. It waits while the application is being opened.
-func (n *Node) awaitApp(ctx context.Context, name string) (r running, runs bool) {
-	for {
-		n.apps.mu.Lock()
-		r, runs = n.apps.running[name]
-		_, failed := n.apps.failed[name]
-		n.apps.mu.Unlock()
-		if runs || failed || !specs.Last(n.log).Runs(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
-			return r, runs
-		}
-	}
+// An appFinder returns running applications. *supervisor.Supervisor implements it.
+type appFinder interface {
+	App(name string) (apps.App, *apply.Applier)
 }
 
 // serveClients serves the clients of an application until ctx ends. While the application does not
-// run, clients are refused. A failure affects neither the node nor the other applications.
-func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port) {
+// run, clients are refused. A failure affects neither the node nor the other applications. protected is
+// the port raw as the application gets it.
+func serveClients(ctx context.Context, all appFinder, name string, raw *listen.Port, protected port.Port, logger *slog.Logger) {
 	refuse := func(d time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, d)
 		defer cancel()
-		port.Refuse(ctx)
+		raw.Refuse(ctx)
 	}
 	for ctx.Err() == nil {
-		running, applier := n.App(name)
+		running, applier := all.App(name)
 		app, ok := running.(apps.Listener)
 		if !ok || applier.Err() != nil {
 			refuse(100 * time.Millisecond)
 			continue
 		}
-		if err := serveWhilePlayed(ctx, app, applier, n.port(name)); err != nil && ctx.Err() == nil {
-			n.opts.Logger.Error("cannot serve the clients of an application; trying again", "app", name, "err", err)
+		if err := serveWhileApplied(ctx, app, applier, protected); err != nil && ctx.Err() == nil {
+			logger.Error("cannot serve the clients of an application; trying again", "app", name, "err", err)
 			refuse(time.Second)
 		}
 	}
 }
 
-func serveWhilePlayed(ctx context.Context, app apps.Listener, p *apply.Applier, port port.Port) error {
+func serveWhileApplied(ctx context.Context, app apps.Listener, p *apply.Applier, port port.Port) error {
 	ctx, cancel := wait.Until(ctx, p.Done())
 	defer cancel()
 	return app.Serve(ctx, port, p)

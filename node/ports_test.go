@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/counter"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
@@ -36,20 +37,25 @@ func (g *greeter) Serve(ctx context.Context, ln port.Port, _ apps.Log) error {
 	return nil
 }
 
+type oneApp struct {
+	app     apps.App
+	applier *apply.Applier
+}
+
+func (o oneApp) App(string) (apps.App, *apply.Applier) { return o.app, o.applier }
+
 // TestFailedInterface: the interface of an application that has failed is started again, on the
 // same port. The node goes on meanwhile.
 func TestFailedInterface(t *testing.T) {
 	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
-	applier, stopHost := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
+	applier, stopDispatcher := apptest.Start(t, apptest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
 	port := listentest.Open(t, listen.Options{})
-	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}, ports: map[string]*listen.Port{"greeter": port.Port}}
-	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, applier: applier}}
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		n.serveClients(ctx, "greeter", port.Port)
+		serveClients(ctx, oneApp{&greeter{App: app}, applier}, "greeter", port.Port, port.Port, slog.New(slog.DiscardHandler))
 	}()
 	testenv.Eventually(t, "a client is greeted", func() bool {
 		conn, err := net.Dial("tcp", port.Addr().String())
@@ -62,6 +68,6 @@ func TestFailedInterface(t *testing.T) {
 	})
 	stop()
 	<-served
-	stopHost()
+	stopDispatcher()
 	require.NoError(t, app.Close())
 }

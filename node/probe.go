@@ -4,19 +4,15 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
-	"errors"
 	"io"
-	"io/fs"
 	"maps"
 	"net"
-	"os"
 	"time"
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
-	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
-	"ledgerd/consensus/store"
+	"ledgerd/node/retention"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
 )
@@ -97,7 +93,7 @@ func Knock(ctx context.Context, address string) error {
 
 // Ineffective returns the settings that lack their full effect under a spec, each with the reason.
 func (o Options) Ineffective(s consensus.Spec) map[string]string {
-	c, why := o.Config, o.ineffectiveRetention()
+	c, why := o.Config, retention.Ineffective(o.Config, o.Home, o.Genesis.DedupWindow)
 	for _, name := range c.Ports() {
 		p := c.Port(name)
 		if reachable, _ := listen.Reachable(p.Listen); reachable && !p.Public && p.ClientCA == "" && !s.Runs(access.App) {
@@ -132,35 +128,4 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 type PortSettings interface {
 	// Ineffective is as Options.Ineffective. It is called only if the port has an address.
 	Ineffective(s consensus.Spec) map[string]string
-}
-
-// StoredChain returns the chain of segments of a stopped node. A node without a log has only the
-// first segment. Errors: home.ErrInUse, and those of store.Open.
-func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error) {
-	segments := opts.FirstSegments()
-	err := withStoredLog(ctx, opts, func(store *store.Store) error {
-		if store != nil {
-			segments = store.Segments()
-		}
-		return nil
-	})
-	return segments, err
-}
-
-// withStoredLog calls use with the log of a stopped node, or with nil if the node has none.
-func withStoredLog(ctx context.Context, opts Options, use func(*store.Store) error) (err error) {
-	defer disk.Guard(&err)
-	lock, err := opts.Home.Open()
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if _, err := os.Stat(opts.Home.LogDir()); errors.Is(err, fs.ErrNotExist) {
-		return use(nil)
-	}
-	store, err := store.Open(ctx, storeOptions(opts.Genesis, placeAt(opts.Home)))
-	if err != nil {
-		return err
-	}
-	return errors.Join(use(store), store.Close())
 }

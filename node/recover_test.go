@@ -1,11 +1,10 @@
-package node
+package node_test
 
 import (
 	"bytes"
 	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,6 +14,7 @@ import (
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/store"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/offline"
 	"ledgerd/node/recovery"
 	"ledgerd/node/request"
 )
@@ -67,7 +67,7 @@ func TestRecoverSalvages(t *testing.T) {
 	replica.Close()
 	require.NoError(t, st.Close())
 
-	status, err := RecoveryStatus(t.Context(), opts, StatusOptions{})
+	status, err := offline.RecoveryStatus(t.Context(), opts, offline.StatusOptions{})
 	require.NoError(t, err)
 	require.Equal(t, []consensus.LSN{2, 4}, []consensus.LSN{status.Tail, status.Unapplied.Tail})
 	p, err := recovery.Propose(testProgram.Catalog(), []recovery.Status{status}, request.Change{Names: []string{"node1"}})
@@ -76,22 +76,22 @@ func TestRecoverSalvages(t *testing.T) {
 	signed := consensus.SignedRecovery{Recovery: p.Recovery, Signatures: []consensus.Signature{p.Sign(key(100))}}
 
 	for range 2 { // looking changes nothing
-		done, err := Recover(t.Context(), opts, signed, RecoverOptions{Dry: true})
+		done, err := offline.Recover(t.Context(), opts, signed, offline.RecoverOptions{Dry: true})
 		require.NoError(t, err)
-		require.Equal(t, []bool{true, false, true}, []bool{done.Salvaged, done.Pending, done.Vouched})
+		require.Equal(t, []bool{true, false, true}, []bool{done.Salvaged, done.Pending, done.MayVote})
 	}
-	_, err = Recover(t.Context(), opts, signed, RecoverOptions{})
-	require.ErrorIs(t, err, errAlone)
+	_, err = offline.Recover(t.Context(), opts, signed, offline.RecoverOptions{})
+	require.ErrorIs(t, err, offline.ErrAlone)
 	st, replica = openStore(t, opts) // a crash after the first half
 	replica.Close()
 	plan, err := st.Recover(signed)
 	require.NoError(t, err)
 	require.True(t, plan.Pending)
 	require.NoError(t, st.Close())
-	done, err := Recover(t.Context(), opts, signed, RecoverOptions{Alone: true})
+	done, err := offline.Recover(t.Context(), opts, signed, offline.RecoverOptions{Alone: true})
 	require.NoError(t, err)
 	require.True(t, done.Salvaged)
-	done, err = Recover(t.Context(), opts, signed, RecoverOptions{Alone: true})
+	done, err = offline.Recover(t.Context(), opts, signed, offline.RecoverOptions{Alone: true})
 	require.NoError(t, err)
 	require.True(t, done.Done)
 
@@ -103,20 +103,7 @@ func TestRecoverSalvages(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, records[2], entries[2].Record)
 
-	done, err = Recover(t.Context(), behind, signed, RecoverOptions{Alone: true})
+	done, err = offline.Recover(t.Context(), behind, signed, offline.RecoverOptions{Alone: true})
 	require.NoError(t, err)
 	require.Equal(t, []bool{false, true}, []bool{done.Salvaged, done.Pending}, "it has no raft log")
-}
-
-// TestSameHistory: a snapshot at the last entry before a recovery is of this log. One that lacks a Seal
-// or an earlier recovery is not, and neither is one that brings a segment, and so signers, of its own.
-func TestSameHistory(t *testing.T) {
-	segments := []consensus.Segment{{Epoch: 1, Base: 1}, {Epoch: 2, Base: 10}, {Epoch: 3, Base: 10, Recovery: 1}, {Epoch: 4, Base: 22, Recovery: 2}}
-	for lsn, lengths := range map[consensus.LSN][]int{8: {1}, 9: {2, 3}, 10: {3}, 21: {3, 4}, 22: {4}} {
-		for n := 1; n <= len(segments); n++ {
-			require.Equal(t, slices.Contains(lengths, n), sameHistory(segments, segments[:n], lsn), "%d segments at lsn %d", n, lsn)
-			forged := consensus.Segment{Epoch: consensus.Epoch(n + 1), Base: lsn + 1, Recovery: 3}
-			require.False(t, sameHistory(segments, append(segments[:n:n], forged), lsn), "%d segments and a forged one at lsn %d", n, lsn)
-		}
-	}
 }

@@ -12,30 +12,31 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node/clients"
 	"ledgerd/node/specs"
+	"ledgerd/node/supervisor"
 )
 
 // A registrar lists and changes the clients. It implements logapi.Clients.
 type registrar struct{ *doorkeeper }
 
 // app returns the application, or why the clients can be neither listed nor changed.
-func (d registrar) app(ctx context.Context) (running, error) {
-	switch r, runs := d.node.awaitApp(ctx, access.App); {
+func (d registrar) app(ctx context.Context) (supervisor.Instance, error) {
+	switch r, runs := d.node.apps.Await(ctx, access.App); {
 	case runs:
-		return r, d.node.dispatcher.Quorum()
+		return r, d.node.apps.Dispatcher().Quorum()
 	case specs.Last(d.node.log).Runs(access.App):
 		return r, access.ErrUnavailable
 	}
-	return running{}, errors.New(d.node.opts.absent(access.App))
+	return supervisor.Instance{}, errors.New(d.node.opts.absent(access.App))
 }
 
 // Table implements logapi.Clients.
 func (d registrar) Table(ctx context.Context) (table access.Table, err error) {
 	r, err := d.app(ctx)
 	if err == nil {
-		_, err = r.applier.Sync(ctx)
+		_, err = r.Applier.Sync(ctx)
 	}
 	if err == nil {
-		table, _, err = clients.Read(r.app)
+		table, _, err = clients.Read(r.App)
 	}
 	return table, err
 }
@@ -54,7 +55,7 @@ func (d registrar) Change(ctx context.Context, c access.Change) (access.Record, 
 		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	defer d.refresh()
-	return clients.Propose(ctx, r.applier, c)
+	return clients.Propose(ctx, r.Applier, c)
 }
 
 // The checks below refuse changes that would have no effect.

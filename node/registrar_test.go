@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"net/http"
@@ -11,6 +11,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 )
 
 // TestResources: the node grants only declared kinds, and lets such a client reach the handler.
@@ -19,14 +20,14 @@ func TestResources(t *testing.T) {
 	kind := counter.Kind()
 	kind.Resources = []string{"counter"}
 	opts.Program.Apps, opts.Config.Apps.Listen = []apps.Kind{kind, ledger.Kind()}, "127.0.0.1:0"
-	n, err := Open(t.Context(), opts)
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := run(t, n)
-	n.door.await(t.Context())
+	clients := n.AwaitClients(t.Context())
 	grant := func(op access.Op, text string) error {
 		rights, err := access.ParseRights(text)
 		require.NoError(t, err)
-		_, err = registrar{n.door}.Change(t.Context(), access.Change{Op: op, Name: access.Anonymous, Rights: &rights})
+		_, err = clients.Change(t.Context(), access.Change{Op: op, Name: access.Anonymous, Rights: &rights})
 		return err
 	}
 	status := func(method string) int {

@@ -62,7 +62,7 @@ func (n *Node) watchRotation(ctx context.Context) error {
 		return nil
 	}
 	for range wait.Ticks(ctx, time.Second) {
-		if n.dispatcher.Quorum() == nil {
+		if n.apps.Dispatcher().Quorum() == nil {
 			continue
 		}
 		if err := n.askAsNext(ctx); err != nil && !errors.Is(err, errNewKeys) {

@@ -42,12 +42,13 @@ func (n *Node) openServer(context.Context) (err error) {
 		n.rpc.Handle("/", files)
 	}
 	var logOpts logapi.Options
-	if n.snapshots != nil {
-		logOpts.Snapshots = madeSnapshots{n.snapshots}
+	if n.syncer != nil {
+		logOpts.Snapshots = madeSnapshots{n.syncer.Snapshots()}
 	}
-	log := sharedLog{n.archive(), n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
-	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.dispatcher, n.catalog}
-	logOpts.Rehearse, logOpts.Quorum = n.collectRehearsals, n.dispatcher.Quorum
+	statuses := func() []logapi.AppStatus { return n.apps.Statuses(n.Guard().Enforced()) }
+	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
+	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
+	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
 	return n.registry.Register(healthMetrics{n, log})

@@ -1,9 +1,8 @@
-package node
+package node_test
 
 import (
 	"context"
 	"crypto/ed25519"
-	"math"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -21,39 +20,19 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/statesync"
 	"ledgerd/test/testenv"
 )
-
-func TestTrimPoint(t *testing.T) {
-	for name, tc := range map[string]struct {
-		p    trimPolicy
-		want consensus.LSN
-	}{
-		"everything is kept":               {trimPolicy{900, 900, 1001, 0, 10}, 0},
-		"nothing stands for the beginning": {trimPolicy{900, 0, 1001, 100, 10}, 0},
-		"an empty log":                     {trimPolicy{0, 0, 1, 100, 10}, 0},
-		"the operator wants most":          {trimPolicy{1000, 1000, 1001, 300, 10}, 700},
-		"the snapshot is older":            {trimPolicy{1000, 500, 1001, 300, 10}, 490},
-		"the ledger is not durable":        {trimPolicy{400, 500, 1001, 300, 10}, 390},
-		"the window is the most":           {trimPolicy{1000, 1000, 1001, 5, 100}, 900},
-		"shorter than the window":          {trimPolicy{50, 50, 51, 5, 100}, 0},
-		"shorter than what is retained":    {trimPolicy{50, 50, 51, 100, 5}, 0},
-		"just as long":                     {trimPolicy{100, 100, 101, 100, 5}, 0},
-		"one more":                         {trimPolicy{101, 101, 102, 100, 5}, 1},
-		"no bound overflows":               {trimPolicy{100, 100, 101, math.MaxUint64, math.MaxUint64}, 0},
-		"nor does a long log":              {trimPolicy{math.MaxUint64, math.MaxUint64, math.MaxUint64, 1, 1}, math.MaxUint64 - 2},
-	} {
-		require.Equal(t, tc.want, tc.p.point(), name)
-	}
-}
 
 const smallWindow = 16
 
 // snapshotOptions are those of a node with a small dedup window, at a new home.
-func snapshotOptions(t *testing.T, change func(*genesis.Genesis)) Options {
+func snapshotOptions(t *testing.T, change func(*genesis.Genesis)) node.Options {
 	t.Helper()
 	opts := options(t, "")
 	g := genesis.Dev(1337, devkeys.Addresses())
@@ -66,7 +45,7 @@ func snapshotOptions(t *testing.T, change func(*genesis.Genesis)) Options {
 }
 
 // withHome gives the options a home of their own.
-func withHome(t *testing.T, opts Options) Options {
+func withHome(t *testing.T, opts node.Options) node.Options {
 	t.Helper()
 	opts.Home = home.Home(filepath.Join(t.TempDir(), "node"))
 	require.NoError(t, opts.Home.Create(opts.Config.TOML(), opts.Genesis.Text, nil))
@@ -84,31 +63,31 @@ func transferRecord(t *testing.T, n uint64) consensus.Record {
 	return consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: n}, NotAfter: consensus.LSN(n + 8), Payload: batch.Encode([][]byte{raw})}
 }
 
-// extend runs a node until its ledger has applied n entries of the history, and calls then, if it
+// extend runs a node until its ledger has applied the history up to last, and calls then, if it
 // is not nil, before it is stopped.
-func extend(t *testing.T, opts Options, n uint64, then func(*Node)) (head common.Hash) {
+func extend(t *testing.T, opts node.Options, last uint64, then func(*node.Node)) (head common.Hash) {
 	t.Helper()
-	node, err := Open(t.Context(), opts)
+	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
-	stop := sync.OnceValue(run(t, node))
+	stop := sync.OnceValue(run(t, n))
 	defer stop() // before the home goes, if the test fails
-	for next := uint64(ledgerOf(node).Applied()) + 1; next <= n; next++ {
-		lsn, err := node.log.Append(t.Context(), transferRecord(t, next))
+	for next := uint64(ledgerOf(n).Applied()) + 1; next <= last; next++ {
+		lsn, err := n.Log().Append(t.Context(), transferRecord(t, next))
 		require.NoError(t, err)
 		require.EqualValues(t, next, lsn)
 	}
-	testenv.Eventually(t, "the ledger applies", func() bool { return uint64(ledgerOf(node).Applied()) >= n })
-	require.NoError(t, ledgerOf(node).Drain(t.Context()))
-	head = ledgerOf(node).CurrentHeader().Hash()
+	testenv.Eventually(t, "the ledger applies", func() bool { return uint64(ledgerOf(n).Applied()) >= last })
+	require.NoError(t, ledgerOf(n).Drain(t.Context()))
+	head = ledgerOf(n).CurrentHeader().Hash()
 	if then != nil {
-		then(node)
+		then(n)
 	}
 	require.NoError(t, stop())
 	return head
 }
 
 // follow lets the log of one stopped node have what another's has more, as an observer would.
-func follow(t *testing.T, from, to Options) {
+func follow(t *testing.T, from, to node.Options) {
 	t.Helper()
 	leading, _ := openStore(t, from)
 	defer leading.Close()
@@ -124,9 +103,9 @@ func follow(t *testing.T, from, to Options) {
 }
 
 // openStore opens the log of a stopped node.
-func openStore(t *testing.T, o Options) (*store.Store, *store.Replica) {
+func openStore(t *testing.T, o node.Options) (*store.Store, *store.Replica) {
 	t.Helper()
-	s, err := store.Open(t.Context(), storeOptions(o.Genesis, placeAt(o.Home)))
+	s, err := store.Open(t.Context(), o.StoreOptions())
 	require.NoError(t, err)
 	r, err := s.Replica(1)
 	require.NoError(t, err)
@@ -142,14 +121,14 @@ func TestNodeFromSnapshot(t *testing.T) {
 	opts := snapshotOptions(t, nil)
 	middle := extend(t, opts, half, nil)
 	file := filepath.Join(t.TempDir(), "half.snapshot")
-	made, err := MakeSnapshot(t.Context(), opts, file, func(uint64) {})
+	made, err := offline.MakeSnapshot(t.Context(), opts, file, func(uint64) {})
 	require.NoError(t, err)
 	require.Equal(t, []any{file, consensus.LSN(half), uint64(half), middle.Hex()}, []any{made.File, made.LSN, made.Block, made.Hash})
 	want := extend(t, opts, end, nil)
 
 	to := withHome(t, opts)
 	var steps []string
-	restored, err := Restore(t.Context(), to, file, false, func(what string, done, total uint64) {
+	restored, err := offline.Restore(t.Context(), to, file, false, func(what string, done, total uint64) {
 		if len(steps) == 0 || steps[len(steps)-1] != what {
 			steps = append(steps, what)
 		}
@@ -157,23 +136,23 @@ func TestNodeFromSnapshot(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Equal(t, []string{"reading", "restoring"}, steps)
-	require.Equal(t, Restored{Network: opts.Genesis.ID, LSN: half, Epoch: 1, Head: &Head{half, middle.Hex()}}, restored)
-	require.Equal(t, middle, extend(t, to, half, func(n *Node) {
-		require.EqualValues(t, half, n.log.Trimmed())
-		again, err := n.log.Append(t.Context(), transferRecord(t, half)) // in the dedup window, and before the snapshot
+	require.Equal(t, offline.Restored{Network: opts.Genesis.ID, LSN: half, Epoch: 1, Head: &offline.Head{Block: half, Hash: middle.Hex()}}, restored)
+	require.Equal(t, middle, extend(t, to, half, func(n *node.Node) {
+		require.EqualValues(t, half, n.Log().Trimmed())
+		again, err := n.Log().Append(t.Context(), transferRecord(t, half)) // in the dedup window, and before the snapshot
 		require.NoError(t, err)
 		require.EqualValues(t, half, again)
 	}))
 	follow(t, opts, to)
 	require.Equal(t, want, extend(t, to, end, nil))
 	require.Equal(t, want, extend(t, to, end, nil), "after a restart too")
-	_, err = Verify(t.Context(), to, noProgress)
+	_, err = offline.Verify(t.Context(), to, noProgress)
 	require.ErrorIs(t, err, consensus.ErrTrimmed)
 
 	// Of a home that has something, nothing is touched.
 	before, err := os.ReadFile(to.Home.Genesis())
 	require.NoError(t, err)
-	_, err = Restore(t.Context(), to, file, false, noProgress)
+	_, err = offline.Restore(t.Context(), to, file, false, noProgress)
 	require.ErrorIs(t, err, home.ErrExists)
 	require.ErrorContains(t, err, "lsn 70")
 	after, err := os.ReadFile(to.Home.Genesis())
@@ -189,7 +168,7 @@ func TestSnapshotOfAShortLog(t *testing.T) {
 	extend(t, opts, 2, nil)
 	require.NoError(t, os.RemoveAll(opts.Home.LogDir()))
 	require.NoError(t, os.Rename(old, opts.Home.LogDir()))
-	_, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})
+	_, err := offline.MakeSnapshot(t.Context(), opts, "", func(uint64) {})
 	require.ErrorContains(t, err, "start the node once")
 }
 
@@ -199,7 +178,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	testenv.NotShort(t)
 	opts := snapshotOptions(t, nil)
 	want := extend(t, opts, 5, nil)
-	made, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})
+	made, err := offline.MakeSnapshot(t.Context(), opts, "", func(uint64) {})
 	require.NoError(t, err)
 	require.Equal(t, opts.Home.SnapshotsDir(), filepath.Dir(made.File))
 	good, err := os.ReadFile(made.File)
@@ -209,36 +188,36 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	require.NoError(t, os.WriteFile(bad, good, 0o600))
 
 	to := withHome(t, opts)
-	_, err = Restore(t.Context(), to, bad, false, noProgress)
+	_, err = offline.Restore(t.Context(), to, bad, false, noProgress)
 	require.ErrorIs(t, err, snapshot.ErrBad)
-	_, err = Restore(t.Context(), to, bad+".no", false, noProgress)
+	_, err = offline.Restore(t.Context(), to, bad+".no", false, noProgress)
 	require.ErrorIs(t, err, os.ErrNotExist)
 	other := snapshotOptions(t, func(g *genesis.Genesis) { g.Coinbase[0] = 7 })
-	_, err = Restore(t.Context(), other, made.File, false, noProgress)
+	_, err = offline.Restore(t.Context(), other, made.File, false, noProgress)
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
-	for _, o := range []Options{to, other} {
+	for _, o := range []node.Options{to, other} {
 		files, err := os.ReadDir(o.Home.DataDir())
 		require.NoError(t, err)
 		require.Empty(t, files)
 	}
 	extend(t, to, 0, nil) // started once, without an entry
 	ctx, cancel := context.WithCancel(t.Context())
-	_, err = Restore(ctx, to, made.File, false, func(what string, _, _ uint64) {
+	_, err = offline.Restore(ctx, to, made.File, false, func(what string, _, _ uint64) {
 		if what == "restoring" {
 			cancel()
 		}
 	})
 	require.ErrorIs(t, err, context.Canceled)
-	_, err = Restore(t.Context(), to, made.File, false, noProgress)
+	_, err = offline.Restore(t.Context(), to, made.File, false, noProgress)
 	require.NoError(t, err)
 	require.Equal(t, want, extend(t, to, 5, nil))
 
 	lock, err := to.Home.Open()
 	require.NoError(t, err)
 	defer lock.Close()
-	_, err = Restore(t.Context(), to, made.File, false, noProgress)
+	_, err = offline.Restore(t.Context(), to, made.File, false, noProgress)
 	require.ErrorIs(t, err, home.ErrInUse)
-	_, err = MakeSnapshot(t.Context(), to, "", func(uint64) {})
+	_, err = offline.MakeSnapshot(t.Context(), to, "", func(uint64) {})
 	require.ErrorIs(t, err, home.ErrInUse)
 }
 
@@ -253,14 +232,14 @@ func TestRestoredMemberDoesNotVote(t *testing.T) {
 	g.Network.Engine = raft.Name
 	g.Network.Members = []network.Member{{ID: 1, Name: "a", NodeKey: network.HexKey(key.Public().(ed25519.PublicKey)), PeerAddress: "127.0.0.1:0"}}
 	opts.Genesis = fileOf(t, g)
-	require.NoError(t, opts.Home.Create(opts.Config.TOML(), opts.Genesis.Text, func() error { return Prepare(t.Context(), testProgram, opts.Home, opts.Genesis) }))
+	require.NoError(t, opts.Home.Create(opts.Config.TOML(), opts.Genesis.Text, func() error { return node.Prepare(t.Context(), testProgram, opts.Home, opts.Genesis) }))
 	extend(t, opts, 3, nil)
-	made, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})
+	made, err := offline.MakeSnapshot(t.Context(), opts, "", func(uint64) {})
 	require.NoError(t, err)
 
 	require.NoError(t, os.RemoveAll(opts.Home.DataDir()))
-	require.NoError(t, Prepare(t.Context(), testProgram, opts.Home, opts.Genesis))
-	r, err := Restore(t.Context(), opts, made.File, false, noProgress)
+	require.NoError(t, node.Prepare(t.Context(), testProgram, opts.Home, opts.Genesis))
+	r, err := offline.Restore(t.Context(), opts, made.File, false, noProgress)
 	require.NoError(t, err)
 	require.True(t, r.Observer)
 	store, replica := openStore(t, opts)
@@ -282,20 +261,20 @@ func makeDir(t *testing.T, h home.Home) (nodeKey string) {
 func TestSnapshotsByThemselves(t *testing.T) {
 	opts := snapshotOptions(t, nil)
 	opts.Config.Snapshot.Every, opts.Config.Log.Retain = 20, 25
-	extend(t, opts, 30, func(n *Node) {
-		testenv.Eventually(t, "a snapshot is made", func() bool { return n.snapshots.Newest() >= 20 })
+	extend(t, opts, 30, func(n *node.Node) {
+		testenv.Eventually(t, "a snapshot is made", func() bool { return n.Snapshots().Newest() >= 20 })
 	})
-	extend(t, opts, 90, func(n *Node) {
-		testenv.Eventually(t, "another one, and the log is trimmed", func() bool { return n.snapshots.Newest() > 30 && n.log.Trimmed() > 0 })
-		list := n.snapshots.List()
-		oldest := n.snapshots.Oldest()
+	extend(t, opts, 90, func(n *node.Node) {
+		testenv.Eventually(t, "another one, and the log is trimmed", func() bool { return n.Snapshots().Newest() > 30 && n.Log().Trimmed() > 0 })
+		list := n.Snapshots().List()
+		oldest := n.Snapshots().Oldest()
 		require.Len(t, list, 2)
-		require.LessOrEqual(t, n.log.Trimmed(), oldest-smallWindow)
-		_, err := n.log.Follow(t.Context(), oldest+1, 1)
+		require.LessOrEqual(t, n.Log().Trimmed(), oldest-smallWindow)
+		_, err := n.Log().Follow(t.Context(), oldest+1, 1)
 		require.NoError(t, err, "what follows the oldest snapshot is there")
-		_, err = n.log.Snapshot(t.Context(), oldest)
+		_, err = n.Log().Snapshot(t.Context(), oldest)
 		require.NoError(t, err, "and it could be made again")
-		_, err = n.log.Read(t.Context(), 1, 2)
+		_, err = n.Log().Read(t.Context(), 1, 2)
 		require.ErrorIs(t, err, consensus.ErrTrimmed)
 	})
 	extend(t, opts, 95, nil)
@@ -310,37 +289,37 @@ func TestRejoin(t *testing.T) {
 	extend(t, opts, behind, nil)
 	late := withHome(t, opts)
 	extend(t, late, behind, nil)
-	snapshotAt := func(n uint64) *Rejoin {
+	snapshotAt := func(n uint64) *statesync.Rejoin {
 		extend(t, opts, n, nil)
 		file := filepath.Join(t.TempDir(), "a.snapshot")
-		made, err := MakeSnapshot(t.Context(), opts, file, func(uint64) {})
+		made, err := offline.MakeSnapshot(t.Context(), opts, file, func(uint64) {})
 		require.NoError(t, err)
-		return &Rejoin{path: file, lsn: made.LSN}
+		return &statesync.Rejoin{Path: file, LSN: made.LSN}
 	}
 	stale := snapshotAt(behind)
 	good := snapshotAt(ahead)
 	damaged := filepath.Join(t.TempDir(), "b.snapshot")
-	data, err := os.ReadFile(good.path)
+	data, err := os.ReadFile(good.Path)
 	require.NoError(t, err)
 	data[len(data)/2] ^= 1
 	require.NoError(t, os.WriteFile(damaged, data, 0o600))
-	for _, r := range []*Rejoin{stale, {path: damaged, lsn: ahead}, {path: damaged + ".gone", lsn: ahead}} {
+	for _, r := range []*statesync.Rejoin{stale, {Path: damaged, LSN: ahead}, {Path: damaged + ".gone", LSN: ahead}} {
 		bad := late
 		bad.Rejoin = r
-		extend(t, bad, behind, func(n *Node) {
-			require.True(t, n.rejoinFailed)
-			require.Zero(t, n.log.Trimmed())
+		extend(t, bad, behind, func(n *node.Node) {
+			require.True(t, n.RejoinFailed())
+			require.Zero(t, n.Log().Trimmed())
 		})
-		require.NoFileExists(t, r.path)
+		require.NoFileExists(t, r.Path)
 	}
 	require.NoDirExists(t, late.Home.DataDir()+".before-rejoin")
 
 	late.Rejoin = good
-	extend(t, late, ahead, func(n *Node) {
-		require.False(t, n.rejoinFailed)
-		require.EqualValues(t, ahead, n.log.Trimmed())
+	extend(t, late, ahead, func(n *node.Node) {
+		require.False(t, n.RejoinFailed())
+		require.EqualValues(t, ahead, n.Log().Trimmed())
 	})
-	require.NoFileExists(t, good.path)
+	require.NoFileExists(t, good.Path)
 	require.DirExists(t, late.Home.DataDir()+".before-rejoin")
 	late.Rejoin = nil
 	want := extend(t, opts, end, nil)

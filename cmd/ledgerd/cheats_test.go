@@ -21,8 +21,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/node"
 	"ledgerd/node/devkeys"
+	"ledgerd/node/offline"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/test/testenv"
 )
@@ -90,7 +90,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 	require.Equal(t, 0, p.signal(os.Interrupt))
 
 	stdout := must(t, "verify", "--home", dir, "--json")
-	var all []node.Verification
+	var all []offline.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
 	require.Equal(t, last.Hash().Hex(), all[1].Replayed)

@@ -18,8 +18,8 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/node"
 	"ledgerd/node/devkeys"
+	"ledgerd/node/offline"
 	"ledgerd/test/testenv"
 )
 
@@ -151,7 +151,7 @@ func TestFork(t *testing.T) {
 	require.Equal(t, 0, p.signal(os.Interrupt))
 
 	stdout := must(t, "verify", "--home", dir, "--json")
-	var all []node.Verification
+	var all []offline.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
 	require.Equal(t, last.Hash().Hex(), all[1].Replayed)

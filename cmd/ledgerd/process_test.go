@@ -31,9 +31,9 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
-	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -317,13 +317,13 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.Contains(t, stderr, "its genesis.json has 31337 for --chain-id, not 1")
 
 	stdout := must(t, "verify", "--home", dir, "--json")
-	var all []node.Verification
+	var all []offline.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.Len(t, all, 4)
 	require.Equal(t, kv.App, all[0].App)
 	require.True(t, all[0].Equal)
 	require.GreaterOrEqual(t, all[1].LSN, consensus.LSN(5))
-	require.Equal(t, node.Verification{
+	require.Equal(t, offline.Verification{
 		App: ledger.App, LSN: all[1].LSN, Stored: second.Hash().Hex(), Replayed: second.Hash().Hex(), Equal: true, Block: new(uint64(5)),
 	}, all[1])
 }

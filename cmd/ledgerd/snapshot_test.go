@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/node"
+	"ledgerd/node/offline"
 	"ledgerd/test/testenv"
 )
 
@@ -35,7 +35,7 @@ func TestSnapshotCommands(t *testing.T) {
 
 	stdout, stderr, code := once(t, "snapshot", "create", "--home", first, "--out", file, "--json")
 	require.Zero(t, code, stderr)
-	var made node.Made
+	var made offline.Made
 	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
 	require.Equal(t, want.Hash().Hex(), made.Hash)
 	info, err := os.Stat(file)
@@ -46,7 +46,7 @@ func TestSnapshotCommands(t *testing.T) {
 
 	stdout, stderr, code = once(t, "snapshot", "restore", "--home", second, file, "--json")
 	require.Zero(t, code, stderr)
-	var restored node.Restored
+	var restored offline.Restored
 	require.NoError(t, json.Unmarshal([]byte(stdout), &restored))
 	require.Equal(t, []any{made.LSN, made.Block, made.Head, false}, []any{restored.LSN, restored.Block, restored.Head, restored.Observer})
 	_, stderr, code = once(t, "snapshot", "restore", "--home", second, file)

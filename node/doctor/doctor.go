@@ -10,6 +10,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 	"ledgerd/rpc/logapi"
 )
 
@@ -95,7 +96,7 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 // chain returns the node's chain, or else the first segment.
 func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
-	segments, err := node.StoredChain(ctx, e.Options)
+	segments, err := offline.StoredSegments(ctx, e.Options)
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
 		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
 			e.add(fine, "node", "", "runs without rpc.listen")

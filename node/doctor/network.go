@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 )
 
 // maxClockOff is the difference between two clocks from which an engine's leader warns too.
@@ -26,7 +27,7 @@ func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
 		return
 	}
 	advice := "check the host, and its [[host]] in " + e.Home.Config()
-	sound, frames, err := node.CheckHost(ctx, e.Options, seg)
+	sound, frames, err := offline.CheckHosted(ctx, e.Options, seg)
 	if err != nil {
 		e.add(problem, "host", advice, "%v", err)
 	} else if e.status.Loglet.Problem != "" {

@@ -30,6 +30,10 @@ var (
 // KeptSuffix ends the name of an earlier DataDir that a restore has kept for the operator.
 const KeptSuffix = ".before-rejoin"
 
+// CopyMarker is the file in DataDir that makes the node a copy: a restored log to look at. It contains
+// CopyNotice.
+const CopyMarker, CopyNotice = "COPY", "this node is a copy from a backup, and accepts no writes"
+
 // Home is the path of a home directory. Its methods name the files.
 type Home string
 

@@ -218,8 +218,8 @@ var table = []mutant{
 	},
 	{
 		id: "votes-2", bug: "a restored application leaves no mark, so its refusals count as a yes",
-		file: "node/repair.go",
-		old:  `err := n.votes.Restored(name, file.LSN); err != nil`,
+		file: "node/supervisor/repair.go",
+		old:  `err := s.votes.Restored(name, file.LSN); err != nil`,
 		new:  `err := error(nil); err != nil`,
 		test: "TestRestoredPartner", in: "test/repair",
 	},

@@ -15,7 +15,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
-	"ledgerd/node"
+	"ledgerd/node/offline"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 )
@@ -35,7 +35,7 @@ func (n *network) forge(i int, key, value string) (path string) {
 	require.NoError(t, errors.Join(err, store.Advance(t.Context(), applied), store.Close()))
 
 	stdout := n.Must("snapshot", "create", "--home", n.Nodes[i].Home, "--json")
-	var made node.Made
+	var made offline.Made
 	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
 	return made.File
 }

@@ -16,6 +16,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/home"
 	"ledgerd/node/logserver"
+	"ledgerd/node/offline"
 	"ledgerd/node/recovery"
 	"ledgerd/node/request"
 	"ledgerd/rpc/logapi"
@@ -67,7 +68,7 @@ If a node with further entries turns up after a recovery, repeat the recovery wi
 		Example: `  ledgerd log recover status --home ./node --json > node.json
   ledgerd log recover status --home ./node --slots bank-b.slots --slots site-c.slots --json > node.json`,
 	}, func(ctx context.Context, opts node.Options, _ []string) (recovery.Status, error) {
-		want := node.StatusOptions{Epoch: consensus.Epoch(epoch)}
+		want := offline.StatusOptions{Epoch: consensus.Epoch(epoch)}
 		for _, n := range at {
 			want.At = append(want.At, consensus.LSN(n))
 		}
@@ -83,7 +84,7 @@ If a node with further entries turns up after a recovery, repeat the recovery wi
 			}
 			want.Files = append(want.Files, source)
 		}
-		return node.RecoveryStatus(ctx, opts, want)
+		return offline.RecoveryStatus(ctx, opts, want)
 	}, func(w io.Writer, s recovery.Status) {
 		last := s.Segments[len(s.Segments)-1]
 		fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
@@ -140,7 +141,7 @@ The file contains the payloads of writes, so only its owner may read it.`,
 }
 
 func (c Console) runExport(ctx context.Context, h home.Home, out string) error {
-	load, export := func(h home.Home) (node.Options, error) { return c.stoppedNode(string(h)) }, node.ExportSlots
+	load, export := func(h home.Home) (node.Options, error) { return c.stoppedNode(string(h)) }, offline.ExportSlots
 	if h.IsServer() {
 		load, export = c.loadServer, logserver.Export
 	}
@@ -237,7 +238,7 @@ func (c Console) recoverApply() *cobra.Command {
 	var dir string
 	var signatures []string
 	var yes, asJSON bool
-	var say node.RecoverOptions
+	var say offline.RecoverOptions
 	cmd := &cobra.Command{
 		Use:   "apply --home DIR RECOVERY --sig FILE",
 		Short: "Apply a signed recovery to a stopped node",
@@ -264,7 +265,7 @@ stopped, confirm with --alone that there is no successor.`,
 				return err
 			}
 			say.Dry = !yes
-			done, err := node.Recover(cmd.Context(), opts, r, say)
+			done, err := offline.Recover(cmd.Context(), opts, r, say)
 			if err != nil {
 				return err
 			}
@@ -304,7 +305,7 @@ find out which acknowledged writes were lost.`,
 	return cmd
 }
 
-func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Recovery, yes bool) error {
+func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus.Recovery, yes bool) error {
 	form := struct {
 		Done      bool            `json:"done"`
 		Epoch     consensus.Epoch `json:"epoch"` // that begins
@@ -321,7 +322,7 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		Fenced    bool            `json:"fenced,omitempty"`
 		Unfenced  string          `json:"unfenced,omitempty"` // why the backing store is not fenced
 		Unread    string          `json:"unread,omitempty"`   // why the backing store has not supplied the missing entries
-	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.Vouched, done.Asked,
+	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.MayVote, done.Asked,
 		done.Fenced, done.Unfenced, done.Unread}
 	return c.Print(asJSON, form, func(w io.Writer) {
 		lines := []request.Line{{About: "log", Text: fmt.Sprintf("this node has entries up to lsn %d; epoch %d ends after lsn %d, then epoch %d begins", done.Held-1, r.Epoch-1, r.Base-1, r.Epoch)}}
@@ -361,7 +362,7 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		if !done.Done && !done.Asked {
 			add("not asked", "no other node answers whether epoch %d already has a successor; confirm with --alone that it has none", r.Epoch-1)
 		}
-		if !done.Vouched && !r.Spec.Quorums.Hosted {
+		if !done.MayVote && !r.Spec.Quorums.Hosted {
 			add("observer", "this disk does not vote in epoch %d; see --vouch", r.Epoch)
 		}
 		if !yes && (!done.Done || done.Salvaged) {

@@ -16,6 +16,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/backup"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 	"ledgerd/node/request"
 )
 
@@ -108,9 +109,9 @@ func (f restoreFlags) check(cmd *cobra.Command) error {
 // restored is the result of `ledgerd restore`.
 type restored struct {
 	backup.Position
-	Recovery string          `json:"recovery,omitempty"` // the ID for --recovery
-	File     string          `json:"file,omitempty"`     // of --out
-	Apps     []node.AppState `json:"apps,omitempty"`
+	Recovery string             `json:"recovery,omitempty"` // the ID for --recovery
+	File     string             `json:"file,omitempty"`     // of --out
+	Apps     []offline.AppState `json:"apps,omitempty"`
 
 	lines []request.Line
 }
@@ -150,7 +151,7 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 				return err
 			}
 		}
-		err = c.fill(ctx, opts, p, node.RestoreOptions{Recovery: asked, Copy: f.copy}, &r)
+		err = c.fill(ctx, opts, p, offline.RestoreOptions{Recovery: asked, Copy: f.copy}, &r)
 	}
 	if err != nil {
 		return err
@@ -161,7 +162,7 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 // recoveryIDDigits is the length of an ID for --recovery.
 const recoveryIDDigits = 16
 
-func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, how node.RestoreOptions, r *restored) (err error) {
+func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, how offline.RestoreOptions, r *restored) (err error) {
 	if how.Recovery != nil {
 		r.Recovery = how.Recovery.Hash().String()[:recoveryIDDigits]
 		fmt.Fprintf(c.Stderr, "the ID of the recovery is %s\n", r.Recovery) // the replay may fail after it is stored
@@ -169,7 +170,7 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 	bar := NewProgress(c.Stderr, "")
 	defer bar.End()
 	how.Progress = bar.Stage
-	if r.Apps, err = node.RestoreBackup(ctx, opts, p, how); err != nil {
+	if r.Apps, err = offline.RestoreBackup(ctx, opts, p, how); err != nil {
 		return err
 	}
 	for _, app := range r.Apps {

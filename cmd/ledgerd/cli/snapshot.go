@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/node/offline"
 	"ledgerd/node/snapshot"
 )
 
@@ -47,31 +48,31 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
   ledgerd snapshot create --rpc https://bank-a.example:8545 --token "$TOKEN" --out node.snapshot`,
 	}
 	f.Add(cmd)
-	Printing(c, cmd, func(ctx context.Context, _ []string) (node.Made, error) {
+	Printing(c, cmd, func(ctx context.Context, _ []string) (offline.Made, error) {
 		bar := NewProgress(c.Stderr, "writing")
 		defer bar.End()
 		if !cmd.Flags().Changed("rpc") {
 			if f.home == "" {
-				return node.Made{}, Usagef("--home or --rpc is missing; see `%s --help`", cmd.CommandPath())
+				return offline.Made{}, Usagef("--home or --rpc is missing; see `%s --help`", cmd.CommandPath())
 			}
 			opts, err := c.stoppedNode(f.home)
 			if err != nil {
-				return node.Made{}, err
+				return offline.Made{}, err
 			}
 			opts.Without = without
-			made, err := node.MakeSnapshot(ctx, opts, out, bar.count)
+			made, err := offline.MakeSnapshot(ctx, opts, out, bar.count)
 			if !errors.Is(err, home.ErrInUse) || strings.HasSuffix(opts.Config.RPC.Listen, ":0") || opts.Config.RPC.Listen == "" {
 				return made, err
 			}
 		}
 		if without != nil {
-			return node.Made{}, Usagef("--without needs a stopped node; a running node leaves out the applications that have failed")
+			return offline.Made{}, Usagef("--without needs a stopped node; a running node leaves out the applications that have failed")
 		}
 		if !cmd.Flags().Changed("timeout") {
 			f.timeout = time.Hour // the node answers when the snapshot is made
 		}
 		return f.snapshot(ctx, out, cmd.Flags().Changed("rpc"), bar)
-	}, func(w io.Writer, made node.Made) {
+	}, func(w io.Writer, made offline.Made) {
 		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
 		if made.Head != nil {
 			fmt.Fprintf(w, "block   %d\nhead    %s\n", made.Block, made.Hash)
@@ -85,7 +86,7 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 
 // snapshot lets a running node make a snapshot, and copies it to out, unless that is "". The file of a
 // remote node is downloaded.
-func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *Progress) (made node.Made, err error) {
+func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *Progress) (made offline.Made, err error) {
 	client, err := f.dial()
 	if err != nil {
 		return made, err
@@ -98,9 +99,9 @@ func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *P
 		return made, err
 	}
 	file := filepath.Join(home.Home(f.home).SnapshotsDir(), filepath.Base(s.File))
-	made = node.Made{File: cmp.Or(out, file), LSN: consensus.LSN(s.LSN), Size: int64(s.Size)}
+	made = offline.Made{File: cmp.Or(out, file), LSN: consensus.LSN(s.LSN), Size: int64(s.Size)}
 	if copy(made.SHA256[:], s.SHA256); s.BlockNumber != nil && s.BlockHash != nil {
-		made.Head = &node.Head{Block: uint64(*s.BlockNumber), Hash: fmt.Sprintf("%#x", []byte(*s.BlockHash))}
+		made.Head = &offline.Head{Block: uint64(*s.BlockNumber), Hash: fmt.Sprintf("%#x", []byte(*s.BlockHash))}
 	}
 	if out == "" {
 		return made, nil
@@ -139,18 +140,18 @@ In a network with members, the restored node does not vote. It observes until a 
 that orders alone continues from the snapshot and lacks later entries.`,
 		Example: "  ledgerd snapshot restore --home ./node /backup/node.snapshot",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, opts node.Options, args []string) (node.Restored, error) {
+	}, func(ctx context.Context, opts node.Options, args []string) (offline.Restored, error) {
 		if _, err := os.Stat(args[0]); err != nil {
-			return node.Restored{}, usageError{err}
+			return offline.Restored{}, usageError{err}
 		}
 		bar := NewProgress(c.Stderr, "")
 		defer bar.End()
-		restored, err := node.Restore(ctx, opts, args[0], trust, bar.Stage)
+		restored, err := offline.Restore(ctx, opts, args[0], trust, bar.Stage)
 		if errors.Is(err, snapshot.ErrUnproven) {
 			err = fmt.Errorf("%w; if you trust the file's maker, add --trust", err)
 		}
 		return restored, err
-	}, func(w io.Writer, restored node.Restored) {
+	}, func(w io.Writer, restored offline.Restored) {
 		fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
 		if restored.Head != nil {
 			fmt.Fprintf(w, "block       %d\nhead        %s\n", restored.Block, restored.Hash)

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/apps/kit/apply"
-	"ledgerd/node"
+	"ledgerd/node/offline"
 )
 
 func (c Console) verify() *cobra.Command {
@@ -30,7 +30,7 @@ It also checks every entry of the log against the digest of the previous entry, 
 				return err
 			}
 			bar := NewProgress(c.Stderr, "")
-			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) { bar.Stage("replaying "+app, done, total) })
+			all, err := offline.Verify(cmd.Context(), opts, func(app string, done, total uint64) { bar.Stage("replaying "+app, done, total) })
 			bar.End()
 			if err != nil {
 				return err
@@ -56,7 +56,7 @@ It also checks every entry of the log against the digest of the previous entry, 
 	return cmd
 }
 
-func printVerifications(w io.Writer, all []node.Verification) {
+func printVerifications(w io.Writer, all []offline.Verification) {
 	for i, v := range all {
 		if i > 0 {
 			fmt.Fprintln(w)

@@ -10,6 +10,7 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"
 	"ledgerd/node"
+	"ledgerd/node/offline"
 )
 
 func (c commands) importChain() *cobra.Command {
@@ -36,7 +37,7 @@ interruption, the node refuses to start, and the same command goes on. docs/migr
 	}, func(ctx context.Context, opts node.Options, args []string) (done ledger.Imported, err error) {
 		bar := cli.NewProgress(c.Stderr, "")
 		defer bar.End()
-		err = node.WithApp(ctx, opts, ledger.App, func(n node.Stopped) (err error) {
+		err = offline.WithApp(opts, ledger.App, func(n offline.State) (err error) {
 			move.Blocks, move.Progress = args[0], bar.Stage
 			move.SetGenesis = func(text []byte) error { return n.SetGenesis(ctx, text) }
 			move.Unused = func() error {

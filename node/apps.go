@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"crypto/ed25519"
+	"net"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/supervisor"
+)
+
+// This file connects the supervisor of the applications with the rest of the node.
+
+// App returns a running application and its applier, or nil. Unless the application is essential,
+// the node may close it at any time after the applier has stopped.
+func (n *Node) App(name string) (apps.App, *apply.Applier) { return n.apps.App(name) }
+
+// Appliers returns the appliers of the open applications, by ascending name.
+func (n *Node) Appliers() []*apply.Applier { return n.apps.Dispatcher().Appliers() }
+
+// newSupervisor makes the supervisor. The node has its places and its peers, but no log yet.
+func (n *Node) newSupervisor() {
+	n.apps = supervisor.New(supervisor.Options{
+		Catalog: n.catalog, Config: n.opts.Config, Version: n.opts.Version, FS: n.at.fs, Dir: n.at.apps, Home: n.opts.Home,
+		Peers: n.peers, Without: n.opts.Without, Stopped: n.stopped, Env: n.appEnv,
+		Ordering: func(app string) bool { return !n.isCopy && n.log.SpaceFor(app) == nil && n.log.Ordering() == nil },
+		Fail:     n.fail, Fatal: n.opts.Fatal, Logger: n.opts.Logger, Registerer: n.registry,
+	})
+}
+
+// openApps opens the applications of the last segment, and their tunnels.
+func (n *Node) openApps() error {
+	n.onClose(n.apps.Close)
+	if err := n.apps.Open(); err != nil {
+		return err
+	}
+	if n.peers != nil {
+		n.peers.Node.ServeTunnels(n.serveTunnel)
+		n.onClose(func() error { n.peers.Node.ServeTunnels(nil); return nil })
+	}
+	n.apps.Reconcile()
+	select {
+	case err := <-n.failed: // an essential application cannot be opened
+		return err
+	default:
+		return nil
+	}
+}
+
+// appEnv implements supervisor.Options.Env.
+func (n *Node) appEnv(app string) apps.Env {
+	env := apps.Env{
+		Genesis: n.opts.Genesis.Text, Offline: n.stopped, Copy: n.isCopy, Name: n.opts.Config.Node.Name,
+		Params:    func(epoch consensus.Epoch) map[string]string { return consensus.Params(n.segments(), app, epoch) },
+		Status:    func() consensus.Status { return n.log.Status() },
+		Segments:  n.segments,
+		MayAppend: func(key ed25519.PublicKey) bool { return n.peers != nil && n.peers.MayAppend(key) },
+		Service:   func(name string) any { return n.Service(name) },
+		Dial: func(ctx context.Context, to consensus.Member) (net.Conn, error) {
+			if n.peers == nil {
+				return nil, errNoPeers
+			}
+			return n.peers.Node.Tunnel(ctx, to, app)
+		},
+	}
+	if n.peers != nil {
+		env.NodeKey = n.peers.PublicKey()
+	}
+	return env
+}
+
+// segments returns the log's segments. A node that restores a snapshot has no log yet, and knows only
+// the first one.
+func (n *Node) segments() []consensus.Segment {
+	if n.log == nil {
+		return n.opts.FirstSegments()
+	}
+	return n.log.Segments()
+}
+
+// serveTunnel implements peer.TunnelServer. A tunnel ends with its application.
+func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.PublicKey, conn net.Conn) {
+	switch name {
+	case probeTunnel:
+		n.serveProbe(ctx, from, conn)
+		return
+	case supervisor.DryRunTunnel:
+		n.apps.DryRuns().Serve(from, conn)
+		return
+	}
+	app, applier := n.App(name)
+	if server, ok := app.(apps.PeerServer); ok {
+		ctx, cancel := wait.Until(ctx, applier.Done())
+		defer cancel()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		server.ServePeer(ctx, conn, from)
+	}
+}

@@ -1,0 +1,73 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
+)
+
+// This file has the work of a recovery on the backing stores of hosted segments.
+
+// A backingStoreError is the error of a backing store that is away or has lost frames. A recovery goes
+// on without that store.
+type backingStoreError struct{ error }
+
+// backingStoreProblem returns the text of a backingStoreError, or else the error.
+func backingStoreProblem(err error) (string, error) {
+	if e, ok := errors.AsType[backingStoreError](err); ok {
+		return e.Error(), nil
+	}
+	return "", err
+}
+
+func (h *lockedHome) hostedEngine(seg consensus.Segment) (engine.Hosted, error) {
+	return h.Options.HostedEngine(seg, h.clock.Now)
+}
+
+// createNext creates the segment that a recovery begins, if a backing store is to keep it.
+func (h *lockedHome) createNext(ctx context.Context, next consensus.Segment) error {
+	if !next.Spec.Quorums.Hosted {
+		return nil
+	}
+	engine, err := h.hostedEngine(next)
+	if err != nil {
+		return err
+	}
+	return engine.Create(ctx, next)
+}
+
+// fenceDead fences the backing store of the segment that a recovery ends, if there is one. It returns an
+// ErrInvalid if that store has entries after the recovery's base that this node lacks, unless the
+// operator gives them up. Each member checks that, because one member can begin the next segment.
+func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus.Recovery, say RecoverOptions, done *Recovered) error {
+	if !done.Dead.Spec.Quorums.Hosted {
+		return nil
+	}
+	engine, err := h.hostedEngine(done.Dead)
+	if err != nil {
+		return err
+	}
+	fenced := ""
+	if !say.Dry {
+		if _, err := engine.Fence(ctx, done.Dead); err != nil {
+			done.Unfenced = err.Error() // a host that refuses writes may still have entries
+		} else {
+			done.Fenced, fenced = true, " The host is fenced now."
+		}
+	}
+	if done.Done || say.LoseEntries {
+		return ctx.Err()
+	}
+	v, found, err := h.findUnapplied(ctx, st, done.Dead, func(v store.Verdict) bool {
+		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
+	})
+	if _, err := backingStoreProblem(err); err != nil || !found || v.Next != nil {
+		return err
+	}
+	return fmt.Errorf("%w: the host has acknowledged entries after lsn %d, which this recovery would lose.%s "+
+		"To keep them, make the status and the proposal again; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced)
+}

@@ -1,0 +1,129 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/home"
+	"ledgerd/node/supervisor"
+)
+
+// Verification is the result of replaying the log for one application.
+type Verification struct {
+	App      string        `json:"app"`
+	LSN      consensus.LSN `json:"lsn"`    // up to which the node has applied the log
+	Stored   string        `json:"stored"` // fingerprint of the state there, with 0x: for a chain, the hash of its head
+	Replayed string        `json:"replayed"`
+	Equal    bool          `json:"equal"`
+	// Dropped: the log no longer has the payloads of the application, so they were not replayed.
+	Dropped bool `json:"dropped,omitempty"`
+
+	Block *uint64 `json:"block,omitempty"` // number of the head; nil if the application is no chain
+	// The first different block, and its position in the log.
+	FirstDifferent    uint64        `json:"firstDifferent,omitempty"`
+	FirstDifferentLSN consensus.LSN `json:"firstDifferentLsn,omitempty"`
+}
+
+// Verify replays the log of a home into new applications in a temporary directory, and compares each
+// with the stored one. The results are in the order of the applications' names. Verify calls progress
+// with an application, its current LSN and its last one.
+//
+// Errors: consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one;
+// consensus.ErrTrimmed if neither the log nor the backup has the beginning; apply.ErrLogBehind if the
+// end of the log is missing; as of node.Open.
+func Verify(ctx context.Context, opts node.Options, progress func(app string, done, total uint64)) (all []Verification, err error) {
+	s, err := node.OpenStopped(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	if err := wholeLog(ctx, s); err != nil {
+		return nil, fmt.Errorf("verify: %w", err)
+	}
+	dir, err := os.MkdirTemp("", "ledgerd-verify-")
+	if err != nil {
+		return nil, fmt.Errorf("%w a temporary directory: %w", home.ErrCannotCreate, err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := s.Apps.PrepareReplay(); err != nil {
+		return nil, err
+	}
+	running := s.Apps.Running()
+	for _, name := range slices.Sorted(maps.Keys(running)) {
+		if name == consensus.AppAtomic { // it has no state
+			continue
+		}
+		stored := running[name]
+		v, err := verifyApp(ctx, s, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
+		if v.Dropped = !stored.Kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
+			return nil, fmt.Errorf("verify application %s: %w", name, err)
+		}
+		all = append(all, v)
+	}
+	return all, nil
+}
+
+// wholeLog returns an error unless all applications are open, and the log has all entries that they
+// have applied.
+func wholeLog(ctx context.Context, s *node.Stopped) error {
+	for _, err := range s.Apps.Failures() {
+		return err
+	}
+	if err := s.Log.Connect(ctx); err != nil {
+		return err
+	}
+	if trimmed := s.Log.Trimmed(); trimmed > 0 {
+		if _, err := s.Log.Read(ctx, 1, 2); err != nil {
+			return fmt.Errorf("the log begins after lsn %d: %w", trimmed, err)
+		}
+	}
+	tail, err := s.Log.Tail(ctx, consensus.Fast)
+	if err != nil {
+		return err
+	}
+	for name, r := range s.Apps.Running() {
+		if applied := r.App.Applied(); applied >= tail {
+			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d (after a crash, start the node once)", name, apply.ErrLogBehind, applied, tail)
+		}
+	}
+	return nil
+}
+
+// verifyApp replays an application in the directory dir.
+func verifyApp(ctx context.Context, s *node.Stopped, stored supervisor.Instance, dir string, progress func(done, total uint64)) (v Verification, err error) {
+	v = Verification{App: stored.Kind.Name, LSN: stored.App.Applied()} // the log may have further entries
+	var replica apps.App
+	chain, isChain := stored.App.(apply.Blockchain)
+	if isChain {
+		replica, err = chain.Replica(ctx, dir)
+	} else {
+		replica, err = s.Apps.States().OpenAside(v.App, dir)
+	}
+	if err != nil {
+		return v, err
+	}
+	defer func() { err = errors.Join(err, replica.Close()) }()
+	if err := s.Apps.Replay(ctx, stored, replica, v.LSN, progress); err != nil {
+		return v, err
+	}
+	was, err := stored.App.StateHash()
+	is, failed := replica.StateHash()
+	v.Stored, v.Replayed, v.Equal = "0x"+was.String(), "0x"+is.String(), was == is
+	if isChain {
+		v.Block, err = new(chain.Head().Block), errors.Join(err, replica.(apply.Blockchain).Drain(ctx))
+	}
+	if isChain && !v.Equal {
+		first := chain.FirstDifference(replica)
+		v.FirstDifferent, v.FirstDifferentLSN = first.Block, first.LSN
+	}
+	return v, errors.Join(err, failed)
+}

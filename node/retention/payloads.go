@@ -1,0 +1,147 @@
+package retention
+
+import (
+	"context"
+	"fmt"
+	"sort"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"ledgerd/consensus"
+	"ledgerd/node/config"
+	"ledgerd/node/snapshot"
+)
+
+// This file bounds the payloads of an application that is not essential. The entries stay, so a new
+// node can still replay the essential applications from the genesis. It gets the others from a
+// snapshot.
+//
+// When the payloads exceed a limit of bytes or of age, the node drops them down to half of the limit.
+// So drops are rare, and a node that is briefly away finds its payloads. The node never drops a
+// payload after the application's oldest kept snapshot, because a repair and a skip replay from there.
+// So it also makes snapshots, often enough for the oldest to lie within the limits.
+
+// boundPayloads makes a snapshot of an application if one is due, and drops its old payloads.
+func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
+	r, runs := k.apps.Running()[name]
+	if !runs || r.Applier.Problem() != nil || !r.Applier.Checked() || !k.apps.Checked() {
+		return nil
+	}
+	dropped, err := k.log.Dropped(name)
+	if err != nil {
+		return err
+	}
+	p := payloads{
+		limits: k.opts.Config.Now().Apps, keep: k.opts.Config.Snapshot.Keep, now: k.opts.Now(),
+		gone: max(dropped, k.log.Trimmed(), r.From-1), applied: r.Applier.Applied(), snapshots: k.snapshots.Of(name),
+		bytes: func(after consensus.LSN) int64 { return k.log.PayloadBytes(name, after) },
+		time:  func(lsn consensus.LSN) time.Time { return k.timeOf(ctx, lsn) },
+	}
+	if p.last, _ = r.App.LastEntry(); p.last <= p.gone {
+		return nil
+	}
+	for _, old := range p.outdated() {
+		if old.Apps == name {
+			k.snapshots.Discard(old)
+		}
+	}
+	if point := p.point(k.spare(min(k.snapshots.Oldest(name), r.Applier.Durable()))); point > p.gone {
+		if err := k.log.DropPayloads(ctx, name, point); err != nil {
+			return err
+		}
+		k.opts.Logger.Info("payloads dropped", "part", "log", "app", name, "from", p.gone+1, "to", point)
+	}
+	if !p.snapshotDue() {
+		return nil
+	}
+	// The snapshot may use half of the reserve, because it is the way to free space.
+	newest := p.newest()
+	need := newest.Size + p.bytes(newest.LSN) + k.opts.Config.Log.Reserve/2
+	if usage, err := vfs.Default.GetDiskUsage(string(k.opts.Home)); err == nil && usage.AvailBytes < uint64(need) {
+		return fmt.Errorf("%w: a snapshot may need %d MiB, %d MiB are free", consensus.ErrNoSpace, need>>20, usage.AvailBytes>>20)
+	}
+	_, err = k.snapshots.Make(ctx, name)
+	return err
+}
+
+// timeOf returns the time of an applied entry, or of the first entry that is not trimmed. If the entry
+// cannot be read, it counts as new, so that nothing is dropped for its age.
+func (k *Keeper) timeOf(ctx context.Context, lsn consensus.LSN) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, chorePause)
+	defer cancel()
+	entries, err := k.log.FollowApp(ctx, consensus.AppLog, max(lsn, k.log.Trimmed()+1), 1)
+	if err != nil {
+		return k.opts.Now()
+	}
+	return time.UnixMilli(int64(entries[0].UnixMilli))
+}
+
+// payloads describes the payloads of an application in this node's log.
+type payloads struct {
+	limits config.Apps
+	keep   int // snapshot.keep
+	now    time.Time
+
+	gone      consensus.LSN   // there are no payloads up to here
+	last      consensus.LSN   // the application's last applied entry; above gone
+	applied   consensus.LSN   // at least last
+	snapshots []snapshot.Info // with the application, newest first
+	bytes     func(after consensus.LSN) int64
+	time      func(consensus.LSN) time.Time
+}
+
+// older reports whether an entry is older than a part of apps.retain_time.
+func (p payloads) older(lsn consensus.LSN, parts int) bool {
+	return p.limits.RetainTime > 0 && p.now.Sub(p.time(lsn)) > p.limits.RetainTime/time.Duration(parts)
+}
+
+func (p payloads) newest() snapshot.Info {
+	if len(p.snapshots) == 0 {
+		return snapshot.Info{}
+	}
+	return p.snapshots[0]
+}
+
+// snapshotDue reports whether the application needs a snapshot. A snapshot waits for payloads of half
+// its size, so a large state is not written again too often.
+func (p payloads) snapshotDue() bool {
+	newest := p.newest()
+	if p.last <= newest.LSN {
+		return false
+	}
+	limit := p.limits.RetainBytes
+	return limit > 0 && p.bytes(newest.LSN) >= max(limit/int64(p.keep), newest.Size/2) || p.older(max(newest.LSN, p.gone+1), 2*p.keep)
+}
+
+// outdated returns the snapshots before an old one. They would keep the last payloads of an idle
+// application for ever.
+func (p payloads) outdated() []snapshot.Info {
+	if len(p.snapshots) > 1 && p.older(p.newest().LSN, 2) {
+		return p.snapshots[1:]
+	}
+	return nil
+}
+
+// point returns the LSN up to which payloads are dropped now, at most covered.
+func (p payloads) point(covered consensus.LSN) (point consensus.LSN) {
+	if covered <= p.gone {
+		return 0
+	}
+	// lastOf returns the last LSN up to covered for which a condition holds that ends at some LSN.
+	lastOf := func(holds func(consensus.LSN) bool) consensus.LSN {
+		return p.gone + consensus.LSN(sort.Search(int(covered-p.gone), func(i int) bool { return !holds(p.gone + 1 + consensus.LSN(i)) }))
+	}
+	if limit := p.limits.RetainBytes; limit > 0 && p.bytes(p.gone) > limit {
+		point = lastOf(func(lsn consensus.LSN) bool { return p.bytes(lsn) >= limit/2 })
+	}
+	if p.older(p.gone+1, 1) {
+		point = max(point, lastOf(func(lsn consensus.LSN) bool { return p.older(lsn, 2) }))
+	}
+	if count := p.limits.Retain; count > 0 { // in steps of an eighth, because each drop costs a compaction
+		if lsn := before(p.applied, count); lsn >= min(covered, p.gone+consensus.LSN(count/8)) {
+			point = max(point, min(lsn, covered))
+		}
+	}
+	return point
+}

@@ -1,0 +1,27 @@
+// Package statesync makes, fetches, proves and installs the snapshots of a node. Package snapshot has
+// their file format. This package decides when a node needs a snapshot, and whether it may trust one.
+//
+// An [Installer] works on a home whose log is not open. A [Syncer] works beside an open log.
+//
+//	situation                              who acts                          file
+//
+//	a new node has no data                 Installer.LearnSegments, Join     checkpoint.go, join.go
+//	the others have trimmed its next entry Syncer.Run, then Installer.Rejoin rejoin.go
+//	an application has failed              Syncer.VerifyOwn, FetchApp        repair.go
+//	the operator has a file                Installer.Prove, Restore          installer.go
+//	an application may have diverged       Syncer.Run                        attest.go
+//
+// They share one fetcher (fetch.go), and one way to ask the members for attestations (proof.go). An
+// attestation is a member's signature of a state hash at an LSN (snapshot.Attestation).
+//
+// Invariants:
+//
+//  1. A node uses a state of another node only if one more member than may be Byzantine has attested
+//     its state hash.
+//  2. A snapshot replaces the data of a home completely or not at all. It replaces data with log
+//     entries only if it is ahead of them, and if the new log takes over the node's votes.
+//  3. A node that has offered an unusable snapshot is asked last, so a Byzantine member cannot hide
+//     the good snapshots.
+//
+// The package has no locks. Each fetcher belongs to one goroutine.
+package statesync

@@ -1,0 +1,78 @@
+package statesync
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/config"
+	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
+)
+
+// joinPause is the time between two attempts of a joining node.
+const joinPause = 2 * time.Second
+
+// Join fetches a snapshot of another node, if this node has no data and node.join asks for it. It
+// uses the snapshot only after these checks:
+//
+//	the bytes have the advertised checksum and the checksum in the file
+//	the segments start at this node's genesis, and administrators signed each Seal
+//	enough of the last segment's members confirm the digest at the end of the snapshot
+//	enough members have attested the state hash of each part (invariant 1)
+//	each application accepts its part, and then has that state hash
+//
+// The node is then an observer, because its new disk may not vote; only a member of a hosted segment
+// orders at once. Join waits until a node has a snapshot and enough members answer.
+func (in *Installer) Join(ctx context.Context) error {
+	if in.opts.Config.Node.Join != config.JoinSnapshot || in.opts.Peers == nil {
+		return nil
+	}
+	if _, err := os.Stat(in.logOptions.Dir); !errors.Is(err, fs.ErrNotExist) {
+		return err // nil: the node has data
+	}
+	if err := in.Unused(ctx); err != nil {
+		return err
+	}
+	for from := (&fetcher{client: &in.client}); ; {
+		err := in.joinOnce(ctx, from)
+		if err == nil || ctx.Err() != nil {
+			return errors.Join(err, ctx.Err())
+		}
+		if !errors.Is(err, peer.ErrNoSnapshot) && !errors.Is(err, peer.ErrNotServing) && !errors.Is(err, errRefused) ||
+			errors.Is(err, consensus.ErrVersion) || errors.Is(err, specs.ErrUnknown) {
+			return err
+		}
+		in.opts.Logger.Warn("join: no usable snapshot yet; set snapshot.every on a member, or node.join = \"full\" here", "err", err)
+		if err := wait.Sleep(ctx, joinPause); err != nil {
+			return err
+		}
+	}
+}
+
+func (in *Installer) joinOnce(ctx context.Context, from *fetcher) error {
+	return from.fetch(ctx, "joining", in.whole, func(f *snapshot.File) error {
+		if err := in.confirm(ctx, f); err != nil {
+			return err
+		}
+		if _, err := in.Restore(ctx, f, func(uint64, uint64) {}); err != nil {
+			return err
+		}
+		in.opts.Logger.Info("joined by a snapshot", "lsn", uint64(f.LSN), "epoch", uint64(f.State.Segments[len(f.State.Segments)-1].Epoch), "bytes", f.Size)
+		return f.Keep(in.opts.Home.SnapshotsDir()) // for repairs
+	})
+}
+
+// whole reports whether a node can begin with a snapshot, because it has the essential applications.
+func (c *client) whole(i snapshot.Info) bool {
+	return !slices.ContainsFunc(c.opts.Catalog.Apps, func(k apps.Kind) bool {
+		return k.Essential && c.opts.Genesis.Spec().Runs(k.Name) && !i.Has(k.Name)
+	})
+}

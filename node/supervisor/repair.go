@@ -1,0 +1,228 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"syscall"
+	"time"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
+	"ledgerd/consensus/peer"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
+)
+
+// This file replaces the state of a failed application while the others run. It tries these
+// sources in turn, and the application then replays the log from there:
+//
+//	the node's own snapshots, newest first
+//	an empty state, if the log has all payloads
+//	a snapshot of another node, which members have signed
+//
+// A damaged or diverged state can continue from any source. An application that has failed at an
+// entry needs a snapshot from after it. If it has failed on every node there is none, and the
+// administrators skip the entry (apps.SkipParam). The old state stays on the disk until the new one
+// has caught up.
+
+// A Prover decides which snapshots a repair may trust. *statesync.Syncer implements it.
+type Prover interface {
+	// VerifyOwn returns an error unless a snapshot of this node belongs to its log. If the application
+	// has diverged, members must also have signed its state in the snapshot.
+	VerifyOwn(ctx context.Context, file *snapshot.File, app string, diverged bool) error
+	// FetchApp fetches a snapshot of another node that suits, proves the application's state in it, and
+	// calls install with it. segments are the log's. It returns peer.ErrNoSnapshot if none suits.
+	FetchApp(ctx context.Context, app string, segments []consensus.Segment, suits func(snapshot.Info) bool, install func(*snapshot.File) error) error
+}
+
+const (
+	repairPoll     = 100 * time.Millisecond
+	maxRepairPause = 10 * time.Second
+	// reuseAfter is how long a source is not used again, because it may be the cause of the failure.
+	reuseAfter = time.Hour
+)
+
+// A repairer repairs one application, in its own goroutine.
+type repairer struct {
+	sup  *Supervisor
+	kind apps.Kind
+	used map[repairSource]time.Time
+}
+
+// A repairSource is a snapshot, or with a zero hash the empty state, as the start of a directory.
+type repairSource struct {
+	dir  string
+	hash consensus.Digest
+}
+
+func (r *repairer) run(ctx context.Context) {
+	var last failure
+	var told string
+	var due time.Time
+	s, pause := r.sup, repairPoll
+	for range wait.Ticks(ctx, repairPoll) {
+		s.mu.Lock()
+		f, failed := s.mu.failed[r.kind.Name]
+		s.mu.Unlock()
+		if f.dir != last.dir || f.seen != last.seen {
+			last, due, pause = f, time.Time{}, repairPoll
+		}
+		if !failed || time.Now().Before(due) {
+			continue
+		}
+		if least, helps := repairFrom(f); helps {
+			if err := r.repair(ctx, f, least); err != nil && ctx.Err() == nil && err.Error() != told {
+				told = err.Error()
+				s.opts.Logger.Warn("cannot repair an application yet", "app", r.kind.Name, "err", err)
+			}
+		}
+		pause = min(2*pause, maxRepairPause)
+		due = time.Now().Add(pause)
+	}
+}
+
+// repairFrom returns the least LSN of a state that would help after a failure. helps is false if the
+// cause is not in the state.
+func repairFrom(f failure) (least consensus.LSN, helps bool) {
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.err, target) })
+	}
+	stop, stopped := errors.AsType[*apply.StopError](f.err)
+	inLog, logDamaged := errors.AsType[*consensus.CorruptError](f.err)
+	switch {
+	case logDamaged:
+		return inLog.LSN, true
+	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence, apply.ErrLogBehind):
+		return 0, true
+	case is(ErrWithout, consensus.ErrVersion, specs.ErrUnknown, fs.ErrPermission, syscall.ENOSPC, syscall.EMFILE):
+		return 0, false
+	case stopped:
+		return max(stop.LSN, f.applied+1), true
+	case is(apps.ErrStopped):
+		return f.applied + 1, true
+	}
+	return 0, true // the state cannot be opened, and not all damage is reported as such
+}
+
+// replayableFrom returns the least LSN of a state of an application that this node's log can continue.
+func (s *Supervisor) replayableFrom(app string) (consensus.LSN, error) {
+	dropped, err := s.log.Dropped(app)
+	kind, _ := s.opts.Catalog.App(app)
+	segments := s.log.Segments()
+	return max(dropped, s.log.Trimmed(), consensus.FirstOf(segments, app)-1, apply.RulesOf(kind).ReplayableFrom(segments, app)), err
+}
+
+// repair starts the application with a state at LSN least or later.
+func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) error {
+	s, name := r.sup, r.kind.Name
+	replayable, err := s.replayableFrom(name)
+	if err != nil {
+		return err
+	}
+	least = max(least, replayable)
+	unused := func(hash consensus.Digest) bool { return time.Since(r.used[repairSource{f.dir, hash}]) > reuseAfter }
+	if s.snapshots != nil {
+		for _, own := range s.snapshots.Of(name) {
+			if own.LSN >= least && unused(own.SHA256) {
+				if err = r.fromOwn(ctx, f, own); err == nil {
+					return nil
+				}
+				s.opts.Logger.Warn("cannot repair an application from a snapshot", "app", name, "lsn", uint64(own.LSN), "err", err)
+			}
+		}
+	}
+	if least < f.from && unused(consensus.Digest{}) {
+		return r.replace(ctx, f, nil)
+	}
+	if s.opts.Peers == nil || s.snapshots == nil {
+		return fmt.Errorf("it needs a snapshot from lsn %d on", least)
+	}
+	segments, tail := s.log.Segments(), s.log.Status().Tail
+	suits := func(i snapshot.Info) bool {
+		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(segments, name, i.LSN) && unused(i.SHA256)
+	}
+	err = s.prover.FetchApp(ctx, name, segments, suits, func(file *snapshot.File) error { return r.replace(ctx, f, file) })
+	if errors.Is(err, peer.ErrNoSnapshot) {
+		return fmt.Errorf("no other node has a snapshot of it between lsn %d and this node's tail; log_snapshot makes one there", least)
+	}
+	return err
+}
+
+func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) error {
+	file, err := r.sup.snapshots.Open(ctx, own)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := r.sup.prover.VerifyOwn(ctx, file, r.kind.Name, errors.Is(f.err, consensus.ErrDiverged)); err != nil {
+		return err
+	}
+	return r.replace(ctx, f, file)
+}
+
+// restoringSuffix marks an application's directory until its state is complete.
+const restoringSuffix = ".restoring"
+
+// replace starts the application with the state in a file, or with an empty state if file is nil. If
+// the process ends in between, the application has no state, and is repaired again.
+func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) error {
+	s, name, fresh := r.sup, r.kind.Name, f.dir+restoringSuffix
+	defer s.states.remove(name, fresh)
+	if err := r.restore(ctx, file, fresh); err != nil {
+		return err
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	segments := s.log.Segments()
+	if s.states.dir(segments, name) != f.dir {
+		return errors.New("a new segment has changed the application")
+	}
+	var err error
+	if file != nil {
+		if err := s.votes.Restored(name, file.LSN); err != nil {
+			return err
+		}
+	}
+	if old := f.dir + damagedSuffix; s.states.exists(old) { // an earlier repair has not helped, so the first state stays
+		err = s.opts.FS.RemoveAll(f.dir)
+	} else if s.states.exists(f.dir) {
+		err = s.opts.FS.Rename(f.dir, old)
+	}
+	if err == nil {
+		err = errors.Join(s.opts.FS.Rename(fresh, f.dir), disk.SyncDir(s.opts.FS, s.opts.Dir))
+	}
+	if err != nil {
+		return err
+	}
+	source, lsn := repairSource{dir: f.dir}, f.from-1
+	if file != nil {
+		source.hash, lsn = file.SHA256, file.LSN
+	}
+	r.used[source] = time.Now()
+	s.opts.Logger.Warn("application restored; it plays the log again", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
+	s.start(segments, name)
+	s.setPace()
+	return nil
+}
+
+// restore makes a state in the directory dir.
+func (r *repairer) restore(ctx context.Context, file *snapshot.File, dir string) (err error) {
+	defer contain(r.kind, &err)
+	if err := r.sup.opts.FS.RemoveAll(dir); err != nil {
+		return err
+	}
+	app, err := r.sup.states.OpenAside(r.kind.Name, dir)
+	if err != nil {
+		return err
+	}
+	if file != nil {
+		err = file.RestoreApp(ctx, r.kind, app, func(uint64, uint64) {})
+	}
+	return errors.Join(err, app.Close())
+}

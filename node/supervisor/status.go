@@ -1,0 +1,102 @@
+package supervisor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"ledgerd/apps/kit/apply"
+	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/logapi"
+)
+
+// This file reports on the applications, to clients and to the operator.
+
+// Summaries returns the applications of this node, by ascending name. It waits for none of them, so
+// a running one lacks Durable and Waits.
+func (s *Supervisor) Summaries() (all []logapi.AppStatus) {
+	open, failed := s.now()
+	for name, r := range open {
+		status := logapi.AppStatus{Name: name, Applied: r.Applier.Applied(), Err: r.Applier.Problem()}
+		if supervisor, ok := r.App.(apply.Supervisor); ok && status.Err == nil {
+			status.Err = supervisor.Trouble()
+		}
+		all = append(all, status)
+	}
+	for name, f := range failed {
+		all = append(all, logapi.AppStatus{Name: name, Applied: f.applied, Durable: f.durable, Err: f.err})
+	}
+	slices.SortFunc(all, func(a, b logapi.AppStatus) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// Statuses is Summaries with all fields. With redact, it hides why an application has failed, because
+// the reason may name a key of the application's data.
+func (s *Supervisor) Statuses(redact bool) []logapi.AppStatus {
+	all := s.Summaries()
+	for i, status := range all {
+		if _, p := s.App(status.Name); p != nil {
+			all[i].Durable, all[i].Waits = p.Durable(), s.waitOf(p)
+		}
+		if status.Err != nil && redact {
+			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", status.Name, status.Applied)
+		}
+	}
+	return all
+}
+
+// readyLag is the number of entries that a ready node may be behind the log. A busy node is always a
+// few entries behind.
+const readyLag = 64
+
+// Ready returns why an application should get no requests, given the log's tail, or nil. For the name
+// "", it looks at the essential applications. In a network without any, one application that runs is
+// enough. redact is as in Statuses.
+func (s *Supervisor) Ready(name string, tail consensus.LSN, redact bool) error {
+	applied, all := s.Applied(), s.Statuses(redact)
+	if name != "" {
+		i := slices.IndexFunc(all, func(a logapi.AppStatus) bool { return a.Name == name })
+		switch {
+		case i < 0 && specs.Last(s.log).Runs(name):
+			return fmt.Errorf("application %s is being opened", name)
+		case i < 0:
+			return fmt.Errorf("the network does not have the application %.32q", name)
+		}
+		applied, all = all[i].Applied, all[i:i+1]
+	} else {
+		all = slices.DeleteFunc(all, func(a logapi.AppStatus) bool { return auxiliary(a.Name) })
+		for _, r := range s.essentials() {
+			if w, waits := r.Applier.Waits(); waits {
+				return fmt.Errorf("application %s waits at lsn %d for %v", r.Kind.Name, w.LSN, w.For)
+			}
+		}
+	}
+	if len(all) > 0 && !slices.ContainsFunc(all, func(a logapi.AppStatus) bool { return a.Err == nil }) {
+		return all[0].Err
+	}
+	if applied+1+readyLag < tail {
+		return fmt.Errorf("applied lsn %d, the log ends before lsn %d", applied, tail)
+	}
+	return nil
+}
+
+// watchHangs logs each entry at which an application hangs or waits, until ctx ends.
+func (s *Supervisor) watchHangs(ctx context.Context) {
+	told := make(map[*apply.Applier]consensus.LSN)
+	for range wait.Ticks(ctx, time.Second) {
+		for _, p := range s.dispatcher.Appliers() {
+			if err, at := p.Problem(), p.Applied()+1; p.Err() == nil && err != nil && told[p] != at {
+				told[p] = at
+				if w := s.waitOf(p); w != nil {
+					s.opts.Logger.Error("application waits", "app", p.Name(), "lsn", uint64(w.LSN), "for", w.For, "advice", w.Advice)
+				} else {
+					s.opts.Logger.Error("application hangs", "app", p.Name(), "err", err)
+				}
+			}
+		}
+	}
+}
