@@ -23,7 +23,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// countingOptions are those of a node with the counters, which trims its log early.
+// countingOptions returns the options of a node with the counters, which trims its log early.
 func countingOptions(t *testing.T) node.Options {
 	opts := snapshotOptions(t, func(g *genesis.Genesis) { g.Network.Add(counter.App) })
 	opts.Config.Apps.Listen = "127.0.0.1:0"
@@ -87,7 +87,7 @@ func TestSecondApplication(t *testing.T) {
 	require.NoError(t, stop())
 }
 
-// TestRetainedPayloads: the node drops old payloads of the counters, and keeps those of the ledger.
+// TestRetainedPayloads: the node drops old payloads of the counters, and keeps the ledger's.
 // It then verifies only the ledger.
 func TestRetainedPayloads(t *testing.T) {
 	opts := countingOptions(t)
@@ -153,7 +153,7 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 		})
 		opts.Config.Apps.Listen = "127.0.0.1:0"
 		var last consensus.LSN
-		play := func(first uint64) {
+		write := func(first uint64) {
 			n, err := node.Open(t.Context(), opts)
 			require.NoError(t, err)
 			stop := run(t, n)
@@ -167,11 +167,11 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 			testenv.Eventually(t, "all is applied", func() bool { return !n.Supervisor().Lags(last + 1) })
 			require.NoError(t, stop())
 		}
-		play(1)
+		write(1)
 		dir := filepath.Join(opts.Home.AppsDir(), behind+"-1")
 		old := filepath.Join(t.TempDir(), "old")
 		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
-		play(6)
+		write(6)
 		require.NoError(t, os.RemoveAll(dir))
 		require.NoError(t, os.Rename(old, dir))
 
@@ -198,7 +198,7 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 	}
 }
 
-// TestVerifyApplications: Verify names the application whose state is not that of the log.
+// TestVerifyApplications: Verify names the application whose state differs from a replay of the log.
 func TestVerifyApplications(t *testing.T) {
 	homes := make([]node.Options, 2)
 	for i, name := range []string{"orders", "tickets"} {

@@ -29,11 +29,12 @@
 // No lock of this package is held while an application is opened or closed. Where two locks are held,
 // this is their order:
 //
-//	accessFollower.mu   before the supervisor's mu, and the locks of the log and of the application access
-//	supervisor's changing before its mu (package supervisor)
+//	accessFollower.mu     before Supervisor.mu, the log's locks, and the locks of the application access
+//	Supervisor.changing   before Supervisor.mu, and the locks of the log, the dispatcher and any application
 //
 // The log calls peering.Peers.Follow, which locks the roster, and opens an observer, which locks
-// Node.rotation. So the holder of either never calls the log. reconfigurations.mu is held alone.
+// Node.rotation. So the holder of either never calls the log. The holder of reconfigurations.mu takes
+// no other lock.
 //
 // # Invariants
 //

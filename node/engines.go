@@ -130,9 +130,9 @@ func (l lacking) Reach(seg consensus.Segment) []engine.Link {
 	return links
 }
 
-// Prepare makes the first log of a new home, for a member of the first segment. It marks the disk
-// as new. A single member may vote with this mark. Other members ask each other first
-// (store.Store.MarkNew). On a host, only a disk with this mark may begin the log. Errors:
+// Prepare makes the first log of a new home, for a member of the first segment. It records that the
+// disk is new. A single member may then vote. Other members ask each other first
+// (store.Store.MarkNew). In a backing store, only a new disk may begin the log. Errors:
 // consensus.ErrNotMember if no member in the genesis has the node key of this home; specs.ErrUnknown.
 func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) error {
 	spec := g.Spec()

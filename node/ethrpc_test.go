@@ -30,7 +30,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// ethOptions are those of a node with the service.
+// ethOptions returns the options of a node with the service.
 func ethOptions(t *testing.T, change func(*genesis.Genesis)) node.Options {
 	opts := snapshotOptions(t, change)
 	opts.Program.Services = []node.Service{ethrpc.Service()}

@@ -31,6 +31,6 @@ func (n *Node) EngineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
 }
 
 func (n *Node) AwaitClients(ctx context.Context) logapi.Clients {
-	n.door.await(ctx)
-	return registrar{n.door}
+	n.access.await(ctx)
+	return registrar{n.access}
 }

@@ -11,8 +11,8 @@ import (
 	"ledgerd/node"
 )
 
-// TestOpenClosesFolders: a node makes closed directories, and closes the open ones of version 1.0.0.
-func TestOpenClosesFolders(t *testing.T) {
+// TestOpenClosesDirectories: a node makes closed directories, and closes the open ones of version 1.0.0.
+func TestOpenClosesDirectories(t *testing.T) {
 	opts := countingOptions(t)
 	h := opts.Home
 	for _, age := range []string{"new", "old"} {

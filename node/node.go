@@ -100,7 +100,7 @@ type Node struct {
 	archive atomic.Pointer[retention.Archive]
 	syncer  *statesync.Syncer // nil if there is no home
 	keeper  *retention.Keeper // nil if there is no home
-	door    *doorkeeper
+	access  *accessFollower
 	budget  *port.Memory            // of the ports' requests
 	ports   map[string]*listen.Port // the open ports for clients, by section
 	rpc     *jsonrpc.Server
@@ -375,7 +375,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { defer stop(); return n.apps.Apply(below) })
 	parts.Go(func() error { n.apps.Run(below); return nil })
 	parts.Go(func() error { <-ctx.Done(); n.apps.EndWaits(below); return nil })
-	parts.Go(func() error { return n.door.follow(below) })
+	parts.Go(func() error { return n.access.follow(below) })
 	parts.Go(func() error { return n.watchRotation(below) })
 	parts.Go(func() error { return n.watchVitals(below) })
 	if n.opts.Home != "" {
@@ -481,8 +481,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 			return fmt.Errorf("catch up: %w", err)
 		}
 	}
-	if n.door != nil { // a stopped node has no ports
-		n.door.await(ctx)
+	if n.access != nil { // a stopped node has no ports
+		n.access.await(ctx)
 	}
 	if tail > from+1 {
 		n.opts.Logger.Info("caught up with the log", "from", from+1, "tail", tail, "took", time.Since(begin).Round(time.Millisecond))
@@ -502,7 +502,7 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if app != "" {
 		space = n.log.SpaceFor(app)
 	}
-	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.door.ready()); err != nil {
+	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready()); err != nil {
 		return err
 	}
 	return n.apps.Dispatcher().Quorum()

@@ -48,7 +48,7 @@ func ledgerOf(n *node.Node) *ledger.Ledger {
 	return ledger.Of(app)
 }
 
-// options are those of a node on free ports, at h or, if that is empty, nowhere.
+// options returns the options of a node on free ports, at h or, if that is empty, nowhere.
 func options(t *testing.T, h home.Home) node.Options {
 	t.Helper()
 	c, g := testProgram.Config(), fileOf(t, genesis.Dev(1337, nil))

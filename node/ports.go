@@ -40,7 +40,7 @@ func (n *Node) openPorts(ctx context.Context) error {
 	}
 	n.budget = port.NewMemory(c.RequestBudget())
 	front := listen.New(n.budget, n.opts.Logger.With("part", "ports"), n.registry)
-	front.SetGuard(n.door.guard)
+	front.SetGuard(n.access.guard)
 	n.ports = make(map[string]*listen.Port)
 	for _, name := range c.Ports() {
 		p := c.Port(name)

@@ -57,22 +57,22 @@ func (p Program) Catalog() specs.Catalog {
 func (p Program) Validate() error {
 	var errs []error
 	taken := make(map[[2]string]bool)
-	claim := func(what, name string) {
+	reserve := func(what, name string) {
 		if taken[[2]string{what, name}] {
 			errs = append(errs, fmt.Errorf("node.Program has the %s %q twice, or the node uses it; choose another one", what, name))
 		}
 		taken[[2]string{what, name}] = true
 	}
 	for _, name := range []string{"node", "rpc", "peer", "metrics", "apps", "log", "snapshot", "backup"} {
-		claim("application name", name) // these are sections of config.toml
+		reserve("application name", name) // these are sections of config.toml
 	}
 	for _, k := range p.Engines {
-		claim("engine name", k.Name)
+		reserve("engine name", k.Name)
 	}
 	for _, k := range p.Catalog().Apps {
-		claim("application name", k.Name)
+		reserve("application name", k.Name)
 		if k.Path != "" {
-			claim("path", k.Path)
+			reserve("path", k.Path)
 		}
 		if k.Open == nil || k.Path != "" && (k.Path[0] != '/' || !strings.HasSuffix(k.Path, "/")) {
 			errs = append(errs, fmt.Errorf("application %s needs Open, and a Path that is empty or like /%[1]s/", k.Name))
@@ -81,25 +81,25 @@ func (p Program) Validate() error {
 			errs = append(errs, fmt.Errorf("application %s has OldestRules %d above its Rules %d", k.Name, k.OldestRules, k.Rules))
 		}
 		if k.Settings != nil || k.Port != nil {
-			claim("section", k.Name)
+			reserve("section", k.Name)
 		}
 		errs = append(errs, consensus.Spec{Engine: "any", Apps: map[string][]byte{k.Name: nil}}.Validate())
 	}
 	for _, s := range p.Services {
-		claim("section", s.Name)
+		reserve("section", s.Name)
 	}
 	for _, name := range []string{"http", "ws", "apps"} {
-		claim("port name", name) // these are in the ready line
+		reserve("port name", name) // these are in the ready line
 	}
 	for _, port := range p.Ports() {
-		claim("port name", port.Name)
+		reserve("port name", port.Name)
 	}
 	return errors.Join(errs...)
 }
 
 // Genesis returns the genesis of a new network with the section c, which it completes, and the other
 // keys of rest, a JSON object or nil. The error joins the problems of the first segment's spec, or
-// else those of the rest of the section.
+// else the problems of the rest of the section.
 func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error) {
 	if err := p.Catalog().Complete(&c); err != nil {
 		return nil, err

@@ -83,7 +83,7 @@ func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	return p
 }
 
-// credibleTail returns the largest tail that a member has which does not lie.
+// credibleTail returns the largest tail that an honest member must have reached.
 func credibleTail(spec consensus.Spec, members []logapi.MemberProgress) consensus.LSN {
 	var tails []consensus.LSN
 	for _, m := range members {
@@ -96,7 +96,7 @@ func credibleTail(spec consensus.Spec, members []logapi.MemberProgress) consensu
 	return tails[len(tails)-1]
 }
 
-// appsOf returns the first report on each application of a segment. A member that lies may send others.
+// appsOf returns the first report on each application of a segment. A Byzantine member may send others.
 func appsOf(spec consensus.Spec, reports []consensus.AppHealth) (apps []consensus.AppHealth) {
 	for _, r := range reports {
 		if spec.Runs(r.Name) && !slices.ContainsFunc(apps, func(a consensus.AppHealth) bool { return a.Name == r.Name }) {

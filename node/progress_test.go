@@ -9,8 +9,8 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// TestALiarReportsOnlyOnItself: one of four members cannot make the others seem behind, or add applications.
-func TestALiarReportsOnlyOnItself(t *testing.T) {
+// TestByzantineMemberReportsOnlyOnItself: one of four members cannot make the others seem behind, or add applications.
+func TestByzantineMemberReportsOnlyOnItself(t *testing.T) {
 	spec := consensus.Spec{Members: make([]consensus.Member, 4), Apps: map[string][]byte{"kv": nil}}
 	members := []logapi.MemberProgress{{Tail: 1_000_000}, {Tail: 10}, {Tail: 12}, {}}
 	require.EqualValues(t, 1_000_000, credibleTail(spec, members))

@@ -40,8 +40,8 @@ type reconfigurable interface {
 	Guarantees(consensus.Spec) consensus.Guarantees
 }
 
-// reconfigurations implements logapi.Reconfigurer. It runs this node's attempts to change the chain of
-// segments. An attempt continues after the RPC request that started it. Attempts are not stored: if
+// reconfigurations implements logapi.Reconfigurer. It runs this node's attempts to add a
+// segment. An attempt continues after the RPC request that started it. Attempts are not stored: if
 // the node ends before the Seal, nothing has changed, and after the Seal the members complete the
 // change.
 type reconfigurations struct {

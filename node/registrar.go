@@ -16,22 +16,22 @@ import (
 )
 
 // A registrar lists and changes the clients. It implements logapi.Clients.
-type registrar struct{ *doorkeeper }
+type registrar struct{ *accessFollower }
 
 // app returns the application, or why the clients can be neither listed nor changed.
-func (d registrar) app(ctx context.Context) (supervisor.Instance, error) {
-	switch r, runs := d.node.apps.Await(ctx, access.App); {
+func (g registrar) app(ctx context.Context) (supervisor.Instance, error) {
+	switch r, runs := g.node.apps.Await(ctx, access.App); {
 	case runs:
-		return r, d.node.apps.Dispatcher().Quorum()
-	case specs.Last(d.node.log).Runs(access.App):
+		return r, g.node.apps.Dispatcher().Quorum()
+	case specs.Last(g.node.log).Runs(access.App):
 		return r, access.ErrUnavailable
 	}
-	return supervisor.Instance{}, errors.New(d.node.opts.absent(access.App))
+	return supervisor.Instance{}, errors.New(g.node.opts.absent(access.App))
 }
 
 // Table implements logapi.Clients.
-func (d registrar) Table(ctx context.Context) (table access.Table, err error) {
-	r, err := d.app(ctx)
+func (g registrar) Table(ctx context.Context) (table access.Table, err error) {
+	r, err := g.app(ctx)
 	if err == nil {
 		_, err = r.Applier.Sync(ctx)
 	}
@@ -42,44 +42,44 @@ func (d registrar) Table(ctx context.Context) (table access.Table, err error) {
 }
 
 // Change implements logapi.Clients. The name access.Anonymous stands for this node's record.
-func (d registrar) Change(ctx context.Context, c access.Change) (access.Record, error) {
-	r, err := d.app(ctx)
+func (g registrar) Change(ctx context.Context, c access.Change) (access.Record, error) {
+	r, err := g.app(ctx)
 	if err != nil {
 		return access.Record{}, err
 	}
-	spec := specs.Last(d.node.log)
+	spec := specs.Last(g.node.log)
 	if c.Name == access.Anonymous {
-		c.Name = access.AnonymousAt(d.name(spec))
+		c.Name = access.AnonymousAt(g.name(spec))
 	}
-	if err := cmp.Or(d.checkName(spec, c), d.checkRights(c.Rights), d.checkLimits(c.Limits)); err != nil {
+	if err := cmp.Or(g.checkName(spec, c), g.checkRights(c.Rights), g.checkLimits(c.Limits)); err != nil {
 		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
-	defer d.refresh()
+	defer g.refresh()
 	return clients.Propose(ctx, r.Applier, c)
 }
 
 // The checks below refuse changes that would have no effect.
 
-func (d registrar) checkName(spec consensus.Spec, c access.Change) error {
-	if _, member := spec.Member(d.key); !member && len(spec.Members) > 0 {
+func (g registrar) checkName(spec consensus.Spec, c access.Change) error {
+	if _, member := spec.Member(g.key); !member && len(spec.Members) > 0 {
 		return errors.New("only members manage clients, and this node is none")
 	}
 	node, anonymous := strings.CutPrefix(c.Name, access.AnonymousAt(""))
 	observes := slices.ContainsFunc(spec.Observers, func(m consensus.Member) bool { return m.Name == node })
-	if anonymous && c.Op != access.Revoke && node != d.name(spec) && !observes {
+	if anonymous && c.Op != access.Revoke && node != g.name(spec) && !observes {
 		return fmt.Errorf("%.80q is neither this node nor an observer", node)
 	}
 	return nil
 }
 
-func (d registrar) checkRights(rights *access.Rights) error {
+func (g registrar) checkRights(rights *access.Rights) error {
 	if rights == nil {
 		return nil
 	}
 	scopes, methods := rights.Names()
 	for _, scope := range scopes {
-		port, declared := d.node.opts.Program.Ports()[scope] // a service's port may be its own scope
-		app, err := d.node.catalog.App(scope)
+		port, declared := g.node.opts.Program.Ports()[scope] // a service's port may be its own scope
+		app, err := g.node.catalog.App(scope)
 		if err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
 			return fmt.Errorf("%v, and rights also for log and metrics", err)
 		}
@@ -89,16 +89,16 @@ func (d registrar) checkRights(rights *access.Rights) error {
 			}
 		}
 	}
-	if i := slices.IndexFunc(methods, func(name string) bool { return !d.node.rpc.Knows(name) }); i >= 0 {
+	if i := slices.IndexFunc(methods, func(name string) bool { return !g.node.rpc.Knows(name) }); i >= 0 {
 		return fmt.Errorf("JSON-RPC has no namespace or method %s", methods[i])
 	}
 	return nil
 }
 
-func (d registrar) checkLimits(limits map[string]string) error {
+func (g registrar) checkLimits(limits map[string]string) error {
 	for key, value := range limits {
 		port, name, _ := strings.Cut(key, ".")
-		check := d.node.opts.Program.Ports()[port].CheckLimit
+		check := g.node.opts.Program.Ports()[port].CheckLimit
 		if check == nil {
 			return fmt.Errorf("no port has the limit %.80q", key)
 		}

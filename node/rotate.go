@@ -17,7 +17,7 @@ import (
 )
 
 // This file completes a rotation of the node's keys (docs/adr/022-cards-and-keys.md). The node takes
-// the keys of home.Next once a segment names them, and opens again. Its disk is vouched for, so it
+// the keys of home.Next once a segment names them, and opens again. Its disk may vote, so it
 // votes in that segment, unless it has observed an entry of the segment under the old key.
 
 // errNewKeys ends Open or Run after the node has replaced its keys.
@@ -86,7 +86,7 @@ func (n *Node) askAsNext(ctx context.Context) error {
 }
 
 // Scout connects to the network under a node key, without a log and beside a running node. It returns
-// chain, which must not be empty, with the later segments that the other nodes prove. Nodes that do
+// segments, which must not be empty, with the later ones that the other nodes prove. Nodes that do
 // not answer are no error. The caller closes the peer.
 func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, segments []consensus.Segment) (*peer.Node, []consensus.Segment, error) {
 	directory := peer.NewDirectory()

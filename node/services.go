@@ -25,7 +25,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	c := &n.opts.Config.RPC
 	opts := c.Server
 	opts.Ready, opts.MaxConnections, opts.Logger, opts.Registerer = n.ready, c.MaxConnections, n.opts.Logger.With("part", "rpc"), n.registry
-	opts.Gate = n.door.guard.Gate(access.GateOptions{Public: c.Public})
+	opts.Gate = n.access.guard.Gate(access.GateOptions{Public: c.Public})
 	if n.rpc, err = jsonrpc.New(opts); err != nil {
 		return err
 	}
@@ -50,11 +50,11 @@ func (n *Node) openServer(context.Context) (err error) {
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
-	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
+	logapi.RegisterClients(n.rpc, registrar{n.access}, n.opts.Genesis.ID)
 	return n.registry.Register(healthMetrics{n, log})
 }
 
-// atomicLog adapts the host to logapi.Atomic.
+// atomicLog adapts the dispatcher to logapi.Atomic.
 type atomicLog struct {
 	*apply.Dispatcher
 	catalog specs.Catalog

@@ -31,7 +31,7 @@ import (
 
 const smallWindow = 16
 
-// snapshotOptions are those of a node with a small dedup window, at a new home.
+// snapshotOptions returns the options of a node with a small dedup window, at a new home.
 func snapshotOptions(t *testing.T, change func(*genesis.Genesis)) node.Options {
 	t.Helper()
 	opts := options(t, "")
@@ -245,9 +245,9 @@ func TestRestoredMemberDoesNotVote(t *testing.T) {
 	store, replica := openStore(t, opts)
 	defer store.Close()
 	defer replica.Close()
-	vouched, err := store.MayVote(1)
+	mayVote, err := store.MayVote(1)
 	require.NoError(t, err)
-	require.False(t, vouched)
+	require.False(t, mayVote)
 }
 
 func makeDir(t *testing.T, h home.Home) (nodeKey string) {

@@ -79,7 +79,7 @@ type Backup struct {
 }
 
 // Open returns the backup of a network, without asking the place. The caller closes it. Errors: ErrKey,
-// home.ErrTooOpen, and those of reading the key.
+// home.ErrTooOpen, and the errors of reading the key.
 func Open(p Place, g *network.Genesis) (_ *Backup, err error) {
 	if err := config.CheckBackupURL(p.URL); err != nil {
 		return nil, fmt.Errorf("the backup's URL: %w", err)

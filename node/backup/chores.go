@@ -17,7 +17,7 @@ import (
 const (
 	// mergeEvery is the number of new chunks after which the writer merges and deletes.
 	mergeEvery = 256
-	// replayBytes bounds the entries that a restore plays after a small snapshot.
+	// replayBytes bounds the entries that a restore replays after a small snapshot.
 	replayBytes = 1 << 30
 )
 
@@ -50,7 +50,7 @@ func (w *Writer) doChores(ctx context.Context) error {
 
 // newestFrom returns the newest snapshot with all its parts that needs no entry before an LSN.
 func (t *Timeline) newestFrom(lsn consensus.LSN) (saved, bool) {
-	for _, s := range slices.Backward(t.usable(t.Chain())) {
+	for _, s := range slices.Backward(t.usable(t.Segments())) {
 		if s.LSN+1 >= lsn && len(t.listing.snapshots[s]) == s.parts {
 			return s, true
 		}
@@ -58,7 +58,7 @@ func (t *Timeline) newestFrom(lsn consensus.LSN) (saved, bool) {
 	return saved{}, false
 }
 
-// snapshotDue reports whether a restore to the end lacks a snapshot, or would play too much of the log.
+// snapshotDue reports whether a restore to the end lacks a snapshot, or would replay too much of the log.
 func (w *Writer) snapshotDue(t *Timeline) bool {
 	w.mu.Lock()
 	copied, whole := w.mu.copied, w.mu.whole
@@ -178,7 +178,7 @@ func (w *Writer) prune(ctx context.Context, t *Timeline) error {
 	now := w.mu.copied.UnixMilli
 	w.mu.Unlock()
 	var base saved
-	for _, s := range t.usable(t.Chain()) {
+	for _, s := range t.usable(t.Segments()) {
 		if retain := uint64(w.opts.Retain.Milliseconds()); retain > 0 && s.UnixMilli+retain <= now && len(t.listing.snapshots[s]) == s.parts {
 			base = s
 		}

@@ -4,7 +4,7 @@
 //	node ── Writer ──► chunks of entries, snapshots, ends of segments ──► Timeline ──► Point ──► restore
 //	                                                                         └──► old entries, Verify
 //
-// A timeline is a chain of segments. Each restore or recovery begins another one, which shares the log
+// A timeline is one sequence of segments. Each restore or recovery begins another one, which shares the log
 // up to the recovery's base with the abandoned timeline.
 //
 // # Objects

@@ -31,7 +31,7 @@ func (s *segment) path() (all []*segment) {
 	return all
 }
 
-func (s *segment) chain() (segments []consensus.Segment) {
+func (s *segment) segments() (segments []consensus.Segment) {
 	for _, one := range s.path() {
 		segments = append(segments, one.Segment)
 	}
@@ -54,7 +54,7 @@ func dirOf(segments []consensus.Segment) string {
 // next returns the segment after a verified end.
 func (s *segment) next(end consensus.SegmentEnd) *segment {
 	next := &segment{Segment: *end.Next(s.Segment), parent: s, begin: end}
-	next.dir = dirOf(next.chain())
+	next.dir = dirOf(next.segments())
 	return next
 }
 
@@ -65,7 +65,7 @@ func (s *segment) content() []byte { return append([]byte(s.parent.dir+"\n"), s.
 func (b *Backup) first() *segment {
 	s := &segment{Segment: consensus.Request{NetworkID: b.genesis.ID, Epoch: 1, Spec: b.genesis.Spec()}.Segment()}
 	s.Base, s.BaseDigest = 1, consensus.Digest(b.genesis.ID)
-	s.dir = dirOf(s.chain())
+	s.dir = dirOf(s.segments())
 	return s
 }
 

@@ -22,10 +22,10 @@ import (
 // A Point is the end of a group that a backup can restore: from a snapshot, and the entries after it.
 type Point struct {
 	Position
-	// Chain has the segments up to the one that the next entry would belong to. Ends has their ends,
+	// Segments has the segments up to the one that the next entry would belong to. Ends has their ends,
 	// one fewer.
-	Chain []consensus.Segment
-	Ends  []consensus.SegmentEnd
+	Segments []consensus.Segment
+	Ends     []consensus.SegmentEnd
 
 	timeline *Timeline
 	snapshot saved
@@ -96,11 +96,11 @@ func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) 
 	if err != nil {
 		return Point{}, err
 	}
-	p := Point{Position: at, Chain: consensus.SegmentsAt(t.Chain(), at.LSN), timeline: t}
-	for _, s := range t.path[1:len(p.Chain)] {
+	p := Point{Position: at, Segments: consensus.SegmentsAt(t.Segments(), at.LSN), timeline: t}
+	for _, s := range t.path[1:len(p.Segments)] {
 		p.Ends = append(p.Ends, s.begin)
 	}
-	for _, s := range t.usable(p.Chain) {
+	for _, s := range t.usable(p.Segments) {
 		if s.LSN <= at.LSN {
 			p.snapshot = s
 		}
@@ -174,7 +174,7 @@ func (b *Backup) Recovery(ctx context.Context, hash string) (consensus.SignedRec
 
 // after returns the segment that a recovery of the point begins.
 func (p Point) after(r consensus.SignedRecovery) *segment {
-	return p.timeline.path[len(p.Chain)-1].next(consensus.SegmentEnd{Recovery: &r})
+	return p.timeline.path[len(p.Segments)-1].next(consensus.SegmentEnd{Recovery: &r})
 }
 
 // Published reports whether Publish has stored a recovery of the point, and whether it has done so for a
@@ -218,13 +218,13 @@ const growthWait = 2 * time.Second
 
 // Snapshot writes the point's snapshot to a file, which it replaces, and verifies it as far as that is
 // possible without the applications. The caller closes and removes the file. It calls progress with the
-// number of parts. Errors: ErrBad, ErrKey, consensus.ErrVersion, and those of the disk.
+// number of parts. Errors: ErrBad, ErrKey, consensus.ErrVersion, and the disk's.
 func (p Point) Snapshot(ctx context.Context, path string, progress func(done, total uint64)) (*snapshot.File, error) {
 	return p.timeline.backup.download(ctx, p.timeline.listing, p.snapshot, path, progress)
 }
 
 // Entries calls visit with the entries from the point's snapshot up to the point, with all payloads. The
-// entries of one call are whole groups of one segment. Errors: ErrBad, ErrKey, and those of visit.
+// entries of one call are whole groups of one segment. Errors: ErrBad, ErrKey, and visit's.
 func (p Point) Entries(ctx context.Context, visit func([]consensus.Entry) error) error {
 	return p.timeline.walk(ctx, p.snapshot.Position, p.LSN, func(entries []consensus.Entry) error {
 		if i := slices.IndexFunc(entries, func(e consensus.Entry) bool { return e.Record.Dropped != nil }); i >= 0 {
@@ -285,7 +285,7 @@ func Complete(f *snapshot.File) error {
 		if app != consensus.AppLog && !f.Has(app) {
 			return fmt.Errorf("the snapshot lacks the application %s", app)
 		}
-		if statement, signatures := f.Attestation(app); spec.HasAuthors() && !statement.Proven(spec, signatures) {
+		if attestation, signatures := f.Attestation(app); spec.HasAuthors() && !attestation.Proven(spec, signatures) {
 			return fmt.Errorf("%w: too few members have signed the state of %s", snapshot.ErrUnproven, app)
 		}
 	}

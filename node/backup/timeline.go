@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/hosted/s3"
 )
 
-// A Timeline is the part of a backup that belongs to one chain of segments, as of one listing. Its
+// A Timeline is the part of a backup that belongs to one sequence of segments, as of one listing. Its
 // methods may be called concurrently.
 type Timeline struct {
 	backup  *Backup
@@ -30,7 +30,7 @@ type Timeline struct {
 	ending map[consensus.LSN][]chunk
 }
 
-// Timeline returns the timeline that began with the recovery of a Count; 0 is that of the genesis. If
+// Timeline returns the timeline that began with the recovery of a Count; 0 is the genesis's. If
 // count is nil, it returns the newest one on which a node has run. Errors: ErrBad, ErrKey; ErrRange, also
 // without a count if an older timeline may have gone on beside the newest one.
 func (b *Backup) Timeline(ctx context.Context, count *uint64) (*Timeline, error) {
@@ -126,8 +126,8 @@ func (t *Timeline) refreshed(ctx context.Context) (*Timeline, error) {
 	return t.backup.timeline(l, t.tip), nil
 }
 
-// Chain returns all segments of the timeline.
-func (t *Timeline) Chain() []consensus.Segment { return t.tip.chain() }
+// Segments returns all segments of the timeline.
+func (t *Timeline) Segments() []consensus.Segment { return t.tip.segments() }
 
 // NextCount returns a Count for a recovery that is higher than all in the backup.
 func (t *Timeline) NextCount() (count uint64) {
@@ -158,7 +158,7 @@ func (t *Timeline) lastChunk() (last Position) {
 	return last
 }
 
-// usable returns the snapshots from which the applications can continue in the last segment of chain.
+// usable returns the snapshots from which the applications can continue in the last of the segments.
 func (t *Timeline) usable(segments []consensus.Segment) []saved {
 	return slices.DeleteFunc(slices.Clone(t.snapshots), func(s saved) bool {
 		for app := range segments[len(segments)-1].Spec.Apps {

@@ -33,7 +33,7 @@ type Span struct {
 
 // Verify reads all objects. It checks the signatures of their writers, of the administrators, of the
 // records' authors, and of the states in the snapshots. It checks that the digests of each timeline form
-// a chain without gaps. It needs space for one snapshot in the temporary directory. The error means that
+// a log without gaps. It needs space for one snapshot in the temporary directory. The error means that
 // Verify could not finish.
 func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	l, err := b.list(ctx)

@@ -54,7 +54,7 @@ type Writer struct {
 	opts   WriterOptions
 	errors prometheus.Counter
 
-	listed   atomic.Pointer[Timeline] // of the node's chain; nil before the first listing
+	listed   atomic.Pointer[Timeline] // of the node's segments; nil before the first listing
 	listing  sync.Mutex               // held during a listing
 	unlisted atomic.Int64             // chunks written since the last chores
 

@@ -349,7 +349,7 @@ func TestWriterNoticesDeletions(t *testing.T) {
 	})
 }
 
-func TestFolderThatIsNotMounted(t *testing.T) {
+func TestDirectoryThatIsNotMounted(t *testing.T) {
 	f, ctx := directory(t.TempDir()), t.Context()
 	require.ErrorContains(t, f.put(ctx, "id/segment/chunk", nil), "mount")
 	require.NoError(t, f.put(ctx, networksDir+"/id", nil))

@@ -48,7 +48,7 @@ func (c Card) checkCertificates() error {
 	return nil
 }
 
-// Rebundle returns a bundle in PEM in which a certificate in DER replaces those of the card's member.
+// Rebundle returns a bundle in PEM in which a certificate in DER replaces the certificates of the card's member.
 func (c Card) Rebundle(bundle, certificate []byte) (next []byte) {
 	for block, rest := pem.Decode(bundle); block != nil; block, rest = pem.Decode(rest) {
 		if old, err := x509.ParseCertificate(block.Bytes); err != nil || old.Subject.String() != c.subject().String() {

@@ -236,7 +236,7 @@ func ForServer() *Config {
 		"peer.listen":     "Address of the listener. The members dial the address in the server's card.",
 		"peer.observers":  "Node keys, in hexadecimal, of further nodes that may read the slots for 'ledgerd log recover'. Current and former members always may.",
 		"peer.bootstrap":  "Current members to ask, as \"KEY@HOST:PORT\", when all members that this server knows are gone. They may also read the slots.",
-		"peer.checkpoint": "A checkpoint from 'ledgerd log status' of a node that you trust. This server accepts only a chain that contains it. \"\" for none.",
+		"peer.checkpoint": "A checkpoint from 'ledgerd log status' of a node that you trust. This server accepts only segments that contain it. \"\" for none.",
 	}
 	var keys []key
 	for _, k := range c.keys {

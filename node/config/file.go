@@ -132,7 +132,7 @@ func (c *Config) override(getenv func(string) string) error {
 
 // TOML returns c as a commented config.toml. Load reads it back to an equal Config. A key with its
 // default value is commented out, so the node uses the default of the running version.
-// The credentials for hosts are left out.
+// The credentials for backing stores are left out.
 func (c *Config) TOML() []byte {
 	var b bytes.Buffer
 	b.WriteString(comment(`Settings of one ledgerd node. The settings of the whole network are in genesis.json and in the log. Keys that are

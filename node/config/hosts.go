@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/engine"
 )
 
-// hostTable is the name of the tables with the credentials for a host of the log.
+// hostTable is the name of the tables with the credentials for a backing store of the log.
 const hostTable = "host"
 
 const hostExample = `
@@ -96,7 +96,7 @@ func (c *Config) placeHosts(dir string) {
 	}
 }
 
-// HostSecrets returns the files with secrets for hosts. own is the path of config.toml.
+// HostSecrets returns the files with secrets for backing stores. own is the path of config.toml.
 func (c *Config) HostSecrets(own string) (files []string) {
 	for _, h := range c.hosts {
 		if files = append(files, h.passwordFile, h.key); h.password != "" {

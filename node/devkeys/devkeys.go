@@ -1,6 +1,6 @@
 // Package devkeys has the accounts that a development chain funds.
 //
-// They come from a mnemonic (BIP-39) on a derivation path (BIP-32). The defaults are those of
+// They come from a mnemonic (BIP-39) on a derivation path (BIP-32). The defaults come from
 // Hardhat, Anvil and Foundry. So scripts and wallets for these tools work unchanged. The keys are
 // public.
 package devkeys

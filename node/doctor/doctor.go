@@ -61,11 +61,11 @@ type exam struct {
 	self    consensus.Member // zero if spec does not name the node
 }
 
-// Ask asks a running node for its chain and its status.
+// Ask asks a running node for its segments and its status.
 type Ask func(context.Context) ([]consensus.Segment, logapi.Status, error)
 
 // Examine runs all checks. opts needs Program, Home, Genesis and Config. invalid is the error of
-// loading the settings and the node key; with one, only the files are checked. ask returns the chain
+// loading the settings and the node key; with one, only the files are checked. ask returns the segments
 // and the status of the node if it runs.
 func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
@@ -76,7 +76,7 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 		e.add(problem, "node", "correct this, and run the remaining checks again", "cannot start: %v", invalid)
 		return e.Report
 	}
-	segments := e.chain(ctx, ask)
+	segments := e.segments(ctx, ask)
 	if e.spec = segments[len(segments)-1].Spec; e.spec.HasNodeKeys() {
 		if err := e.checkNetwork(ctx, segments); err != nil {
 			e.add(problem, "peers", "correct this, and run the checks again", "not checked: %v", err)
@@ -93,8 +93,8 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 	return e.Report
 }
 
-// chain returns the node's chain, or else the first segment.
-func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
+// segments returns the node's segments, or else the first one.
+func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
 	segments, err := offline.StoredSegments(ctx, e.Options)
 	if e.running = errors.Is(err, home.ErrInUse); e.running {

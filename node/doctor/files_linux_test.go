@@ -13,7 +13,7 @@ import (
 	"ledgerd/node/home"
 )
 
-func TestFolders(t *testing.T) {
+func TestDirectories(t *testing.T) {
 	opts := node.Options{Home: home.Home(t.TempDir()), Config: config.ForServer()}
 	finding := func() Finding {
 		report := Examine(t.Context(), opts, errors.New("check only the files"), nil)

@@ -28,10 +28,10 @@ func openRegistry(n node.Options, opts *Options) (*registry.Registry, error) {
 		_, _, problem := r.AddFile(artifact)
 		err = errors.Join(err, problem)
 	}
-	for _, artifacts := range opts.Artifacts {
-		added, problem := r.AddDir(artifacts)
+	for _, dir := range opts.Artifacts {
+		added, problem := r.AddDir(dir)
 		err = errors.Join(err, problem)
-		n.Logger.Info("registry of contracts", "folder", artifacts, "contracts", added)
+		n.Logger.Info("registry of contracts", "folder", dir, "contracts", added)
 	}
 	return r, err
 }

@@ -118,7 +118,7 @@ func (h Home) Create(config, genesis []byte, prepare func() error) error {
 		return fmt.Errorf("directory %s %w", h, ErrExists)
 	}
 	if _, err := os.Stat(h.Config()); errors.Is(err, fs.ErrNotExist) {
-		if err := WriteFile(h.Config(), config, 0o600); err != nil { // it may get the passwords of hosts
+		if err := WriteFile(h.Config(), config, 0o600); err != nil { // it may get the passwords of backing stores
 			return err
 		}
 	}

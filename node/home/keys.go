@@ -57,7 +57,7 @@ func (h Home) NextKeys() (node, votes ed25519.PrivateKey, err error) {
 	return node, votes, err
 }
 
-// UseNextKeys replaces the node's keys by those of the pending rotation. The caller holds the home's
+// UseNextKeys replaces the node's keys by the pending rotation's. The caller holds the home's
 // lock. After a crash the rotation is complete or still pending, and another call completes it.
 func (h Home) UseNextKeys() error {
 	for _, file := range []func(Home) string{Home.ConsensusKey, Home.NodeKey} {

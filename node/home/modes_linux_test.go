@@ -38,8 +38,8 @@ func TestCreateClosesTheHome(t *testing.T) {
 	}
 }
 
-// TestSharedFolderStaysOpen: `--home /srv` must not lock other services out of their files.
-func TestSharedFolderStaysOpen(t *testing.T) {
+// TestSharedDirectoryStaysOpen: `--home /srv` must not lock other services out of their files.
+func TestSharedDirectoryStaysOpen(t *testing.T) {
 	for other, want := range map[string]fs.FileMode{"www": 0o755, "lost+found": 0o700} {
 		h := Home(dirWithMode(t, t.TempDir(), 0o755))
 		dirWithMode(t, h.File(other), 0o755)

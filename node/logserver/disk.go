@@ -71,7 +71,7 @@ func createDisk(ctx context.Context, opts store.Options, owner ed25519.PublicKey
 	if err != nil {
 		return err
 	}
-	// A new disk may witness the disks of the first segment's members.
+	// A new disk may attest the disks of the first segment's members.
 	if err = d.store.MarkNew(); err == nil {
 		err = d.write(func(b *store.EngineBatch) error { return b.Set([]byte{keyOwner}, []byte{diskVersion}, owner) })
 	}
@@ -171,9 +171,9 @@ func (d *serverStore) scan(kind byte, read func([]byte) error) error {
 	})
 }
 
-// chain reads the chain.
-func (d *serverStore) chain() (chain, error) {
-	c := chain{segments: d.store.Segments()}
+// history reads the segments and their ends.
+func (d *serverStore) history() (history, error) {
+	c := history{segments: d.store.Segments()}
 	err := d.scan(keyEnd, func(v []byte) error {
 		end, err := consensus.DecodeSegmentEnd(v)
 		if err == nil {

@@ -1,11 +1,11 @@
 // Package logserver runs a log server: a process without applications that stores an engine's slots
-// (engine.Kind.Serve). It has no copy of the log, so it learns the chain of segments from
-// the members.
+// (engine.Kind.Serve). It has no copy of the log, so it learns the segments from the
+// members.
 //
 // A part is the server's role in one segment. Each part has its own area in the store, named by the
 // segment's identity.
 //
-//	            Prepare, or the chain          the members have             enough members hold
+//	            Prepare, or a segment          the members have             enough members hold
 //	            names this server              left the segment             the segment's entries
 //	unknown ──────────────────────► connected ─────────────────► offline ─────────────────────► removed
 //
@@ -16,7 +16,7 @@
 //
 //  1. A key votes with one store only. The store holds the public key, and is made before the key
 //     gets the name server.key. A server whose store is missing, empty or incomplete does not start.
-//  2. Each segment of the chain is authorised by the administrators of the segment before it. A
+//  2. Each segment in its history is authorised by the administrators of the segment before it. A
 //     recovery never replaces a segment that the server knows to be final: see "Recoveries of
 //     finished segments" in package consensus.
 //  3. A part is stored before it is connected. So a server remembers every segment in which it may

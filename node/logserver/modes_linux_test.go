@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestServerClosesFolders: Init makes a closed home, and a start closes an open one of version 1.0.0.
-func TestServerClosesFolders(t *testing.T) {
+// TestServerClosesDirectories: Init makes a closed home, and a start closes an open one of version 1.0.0.
+func TestServerClosesDirectories(t *testing.T) {
 	opts := newHome(t)
 	require.Empty(t, opts.Home.Exposed())
 	require.NoError(t, os.Chmod(string(opts.Home), 0o755))

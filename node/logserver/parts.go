@@ -64,8 +64,8 @@ func (s *Server) join(seg consensus.Segment) error {
 	return s.start(seg)
 }
 
-// matchChain connects the parts of the live segments, and no others. The caller holds change.
-func (s *Server) matchChain() error {
+// matchSegments connects the parts of the live segments, and no others. The caller holds change.
+func (s *Server) matchSegments() error {
 	st := s.now()
 	for _, p := range st.parts {
 		if p.connected == st.live(p.seg) {
@@ -110,7 +110,7 @@ func (s *Server) keepsForRecovery(st *state, p part) bool {
 	return s.unread(st, p) || p.Status().Slots > 0 && p.seg.Epoch >= consensus.Recoverable(st.segments)[0].Epoch
 }
 
-// unread reports whether a part has slots, and a recovery has cut its segment off the chain, or has
+// unread reports whether a part has slots, and a recovery has cut its segment off the history, or has
 // ended the segment and gone on without this server.
 func (s *Server) unread(st *state, p part) bool {
 	if !st.over(p.seg) || p.Status().Slots == 0 {

@@ -37,7 +37,7 @@ type Server struct {
 	node       *peer.Node // nil if the server only reads its disk
 	peers      *peer.Peers
 	operator   *listen.Port          // nil without an address
-	wake       chan struct{}         // holds a token if the chain may have changed
+	wake       chan struct{}         // holds a token if the history may have changed
 	damaged    atomic.Pointer[error] // what a tunnel has found in the store
 	closers    []func() error
 
@@ -52,9 +52,9 @@ type Server struct {
 
 // A state is what a server knows at one moment. It is never modified.
 type state struct {
-	chain
+	history
 	parts []part
-	asked []consensus.Segment // outside of the chain; its members are being asked whether it has begun
+	asked []consensus.Segment // outside of the history; its members are being asked whether it has begun
 }
 
 func (st *state) part(identity consensus.Digest) (part, bool) {
@@ -157,7 +157,7 @@ func (s *Server) open(ctx context.Context) error {
 		return err
 	}
 	s.closers = append(s.closers, s.disk.close)
-	c, err := s.disk.chain()
+	c, err := s.disk.history()
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (s *Server) open(ctx context.Context) error {
 		return err
 	}
 	s.state.Store(new(state))
-	s.publish(func(st *state) { st.chain = c })
+	s.publish(func(st *state) { st.history = c })
 	s.closers = append(s.closers, s.closeParts)
 	parts, err := s.disk.parts()
 	for _, seg := range parts {
@@ -194,7 +194,7 @@ func (s *Server) listen(ctx context.Context) (err error) {
 	}
 	s.closers = append(s.closers, s.node.Close)
 	s.peers = s.node.Peers(s.known)
-	if err := s.matchChain(); err != nil {
+	if err := s.matchSegments(); err != nil {
 		return err
 	}
 	s.node.Serve(service{s})
@@ -241,13 +241,13 @@ func (s *Server) view(st *state) peer.View {
 	return peer.View{Segments: st.segments, Prepared: append(st.prepared(), st.asked...), Observers: c.ObserverKeys(), Bootstrap: c.BootstrapNodes()}
 }
 
-// known returns the nodes that the server asks for the chain. It leaves out banned nodes, because a
-// call of a stranger would wake the server again.
+// known returns the nodes that the server asks for the segments. It leaves out banned nodes, because
+// the call of an unknown node would wake the server again.
 func (s *Server) known() []consensus.Member {
 	return slices.DeleteFunc(s.view(s.now()).Known(), func(m consensus.Member) bool { return !s.directory.Rights(m.NodeKey).MayRead() })
 }
 
-// A roster wakes the server when a stranger calls, because it may be a member of a later segment.
+// A roster wakes the server when an unknown node calls, because it may be a member of a later segment.
 type roster struct {
 	*peer.Directory
 	wake chan<- struct{}
@@ -265,10 +265,10 @@ func (r roster) Rights(key ed25519.PublicKey) peer.Rights {
 const (
 	minPause   = 100 * time.Millisecond
 	maxPause   = time.Second
-	sparePause = 30 * time.Second // without a part; the members log each call of a stranger
+	sparePause = 30 * time.Second // without a part; the members log each call of an unknown node
 )
 
-// watch follows the chain and removes old parts, until ctx ends or a part fails.
+// watch follows the segments and removes old parts, until ctx ends or a part fails.
 func (s *Server) watch(ctx context.Context) error {
 	said := ""
 	for pause := minPause; ctx.Err() == nil; {
@@ -286,7 +286,7 @@ func (s *Server) watch(ctx context.Context) error {
 		if len(s.now().parts) == 0 {
 			limit = sparePause
 		}
-		_ = wait.Sleep(ctx, minPause) // also if strangers call all the time
+		_ = wait.Sleep(ctx, minPause) // also if unknown nodes call all the time
 		select {
 		case <-s.wake:
 			pause = minPause

@@ -143,10 +143,10 @@ func TestLifeOfParts(t *testing.T) {
 // TestRecoveriesYieldToBegunSegments checks invariant 2.
 func TestRecoveriesYieldToBegunSegments(t *testing.T) {
 	run(t, newHome(t), func(s *Server) {
-		open, first := s.now().chain, s.now().last()
+		open, first := s.now().history, s.now().last()
 		seal, one, two := sealed(first, asking(first, 0, admin)), recovered(first, 1), recovered(first, 2)
 		for name, c := range map[string]struct {
-			chain       chain
+			history     history
 			told        []consensus.SegmentEnd
 			begun, want *consensus.SegmentEnd
 		}{
@@ -162,7 +162,7 @@ func TestRecoveriesYieldToBegunSegments(t *testing.T) {
 			begun := func(seg consensus.Segment) bool {
 				return c.begun != nil && seg.Identity == c.begun.Next(first).Identity
 			}
-			require.Equal(t, c.want, c.chain.choose(1, c.told, begun), name)
+			require.Equal(t, c.want, c.history.choose(1, c.told, begun), name)
 		}
 
 		second := open.ended(1, seal)

@@ -60,7 +60,7 @@ func (s service) Health() consensus.Health {
 	return consensus.Health{DiskFree: usage.AvailBytes, DiskSize: usage.TotalBytes}
 }
 
-// Admit is virtual.Log.Admit: the server is a witness of the disks of the first segment's members.
+// Admit is virtual.Log.Admit: the server attests the disks of the first segment's members.
 func (s service) Admit(_ context.Context, member ed25519.PublicKey, a store.Admission) error {
 	st := s.now()
 	m, ok := st.segments[0].Spec.Member(member)

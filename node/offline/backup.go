@@ -56,7 +56,7 @@ func RestoreBackup(ctx context.Context, opts node.Options, p backup.Point, how R
 	}
 	states, err := replayRestored(ctx, opts, p.LSN, how.Progress)
 	if err != nil {
-		return nil, fmt.Errorf("the log is restored, and the next start plays it: %w", err)
+		return nil, fmt.Errorf("the log is restored, and the next start applies it: %w", err)
 	}
 	return states, nil
 }
@@ -66,7 +66,7 @@ func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOption
 	if err := h.Installer().Unused(ctx); err != nil {
 		return err
 	}
-	spec := p.Chain[len(p.Chain)-1].Spec
+	spec := p.Segments[len(p.Segments)-1].Spec
 	for _, name := range slices.Sorted(maps.Keys(spec.Apps)) {
 		if _, err := h.catalog.Runs(spec, name); errors.Is(err, consensus.ErrVersion) {
 			return err
@@ -119,7 +119,7 @@ func (h *lockedHome) beginRestore(ctx context.Context, p backup.Point, how Resto
 	if err != nil {
 		return nil, err
 	}
-	if err := (consensus.SegmentEnd{Recovery: r}).Verify(p.Chain[len(p.Chain)-1]); err != nil {
+	if err := (consensus.SegmentEnd{Recovery: r}).Verify(p.Segments[len(p.Segments)-1]); err != nil {
 		return nil, err
 	}
 	published, voter := p.Published(*r, key.Public().(ed25519.PublicKey))
@@ -128,7 +128,7 @@ func (h *lockedHome) beginRestore(ctx context.Context, p backup.Point, how Resto
 			"restore it with --follow, and admit it with `ledgerd log reconfigure --replace`, or make a new recovery", home.ErrExists)
 	}
 	if !published {
-		if err := h.refuseRunning(ctx, append(slices.Clip(p.Chain), r.Segment())); err != nil {
+		if err := h.refuseRunning(ctx, append(slices.Clip(p.Segments), r.Segment())); err != nil {
 			return nil, err
 		}
 		if grows, err := p.Grows(ctx); err != nil {
@@ -138,7 +138,7 @@ func (h *lockedHome) beginRestore(ctx context.Context, p backup.Point, how Resto
 		}
 	}
 	return func(string) error {
-		if !published { // later, the host may have lost the segment, and must not look like a new one
+		if !published { // later, the backing store may have lost the segment, and must not look like a new one
 			if err := h.createNext(ctx, r.Segment()); err != nil {
 				return err
 			}
@@ -176,7 +176,7 @@ func makeLog(ctx context.Context, opts store.Options, state store.LogState, p ba
 	if err := store.Restore(ctx, opts, state); err != nil {
 		return err
 	}
-	opts.Segments = p.Chain
+	opts.Segments = p.Segments
 	store, err := store.Open(ctx, opts)
 	if err != nil {
 		return err
@@ -187,9 +187,9 @@ func makeLog(ctx context.Context, opts store.Options, state store.LogState, p ba
 		return applyRestored(store, p, entries[0].Epoch, entries)
 	})
 	if err == nil && how.Copy {
-		err = applyRestored(store, p, consensus.Epoch(len(p.Chain)), nil) // so that it does not wait for the segment to begin
+		err = applyRestored(store, p, consensus.Epoch(len(p.Segments)), nil) // so that it does not wait for the segment to begin
 	} else if err == nil {
-		err = recoverUpTo(store, p, consensus.Epoch(len(p.Chain)))
+		err = recoverUpTo(store, p, consensus.Epoch(len(p.Segments)))
 	}
 	if r := how.Recovery; r != nil && err == nil {
 		if _, err = store.Recover(*r); err == nil {
@@ -244,7 +244,7 @@ func replayRestored(ctx context.Context, opts node.Options, last consensus.LSN, 
 		open, failed := stopped.Apps.Running(), stopped.Apps.Failures()
 		names := slices.Sorted(maps.Keys(specs.Last(stopped.Log).Apps))
 		for i, name := range names {
-			progress("playing the log", uint64(i), uint64(len(names)))
+			progress("replaying the log", uint64(i), uint64(len(names)))
 			s, err := AppState{Name: name}, failed[name]
 			if r, runs := open[name]; runs {
 				if err = r.Applier.WaitApplied(ctx, last); err == nil {

@@ -54,7 +54,7 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	fenced := ""
 	if !say.Dry {
 		if _, err := engine.Fence(ctx, done.Dead); err != nil {
-			done.Unfenced = err.Error() // a host that refuses writes may still have entries
+			done.Unfenced = err.Error() // a backing store that refuses writes may still have entries
 		} else {
 			done.Fenced, fenced = true, " The host is fenced now."
 		}

@@ -69,9 +69,9 @@ type Recovered struct {
 	Asked     bool     // another node has answered whether the dead segment has a successor
 	Snapshots []string // snapshots with removed entries, which get another name
 
-	Fenced   bool   // the dead segment's host accepts no further entries
-	Unfenced string // why that host could not be fenced
-	Unread   string // why that host could not supply the missing entries
+	Fenced   bool   // the dead segment's backing store accepts no further entries
+	Unfenced string // why that store could not be fenced
+	Unread   string // why that store could not supply the missing entries
 }
 
 // RecoverOptions has what the operator asserts about a recovery.
@@ -79,7 +79,7 @@ type RecoverOptions struct {
 	Vouch bool // this node has not applied the recovery with another disk
 	Alone bool // no other node can answer, and the dead segment has no successor
 	Dry   bool // return the effect without applying the recovery
-	// LoseEntries gives up the entries that the dead segment's host has after the recovery's base.
+	// LoseEntries gives up the entries that the dead segment's backing store has after the recovery's base.
 	LoseEntries bool
 }
 
@@ -125,7 +125,7 @@ func (h *lockedHome) recover(ctx context.Context, r consensus.SignedRecovery, sa
 	if done.MayVote = mayVote || say.Vouch && !done.Done || done.Cuts() && mayVoteNext(store); err != nil {
 		return done, err
 	}
-	if !done.Done && !say.Dry { // later, the host may have lost the segment, and must not look like a new one
+	if !done.Done && !say.Dry { // later, the backing store may have lost the segment, and must not look like a new one
 		if err := h.createNext(ctx, r.Segment()); err != nil {
 			return done, err
 		}

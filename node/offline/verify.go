@@ -21,7 +21,7 @@ import (
 type Verification struct {
 	App      string        `json:"app"`
 	LSN      consensus.LSN `json:"lsn"`    // up to which the node has applied the log
-	Stored   string        `json:"stored"` // fingerprint of the state there, with 0x: for a chain, the hash of its head
+	Stored   string        `json:"stored"` // state hash there, with 0x: for a chain, the hash of its head
 	Replayed string        `json:"replayed"`
 	Equal    bool          `json:"equal"`
 	// Dropped: the log no longer has the payloads of the application, so they were not replayed.

@@ -36,7 +36,7 @@ type Proposal struct {
 
 // Propose makes a recovery from the longest log of the survivors. The surviving members become the
 // next members, unless the change has others. Only the log servers that were read stay. Errors:
-// errContradiction, errUnmerged, and those of invalid arguments.
+// errContradiction, errUnmerged, and the errors of invalid arguments.
 func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (Proposal, error) {
 	if len(survivors) == 0 {
 		return Proposal{}, errors.New("no status file given")
@@ -47,7 +47,7 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 			best = s
 		}
 	}
-	segments, _, err := best.chain()
+	segments, _, err := best.decodeSegments()
 	if err != nil {
 		return Proposal{}, err
 	}
@@ -153,7 +153,7 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 }
 
 // further reports whether a's items reach further than b's in the same term. A survivor may have read
-// only a part of a host's frames.
+// only a part of a backing store's frames.
 func (p *Proposal) further(a, b *Unapplied) bool {
 	if p.Dead.Spec.Quorums.Hosted {
 		return a.Tail > b.Tail
@@ -165,7 +165,7 @@ func (p *Proposal) further(a, b *Unapplied) bool {
 // highest recovery count that a survivor knows.
 func (p *Proposal) compare(survivors []Status, segments []consensus.Segment) (count uint64, err error) {
 	for i, s := range survivors {
-		other, replaced, err := s.chain()
+		other, replaced, err := s.decodeSegments()
 		if err != nil {
 			return 0, fmt.Errorf("survivor %d: %w", i+1, err)
 		}
@@ -268,7 +268,7 @@ func (p *Proposal) warn(survivors []Status) {
 		}
 	}
 	for _, s := range survivors {
-		if m, ok := p.Spec.Member(ed25519.PublicKey(s.NodeKey)); ok && !s.Vouched && !p.Spec.Quorums.Hosted {
+		if m, ok := p.Spec.Member(ed25519.PublicKey(s.NodeKey)); ok && !s.MayVote && !p.Spec.Quorums.Hosted {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v does not vote unless you apply the recovery there with --vouch: it may have voted with another disk", m))
 		}
 	}
@@ -281,7 +281,7 @@ func (p *Proposal) loss(survivors []Status) string {
 		return p.hostedLoss(survivors)
 	}
 	// A member with a new disk has forgotten its votes.
-	voters := slices.DeleteFunc(slices.Clone(survivors), func(s Status) bool { return !s.Vouched })
+	voters := slices.DeleteFunc(slices.Clone(survivors), func(s Status) bool { return !s.MayVote })
 	members := spec.SetOf(func(m consensus.Member) bool { return survives(voters, m) })
 	servers := spec.SetOf(func(m consensus.Member) bool { return spec.IsServer(spec.Place(m.NodeKey)) && listed(from.Read, m) })
 	both := spec.SetOf(func(m consensus.Member) bool { return survives(voters, m) || servers.Has(spec.Place(m.NodeKey)) })
@@ -316,7 +316,7 @@ func (p *Proposal) loss(survivors []Status) string {
 	return left + ": " + lossOf(holdAll(servers), p.Base)
 }
 
-// hostedLoss is loss for a segment that a host has kept.
+// hostedLoss is loss for a segment that a backing store has kept.
 func (p *Proposal) hostedLoss(survivors []Status) string {
 	reader, problems := "", ""
 	for _, s := range survivors {
@@ -326,7 +326,7 @@ func (p *Proposal) hostedLoss(survivors []Status) string {
 		if s.HostProblem != "" {
 			problems += fmt.Sprintf(". %s reports: %s", p.who(s), s.HostProblem)
 		}
-		// A host that ends before the base has lost frames, even if this survivor has not noticed.
+		// A backing store that ends before the base has lost frames, even if this survivor has not noticed.
 		if s.HostRead && (s.Unapplied == nil && s.Tail == p.Base || s.Unapplied != nil && s.Unapplied.Tail == p.Base && s.Unapplied.Digest == p.Digest) {
 			reader = p.who(s)
 		}

@@ -111,7 +111,7 @@ func TestPropose(t *testing.T) {
 	_, err = Propose(catalog, []Status{status(t, observer, 9)}, request.Change{})
 	require.ErrorContains(t, err, "set --members or --add")
 	st := status(t, observer, 9)
-	st.Vouched = false
+	st.MayVote = false
 	p, err = Propose(catalog, []Status{st}, request.Change{Names: []string{"bank-1"}, Add: []network.Member{{Name: "bank-9", NodeKey: network.HexKey(public(9)), PeerAddress: "n9:1"}}})
 	require.NoError(t, err)
 	require.Equal(t, uint64(6), p.Spec.Members[1].ID)
@@ -257,7 +257,7 @@ func TestLoss(t *testing.T) {
 	}
 	for _, c := range []struct {
 		spec    consensus.Spec
-		vouched bool
+		mayVote bool
 		merged  Merged
 		want    string
 	}{
@@ -269,7 +269,7 @@ func TestLoss(t *testing.T) {
 		{lone, false, Merged{Read: named(3, 4, 5), Unplaced: true}, "may be lost"},
 		{lone, false, Merged{Read: named(3, 4, 5), Ahead: named(4)}, "(bank-4): all entries after lsn 9 are lost"},
 	} {
-		from := Status{NodeKey: network.HexKey(public(1)), Vouched: c.vouched, Merged: c.merged}
+		from := Status{NodeKey: network.HexKey(public(1)), MayVote: c.mayVote, Merged: c.merged}
 		p := Proposal{Recovery: consensus.Recovery{Base: 10}, Dead: consensus.Segment{Epoch: 1, Spec: c.spec}, From: from}
 		require.Contains(t, p.loss([]Status{from}), c.want)
 	}

@@ -31,7 +31,7 @@ type Inventory struct {
 	Version uint32              `json:"version"` // NewInventory sets it
 	Network consensus.NetworkID `json:"network"`
 	NodeKey network.HexKey      `json:"nodeKey"`
-	// Ends are the encoded ends of a log server's chain, from epoch 1 on. The reader verifies them.
+	// Ends are the encoded ends of a log server's segments, from epoch 1 on. The reader verifies them.
 	Ends [][]byte `json:"ends"`
 	// Segments has the identities of the segments with slots or votes. A value is true if the source
 	// is known to have accepted a slot there.

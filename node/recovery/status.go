@@ -32,15 +32,16 @@ type Status struct {
 	Digest    consensus.Digest    `json:"digest"`
 	UnixMilli uint64              `json:"unixMilli"`
 	Trimmed   consensus.LSN       `json:"trimmed"`
-	Vouched   bool                `json:"vouched"` // the disk may vote in the next epoch
+	MayVote   bool                `json:"vouched"` // the disk may vote in the next epoch
 	Segments  []Segment           `json:"segments"`
 	Pending   string              `json:"pending,omitempty"` // a signed recovery whose base the node has not reached, in hexadecimal
-	Count     uint64              `json:"count,omitempty"`   // of the newest recovery in the node's whole chain, or known to a source
+	Count     uint64              `json:"count,omitempty"`   // of the newest recovery in all of the node's segments, or known to a source
 	Digests   []At                `json:"digests"`           // by ascending LSN
 	Unapplied *Unapplied          `json:"unapplied,omitempty"`
 	Merged
 
-	// HostRead: the node has read a hosted segment to the host's last frame. Else HostProblem says why not.
+	// HostRead: the node has read a hosted segment to the backing store's last frame. Else
+	// HostProblem says why not.
 	HostRead    bool   `json:"hostRead,omitempty"`
 	HostProblem string `json:"hostProblem,omitempty"`
 
@@ -106,7 +107,7 @@ type Unapplied struct {
 	Digests   []At             `json:"digests"`
 }
 
-// A Segment is a segment of the chain. Bytes is its encoding; the other fields are for readers.
+// A Segment is a segment of the log. Bytes is its encoding; the other fields are for readers.
 type Segment struct {
 	Epoch    consensus.Epoch `json:"epoch"`
 	Base     consensus.LSN   `json:"base"`
@@ -135,7 +136,7 @@ func ReadStatus(store *store.Store, last consensus.Segment, node ed25519.PublicK
 		Format: statusFormat, Network: last.Network, NodeKey: network.HexKey(node), Tail: p.Next, Digest: p.Digest, UnixMilli: p.UnixMilli, Trimmed: store.Trimmed(),
 	}
 	segments := store.Segments()
-	if s.Vouched, err = store.MayVote(consensus.Epoch(len(segments)) + 1); err != nil { // a cut keeps the vote
+	if s.MayVote, err = store.MayVote(consensus.Epoch(len(segments)) + 1); err != nil { // a cut keeps the vote
 		return Status{}, err
 	}
 	if err := store.CanCut(p.Next); err != nil {
@@ -257,8 +258,8 @@ func DecodeStatus(text []byte) (Status, error) {
 	return s, nil
 }
 
-// chain decodes the segments, and the replaced ones.
-func (s Status) chain() (segments, replaced []consensus.Segment, err error) {
+// decodeSegments decodes the segments, and the replaced ones.
+func (s Status) decodeSegments() (segments, replaced []consensus.Segment, err error) {
 	for i, form := range slices.Concat(s.Segments, s.Replaced) {
 		raw, err := hex.DecodeString(form.Bytes)
 		if err != nil {
@@ -269,7 +270,7 @@ func (s Status) chain() (segments, replaced []consensus.Segment, err error) {
 			return nil, nil, err
 		}
 		if seg.Epoch != consensus.Epoch(i+1) || seg.Network != s.Network {
-			return nil, nil, fmt.Errorf("segment %d of the chain is epoch %d of network %v", i+1, seg.Epoch, seg.Network)
+			return nil, nil, fmt.Errorf("segment %d of the status is epoch %d of network %v", i+1, seg.Epoch, seg.Network)
 		}
 		segments = append(segments, seg)
 	}

@@ -53,7 +53,7 @@ type Change struct {
 	Upgrade bool
 }
 
-// Apply applies the change to the last segment of a chain and returns the next spec, which is
+// Apply applies the change to the last of the segments and returns the next spec, which is
 // valid.
 func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (consensus.Spec, error) {
 	last := segments[len(segments)-1]
@@ -439,7 +439,7 @@ func complete(given, was consensus.Member) consensus.Member {
 
 // memberIDs draws new ids for members (invariant 2).
 type memberIDs struct {
-	used map[uint64]ed25519.PublicKey // all ids in the chain, with their node keys
+	used map[uint64]ed25519.PublicKey // all ids in the segments, with their node keys
 	next uint64
 }
 

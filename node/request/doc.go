@@ -2,7 +2,7 @@
 // segment, describes a request in words, and reads and writes the files that administrators sign
 // without a node.
 //
-//	chain of segments
+//	the log's segments
 //	       │ Change.Apply
 //	       ▼
 //	consensus.Spec ──► consensus.Request ── Encode ──► request file ── Decode ──► Describe, sign

@@ -226,7 +226,7 @@ func DecodeSignature(q Signable, text []byte) (consensus.Signature, error) {
 	case f.Request != q.Hash().String():
 		return consensus.Signature{}, fmt.Errorf("it signs request %s instead of %v", f.Request, q.Hash())
 	case err != nil || len(raw) != ed25519.SignatureSize || len(s.Key) != ed25519.PublicKeySize || !ed25519.Verify(s.Key, q.SigningMessage(), raw):
-		return consensus.Signature{}, fmt.Errorf("the signature is not that of key %x", []byte(f.Key))
+		return consensus.Signature{}, fmt.Errorf("the signature does not belong to key %x", []byte(f.Key))
 	}
 	copy(s.Bytes[:], raw)
 	return s, nil

@@ -43,7 +43,7 @@ func without(nodes, others []consensus.Member) []consensus.Member {
 	})
 }
 
-// newcomer returns a new member or observer, without an id. A node of the chain keeps its keys and
+// newcomer returns a new member or observer, without an id. A node of any segment keeps its keys and
 // addresses by default.
 func newcomer(segments []consensus.Segment, given network.Member) (m consensus.Member, err error) {
 	if m = given.Log(); len(m.NodeKey) == 0 {

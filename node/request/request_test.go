@@ -108,41 +108,41 @@ func TestApply(t *testing.T) {
 			[]string{"administrator out: key " + hex.EncodeToString(public(101)), "administrator in: key", "administrator in: bank-c (key ", "threshold: 2 of 2 -> 3 of 3"}, ""},
 		"ledger": {Change{AppParams: map[string]map[string]string{"ledger": {"baseFee": "0x7"}}}, []string{"base fee: 7 wei"}, ""},
 
-		"unknown engine":      {Change{Engine: "pigeon"}, nil, "has no engine"},
-		"unknown name":        {Change{Names: []string{"bank-x"}}, nil, `"bank-x" was never a member; the members are bank-a, bank-b, bank-e`},
-		"member twice":        {Change{Names: []string{"bank-a", "bank-a"}}, nil, "two members have the name bank-a"},
-		"id of another":       {Change{Members: []network.Member{{ID: 3, Name: "x", NodeKey: network.HexKey(public(7)), PeerAddress: "g:1"}}}, nil, "omit the id"},
-		"remove a stranger":   {Change{Remove: []string{"bank-c"}}, nil, `"bank-c" is not a member; the members are bank-a, bank-b, bank-e`},
-		"remove an id":        {Change{Remove: []string{"2"}}, nil, `"2" is not a member; the members are bank-a`},
-		"replace a stranger":  {Change{Replace: []network.Member{fresh}}, nil, "use --add for a new member"},
-		"replace by another":  {Change{Replace: []network.Member{peerAt("bank-b", 1, "g:1")}}, nil, "bank-a has it"},
-		"add a member":        {Change{Add: []network.Member{peerAt("new", 5, "e:1")}}, nil, "member bank-e has the same node key"},
-		"add a name":          {Change{Add: []network.Member{peerAt("bank-a", 7, "g:1")}}, nil, "use --replace"},
-		"add without a name":  {Change{Add: []network.Member{peerAt("", 7, "g:1")}}, nil, "has no name"},
-		"nobody":              {Change{Remove: []string{"bank-a", "bank-b", "bank-e"}}, nil, "no members are left"},
-		"several on local":    {Change{Engine: "local"}, nil, "supports one member"},
-		"no address":          {Change{Members: []network.Member{{Name: "x", NodeKey: network.HexKey(public(8))}, fresh}}, nil, `peer address of x: "" is not an address`},
-		"address twice":       {Change{Add: []network.Member{peerAt("x", 7, "a:1")}}, nil, "bank-a and x have the same peer address a:1"},
-		"comet without keys":  {Change{Engine: "comet"}, nil, "bank-a has no consensus key"},
-		"a param of nothing":  {Change{Params: map[string]string{"tick": "2"}}, nil, `engine raft has no parameter "tick"`},
-		"too few to sign":     {Change{Admins: admins(103)}, nil, "the threshold is 2, but there are only 1 administrators"},
-		"threshold too high":  {Change{Threshold: 3}, nil, "the threshold is 3, but there are only 2 administrators"},
-		"bad ledger":          {Change{AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x1"}}}, nil, "bad ledger parameters"},
-		"params of counters":  {Change{Apps: []string{"+counter"}, AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, `application counter has no parameter "a"`},
-		"params of nothing":   {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of"},
-		"unknown ledger":      {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, coinbase, gasLimit, heartbeat"},
-		"ban":                 {Change{Ban: []string{hex.EncodeToString(public(8)), hex.EncodeToString(public(7))}}, []string{"ban: ", "ban: "}, ""},
-		"ban and remove":      {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "needs", "survives", "ban: "}, ""},
-		"ban by name":         {Change{Ban: []string{"bank-c"}}, []string{"ban: " + hex.EncodeToString(public(3))}, ""},
-		"ban nobody":          {Change{Ban: []string{"bank-z"}}, nil, "bank-z is neither the name of a current or former member nor a key"},
-		"ban a member":        {Change{Ban: []string{hex.EncodeToString(public(1))}}, nil, "cannot be banned while it is a member"},
-		"unban a stranger":    {Change{Unban: []string{hex.EncodeToString(public(8))}}, nil, "is not banned"},
-		"administrator twice": {Change{Admins: admins(103, 103)}, nil, "is there twice"},
+		"unknown engine":          {Change{Engine: "pigeon"}, nil, "has no engine"},
+		"unknown name":            {Change{Names: []string{"bank-x"}}, nil, `"bank-x" was never a member; the members are bank-a, bank-b, bank-e`},
+		"member twice":            {Change{Names: []string{"bank-a", "bank-a"}}, nil, "two members have the name bank-a"},
+		"id of another":           {Change{Members: []network.Member{{ID: 3, Name: "x", NodeKey: network.HexKey(public(7)), PeerAddress: "g:1"}}}, nil, "omit the id"},
+		"remove an unknown node":  {Change{Remove: []string{"bank-c"}}, nil, `"bank-c" is not a member; the members are bank-a, bank-b, bank-e`},
+		"remove an id":            {Change{Remove: []string{"2"}}, nil, `"2" is not a member; the members are bank-a`},
+		"replace an unknown node": {Change{Replace: []network.Member{fresh}}, nil, "use --add for a new member"},
+		"replace by another":      {Change{Replace: []network.Member{peerAt("bank-b", 1, "g:1")}}, nil, "bank-a has it"},
+		"add a member":            {Change{Add: []network.Member{peerAt("new", 5, "e:1")}}, nil, "member bank-e has the same node key"},
+		"add a name":              {Change{Add: []network.Member{peerAt("bank-a", 7, "g:1")}}, nil, "use --replace"},
+		"add without a name":      {Change{Add: []network.Member{peerAt("", 7, "g:1")}}, nil, "has no name"},
+		"nobody":                  {Change{Remove: []string{"bank-a", "bank-b", "bank-e"}}, nil, "no members are left"},
+		"several on local":        {Change{Engine: "local"}, nil, "supports one member"},
+		"no address":              {Change{Members: []network.Member{{Name: "x", NodeKey: network.HexKey(public(8))}, fresh}}, nil, `peer address of x: "" is not an address`},
+		"address twice":           {Change{Add: []network.Member{peerAt("x", 7, "a:1")}}, nil, "bank-a and x have the same peer address a:1"},
+		"comet without keys":      {Change{Engine: "comet"}, nil, "bank-a has no consensus key"},
+		"a param of nothing":      {Change{Params: map[string]string{"tick": "2"}}, nil, `engine raft has no parameter "tick"`},
+		"too few to sign":         {Change{Admins: admins(103)}, nil, "the threshold is 2, but there are only 1 administrators"},
+		"threshold too high":      {Change{Threshold: 3}, nil, "the threshold is 3, but there are only 2 administrators"},
+		"bad ledger":              {Change{AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x1"}}}, nil, "bad ledger parameters"},
+		"params of counters":      {Change{Apps: []string{"+counter"}, AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, `application counter has no parameter "a"`},
+		"params of nothing":       {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of"},
+		"unknown ledger":          {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, coinbase, gasLimit, heartbeat"},
+		"ban":                     {Change{Ban: []string{hex.EncodeToString(public(8)), hex.EncodeToString(public(7))}}, []string{"ban: ", "ban: "}, ""},
+		"ban and remove":          {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "needs", "survives", "ban: "}, ""},
+		"ban by name":             {Change{Ban: []string{"bank-c"}}, []string{"ban: " + hex.EncodeToString(public(3))}, ""},
+		"ban nobody":              {Change{Ban: []string{"bank-z"}}, nil, "bank-z is neither the name of a current or former member nor a key"},
+		"ban a member":            {Change{Ban: []string{hex.EncodeToString(public(1))}}, nil, "cannot be banned while it is a member"},
+		"unban an unknown node":   {Change{Unban: []string{hex.EncodeToString(public(8))}}, nil, "is not banned"},
+		"administrator twice":     {Change{Admins: admins(103, 103)}, nil, "is there twice"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := segments()
 			spec, err := tc.change.Apply(catalog, before)
-			require.Equal(t, segments(), before, "the chain is not changed")
+			require.Equal(t, segments(), before, "the segments are not changed")
 			if tc.err != "" {
 				require.ErrorContains(t, err, tc.err)
 				return
@@ -279,9 +279,9 @@ func TestSignatureFile(t *testing.T) {
 	_, err = DecodeSignature(other, []byte(text))
 	require.ErrorContains(t, err, "it signs request "+q.Hash().String())
 	for _, c := range []struct{ old, new, want string }{
-		{hex.EncodeToString(public(101)), hex.EncodeToString(public(102)), "not that of key " + hex.EncodeToString(public(102))},
-		{`"signature": "`, `"signature": "00`, "not that of key"},
-		{`"signature": "`, `"signature": "x`, "not that of key"},
+		{hex.EncodeToString(public(101)), hex.EncodeToString(public(102)), "does not belong to key " + hex.EncodeToString(public(102))},
+		{`"signature": "`, `"signature": "00`, "does not belong to key"},
+		{`"signature": "`, `"signature": "x`, "does not belong to key"},
 		{signatureFormat, fileFormat, "not a"},
 		{`"key"`, `"keys"`, "keys"},
 	} {
@@ -366,10 +366,10 @@ func TestRecoveryFile(t *testing.T) {
 
 	require.NoError(t, r.Check(catalog))
 	require.NoError(t, r.Signer(public))
-	stranger := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{8}, ed25519.SeedSize)).Public().(ed25519.PublicKey)
-	require.ErrorContains(t, r.Signer(stranger), "does not count: the administrators of epoch 2 are")
+	unknown := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{8}, ed25519.SeedSize)).Public().(ed25519.PublicKey)
+	require.ErrorContains(t, r.Signer(unknown), "does not count: the administrators of epoch 2 are")
 	forged := r
-	forged.Last.Admins = []ed25519.PublicKey{stranger}
+	forged.Last.Admins = []ed25519.PublicKey{unknown}
 	_, err = DecodeRecovery(EncodeRecovery(forged))
 	require.ErrorContains(t, err, "do not sign")
 	without := r

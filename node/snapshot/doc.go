@@ -4,7 +4,7 @@
 //
 //	log           Store.Snapshot ─┐                           ┌─► store.Restore
 //	                              ├─► file ──► another node ──┤
-//	applications  Host.Capture ───┘   (Manager) or a backup   └─► App.Restore
+//	applications  Source.Capture ─┘   (Manager) or a backup   └─► App.Restore
 //
 // A file has one application or several, at the same LSN. They continue while it is written. The log
 // must still have the entry at this LSN, and the record keys of the dedup window before it. A
@@ -16,13 +16,13 @@
 //	24    4   n
 //	28    n   state of the log at the LSN     see package consensus, Log state
 //	28+n  .   snapshots of the applications   each in a format of its own
-//	      t   a table in JSON: each part's name, format, length, fingerprint and signatures
+//	      t   a table in JSON: each part's name, format, length, state hash and signatures
 //	      4   t
 //	end   32  SHA-256 of all that precedes
 //
-// Integers are big endian. Members sign a Statement with their node keys (ed25519):
+// Integers are big endian. Members sign an Attestation with their node keys (ed25519):
 //
-//	"ledgerd/state/1" 0x00 | network id 32 | lsn 8 | digest of the log 32 | fingerprint 32 | name
+//	"ledgerd/state/1" 0x00 | network id 32 | lsn 8 | digest of the log 32 | state hash 32 | name
 //
 // # Invariants
 //
@@ -30,11 +30,11 @@
 //     another name, synced and renamed.
 //  2. A file is used only after its checksum has been verified. The restored data are used only
 //     after all parts have been verified and belong to one network, genesis and LSN. The
-//     administrators' signatures verify the chain of segments from the genesis on. Each application
-//     verifies its own part. Its anchor must match the log's state, if it is within the dedup
+//     administrators' signatures verify the segments from the genesis on. Each application
+//     verifies its own part. Its last entry must match the log's state, if it is within the dedup
 //     window.
-//  3. A restored application has the fingerprint that the file states. The state belongs to the
-//     network only if that statement is proven (Statement.Proven). The caller checks this for a
+//  3. A restored application has the state hash that the file states. The state belongs to the
+//     network only if that attestation is proven (Attestation.Proven). The caller checks this for a
 //     file of another node.
 //  4. A failed or interrupted restore leaves the old data (CleanUp). A restored node does not vote,
 //     unless its new log takes over the votes of its old one (Target.MakeLog).

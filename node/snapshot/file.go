@@ -65,7 +65,7 @@ type Source struct {
 	Log Log
 	// Capture returns snapshots of applications at one LSN. No names mean all applications that run.
 	Capture func(ctx context.Context, apps ...string) (consensus.LSN, []apply.Part, error)
-	// Prove returns the members' signatures of a statement, as many as it can get. Key signs the file.
+	// Prove returns the members' signatures of an attestation, as many as it can get. Key signs the file.
 	// Both are nil in a network without members.
 	Prove   func(context.Context, Attestation) []Signature
 	Key     ed25519.PrivateKey
@@ -131,7 +131,7 @@ type part struct {
 
 func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogState, parts []apply.Part) error {
 	t := table{Parts: make([]part, len(parts))}
-	// Members forget old fingerprints, so they are asked while the file is written.
+	// Members forget old state hashs, so they are asked while the file is written.
 	var proving sync.WaitGroup
 	defer proving.Wait()
 	if s.Prove != nil {

@@ -15,16 +15,16 @@ import (
 // the maker of the file.
 var ErrUnproven = errors.New("the snapshot is not proven")
 
-// A Attestation says that a state has a fingerprint at one place of the log.
+// An Attestation says that a state has a state hash at one place of the log.
 type Attestation struct {
 	Network   consensus.NetworkID
 	LSN       consensus.LSN
 	Digest    consensus.Digest // of the log at LSN
-	State     string           // a apply.StateName, or consensus.AppLog for the log's own state
+	State     string           // an apply.StateName, or consensus.AppLog for the log's own state
 	StateHash consensus.Digest
 }
 
-// fileState is the State of the statement by which a maker signs its file.
+// fileState is the State of the attestation by which a maker signs its file.
 const fileState = "/file"
 
 func attestationOf(log store.LogState, state string, stateHash consensus.Digest) Attestation {
@@ -36,23 +36,23 @@ func (s Attestation) message() []byte {
 	return slices.Concat(b, s.Digest[:], s.StateHash[:], []byte(s.State))
 }
 
-// A Signature is a node's signature of a Statement.
+// A Signature is a node's signature of an Attestation.
 type Signature struct {
 	Key       ed25519.PublicKey // the node key
 	Signature []byte
 }
 
-// Sign signs the statement with a node key.
+// Sign signs the attestation with a node key.
 func (s Attestation) Sign(key ed25519.PrivateKey) Signature {
 	return Signature{key.Public().(ed25519.PublicKey), ed25519.Sign(key, s.message())}
 }
 
-// SignedBy reports whether a signature is valid for the statement.
+// SignedBy reports whether a signature is valid for the attestation.
 func (s Attestation) SignedBy(by Signature) bool {
 	return len(by.Key) == ed25519.PublicKeySize && ed25519.Verify(by.Key, s.message(), by.Signature)
 }
 
-// Proven reports whether one more member of a spec than may lie has signed the statement.
+// Proven reports whether one more member of a spec than may be Byzantine has signed the attestation.
 func (s Attestation) Proven(spec consensus.Spec, signatures []Signature) bool {
 	signers := 0
 	for _, m := range spec.Members {
@@ -66,7 +66,7 @@ func (s Attestation) Proven(spec consensus.Spec, signatures []Signature) bool {
 
 // Attestation returns what the file says about an application, or about the log for consensus.AppLog,
 // with the signatures that the maker has collected. File.RestoreApp checks that the content has
-// this fingerprint.
+// this state hash.
 func (f *File) Attestation(app string) (Attestation, []Signature) {
 	p := f.parts[app]
 	if app == consensus.AppLog {

@@ -45,7 +45,7 @@ type Target struct {
 
 // Restore replaces the target's directory by the log and the applications of the file. It returns
 // the head of the apply.Blockchain among them, or nil. It calls progress with the position in the
-// file. Errors: consensus.ErrWrongNetwork, consensus.ErrVersion, specs.ErrUnknown, ErrBad; those of
+// file. Errors: consensus.ErrWrongNetwork, consensus.ErrVersion, specs.ErrUnknown, ErrBad; the errors of
 // MakeLog, of the applications and of the disk.
 //
 // Restore makes and verifies everything in another directory and then exchanges the two. After an
@@ -116,7 +116,7 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 }
 
 // RestoreApp restores one application, and compares it with the state of the log and with its
-// Statement. app is new.
+// Attestation. app is new.
 // Errors: ErrBad, consensus.ErrVersion, and the application's.
 func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, progress func(done, total uint64)) error {
 	name := kind.Name
@@ -139,7 +139,7 @@ func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, pro
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, lastEntry, digest, known)
 	}
 	if have, err := app.StateHash(); err != nil || have != part.StateHash {
-		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.StateHash))
+		return cmp.Or(err, fmt.Errorf("%w: its application %s has the state hash %v, but the file says %v", ErrBad, name, have, part.StateHash))
 	}
 	return nil
 }

@@ -97,8 +97,8 @@ func (w *twin) close() {
 	require.NoError(w.t, w.store.Close())
 }
 
-// play orders the items from the log's tail up to n, and lets the ledger apply what it has not.
-func (w *twin) play(n uint64) {
+// advance orders the items from the log's tail up to n, and lets the ledger apply what it has not.
+func (w *twin) advance(n uint64) {
 	w.t.Helper()
 	r, err := w.store.Replica(1)
 	require.NoError(w.t, err)
@@ -142,7 +142,7 @@ func noProgress(uint64, uint64) {}
 // created returns the path of a snapshot at LSN n, and what it is of.
 func created(t testing.TB, w *twin, n uint64) (string, Info) {
 	t.Helper()
-	w.play(n)
+	w.advance(n)
 	path := filepath.Join(t.TempDir(), "a.snapshot")
 	c, err := w.source().CreateFile(t.Context(), path)
 	require.NoError(t, err)
@@ -208,9 +208,9 @@ func TestRestoredNode(t *testing.T) {
 			require.Equal(t, restored.head().Hash(), common.Hash(head.Hash))
 			restored = openTwin(t, dir)
 		}
-		restored.play(end)
+		restored.advance(end)
 		fresh := openTwin(t, t.TempDir())
-		fresh.play(end)
+		fresh.advance(end)
 		require.Equal(t, fresh.head().Hash(), restored.head().Hash())
 		require.Equal(t, fresh.ledger.HeaderByNumber(1).Hash(), restored.ledger.HeaderByNumber(1).Hash(), "old blocks come with it")
 		want, err := fresh.store.DigestAt(end)
@@ -391,10 +391,10 @@ func TestWriteRefuses(t *testing.T) {
 	w := openTwin(t, t.TempDir())
 	_, err := w.source().write(t.Context(), io.Discard)
 	require.ErrorIs(t, err, errEmpty)
-	w.play(30)
+	w.advance(30)
 
 	behind := openTwin(t, t.TempDir())
-	behind.play(29)
+	behind.advance(29)
 	_, err = w.with(behind.store).write(t.Context(), io.Discard)
 	require.ErrorIs(t, err, apply.ErrLogBehind)
 
@@ -407,7 +407,7 @@ func TestWriteRefuses(t *testing.T) {
 	_, err = w.source().write(t.Context(), io.Discard)
 	require.NoError(t, err)
 	late := openTwin(t, t.TempDir())
-	late.play(40)
+	late.advance(40)
 	require.NoError(t, late.store.Trim(15))
 	_, err = w.with(late.store).write(t.Context(), io.Discard)
 	require.ErrorIs(t, err, consensus.ErrTrimmed, "lsn 15")
@@ -442,10 +442,10 @@ func (s text) Write(_ context.Context, w io.Writer) error {
 func (text) Release() {}
 
 // TestSnapshotsOfSingleApplications: the snapshots of one application never displace another's, nor
-// those of the whole node.
+// the snapshots of the whole node.
 func TestSnapshotsOfSingleApplications(t *testing.T) {
 	w := openTwin(t, t.TempDir())
-	w.play(10)
+	w.advance(10)
 	at, removed := consensus.LSN(0), ""
 	source := Source{Log: w.store, Capture: func(_ context.Context, apps ...string) (_ consensus.LSN, parts []apply.Part, _ error) {
 		for _, app := range apps {
@@ -514,7 +514,7 @@ func TestManager(t *testing.T) {
 
 	var made []Info
 	for _, at := range []uint64{10, 20, 30} {
-		w.play(at)
+		w.advance(at)
 		info, err := m.Make(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, consensus.LSN(at), info.LSN)
@@ -549,7 +549,7 @@ func TestManager(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	w.play(31)
+	w.advance(31)
 	_, err = m.Make(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, made[2].LSN, m.Newest())
@@ -563,7 +563,7 @@ func (f readerAt) ReadAt(p []byte, at int64) (int, error) { return f(p, at) }
 // TestMakeTakesTurns: concurrent calls make one snapshot, and all of them return it.
 func TestMakeTakesTurns(t *testing.T) {
 	w := openTwin(t, t.TempDir())
-	w.play(5)
+	w.advance(5)
 	m, err := OpenManager(filepath.Join(t.TempDir(), "snapshots"), 2, w.source(), anyState, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	got := make(chan Info, 4)

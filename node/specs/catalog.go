@@ -65,7 +65,7 @@ func (c Catalog) Runs(s consensus.Spec, name string) (apps.Kind, error) {
 	return kind, apply.RulesOf(kind).Check("the network's rule set for application "+name, s.Rules[name])
 }
 
-// Supports returns an error unless this program has the engine of a spec, and Plays all of its
+// Supports returns an error unless this program has the engine of a spec, and Runs all of its
 // applications.
 func (c Catalog) Supports(s consensus.Spec) error {
 	_, err := c.Engine(s.Engine)
@@ -104,7 +104,7 @@ func (c Catalog) Complete(n *network.Config) error {
 }
 
 // Quorums returns the quorums that the engine of a spec derives from its parameters and nodes. The
-// errors are those of Validate.
+// errors are as of Validate.
 func (c Catalog) Quorums(s consensus.Spec) (q consensus.Quorums, err error) {
 	kind, err := c.Engine(s.Engine)
 	switch {

@@ -54,7 +54,7 @@ func (c Catalog) withAddresses(engine string) (engine.Kind, error) {
 }
 
 // EnginePorts returns the usual addresses of a member's engines, by the engine's name: the ports
-// after that of its peer address, which must be a valid one.
+// after the port of its peer address, which must be a valid one.
 func (c Catalog) EnginePorts(peerAddress string) map[string][]string {
 	host, port, _ := net.SplitHostPort(peerAddress)
 	next, _ := strconv.Atoi(port)

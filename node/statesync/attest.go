@@ -95,7 +95,7 @@ func (s *Syncer) audit(ctx context.Context) {
 	}
 }
 
-// compare reports whether enough members have this node's fingerprint (consensus invariant 14).
+// compare reports whether enough members have this node's state hash (consensus invariant 14).
 func (s *Syncer) compare(ctx context.Context, r supervisor.Instance, own snapshot.Attestation) bool {
 	spec, votes := specs.Last(s.log), make(map[consensus.Digest]int)
 	if _, member := spec.Member(s.opts.Peers.PublicKey()); member {
@@ -105,7 +105,7 @@ func (s *Syncer) compare(ctx context.Context, r supervisor.Instance, own snapsho
 		if votes[t.stateHash]++; t.stateHash == own.StateHash && votes[t.stateHash] >= spec.ReportQuorum() {
 			break
 		} else if votes[t.stateHash] >= spec.ReportQuorum() {
-			r.Applier.Fail(fmt.Errorf("%w: %d of %d members have the fingerprint %v after lsn %d, here it is %v",
+			r.Applier.Fail(fmt.Errorf("%w: %d of %d members have the state hash %v after lsn %d, here it is %v",
 				consensus.ErrDiverged, votes[t.stateHash], len(spec.Members), t.stateHash, own.LSN, own.StateHash))
 			return false
 		}

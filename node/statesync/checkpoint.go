@@ -51,7 +51,7 @@ func (in *Installer) LearnSegments(ctx context.Context) (_ []consensus.Segment, 
 			if t.err != nil {
 				in.opts.Logger.Warn("a bootstrap node does not answer", "node", t.name(), "err", t.err)
 			} else if err == nil && consensus.SameSegments(t.segments, segments) != nil {
-				in.opts.Logger.Error("a bootstrap node has another chain than the checkpoint", "node", t.name())
+				in.opts.Logger.Error("a bootstrap node has other segments than the checkpoint", "node", t.name())
 			}
 		}
 		if !again || err != nil {
@@ -114,7 +114,7 @@ func agreedSegments(told []toldSegments, checkpoint consensus.Checkpoint) (segme
 	case checkpoint.Epoch != 0 && differ:
 		return nil, false, fmt.Errorf("%w %v (peer.checkpoint): %s", consensus.ErrCheckpoint, checkpoint, strings.Join(said, ", "))
 	case differ:
-		return nil, false, fmt.Errorf("%w: the nodes of peer.bootstrap have different chains: %s; set peer.checkpoint to the checkpoint from `ledgerd log status` of a node that you trust",
+		return nil, false, fmt.Errorf("%w: the nodes of peer.bootstrap have different segments: %s; set peer.checkpoint to the checkpoint from `ledgerd log status` of a node that you trust",
 			consensus.ErrCheckpoint, strings.Join(said, ", "))
 	}
 	return segments, checkpoint.Epoch != 0, nil

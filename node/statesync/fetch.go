@@ -46,7 +46,7 @@ var errRefused = errors.New("the snapshot of another node is refused")
 
 // fetch fetches a snapshot that suits into a file of the snapshots' directory, and calls use with it.
 // The file is removed afterwards, unless use has moved it. Errors: peer.ErrNoSnapshot,
-// peer.ErrNotServing, errRefused with the error of use, and those of the disk.
+// peer.ErrNotServing, errRefused with the error of use, and the disk's.
 func (f *fetcher) fetch(ctx context.Context, name string, suits func(snapshot.Info) bool, use func(*snapshot.File) error) (err error) {
 	if f.failures == nil {
 		f.failures, f.refused = make(map[string]int), make(map[snapshot.Info]refusal)

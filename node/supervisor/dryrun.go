@@ -37,10 +37,10 @@ func (d *DryRuns) tryRules(ctx context.Context, rules map[string]uint32) (report
 	for _, name := range slices.Sorted(maps.Keys(rules)) {
 		report := logapi.RehearsedApp{Name: name, Differences: []logapi.Difference{}}
 		if err := d.tryApp(ctx, &report, rules[name]); err != nil {
-			d.sup.opts.Logger.Warn("the rehearsal of new rules has failed", "app", name, "rules", rules[name], "err", err)
-			return reports, fmt.Errorf("rehearse rules %d of %s: %w", rules[name], name, err)
+			d.sup.opts.Logger.Warn("the dry run of new rules has failed", "app", name, "rules", rules[name], "err", err)
+			return reports, fmt.Errorf("dry run of rules %d of %s: %w", rules[name], name, err)
 		}
-		d.sup.opts.Logger.Info("rehearsed new rules", "app", name, "rules", rules[name], "commands", report.Commands, "differing", report.Differing)
+		d.sup.opts.Logger.Info("dry run of new rules", "app", name, "rules", rules[name], "commands", report.Commands, "differing", report.Differing)
 		reports = append(reports, report)
 	}
 	return reports, nil
@@ -81,7 +81,7 @@ func (d *DryRuns) tryApp(ctx context.Context, report *logapi.RehearsedApp, rules
 	history := make(map[consensus.LSN]applied)
 	reached, replayed, err := d.replayAside(ctx, s, 0, func(b apps.Batch, a applied) { history[b.LSN()] = a })
 	if err == nil && reached == s.last && replayed != stateHash {
-		err = fmt.Errorf("the fingerprint after lsn %d is %v, and the node has %v", reached, replayed, stateHash)
+		err = fmt.Errorf("the state hash after lsn %d is %v, and the node has %v", reached, replayed, stateHash)
 	}
 	if err != nil {
 		return fmt.Errorf("replay under the present rules: %w", err)
@@ -148,7 +148,7 @@ func (d *DryRuns) setStage(ctx context.Context, s *stage) (note string, err erro
 		}
 	}
 	made, err := d.sup.snapshots.Make(ctx, name)
-	return fmt.Sprintf("the node had no recent snapshot to begin with; the next rehearsal covers the entries after lsn %d", made.LSN), err
+	return fmt.Sprintf("the node had no recent snapshot to begin with; the next dry run covers the entries after lsn %d", made.LSN), err
 }
 
 // beginsEmpty reports whether the log alone rebuilds an application. An imported chain needs its files too.

@@ -205,7 +205,7 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 		source.hash, lsn = file.SHA256, file.LSN
 	}
 	r.used[source] = time.Now()
-	s.opts.Logger.Warn("application restored; it plays the log again", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
+	s.opts.Logger.Warn("application restored; it replays the log", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
 	s.start(segments, name)
 	s.setPace()
 	return nil

@@ -304,7 +304,7 @@ func (s *Supervisor) Import(ctx context.Context, app string, command []byte) (re
 	out, err := r.Applier.Propose(ctx, command)
 	result, imported := out.Result.(importer.Result)
 	if err == nil && !imported {
-		err = fmt.Errorf("%w: application %s has not given the command to importer.Play", consensus.ErrInvalid, app)
+		err = fmt.Errorf("%w: application %s has not given the command to importer.Apply", consensus.ErrInvalid, app)
 	}
 	return result, err
 }

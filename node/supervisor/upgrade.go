@@ -163,13 +163,13 @@ func (d *DryRuns) canUpgrade(ctx context.Context, next consensus.Spec) error {
 	}
 	r := d.take(q)
 	if r == nil {
-		return errors.New("it rehearses another upgrade; send the request again later")
+		return errors.New("it is busy with the dry run of another upgrade; send the request again later")
 	}
 	select {
 	case <-r.over:
 		return r.err
 	case <-ctx.Done():
-		return fmt.Errorf("it still rehearses the upgrade; send the request again later: %w", ctx.Err())
+		return fmt.Errorf("its dry run of the upgrade has not ended; send the request again later: %w", ctx.Err())
 	}
 }
 

@@ -122,8 +122,8 @@ func TestCompaction(t *testing.T) {
 	}
 }
 
-// play adds kv to the network, or removes it.
-func (f *fixture) play(added bool) {
+// setKV adds kv to the network, or removes it.
+func (f *fixture) setKV(added bool) {
 	segments := f.Log().Segments()
 	last := segments[len(segments)-1]
 	q := consensus.Request{NetworkID: last.Network, Epoch: last.Epoch + 1, Spec: last.Spec}
@@ -151,11 +151,11 @@ func TestStoreComesAndGoes(t *testing.T) {
 			require.True(t, kerr.IsRetriable(err), "%v", err)
 		}
 	}
-	f.play(false)
+	f.setKV(false)
 	require.NotContains(t, f.Names(), changesName)
 	unavailable()
 
-	f.play(true)
+	f.setKV(true)
 	require.Contains(t, f.Names(), changesName)
 	f.do(f.etcd(), clientv3.OpPut("a", "1"))
 	testenv.Receive(t, wake)
@@ -196,7 +196,7 @@ func TestRightsOfChanges(t *testing.T) {
 		want         error
 	}{
 		{"all", "kv:read", nil}, {"root", "kv:admin", nil}, {"all", "ledger:admin", access.ErrDenied},
-		{"some", "kv:admin", apps.ErrRestricted}, {"root", "kv:read", apps.ErrRestricted}, {"stranger", "kv:admin", apps.ErrRestricted},
+		{"some", "kv:admin", apps.ErrRestricted}, {"root", "kv:read", apps.ErrRestricted}, {"unknown", "kv:admin", apps.ErrRestricted},
 	} {
 		clients.Token(tc.name, tc.rights+",kv:raw")
 		require.ErrorIs(t, s.Check(access.WithClient(ctx, clients.Named(tc.name))), tc.want, "%+v", tc)

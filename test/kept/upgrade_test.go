@@ -55,7 +55,7 @@ func TestUpgradeOfEverything(t *testing.T) {
 	}
 	t.Run(snapshotName, func(t *testing.T) {
 		n, home := startFromSnapshot(t, dir)
-		require.Contains(t, n.reconfigure(t, home, "--upgrade", "--dry-run"), "the next rehearsal covers")
+		require.Contains(t, n.reconfigure(t, home, "--upgrade", "--dry-run"), "the next dry run covers")
 		c := connect(t, n)
 		c.work(100, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")))
 		c.close()

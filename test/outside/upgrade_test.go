@@ -140,7 +140,7 @@ func TestUpgradeIsRefused(t *testing.T) {
 	for i := range nodes {
 		n.expect(i, "POST /votes/tea", fmt.Sprint("200 ", i+1))
 	}
-	n.cannotUpgrade("1-to-4", "node0 cannot follow the upgrade: rehearse rules 4 of votes: .*a bug")
+	n.cannotUpgrade("1-to-4", "node0 cannot follow the upgrade: dry run of rules 4 of votes: .*a bug")
 	require.Zero(t, nodes[2].end(os.Interrupt))
 	n.expect(0, "POST /votes/tea", "200 4")
 	n.cannotUpgrade("1-to-2", "node2 cannot follow the upgrade: it does not answer")

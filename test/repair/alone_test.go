@@ -126,6 +126,6 @@ func TestDivergedApplication(t *testing.T) {
 	n.Nodes[2].Start("DRIFT=1")
 	require.NoError(t, n.add(2, "drift"))
 	n.awaitCounter(2, "drift", 1, `{"error":"no such counter; the first add creates it"}`)
-	require.Contains(t, n.Nodes[2].Stderr(), "2 of 3 members have the fingerprint")
+	require.Contains(t, n.Nodes[2].Stderr(), "2 of 3 members have the state hash")
 	require.NotContains(t, n.Nodes[0].Stderr(), "application stopped")
 }

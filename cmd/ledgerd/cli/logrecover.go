@@ -88,7 +88,7 @@ If a node with further entries turns up after a recovery, repeat the recovery wi
 	}, func(w io.Writer, s recovery.Status) {
 		last := s.Segments[len(s.Segments)-1]
 		fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
-			s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.Vouched, s.Pending != "")
+			s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.MayVote, s.Pending != "")
 		if len(s.Read) > 0 {
 			fmt.Fprintf(w, "read     %s\n", recovery.Names(s.Read))
 		}

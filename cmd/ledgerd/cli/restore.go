@@ -142,7 +142,7 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 		r.lines = append(r.lines, request.DescribeRecovery(c.Program.Catalog(), asked.Recovery)...)
 	}
 	if r.File = f.reconfigure.out; r.File != "" {
-		err = writeNew(r.File, request.EncodeRecovery(request.AskedRecovery{Recovery: asked.Recovery, Last: p.Chain[len(p.Chain)-1].Spec}))
+		err = writeNew(r.File, request.EncodeRecovery(request.AskedRecovery{Recovery: asked.Recovery, Last: p.Segments[len(p.Segments)-1].Spec}))
 		r.add("sign it", "ledgerd keys sign %s --key KEY", r.File)
 		r.add("then", "ledgerd restore --home %s --request %s --sig SIGNATURE", f.dir, r.File)
 	} else {
@@ -220,7 +220,7 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 		if err != nil || f.copy || f.follow {
 			return p, nil, err
 		}
-		if spec := p.Chain[len(p.Chain)-1].Spec; f.until == "" && (spec.Quorums.Hosted || len(spec.Servers) > 0) {
+		if spec := p.Segments[len(p.Segments)-1].Spec; f.until == "" && (spec.Quorums.Hosted || len(spec.Servers) > 0) {
 			return p, nil, Usagef("the log's host or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
 				"--follow keeps them (docs/backup.md). To give them up, add --until %[1]d", p.LSN)
 		}
@@ -257,7 +257,7 @@ func (f restoreFlags) propose(t *backup.Timeline, p backup.Point) (request.Asked
 	if err != nil {
 		return request.AskedRecovery{}, usageError{err}
 	}
-	dead, segments := p.Chain[len(p.Chain)-1], t.Chain()
+	dead, segments := p.Segments[len(p.Segments)-1], t.Segments()
 	newest := &segments[len(segments)-1].Spec
 	newest.Apps, newest.Rules = dead.Spec.Apps, dead.Spec.Rules
 	r := request.AskedRecovery{Last: dead.Spec, Recovery: consensus.Recovery{
@@ -271,7 +271,7 @@ func (f restoreFlags) propose(t *backup.Timeline, p backup.Point) (request.Asked
 
 // homeForCopy makes a home with new keys that serves the applications of a point on loopback.
 func (c Console) homeForCopy(dir string, b *backup.Backup, p backup.Point) (node.Options, error) {
-	apps := slices.Collect(maps.Keys(p.Chain[len(p.Chain)-1].Spec.Apps))
+	apps := slices.Collect(maps.Keys(p.Segments[len(p.Segments)-1].Spec.Apps))
 	settings, err := c.servingAll(initFlags{apps: apps})
 	if err == nil {
 		err = home.Home(dir).Create(settings.TOML(), b.Genesis().Text, nil)

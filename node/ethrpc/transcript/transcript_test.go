@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestConsole: Hardhat's and Foundry's console print the same lines.
+// TestConsole: the lines match Hardhat's and Foundry's console.
 func TestConsole(t *testing.T) {
 	a := common.HexToAddress("0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266")
 	for _, test := range []struct {
