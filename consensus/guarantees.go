@@ -22,7 +22,7 @@ func (s Spec) Guarantees() Guarantees {
 		return Guarantees{Needs: "its one node", Survives: "a restart, but no lost disk"}
 	}
 	if s.Quorums.Hosted {
-		return Guarantees{Needs: "its host, and " + s.some(1), Survives: s.survivesHosted()}
+		return Guarantees{Needs: "its backing store, and " + s.some(1), Survives: s.survivesHosted()}
 	}
 	return Guarantees{Needs: s.needs(), Survives: s.survives()}
 }
@@ -30,7 +30,7 @@ func (s Spec) Guarantees() Guarantees {
 // survivesHosted counts the members' disks. Only a single member never trims the backing store.
 func (s Spec) survivesHosted() string {
 	if len(s.Members) == 1 {
-		return "the loss of the member's disk, if a backup has all earlier epochs; no loss of the host's data"
+		return "the loss of the member's disk, if a backup has all earlier epochs; no loss of the backing store's data"
 	}
 	return counted(len(s.Members)-1, "member") + " down; " + counted(s.Majority()-1, "lost disk")
 }

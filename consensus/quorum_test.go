@@ -46,7 +46,7 @@ func TestGuarantees(t *testing.T) {
 		{layout("---", "", consensus.Quorums{}), "2 of 3 members", "1 member down; 1 lost disk", "2 of 3 members"},
 		{layout("aabbc", "", consensus.Quorums{}), "3 of 5 members", "2 members down, or 1 whole zone; 2 lost disks", "3 of 5 members"},
 		{lying, "3 of 4 members", "1 member down or lying", "3 of 4 members"},
-		{layout("---", "", consensus.Quorums{Hosted: true}), "its host, and 1 of 3 members", "2 members down; 1 lost disk", "2 of 3 members"},
+		{layout("---", "", consensus.Quorums{Hosted: true}), "its backing store, and 1 of 3 members", "2 members down; 1 lost disk", "2 of 3 members"},
 		{
 			layout("-----", "", consensus.Quorums{Copies: 2}), "2 of 5 members for a write, and 4 for an election", "1 member down; 1 lost disk",
 			"2 of 5 members for a write, and 4 for an election",

@@ -96,7 +96,7 @@ type healthMetrics struct {
 }
 
 var (
-	descQuorum   = prometheus.NewDesc("ledgerd_quorum", "1 while this node reaches enough members, or the host of its log, to order records.", nil, nil)
+	descQuorum   = prometheus.NewDesc("ledgerd_quorum", "1 while this node reaches enough members, or the backing store of its log, to order records.", nil, nil)
 	descRunning  = prometheus.NewDesc("ledgerd_app_running", "1 while the application applies the log; 0 if it has stopped, hangs, waits, cannot be opened or cannot serve.", []string{"app"}, nil)
 	descFiles    = prometheus.NewDesc("ledgerd_app_files_bytes", "Size of the files of an application without a quota.", []string{"app"}, nil)
 	descMemberUp = prometheus.NewDesc("ledgerd_member_up", "1 if a member or log server of the last segment answers this node.", []string{"member"}, nil)

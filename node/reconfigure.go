@@ -225,7 +225,7 @@ func (r *reconfigurations) orders(ctx context.Context) error {
 	defer cancel()
 	if _, err := r.log.Tail(ctx, consensus.Consistent); err != nil {
 		if specs.Last(r.log).Quorums.Hosted {
-			return fmt.Errorf("the log's host has not answered within %v: %w", checkTimeout, err)
+			return fmt.Errorf("the log's backing store has not answered within %v: %w", checkTimeout, err)
 		}
 		return fmt.Errorf("no quorum of the members has answered within %v: %w", checkTimeout, err)
 	}

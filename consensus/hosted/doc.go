@@ -29,7 +29,7 @@
 //  4. A member does not write while it knows entries that the backing store lacks. It checks that on
 //     each new connection, every ten seconds, and against the reports of its peers.
 //  5. Only Prepare and a recovery create a sequence, or the first start of a disk that `init` has made.
-//     A sequence keeps its last frame for ever. So an emptied host does not look like a new log.
+//     A sequence keeps its last frame for ever. So an emptied backing store does not look like a new log.
 //     Prepare creates it only where a majority of the members has written, so it exists in one place.
 //  6. A frame is trimmed only after a majority of several members has synced its entries. A member
 //     behind that point fetches the entries from its peers. A single member trims only behind its backup.

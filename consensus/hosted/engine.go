@@ -41,7 +41,7 @@ func (d Driver) validate(s consensus.Spec) error {
 	_, err := d.interval(s)
 	switch {
 	case address == "":
-		err = fmt.Errorf("name the host with --param %s=…", paramAddress)
+		err = fmt.Errorf("name the backing store with --param %s=…", paramAddress)
 	case strings.ContainsAny(address, "@?= \t\r\n"): // the error must not repeat it
 		err = errors.New("the address is public, and must have no user, password or options; credentials belong in config.toml")
 	case len(s.Members) == 0 || !s.HasNodeKeys():
@@ -69,7 +69,7 @@ func (d Driver) interval(s consensus.Spec) (time.Duration, error) {
 
 func (d Driver) describe(s consensus.Spec) consensus.Guarantees {
 	t := s.Guarantees()
-	t.Needs = strings.Replace(t.Needs, "its host", d.Host, 1)
+	t.Needs = strings.Replace(t.Needs, "its backing store", d.Host, 1)
 	return t
 }
 
@@ -104,9 +104,9 @@ func New(d Driver, env engine.Env) (*Engine, error) {
 	e.Options.Registerer = nil // terms and elections mean nothing here
 	e.Options.MaxBatchBytes, e.Options.ElectionTicks = 1<<20, 40
 	set := metric.NewSet(env.Registerer, "host")
-	e.metrics.put = set.Histogram("put_seconds", "Time of a conditional write to the log's host.", prometheus.ExponentialBuckets(250e-6, 2, 15))
-	e.metrics.lost = set.Counter("lost_races_total", "Writes to the log's host whose position another member had taken.")
-	e.metrics.bytes = set.Gauge("bytes", "Size of the frames that the log's host keeps of the last hosted segment.")
+	e.metrics.put = set.Histogram("put_seconds", "Time of a conditional write to the log's backing store.", prometheus.ExponentialBuckets(250e-6, 2, 15))
+	e.metrics.lost = set.Counter("lost_races_total", "Writes to the log's backing store whose position another member had taken.")
+	e.metrics.bytes = set.Gauge("bytes", "Size of the frames that the log's backing store keeps of the last hosted segment.")
 	return e, set.Err()
 }
 
@@ -143,7 +143,7 @@ func (e *Engine) with(ctx context.Context, seg consensus.Segment, use func(Seque
 func (e *Engine) describe(seg consensus.Segment, err error) error {
 	remedy := ""
 	if errors.Is(err, ErrLost) {
-		remedy = "; bring back the host's data, or run `ledgerd log recover`"
+		remedy = "; bring back the backing store's data, or run `ledgerd log recover`"
 	} else if e.env.Login != nil && refusal.MatchString(err.Error()) {
 		remedy = "; config.toml needs a [[host]] with this address and the right credentials"
 	}

@@ -67,7 +67,7 @@ func TestMembersReachDifferentData(t *testing.T) {
 			bubble(t, 3, func(r *rig) {
 				r.Append(1, 1)
 				for _, id := range c.apart {
-					r.refuses(id, "node1 uses the host")
+					r.refuses(id, "node1 uses the backing store")
 				}
 				var preparing sync.WaitGroup
 				for i, id := range r.IDs() {
@@ -172,7 +172,7 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 			require.NoError(r, err)
 			require.Equal(r, first, placed)
 		}
-		r.refuses(2, "a recovery has fenced the host")
+		r.refuses(2, "a recovery has fenced the backing store")
 
 		replica, err := st.Replica(1)
 		require.NoError(r, err)
@@ -198,6 +198,6 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		require.Equal(r, r.bounds().Next-1, r.bounds().First.Position)
 		r.Wipe(2)
 		r.Start(2)
-		r.refuses(2, "a recovery has fenced the host")
+		r.refuses(2, "a recovery has fenced the backing store")
 	})
 }

@@ -72,10 +72,10 @@ func (f *frame) sign(seg consensus.Segment, key ed25519.PrivateKey) {
 }
 
 // errBadFrame means that the backing store has something at a position that no member has written there.
-var errBadFrame = errors.New("the log goes on when the host has the right frame, or none")
+var errBadFrame = errors.New("the log goes on when the backing store has the right frame, or none")
 
 // errFenced means that a recovery has ended the segment.
-var errFenced = errors.New("a recovery has fenced the host; apply that recovery, or start a node that has")
+var errFenced = errors.New("a recovery has fenced the backing store; apply that recovery, or start a node that has")
 
 // decodeFrame checks and decodes the frame at a position. The items share its memory.
 func decodeFrame(seg consensus.Segment, position uint64, raw []byte) (*frame, error) {

@@ -214,7 +214,7 @@ func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, the
 // fault ends the connection. The member writes nothing until a survey has succeeded.
 func (m *member) fault(err error) {
 	if m.pause == 0 || m.pause > maxPause/2 && m.pause < maxPause { // at first, and when the fault lasts
-		m.logger.Warn("cannot use the host", "segment", m.seg.Epoch, "engine", m.seg.Spec.Engine, "err", err)
+		m.logger.Warn("cannot use the backing store", "segment", m.seg.Epoch, "engine", m.seg.Spec.Engine, "err", err)
 	}
 	if m.faults++; errors.Is(err, errPut) {
 		m.refusal = err
@@ -381,7 +381,7 @@ func (m *member) readFrames() {
 			m.fault(fmt.Errorf("%w: frame %d is missing, although %s has applied it", ErrLost, from, m.Name(ahead.ID)))
 		case m.problem != nil && m.queued.Position >= known && m.contradiction() == nil:
 			if !errors.Is(m.problem, errConnecting) && m.refusal == nil {
-				m.logger.Info("the host works again", "segment", m.seg.Epoch)
+				m.logger.Info("the backing store works again", "segment", m.seg.Epoch)
 			}
 			if m.problem, m.missing = nil, nil; m.refusal == nil {
 				m.pause = 0
@@ -543,10 +543,10 @@ func (m *member) Status() *leader.Status {
 		if skew < 0 {
 			side = "behind"
 		}
-		s.Warning = fmt.Sprintf("this node's clock is %v %s the host's; set the wrong one", skew.Abs().Round(time.Second), side)
+		s.Warning = fmt.Sprintf("this node's clock is %v %s the backing store's; set the wrong one", skew.Abs().Round(time.Second), side)
 	}
 	if p := m.working(); p != nil && errors.Is(m.problem, ErrLost) && m.hostTime.IsZero() { // it has never seen the sequence
-		s.Missing = m.engine.describe(m.seg, fmt.Errorf("%v; %s uses the host, so perhaps %s", m.problem, m.Name(p.ID), otherData))
+		s.Missing = m.engine.describe(m.seg, fmt.Errorf("%v; %s uses the backing store, so perhaps %s", m.problem, m.Name(p.ID), otherData))
 	} else if m.problem != nil {
 		s.Missing = m.engine.describe(m.seg, m.problem)
 	} else if m.refusal != nil {

@@ -177,7 +177,7 @@ func frameOf(t *testing.T, network byte, position int) (frame []byte) {
 
 // TestHostLosesFrames tests invariants 4 and 5.
 func TestHostLosesFrames(t *testing.T) {
-	const lost = "the host has lost frames"
+	const lost = "the backing store has lost frames"
 	lose := func(r *rig, keep int) {
 		r.edit(func(s *hostedtest.Stored) { s.Frames = s.Frames[:keep] })
 		r.host.Restart(func(map[string]*hostedtest.Stored) {})
@@ -219,7 +219,7 @@ func TestHostLosesFrames(t *testing.T) {
 		r.refuses(1, "another history")
 		r.refuses(2, "node1 has applied another history")
 	})
-	for name, wipe := range map[string]bool{"an emptied host": false, "an emptied host and an empty disk": true} {
+	for name, wipe := range map[string]bool{"an emptied backing store": false, "an emptied backing store and an empty disk": true} {
 		run(t, name, 1, func(r *rig) {
 			r.Append(1, 3)
 			if r.Stop(1); wipe {

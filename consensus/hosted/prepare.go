@@ -184,14 +184,14 @@ func race(ctx context.Context, hosts []Sequence, prefix []byte) (uint64, error) 
 	}
 	won = slices.DeleteFunc(won, func(frame []byte) bool { return frame == nil })
 	if len(won) != 1 {
-		return 0, fmt.Errorf("%d of %d writers have won one conditional put; the host cannot order a log", len(won), len(hosts))
+		return 0, fmt.Errorf("%d of %d writers have won one conditional put; the backing store cannot order a log", len(won), len(hosts))
 	}
 	stored, err := hosts[0].Read(ctx, b.Next)
 	if err != nil {
 		return 0, fmt.Errorf("cannot read: %w", err)
 	}
 	if len(stored) == 0 || !bytes.Equal(stored[0], won[0]) {
-		return 0, errors.New("a read does not show the last acknowledged write; the host cannot order a log")
+		return 0, errors.New("a read does not show the last acknowledged write; the backing store cannot order a log")
 	}
 	return b.Next, nil
 }
@@ -210,7 +210,7 @@ func (e *Engine) refuseOwnLog(ctx context.Context, store *store.Store, from cons
 			return err
 		}
 		if slices.ContainsFunc(entries, func(e consensus.Entry) bool { return bytes.Contains(e.Record.Payload, nonce) }) {
-			return errors.New("the address is a port of this network, which cannot be its own host")
+			return errors.New("the address is a port of this network, which cannot be its own backing store")
 		}
 		from += consensus.LSN(len(entries))
 	}

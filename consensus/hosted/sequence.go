@@ -63,7 +63,7 @@ type Cursor struct {
 // Errors of a Sequence, beside consensus.ErrTrimmed.
 var (
 	ErrTaken = errors.New("the position is taken")
-	ErrLost  = errors.New("the host has lost frames")
+	ErrLost  = errors.New("the backing store has lost frames")
 )
 
 // A Driver connects the engine to one kind of host.

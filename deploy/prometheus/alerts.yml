@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum, so its clients cannot write."
           action: >-
-            `ledgerd log status` names the missing members, or the problem of the log's host. Bring them back. Only if
+            `ledgerd log status` names the missing members, or the problem of the log's backing store. Bring them back. Only if
             they are lost for good, use `ledgerd log recover`, which may lose the newest writes.
 
       - alert: LedgerdApplicationStopped

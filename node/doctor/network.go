@@ -26,7 +26,7 @@ func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
 	if _, member := seg.Spec.Member(e.self.NodeKey); !member || !seg.Spec.Quorums.Hosted {
 		return
 	}
-	advice := "check the host, and its [[host]] in " + e.Home.Config()
+	advice := "check the backing store, and its [[host]] in " + e.Home.Config()
 	sound, frames, err := offline.CheckHosted(ctx, e.Options, seg)
 	if err != nil {
 		e.add(problem, "host", advice, "%v", err)

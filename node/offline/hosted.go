@@ -56,7 +56,7 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 		if _, err := engine.Fence(ctx, done.Dead); err != nil {
 			done.Unfenced = err.Error() // a backing store that refuses writes may still have entries
 		} else {
-			done.Fenced, fenced = true, " The host is fenced now."
+			done.Fenced, fenced = true, " The backing store is fenced now."
 		}
 	}
 	if done.Done || say.LoseEntries {
@@ -68,6 +68,6 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	if _, err := backingStoreProblem(err); err != nil || !found || v.Next != nil {
 		return err
 	}
-	return fmt.Errorf("%w: the host has acknowledged entries after lsn %d, which this recovery would lose.%s "+
+	return fmt.Errorf("%w: the backing store has acknowledged entries after lsn %d, which this recovery would lose.%s "+
 		"To keep them, make the status and the proposal again; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced)
 }

@@ -53,7 +53,7 @@ func RecoveryStatus(ctx context.Context, opts node.Options, want StatusOptions) 
 			return whole
 		}))
 		if m.seg.Spec.Quorums.Hosted && !whole {
-			s.HostProblem = "the host has the segment's Seal; start the node to follow it"
+			s.HostProblem = "the backing store has the segment's Seal; start the node to follow it"
 		}
 		s.HostRead = m.seg.Spec.Quorums.Hosted && s.HostProblem == ""
 		return err

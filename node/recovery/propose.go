@@ -144,7 +144,7 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 	}
 	p.Base, p.Digest, p.UnixMilli = most.Tail, most.Digest, most.UnixMilli
 	if p.Dead.Spec.Quorums.Hosted {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only on the host, where %s has read them. The host must still answer when you apply the recovery on that node",
+		p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only on the backing store, where %s has read them. The backing store must still answer when you apply the recovery on that node",
 			best.Tail, most.Tail-1, p.who(p.From)))
 		return
 	}
@@ -332,10 +332,10 @@ func (p *Proposal) hostedLoss(survivors []Status) string {
 		}
 	}
 	if reader == "" {
-		return fmt.Sprintf("the host of epoch %d was not read up to the end of the log: %s%s",
+		return fmt.Sprintf("the backing store of epoch %d was not read up to the end of the log: %s%s",
 			p.Dead.Epoch, lossOf(false, p.Base), problems)
 	}
-	return fmt.Sprintf("%s has read the host of epoch %d to its end: no acknowledged entry is lost, unless the host has lost frames that no survivor has applied%s",
+	return fmt.Sprintf("%s has read the backing store of epoch %d to its end: no acknowledged entry is lost, unless the backing store has lost frames that no survivor has applied%s",
 		reader, p.Dead.Epoch, problems)
 }
 

@@ -55,7 +55,7 @@ func (k *Keeper) TidyHosted(ctx context.Context) (err error) {
 				continue
 			}
 			if last.pause == 0 {
-				k.opts.Logger.Warn("cannot fence or delete an ended segment on its host; trying again", "segment", seg.Epoch, "err", err)
+				k.opts.Logger.Warn("cannot fence or delete an ended segment on its backing store; trying again", "segment", seg.Epoch, "err", err)
 			}
 			pause := min(max(2*last.pause, chorePause), maxHostedPause)
 			retries[seg.Identity] = retry{time.Now().Add(pause), pause}
@@ -80,7 +80,7 @@ func (k *Keeper) tidySegment(ctx context.Context, segments []consensus.Segment, 
 		if err != nil {
 			return err
 		}
-		k.opts.Logger.Info("ended segment "+key+" on its host", "segment", seg.Epoch)
+		k.opts.Logger.Info("ended segment "+key+" on its backing store", "segment", seg.Epoch)
 		return area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte(key), seg.Identity[:]) })
 	}
 	err := once(keyFenced, func() bool { return was && segments[seg.Epoch].Recovery != 0 }, func(e engine.Hosted) error {

@@ -62,7 +62,7 @@ func TestTrimsBehindTheBackup(t *testing.T) {
 	n.Must("verify", "--home", "node0")
 }
 
-// TestBucket: the only member has its log and its backup in SeaweedFS. The host's log is trimmed, the
+// TestBucket: the only member has its log and its backup in SeaweedFS. The backing store's log is trimmed, the
 // bucket is away for a while, and a restore needs only the backup.
 func TestBucket(t *testing.T) {
 	testenv.Shard(t, "operations")
@@ -85,7 +85,7 @@ func TestBucket(t *testing.T) {
 	}
 	n.put(0, "k", 100)
 	old := frames()
-	testenv.Eventually(t, "the host deletes a frame", func() bool {
+	testenv.Eventually(t, "the backing store deletes a frame", func() bool {
 		n.put(0, "k", 100)
 		return !slices.Contains(frames(), old[len(old)-10])
 	})

@@ -70,7 +70,7 @@ func trimAll(n *network, h *Host) {
 		return b
 	}
 	end := bounds().Next
-	testenv.Eventually(n.t, "the host is trimmed", func() bool {
+	testenv.Eventually(n.t, "the backing store is trimmed", func() bool {
 		_ = n.put(c, 200_000) // it only needs some writes
 		return bounds().First.Position > end+1
 	})

@@ -43,7 +43,7 @@ func TestMoveToAHostAndBack(t *testing.T) {
 	said := n.Refused(n.Nodes[0].Reconfiguration("--engine", "zookeeper", "--param", "address=me:hunter2@"+h.Address)...)
 	require.Contains(t, said, "credentials belong in config.toml")
 	require.NotContains(t, said, "hunter2")
-	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "zookeeper", "--param", "address="+n.Addresses(process.PortZooKeeper)[1])...), "its own host")
+	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "zookeeper", "--param", "address="+n.Addresses(process.PortZooKeeper)[1])...), "its own backing store")
 	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration(h.Flags()...)...), "config.toml needs a [[host]]")
 	n.login(h.Address, h.User, h.Password)
 	_, stop := n.load(1)
@@ -64,7 +64,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.Nodes[0].Kill()
 	n.write(1, 5)
 	said, apply := n.propose(0)
-	require.Contains(t, said, "has read the host of epoch 1 to its end")
+	require.Contains(t, said, "has read the backing store of epoch 1 to its end")
 	n.write(1, 5)
 	n.Nodes[1].Kill()
 	dry := apply[:len(apply)-1]
@@ -73,7 +73,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 		require.NoError(t, err)
 	}
 	admin("REVOKE INSERT, UPDATE ON ALL TABLES IN SCHEMA public FROM " + user)
-	require.NotContains(t, n.Refused(apply...), "fenced", "a host that cannot be fenced has the entries too")
+	require.NotContains(t, n.Refused(apply...), "fenced", "a backing store that cannot be fenced has the entries too")
 	admin("GRANT INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO " + user)
 	for _, command := range [][]string{dry, apply, apply} { // the last one finds a fence, as another member would
 		require.Contains(t, n.Refused(command...), "make the status and the proposal again")
@@ -87,7 +87,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 
 	// The backing store is emptied, and the network continues on Raft.
 	admin("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION " + user)
-	n.says(0, "the host has lost frames")
+	n.says(0, "the backing store has lost frames")
 	require.Regexp(t, `host .*has lost frames`, n.doctor(0))
 	n.Nodes[0].Terminate(t)
 	require.Regexp(t, `host .*has lost frames`, n.doctor(0))
@@ -201,7 +201,7 @@ func TestAsynchronousStandbyLosesFrames(t *testing.T) {
 	n.verify(1)
 	h.KillLeader()
 	for node := range n.Nodes {
-		n.says(node, "the host has lost frames")
+		n.says(node, "the backing store has lost frames")
 	}
 	c := n.dial(0)
 	defer c.Close()

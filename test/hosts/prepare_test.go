@@ -107,7 +107,7 @@ func TestOwnPostgres(t *testing.T) {
 	n := &network{Cluster: running.Cluster, t: t}
 	address := running.SQL[1] + "/postgres"
 	n.login(address, "postgres", "")
-	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "postgres", "--param", "address="+address)...), "its own host")
+	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "postgres", "--param", "address="+address)...), "its own backing store")
 	n.login(running.SQL[1]+"/ledger", "postgres", "")
 	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "only imitates PostgreSQL")
 }

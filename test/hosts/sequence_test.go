@@ -56,7 +56,7 @@ func open(t *testing.T, h *Host, target hosted.Target) (hosted.Sequence, error) 
 
 // await is open for a backing store that may still be starting.
 func await(t *testing.T, h *Host, name string) (s hosted.Sequence) {
-	testenv.Retry(t, "the host serves", func() (err error) {
+	testenv.Retry(t, "the backing store serves", func() (err error) {
 		s, err = open(t, h, h.Target(name))
 		return err
 	})

@@ -18,10 +18,10 @@ import (
 	"ledgerd/testnet"
 )
 
-// In this file, a host is the system that keeps a hosted log, and a machine is a network namespace.
+// In this file, a backing store is the system that keeps a hosted log, and a machine is a network namespace.
 
 // TestRobustnessOnHosts is TestRobustness for the hosted engines. In one network the members and the
-// links fail, and the log moves to Raft and back. In another one the host's servers are killed. The
+// links fail, and the log moves to Raft and back. In another one the backing store's servers are killed. The
 // validator would not finish the search for both, because too many requests get no answer.
 func TestRobustnessOnHosts(t *testing.T) {
 	testenv.Shard(t, "hosts")
@@ -52,9 +52,9 @@ func TestRobustnessOnHosts(t *testing.T) {
 				c.judge(traffic, nil, func(test *etcd.Robustness) {
 					c.endure("a history grows", func() {}, func() {})
 					if kind.name != "bucket" { // it has one server
-						c.endure("the host's leader is killed", h.KillLeader, func() {})
+						c.endure("the backing store's leader is killed", h.KillLeader, func() {})
 					}
-					c.endure("all servers of the host are killed", func() { test.Outage(h.Restart) }, func() {})
+					c.endure("all servers of the backing store are killed", func() { test.Outage(h.Restart) }, func() {})
 				})
 			})
 		}
@@ -63,8 +63,8 @@ func TestRobustnessOnHosts(t *testing.T) {
 
 var loopbackAddress = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 
-// newHostedCluster makes the network of a manifest on a host. The members reach the host's servers through
-// relays on the last machine. seen is the host with that machine's address.
+// newHostedCluster makes the network of a manifest on a backing store. The members reach the backing store's servers through
+// relays on the last machine. seen is the backing store with that machine's address.
 func newHostedCluster(t *testing.T, manifest string, h *hosts.Host) (c *cluster, seen hosts.Host) {
 	var gateway string
 	seen = *h
@@ -84,7 +84,7 @@ func newHostedCluster(t *testing.T, manifest string, h *hosts.Host) (c *cluster,
 	return c, seen
 }
 
-// cutHost takes the host away from its members and its followers.
+// cutHost takes the backing store away from its members and its followers.
 func (c *cluster) cutHost(h *hosts.Host) {
 	host := []int{c.manifest.Processes()}
 	cut := func(fault string, some, others []int) {
@@ -94,10 +94,10 @@ func (c *cluster) cutHost(h *hosts.Host) {
 		}, c.Heal)
 	}
 	cut("the writer is cut off from the members", []int{c.Leader().Index}, indexes(c.Nodes))
-	cut("the writer is cut off from the host", []int{c.Leader().Index}, host)
-	cut("the host is cut off from the members", host, indexes(c.Nodes))
-	c.endure("the host's leader is paused", h.Pause, h.Resume)
-	c.endure("the host's leader loses its followers", h.Isolate, h.Resume)
+	cut("the writer is cut off from the backing store", []int{c.Leader().Index}, host)
+	cut("the backing store is cut off from the members", host, indexes(c.Nodes))
+	c.endure("the backing store's leader is paused", h.Pause, h.Resume)
+	c.endure("the backing store's leader loses its followers", h.Isolate, h.Resume)
 }
 
 // endure applies a fault for a while. Afterwards all members must write again.

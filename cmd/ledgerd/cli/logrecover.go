@@ -28,7 +28,7 @@ func (c Console) logRecover() *cobra.Command {
 		Short: "Recover a log whose members have lost their quorum for good",
 		Long: `This is the last resort: so many members of the last segment are lost for good that the log can order nothing, not even
 its own end. The administrators sign where the segment ended (at the end of the longest surviving log) and who the next
-members are. Acknowledged entries that no survivor has are lost. It also leaves a host that is gone or has lost frames.
+members are. Acknowledged entries that no survivor has are lost. It also leaves a backing store that is gone or has lost frames.
 
 Stop all nodes, but leave the log servers running. Then:
 
@@ -62,7 +62,7 @@ digests of the log at its last LSNs and at increasing distances before them.
 
 First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.
 If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data directory, or
-one from a backup. If a host keeps the log, the command reads the host's further frames, or notes why it cannot.
+one from a backup. If a backing store keeps the log, the command reads the backing store's further frames, or notes why it cannot.
 
 If a node with further entries turns up after a recovery, repeat the recovery with --epoch on all nodes.`,
 		Example: `  ledgerd log recover status --home ./node --json > node.json
@@ -244,7 +244,7 @@ func (c Console) recoverApply() *cobra.Command {
 		Short: "Apply a signed recovery to a stopped node",
 		Long: `Shows what a recovery changes on a stopped node. With --yes, it applies the recovery. It moves entries that are no longer
 part of the log to a file beside the log. An application that has applied these entries returns to an earlier state when the
-node starts. It fences the host of the dead segment, and creates the next segment on its host. You may repeat the command.
+node starts. It fences the backing store of the dead segment, and creates the next segment on its backing store. You may repeat the command.
 
 A segment that already has a successor must not be recovered, so the command asks the other nodes. If all of them are
 stopped, confirm with --alone that there is no successor.`,
@@ -275,7 +275,7 @@ stopped, confirm with --alone that there is no successor.`,
 	cmd.Flags().StringArrayVar(&signatures, "sig", nil, "`FILE` with a signature over the recovery; may be repeated")
 	cmd.Flags().BoolVar(&yes, "yes", false, "apply the recovery")
 	cmd.Flags().BoolVar(&say.Alone, "alone", false, "confirm that no other node can answer, and that no node has ordered anything in a later segment")
-	cmd.Flags().BoolVar(&say.LoseEntries, "lose-entries", false, "give up the acknowledged entries that the dead segment's host has after the recovery's end")
+	cmd.Flags().BoolVar(&say.LoseEntries, "lose-entries", false, "give up the acknowledged entries that the dead segment's backing store has after the recovery's end")
 	cmd.Flags().BoolVar(&say.Vouch, "vouch", false, "let this disk vote, for a node that was not a member or has a new disk; confirms that the node has not applied this recovery with another disk")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	homeFlag(cmd, &dir)
@@ -342,13 +342,13 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 			add("salvaged", "the entries up to lsn %d come from the unapplied entries of this node's engine", r.Base-1)
 		}
 		if done.Fenced {
-			add("fenced", "the host accepts no further entries of epoch %d", r.Epoch-1)
+			add("fenced", "the backing store accepts no further entries of epoch %d", r.Epoch-1)
 		}
 		if done.Unfenced != "" {
-			add("not fenced", "%s. Keep the old members stopped; a running member of epoch %d fences the host when it answers", done.Unfenced, r.Epoch-1)
+			add("not fenced", "%s. Keep the old members stopped; a running member of epoch %d fences the backing store when it answers", done.Unfenced, r.Epoch-1)
 		}
 		if done.Unread != "" {
-			add("not read", "%s. If no other node has the entries up to lsn %d, repeat this command when the host answers, or make the status again", done.Unread, r.Base-1)
+			add("not read", "%s. If no other node has the entries up to lsn %d, repeat this command when the backing store answers, or make the status again", done.Unread, r.Base-1)
 		}
 		if done.Pending {
 			add("fetch", "`ledgerd start` fetches the entries up to lsn %d from the other nodes", r.Base-1)

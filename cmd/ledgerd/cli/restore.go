@@ -221,7 +221,7 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 			return p, nil, err
 		}
 		if spec := p.Segments[len(p.Segments)-1].Spec; f.until == "" && (spec.Quorums.Hosted || len(spec.Servers) > 0) {
-			return p, nil, Usagef("the log's host or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
+			return p, nil, Usagef("the log's backing store or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
 				"--follow keeps them (docs/backup.md). To give them up, add --until %[1]d", p.LSN)
 		}
 		asked, err = f.propose(t, p)

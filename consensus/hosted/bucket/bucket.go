@@ -86,7 +86,7 @@ func (s *sequence) Check(ctx context.Context) error {
 	if errors.Is(err, hosted.ErrTaken) || errors.Is(err, s3.ErrNoObject) {
 		return nil
 	}
-	return cmp.Or(err, errors.New("the store ignores If-Match; the host cannot order a log"))
+	return cmp.Or(err, errors.New("the store ignores If-Match; the backing store cannot order a log"))
 }
 
 func (s *sequence) Create(ctx context.Context) (err error) {

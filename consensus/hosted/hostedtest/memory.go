@@ -33,7 +33,7 @@ type Stored struct {
 
 // Driver returns a driver for an engine with a name. It ignores the address.
 func (m *Memory) Driver(name string) hosted.Driver {
-	return hosted.Driver{Name: name, Host: "a host in memory", Dial: func(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
+	return hosted.Driver{Name: name, Host: "a backing store in memory", Dial: func(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
 		c := &connection{host: m, name: t.Name}
 		m.mu.Lock()
 		c.restarts = m.restarts

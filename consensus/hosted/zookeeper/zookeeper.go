@@ -125,7 +125,7 @@ func (s *sequence) call(ctx context.Context, requests func() error) error {
 	case errors.Is(err, zk.ErrNoAuth):
 		return fmt.Errorf("wrong user or password, or the user lacks one of the rights cdrwa for %s: %w", s.node, err)
 	case err != nil && err.Error() == "unknown error: -125": // the client is older than hard quotas
-		return errors.New("the host is full: a hard quota is exceeded")
+		return errors.New("the backing store is full: a hard quota is exceeded")
 	case err != nil:
 		return cmp.Or(ctx.Err(), err)
 	}
