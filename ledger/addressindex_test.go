@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 )
 
@@ -38,8 +39,8 @@ type accountHistory struct {
 
 	// By account, in order: all transactions that involve the account, and those visible without
 	// execution.
-	within map[common.Address][]ledger.TransactionPlace
-	sent   map[common.Address][]ledger.TransactionPlace // by nonce
+	within map[common.Address][]index.TransactionPlace
+	sent   map[common.Address][]index.TransactionPlace // by nonce
 }
 
 func newAccountHistory(t testing.TB) *accountHistory {
@@ -47,8 +48,8 @@ func newAccountHistory(t testing.TB) *accountHistory {
 		forwarder: crypto.CreateAddress(address(0), 0),
 		log:       apptest.NewLog(networkID(t)),
 		rng:       rand.New(rand.NewPCG(11, 12)),
-		within:    map[common.Address][]ledger.TransactionPlace{},
-		sent:      map[common.Address][]ledger.TransactionPlace{},
+		within:    map[common.Address][]index.TransactionPlace{},
+		sent:      map[common.Address][]index.TransactionPlace{},
 	}
 }
 
@@ -63,7 +64,7 @@ func (h *accountHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 			count = 40
 		}
 		for i := range count {
-			raws = append(raws, h.transaction(ledger.TransactionPlace{Block: uint64(h.records), Index: i}))
+			raws = append(raws, h.transaction(index.TransactionPlace{Block: uint64(h.records), Index: i}))
 		}
 		h.log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(h.records)}, Payload: batch.Encode(raws)})
 	}
@@ -79,7 +80,7 @@ func (h *accountHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 	require.EqualValues(t, h.records, l.CurrentHeader().Number.Uint64())
 }
 
-func (h *accountHistory) transaction(at ledger.TransactionPlace) []byte {
+func (h *accountHistory) transaction(at index.TransactionPlace) []byte {
 	from := h.rng.IntN(accounts)
 	data := &types.DynamicFeeTx{ChainID: big.NewInt(1337), Gas: 200_000, GasFeeCap: big.NewInt(1), GasTipCap: big.NewInt(1)}
 	var shown, within []common.Address
@@ -109,7 +110,7 @@ func (h *accountHistory) transaction(at ledger.TransactionPlace) []byte {
 	h.nonces[from]++
 	shown = append(shown, address(from))
 	h.sent[address(from)] = append(h.sent[address(from)], at)
-	note := func(m map[common.Address][]ledger.TransactionPlace, accounts []common.Address) {
+	note := func(m map[common.Address][]index.TransactionPlace, accounts []common.Address) {
 		for _, a := range accounts {
 			if list := m[a]; len(list) == 0 || list[len(list)-1] != at {
 				m[a] = append(m[a], at)
@@ -122,7 +123,7 @@ func (h *accountHistory) transaction(at ledger.TransactionPlace) []byte {
 
 // requireAccounts compares every account's transactions with want, in pages of several sizes, in
 // both directions, within random bounds.
-func requireAccounts(t *testing.T, l *ledger.Ledger, want map[common.Address][]ledger.TransactionPlace) {
+func requireAccounts(t *testing.T, l *ledger.Ledger, want map[common.Address][]index.TransactionPlace) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(5, 6))
 	head := l.CurrentHeader().Number.Uint64()
@@ -132,7 +133,7 @@ func requireAccounts(t *testing.T, l *ledger.Ledger, want map[common.Address][]l
 			if round%2 == 1 {
 				from, to = rng.Uint64N(head), rng.Uint64N(head+1)
 			}
-			var expected []ledger.TransactionPlace
+			var expected []index.TransactionPlace
 			for _, p := range all {
 				if p.Block >= from && p.Block <= to {
 					expected = append(expected, p)
@@ -146,7 +147,7 @@ func requireAccounts(t *testing.T, l *ledger.Ledger, want map[common.Address][]l
 }
 
 // pages reads page after page until there are no more.
-func pages(t *testing.T, l *ledger.Ledger, account common.Address, from, to uint64, newestFirst bool, limit int) (all []ledger.TransactionPlace) {
+func pages(t *testing.T, l *ledger.Ledger, account common.Address, from, to uint64, newestFirst bool, limit int) (all []index.TransactionPlace) {
 	t.Helper()
 	for {
 		page, more, err := l.AccountTransactions(context.Background(), account, from, to, newestFirst, limit)
@@ -206,7 +207,7 @@ func TestAccountTransactions(t *testing.T) {
 	}
 	in := func(a common.Address) func(uint64) bool {
 		return func(n uint64) bool {
-			return slices.ContainsFunc(h.within[a], func(p ledger.TransactionPlace) bool { return p.Block == n })
+			return slices.ContainsFunc(h.within[a], func(p index.TransactionPlace) bool { return p.Block == n })
 		}
 	}
 	a, b := address(1), common.BigToAddress(big.NewInt(0x100003))

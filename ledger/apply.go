@@ -304,3 +304,14 @@ func (l *Ledger) Advance(_ context.Context, lsn consensus.LSN) error {
 	l.applied.Store(max(l.applied.Load(), uint64(lsn)))
 	return nil
 }
+
+// latenciesOf returns how long ago the transactions of this node's pool had arrived there.
+func latenciesOf(prepared []*preparation) (all []time.Duration) {
+	now := time.Now()
+	for _, p := range prepared {
+		for _, arrived := range p.own {
+			all = append(all, now.Sub(arrived))
+		}
+	}
+	return all
+}

@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/vm/foreign"
 )
 
@@ -40,7 +41,7 @@ const (
 // keySealed is followed by a block's number in 8 bytes. The value is the extraData with the seals.
 var keySealed = []byte("\xf0sealed-")
 
-func sealedKey(number uint64) []byte { return slices.Concat(keySealed, number8(number)) }
+func sealedKey(number uint64) []byte { return slices.Concat(keySealed, chaindb.Number(number)) }
 
 // border returns the number of the newest block that is not from the log.
 func (l *Ledger) border() uint64 {

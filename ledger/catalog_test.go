@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -20,13 +19,14 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
 // tokenCode logs a transfer from the first to the second word of its call data.
 func tokenCode() []byte {
-	return program.New().Push(32).Op(gethvm.CALLDATALOAD).Push(0).Op(gethvm.CALLDATALOAD).Push(ledger.TransferTopic[:]).Push(32).Push(0).
+	return program.New().Push(32).Op(gethvm.CALLDATALOAD).Push(0).Op(gethvm.CALLDATALOAD).Push(index.TransferTopic[:]).Push(32).Push(0).
 		Op(gethvm.LOG3).Op(gethvm.STOP).Bytes()
 }
 
@@ -36,9 +36,9 @@ type catalogHistory struct {
 	rng       *rand.Rand
 	nonce     uint64
 	blocks    int
-	contracts []ledger.ContractPlace // oldest first
-	deployed  []common.Address       // that log transfers when they are called
-	tokens    []ledger.TokenPlace    // oldest first
+	contracts []index.ContractPlace // oldest first
+	deployed  []common.Address      // that log transfers when they are called
+	tokens    []index.TokenPlace    // oldest first
 	holders   map[common.Address][]common.Address
 }
 
@@ -72,12 +72,12 @@ func (h *catalogHistory) play(t testing.TB, l *ledger.Ledger) {
 	require.EqualValues(t, h.blocks, l.CurrentHeader().Number.Uint64())
 }
 
-func (h *catalogHistory) transaction(index int) []byte {
+func (h *catalogHistory) transaction(position int) []byte {
 	data := &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: h.nonce, Gas: 1_000_000, GasFeeCap: big.NewInt(1), GasTipCap: big.NewInt(1)}
 	child := program.New().ReturnViaCodeCopy(tokenCode()).Bytes()
 	own := crypto.CreateAddress(address(0), h.nonce)
 	created := func(contract, creator common.Address) {
-		h.contracts = append(h.contracts, ledger.ContractPlace{Creation: vm.Creation{Transaction: index, Contract: contract, Creator: creator}, Block: uint64(h.blocks)})
+		h.contracts = append(h.contracts, index.ContractPlace{Creation: vm.Creation{Transaction: position, Contract: contract, Creator: creator}, Block: uint64(h.blocks)})
 	}
 	switch kind := h.rng.IntN(6); {
 	case kind == 0 || len(h.deployed) == 0:
@@ -98,8 +98,8 @@ func (h *catalogHistory) transaction(index int) []byte {
 			to = common.Address{}
 		}
 		data.To, data.Data = &token, slices.Concat(common.LeftPadBytes([]byte{1}, 32), common.LeftPadBytes(to[:], 32))
-		if !slices.ContainsFunc(h.tokens, func(p ledger.TokenPlace) bool { return p.Address == token }) {
-			h.tokens = append(h.tokens, ledger.TokenPlace{Address: token, Kind: ledger.ERC20, Block: uint64(h.blocks)})
+		if !slices.ContainsFunc(h.tokens, func(p index.TokenPlace) bool { return p.Address == token }) {
+			h.tokens = append(h.tokens, index.TokenPlace{Address: token, Kind: index.ERC20, Block: uint64(h.blocks)})
 		}
 		if to != (common.Address{}) && !slices.Contains(h.holders[token], to) {
 			h.holders[token] = append(h.holders[token], to)
@@ -111,7 +111,7 @@ func (h *catalogHistory) transaction(index int) []byte {
 
 func (h *catalogHistory) check(t testing.TB, l *ledger.Ledger) {
 	t.Helper()
-	var contracts []ledger.ContractPlace
+	var contracts []index.ContractPlace
 	for after, more := []byte(nil), true; more; more = after != nil {
 		page, next, err := l.Contracts(after, 7)
 		require.NoError(t, err)
@@ -125,7 +125,7 @@ func (h *catalogHistory) check(t testing.TB, l *ledger.Ledger) {
 	require.NoError(t, err)
 	require.Nil(t, next)
 	require.ElementsMatch(t, h.tokens, tokens)
-	require.True(t, slices.IsSortedFunc(tokens, func(a, b ledger.TokenPlace) int { return int(b.Block) - int(a.Block) }))
+	require.True(t, slices.IsSortedFunc(tokens, func(a, b index.TokenPlace) int { return int(b.Block) - int(a.Block) }))
 	for _, token := range h.tokens {
 		holders, err := l.Holders(token.Address, 1000)
 		require.NoError(t, err)
@@ -170,12 +170,12 @@ func (h *catalogHistory) checkTransfers(t testing.TB, l *ledger.Ledger, token co
 func (h *catalogHistory) checkSeries(t testing.TB, l *ledger.Ledger) {
 	t.Helper()
 	for _, step := range []uint64{1, 3, 60} {
-		var want []ledger.Sample
+		var want []index.Sample
 		for n := uint64(1); n <= uint64(h.blocks); n++ {
 			b := l.BlockByNumber(n)
 			at := b.Time() / step * step
 			if len(want) == 0 || want[len(want)-1].Time != at {
-				want = append(want, ledger.Sample{Time: at})
+				want = append(want, index.Sample{Time: at})
 			}
 			s := &want[len(want)-1]
 			s.Blocks, s.Transactions, s.Gas = s.Blocks+1, s.Transactions+uint64(len(b.Transactions())), s.Gas+b.GasUsed()
@@ -208,11 +208,11 @@ func TestCatalog(t *testing.T) {
 	l = open(t, dir, ledger.Options{})
 	h.grow(t, l, 150)
 	_, _, err := l.Contracts(nil, 1)
-	require.ErrorIs(t, err, ledger.ErrNoCatalog)
+	require.ErrorIs(t, err, index.ErrNoCatalog)
 	require.NoError(t, l.Close())
 	l = open(t, dir, on)
 	_, _, err = l.Contracts(nil, 1)
-	require.ErrorIs(t, err, ledger.ErrCatalogBuilding)
+	require.ErrorIs(t, err, index.ErrCatalogBuilding)
 	h.grow(t, l, 3) // blocks that wait for the missing ones
 	require.NoError(t, l.BuildCatalog(t.Context()))
 	h.check(t, l)
@@ -261,15 +261,6 @@ func TestCatalogRollsBack(t *testing.T) {
 	require.Equal(t, after, l.CatalogKeys())
 }
 
-// TestLatencyBuckets: each latency lies in its bucket.
-func TestLatencyBuckets(t *testing.T) {
-	for _, d := range []time.Duration{0, time.Microsecond, 500 * time.Microsecond, 501 * time.Microsecond, time.Millisecond, 20 * time.Millisecond, time.Second, time.Minute, time.Hour} {
-		i := ledger.LatencyBucket(d)
-		require.True(t, i == 34 || d <= ledger.LatencyBound(i)+1, "%v", d)
-		require.True(t, i == 0 || d > ledger.LatencyBound(i-1)-1, "%v", d)
-	}
-}
-
 // TestPrefix finds blocks, transactions and contracts by the beginning of their hash or address.
 func TestPrefix(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{Catalog: true})
@@ -281,7 +272,7 @@ func TestPrefix(t *testing.T) {
 			b := l.BlockByNumber(n)
 			tx := b.Transactions()[0].Hash()
 			for _, hash := range []common.Hash{b.Hash(), tx} {
-				p, ok := ledger.ParsePrefix(fmt.Sprintf("%x", hash)[:digits])
+				p, ok := index.ParsePrefix(fmt.Sprintf("%x", hash)[:digits])
 				require.True(t, ok)
 				blocks, txs, err := l.Hashes(p, 1000)
 				require.NoError(t, err)
@@ -293,14 +284,14 @@ func TestPrefix(t *testing.T) {
 		}
 	}
 	for _, c := range h.contracts {
-		p, ok := ledger.ParsePrefix(fmt.Sprintf("%x", c.Contract)[:7])
+		p, ok := index.ParsePrefix(fmt.Sprintf("%x", c.Contract)[:7])
 		require.True(t, ok)
 		found, err := l.ContractsWith(p, 9)
 		require.NoError(t, err)
 		require.Contains(t, found, c.Contract)
 	}
 	for _, wrong := range []string{"g", "0g", "x", "0x", "12x", "-1"} {
-		_, ok := ledger.ParsePrefix(wrong)
+		_, ok := index.ParsePrefix(wrong)
 		require.False(t, ok, wrong)
 	}
 }

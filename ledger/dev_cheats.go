@@ -21,6 +21,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/cheat"
 	"ledgerd/vm"
 )
@@ -530,10 +531,8 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 		d.forked.Store(nil)
 	}
 	d.setNewest(target)
-	if d.store.catalog != nil {
-		if err := d.store.catalog.open(c.Fork.number(), s.Block); err != nil {
-			return err
-		}
+	if err := d.indexes.Resume(s.Block); err != nil {
+		return err
 	}
 	if err := errors.Join(d.retryUpstream(ctx, func() error { return d.pool.Changed() }), d.useCheats(c)); err != nil {
 		return err
@@ -549,8 +548,8 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 func (d *devChain) dropBlocks(to uint64, head common.Hash) error {
 	batch := d.store.db.NewBatch()
 	rawdb.WriteHeadBlockHash(batch, head)
-	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts, sendersPrefix} {
-		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
+	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, sendersPrefix} {
+		if err := batch.DeleteRange(append([]byte{table}, chaindb.Number(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}
 	}

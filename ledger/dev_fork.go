@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/fork"
+	"ledgerd/ledger/index"
 	"ledgerd/vm"
 )
 
@@ -169,8 +170,7 @@ func (s *store) writeForkPoint(batch ethdb.Batch, head *types.Header) error {
 	rawdb.WriteBody(batch, hash, number, &types.Body{})
 	rawdb.WriteReceipts(batch, hash, number, nil)
 	rawdb.WriteHeadBlockHash(batch, hash)
-	none := new(totals) // the catalog begins here
-	return errors.Join(batch.Put(catalogKey(catalogTotals, number8(number)), none.encode()), putUint64(batch, keyAddressSince, number+1))
+	return index.BeginAfter(batch, number)
 }
 
 // enterFork makes the fork's block the head.
@@ -178,7 +178,7 @@ func (d *devChain) enterFork(ctx context.Context, c *cheats, head *types.Header)
 	d.cheats.Store(c)
 	d.head.Store(head)
 	d.setNewest(head)
-	if err := d.openCatalog(c.Fork.Number); err != nil {
+	if err := d.indexes.Resume(c.Fork.Number); err != nil {
 		return err
 	}
 	rewinds := slices.Repeat([]uint64{c.Fork.Number}, len(*d.rewinds.Load())+1) // whatever was before is gone

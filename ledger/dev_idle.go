@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"ledgerd/ledger/chaindb"
 	"ledgerd/vm"
 )
 
@@ -82,7 +83,7 @@ func (r *idleRun) build(number uint64) *types.Header {
 }
 
 // aliasOf returns the alias of an idle block: its number, as a hash.
-func aliasOf(number uint64) common.Hash { return common.BytesToHash(number8(number)) }
+func aliasOf(number uint64) common.Hash { return common.BytesToHash(chaindb.Number(number)) }
 
 // idleRunOf returns the run that has a block, and its last block; nil if the block is not idle.
 func (c *cheats) idleRunOf(number uint64) (_ *idleRun, last uint64) {
@@ -91,6 +92,16 @@ func (c *cheats) idleRunOf(number uint64) (_ *idleRun, last uint64) {
 		return nil, 0
 	}
 	return c.amended[i].Idle, c.amended[i].Block
+}
+
+// idleRun implements index.Chain.
+func (l *Ledger) idleRun(number uint64) (first *types.Header, last uint64) {
+	if l.dev != nil {
+		if run, last := l.dev.cheats.Load().idleRunOf(number); run != nil {
+			return run.First, last
+		}
+	}
+	return nil, 0
 }
 
 // skipIdle returns the first block from number on that is not in number's run of idle blocks.
@@ -196,23 +207,15 @@ func (s idleStore) Has(key []byte) (bool, error) {
 	return stored || s.idle(key) != nil, err
 }
 
-// idle returns the value of an idle block's key in go-ethereum's schema or in the catalog; nil if
-// the key is another one.
+// idle returns the value of an idle block's key in go-ethereum's schema; nil if the key is
+// another one.
 func (s idleStore) idle(key []byte) []byte {
 	c := s.chain.cheats.Load()
 	switch {
 	case len(key) == 1+common.HashLength && key[0] == 'H':
 		return s.numberOf(c, common.Hash(key[1:]))
-	case len(key) == 2+8 && key[0] == catalogPrefix && key[1] == catalogTotals:
-		if run, _ := c.idleRunOf(binary.BigEndian.Uint64(key[2:])); run != nil {
-			sums, _ := s.KeyValueStore.Get(catalogKey(catalogTotals, number8(run.first()-1))) // nil: the catalog ends earlier
-			if run.first() == 1 {
-				sums = new(totals).encode()
-			}
-			return sums
-		}
-	case len(key) == 1+8+1 && key[0] == tableHeaders && key[9] == 'n',
-		len(key) == blockKeyLen && (key[0] == tableHeaders || key[0] == tableBodies || key[0] == tableReceipts):
+	case len(key) == 1+8+1 && key[0] == chaindb.Headers && key[9] == 'n',
+		len(key) == chaindb.BlockKeyLen && (key[0] == chaindb.Headers || key[0] == chaindb.Bodies || key[0] == chaindb.Receipts):
 		number := binary.BigEndian.Uint64(key[1:])
 		if run, _ := c.idleRunOf(number); run != nil {
 			return s.partOf(run.header(number), key[0], key[9:])
@@ -231,7 +234,7 @@ func (s idleStore) partOf(h *types.Header, table byte, rest []byte) []byte {
 	if asked := common.Hash(rest); asked != hash && asked != aliasOf(number) {
 		return nil
 	}
-	parts := map[byte]any{tableHeaders: h, tableBodies: &types.Body{Withdrawals: types.Withdrawals{}}, tableReceipts: types.Receipts{}}
+	parts := map[byte]any{chaindb.Headers: h, chaindb.Bodies: &types.Body{Withdrawals: types.Withdrawals{}}, chaindb.Receipts: types.Receipts{}}
 	encoded, _ := rlp.EncodeToBytes(parts[table]) // these types always encode
 	return encoded
 }
@@ -246,7 +249,7 @@ func (s idleStore) numberOf(c *cheats, hash common.Hash) []byte {
 	for i := len(c.amended) - 1; i >= 0 && !known; i-- {
 		if run, last := c.amended[i].Idle, c.amended[i].Block; run != nil {
 			if run.header(last).Hash() == hash { // after a return into the run, it may be unlinked
-				return number8(last)
+				return chaindb.Number(last)
 			}
 			at := slices.Index(run.hashes, hash)
 			number, known = run.linked()+uint64(at), at >= 0
@@ -255,5 +258,5 @@ func (s idleStore) numberOf(c *cheats, hash common.Hash) []byte {
 	if run, _ := c.idleRunOf(number); !known || run == nil {
 		return nil
 	}
-	return number8(number)
+	return chaindb.Number(number)
 }

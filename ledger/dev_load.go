@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/big"
 
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -14,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/index"
 	"ledgerd/vm"
 )
 
@@ -107,11 +107,8 @@ func (d *devChain) decodeLoaded(c *cheats, blocks []cheat.Block) (all []*execute
 			return nil, fmt.Errorf("block %d of a state file: %w", number, err)
 		}
 		d.setCreated(receipts, block)
-		b := &executed{block: block, receipts: receipts, touched: [][]common.Address{}}
-		for i, r := range receipts {
-			b.logs, b.touched = append(b.logs, r.Logs...), append(b.touched, shownBy(block.Transactions()[i], r))
-		}
-		b.created = d.directCreations(b)
+		shown := index.Unexecuted(block, receipts, d.executor.Signer())
+		b := &executed{block: block, receipts: receipts, logs: shown.Logs, touched: shown.Touched, created: shown.Created}
 		all, head = append(all, b), number
 	}
 	return all, nil

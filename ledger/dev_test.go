@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
@@ -101,7 +102,7 @@ func TestABillionBlocks(t *testing.T) {
 		require.Equal(t, d.HeaderByNumber(n-1).Hash(), d.HeaderByNumber(n).ParentHash, n)
 	}
 	require.EqualValues(t, []uint64{65, many - 16_383, many}, []uint64{d.Announced(65, true), d.Announced(66, true), d.Announced(66, false)})
-	logs, _, err := d.SearchLogs(t.Context(), ledger.LogQuery{To: math.MaxUint64})
+	logs, _, err := d.SearchLogs(t.Context(), index.LogQuery{To: math.MaxUint64})
 	require.NoError(t, err)
 	require.Len(t, logs, 2)
 	require.NoError(t, d.AccountBlocks(t.Context(), nil, 0, many+2, func(n uint64) (bool, error) {
@@ -259,7 +260,7 @@ func TestStateFile(t *testing.T) {
 	own := d.call(1337, 2)
 	for name, dir := range map[string]string{"a new node": t.TempDir(), "after a crash": crashed} {
 		again := runDev(t, dir, log, ledger.Options{Catalog: true})
-		logs, _, err := again.SearchLogs(t.Context(), ledger.LogQuery{To: math.MaxUint64})
+		logs, _, err := again.SearchLogs(t.Context(), index.LogQuery{To: math.MaxUint64})
 		require.NoError(t, err)
 		require.Equal(t, mustJSON(t, []*types.Log{first.Logs[0], last.Logs[0], own.Logs[0]}), mustJSON(t, logs), name)
 		v, err := again.Verify(t.Context(), ledger.VerifyQuery{To: own.BlockNumber.Uint64(), Execute: true})

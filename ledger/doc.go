@@ -24,7 +24,7 @@
 //
 //  1. The same entries give the same header hashes on every replica, engine and machine. Nothing in
 //     a header is local.
-//  2. A block, its receipts, its indexes (logindex.go, addressindex.go) and the applied LSN reach
+//  2. A block, its receipts, its indexes (package index) and the applied LSN reach
 //     the store in one atomic batch, in block order. The head is published after its batch has been
 //     written, so everything in a published block can be queried.
 //  3. The state is in the same batch (package statestore). After a crash, the store therefore ends

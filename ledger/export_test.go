@@ -44,19 +44,13 @@ func (l *Ledger) BuildCatalog(ctx context.Context) error { return l.buildCatalog
 // CatalogKeys returns the content of the catalog.
 func (l *Ledger) CatalogKeys() map[string]string {
 	all := make(map[string]string)
-	it := l.store.db.NewIterator([]byte{catalogPrefix}, nil)
+	it := l.store.db.NewIterator([]byte{0xf3}, nil)
 	defer it.Release()
 	for it.Next() {
 		all[string(it.Key())] = string(it.Value())
 	}
 	return all
 }
-
-// LatencyBucket and LatencyBound return the bucket of a latency, and the end of a bucket.
-var (
-	LatencyBucket = latencyBucket
-	LatencyBound  = latencyBound
-)
 
 // OrderRevert stores the order to return to a snapshot, as a node has it on disk that was killed
 // while it carried out the command at an LSN.

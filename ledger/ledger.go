@@ -25,6 +25,7 @@ import (
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/keyhint"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
@@ -82,12 +83,15 @@ func (o *Options) OffHeap() int64 { return int64(o.CacheBytes + o.CacheBytes/4) 
 // Ledger is the EVM ledger. Open returns an application for a apply.Dispatcher; Run plays a log into it
 // and accepts transactions. The read methods may be called concurrently and see the published head.
 type Ledger struct {
+	*queries // the methods of index.Reader
+
 	dir      string
 	opts     Options
 	genesis  *genesis.Genesis
 	config   *params.ChainConfig // of the whole chain; the genesis may have only the prefix's
 	first    *types.Header       // the genesis block's
 	store    *store
+	indexes  *index.Writer
 	executor *vm.Executor
 	hints    *keyhint.Scheme // for the executor's signer
 	engine   *beacon.Beacon

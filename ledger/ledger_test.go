@@ -29,6 +29,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 )
 
@@ -291,7 +292,7 @@ func TestLogsAgainstScan(t *testing.T) {
 	topic := func(n uint64) common.Hash { return common.BigToHash(new(big.Int).SetUint64(n)) }
 	var total int
 	for range 300 {
-		q := ledger.LogQuery{From: rng.Uint64N(head), To: rng.Uint64N(head + 10)}
+		q := index.LogQuery{From: rng.Uint64N(head), To: rng.Uint64N(head + 10)}
 		if rng.IntN(2) == 0 {
 			q.Addresses = []common.Address{emitterAddress, address(1)}[rng.IntN(2):]
 		}
@@ -309,40 +310,40 @@ func TestLogsAgainstScan(t *testing.T) {
 	}
 	require.Greater(t, total, 100, "the queries found next to nothing")
 
-	limited, next, err := l.SearchLogs(context.Background(), ledger.LogQuery{To: head, Limit: 3})
+	limited, next, err := l.SearchLogs(context.Background(), index.LogQuery{To: head, Limit: 3})
 	require.NoError(t, err)
-	require.Equal(t, scan(l, ledger.LogQuery{To: next - 1}), limited)
+	require.Equal(t, scan(l, index.LogQuery{To: next - 1}), limited)
 	require.LessOrEqual(t, len(limited), 3)
-	block := scan(l, ledger.LogQuery{From: next, To: head})[0].BlockNumber
-	require.Greater(t, len(scan(l, ledger.LogQuery{To: block})), 3, "it ended too soon")
+	block := scan(l, index.LogQuery{From: next, To: head})[0].BlockNumber
+	require.Greater(t, len(scan(l, index.LogQuery{To: block})), 3, "it ended too soon")
 
 	// Searching in parts gives the same logs. Each part has whole blocks, and keeps the limit
 	// unless it is a single block.
 	const most = 3000
 	var parts []*types.Log
 	for from := uint64(0); from <= head; {
-		logs, next, err := l.SearchLogs(context.Background(), ledger.LogQuery{From: from, To: head, MaxBytes: most})
+		logs, next, err := l.SearchLogs(context.Background(), index.LogQuery{From: from, To: head, MaxBytes: most})
 		require.NoError(t, err)
 		require.Greater(t, next, from)
-		if ledger.SizeOfLogs(logs) > most {
+		if index.SizeOfLogs(logs) > most {
 			require.Equal(t, logs[0].BlockNumber, logs[len(logs)-1].BlockNumber)
 		}
 		if next <= head {
-			block := scan(l, ledger.LogQuery{From: next, To: head})[0].BlockNumber
-			require.Greater(t, ledger.SizeOfLogs(scan(l, ledger.LogQuery{From: from, To: block})), most, "it ended too soon")
+			block := scan(l, index.LogQuery{From: next, To: head})[0].BlockNumber
+			require.Greater(t, index.SizeOfLogs(scan(l, index.LogQuery{From: from, To: block})), most, "it ended too soon")
 		}
 		parts, from = append(parts, logs...), next
 	}
-	require.Equal(t, scan(l, ledger.LogQuery{To: head}), parts)
+	require.Equal(t, scan(l, index.LogQuery{To: head}), parts)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, _, err = l.SearchLogs(ctx, ledger.LogQuery{To: head})
+	_, _, err = l.SearchLogs(ctx, index.LogQuery{To: head})
 	require.ErrorIs(t, err, context.Canceled)
 	require.NoError(t, l.Close())
 }
 
 // scan is SearchLogs without an index.
-func scan(l *ledger.Ledger, q ledger.LogQuery) []*types.Log {
+func scan(l *ledger.Ledger, q index.LogQuery) []*types.Log {
 	var found []*types.Log
 	contains := func(list []common.Hash, h common.Hash) bool {
 		for _, x := range list {

@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 )
 
@@ -26,25 +27,25 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	topic := func() common.Hash { return common.Hash{31: byte(rng.IntN(50))} }
 	for range 40 {
-		queries := []ledger.LogQuery{{Topics: [][]common.Hash{{{31: byte(rng.IntN(4))}}, {topic(), topic()}}}}
+		queries := []index.LogQuery{{Topics: [][]common.Hash{{{31: byte(rng.IntN(4))}}, {topic(), topic()}}}}
 		switch rng.IntN(4) {
 		case 0:
-			queries[0] = ledger.LogQuery{}
+			queries[0] = index.LogQuery{}
 		case 1:
-			queries = append(queries, ledger.LogQuery{Addresses: []common.Address{emitterAddress}, Topics: [][]common.Hash{nil, {topic()}}})
+			queries = append(queries, index.LogQuery{Addresses: []common.Address{emitterAddress}, Topics: [][]common.Hash{nil, {topic()}}})
 		case 2:
 			queries[0].Addresses = []common.Address{{1}}
 		}
 		var want []*types.Log
-		for _, one := range scan(l, ledger.LogQuery{To: head}) {
-			if slices.ContainsFunc(queries, func(q ledger.LogQuery) bool { return q.Matches(one) }) {
+		for _, one := range scan(l, index.LogQuery{To: head}) {
+			if slices.ContainsFunc(queries, func(q index.LogQuery) bool { return q.Matches(one) }) {
 				want = append(want, one)
 			}
 		}
 		slices.Reverse(want)
 		var got []*types.Log
 		limit := 1 + rng.IntN(30)
-		for at := (&ledger.LogPlace{Block: head + 7}); at != nil; {
+		for at := (&index.LogPlace{Block: head + 7}); at != nil; {
 			page, next, err := l.NewestLogs(context.Background(), queries, *at, limit)
 			require.NoError(t, err)
 			require.LessOrEqual(t, len(page), limit)
@@ -54,22 +55,22 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 		require.Equal(t, want, got)
 
 		for i := range queries {
-			queries[i].Omit = ledger.LogTxHash | ledger.LogTime
+			queries[i].Omit = index.LogTxHash | index.LogTime
 		}
 		for i, one := range want {
 			bare := *one
 			bare.TxHash, bare.BlockTimestamp = common.Hash{}, 0
 			want[i] = &bare
 		}
-		got, _, err := l.NewestLogs(context.Background(), queries, ledger.LogPlace{Block: head + 1}, len(want)+1)
+		got, _, err := l.NewestLogs(context.Background(), queries, index.LogPlace{Block: head + 1}, len(want)+1)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, next, err := l.NewestLogs(ended, []ledger.LogQuery{{}}, ledger.LogPlace{Block: head, Index: 1}, 9)
+	_, next, err := l.NewestLogs(ended, []index.LogQuery{{}}, index.LogPlace{Block: head, Index: 1}, 9)
 	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, &ledger.LogPlace{Block: head, Index: 1}, next)
+	require.Equal(t, &index.LogPlace{Block: head, Index: 1}, next)
 }
 
 func TestScanHeaders(t *testing.T) {
@@ -91,7 +92,7 @@ func TestLogsOfLostTable(t *testing.T) {
 		l := open(t, t.TempDir(), ledger.Options{})
 		play(t, l, new(history), 20)
 		require.NoError(t, l.LoseTable(prefix))
-		_, _, err := l.SearchLogs(t.Context(), ledger.LogQuery{To: 20})
+		_, _, err := l.SearchLogs(t.Context(), index.LogQuery{To: 20})
 		require.ErrorIs(t, err, consensus.ErrCorrupt, "table %q", prefix)
 		require.NoError(t, l.Close())
 	}

@@ -266,37 +266,6 @@ func (l *Ledger) StateRetention() (states, proofs uint64) {
 	return states, statestore.Recent
 }
 
-// SearchLogs returns the matching logs of whole blocks, from q.From on, and the first block that
-// was not searched. It ends with q.To or the head, or before a block whose logs would exceed
-// q.Limit or q.MaxBytes; the first block with logs is always returned. If ctx ends, the error is
-// ctx's, and found and next cover the search so far.
-func (l *Ledger) SearchLogs(ctx context.Context, q LogQuery) (found []*types.Log, next uint64, err error) {
-	to := min(q.To, l.CurrentHeader().Number.Uint64())
-	if q.From > to {
-		return nil, q.From, nil
-	}
-	next, stopped, size := q.From, false, 0
-	scan := l.scanLogs(q)
-	defer scan.release()
-	err = q.candidates(ctx, l.store.db, q.From, to, &next, func(number uint64, h hint) (bool, error) {
-		logs, err := scan.block(number, h)
-		if err != nil {
-			return false, err
-		}
-		size += SizeOfLogs(logs)
-		if len(found) > 0 && (q.Limit > 0 && len(found)+len(logs) > q.Limit || q.MaxBytes > 0 && size > q.MaxBytes) {
-			stopped = true
-			return false, nil
-		}
-		found, next = append(found, logs...), number+1
-		return true, nil
-	})
-	if err == nil && !stopped {
-		next = to + 1
-	}
-	return found, next, err
-}
-
 // The other methods implement core.ChainContext, through which the EVM reads the hashes of earlier
 // blocks.
 

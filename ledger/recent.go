@@ -6,6 +6,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/ledger/index"
 )
 
 // recentBlocks caches recently executed and read blocks, since clients mostly ask for those.
@@ -42,7 +44,7 @@ func sizeOfBlock(b *types.Block) (bytes int) {
 
 func sizeOfReceipts(receipts types.Receipts) (bytes int) {
 	for _, r := range receipts {
-		bytes += decodedBytes + SizeOfLogs(r.Logs)
+		bytes += decodedBytes + index.SizeOfLogs(r.Logs)
 	}
 	return bytes
 }

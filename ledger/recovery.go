@@ -11,15 +11,6 @@ import (
 // firstBlock returns the number of the first block with transactions that the store may have.
 func (l *Ledger) firstBlock() uint64 { return l.base() + 1 }
 
-// openCatalog opens the catalog up to a block, if the node keeps one.
-func (l *Ledger) openCatalog(head uint64) error {
-	if !l.opts.Catalog {
-		return nil
-	}
-	l.store.catalog = &catalog{db: l.store.db}
-	return l.store.catalog.open(l.base(), head)
-}
-
 // recover brings the ledger to the newest stored block (invariant 3).
 func (l *Ledger) recover() error {
 	if err := l.rollBack(); err != nil {
@@ -51,7 +42,7 @@ func (l *Ledger) recover() error {
 		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", apply.ErrDivergence, number, wanted, root)
 	}
 	l.setNewest(head)
-	if err := l.openCatalog(head.Number.Uint64()); err != nil {
+	if err := l.openIndexes(head.Number.Uint64()); err != nil {
 		return err
 	}
 	applied := l.store.applied()

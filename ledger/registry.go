@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/contracts"
+	"ledgerd/ledger/index"
 )
 
 // WaitApplied waits until the ledger has applied the log up to an LSN. Before Run has compared the
@@ -44,7 +45,7 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 	if err != nil {
 		return b, false, err
 	}
-	q := LogQuery{From: before + 1, To: last, Addresses: []common.Address{contracts.RegistryAddress}, Limit: 1}
+	q := index.LogQuery{From: before + 1, To: last, Addresses: []common.Address{contracts.RegistryAddress}, Limit: 1}
 	for len(b.Changes) == 0 && q.From <= q.To {
 		logs, next, err := l.SearchLogs(ctx, q) // those of one block, because of the limit
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
 
@@ -213,7 +214,7 @@ func (l *Ledger) rollBack() error {
 		return l.removeBlocks(to)
 	})
 	g.Go(func() error {
-		return errors.Join(l.removePostings(to), l.store.forgetRefusals(lsn), forgetCatalog(db, to))
+		return errors.Join(index.RollBack(db, to), l.store.forgetRefusals(lsn))
 	})
 	err = l.store.state.RollBack(state)
 	if err := g.Wait(); err != nil {
@@ -267,32 +268,4 @@ func (l *Ledger) removeBlocks(to uint64) error {
 	}
 	l.recent.purge()
 	return nil
-}
-
-// removePostings removes the postings of the blocks with a number above to. It reads the whole
-// index, which is not sorted by block: some seconds for ten million postings.
-func (l *Ledger) removePostings(to uint64) error {
-	db := l.store.db
-	it := db.NewIterator([]byte{postingPrefix}, nil)
-	defer it.Release()
-	batch := db.NewBatch()
-	for it.Next() {
-		if k := it.Key(); len(k) == postingKeyLen && binary.BigEndian.Uint64(k[postingValueLen:]) > to {
-			if err := batch.Delete(k); err != nil {
-				return err
-			}
-		}
-		if batch.ValueSize() > ethdb.IdealBatchSize {
-			if err := batch.Write(); err != nil {
-				return err
-			}
-			batch.Reset()
-		}
-	}
-	if readUint64(db, keyAddressSince) > to+1 {
-		if err := putUint64(batch, keyAddressSince, to+1); err != nil {
-			return err
-		}
-	}
-	return errors.Join(it.Error(), batch.Write())
 }

@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
 )
 
@@ -46,7 +47,7 @@ func TestLongChain(t *testing.T) {
 	require.Equal(t, uint64(blocks), l.CurrentHeader().Number.Uint64())
 	head := l.CurrentHeader().Hash()
 
-	rare := ledger.LogQuery{To: uint64(blocks), Topics: [][]common.Hash{{}, {common.BigToHash(big.NewInt(999))}}}
+	rare := index.LogQuery{To: uint64(blocks), Topics: [][]common.Hash{{}, {common.BigToHash(big.NewInt(999))}}}
 	for range 3 {
 		start = time.Now()
 		found, _, err := l.SearchLogs(context.Background(), rare)

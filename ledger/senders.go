@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
 
+	"ledgerd/ledger/chaindb"
 	"ledgerd/vm"
 )
 
@@ -16,7 +17,7 @@ import (
 const sendersPrefix = 0xf6
 
 func sendersKey(number uint64, hash common.Hash) []byte {
-	return slices.Concat([]byte{sendersPrefix}, number8(number), hash[:])
+	return slices.Concat([]byte{sendersPrefix}, chaindb.Number(number), hash[:])
 }
 
 // writeSenders stores the senders of a block, if it has any and all are known.

@@ -17,6 +17,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/statestore"
 )
 
@@ -69,7 +70,7 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 			_, err = out.Write(p) // out keeps its first error
 		}
 	}
-	write([]byte(snapshotMagic), c.network[:], c.head[:], number8(uint64(c.applied)))
+	write([]byte(snapshotMagic), c.network[:], c.head[:], chaindb.Number(uint64(c.applied)))
 	var lengths [8]byte
 	for _, iter := range c.iters {
 		for err == nil && ctx.Err() == nil && iter.Next() && !statestore.IsOld(iter.Key()) {

@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
 
@@ -41,8 +42,6 @@ type store struct {
 	kv    *chaindb.DB
 	db    ethdb.Database // kv, for package rawdb
 	state *statestore.Store
-
-	catalog *catalog // nil: there is none
 }
 
 // openStore opens or creates the store in dir.
@@ -195,7 +194,7 @@ func (s *store) checkChain(first, number uint64) error {
 }
 
 // applied returns the LSN that was stored with the newest block.
-func (s *store) applied() consensus.LSN { return consensus.LSN(readUint64(s.db, keyApplied)) }
+func (s *store) applied() consensus.LSN { return consensus.LSN(chaindb.ReadNumber(s.db, keyApplied)) }
 
 func putApplied(w ethdb.KeyValueWriter, lsn consensus.LSN) error {
 	return w.Put(keyApplied, binary.BigEndian.AppendUint64(nil, uint64(lsn)))
@@ -203,13 +202,11 @@ func putApplied(w ethdb.KeyValueWriter, lsn consensus.LSN) error {
 
 // writeBlocks stores the blocks of one entry with their receipts, indexes and states in one batch
 // (invariant 2). The batch is not synced.
-func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
+func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *index.Writer) error {
 	batch := s.db.NewBatch()
 	defer batch.Close() // pebble reuses its memory
-	if c := s.catalog; c != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-	}
+	// Only a development chain has several blocks.
+	indexed := make([]index.Block, 0, 1)
 	for _, b := range blocks {
 		if b.amended != nil {
 			if err := putAmendment(batch, *b.amended); err != nil {
@@ -219,9 +216,14 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 		if b.block == nil {
 			continue
 		}
-		if err := s.addBlock(batch, b, signer); err != nil {
+		receipts := types.EncodeBlockReceiptLists([]types.Receipts{b.receipts})[0]
+		if err := s.addBlock(batch, b, receipts, signer); err != nil {
 			return fmt.Errorf("ledger: block %d: %w", b.block.NumberU64(), err)
 		}
+		indexed = append(indexed, index.Block{
+			Block: b.block, Signer: signer, Receipts: b.receipts, RawReceipts: receipts, Logs: b.logs,
+			Touched: b.touched, Created: b.created, Latencies: b.latencies,
+		})
 	}
 	last := blocks[len(blocks)-1]
 	rawdb.WriteHeadBlockHash(batch, last.block.Hash())
@@ -229,11 +231,11 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 	if last.cheats != nil {
 		err = errors.Join(err, batch.Put(keyCheats, last.cheats.encode()))
 	}
+	if err == nil {
+		err = indexes.Write(batch, indexed)
+	}
 	if err != nil {
 		return fmt.Errorf("ledger: block %d: %w", last.block.NumberU64(), err)
-	}
-	if err := batch.Write(); err != nil {
-		return fmt.Errorf("ledger: block %d: %w: %w", last.block.NumberU64(), consensus.ErrFailed, err)
 	}
 	for _, b := range blocks {
 		if b.block != nil {
@@ -243,10 +245,9 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 	return nil
 }
 
-// addBlock adds a block to the batch. The caller holds the catalog's lock.
-func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) error {
+// addBlock adds a block, its receipts in RLP and its state to the batch.
+func (s *store) addBlock(batch ethdb.Batch, b *executed, receipts []byte, signer types.Signer) error {
 	rawdb.WriteBlock(batch, b.block)
-	receipts := types.EncodeBlockReceiptLists([]types.Receipts{b.receipts})[0]
 	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
 	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
@@ -257,17 +258,6 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) er
 	}
 	if err := errors.Join(writeReverts(batch, b), writeSenders(batch, signer, b.block)); err != nil {
 		return err
-	}
-	if err := writeLogIndex(batch, b.block.NumberU64(), b.block.Hash(), receipts, len(b.logs)); err != nil {
-		return err
-	}
-	if err := s.writeAddressIndex(batch, signer, b); err != nil {
-		return err
-	}
-	if c := s.catalog; c != nil {
-		if err := c.write(batch, b); err != nil {
-			return err
-		}
 	}
 	return s.state.Write(batch, b.state)
 }

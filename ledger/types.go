@@ -29,39 +29,6 @@ type HeadEvent struct {
 	Rewound bool
 }
 
-// LogQuery selects event logs.
-type LogQuery struct {
-	From, To  uint64           // block numbers, inclusive; a To beyond the head means the head
-	Addresses []common.Address // the log's emitter is one of these; empty: any
-	Topics    [][]common.Hash  // topic i is in Topics[i]; an empty list matches any
-	NoMore    bool             // the log has no topics beyond len(Topics)
-	Limit     int              // largest number of logs; 0: no limit
-	MaxBytes  int              // largest SizeOfLogs of a SearchLogs result; 0: no limit
-	Omit      LogParts         // what the caller does not need, which makes a search faster
-}
-
-// LogParts is a set of the fields of a log that take time to read.
-type LogParts uint8
-
-// The parts of a log. Its position in the chain is always read.
-const (
-	LogContent LogParts = 1 << iota // Address, Topics and Data
-	LogTxHash
-	LogTime // BlockTimestamp
-)
-
-// logOverhead is the size of a log without topics and data, in bytes.
-const logOverhead = 250
-
-// SizeOfLogs returns the approximate size of logs in memory, in bytes. Their JSON is up to three
-// times as large.
-func SizeOfLogs(logs []*types.Log) (size int) {
-	for _, l := range logs {
-		size += logOverhead + len(l.Topics)*common.HashLength + len(l.Data)
-	}
-	return size
-}
-
 // TransactionState is the state of a transaction on the node that is asked.
 type TransactionState int
 

@@ -47,7 +47,7 @@ func (w *writer) run(l *Ledger) (err error) {
 			return err
 		}
 		if b.block != nil {
-			if err := l.store.writeBlocks(append(b.before, b), l.executor.SignerOf(b.block.Number(), b.block.Time())); err != nil {
+			if err := l.store.writeBlocks(append(b.before, b), l.executor.SignerOf(b.block.Number(), b.block.Time()), l.indexes); err != nil {
 				return err
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/consensus/wait"
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -97,7 +97,7 @@ func (n *node) newLogs(ctx context.Context, f *filter) ([]*types.Log, error) {
 	if head < f.next {
 		return found, nil
 	}
-	logs, next, _, err := n.chain.SomeLogs(ctx, ledger.LogQuery{From: f.next, To: head, Addresses: f.crit.Addresses, Topics: f.crit.Topics})
+	logs, next, _, err := n.chain.SomeLogs(ctx, index.LogQuery{From: f.next, To: head, Addresses: f.crit.Addresses, Topics: f.crit.Topics})
 	if err != nil {
 		return nil, err
 	}

@@ -39,6 +39,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/explorer"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
@@ -237,7 +238,7 @@ func (c *testChain) NextHeader(head *types.Header, now time.Time) *types.Header 
 	return c.Ledger.NextHeader(head, now)
 }
 
-func (c *testChain) SearchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log, uint64, error) {
+func (c *testChain) SearchLogs(ctx context.Context, q index.LogQuery) ([]*types.Log, uint64, error) {
 	if c.stallAfter == 0 {
 		return c.Ledger.SearchLogs(ctx, q)
 	}
@@ -260,17 +261,17 @@ func (c *testChain) Verify(ctx context.Context, q ledger.VerifyQuery) (ledger.Ve
 // The catalog lists the emitter as a contract of alice and as a token, and has fixed latencies, so
 // that the recorded answers have all fields.
 
-func (c *testChain) Contracts([]byte, int) (found []ledger.ContractPlace, next []byte, err error) {
-	return []ledger.ContractPlace{{Creation: vm.Creation{Contract: emitter, Creator: alice.address}, Block: 1}}, make([]byte, 12), nil
+func (c *testChain) Contracts([]byte, int) (found []index.ContractPlace, next []byte, err error) {
+	return []index.ContractPlace{{Creation: vm.Creation{Contract: emitter, Creator: alice.address}, Block: 1}}, make([]byte, 12), nil
 }
 
-func (c *testChain) Tokens([]byte, int) (found []ledger.TokenPlace, next []byte, err error) {
+func (c *testChain) Tokens([]byte, int) (found []index.TokenPlace, next []byte, err error) {
 	token, _, _ := c.Token(emitter)
-	return []ledger.TokenPlace{token}, nil, nil
+	return []index.TokenPlace{token}, nil, nil
 }
 
-func (c *testChain) Token(a common.Address) (t ledger.TokenPlace, ok bool, err error) {
-	return ledger.TokenPlace{Address: emitter, Kind: ledger.ERC20, Block: 1}, a == emitter, nil
+func (c *testChain) Token(a common.Address) (t index.TokenPlace, ok bool, err error) {
+	return index.TokenPlace{Address: emitter, Kind: index.ERC20, Block: 1}, a == emitter, nil
 }
 
 func (c *testChain) Transfers(_ context.Context, _ common.Address, times []uint64) (counts []uint64, _ error) {
@@ -284,15 +285,15 @@ func (c *testChain) Holders(common.Address, int) ([]common.Address, error) {
 	return []common.Address{alice.address, bob.address}, nil
 }
 
-func (c *testChain) ContractsWith(p ledger.Prefix, most int) (found []common.Address, err error) {
+func (c *testChain) ContractsWith(p index.Prefix, most int) (found []common.Address, err error) {
 	if p.Matches(emitter[:]) {
 		found = append(found, emitter)
 	}
 	return found, nil
 }
 
-func (c *testChain) Series(context.Context, uint64, uint64, uint64) ([]ledger.Sample, error) {
-	return []ledger.Sample{
+func (c *testChain) Series(context.Context, uint64, uint64, uint64) ([]index.Sample, error) {
+	return []index.Sample{
 		{Time: genesisTime, Blocks: 1, Transactions: 2, Gas: 42_000},
 		{Time: genesisTime + 60, Blocks: 1, Transactions: 1, Gas: 21_000, Latencies: [3]time.Duration{time.Millisecond, 2 * time.Millisecond, 2500 * time.Microsecond}},
 	}, nil

@@ -24,6 +24,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
 	"ledgerd/rpc/registry"
@@ -145,27 +146,27 @@ type chainLedger struct {
 }
 
 // omitted returns the parts of logs that a query does not need.
-func omitted(q chain.LogQuery) (parts ledger.LogParts) {
+func omitted(q chain.LogQuery) (parts index.LogParts) {
 	if !q.Content {
-		parts |= ledger.LogContent
+		parts |= index.LogContent
 	}
 	if !q.TxHash {
-		parts |= ledger.LogTxHash
+		parts |= index.LogTxHash
 	}
 	if !q.Time {
-		parts |= ledger.LogTime
+		parts |= index.LogTime
 	}
 	return parts
 }
 
 // Logs implements chain.Ledger.
 func (l chainLedger) Logs(ctx context.Context, q chain.LogQuery, limit int) ([]*types.Log, uint64, error) {
-	return l.SearchLogs(ctx, ledger.LogQuery{From: q.From, To: q.To, Addresses: q.Addresses, Topics: q.Topics, Limit: limit, Omit: omitted(q)})
+	return l.SearchLogs(ctx, index.LogQuery{From: q.From, To: q.To, Addresses: q.Addresses, Topics: q.Topics, Limit: limit, Omit: omitted(q)})
 }
 
 // NewestLogs implements chain.Ledger.
 func (l chainLedger) NewestLogs(ctx context.Context, q chain.LogQuery, before chain.Place, limit int) ([]*types.Log, bool, error) {
-	found, next, err := l.Ledger.NewestLogs(ctx, []ledger.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Omit: omitted(q)}}, ledger.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
+	found, next, err := l.Ledger.NewestLogs(ctx, []index.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Omit: omitted(q)}}, index.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
 	return found, next != nil, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/node/ethrpc"
 )
 
@@ -89,13 +90,13 @@ type logs struct {
 	encode func(out []byte, l *types.Log) ([]byte, error)
 }
 
-func (c logs) query(from, to uint64) ledger.LogQuery {
-	return ledger.LogQuery{From: from, To: to, Topics: c.topics, NoMore: c.topics != nil}
+func (c logs) query(from, to uint64) index.LogQuery {
+	return index.LogQuery{From: from, To: to, Topics: c.topics, NoMore: c.topics != nil}
 }
 
 func (c logs) probe(ctx context.Context, from, to uint64) (end int64, err error) {
 	q := c.query(from, to)
-	q.Omit = ledger.LogContent | ledger.LogTxHash
+	q.Omit = index.LogContent | index.LogTxHash
 	failed := c.ledger.ScanLogs(ctx, q, 0, func(h *types.Header, found []*types.Log) bool {
 		end, err = offsetOf(h.Number.Uint64(), uint64(found[len(found)-1].Index)+1)
 		return false

@@ -13,7 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/eth/filters"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/vm/foreign"
 )
@@ -112,7 +112,7 @@ func (api *catalogAPI) Events(ctx context.Context, filter filters.FilterCriteria
 	if filter.BlockHash != nil || filter.FromBlock != nil || filter.ToBlock != nil {
 		return nil, ethjson.InvalidParams("the filter has a range of blocks; use eth_getLogs")
 	}
-	logs, next, err := api.newestLogs(ctx, []ledger.LogQuery{{Addresses: filter.Addresses, Topics: filter.Topics}}, cursor, limit)
+	logs, next, err := api.newestLogs(ctx, []index.LogQuery{{Addresses: filter.Addresses, Topics: filter.Topics}}, cursor, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (api *catalogAPI) Events(ctx context.Context, filter filters.FilterCriteria
 
 // newestLogs returns a page of logs, and the cursor after it. If the time for a search is over, the
 // page ends where the search is.
-func (api *catalogAPI) newestLogs(ctx context.Context, queries []ledger.LogQuery, cursor *hexutil.Bytes, limit *ethjson.PlainUint) (logs []*types.Log, next []byte, err error) {
+func (api *catalogAPI) newestLogs(ctx context.Context, queries []index.LogQuery, cursor *hexutil.Bytes, limit *ethjson.PlainUint) (logs []*types.Log, next []byte, err error) {
 	size, err := pageSize(limit)
 	if err != nil {
 		return nil, nil, err
@@ -130,9 +130,9 @@ func (api *catalogAPI) newestLogs(ctx context.Context, queries []ledger.LogQuery
 	if err != nil {
 		return nil, nil, err
 	}
-	before := ledger.LogPlace{Block: api.chain.CurrentHeader().Number.Uint64() + 1}
+	before := index.LogPlace{Block: api.chain.CurrentHeader().Number.Uint64() + 1}
 	if raw != nil {
-		before = ledger.LogPlace{Block: binary.BigEndian.Uint64(raw), Index: uint(binary.BigEndian.Uint64(raw[8:]))}
+		before = index.LogPlace{Block: binary.BigEndian.Uint64(raw), Index: uint(binary.BigEndian.Uint64(raw[8:]))}
 	}
 	release, err := api.chain.Acquire(ctx)
 	if err != nil {
@@ -158,17 +158,17 @@ type transferFilter struct {
 }
 
 // queries returns the events of a selection.
-func (f transferFilter) queries() []ledger.LogQuery {
-	fungible, multi := []common.Hash{ledger.TransferTopic}, []common.Hash{ledger.TransferSingleTopic, ledger.TransferBatchTopic}
+func (f transferFilter) queries() []index.LogQuery {
+	fungible, multi := []common.Hash{index.TransferTopic}, []common.Hash{index.TransferSingleTopic, index.TransferBatchTopic}
 	var tokens []common.Address
 	if f.Token != nil {
 		tokens = []common.Address{*f.Token}
 	}
 	if f.Account == nil {
-		return []ledger.LogQuery{{Addresses: tokens, Topics: [][]common.Hash{append(fungible, multi...)}}}
+		return []index.LogQuery{{Addresses: tokens, Topics: [][]common.Hash{append(fungible, multi...)}}}
 	}
 	account := []common.Hash{common.BytesToHash(f.Account[:])}
-	return []ledger.LogQuery{
+	return []index.LogQuery{
 		{Addresses: tokens, Topics: [][]common.Hash{fungible, account}}, {Addresses: tokens, Topics: [][]common.Hash{fungible, nil, account}},
 		{Addresses: tokens, Topics: [][]common.Hash{multi, nil, account}}, {Addresses: tokens, Topics: [][]common.Hash{multi, nil, nil, account}},
 	}
@@ -205,7 +205,7 @@ func (api *catalogAPI) Transfers(ctx context.Context, filter transferFilter, cur
 
 // transfersIn returns the transfers that a log reports; none if it only looks similar.
 func transfersIn(l *types.Log) (all []tokenTransfer) {
-	kind, to, ok := ledger.TransferOf(l)
+	kind, to, ok := index.TransferOf(l)
 	if !ok {
 		return nil
 	}
@@ -215,17 +215,17 @@ func transfersIn(l *types.Log) (all []tokenTransfer) {
 	}
 	number := func(raw []byte) *hexutil.Big { return (*hexutil.Big)(new(big.Int).SetBytes(raw)) }
 	switch {
-	case kind == ledger.ERC20:
+	case kind == index.ERC20:
 		one.From, one.Amount = common.BytesToAddress(l.Topics[1][:]), number(l.Data)
 		return []tokenTransfer{one}
-	case kind == ledger.ERC721:
+	case kind == index.ERC721:
 		one.From, one.ID = common.BytesToAddress(l.Topics[1][:]), number(l.Topics[3][:])
 		return []tokenTransfer{one}
 	}
 	one.From = common.BytesToAddress(l.Topics[2][:])
 	var ids, amounts [][]byte
 	switch {
-	case l.Topics[0] == ledger.TransferBatchTopic:
+	case l.Topics[0] == index.TransferBatchTopic:
 		ids, amounts = wordsAt(l.Data, 0), wordsAt(l.Data, 1)
 	case len(l.Data) == 64:
 		ids, amounts = [][]byte{l.Data[:32]}, [][]byte{l.Data[32:]}

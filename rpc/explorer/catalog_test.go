@@ -11,7 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 )
 
 // TestTransfersIn decodes the events of all kinds of tokens, and ignores similar ones.
@@ -38,15 +38,15 @@ func TestTransfersIn(t *testing.T) {
 		data   []byte
 		want   string
 	}{
-		"ERC-20":         {[]common.Hash{ledger.TransferTopic, from, to}, number(5).Bytes(), "ERC-20 <nil> 0x5"},
-		"ERC-721":        {[]common.Hash{ledger.TransferTopic, from, to, number(7)}, nil, "ERC-721 0x7 0x1"},
-		"single":         {[]common.Hash{ledger.TransferSingleTopic, operator, from, to}, append(number(3).Bytes(), number(4).Bytes()...), "ERC-1155 0x3 0x4"},
-		"batch":          {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, two, "ERC-1155 0x1 0xa, ERC-1155 0x2 0x14"},
-		"empty batch":    {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, batch(nil, nil), ""},
-		"uneven batch":   {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, batch(numbers(1), nil), ""},
-		"cut batch":      {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, two[:len(two)-1], ""},
-		"no batch":       {[]common.Hash{ledger.TransferBatchTopic, operator, from, to}, nil, ""},
-		"cut single":     {[]common.Hash{ledger.TransferSingleTopic, operator, from, to}, number(3).Bytes(), ""},
+		"ERC-20":         {[]common.Hash{index.TransferTopic, from, to}, number(5).Bytes(), "ERC-20 <nil> 0x5"},
+		"ERC-721":        {[]common.Hash{index.TransferTopic, from, to, number(7)}, nil, "ERC-721 0x7 0x1"},
+		"single":         {[]common.Hash{index.TransferSingleTopic, operator, from, to}, append(number(3).Bytes(), number(4).Bytes()...), "ERC-1155 0x3 0x4"},
+		"batch":          {[]common.Hash{index.TransferBatchTopic, operator, from, to}, two, "ERC-1155 0x1 0xa, ERC-1155 0x2 0x14"},
+		"empty batch":    {[]common.Hash{index.TransferBatchTopic, operator, from, to}, batch(nil, nil), ""},
+		"uneven batch":   {[]common.Hash{index.TransferBatchTopic, operator, from, to}, batch(numbers(1), nil), ""},
+		"cut batch":      {[]common.Hash{index.TransferBatchTopic, operator, from, to}, two[:len(two)-1], ""},
+		"no batch":       {[]common.Hash{index.TransferBatchTopic, operator, from, to}, nil, ""},
+		"cut single":     {[]common.Hash{index.TransferSingleTopic, operator, from, to}, number(3).Bytes(), ""},
 		"other event":    {[]common.Hash{{1}, from, to}, number(5).Bytes(), ""},
 		"without topics": {nil, nil, ""},
 	} {

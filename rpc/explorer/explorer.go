@@ -10,6 +10,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/query"
 	"ledgerd/rpc/registry"
 )
@@ -18,33 +19,33 @@ import (
 // concurrently.
 type Index interface {
 	// AccountTransactions returns the transactions in the blocks [from, to] that involve an
-	// account; see ledger.AccountTransactions.
-	AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []ledger.TransactionPlace, more bool, err error)
+	// account; see index.Reader.AccountTransactions.
+	AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []index.TransactionPlace, more bool, err error)
 	// TransactionBySenderAndNonce returns the place of the included transaction with this sender
 	// and nonce.
-	TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place ledger.TransactionPlace, ok bool, err error)
+	TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place index.TransactionPlace, ok bool, err error)
 	// NewestLogs returns the newest logs before a place that match one of the queries; see
-	// ledger.NewestLogs.
-	NewestLogs(ctx context.Context, queries []ledger.LogQuery, before ledger.LogPlace, limit int) (found []*types.Log, next *ledger.LogPlace, err error)
+	// index.Reader.NewestLogs.
+	NewestLogs(ctx context.Context, queries []index.LogQuery, before index.LogPlace, limit int) (found []*types.Log, next *index.LogPlace, err error)
 	// LastWithTransactions returns the newest block up to number that has transactions, or 0.
 	LastWithTransactions(ctx context.Context, number uint64) (uint64, error)
 	// Hashes returns the blocks and the transactions whose hashes have a prefix, at most most of
 	// each.
-	Hashes(p ledger.Prefix, most int) (blocks, transactions []common.Hash, err error)
+	Hashes(p index.Prefix, most int) (blocks, transactions []common.Hash, err error)
 
-	// The catalog of the ledger. The errors are ledger.ErrNoCatalog and ledger.ErrCatalogBuilding.
+	// The catalog of the ledger. The errors are index.ErrNoCatalog and index.ErrCatalogBuilding.
 
 	// Contracts and Tokens return the newest ones after a position, which next continues.
-	Contracts(after []byte, limit int) (found []ledger.ContractPlace, next []byte, err error)
-	Tokens(after []byte, limit int) (found []ledger.TokenPlace, next []byte, err error)
-	Token(account common.Address) (t ledger.TokenPlace, ok bool, err error)
+	Contracts(after []byte, limit int) (found []index.ContractPlace, next []byte, err error)
+	Tokens(after []byte, limit int) (found []index.TokenPlace, next []byte, err error)
+	Token(account common.Address) (t index.TokenPlace, ok bool, err error)
 	// Transfers returns how many transfers a token had logged before each of the times.
 	Transfers(ctx context.Context, token common.Address, times []uint64) (counts []uint64, err error)
 	// Holders returns accounts that have received a token, at most most.
 	Holders(token common.Address, most int) ([]common.Address, error)
-	ContractsWith(p ledger.Prefix, most int) ([]common.Address, error)
-	// Series returns a sample for each step with blocks; see ledger.Series.
-	Series(ctx context.Context, from, to, step uint64) ([]ledger.Sample, error)
+	ContractsWith(p index.Prefix, most int) ([]common.Address, error)
+	// Series returns a sample for each step with blocks; see index.Reader.Series.
+	Series(ctx context.Context, from, to, step uint64) ([]index.Sample, error)
 }
 
 // Sources are what the explorer reads besides blocks and states.

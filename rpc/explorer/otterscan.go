@@ -14,7 +14,7 @@ import (
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/query"
@@ -198,7 +198,7 @@ func (api *otsAPI) SearchTransactionsAfter(ctx context.Context, account common.A
 	return api.marshalSearch(found, !more, number == 0), nil
 }
 
-func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, size ethjson.PlainUint) ([]ledger.TransactionPlace, bool, error) {
+func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, size ethjson.PlainUint) ([]index.TransactionPlace, bool, error) {
 	if size == 0 || size > maxPage {
 		return nil, false, ethjson.InvalidParams("page size %d, between 1 and %d", size, maxPage)
 	}
@@ -211,7 +211,7 @@ func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, fr
 	return found, more, query.TimedOut(ctx, err)
 }
 
-func (api *otsAPI) marshalSearch(found []ledger.TransactionPlace, first, last bool) *otsSearch {
+func (api *otsAPI) marshalSearch(found []index.TransactionPlace, first, last bool) *otsSearch {
 	result := &otsSearch{Txs: []*ethjson.Transaction{}, Receipts: []*timeReceipt{}, FirstPage: first, LastPage: last}
 	for _, at := range found {
 		b := api.chain.BlockByNumber(at.Block)

@@ -11,7 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 
 	"ledgerd/consensus"
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 )
 
@@ -100,7 +100,7 @@ func (s *searching) numbers(ctx context.Context) {
 // hashes finds blocks, transactions and accounts by the beginning of their hash or address.
 func (s *searching) hashes() error {
 	digits, hexadecimal := strings.CutPrefix(strings.ToLower(s.text), "0x")
-	prefix, ok := ledger.ParsePrefix(digits)
+	prefix, ok := index.ParsePrefix(digits)
 	if !ok || len(digits) < minDigits || len(digits) > digitsOfHash {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (s *searching) hashes() error {
 		return nil // more likely a word, such as "cafe"
 	}
 	contracts, err := s.api.Index.ContractsWith(prefix, maxOfKind)
-	if errors.Is(err, ledger.ErrNoCatalog) {
+	if errors.Is(err, index.ErrNoCatalog) {
 		return nil
 	}
 	for _, a := range contracts {
@@ -161,7 +161,7 @@ func (s *searching) names(ctx context.Context) error {
 // contracts finds the newest contracts whose name in the source begins with the text.
 func (s *searching) contracts(ctx context.Context) error {
 	places, _, err := s.api.Index.Contracts(nil, searchedNewest)
-	if errors.Is(err, ledger.ErrNoCatalog) || errors.Is(err, ledger.ErrCatalogBuilding) {
+	if errors.Is(err, index.ErrNoCatalog) || errors.Is(err, index.ErrCatalogBuilding) {
 		return nil
 	}
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/query"
@@ -249,7 +249,7 @@ func (api *catalogAPI) Token(ctx context.Context, account common.Address) (*toke
 	if err != nil || !ok {
 		return nil, err
 	}
-	list, err := api.describeTokens(ctx, []ledger.TokenPlace{place})
+	list, err := api.describeTokens(ctx, []index.TokenPlace{place})
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (api *catalogAPI) TokenDays(ctx context.Context, account common.Address, da
 	return list, nil
 }
 
-func (api *catalogAPI) describeTokens(ctx context.Context, places []ledger.TokenPlace) ([]tokenInfo, error) {
+func (api *catalogAPI) describeTokens(ctx context.Context, places []index.TokenPlace) ([]tokenInfo, error) {
 	release, err := api.chain.Acquire(ctx)
 	if err != nil {
 		return nil, err

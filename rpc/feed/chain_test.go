@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -58,7 +59,7 @@ type testChain struct {
 	receipts []types.Receipts
 	numbers  map[common.Hash]uint64
 	kept     uint64 // blocks below are pruned
-	searches []ledger.LogQuery
+	searches []index.LogQuery
 	segments []consensus.Segment
 	applied  consensus.LSN
 }
@@ -200,7 +201,7 @@ func (c *testChain) ReceiptsByHash(hash common.Hash) types.Receipts {
 }
 
 // SearchLogs reads every block, unlike the ledger's, which has an index.
-func (c *testChain) SearchLogs(_ context.Context, q ledger.LogQuery) (found []*types.Log, next uint64, _ error) {
+func (c *testChain) SearchLogs(_ context.Context, q index.LogQuery) (found []*types.Log, next uint64, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.searches = append(c.searches, q)

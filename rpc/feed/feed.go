@@ -26,6 +26,7 @@ import (
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -44,7 +45,7 @@ type Backend interface {
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
 	// stops before a block whose logs would exceed q.Limit, unless there are no logs yet, and when
 	// ctx ends, with ctx's error.
-	SearchLogs(ctx context.Context, q ledger.LogQuery) (logs []*types.Log, next uint64, err error)
+	SearchLogs(ctx context.Context, q index.LogQuery) (logs []*types.Log, next uint64, err error)
 	// AccountBlocks calls f with the numbers of all blocks in [from, to] that may hold a
 	// transaction involving an account of each list, ascending, until f returns false. Empty lists
 	// match everything.

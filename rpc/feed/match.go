@@ -6,7 +6,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -22,14 +22,14 @@ type matcher struct {
 
 // condition is the condition of one filter.
 type condition struct {
-	query    ledger.LogQuery // addresses and topics
+	query    index.LogQuery // addresses and topics
 	from, to []common.Address
 }
 
 func newMatcher(signer types.Signer, filters []protocol.Filter) *matcher {
 	m := &matcher{signer: signer}
 	for _, f := range filters {
-		c := condition{query: ledger.LogQuery{Addresses: f.Address, Topics: f.Topics}, from: f.From, to: f.To}
+		c := condition{query: index.LogQuery{Addresses: f.Address, Topics: f.Topics}, from: f.From, to: f.To}
 		switch f.Kind {
 		case protocol.KindSegment:
 			m.segments = true

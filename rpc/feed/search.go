@@ -8,7 +8,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 )
 
 // window bounds one read of an index.
@@ -56,7 +56,7 @@ func newSearch(f *Feed, m *matcher) *search {
 }
 
 // findLogs searches for logs.
-func (f *Feed) findLogs(q ledger.LogQuery) find {
+func (f *Feed) findLogs(q index.LogQuery) find {
 	return func(ctx context.Context, from, to uint64, limit int) (found []uint64, next uint64, err error) {
 		q.From, q.To, q.Limit = from, to, limit
 		logs, next, err := f.backend.SearchLogs(ctx, q)

@@ -13,7 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
@@ -44,9 +44,9 @@ type Ledger interface {
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
 	// stops before a block whose logs would exceed q.Limit or q.MaxBytes, unless there are no logs
 	// yet, and when ctx ends, with ctx's error.
-	SearchLogs(ctx context.Context, q ledger.LogQuery) (logs []*types.Log, next uint64, err error)
+	SearchLogs(ctx context.Context, q index.LogQuery) (logs []*types.Log, next uint64, err error)
 	// AccountBlocks calls f with the blocks in [from, to] that may hold a transaction involving an
-	// account of each list; see ledger.AccountBlocks.
+	// account of each list; see index.Reader.AccountBlocks.
 	AccountBlocks(ctx context.Context, lists [][]common.Address, from, to uint64, f func(number uint64) (bool, error)) error
 
 	// OldestState returns the number of the oldest block whose state can be read.

@@ -9,7 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -38,7 +38,7 @@ func (c *Chain) Logs(ctx context.Context, crit filters.FilterCriteria) ([]*types
 	if err := c.CheckCriteria(crit); err != nil {
 		return nil, err
 	}
-	q := ledger.LogQuery{Addresses: crit.Addresses, Topics: crit.Topics}
+	q := index.LogQuery{Addresses: crit.Addresses, Topics: crit.Topics}
 	if crit.BlockHash != nil {
 		if crit.FromBlock != nil || crit.ToBlock != nil {
 			return nil, ethjson.InvalidParams("can't specify fromBlock/toBlock with blockHash")
@@ -97,9 +97,9 @@ func LogBound(number *big.Int, head uint64) (uint64, error) {
 
 // searchLogs runs a query and returns an error if a limit on results or time prevents a complete
 // answer.
-func (c *Chain) searchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log, error) {
+func (c *Chain) searchLogs(ctx context.Context, q index.LogQuery) ([]*types.Log, error) {
 	logs, next, late, err := c.SomeLogs(ctx, q)
-	switch size, most := ledger.SizeOfLogs(logs), c.maxLogBytes(); {
+	switch size, most := index.SizeOfLogs(logs), c.maxLogBytes(); {
 	case err != nil:
 		return nil, err
 	case next > q.To:
@@ -120,7 +120,7 @@ func (c *Chain) maxLogBytes() int { return max(c.Server.MaxResponseBytes()/3, 1)
 // SomeLogs returns the logs of the blocks from q.From up to next-1. It ends before q.To if a
 // limit on results or time is reached; late reports the time limit. The first block with logs is
 // always complete, since its gas limit bounds it.
-func (c *Chain) SomeLogs(ctx context.Context, q ledger.LogQuery) (logs []*types.Log, next uint64, late bool, err error) {
+func (c *Chain) SomeLogs(ctx context.Context, q index.LogQuery) (logs []*types.Log, next uint64, late bool, err error) {
 	release, err := c.Acquire(ctx)
 	if err != nil {
 		return nil, 0, false, err

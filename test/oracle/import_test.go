@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/test/process"
 )
 
@@ -75,7 +76,7 @@ func TestImport(t *testing.T) {
 			for _, account := range []common.Address{sender, *cmp.Or(tx.To(), &sender)} {
 				found, _, err := l.AccountTransactions(t.Context(), account, b.NumberU64(), b.NumberU64(), false, 1)
 				require.NoError(t, err)
-				require.Contains(t, found, ledger.TransactionPlace{Block: b.NumberU64(), Index: i})
+				require.Contains(t, found, index.TransactionPlace{Block: b.NumberU64(), Index: i})
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"bytes"
@@ -14,10 +14,11 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 )
 
 // The account index lists the transactions that involve an account. It uses the postings of the log
-// index (logindex.go) with two more kinds, and with values: the ascending positions of the
+// index (postings.go) with two more kinds, and with values: the ascending positions of the
 // transactions in the block, each as an unsigned varint of the difference to the previous one.
 //
 //	kind 's'   the account sent the transaction
@@ -36,19 +37,6 @@ const (
 	postingSender  = 's'
 	postingTouched = 't'
 )
-
-// readUint64 returns 0 for a missing key.
-func readUint64(db ethdb.KeyValueReader, key []byte) uint64 {
-	raw, err := db.Get(key)
-	if err != nil || len(raw) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(raw)
-}
-
-func putUint64(w ethdb.KeyValueWriter, key []byte, v uint64) error {
-	return w.Put(key, binary.BigEndian.AppendUint64(nil, v))
-}
 
 // addressPostings are the postings of one block: for each value the encoded positions of
 // transactions.
@@ -107,17 +95,17 @@ func shownBy(tx *types.Transaction, r *types.Receipt) []common.Address {
 	return all
 }
 
-// writeAddressIndex adds the postings of a block to the block's batch.
-func (s *store) writeAddressIndex(w ethdb.KeyValueWriter, signer types.Signer, b *executed) error {
-	number := b.block.NumberU64()
+// writeAccountIndex adds the postings of a block to the block's batch.
+func writeAccountIndex(w ethdb.KeyValueWriter, b *Block) error {
+	number := b.NumberU64()
 	// In any order: they are keys of one batch.
-	for p, positions := range postingsOf(signer, b.block, b.receipts, b.touched) {
+	for p, positions := range postingsOf(b.Signer, b.Block, b.Receipts, b.Touched) {
 		if err := w.Put(binary.BigEndian.AppendUint64(p[:], number), positions); err != nil {
 			return err
 		}
 	}
-	if b.touched == nil && len(b.receipts) > 0 {
-		return putUint64(w, keyAddressSince, number+1)
+	if b.Touched == nil && len(b.Receipts) > 0 {
+		return w.Put(keyAddressSince, chaindb.Number(number+1))
 	}
 	return nil
 }
@@ -131,9 +119,9 @@ type TransactionPlace struct {
 // AccountTransactions returns the transactions in the blocks [from, to] that involve an account
 // (see the top of this file), oldest or newest first. It returns whole blocks, until it has at
 // least limit transactions; more reports whether further ones follow.
-func (l *Ledger) AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []TransactionPlace, more bool, err error) {
-	from, to = max(from, l.firstBlock()), min(to, l.CurrentHeader().Number.Uint64())
-	s := accountScan{ctx: ctx, db: l.store.db, account: account, limit: limit}
+func (r *Reader) AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []TransactionPlace, more bool, err error) {
+	from, to = max(from, r.chain.OldestBlock()+1), min(to, r.head())
+	s := accountScan{ctx: ctx, db: r.db, account: account, limit: limit}
 	if newestFirst {
 		return s.backwards(from, to)
 	}
@@ -254,14 +242,14 @@ func appendPositions(positions []int, encoded []byte) ([]int, error) {
 // TransactionBySenderAndNonce returns the place of the transaction with this sender and nonce; ok
 // is false if there is none. It reads one or two dozen of the sender's blocks in a binary search,
 // since nonces ascend.
-func (l *Ledger) TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place TransactionPlace, ok bool, err error) {
+func (r *Reader) TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place TransactionPlace, ok bool, err error) {
 	value := newPosting(postingSender, sender[:])
-	for lo, hi := l.firstBlock(), l.CurrentHeader().Number.Uint64(); lo <= hi; {
+	for lo, hi := r.chain.OldestBlock()+1, r.head(); lo <= hi; {
 		if err := ctx.Err(); err != nil {
 			return place, false, err
 		}
 		mid := lo + (hi-lo)/2
-		number, found, err := firstPosting(l.store.db, value, mid, hi)
+		number, found, err := firstPosting(r.db, value, mid, hi)
 		if err != nil {
 			return place, false, err
 		}
@@ -269,7 +257,7 @@ func (l *Ledger) TransactionBySenderAndNonce(ctx context.Context, sender common.
 			hi = mid - 1
 			continue
 		}
-		index, order := l.nonceIn(l.BlockByNumber(number), sender, nonce)
+		index, order := r.nonceIn(r.chain.BlockByNumber(number), sender, nonce)
 		switch {
 		case order == 0:
 			return TransactionPlace{number, index}, true, nil
@@ -292,8 +280,8 @@ func firstPosting(db ethdb.Iteratee, value postingValue, from, to uint64) (uint6
 
 // nonceIn looks for a nonce of sender in a block. order is 0 if the nonce is in the block, negative
 // if it belongs to an earlier block, and positive if to a later one.
-func (l *Ledger) nonceIn(block *types.Block, sender common.Address, nonce uint64) (index, order int) {
-	signer := l.executor.SignerOf(block.Number(), block.Time())
+func (r *Reader) nonceIn(block *types.Block, sender common.Address, nonce uint64) (index, order int) {
+	signer := r.chain.Executor().SignerOf(block.Number(), block.Time())
 	for i, tx := range block.Transactions() {
 		if from, err := types.Sender(signer, tx); err != nil || from != sender {
 			continue
@@ -311,15 +299,15 @@ func (l *Ledger) nonceIn(block *types.Block, sender common.Address, nonce uint64
 // AccountBlocks calls f with the numbers of blocks in [from, to], ascending, until f returns false.
 // It covers every block that may hold a transaction involving an account of each list: all blocks
 // without complete postings, and then the blocks found in the index. Empty lists match everything.
-func (l *Ledger) AccountBlocks(ctx context.Context, lists [][]common.Address, from, to uint64, f func(number uint64) (bool, error)) error {
-	to = min(to, l.CurrentHeader().Number.Uint64())
+func (r *Reader) AccountBlocks(ctx context.Context, lists [][]common.Address, from, to uint64, f func(number uint64) (bool, error)) error {
+	to = min(to, r.head())
 	from = max(from, 1)
 	criteria := accountCriteria(lists)
-	all := min(to+1, readUint64(l.store.db, keyAddressSince))
+	all := min(to+1, chaindb.ReadNumber(r.db, keyAddressSince))
 	if len(criteria) == 0 {
 		all = to + 1
 	}
-	for from = l.skipIdle(from); from < all; from = l.skipIdle(from + 1) {
+	for from = skipIdle(r.chain, from); from < all; from = skipIdle(r.chain, from+1) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -330,7 +318,7 @@ func (l *Ledger) AccountBlocks(ctx context.Context, lists [][]common.Address, fr
 	if from > to {
 		return nil
 	}
-	return leapfrog(ctx, l.store.db, criteria, from, to, new(uint64), func(number uint64, _ hint) (bool, error) { return f(number) })
+	return leapfrog(ctx, r.db, criteria, from, to, new(uint64), func(number uint64, _ hint) (bool, error) { return f(number) })
 }
 
 func accountCriteria(lists [][]common.Address) (criteria [][]postingValue) {

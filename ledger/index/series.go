@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"context"
@@ -35,10 +35,10 @@ type totals struct {
 	latencies         [latencyBuckets]uint64 // numbers of transactions, by their latency on this node
 }
 
-func (t *totals) add(b *executed) {
-	t.transactions += uint64(len(b.block.Transactions()))
-	t.gas += b.block.GasUsed()
-	for _, d := range b.latencies {
+func (t *totals) add(b *Block) {
+	t.transactions += uint64(len(b.Transactions()))
+	t.gas += b.GasUsed()
+	for _, d := range b.Latencies {
 		t.latencies[latencyBucket(d)]++
 	}
 }
@@ -89,24 +89,24 @@ type Sample struct {
 // step; all are in seconds.
 //
 // Errors: ErrNoCatalog, ErrCatalogBuilding, ctx's.
-func (l *Ledger) Series(ctx context.Context, from, to, step uint64) (all []Sample, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Series(ctx context.Context, from, to, step uint64) (all []Sample, err error) {
+	if err := r.catalogReady(); err != nil {
 		return nil, err
 	}
-	head := l.CurrentHeader().Number.Uint64()
-	first := l.firstAt(l.firstBlock(), head, from)
-	before, err := l.store.catalog.totalsAt(first - 1)
+	head := r.head()
+	first := r.firstAt(r.chain.OldestBlock()+1, head, from)
+	before, err := r.catalog.totalsAt(first - 1)
 	for err == nil && first <= head {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		s := Sample{Time: foreign.Seconds(l.HeaderByNumber(first)) / step * step}
+		s := Sample{Time: foreign.Seconds(r.chain.HeaderByNumber(first)) / step * step}
 		if s.Time >= to {
 			break
 		}
-		next := l.firstAt(first, head, s.Time+step)
+		next := r.firstAt(first, head, s.Time+step)
 		var sums totals
-		if sums, err = l.store.catalog.totalsAt(next - 1); err != nil {
+		if sums, err = r.catalog.totalsAt(next - 1); err != nil {
 			break
 		}
 		s.Blocks, s.Transactions, s.Gas = next-first, sums.transactions-before.transactions, sums.gas-before.gas
@@ -119,8 +119,8 @@ func (l *Ledger) Series(ctx context.Context, from, to, step uint64) (all []Sampl
 
 // firstAt returns the first block from low on whose time is at least t, head+1 if there is none.
 // The search begins with doubling steps, because samples are short.
-func (l *Ledger) firstAt(low, head, t uint64) uint64 {
-	late := func(n uint64) bool { return n > head || foreign.Seconds(l.HeaderByNumber(n)) >= t }
+func (r *Reader) firstAt(low, head, t uint64) uint64 {
+	late := func(n uint64) bool { return n > head || foreign.Seconds(r.chain.HeaderByNumber(n)) >= t }
 	high := low
 	for step := uint64(1); !late(high); step *= 2 {
 		low, high = high+1, min(high+step, head+1)
@@ -131,21 +131,21 @@ func (l *Ledger) firstAt(low, head, t uint64) uint64 {
 // LastWithTransactions returns the newest block up to number that has transactions, or 0. With a
 // catalog it finds that block among any number of empty ones by bisection; otherwise it reads all
 // headers between.
-func (l *Ledger) LastWithTransactions(ctx context.Context, number uint64) (uint64, error) {
-	base := l.base()
-	for ; number > base && l.HeaderByNumber(number).TxHash == types.EmptyTxsHash; number-- {
+func (r *Reader) LastWithTransactions(ctx context.Context, number uint64) (uint64, error) {
+	base := r.chain.OldestBlock()
+	for ; number > base && r.chain.HeaderByNumber(number).TxHash == types.EmptyTxsHash; number-- {
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
-		if l.store.catalog == nil {
+		if r.catalog == nil {
 			continue
 		}
-		sums, err := l.store.catalog.totalsAt(number)
+		sums, err := r.catalog.totalsAt(number)
 		if errors.Is(err, ErrCatalogBuilding) {
 			continue
 		}
 		last := base + uint64(sort.Search(int(number-base), func(i int) bool {
-			before, failed := l.store.catalog.totalsAt(base + uint64(i))
+			before, failed := r.catalog.totalsAt(base + uint64(i))
 			err = errors.Join(err, failed)
 			return before.transactions == sums.transactions
 		}))
@@ -187,15 +187,4 @@ func (t *totals) quantilesSince(before *totals) (found [3]time.Duration) {
 		}
 	}
 	return found
-}
-
-// latenciesOf returns how long ago the transactions of this node's pool had arrived there.
-func latenciesOf(prepared []*preparation) (all []time.Duration) {
-	now := time.Now()
-	for _, p := range prepared {
-		for _, arrived := range p.own {
-			all = append(all, now.Sub(arrived))
-		}
-	}
-	return all
 }

@@ -1,15 +1,16 @@
-package ledger
+package index
 
 import (
 	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"slices"
+	"errors"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
+
+	"ledgerd/ledger/chaindb"
 )
 
 // The log index holds one posting for each block and each distinct value in it that a filter can
@@ -129,27 +130,6 @@ func (q *LogQuery) criteria() [][]postingValue {
 		all = [][]postingValue{{newPosting(postingAny, nil)}}
 	}
 	return all
-}
-
-// Matches reports whether a log has one of q's addresses and matches its topics.
-func (q *LogQuery) Matches(l *types.Log) bool {
-	if len(q.Addresses) > 0 && !slices.Contains(q.Addresses, l.Address) {
-		return false
-	}
-	if !q.allows(len(l.Topics)) {
-		return false
-	}
-	for i, topics := range q.Topics {
-		if len(topics) > 0 && !slices.Contains(topics, l.Topics[i]) {
-			return false
-		}
-	}
-	return true
-}
-
-// allows reports whether a log with a number of topics can match.
-func (q *LogQuery) allows(topics int) bool {
-	return topics == len(q.Topics) || topics > len(q.Topics) && !q.NoMore
 }
 
 // candidates calls f with the number of every block in [from, to] that may hold a match, ascending,
@@ -300,4 +280,31 @@ func (l *postingList) step() error {
 	l.number, l.valid = binary.BigEndian.Uint64(key[postingValueLen:]), true
 	l.done = l.number > l.to
 	return nil
+}
+
+// forgetPostings removes the postings of the blocks with a number above to. It reads the whole
+// index, which is not sorted by block: some seconds for ten million postings.
+func forgetPostings(db ethdb.KeyValueStore, to uint64) error {
+	it := db.NewIterator([]byte{postingPrefix}, nil)
+	defer it.Release()
+	batch := db.NewBatch()
+	for it.Next() {
+		if k := it.Key(); len(k) == postingKeyLen && binary.BigEndian.Uint64(k[postingValueLen:]) > to {
+			if err := batch.Delete(k); err != nil {
+				return err
+			}
+		}
+		if batch.ValueSize() > ethdb.IdealBatchSize {
+			if err := batch.Write(); err != nil {
+				return err
+			}
+			batch.Reset()
+		}
+	}
+	if chaindb.ReadNumber(db, keyAddressSince) > to+1 {
+		if err := batch.Put(keyAddressSince, chaindb.Number(to+1)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(it.Error(), batch.Write())
 }

@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"bytes"
@@ -8,24 +8,13 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/chaindb"
 )
 
-// The prefixes of go-ethereum's tables with a value for each block. A key is the prefix, the block
-// number in 8 bytes, and the block hash.
-const (
-	tableHeaders  = 'h'
-	tableBodies   = 'b'
-	tableReceipts = 'r'
-
-	blockKeyLen = 1 + 8 + common.HashLength
-)
-
-// A blockTable reads one of these tables for many blocks. It keeps its place, and needs no block
+// A blockTable reads one of go-ethereum's tables for many blocks. It keeps its place, and needs no block
 // hash because the chain never forks. Package rawdb would search the store twice for each value.
 type blockTable struct {
 	kv      *chaindb.DB
@@ -36,8 +25,8 @@ type blockTable struct {
 	key     [1 + 8]byte
 }
 
-func (l *Ledger) table(prefix byte) blockTable {
-	return blockTable{kv: l.store.kv, prefix: prefix, rewinds: l.dev != nil}
+func (r *Reader) table(prefix byte) blockTable {
+	return blockTable{kv: r.db, prefix: prefix, rewinds: r.rewinds}
 }
 
 // read returns the hash of a published block and its value, which is valid until the next call. The
@@ -63,7 +52,7 @@ func (t *blockTable) find(number uint64) (hash common.Hash, value []byte, err er
 	}
 	for t.next = 0; ok; ok = t.iter.Next() {
 		switch found := t.iter.Key(); {
-		case len(found) != blockKeyLen: // a canonical hash
+		case len(found) != chaindb.BlockKeyLen: // a canonical hash
 		case bytes.HasPrefix(found, key):
 			t.next = number + 1
 			return common.Hash(found[len(key):]), t.iter.Value(), nil
@@ -83,18 +72,17 @@ func (t *blockTable) release() {
 // ScanHeaders calls f for the published blocks in [from, to], ascending, with the time in seconds
 // and the header in RLP. The header is valid only during the call. ScanHeaders leaves out the
 // blocks of a chain that this one continues, except for the last.
-func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error {
-	headers := l.table(tableHeaders)
+func (r *Reader) ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error {
+	headers := r.table(chaindb.Headers)
 	defer headers.release()
-	to = min(to, l.CurrentHeader().Number.Uint64())
-	for number := max(from, l.base()); number <= to; number++ {
+	to = min(to, r.head())
+	for number := max(from, r.chain.OldestBlock()); number <= to; number++ {
 		hash, header, err := headers.read(number)
 		if err != nil {
 			return fmt.Errorf("ledger: header %d: %w", number, err)
 		}
 		if number == 0 || header == nil { // a fork at block 0 has two such headers, and an idle block has none
-			hash = l.canonicalHash(number)
-			header = rawdb.ReadHeaderRLP(l.store.db, hash, number)
+			hash, header = r.chain.HeaderRLP(number)
 		}
 		if header == nil {
 			continue // a development chain has returned to an earlier block
@@ -110,12 +98,12 @@ func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.
 
 // ScanUsedBlocks calls f for the published blocks in [from, to] that have transactions, ascending,
 // until f returns false. An empty block costs less than a microsecond, and an idle block nothing.
-func (l *Ledger) ScanUsedBlocks(ctx context.Context, from, to uint64, f func(number uint64) bool) error {
-	to = min(to, l.CurrentHeader().Number.Uint64())
-	receipts := l.store.kv.Iterate([]byte{tableReceipts}, number8(from))
+func (r *Reader) ScanUsedBlocks(ctx context.Context, from, to uint64, f func(number uint64) bool) error {
+	to = min(to, r.head())
+	receipts := r.db.Iterate([]byte{chaindb.Receipts}, chaindb.Number(from))
 	defer receipts.Release()
 	for ctx.Err() == nil && receipts.Next() {
-		if len(receipts.Key()) != blockKeyLen {
+		if len(receipts.Key()) != chaindb.BlockKeyLen {
 			continue
 		}
 		number := binary.BigEndian.Uint64(receipts.Key()[1:])

@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 )
 
 // A logScan reads the logs of one block after the other that match one of some queries. It decodes
@@ -37,8 +38,8 @@ type logScan struct {
 }
 
 // scanLogs begins a scan, which the caller releases. All queries omit the same parts.
-func (l *Ledger) scanLogs(queries ...LogQuery) *logScan {
-	s := &logScan{queries: queries, receipts: l.table(tableReceipts), bodies: l.table(tableBodies), headers: l.table(tableHeaders)}
+func (r *Reader) scanLogs(queries ...LogQuery) *logScan {
+	s := &logScan{queries: queries, receipts: r.table(chaindb.Receipts), bodies: r.table(chaindb.Bodies), headers: r.table(chaindb.Headers)}
 	if len(queries) > 0 {
 		s.omit = queries[0].Omit
 	}
@@ -55,15 +56,15 @@ func (s *logScan) release() {
 // false. It begins at the log with the index first in block q.From. It ends after about q.MaxBytes,
 // but not before the first match. Unlike SearchLogs it may end within a block, so its memory does
 // not depend on the size of blocks. It ignores q.Limit. The slice is valid only during the call.
-func (l *Ledger) ScanLogs(ctx context.Context, q LogQuery, first uint, f func(*types.Header, []*types.Log) bool) error {
-	to := min(q.To, l.CurrentHeader().Number.Uint64())
+func (r *Reader) ScanLogs(ctx context.Context, q LogQuery, first uint, f func(*types.Header, []*types.Log) bool) error {
+	to := min(q.To, r.head())
 	if q.From > to {
 		return nil
 	}
-	scan, room := l.scanLogs(q), cmp.Or(q.MaxBytes, math.MaxInt)
+	scan, room := r.scanLogs(q), cmp.Or(q.MaxBytes, math.MaxInt)
 	defer scan.release()
 	scan.from, scan.room, scan.omit = LogPlace{q.From, first}, &room, q.Omit|LogTime
-	return q.candidates(ctx, l.store.db, q.From, to, new(uint64), func(number uint64, h hint) (bool, error) {
+	return q.candidates(ctx, r.db, q.From, to, new(uint64), func(number uint64, h hint) (bool, error) {
 		if _, err := scan.block(number, h); err != nil {
 			return false, err
 		}

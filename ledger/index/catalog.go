@@ -1,11 +1,11 @@
-package ledger
+package index
 
 import (
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/big"
+	"log/slog"
 	"slices"
 	"sort"
 	"sync"
@@ -13,16 +13,12 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
-	"github.com/ethereum/go-ethereum/core/rawdb"
-	"github.com/ethereum/go-ethereum/core/state"
-	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
-	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
-	"ledgerd/vm"
+	"ledgerd/ledger/chaindb"
 )
 
 // The catalog lists what an explorer shows and the chain does not: contracts and tokens, newest
@@ -43,7 +39,7 @@ import (
 // transfers without logs, and the block's batch needs no reads.
 //
 // A block is added in its own batch if the catalog has all blocks before it (live). Otherwise the
-// catalog is new, or was off for a while, and buildCatalog adds the missing blocks first.
+// catalog is new, or was off for a while, and BuildCatalog adds the missing blocks first.
 const (
 	catalogPrefix   = 0xf3
 	catalogTotals   = 'n'
@@ -65,6 +61,7 @@ const (
 	ERC1155 TokenKind = 3
 )
 
+// String returns the name of the standard.
 func (k TokenKind) String() string {
 	return map[TokenKind]string{ERC20: "ERC-20", ERC721: "ERC-721", ERC1155: "ERC-1155"}[k]
 }
@@ -102,8 +99,6 @@ func catalogKey(kind byte, parts ...[]byte) []byte {
 	return slices.Concat(append([][]byte{{catalogPrefix, kind}}, parts...)...)
 }
 
-func number8(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
-
 var (
 	// ErrNoCatalog means that the node keeps no catalog.
 	ErrNoCatalog = errors.New("this node keeps no catalog of contracts and tokens (ledger.catalog)")
@@ -113,12 +108,13 @@ var (
 
 // catalog writes the keys.
 type catalog struct {
-	db ethdb.Database
+	db    ethdb.KeyValueStore
+	chain Chain
 
-	// The writer holds mu while it stores a block, so that no block can come between the end of
-	// buildCatalog and live.
+	// Writer.Write holds mu while it stores a block, so that no block can come between the end of
+	// BuildCatalog and live.
 	mu   sync.Mutex
-	live bool // the writer adds the blocks; otherwise the fields below belong to buildCatalog
+	live bool // Writer.Write adds the blocks; otherwise the fields below belong to BuildCatalog
 
 	next    uint64 // the first block that is not in the catalog
 	sums    totals // up to there
@@ -146,7 +142,10 @@ func (c *catalog) open(base, head uint64) error {
 	c.counts = lru.NewBasicLRU[common.Address, uint64](1 << 14)
 	var failed error
 	has := func(number uint64) bool {
-		known, err := c.db.Has(catalogKey(catalogTotals, number8(number)))
+		if number = c.summedAt(number); number == 0 {
+			return true
+		}
+		known, err := c.db.Has(catalogKey(catalogTotals, chaindb.Number(number)))
 		failed = errors.Join(failed, err)
 		return known
 	}
@@ -159,11 +158,21 @@ func (c *catalog) open(base, head uint64) error {
 	return errors.Join(failed, err)
 }
 
+// summedAt returns the block whose key has the totals up to a block. An idle block has no key, and
+// adds nothing to the totals before its run.
+func (c *catalog) summedAt(number uint64) uint64 {
+	if first, _ := c.chain.IdleRun(number); first != nil {
+		return first.Number.Uint64() - 1
+	}
+	return number
+}
+
 func (c *catalog) totalsAt(number uint64) (totals, error) {
-	if number == 0 {
+	at := c.summedAt(number)
+	if at == 0 {
 		return totals{}, nil
 	}
-	raw, err := c.db.Get(catalogKey(catalogTotals, number8(number)))
+	raw, err := c.db.Get(catalogKey(catalogTotals, chaindb.Number(at)))
 	if err != nil {
 		return totals{}, fmt.Errorf("%w: it ends before block %d", ErrCatalogBuilding, number)
 	}
@@ -171,9 +180,9 @@ func (c *catalog) totalsAt(number uint64) (totals, error) {
 }
 
 // write adds a new block to its batch. The caller holds mu. A block that was not executed here
-// waits for buildCatalog, which finds its contracts.
-func (c *catalog) write(w ethdb.KeyValueWriter, b *executed) error {
-	here := b.touched != nil || len(b.block.Transactions()) == 0
+// waits for BuildCatalog, which finds its contracts.
+func (c *catalog) write(w ethdb.KeyValueWriter, b *Block) error {
+	here := b.Touched != nil || len(b.Transactions()) == 0
 	if c.live = c.live && here; !c.live {
 		return nil
 	}
@@ -181,18 +190,18 @@ func (c *catalog) write(w ethdb.KeyValueWriter, b *executed) error {
 }
 
 // add adds the next block.
-func (c *catalog) add(w ethdb.KeyValueWriter, b *executed) error {
-	number := b.block.NumberU64()
+func (c *catalog) add(w ethdb.KeyValueWriter, b *Block) error {
+	number := b.NumberU64()
 	c.next = number + 1
 	c.sums.add(b)
-	err := w.Put(catalogKey(catalogTotals, number8(number)), c.sums.encode())
-	for i, made := range b.created {
-		place := binary.BigEndian.AppendUint32(number8(^number), ^uint32(i))
+	err := w.Put(catalogKey(catalogTotals, chaindb.Number(number)), c.sums.encode())
+	for i, made := range b.Created {
+		place := binary.BigEndian.AppendUint32(chaindb.Number(^number), ^uint32(i))
 		value := binary.BigEndian.AppendUint32(slices.Concat(made.Contract[:], made.Creator[:]), uint32(made.Transaction))
 		err = errors.Join(err, w.Put(catalogKey(catalogCreation, place), value), w.Put(catalogKey(catalogContract, made.Contract[:]), place))
 	}
 	var counted map[common.Address]uint64
-	for _, l := range b.logs {
+	for _, l := range b.Logs {
 		if kind, to, ok := TransferOf(l); ok {
 			err = errors.Join(err, c.transfer(w, number, kind, l.Address, to))
 			if counted == nil {
@@ -216,12 +225,12 @@ func (c *catalog) count(w ethdb.KeyValueWriter, number uint64, token common.Addr
 		}
 	}
 	c.counts.Add(token, before+n)
-	return w.Put(catalogKey(catalogCount, token[:], number8(^number)), binary.AppendUvarint(nil, before+n))
+	return w.Put(catalogKey(catalogCount, token[:], chaindb.Number(^number)), binary.AppendUvarint(nil, before+n))
 }
 
 // transfersUpTo returns the number of transfers of a token up to a block.
-func transfersUpTo(db ethdb.Database, token common.Address, number uint64) (uint64, error) {
-	it := db.NewIterator(catalogKey(catalogCount, token[:]), number8(^number))
+func transfersUpTo(db ethdb.KeyValueStore, token common.Address, number uint64) (uint64, error) {
+	it := db.NewIterator(catalogKey(catalogCount, token[:]), chaindb.Number(^number))
 	defer it.Release()
 	if !it.Next() {
 		return 0, it.Error()
@@ -238,7 +247,7 @@ func (c *catalog) transfer(w ethdb.KeyValueWriter, number uint64, kind TokenKind
 			return err
 		}
 		if !known {
-			err := errors.Join(w.Put(key, append([]byte{byte(kind)}, number8(number)...)), w.Put(catalogKey(catalogNewToken, number8(^number), token[:]), []byte{byte(kind)}))
+			err := errors.Join(w.Put(key, append([]byte{byte(kind)}, chaindb.Number(number)...)), w.Put(catalogKey(catalogNewToken, chaindb.Number(^number), token[:]), []byte{byte(kind)}))
 			if err != nil {
 				return err
 			}
@@ -254,7 +263,7 @@ func (c *catalog) transfer(w ethdb.KeyValueWriter, number uint64, kind TokenKind
 }
 
 // forgetCounts removes the numbers of transfers in the blocks above to.
-func forgetCounts(db ethdb.Database, batch ethdb.Batch, to uint64) error {
+func forgetCounts(db ethdb.KeyValueStore, batch ethdb.Batch, to uint64) error {
 	tokens := db.NewIterator(catalogKey(catalogToken), nil)
 	defer tokens.Release()
 	for tokens.Next() {
@@ -277,7 +286,7 @@ func forgetCounts(db ethdb.Database, batch ethdb.Batch, to uint64) error {
 }
 
 // forgetCatalog removes the blocks above to.
-func forgetCatalog(db ethdb.Database, to uint64) error {
+func forgetCatalog(db ethdb.KeyValueStore, to uint64) error {
 	batch := db.NewBatch()
 	if err := forgetCounts(db, batch, to); err != nil {
 		return err
@@ -302,31 +311,39 @@ func forgetCatalog(db ethdb.Database, to uint64) error {
 			return err
 		}
 	}
-	return errors.Join(batch.Write(), db.DeleteRange(catalogKey(catalogTotals, number8(to+1)), catalogKey(catalogTotals+1)))
+	return errors.Join(batch.Write(), db.DeleteRange(catalogKey(catalogTotals, chaindb.Number(to+1)), catalogKey(catalogTotals+1)))
 }
 
-// buildBatch is the number of blocks that buildCatalog adds between two pauses.
+// buildBatch is the number of blocks that BuildCatalog adds between two pauses.
 const buildBatch = 100
 
-// buildCatalog adds the blocks that were stored without the catalog. It uses at most half of one
-// core.
-func (l *Ledger) buildCatalog(ctx context.Context) error {
-	c := l.store.catalog
+// A Source has the stored blocks, published or not, for [Writer.BuildCatalog].
+type Source interface {
+	// StoredHead returns the number of the newest stored block.
+	StoredHead() uint64
+	// StoredBlock returns a block with its receipts, its logs and the contracts that it has created.
+	StoredBlock(ctx context.Context, number uint64) (Block, error)
+}
+
+// BuildCatalog adds the blocks that were stored without the catalog. It uses at most half of one
+// core, and returns nil once the catalog is complete or ctx has ended.
+func (w *Writer) BuildCatalog(ctx context.Context, from Source, logger *slog.Logger) error {
+	c := w.catalog
 	if c == nil {
 		return nil
 	}
 	begin, first := time.Now(), c.upTo()
 	for ctx.Err() == nil {
 		start := time.Now()
-		missing := l.missingInCatalog()
+		missing := c.missing(from)
 		if missing == 0 {
 			if c.upTo() != first {
-				l.opts.Logger.Info("the catalog of contracts and tokens is built", "took", time.Since(begin))
+				logger.Info("the catalog of contracts and tokens is built", "took", time.Since(begin))
 			}
 			return nil
 		}
-		if err := l.extendCatalog(ctx, min(missing, buildBatch)); err != nil {
-			return ignoreEnd(ctx, fmt.Errorf("ledger: catalog: %w", err))
+		if err := c.extend(ctx, from, min(missing, buildBatch)); err != nil {
+			return fmt.Errorf("ledger: catalog: %w", err)
 		}
 		_ = wait.Sleep(ctx, time.Since(start)) // the loop checks ctx
 	}
@@ -339,43 +356,32 @@ func (c *catalog) upTo() uint64 {
 	return c.next
 }
 
-// missingInCatalog returns the number of stored blocks that are not in the catalog. If there are
-// none, the writer adds the following ones.
-func (l *Ledger) missingInCatalog() uint64 {
-	c := l.store.catalog
+// missing returns the number of stored blocks that are not in the catalog. If there are none,
+// Writer.Write adds the following ones.
+func (c *catalog) missing(from Source) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.live {
 		return 0
 	}
-	missing := l.storedHead().Number.Uint64() + 1 - c.next
+	missing := from.StoredHead() + 1 - c.next
 	c.live = missing == 0
 	return missing
 }
 
-// extendCatalog adds the next n stored blocks.
-func (l *Ledger) extendCatalog(ctx context.Context, n uint64) error {
-	c := l.store.catalog
+// extend adds the next n stored blocks.
+func (c *catalog) extend(ctx context.Context, from Source, n uint64) error {
 	batch := c.db.NewBatch()
 	for range n {
-		if next := l.skipIdle(c.next); next != c.next { // the store has their sums
+		if next := skipIdle(c.chain, c.next); next != c.next { // idle blocks add nothing
 			c.next = next
 			break
 		}
-		hash := rawdb.ReadCanonicalHash(c.db, c.next)
-		block := rawdb.ReadBlock(c.db, hash, c.next)
-		if block == nil {
-			return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, c.next)
-		}
-		b := &executed{block: block, receipts: rawdb.ReadReceipts(c.db, hash, c.next, block.Time(), l.config)}
-		for _, r := range b.receipts {
-			b.logs = append(b.logs, r.Logs...)
-		}
-		var err error
-		if b.created, err = l.creations(ctx, b); err != nil {
+		b, err := from.StoredBlock(ctx, c.next)
+		if err != nil {
 			return err
 		}
-		if err := c.add(batch, b); err != nil {
+		if err := c.add(batch, &b); err != nil {
 			return err
 		}
 		if batch.ValueSize() > 1<<20 { // before the caches forget what is only in the batch
@@ -389,57 +395,4 @@ func (l *Ledger) extendCatalog(ctx context.Context, n uint64) error {
 		return fmt.Errorf("%w: %w", consensus.ErrFailed, err)
 	}
 	return nil
-}
-
-// creations executes a stored block again to find the contracts that it has created. If the state
-// before the block is gone, it returns those that a transaction has created directly.
-func (l *Ledger) creations(ctx context.Context, b *executed) (created []vm.Creation, err error) {
-	if b.block.GasUsed() == 0 {
-		return nil, nil
-	}
-	parent := l.readHeader(b.block.ParentHash(), b.block.NumberU64()-1)
-	if parent == nil {
-		return nil, fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, b.block.NumberU64()-1)
-	}
-	err = l.WithState(ctx, parent, func(st *state.StateDB) error {
-		created = nil
-		rerun, err := l.executor.Rerun(ctx, st, b.block)
-		if err != nil {
-			return err
-		}
-		for i := range b.block.Transactions() {
-			var made []vm.Creation
-			hooks := &tracing.Hooks{OnEnter: func(_ int, op byte, from, to common.Address, _ []byte, _ uint64, _ *big.Int) {
-				if op := gethvm.OpCode(op); op == gethvm.CREATE || op == gethvm.CREATE2 {
-					made = slices.DeleteFunc(made, func(c vm.Creation) bool { return c.Contract == to }) // after a revert
-					made = append(made, vm.Creation{Transaction: i, Contract: to, Creator: from})
-				}
-			}}
-			if _, err := rerun.Next(ctx, hooks); err != nil {
-				return err
-			}
-			for _, c := range made {
-				if st.GetCodeSize(c.Contract) > 0 {
-					created = append(created, c)
-				}
-			}
-		}
-		return nil
-	})
-	if errors.Is(err, ErrStateUnavailable) {
-		return l.directCreations(b), nil
-	}
-	return created, err
-}
-
-// directCreations are the creations that receipts show.
-func (l *Ledger) directCreations(b *executed) (created []vm.Creation) {
-	signer := l.executor.SignerOf(b.block.Number(), b.block.Time())
-	for i, r := range b.receipts {
-		tx := b.block.Transactions()[i]
-		if from, err := types.Sender(signer, tx); err == nil && tx.To() == nil && r.Status == types.ReceiptStatusSuccessful {
-			created = append(created, vm.Creation{Transaction: i, Contract: r.ContractAddress, Creator: from})
-		}
-	}
-	return created
 }

@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"bytes"
@@ -37,10 +37,10 @@ func (p Prefix) Matches(value []byte) bool {
 
 // Hashes returns the published blocks and transactions whose hashes begin with p, at most most of
 // each.
-func (l *Ledger) Hashes(p Prefix, most int) (blocks, transactions []common.Hash, err error) {
+func (r *Reader) Hashes(p Prefix, most int) (blocks, transactions []common.Hash, err error) {
 	// go-ethereum's prefixes of block numbers and of transaction lookups, by hash.
-	err = l.keysWith([]byte("H"), p, common.HashLength, most, func(hash []byte) bool {
-		if l.HeaderByHash(common.Hash(hash)) == nil {
+	err = r.keysWith([]byte("H"), p, common.HashLength, most, func(hash []byte) bool {
+		if r.chain.HeaderByHash(common.Hash(hash)) == nil {
 			return false
 		}
 		blocks = append(blocks, common.Hash(hash))
@@ -49,7 +49,7 @@ func (l *Ledger) Hashes(p Prefix, most int) (blocks, transactions []common.Hash,
 	if err != nil {
 		return nil, nil, err
 	}
-	err = l.keysWith([]byte("l"), p, common.HashLength, most, func(hash []byte) bool {
+	err = r.keysWith([]byte("l"), p, common.HashLength, most, func(hash []byte) bool {
 		transactions = append(transactions, common.Hash(hash))
 		return true
 	})
@@ -57,11 +57,11 @@ func (l *Ledger) Hashes(p Prefix, most int) (blocks, transactions []common.Hash,
 }
 
 // ContractsWith returns the contracts in the catalog whose addresses begin with p, at most most.
-func (l *Ledger) ContractsWith(p Prefix, most int) (found []common.Address, err error) {
-	if l.store.catalog == nil {
+func (r *Reader) ContractsWith(p Prefix, most int) (found []common.Address, err error) {
+	if r.catalog == nil {
 		return nil, ErrNoCatalog
 	}
-	err = l.keysWith(catalogKey(catalogContract), p, common.AddressLength, most, func(a []byte) bool {
+	err = r.keysWith(catalogKey(catalogContract), p, common.AddressLength, most, func(a []byte) bool {
 		found = append(found, common.Address(a))
 		return true
 	})
@@ -70,12 +70,12 @@ func (l *Ledger) ContractsWith(p Prefix, most int) (found []common.Address, err 
 
 // keysWith calls f with the rest of the keys that consist of a prefix and length bytes that begin
 // with p, until f has accepted most of them.
-func (l *Ledger) keysWith(prefix []byte, p Prefix, length, most int, f func(rest []byte) bool) error {
+func (r *Reader) keysWith(prefix []byte, p Prefix, length, most int, f func(rest []byte) bool) error {
 	start := []byte(nil)
 	if p.half > 0 {
 		start = []byte{byte(p.half << 4)}
 	}
-	it := l.store.db.NewIterator(slices.Concat(prefix, p.bytes), start)
+	it := r.db.NewIterator(slices.Concat(prefix, p.bytes), start)
 	defer it.Release()
 	for most > 0 && it.Next() {
 		rest := it.Key()[len(prefix):]

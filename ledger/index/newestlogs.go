@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"context"
@@ -19,8 +19,8 @@ type LogPlace struct {
 //
 // The index of logs is read forwards, so the search goes through windows of blocks, the newest one
 // first. A window without enough matches is followed by a larger one.
-func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogPlace, limit int) (found []*types.Log, next *LogPlace, err error) {
-	if head := l.CurrentHeader().Number.Uint64(); before.Block > head {
+func (r *Reader) NewestLogs(ctx context.Context, queries []LogQuery, before LogPlace, limit int) (found []*types.Log, next *LogPlace, err error) {
+	if head := r.head(); before.Block > head {
 		before = LogPlace{Block: head + 1}
 	}
 	last := before.Block // which has older logs, if Index is not 0
@@ -36,11 +36,11 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 		}
 		return &LogPlace{Block: number + 1}
 	}
-	scan := l.scanLogs(queries...)
+	scan := r.scanLogs(queries...)
 	defer scan.release()
 	for window := uint64(256); ; {
 		first := last - min(last, window-1)
-		blocks, full, err := l.blocksWith(ctx, queries, first, last, 8*limit)
+		blocks, full, err := r.blocksWith(ctx, queries, first, last, 8*limit)
 		if err != nil {
 			return found, at(last), err
 		}
@@ -76,10 +76,10 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 
 // blocksWith returns the blocks in [from, to] that may have a match, ascending. full means that
 // there are more than most of them.
-func (l *Ledger) blocksWith(ctx context.Context, queries []LogQuery, from, to uint64, most int) (blocks []uint64, full bool, err error) {
+func (r *Reader) blocksWith(ctx context.Context, queries []LogQuery, from, to uint64, most int) (blocks []uint64, full bool, err error) {
 	for _, q := range queries {
 		var reached uint64
-		err := q.candidates(ctx, l.store.db, from, to, &reached, func(number uint64, _ hint) (bool, error) {
+		err := q.candidates(ctx, r.db, from, to, &reached, func(number uint64, _ hint) (bool, error) {
 			blocks = append(blocks, number)
 			return len(blocks) <= most*len(queries), nil
 		})

@@ -1,4 +1,4 @@
-package ledger
+package index
 
 import (
 	"context"
@@ -29,14 +29,14 @@ type TokenPlace struct {
 // page calls f with the catalog's keys of a kind, without their prefix, and their values, until it
 // has limit of them. It begins after the key after (nil: with the first one), and returns the last
 // key if others follow.
-func (l *Ledger) page(kind byte, after []byte, limit int, f func(key, value []byte) error) (next []byte, err error) {
-	if l.store.catalog == nil {
+func (r *Reader) page(kind byte, after []byte, limit int, f func(key, value []byte) error) (next []byte, err error) {
+	if r.catalog == nil {
 		return nil, ErrNoCatalog
 	}
 	if after != nil {
 		after = append(slices.Clone(after), 0) // the key after it
 	}
-	it := l.store.db.NewIterator(catalogKey(kind), after)
+	it := r.db.NewIterator(catalogKey(kind), after)
 	defer it.Release()
 	for it.Next() {
 		if limit == 0 {
@@ -55,11 +55,11 @@ func (l *Ledger) page(kind byte, after []byte, limit int, f func(key, value []by
 // after them; nil if they are the last.
 //
 // Errors: ErrNoCatalog, ErrCatalogBuilding.
-func (l *Ledger) Contracts(after []byte, limit int) (found []ContractPlace, next []byte, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Contracts(after []byte, limit int) (found []ContractPlace, next []byte, err error) {
+	if err := r.catalogReady(); err != nil {
 		return nil, nil, err
 	}
-	next, err = l.page(catalogCreation, after, limit, func(key, value []byte) error {
+	next, err = r.page(catalogCreation, after, limit, func(key, value []byte) error {
 		place, err := contractPlace(key, value)
 		found = append(found, place)
 		return err
@@ -79,12 +79,12 @@ func contractPlace(key, value []byte) (ContractPlace, error) {
 }
 
 // catalogReady returns ErrCatalogBuilding while the newest blocks are missing.
-func (l *Ledger) catalogReady() error {
-	c := l.store.catalog
+func (r *Reader) catalogReady() error {
+	c := r.catalog
 	if c == nil {
 		return ErrNoCatalog
 	}
-	if head := l.CurrentHeader().Number.Uint64(); head > 0 {
+	if head := r.head(); head > 0 {
 		_, err := c.totalsAt(head)
 		return err
 	}
@@ -92,11 +92,11 @@ func (l *Ledger) catalogReady() error {
 }
 
 // Tokens returns the newest tokens, as Contracts.
-func (l *Ledger) Tokens(after []byte, limit int) (found []TokenPlace, next []byte, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Tokens(after []byte, limit int) (found []TokenPlace, next []byte, err error) {
+	if err := r.catalogReady(); err != nil {
 		return nil, nil, err
 	}
-	next, err = l.page(catalogNewToken, after, limit, func(key, value []byte) error {
+	next, err = r.page(catalogNewToken, after, limit, func(key, value []byte) error {
 		if len(key) != 8+common.AddressLength || len(value) != 1 {
 			return fmt.Errorf("ledger: catalog: %w: %x", consensus.ErrCorrupt, key)
 		}
@@ -107,11 +107,11 @@ func (l *Ledger) Tokens(after []byte, limit int) (found []TokenPlace, next []byt
 }
 
 // Token returns a token. ok is false if the account has never logged a transfer.
-func (l *Ledger) Token(a common.Address) (t TokenPlace, ok bool, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Token(a common.Address) (t TokenPlace, ok bool, err error) {
+	if err := r.catalogReady(); err != nil {
 		return t, false, err
 	}
-	value, err := l.store.db.Get(catalogKey(catalogToken, a[:]))
+	value, err := r.db.Get(catalogKey(catalogToken, a[:]))
 	if err != nil || len(value) != 1+8 {
 		return t, false, nil
 	}
@@ -122,13 +122,13 @@ func (l *Ledger) Token(a common.Address) (t TokenPlace, ok bool, err error) {
 // seconds. A transfer is an event; one of ERC-1155 may move several tokens.
 //
 // Errors: ErrNoCatalog, ErrCatalogBuilding, ctx's.
-func (l *Ledger) Transfers(ctx context.Context, token common.Address, times []uint64) (counts []uint64, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Transfers(ctx context.Context, token common.Address, times []uint64) (counts []uint64, err error) {
+	if err := r.catalogReady(); err != nil {
 		return nil, err
 	}
-	head := l.CurrentHeader().Number.Uint64()
+	head := r.head()
 	for _, t := range times {
-		n, err := transfersUpTo(l.store.db, token, l.firstAt(1, head, t)-1)
+		n, err := transfersUpTo(r.db, token, r.firstAt(1, head, t)-1)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return nil, err
 		}
@@ -138,11 +138,11 @@ func (l *Ledger) Transfers(ctx context.Context, token common.Address, times []ui
 }
 
 // Holders returns accounts that have received a token, by ascending address, at most most.
-func (l *Ledger) Holders(token common.Address, most int) (accounts []common.Address, err error) {
-	if err := l.catalogReady(); err != nil {
+func (r *Reader) Holders(token common.Address, most int) (accounts []common.Address, err error) {
+	if err := r.catalogReady(); err != nil {
 		return nil, err
 	}
-	it := l.store.db.NewIterator(catalogKey(catalogHolder, token[:]), nil)
+	it := r.db.NewIterator(catalogKey(catalogHolder, token[:]), nil)
 	defer it.Release()
 	for len(accounts) < most && it.Next() {
 		accounts = append(accounts, common.BytesToAddress(it.Key()))

@@ -1,0 +1,103 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/tracing"
+	"github.com/ethereum/go-ethereum/core/types"
+	gethvm "github.com/ethereum/go-ethereum/core/vm"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger/index"
+	"ledgerd/vm"
+)
+
+// This file connects the ledger with its indexes (package index).
+
+// queries are the searches of a Ledger: for logs, the transactions of accounts, and the catalog.
+type queries = index.Reader
+
+// openIndexes opens the indexes of the store, whose newest block is head.
+func (l *Ledger) openIndexes(head uint64) error {
+	l.queries, l.indexes = index.New(l.store.kv, indexedChain{l}, index.Options{Catalog: l.opts.Catalog, Rewinds: l.genesis.Ledger.Cheats})
+	return l.indexes.Resume(head)
+}
+
+// buildCatalog adds the blocks that were stored without the catalog.
+func (l *Ledger) buildCatalog(ctx context.Context) error {
+	return ignoreEnd(ctx, l.indexes.BuildCatalog(ctx, indexedChain{l}, l.opts.Logger))
+}
+
+// indexedChain implements index.Chain and index.Source.
+type indexedChain struct{ *Ledger }
+
+func (c indexedChain) HeaderRLP(number uint64) (common.Hash, []byte) {
+	hash := c.canonicalHash(number)
+	return hash, rawdb.ReadHeaderRLP(c.store.db, hash, number)
+}
+
+func (c indexedChain) IdleRun(number uint64) (*types.Header, uint64) { return c.idleRun(number) }
+
+func (c indexedChain) StoredHead() uint64 { return c.storedHead().Number.Uint64() }
+
+// StoredBlock executes the block again to find its contracts. If the state before the block is gone,
+// the result has only the contracts that transactions have created directly.
+func (c indexedChain) StoredBlock(ctx context.Context, number uint64) (index.Block, error) {
+	hash := rawdb.ReadCanonicalHash(c.store.db, number)
+	block := rawdb.ReadBlock(c.store.db, hash, number)
+	if block == nil {
+		return index.Block{}, fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, number)
+	}
+	receipts := rawdb.ReadReceipts(c.store.db, hash, number, block.Time(), c.config)
+	b := index.Unexecuted(block, receipts, c.executor.SignerOf(block.Number(), block.Time()))
+	created, err := c.creations(ctx, block)
+	if errors.Is(err, ErrStateUnavailable) {
+		return b, nil
+	}
+	b.Created = created
+	return b, err
+}
+
+// creations executes a stored block again to find the contracts that it has created.
+func (l *Ledger) creations(ctx context.Context, b *types.Block) (created []vm.Creation, err error) {
+	if b.GasUsed() == 0 {
+		return nil, nil
+	}
+	parent := l.readHeader(b.ParentHash(), b.NumberU64()-1)
+	if parent == nil {
+		return nil, fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, b.NumberU64()-1)
+	}
+	err = l.WithState(ctx, parent, func(st *state.StateDB) error {
+		created = nil
+		rerun, err := l.executor.Rerun(ctx, st, b)
+		if err != nil {
+			return err
+		}
+		for i := range b.Transactions() {
+			var made []vm.Creation
+			hooks := &tracing.Hooks{OnEnter: func(_ int, op byte, from, to common.Address, _ []byte, _ uint64, _ *big.Int) {
+				if op := gethvm.OpCode(op); op == gethvm.CREATE || op == gethvm.CREATE2 {
+					made = slices.DeleteFunc(made, func(c vm.Creation) bool { return c.Contract == to }) // after a revert
+					made = append(made, vm.Creation{Transaction: i, Contract: to, Creator: from})
+				}
+			}}
+			if _, err := rerun.Next(ctx, hooks); err != nil {
+				return err
+			}
+			for _, c := range made {
+				if st.GetCodeSize(c.Contract) > 0 {
+					created = append(created, c)
+				}
+			}
+		}
+		return nil
+	})
+	return created, err
+}
