@@ -15,7 +15,6 @@ import (
 	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/ledger/batch"
-	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/keyhint"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
@@ -35,14 +34,13 @@ type batchResult struct {
 // executed is the outcome of the entries of one block, on its way from execution to the store: a
 // block, skipped transactions, new parameters, or nothing.
 type executed struct {
-	before    []*executed   // earlier blocks of the same entry, which a development chain's command made
+	before    []*executed   // earlier blocks of the same entry; see Draft.Next
 	imported  bool          // block is of the prefix
 	sealed    []byte        // its extraData with the seals; nil if its header has them
-	amended   *amendment    // of block, or of idle blocks (dev_idle.go) if block is nil
 	lsn       consensus.LSN // of the last entry
 	block     *types.Block  // nil if nothing was included
-	state     uint64        // the number of the state after block; see dev_cheats.go
-	cheats    *cheats       // after block; nil, except in a development chain
+	state     uint64        // the number of the state after block
+	keys      [][2][]byte   // further keys and values for the batch of block
 	receipts  types.Receipts
 	logs      []*types.Log
 	touched   [][]common.Address // vm.Result.Touched; nil: the block was not executed here
@@ -61,7 +59,7 @@ type preparation struct {
 	txs       []*types.Transaction
 	own       []time.Time      // when those that were in this node's pool had arrived
 	heartbeat bool             // the batch holds no transaction
-	command   *cheat.Command   // the record is one, of a development chain
+	forced    bool             // the entry makes a block, even an empty one
 	skipped   []txpool.Skipped // records that are not transactions
 	err       error            // why the payload is not a batch
 	places    []int            // of txs among the parts of an atomic entry
@@ -73,19 +71,23 @@ type preparation struct {
 // prepare decodes a record. Transactions in this node's pool are reused together with their sender.
 // The others are added to unknown.
 func (l *Ledger) prepare(p *preparation, r consensus.Record, unknown *unknownSenders) {
-	raws, err := l.decode(p, r)
+	raws, err := transactionsIn(r)
 	if err != nil {
 		p.err = err
 		return
 	}
 	p.heartbeat = len(raws) == 0
-	p.txs = make([]*types.Transaction, 0, len(raws))
-	atomic := consensus.IsAtomic(r.App)
-	var encoded []byte
-	if !atomic {
-		encoded = batch.Hints(r.Payload)
+	if consensus.IsAtomic(r.App) {
+		l.decodeAll(p, raws, nil, true, unknown)
+	} else {
+		l.decodeAll(p, raws, batch.Hints(r.Payload), false, unknown)
 	}
-	hints := keyhint.Decode(encoded, len(raws))
+}
+
+// decodeAll adds transactions to p. encodedHints may be nil.
+func (l *Ledger) decodeAll(p *preparation, raws [][]byte, encodedHints []byte, atomic bool, unknown *unknownSenders) {
+	p.txs = make([]*types.Transaction, 0, len(raws))
+	hints := keyhint.Decode(encodedHints, len(raws))
 	for i, raw := range raws {
 		if l.pool != nil && !atomic {
 			if tx := l.pool.Get(crypto.Keccak256Hash(raw)); tx != nil {
@@ -105,15 +107,13 @@ func (l *Ledger) prepare(p *preparation, r consensus.Record, unknown *unknownSen
 	}
 }
 
-// decode returns the transactions of a record.
-func (l *Ledger) decode(p *preparation, r consensus.Record) (raws [][]byte, err error) {
-	if l.dev == nil || consensus.IsAtomic(r.App) || !cheat.Is(r.Payload) {
-		return transactionsIn(r)
-	}
-	if p.command, err = cheat.Decode(r.Payload); err != nil {
-		return nil, err
-	}
-	return p.command.Transactions(), nil
+// A Group has entries that were ordered together, with their decoded transactions.
+type Group struct {
+	apps.Batch
+	// Refusal is the ledger's vote against all parts of an atomic entry; nil: execution decides.
+	Refusal error
+
+	prepared []*preparation // for Entries
 }
 
 // Apply implements apps.App. The commands are batches of transactions that were ordered together.
@@ -121,7 +121,7 @@ func (l *Ledger) decode(p *preparation, r consensus.Record) (raws [][]byte, err 
 // to the writer. It does not end with the context, because a block that is executed but not written
 // would be missing after a clean stop.
 func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
-	prepared := l.takePreparations(b.Entries)
+	g := Group{Batch: b, prepared: l.takePreparations(b.Entries)}
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	if l.exec.closed {
@@ -133,129 +133,155 @@ func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	if err := l.enter(b.Entries[0].Epoch); err != nil {
 		return nil, err
 	}
-	if consensus.IsAtomic(b.Entries[0].Record.App) {
-		return l.applyParts(ctx, b, prepared[0])
+	if l.dev != nil {
+		return l.dev.Apply(ctx, g)
 	}
-	results := make([]any, 0, len(b.Entries))
+	return l.applyGroup(g, l.execute)
+}
+
+// applyGroup divides a group into blocks, applies each one with execute, and returns a result for
+// each command. The caller holds exec.
+func (l *Ledger) applyGroup(g Group, execute func(*Draft) error) ([]any, error) {
+	if len(g.Entries) == 0 {
+		return nil, nil
+	}
+	if consensus.IsAtomic(g.Entries[0].Record.App) {
+		return l.applyParts(g, execute)
+	}
+	results := make([]any, 0, len(g.Entries))
 	room, first := l.newSpace(l.exec.parameters.GasLimit), 0
-	for i := range b.Entries {
-		command := prepared[i].command != nil
-		if !command && room.put(prepared[i].txs) {
+	for i, p := range g.prepared {
+		if room.put(p.txs) {
 			continue
 		}
-		of, err := l.apply(ctx, b.Entries[first:i], prepared[first:i])
+		of, err := l.applyBlock(g.Entries[first:i], g.prepared[first:i], execute)
 		if err != nil {
 			return nil, err
 		}
 		results, first = append(results, of...), i
-		if command {
-			result, err := l.dev.applyCheat(ctx, b.Entries[i], prepared[i])
-			if err != nil {
-				return nil, err
-			}
-			results, first, room = append(results, result), i+1, l.newSpace(l.exec.parameters.GasLimit)
-		}
 	}
-	of, err := l.apply(ctx, b.Entries[first:], prepared[first:])
+	of, err := l.applyBlock(g.Entries[first:], g.prepared[first:], execute)
 	return append(results, of...), err
 }
 
-// apply applies the batches of one block, and returns a result for each. The caller holds exec.
-func (l *Ledger) apply(ctx context.Context, entries []consensus.Entry, prepared []*preparation) ([]any, error) {
-	if len(entries) == 0 {
-		return nil, nil
+// applyBlock applies the entries of one block, and returns a result for each.
+func (l *Ledger) applyBlock(entries []consensus.Entry, prepared []*preparation, execute func(*Draft) error) ([]any, error) {
+	d := l.newDraft(entries, prepared)
+	if err := execute(d); err != nil {
+		return nil, err
 	}
-	last := entries[len(entries)-1]
-	done := &executed{lsn: last.LSN, begun: prepared[0].begun, published: make(chan struct{})}
-	results, batches := make([]any, len(entries)), make([]*batchResult, len(entries))
+	return d.Finish()
+}
+
+// execute makes the block of a draft on the state of the newest block.
+func (l *Ledger) execute(d *Draft) error {
+	_, err := d.Execute(func(env vm.Env, txs []*types.Transaction) (*vm.Result, uint64, error) {
+		st, err := state.New(l.exec.head.Root, l.store.state)
+		if err != nil {
+			return nil, 0, err
+		}
+		out, err := l.executor.Execute(st, l.exec.head, env, txs)
+		if err != nil || out.Block == nil {
+			return out, 0, err
+		}
+		return out, env.Number, l.commit(out.Block, env.Number, st.Commit)
+	})
+	return err
+}
+
+// A Draft is a block in the making: Execute makes it from its entries, and Finish hands it to the
+// writer. A Draft is used only while Apply runs.
+type Draft struct {
+	ledger   *Ledger
+	entries  []consensus.Entry // not empty
+	prepared []*preparation    // for entries
+	results  []*batchResult    // for entries
+	answers  []any             // the results that the proposers get
+	done     executed
+}
+
+func (l *Ledger) newDraft(entries []consensus.Entry, prepared []*preparation) *Draft {
+	d := &Draft{ledger: l, entries: entries, prepared: prepared, results: make([]*batchResult, len(entries)), answers: make([]any, len(entries))}
+	d.done.lsn, d.done.published = d.Entry().LSN, make(chan struct{})
 	for i, p := range prepared {
-		batches[i] = &batchResult{Err: p.err, Published: done.published}
-		results[i] = batches[i]
-		done.skipped = append(done.skipped, p.skipped...)
+		d.results[i] = &batchResult{Err: p.err, Published: d.done.published}
+		d.answers[i] = d.results[i]
+		d.done.skipped = append(d.done.skipped, p.skipped...)
 		if p.err != nil {
 			// A record that is not a batch is void on every replica, but it still counts as
 			// applied.
 			l.opts.Logger.Warn("record is not a batch", "lsn", uint64(entries[i].LSN), "err", p.err)
 		}
 	}
-	var err error
-	switch {
-	case l.dev == nil:
-		err = l.execute(done, batches, last, prepared, l.run)
-	case prepared[0].command != nil:
-		err = l.dev.executeMine(ctx, done, batches, last, prepared)
-	default:
-		err = l.dev.executeBlock(ctx, done, batches, last, prepared)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if done.refused = refusalsOf(entries, prepared, batches); prepared[0].voter != nil {
-		done.skipped = nil // the pool would refuse them from now on
-	}
-	if err := l.writer.hand(done); err != nil {
-		return nil, err
-	}
-	l.applied.Store(uint64(last.LSN)) // after hand, so that Drain publishes everything up to here
-	return results, nil
+	return d
 }
 
-// execute makes the block of the batches up to an entry, if there is one, and commits its state.
-// The caller holds exec.
-func (l *Ledger) execute(done *executed, results []*batchResult, last consensus.Entry, prepared []*preparation, run runner) error {
+// Entry returns the last entry, which gives the block its position in the log.
+func (d *Draft) Entry() consensus.Entry { return d.entries[len(d.entries)-1] }
+
+// Env returns the environment of the block, which follows from its entry, its parent and the
+// parameters in force (invariant 1).
+func (d *Draft) Env() vm.Env {
+	l, e := d.ledger, d.Entry()
+	return l.env(l.exec.head, l.exec.parameters, Position{LSN: e.LSN, Epoch: e.Epoch, UnixMilli: e.UnixMilli}, e.Digest)
+}
+
+// A Runner executes transactions on the newest block. If they make a block, it commits the state
+// after the block and returns that state's number.
+type Runner func(vm.Env, []*types.Transaction) (out *vm.Result, number uint64, err error)
+
+// Execute runs the transactions of the entries. If they make a block, that block becomes the newest
+// one.
+func (d *Draft) Execute(run Runner) (made bool, err error) {
 	start := time.Now()
-	parent := l.exec.head
-	env := l.envOf(parent, last)
-	env.Referee = l.refereeOf(prepared[0], last.Epoch)
+	l, done, last := d.ledger, &d.done, d.Entry()
+	parent, env := l.exec.head, d.Env()
+	env.Referee = l.refereeOf(d.prepared[0], last.Epoch)
 	var txs []*types.Transaction
 	var of []int // the first transaction of each batch
-	for _, p := range prepared {
-		env.AllowEmpty = env.AllowEmpty || p.command != nil || p.heartbeat && l.heartbeatDue(parent, last.UnixMilli)
+	for _, p := range d.prepared {
+		env.AllowEmpty = env.AllowEmpty || p.forced || p.heartbeat && l.heartbeatDue(parent, last.UnixMilli)
 		txs, of = append(txs, p.txs...), append(of, len(txs))
 	}
 	if len(txs) == 0 && !env.AllowEmpty {
-		return nil
+		return false, nil
 	}
 	out, number, err := run(env, txs)
 	if err != nil {
-		return fmt.Errorf("execute on block %d: %w", parent.Number, err)
+		return false, fmt.Errorf("execute on block %d: %w", parent.Number, err)
 	}
 	for _, s := range out.Skipped {
 		done.skipped = append(done.skipped, txpool.Skipped{Hash: s.Hash, Tx: txs[s.Index], Err: s.Err})
 		i := sort.SearchInts(of, s.Index+1) - 1 // the last batch that begins at or before it
 		s.Index -= of[i]
-		results[i].Skipped = append(results[i].Skipped, s)
+		d.results[i].Skipped = append(d.results[i].Skipped, s)
 	}
 	l.metrics.skipped.Add(float64(len(out.Skipped)))
 	if out.Block == nil {
-		return nil
+		return false, nil
 	}
-	done.state = number
+	done.state, done.begun = number, d.prepared[0].begun
 	done.block, done.receipts, done.logs, done.touched, done.created = out.Block, out.Receipts, out.Logs, out.Touched, out.Created
-	done.reverts, done.latencies = out.Reverts, latenciesOf(prepared)
+	done.reverts, done.latencies = out.Reverts, latenciesOf(d.prepared)
 	l.take(done)
-	for _, result := range results {
+	for _, result := range d.results {
 		result.Header = l.exec.head
 	}
 	l.metrics.execution.Observe(time.Since(start).Seconds())
-	return nil
+	return true, nil
 }
 
-// A runner executes transactions on the newest block. If they make a block, it commits the state
-// after the block and returns that state's number.
-type runner func(vm.Env, []*types.Transaction) (out *vm.Result, number uint64, err error)
-
-// run is the runner of a chain without commands.
-func (l *Ledger) run(env vm.Env, txs []*types.Transaction) (*vm.Result, uint64, error) {
-	st, err := state.New(l.exec.head.Root, l.store.state)
-	if err != nil {
-		return nil, 0, err
+// Finish hands the outcome to the writer, and returns a result for each entry.
+func (d *Draft) Finish() ([]any, error) {
+	d.done.refused = append(d.done.refused, refusalsOf(d.entries, d.prepared, d.results)...)
+	if d.prepared[0].voter != nil {
+		d.done.skipped = nil // the pool would refuse them from now on
 	}
-	out, err := l.executor.Execute(st, l.exec.head, env, txs)
-	if err != nil || out.Block == nil {
-		return out, 0, err
+	if err := d.ledger.writer.hand(&d.done); err != nil {
+		return nil, err
 	}
-	return out, env.Number, l.commit(out.Block, env.Number, st.Commit)
+	d.ledger.applied.Store(uint64(d.Entry().LSN)) // after hand, so that Drain publishes everything up to here
+	return d.answers, nil
 }
 
 // take makes an executed block the newest one.

@@ -51,6 +51,15 @@ func (l *Ledger) border() uint64 {
 	return l.base()
 }
 
+// base returns the number of the newest block that is not this chain's own: 0 for the genesis, the
+// fork's, or the dump's.
+func (l *Ledger) base() uint64 {
+	if p := l.genesis.Ledger.Prefix; p != nil && p.Border.Dump {
+		return p.Border.Block
+	}
+	return l.ancestry().ForkNumber()
+}
+
 // OldestBlock returns the number of the block from which on the ledger has all headers. It has the
 // transactions of all later blocks.
 func (l *Ledger) OldestBlock() uint64 { return l.base() }
@@ -165,6 +174,7 @@ func (l *Ledger) openAtBorder(ctx context.Context, dir string) (*Ledger, error) 
 // aside returns the options for a second ledger in this process.
 func (l *Ledger) aside() Options {
 	opts := l.opts
+	opts.original = l.dev
 	opts.Registerer, opts.Pool.Registerer = nil, nil
 	opts.Pool.Dir, opts.Pool.Network = "", nil
 	return opts

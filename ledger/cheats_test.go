@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/big"
 	"math/rand/v2"
@@ -12,7 +13,9 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/stretchr/testify/require"
 
@@ -20,11 +23,15 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
+	"ledgerd/ledger/dev/fork"
 	"ledgerd/ledger/genesis"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
+
+var develop = dev.With(fork.Options{})
 
 func cheatGenesis() *genesis.Genesis {
 	g := testGenesis()
@@ -35,6 +42,7 @@ func cheatGenesis() *genesis.Genesis {
 // devChain is a running development chain.
 type devChain struct {
 	*ledger.Ledger
+	*dev.Chain
 	t    testing.TB
 	log  *apptest.Log
 	stop func()
@@ -43,13 +51,15 @@ type devChain struct {
 // runDev runs the development chain in dir on a log, which has what is not applied yet.
 func runDev(t testing.TB, dir string, log *apptest.Log, opts ledger.Options) *devChain {
 	t.Helper()
-	opts.CacheBytes = 16 << 20
+	if opts.CacheBytes = 16 << 20; opts.Develop == nil {
+		opts.Develop = develop
+	}
 	l, err := ledger.Open(dir, cheatGenesis(), opts)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx, log) }()
-	d := &devChain{l, t, log, func() {
+	d := &devChain{l, dev.Of(l), t, log, func() {
 		cancel()
 		require.NoError(t, <-ended)
 		require.NoError(t, l.Close())
@@ -71,7 +81,7 @@ func newDevLog(t testing.TB) *apptest.Log {
 	return apptest.NewLog(id)
 }
 
-func (d *devChain) do(c cheat.Command) ledger.CheatResult {
+func (d *devChain) do(c cheat.Command) dev.CheatResult {
 	d.t.Helper()
 	r, err := d.Cheat(context.Background(), &c)
 	require.NoError(d.t, err)
@@ -229,10 +239,52 @@ func TestIdleBlocks(t *testing.T) {
 	d.stop()
 }
 
+// orderWatcher calls stored as soon as the order to return to a state is on disk.
+type orderWatcher struct {
+	ethdb.Database
+	stored func()
+}
+
+func (w orderWatcher) Put(key, value []byte) error {
+	err := w.Database.Put(key, value)
+	if string(key) == "\xf0roll-back" {
+		err = errors.Join(err, w.SyncKeyValue())
+		w.stored()
+	}
+	return err
+}
+
+// TestCatchUp: idle blocks are not written into a contract that has replaced one of Ethereum's.
+func TestCatchUp(t *testing.T) {
+	d := runDev(t, t.TempDir(), newDevLog(t), ledger.Options{})
+	defer d.stop()
+	d.do(cheat.Command{Mine: &cheat.Mine{Blocks: 66}})
+	idle, slot := d.HeaderByNumber(65), common.BigToHash(big.NewInt(64))
+	caughtUp := func(change func(*state.StateDB)) (stored common.Hash) {
+		require.NoError(t, d.WithState(t.Context(), idle, func(st *state.StateDB) error {
+			change(st)
+			d.Development().CatchUp(st, idle)
+			stored = st.GetState(params.HistoryStorageAddress, slot)
+			return nil
+		}))
+		return stored
+	}
+	require.Equal(t, idle.ParentHash, caughtUp(func(*state.StateDB) {}))
+	require.Zero(t, caughtUp(func(st *state.StateDB) {
+		st.SetCode(params.HistoryStorageAddress, []byte{0}, tracing.CodeChangeUnspecified)
+	}))
+}
+
 // TestCrashWhileReverting: the next start carries out a revert that a crash has interrupted.
 func TestCrashWhileReverting(t *testing.T) {
 	dir, log := filepath.Join(t.TempDir(), "ledger"), newDevLog(t)
-	d := runDev(t, dir, log, ledger.Options{})
+	var crashed string
+	d := runDev(t, dir, log, ledger.Options{Develop: func(core *ledger.Core) (*ledger.Setup, error) {
+		setup, err := develop(core)
+		require.NoError(t, err)
+		setup.Store = orderWatcher{setup.Store, func() { crashed = copyDir(t, dir) }}
+		return setup, nil
+	}})
 	beef := common.HexToAddress("0xbeef")
 	d.pay(0, 0)
 	d.do(cheat.Command{Set: map[common.Address]cheat.Account{beef: {Balance: (*hexutil.Big)(big.NewInt(9))}}})
@@ -242,9 +294,12 @@ func TestCrashWhileReverting(t *testing.T) {
 	for nonce := range uint64(3) {
 		d.pay(0, nonce+1)
 	}
-	require.NoError(t, d.OrderRevert(0, d.Applied()))
-	crashed := copyDir(t, dir)
+	d.do(cheat.Command{Revert: new(uint64(0))})
 	d.stop()
+	l, err := ledger.Open(crashed, cheatGenesis(), ledger.Options{Develop: develop})
+	require.NoError(t, err)
+	require.Equal(t, want.Hash(), l.CurrentHeader().Hash(), "without the log")
+	require.NoError(t, l.Close())
 	d = runDev(t, crashed, log, ledger.Options{})
 	require.Equal(t, want.Hash(), d.CurrentHeader().Hash())
 	require.EqualValues(t, 9, d.balance(beef, want))

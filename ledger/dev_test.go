@@ -15,10 +15,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev/cheat"
+	"ledgerd/ledger/dev/devvm"
 	"ledgerd/ledger/index"
 	"ledgerd/test/testenv"
-	"ledgerd/vm"
 )
 
 func (d *devChain) change(s cheat.Settings) {
@@ -45,7 +45,7 @@ func (d *devChain) setLogger() {
 func (d *devChain) call(chainID, nonce uint64) *types.Receipt {
 	d.t.Helper()
 	id := new(big.Int).SetUint64(chainID)
-	tx, err := types.NewTx(&types.DynamicFeeTx{ChainID: id, Nonce: nonce, Gas: 30_000, To: &logger}).WithSignature(types.LatestSignerForChainID(id), vm.Impersonate(common.Address{7}))
+	tx, err := types.NewTx(&types.DynamicFeeTx{ChainID: id, Nonce: nonce, Gas: 30_000, To: &logger}).WithSignature(types.LatestSignerForChainID(id), devvm.Impersonate(common.Address{7}))
 	require.NoError(d.t, err)
 	raw, err := tx.MarshalBinary()
 	require.NoError(d.t, err)
@@ -138,7 +138,7 @@ func TestCatalogOfIdleBlocks(t *testing.T) {
 	d.mineMany(cheat.Mine{Blocks: 1e9})
 	d.pay(0, 0)
 	d.stop()
-	l, err := ledger.Open(dir, cheatGenesis(), ledger.Options{Catalog: true})
+	l, err := ledger.Open(dir, cheatGenesis(), ledger.Options{Catalog: true, Develop: develop})
 	require.NoError(t, err)
 	defer l.Close()
 	require.NoError(t, l.BuildCatalog(t.Context()))

@@ -45,5 +45,6 @@
 //     (heartbeat.go).
 //
 // The log of a development chain also has commands. They may make empty blocks, change the state
-// without a block, and remove the newest blocks. Their code is in dev_*.go, behind Ledger.dev.
+// without a block, and remove the newest blocks. Package dev has their code. The ledger knows it
+// only as a [Development], to which Apply gives each group in one call, and lends it a [Core].
 package ledger

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"errors"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
@@ -10,7 +9,6 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
-	"ledgerd/consensus"
 	"ledgerd/ledger/keyhint"
 )
 
@@ -52,15 +50,6 @@ func (l *Ledger) CatalogKeys() map[string]string {
 	return all
 }
 
-// OrderRevert stores the order to return to a snapshot, as a node has it on disk that was killed
-// while it carried out the command at an LSN.
-func (l *Ledger) OrderRevert(id int, lsn consensus.LSN) error {
-	c := *l.dev.cheats.Load()
-	s := c.Snapshots[id]
-	back := c.returnTo(s, l.HeaderByNumber(s.Block), consensus.Entry{LSN: lsn})
-	return errors.Join(l.store.db.Put(keyRollBack, back.encode()), l.store.db.SyncKeyValue())
-}
-
 // OnFS returns the options with another file system for the store.
 func (o Options) OnFS(fs vfs.FS) Options {
 	o.fs = fs
@@ -98,9 +87,9 @@ func (l *Ledger) CommitNext(change func(*state.StateDB)) (common.Hash, error) {
 
 // IdleBlocks returns the number of idle blocks of a development chain.
 func (l *Ledger) IdleBlocks() (n uint64) {
-	for _, a := range l.dev.cheats.Load().amended {
-		if a.Idle != nil {
-			n += a.Block + 1 - a.Idle.first()
+	for number := uint64(1); number <= l.CurrentHeader().Number.Uint64(); number++ {
+		if first, last := l.idleRun(number); first != nil {
+			n, number = n+last+1-number, last
 		}
 	}
 	return n

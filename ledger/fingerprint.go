@@ -31,7 +31,9 @@ func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 	published := l.CurrentHeader().Number.Uint64()
 	h := l.newest.Load()
 	for h != nil && h.Number.Uint64() > published && l.lsnOf(h) > lsn {
-		h = l.firstIdleWith(h)
+		if first, _ := l.idleRun(h.Number.Uint64()); first != nil {
+			h = first
+		}
 		h = l.GetHeader(h.ParentHash, h.Number.Uint64()-1)
 	}
 	if h != nil && l.lsnOf(h) > lsn {

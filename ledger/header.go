@@ -62,7 +62,7 @@ func UnixMilliOf(h *types.Header) uint64 {
 // positionOf is PositionOf for the headers of this chain. Blocks from another chain have no positions
 // here, whatever their extraData is.
 func (l *Ledger) positionOf(h *types.Header) (Position, bool) {
-	if h.Number.Uint64() <= max(l.border(), l.loaded()) {
+	if h.Number.Uint64() <= max(l.border(), l.ancestry().Loaded) {
 		return Position{}, false
 	}
 	return PositionOf(h)
@@ -74,13 +74,6 @@ func prevRandao(parent common.Hash, lsn consensus.LSN) common.Hash {
 	return crypto.Keccak256Hash(parent[:], binary.BigEndian.AppendUint64(nil, uint64(lsn)))
 }
 
-// envOf derives a block's environment from the entry, the parent and the parameters in force
-// (invariant 1). The caller holds exec, in the epoch of e.
-func (l *Ledger) envOf(parent *types.Header, e consensus.Entry) vm.Env {
-	position := Position{LSN: e.LSN, Epoch: e.Epoch, UnixMilli: e.UnixMilli}
-	return l.env(parent, l.exec.parameters, position, e.Digest)
-}
-
 // env returns the environment of the next block on parent, made from the entry at position.
 func (l *Ledger) env(parent *types.Header, p Parameters, position Position, digest consensus.Digest) vm.Env {
 	earliest := foreign.Seconds(parent)
@@ -89,7 +82,7 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 		earliest++
 	}
 	hash := parent.Hash()
-	env := vm.Env{
+	return vm.Env{
 		Number:     parent.Number.Uint64() + 1,
 		Time:       max(position.UnixMilli/1000, earliest),
 		ParentHash: hash,
@@ -101,10 +94,6 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 		Extra:      encodeExtra(position),
 		Limits:     l.limitsOf(p),
 	}
-	if l.dev != nil {
-		l.dev.cheats.Load().adjust(&env, parent, position.UnixMilli/1000)
-	}
-	return env
 }
 
 // NextHeader returns the header that the next block on head, the newest block, would have if its
@@ -113,6 +102,9 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 func (l *Ledger) NextHeader(head *types.Header, now time.Time) *types.Header {
 	position := Position{LSN: l.Applied() + 1, UnixMilli: uint64(max(0, now.UnixMilli()))}
 	env := l.env(head, l.NextParameters(), position, consensus.Digest{})
+	if l.dev != nil {
+		env = l.dev.Adjust(env, head, position.UnixMilli)
+	}
 	env.Extra = nil
 	return vm.HeaderOf(env)
 }

@@ -17,10 +17,12 @@ import (
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm/foreign"
 )
@@ -98,7 +100,7 @@ func (s *store) writeTail(g *genesis.Genesis, first *types.Header, tail []oldHea
 	}
 	for _, h := range []*types.Header{first, head.hashed} {
 		rawdb.WriteCanonicalHash(batch, h.Hash(), h.Number.Uint64())
-		err = errors.Join(err, s.writeForkPoint(batch, h))
+		err = errors.Join(err, putForeignHead(batch, h))
 	}
 	return errors.Join(err, batch.Put(sealedKey(head.hashed.Number.Uint64()), head.sealed.Extra), batch.Write())
 }
@@ -237,4 +239,14 @@ func headerOfJSON(engine *foreign.Engine, r io.Reader) (h oldHeader, err error) 
 		}
 	}
 	return h, fmt.Errorf("the fields of block %d do not give its hash %v; use an export of the block", h.sealed.Number, stated.Hash)
+}
+
+// putForeignHead stores a block of another chain as the head, without its body.
+func putForeignHead(batch ethdb.Batch, head *types.Header) error {
+	hash, number := head.Hash(), head.Number.Uint64()
+	rawdb.WriteHeader(batch, head)
+	rawdb.WriteBody(batch, hash, number, &types.Body{})
+	rawdb.WriteReceipts(batch, hash, number, nil)
+	rawdb.WriteHeadBlockHash(batch, hash)
+	return index.BeginAfter(batch, number)
 }

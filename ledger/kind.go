@@ -13,7 +13,6 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/txpool"
 )
@@ -21,7 +20,8 @@ import (
 // format is the version of the ledger's store and snapshots.
 const format = 2
 
-// Kind declares the ledger to a program. Its settings are an *Options.
+// Kind declares the ledger to a program. Its settings are an *Options. A program with development
+// chains takes dev.Kind instead.
 func Kind() apps.Kind {
 	return apps.Kind{
 		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
@@ -40,8 +40,7 @@ func Kind() apps.Kind {
 // app is a ledger as a node plays it.
 type app struct {
 	*Ledger
-	log       apps.LogReader
-	ownsForks bool
+	log apps.LogReader
 }
 
 var _ interface {
@@ -70,17 +69,11 @@ func openApp(env apps.Env) (apps.App, error) {
 	if err := unfinished(env.Dir); err != nil && !env.Offline {
 		return nil, err
 	}
-	if g.Ledger.Cheats {
-		opts.Forks = fork.NewStore(env.Dir+".forks", opts.Upstream, env.Logger)
-	}
 	l, err := Open(env.Dir, g, opts)
-	if err != nil && opts.Forks != nil {
-		err = errors.Join(err, opts.Forks.Close())
-	}
 	if err != nil {
 		return nil, err
 	}
-	return &app{Ledger: l, ownsForks: opts.Forks != nil}, nil
+	return &app{Ledger: l}, nil
 }
 
 // heartbeatTurn implements Options.Turn. The members of the last segment take turns in the order of
@@ -116,15 +109,6 @@ func (a *app) Attach(ctx context.Context, log apps.LogReader) error {
 // Work implements apps.Worker.
 func (a *app) Work(ctx context.Context, p apps.Log) error {
 	return a.work(ctx, p.(*apply.Applier), a.log)
-}
-
-// Close implements apps.App.
-func (a *app) Close() error {
-	err := a.Ledger.Close()
-	if a.ownsForks {
-		err = errors.Join(err, a.opts.Forks.Close())
-	}
-	return err
 }
 
 // Head implements apply.Blockchain.

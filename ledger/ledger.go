@@ -23,7 +23,6 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
-	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/keyhint"
@@ -50,11 +49,9 @@ type Options struct {
 	// before it, or false if this node does not try. nil: this node is the only one.
 	Turn func(block uint64) (others int, ok bool)
 
-	// Forks has what was read from other chains, which a development chain can continue. nil: it
-	// cannot.
-	Forks *fork.Store
-	// Upstream has the options of the Forks that Kind opens.
-	Upstream fork.Options
+	// Develop adds the development chain, if the genesis asks for one (package dev). Open calls it
+	// before the ledger has a head or a pool.
+	Develop func(*Core) (*Setup, error)
 
 	Pool    txpool.Options        `section:"pool" doc:"Transactions that wait to be ordered. All nodes should have the same settings."`
 	Batcher txpool.BatcherOptions `section:"batcher" doc:"How the node combines waiting transactions into records of the shared log."`
@@ -66,7 +63,8 @@ type Options struct {
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 
-	fs vfs.FS // of the store; tests replace it
+	fs       vfs.FS      // of the store; tests replace it
+	original Development // see Core.Original
 }
 
 // ensureDefaults replaces zero values by the defaults.
@@ -97,7 +95,10 @@ type Ledger struct {
 	engine   *beacon.Beacon
 	pool     *txpool.Pool
 	metrics  *metrics
-	dev      *devChain // nil, except in a development chain
+	blockGas uint64 // vm.Limits.BlockGas
+
+	dev     Development              // nil, except in a development chain
+	foreign atomic.Pointer[Ancestry] // nil: zero
 
 	player atomic.Pointer[apply.Applier] // set while Run runs
 	head   atomic.Pointer[types.Header]  // the published head
@@ -148,12 +149,13 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		return nil, err
 	}
 	l := &Ledger{
-		dir:     dir,
-		opts:    opts,
-		genesis: g,
-		store:   s,
-		engine:  beacon.New(ethash.NewFaker()),
-		recent:  newRecentBlocks(opts.CacheBytes / 8),
+		dir:      dir,
+		opts:     opts,
+		genesis:  g,
+		store:    s,
+		blockGas: maxBlockGas,
+		engine:   beacon.New(ethash.NewFaker()),
+		recent:   newRecentBlocks(opts.CacheBytes / 8),
 	}
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
@@ -171,19 +173,21 @@ func (l *Ledger) open() (err error) {
 	config, prefix := l.genesis.Rules()
 	l.config, l.executor = config, vm.NewExecutor(config, l)
 	l.executor.Continue(prefix)
+	var setup *Setup
 	if l.genesis.Ledger.Cheats {
-		l.dev = newDevChain(l)
+		if setup, err = l.develop(); err != nil {
+			return err
+		}
 	}
 	l.hints = keyhint.NewScheme(l.executor.Signer())
-	if err := l.recover(); err != nil {
+	if err := l.recover(setup); err != nil {
 		return err
 	}
-	l.opts.Pool.Rewinds = l.dev != nil
 	if l.pool, err = txpool.Open(poolChain{l}, l.opts.Pool); err != nil {
 		return err
 	}
-	if l.dev != nil {
-		l.pool.Pause(l.dev.cheats.Load().paused())
+	if setup != nil {
+		l.pool.Pause(setup.Paused)
 	}
 	l.writer.start(l, l.opts.PipelineDepth)
 	return nil
@@ -228,8 +232,7 @@ func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogR
 	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, applier, batching)) })
 	g.Go(func() error { l.beat(ctx, log); return nil })
 	if l.dev != nil {
-		l.dev.begin.Do(func() { close(l.dev.working) })
-		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
+		g.Go(func() error { return ignoreEnd(ctx, l.dev.Run(ctx)) })
 	}
 	g.Go(func() error { l.pool.Run(ctx, applier.Quorum); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
@@ -269,18 +272,24 @@ func (l *Ledger) enterChain(ctx context.Context, log apps.LogReader, applied con
 // propose appends one batch. If the batch becomes a block, propose returns after that block is
 // published.
 func (l *Ledger) propose(ctx context.Context, payload []byte) error {
-	out, err := l.player.Load().Propose(ctx, payload)
+	_, err := l.order(ctx, l.player.Load(), payload)
+	return err
+}
+
+// order appends a record, and returns its result once its block, if there is one, is published.
+func (l *Ledger) order(ctx context.Context, applier *apply.Applier, payload []byte) (any, error) {
+	out, err := applier.Propose(ctx, payload)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if r, ok := out.Result.(*batchResult); ok {
 		select {
 		case <-r.Published:
 		case <-l.writer.failed:
-			return l.writer.err
+			return nil, l.writer.err
 		}
 	}
-	return nil
+	return out.Result, nil
 }
 
 // Drain returns once every executed block is published.
@@ -323,11 +332,6 @@ func (l *Ledger) storeApplied(ctx context.Context) (consensus.LSN, error) {
 	}
 	if err := l.writer.drain(ctx); err != nil {
 		return 0, err
-	}
-	if l.opts.Forks != nil {
-		if err := l.opts.Forks.Sync(); err != nil {
-			return 0, fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
-		}
 	}
 	if err := putApplied(l.store.db, l.Applied()); err != nil {
 		return 0, fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
@@ -377,13 +381,8 @@ func (l *Ledger) Applied() consensus.LSN { return consensus.LSN(l.applied.Load()
 // Durable implements apps.App.
 func (l *Ledger) Durable() consensus.LSN { return consensus.LSN(l.durable.Load()) }
 
-// ChainConfig returns the rules of the chain.
-func (l *Ledger) ChainConfig() *params.ChainConfig {
-	if l.dev != nil {
-		return l.dev.nextConfig()
-	}
-	return l.config
-}
+// ChainConfig returns the rules of the chain, with the chain id of the next block.
+func (l *Ledger) ChainConfig() *params.ChainConfig { return l.executor.NextConfig() }
 
 // Executor returns the executor, for calls and estimates.
 func (l *Ledger) Executor() *vm.Executor { return l.executor }

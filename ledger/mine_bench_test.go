@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev/cheat"
 )
 
 // BenchmarkMine makes a million blocks.

@@ -11,7 +11,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/batch"
-	"ledgerd/ledger/cheat"
 )
 
 // The reasons why transactions were skipped are not part of the chain. The ledger stores them by
@@ -95,11 +94,6 @@ func (s *store) forgetRefusals(lsn consensus.LSN) error {
 
 // describe returns a line for people about a record of the ledger.
 func describe(payload []byte) string {
-	if cheat.Is(payload) {
-		if c, err := cheat.Decode(payload); err == nil {
-			return c.String()
-		}
-	}
 	raws, err := batch.Decode(payload, batch.Limits{})
 	switch {
 	case err != nil:

@@ -43,11 +43,7 @@ const maxBlockGas = 2_000_000_000
 func (l *Ledger) Limits() vm.Limits { return l.limitsOf(l.NextParameters()) }
 
 func (l *Ledger) limitsOf(p Parameters) vm.Limits {
-	limits := vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes}
-	if !l.genesis.Ledger.Cheats { // a development chain only harms its owner
-		limits.BlockGas = maxBlockGas
-	}
-	return limits
+	return vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes, BlockGas: l.blockGas}
 }
 
 // ParameterChange is the ledger's part of consensus.Spec.Apps. A nil field keeps the value of the
@@ -180,8 +176,8 @@ func (c ParameterChange) Params() map[string]string {
 	return params
 }
 
-// with returns p after a change.
-func (p Parameters) with(c ParameterChange) Parameters {
+// With returns p after a change.
+func (p Parameters) With(c ParameterChange) Parameters {
 	if c.GasLimit != nil {
 		p.GasLimit = *c.GasLimit
 	}
@@ -237,7 +233,7 @@ func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Para
 	for _, seg := range segments {
 		// follow logs the error of an invalid change.
 		if c, err := decodeParameterChange(seg.Spec.Apps[App]); err == nil {
-			p = p.with(ParameterChange{Heartbeat: c.Heartbeat, MaxTxGas: c.MaxTxGas, MaxTxBytes: c.MaxTxBytes})
+			p = p.With(ParameterChange{Heartbeat: c.Heartbeat, MaxTxGas: c.MaxTxGas, MaxTxBytes: c.MaxTxBytes})
 		}
 	}
 	return p
@@ -277,7 +273,7 @@ func (l *Ledger) follow(p Parameters, seg consensus.Segment) Parameters {
 		l.opts.Logger.Error("segment has invalid ledger parameters, the old ones stay in force", "segment", uint64(seg.Epoch), "err", err)
 		return p
 	}
-	next := p.with(change)
+	next := p.With(change)
 	if len(seg.Spec.Apps[App]) > 0 {
 		l.opts.Logger.Info("ledger parameters", "segment", uint64(seg.Epoch), "lsn", uint64(seg.Base), "gasLimit", next.GasLimit, "baseFee", next.BaseFee,
 			"coinbase", next.Coinbase, "heartbeat", next.Heartbeat, "maxTxGas", next.MaxTxGas, "maxTxBytes", next.MaxTxBytes)

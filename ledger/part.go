@@ -54,7 +54,7 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 }
 
 func (l *Ledger) checkPart(tx *types.Transaction) error {
-	if _, impersonated := vm.Impersonated(tx); impersonated {
+	if _, r, s := tx.RawSignatureValues(); !crypto.ValidateSignatureValues(0, r, s, true) { // a development chain's pool takes these
 		return types.ErrInvalidSig
 	} else if !tx.Protected() {
 		return errors.New("only replay-protected (EIP-155) transactions take part")
@@ -73,12 +73,10 @@ func transactionsIn(r consensus.Record) ([][]byte, error) {
 	return parts[App], err
 }
 
-// applyParts is Apply for an atomic entry. The caller holds exec.
-func (l *Ledger) applyParts(ctx context.Context, b apps.Batch, p *preparation) ([]any, error) {
-	v := &voter{commands: b.Commands, prepared: p, gas: l.newSpace(l.exec.parameters.GasLimit).limit}
-	if l.dev != nil && l.dev.forked.Load() != nil { // it repeats an execution until the upstream has answered
-		v.refusal = apps.Classify(consensus.ErrInvalid, errors.New("a fork of another chain takes no part in atomic commits"))
-	}
+// applyParts is applyGroup for an atomic entry. The caller holds exec.
+func (l *Ledger) applyParts(g Group, execute func(*Draft) error) ([]any, error) {
+	b, p := g.Batch, g.prepared[0]
+	v := &voter{commands: b.Commands, prepared: p, gas: l.newSpace(l.exec.parameters.GasLimit).limit, refusal: g.Refusal}
 	if p.voter = v; len(b.Commands) == 0 || v.refusal != nil {
 		p = new(preparation)
 	}
@@ -87,7 +85,7 @@ func (l *Ledger) applyParts(ctx context.Context, b apps.Batch, p *preparation) (
 			return nil, err
 		}
 	}
-	done, err := l.apply(ctx, b.Entries, []*preparation{p})
+	done, err := l.applyBlock(b.Entries, []*preparation{p}, execute)
 	if err != nil {
 		return nil, err
 	}

@@ -102,11 +102,16 @@ func (l *Ledger) startStretch() {
 			l.prepare(p, s.records[i], &w)
 		}
 		s.records, s.prepared = nil, nil // an idle ledger keeps its newest stretch
-		counts := l.hints.Senders(w.txs, w.hints)
-		l.metrics.hinted.Add(float64(counts.Hinted))
-		l.metrics.recovered.Add(float64(counts.Recovered))
-		l.metrics.falseHints.Add(float64(counts.False))
+		l.findSenders(w)
 	}()
+}
+
+// findSenders caches the senders in the transactions. It checks their hints or recovers them.
+func (l *Ledger) findSenders(unknown unknownSenders) {
+	counts := l.hints.Senders(unknown.txs, unknown.hints)
+	l.metrics.hinted.Add(float64(counts.Hinted))
+	l.metrics.recovered.Add(float64(counts.Recovered))
+	l.metrics.falseHints.Add(float64(counts.False))
 }
 
 // unknownSenders are the transactions of a stretch that are not from this node's pool.

@@ -15,7 +15,6 @@ import (
 	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 
-	"ledgerd/ledger/fork"
 	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
@@ -63,16 +62,13 @@ func (l *Ledger) canonicalHash(number uint64) common.Hash {
 	case number > head.Number.Uint64():
 		return common.Hash{} // perhaps written, but not published
 	}
-	if last := l.forkPoint(); last != nil && number <= last.Number {
-		if number < last.Number {
-			return common.Hash{}
-		}
-		return last.Hash
-	}
-	if number == 0 && l.dev != nil {
-		if origin := l.dev.cheats.Load().Origin; origin != nil {
-			return *origin
-		}
+	switch a := l.ancestry(); {
+	case a.Fork != nil && number < a.Fork.Number:
+		return common.Hash{}
+	case a.Fork != nil && number == a.Fork.Number:
+		return a.Fork.Hash
+	case a.Origin != nil && number == 0:
+		return *a.Origin
 	}
 	return rawdb.ReadCanonicalHash(l.store.db, number)
 }
@@ -89,10 +85,13 @@ func (l *Ledger) HeaderByNumber(number uint64) *types.Header {
 // HeaderByHash returns a header, nil if it is unknown.
 func (l *Ledger) HeaderByHash(hash common.Hash) *types.Header {
 	h := l.readHead(hash)
-	if h != nil && hash == aliasOf(h.Number.Uint64()) { // an idle block
+	if h == nil {
+		return nil
+	}
+	if idle, _ := l.idleRun(h.Number.Uint64()); idle != nil { // an alias also finds an idle block
 		hash = h.Hash()
 	}
-	if h == nil || l.canonicalHash(h.Number.Uint64()) != hash {
+	if l.canonicalHash(h.Number.Uint64()) != hash {
 		return nil
 	}
 	return h
@@ -167,7 +166,7 @@ func (l *Ledger) ReceiptsByHash(hash common.Hash) types.Receipts {
 	}
 	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.config)
 	if l.dev != nil && r != nil {
-		l.dev.setCreated(r, l.BlockByHash(hash))
+		l.setCreated(r, l.BlockByHash(hash))
 	}
 	if r != nil {
 		l.recent.receipts.Add(hash, r)
@@ -217,13 +216,13 @@ func (l *Ledger) TransactionStatus(hash common.Hash) TransactionStatus {
 
 // WithState calls f with the state after h's block. f must only read, and must reset its results
 // first, because it may run several times: the tries of a state can move while f reads them
-// (statestore.Store.Read). Errors: ErrStateUnavailable, fork.ErrUpstream, or an error of f.
+// (statestore.Store.Read). Errors: ErrStateUnavailable, statestore.ErrBase, or an error of f.
 func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if h.Number.Uint64() < l.loaded() {
-		return fmt.Errorf("%w: block %d is from a state file, which has only the state of block %d", ErrStateUnavailable, h.Number, l.loaded())
+	if loaded := l.ancestry().Loaded; h.Number.Uint64() < loaded {
+		return fmt.Errorf("%w: block %d is from a state file, which has only the state of block %d", ErrStateUnavailable, h.Number, loaded)
 	}
 	var unreadable error
 	number, root := l.stateAfter(h)
@@ -232,13 +231,16 @@ func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.S
 		if err != nil {
 			return err
 		}
-		err = withAncestors(l.Fork(), func() error { return f(st) })
+		check := l.watch()
+		if err = f(st); err == nil {
+			err = check()
+		}
 		if unreadable = st.Error(); unreadable != nil {
 			return unreadable // what f made of it does not count
 		}
 		return err
 	})
-	if errors.Is(err, fork.ErrUpstream) {
+	if errors.Is(err, statestore.ErrBase) {
 		return err
 	}
 	if unreadable != nil || errors.Is(err, statestore.ErrPruned) {
@@ -281,11 +283,7 @@ func (l *Ledger) GetHeader(hash common.Hash, number uint64) *types.Header {
 	if h, ok := l.unwritten.Load(hash); ok {
 		return h.(*types.Header)
 	}
-	h := l.readHeader(hash, number)
-	if chain := l.Fork(); h == nil && chain != nil && number < l.base() {
-		return chain.Ancestor(hash)
-	}
-	return h
+	return l.readHeader(hash, number)
 }
 
 // GetHeaderByNumber implements consensus.ChainHeaderReader.

@@ -11,29 +11,26 @@ import (
 // firstBlock returns the number of the first block with transactions that the store may have.
 func (l *Ledger) firstBlock() uint64 { return l.base() + 1 }
 
-// recover brings the ledger to the newest stored block (invariant 3).
-func (l *Ledger) recover() error {
-	if err := l.rollBack(); err != nil {
+// recover brings the ledger to the newest stored block (invariant 3). setup is nil, except in a
+// development chain.
+func (l *Ledger) recover(setup *Setup) error {
+	if err := l.rollBack(nil); err != nil {
 		return err
-	}
-	if l.dev != nil {
-		if err := l.dev.openCheats(); err != nil {
-			return err
-		}
 	}
 	head := l.storedHead()
 	if head == nil {
 		return fmt.Errorf("ledger: %w: the head block is missing from the store", consensus.ErrCorrupt)
 	}
-	if err := l.store.checkChain(max(l.firstBlock(), l.afterIdle()), head.Number.Uint64()); err != nil {
+	next, epoch := l.parametersOf(head)
+	stored := l.firstBlock() // no later block may be missing
+	if setup != nil {
+		next, stored = setup.Parameters, max(stored, setup.AfterIdle)
+	}
+	if err := l.store.checkChain(stored, head.Number.Uint64()); err != nil {
 		return err
 	}
 	if err := l.checkBorder(head); err != nil && !errors.Is(err, errIncomplete) { // an import or a snapshot may follow
 		return err
-	}
-	next, epoch := l.parametersOf(head)
-	if l.dev != nil {
-		next = l.dev.cheats.Load().Parameters
 	}
 	after, wanted := l.stateAfter(head)
 	if number, root := l.store.state.Head(); number != after {

@@ -17,6 +17,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
@@ -39,20 +40,12 @@ type rollbackTarget struct {
 	Block uint64        // the newest block that stays
 	LSN   consensus.LSN // the applied LSN after the roll back
 	Head  uint64        // the newest block now
-
-	// In a development chain, a command returns to a state, and dev has the cheats from then on.
-	state uint64
-	dev   *chainReturn
 }
 
-// encode returns the stored form: block, LSN, and for a development chain the state, 8 bytes each,
-// and the cheats.
+// encode returns the stored order: block and LSN, 8 bytes each. The order of a development chain's
+// Rewind continues with the state in 8 bytes, and the note.
 func (r *rollbackTarget) encode() []byte {
-	order := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.Block), uint64(r.LSN))
-	if r.dev == nil {
-		return order
-	}
-	return append(binary.BigEndian.AppendUint64(order, r.state), mustJSON(r.dev)...)
+	return binary.BigEndian.AppendUint64(chaindb.Number(r.Block), uint64(r.LSN))
 }
 
 func (r *rollbackTarget) Error() string {
@@ -185,14 +178,14 @@ func (l *Ledger) prepareRollback(r *rollbackTarget) error {
 	return nil
 }
 
-// rollBack carries out a stored rollbackTarget, if there is one.
-func (l *Ledger) rollBack() error {
+// rollBack carries out the stored order, if there is one. Without settle, it must be a rollbackTarget.
+func (l *Ledger) rollBack(settle Settler) error {
 	db := l.store.db
 	if ordered, err := db.Has(keyRollBack); err != nil || !ordered {
 		return err
 	}
 	order, err := db.Get(keyRollBack)
-	if err != nil || len(order) != 16 && (l.dev == nil || len(order) < 24) {
+	if err != nil || len(order) != 16 && (settle == nil || len(order) < 24) {
 		return fmt.Errorf("ledger: roll back: %w: %x: %w", consensus.ErrCorrupt, order, err)
 	}
 	to, lsn := binary.BigEndian.Uint64(order), consensus.LSN(binary.BigEndian.Uint64(order[8:]))
@@ -202,14 +195,14 @@ func (l *Ledger) rollBack() error {
 		l.opts.Logger.Warn("removing the newest blocks: the log was recovered without their entries", "after", to, "lsn", uint64(lsn))
 	} else {
 		state = binary.BigEndian.Uint64(order[16:])
-		if head, err = l.store.rollBackCheats(batch, to, order[24:]); err != nil {
+		if head, err = settle(batch, to, order[24:]); err != nil {
 			return fmt.Errorf("ledger: roll back: %w", err)
 		}
 	}
 	var g errgroup.Group // in any order, since each step can be repeated
 	g.Go(func() error {
 		if len(order) > 16 {
-			return l.dev.dropBlocks(to, head)
+			return l.dropBlocks(to, head)
 		}
 		return l.removeBlocks(to)
 	})
@@ -268,4 +261,18 @@ func (l *Ledger) removeBlocks(to uint64) error {
 	}
 	l.recent.purge()
 	return nil
+}
+
+// dropBlocks is removeBlocks for a development chain, which returns often and over many blocks. It keeps
+// the lookup entries, which lead nowhere then or to a block without the transaction.
+func (l *Ledger) dropBlocks(to uint64, head common.Hash) error {
+	batch := l.store.db.NewBatch()
+	rawdb.WriteHeadBlockHash(batch, head)
+	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, sendersPrefix} {
+		if err := batch.DeleteRange(append([]byte{table}, chaindb.Number(to+1)...), []byte{table, 0xff}); err != nil {
+			return err
+		}
+	}
+	l.recent.purge()
+	return batch.Write()
 }

@@ -137,7 +137,7 @@ func (l *Ledger) Restore(ctx context.Context, r io.Reader) error {
 	if err := l.exchange(fresh); err != nil {
 		return fmt.Errorf("ledger: restore: %w", err)
 	}
-	return l.recover()
+	return l.recover(nil)
 }
 
 // loadSnapshot fills the new directory fresh from r and verifies the result.

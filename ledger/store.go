@@ -208,14 +208,6 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *in
 	// Only a development chain has several blocks.
 	indexed := make([]index.Block, 0, 1)
 	for _, b := range blocks {
-		if b.amended != nil {
-			if err := putAmendment(batch, *b.amended); err != nil {
-				return fmt.Errorf("ledger: block %d: %w", b.amended.Block, err)
-			}
-		}
-		if b.block == nil {
-			continue
-		}
 		receipts := types.EncodeBlockReceiptLists([]types.Receipts{b.receipts})[0]
 		if err := s.addBlock(batch, b, receipts, signer); err != nil {
 			return fmt.Errorf("ledger: block %d: %w", b.block.NumberU64(), err)
@@ -228,8 +220,8 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *in
 	last := blocks[len(blocks)-1]
 	rawdb.WriteHeadBlockHash(batch, last.block.Hash())
 	err := putApplied(batch, last.lsn)
-	if last.cheats != nil {
-		err = errors.Join(err, batch.Put(keyCheats, last.cheats.encode()))
+	for _, pair := range last.keys {
+		err = errors.Join(err, batch.Put(pair[0], pair[1]))
 	}
 	if err == nil {
 		err = indexes.Write(batch, indexed)
@@ -238,9 +230,7 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *in
 		return fmt.Errorf("ledger: block %d: %w", last.block.NumberU64(), err)
 	}
 	for _, b := range blocks {
-		if b.block != nil {
-			s.state.Written(b.state)
-		}
+		s.state.Written(b.state)
 	}
 	return nil
 }

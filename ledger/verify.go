@@ -13,7 +13,6 @@ import (
 
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
-	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
 	"ledgerd/vm/foreign"
@@ -81,8 +80,8 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		return v, fmt.Errorf("verify blocks %d to %d: the head is block %d", q.From, q.To, head)
 	}
 	check := verification{Ledger: l, query: &q}
-	if l.forkPoint() != nil || l.base() > 0 || l.loaded() > 0 { // earlier blocks are another chain's
-		q.From = max(q.From, l.firstBlock(), l.loaded()+1)
+	if a := l.ancestry(); a.Fork != nil || l.base() > 0 || a.Loaded > 0 { // earlier blocks are another chain's
+		q.From = max(q.From, l.firstBlock(), a.Loaded+1)
 		if check.parent = l.HeaderByNumber(q.From - 1); q.From > q.To {
 			return v, nil
 		}
@@ -95,7 +94,8 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		if err := ctx.Err(); err != nil {
 			return v, err
 		}
-		if last := min(l.skipIdle(n)-1, q.To); n > 0 && last >= n { // idle blocks are not stored, so nothing can be damaged
+		if idle, last := l.idleRun(n); idle != nil { // idle blocks are not stored, so nothing can be damaged
+			last = min(last, q.To)
 			if check.parent = l.HeaderByNumber(last); check.parent == nil {
 				return v, fmt.Errorf("verify block %d: the chain has returned to an earlier block", last)
 			}
@@ -300,7 +300,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 			if digest, next = e.Digest, next+1; e.LSN == at.LSN {
 				return true, sameEntries(b, at, e, raws, heartbeat)
 			}
-			if !e.More || c.dev != nil && cheat.Is(e.Record.Payload) {
+			if command, invalid := c.command(e.Record.Payload); !e.More || command != nil || invalid != nil {
 				room, raws, heartbeat = c.newSpace(b.GasLimit()), nil, false
 			}
 		}
@@ -318,19 +318,17 @@ func (c *verification) further(ctx context.Context, b *types.Block, at Position)
 	case err != nil:
 		return false, err
 	}
-	var p preparation
-	if _, err := c.decode(&p, entries[0].Record); err != nil || p.command == nil || p.command.Mine == nil || p.command.Mine.Blocks < 2 {
+	if _, command, err := c.decode(entries[0].Record); err != nil || command == nil || command.Blocks < 2 {
 		return false, corrupt("its parent is from lsn %d too, which is no command to make several blocks", at.LSN)
 	}
 	return true, sameEntries(b, at, entries[0], nil, true)
 }
 
 // transactionsOf returns the records of transactions in an entry, and those that decode. raws is
-// nil if the entry makes no block, and empty if it is a heartbeat. command reports that the entry
+// nil if the entry makes no block, and empty if it is a heartbeat. isCommand reports that the entry
 // is a development chain's command, which shares its block with no other entry.
-func (c *verification) transactionsOf(e consensus.Entry) (raws [][]byte, txs []*types.Transaction, command bool) {
-	var p preparation
-	raws, err := c.decode(&p, e.Record)
+func (c *verification) transactionsOf(e consensus.Entry) (raws [][]byte, txs []*types.Transaction, isCommand bool) {
+	raws, command, err := c.decode(e.Record)
 	if err != nil {
 		return nil, nil, false
 	}
@@ -339,7 +337,20 @@ func (c *verification) transactionsOf(e consensus.Entry) (raws [][]byte, txs []*
 			txs = append(txs, tx)
 		}
 	}
-	return raws, txs, p.command != nil
+	return raws, txs, command != nil
+}
+
+// decode returns the transactions of a record, and its command if it is one.
+func (c *verification) decode(r consensus.Record) (raws [][]byte, command *Command, err error) {
+	if !consensus.IsAtomic(r.App) {
+		if command, err = c.command(r.Payload); err != nil {
+			return nil, nil, err
+		} else if command != nil {
+			return command.Transactions, command, nil
+		}
+	}
+	raws, err = transactionsIn(r)
+	return raws, nil, err
 }
 
 // sameEntries checks that a block was made from entries with these transactions. e is the last of
@@ -378,7 +389,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	err = c.WithState(ctx, c.parent, func(st *state.StateDB) error {
 		_, root := c.stateAfter(c.parent)
 		if c.dev != nil {
-			c.dev.catchUp(st, c.dev.idleBefore(c.parent))
+			c.dev.CatchUp(st, c.parent)
 		}
 		_, err := st.Database().OpenTrie(root)
 		if rooted = err == nil; errors.Is(err, statestore.ErrNoTries) {

@@ -52,9 +52,7 @@ func (w *writer) run(l *Ledger) (err error) {
 			}
 		}
 		for _, before := range b.before {
-			if before.block != nil { // the head after idle blocks announces them too
-				l.publish(before)
-			}
+			l.publish(before)
 		}
 		l.publish(b)
 		close(b.published)

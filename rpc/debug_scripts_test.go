@@ -16,7 +16,7 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) != 2 || os.Args[1] != trace.ChildCommand {
 		m.Run()
-	} else if trace.RunChild(os.Stdin, os.Stdout) != nil {
+	} else if trace.RunChild(os.Stdin, os.Stdout, nil) != nil {
 		os.Exit(1)
 	}
 }

@@ -2,13 +2,11 @@ package vm
 
 import (
 	"context"
-	"math/big"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/tracing"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/stretchr/testify/require"
 )
@@ -38,17 +36,4 @@ func TestBegin(t *testing.T) {
 		require.NotEqual(t, root(func(*blockRun) {}), want)
 		require.Equal(t, want, root(func(r *blockRun) { r.begin(c.head) }), "%v", replaced)
 	}
-}
-
-// TestCatchUp: idle blocks are not written into a contract that has replaced one of Ethereum's.
-func TestCatchUp(t *testing.T) {
-	c := newChain(t, nil)
-	idle := []*types.Header{{Number: big.NewInt(1), Time: 1, ParentHash: common.Hash{1}, ParentBeaconRoot: &common.Hash{2}}}
-	st := c.state()
-	CatchUp(st, idle)
-	require.Equal(t, common.Hash{1}, st.GetState(params.HistoryStorageAddress, common.Hash{}))
-	st = c.state()
-	st.SetCode(params.HistoryStorageAddress, []byte{0}, tracing.CodeChangeUnspecified)
-	CatchUp(st, idle)
-	require.Zero(t, st.GetState(params.HistoryStorageAddress, common.Hash{}))
 }

@@ -34,6 +34,8 @@
 // A chain may begin with the blocks of another client (prefix.go). These replay under their own
 // rules, and the next block begins by creating the contracts that a ledger needs.
 //
+// A development chain changes a few rules through a [Variant].
+//
 // [Executor.Rerun] executes a finished block again, transaction by transaction, for tracers. By
 // invariant 3 tracers see the original execution. Result.Touched lists the accounts that each
 // transaction involved. It feeds an index for explorers and does not influence the chain.

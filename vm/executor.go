@@ -40,6 +40,8 @@ type Env struct {
 
 	// AllowEmpty makes a block even if no transaction is included. It is not in the header.
 	AllowEmpty bool
+	// RecordWrites asks for Result.Written. It is not in the header.
+	RecordWrites bool
 	// Referee may be nil. It is not in the header.
 	Referee Referee
 }
@@ -60,8 +62,8 @@ type Result struct {
 	// Created holds the contracts that the transactions of Block have created, at any depth. It is
 	// for a local index too.
 	Created []Creation
-	// Written holds the keys of the slots that contracts have set, with repetitions. Only a development
-	// chain has them.
+	// Written holds the keys of the slots that contracts have set, with repetitions, if
+	// Env.RecordWrites asks for them.
 	Written []common.Hash
 	// Reverts holds the data of each transaction that ended in REVERT, by its index in Block. Empty
 	// and very long data is left out (smallRevertBytes). It does not influence the chain either.
@@ -86,13 +88,13 @@ type Skipped struct {
 // An Executor executes blocks, calls and replays for one chain. Its only state is caches. All
 // methods may be called concurrently, each with its own StateDB.
 type Executor struct {
-	config *params.ChainConfig
-	chain  core.ChainContext
-	signer types.Signer
-	prefix *Prefix // nil: none
+	config  *params.ChainConfig
+	chain   core.ChainContext
+	variant Variant
+	signer  types.Signer // the variant's
+	prefix  *Prefix      // nil: none
 	// jumpDests holds the results of JUMPDEST analysis by code hash, for all blocks and calls.
 	jumpDests gethvm.JumpDestCache
-	chainID   func(number uint64) uint64 // nil, except in a development chain
 }
 
 // NewExecutor returns an executor for the chain with the given rules (see [ValidateChainConfig]).
@@ -102,15 +104,10 @@ func NewExecutor(config *params.ChainConfig, chain core.ChainContext) *Executor 
 	return &Executor{
 		config:    config,
 		chain:     chain,
+		variant:   ethereum{config},
 		signer:    types.LatestSigner(config),
 		jumpDests: core.NewJumpDestCache(),
 	}
-}
-
-// Impersonates reports whether Develop was called.
-func (x *Executor) Impersonates() bool {
-	_, ok := x.signer.(impersonating)
-	return ok
 }
 
 // Chain returns the chain of NewExecutor.
@@ -118,10 +115,7 @@ func (x *Executor) Chain() core.ChainContext { return x.chain }
 
 // SignerOf returns the signer that recovers the senders of a block's transactions.
 func (x *Executor) SignerOf(number *big.Int, time uint64) types.Signer {
-	if x.Impersonates() {
-		return x.signer
-	}
-	return types.MakeSigner(x.config, number, time)
+	return x.variant.SignerOf(number, time)
 }
 
 // Signer returns the signer that recovers senders. Senders recovered earlier with this signer
@@ -148,6 +142,9 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 	}
 	run := newBlockRun(x, st, header, env.Limits)
 	defer run.release()
+	if env.RecordWrites {
+		run.accounts.written = &run.Written
+	}
 
 	run.begin(parent)
 	if err := st.Error(); err != nil {
@@ -165,6 +162,22 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 		return nil, fmt.Errorf("block %d: %w", env.Number, err)
 	}
 	return new(run.Result), nil
+}
+
+// Preview is Execute for a block that is only shown to clients. It computes no state root, so st
+// needs no tries, and the block has the root of its parent. Afterwards st has the block's changes.
+// The error is the state database's.
+func (x *Executor) Preview(st *state.StateDB, parent, header *types.Header, limits Limits, txs []*types.Transaction) (*types.Block, error) {
+	header = types.CopyHeader(header)
+	run := newBlockRun(x.after(parent), st, header, limits)
+	defer run.release()
+	run.begin(parent)
+	for _, tx := range txs {
+		_ = run.apply(tx) // the transaction is left out
+	}
+	header.GasUsed, header.Root, header.RequestsHash = run.gas.Used(), parent.Root, &types.EmptyRequestsHash
+	body := &types.Body{Transactions: run.txs, Withdrawals: types.Withdrawals{}}
+	return types.NewBlock(header, body, run.Receipts, trie.NewStackTrie(nil)), st.Error()
 }
 
 // newHeader returns the header of the block that env describes, without the results of execution.
@@ -245,9 +258,6 @@ func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Li
 		gas:    core.NewGasPool(limits.GasOf(header.GasLimit)),
 
 		accounts: recorder{StateDB: st, coinbase: seen.Coinbase},
-	}
-	if x.Impersonates() {
-		r.accounts.written = &r.Written
 	}
 	r.newEVM()
 	return r

@@ -118,3 +118,11 @@ func (r *recorder) AddressInAccessList(a common.Address) bool {
 	}
 	return r.StateDB.AddressInAccessList(a)
 }
+
+// SetState implements go-ethereum's vm.StateDB.
+func (r *recorder) SetState(account common.Address, key, value common.Hash) common.Hash {
+	if r.written != nil {
+		*r.written = append(*r.written, key)
+	}
+	return r.StateDB.SetState(account, key, value)
+}

@@ -21,7 +21,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
-	"ledgerd/ledger"
+	"ledgerd/ledger/dev"
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
 	"ledgerd/node/sqlport"
@@ -34,7 +34,7 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
-		Apps:     []apps.Kind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
+		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}
 }

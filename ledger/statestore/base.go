@@ -1,6 +1,8 @@
 package statestore
 
 import (
+	"errors"
+
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -18,6 +20,9 @@ type Base interface {
 	Code(hash common.Hash) []byte
 	Slot(account common.Address, key common.Hash) (common.Hash, error)
 }
+
+// ErrBase is wrapped by the errors of a Base that cannot be read now. The stored state is not damaged.
+var ErrBase = errors.New("the upstream of the fork gave no answer")
 
 // SetBase sets the state below state 0; nil: none. Nothing may be executed or written meanwhile.
 func (s *Store) SetBase(b Base) {

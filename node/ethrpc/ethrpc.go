@@ -16,6 +16,7 @@ import (
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
+	devchain "ledgerd/ledger/dev"
 	"ledgerd/ledger/txpool"
 	"ledgerd/node"
 	"ledgerd/node/config"
@@ -106,8 +107,8 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 		}
 	}
 	pool := spacedPool{s.Ledger.Pool(), n.Log()}
-	if opts.KeyStore != nil && s.Ledger.HasCheats() {
-		s.Methods, err = dev.New(server, s.Ledger, pool, n.Log(), opts, s.Ledger, settings.Dev)
+	if chain := devchain.Of(s.Ledger); opts.KeyStore != nil && chain != nil {
+		s.Methods, err = dev.New(server, s.Ledger, pool, n.Log(), opts, chain, settings.Dev)
 	} else {
 		s.Methods, err = rpc.New(server, s.Ledger, pool, n.Log(), opts)
 	}
@@ -138,7 +139,9 @@ func (s *Server) Run(ctx context.Context) error {
 			close(*s.next.Swap(new(make(chan struct{}))))
 		case <-ctx.Done():
 			subscription.Unsubscribe()
-			s.Ledger.InterruptFork() // or a request could wait for the upstream
+			if chain := devchain.Of(s.Ledger); chain != nil {
+				chain.InterruptFork() // or a request could wait for the upstream
+			}
 			return g.Wait()
 		}
 	}

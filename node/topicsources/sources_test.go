@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/network"
 	"ledgerd/ledger"
+	"ledgerd/ledger/dev"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node"
 	"ledgerd/node/config"
@@ -33,7 +34,7 @@ import (
 var (
 	program = node.Program{
 		Engines:  []engine.Kind{local.Kind()},
-		Apps:     []apps.Kind{ledger.Kind(), etcd.Kind()},
+		Apps:     []apps.Kind{dev.Kind(), etcd.Kind()},
 		Services: []node.Service{ethrpc.Service(), Service()},
 	}
 	administrator = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))

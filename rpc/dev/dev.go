@@ -16,23 +16,23 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
-	"ledgerd/ledger/fork"
+	devchain "ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
+	"ledgerd/ledger/dev/fork"
 	"ledgerd/rpc"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/query"
 )
 
-// Cheats is a development chain, whose clock, accounts and head obey the clients. *ledger.Ledger
+// Cheats is a development chain, whose clock, accounts and head obey the clients. *devchain.Chain
 // implements it, and describes the methods. They may be called concurrently.
 type Cheats interface {
-	Cheat(ctx context.Context, c *cheat.Command) (ledger.CheatResult, error)
+	Cheat(ctx context.Context, c *cheat.Command) (devchain.CheatResult, error)
 	Snapshots() map[uint64]uint64
 	Rewound(since int) (times int, lowest uint64)
 
-	Mining() ledger.Mining
+	Mining() devchain.Mining
 	Mine(ctx context.Context, m cheat.Mine) (*types.Header, error)
 	MineWaiting(ctx context.Context) error
 	WithPending(ctx context.Context, f func(*types.Block, *state.StateDB) error) error
@@ -302,7 +302,7 @@ func (d *development) set(ctx context.Context, address common.Address, a cheat.A
 }
 
 // rewind carries out a command that removes blocks, and returns the filters to before them.
-func (d *development) rewind(ctx context.Context, c cheat.Command) (ledger.CheatResult, error) {
+func (d *development) rewind(ctx context.Context, c cheat.Command) (devchain.CheatResult, error) {
 	before, _ := d.cheats.Rewound(0)
 	r, err := d.cheats.Cheat(ctx, &c)
 	if times, lowest := d.cheats.Rewound(before); times > before {

@@ -15,7 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/ledger/fork"
+	"ledgerd/ledger/dev/fork"
 	"ledgerd/rpc"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"

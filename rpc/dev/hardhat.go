@@ -17,7 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev/cheat"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )

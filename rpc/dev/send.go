@@ -15,9 +15,9 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/ledger/dev/devvm"
 	"ledgerd/rpc"
 	"ledgerd/rpc/ethjson"
-	"ledgerd/vm"
 )
 
 // sendTransaction replaces eth_sendTransaction. It also sends for impersonated accounts.
@@ -81,7 +81,7 @@ func (d *development) sign(ctx context.Context, args ethjson.CallArgs, ref *geth
 		return nil, err
 	}
 	if from := args.Sender(); !slices.Contains(d.accounts(), from) {
-		return tx.WithSignature(types.LatestSigner(d.backend.ChainConfig()), vm.Impersonate(from))
+		return tx.WithSignature(types.LatestSigner(d.backend.ChainConfig()), devvm.Impersonate(from))
 	}
 	return d.steps.Sign(args.Sender(), tx)
 }

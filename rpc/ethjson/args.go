@@ -130,17 +130,6 @@ func (d *TypedData) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*apitypes.TypedData)(d))
 }
 
-// DecodeTransaction decodes a transaction that a client has signed.
-func DecodeTransaction(raw []byte) (*types.Transaction, error) {
-	tx, err := vm.DecodeTransaction(raw)
-	if err == nil {
-		if _, ok := vm.Impersonated(tx); ok {
-			err = types.ErrInvalidSig
-		}
-	}
-	return tx, err
-}
-
 // IsPending reports whether ref is the tag "pending". ref may be nil.
 func IsPending(ref *gethrpc.BlockNumberOrHash) bool {
 	if ref == nil {

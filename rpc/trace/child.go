@@ -28,9 +28,10 @@ import (
 const ChildCommand = "tracer"
 
 // RunChild is the child's side of script.go. It limits the memory of this process. A tracer
-// may still be running when it returns.
-func RunChild(in io.Reader, out io.Writer) error {
-	p := &parent{in: json.NewDecoder(in), out: out}
+// may still be running when it returns. development returns the rules of a development chain, for
+// a job from such a chain.
+func RunChild(in io.Reader, out io.Writer, development func(*params.ChainConfig) vm.Variant) error {
+	p := &parent{in: json.NewDecoder(in), out: out, development: development}
 	if err := p.in.Decode(&p.job); err != nil {
 		return fmt.Errorf("read the job: %w", err)
 	}
@@ -71,6 +72,8 @@ type parent struct {
 	job scriptJob
 	in  *json.Decoder
 	out io.Writer
+
+	development func(*params.ChainConfig) vm.Variant
 }
 
 // run returns the traces of the job.
@@ -79,7 +82,7 @@ func (p *parent) run(ctx context.Context) (traces []json.RawMessage, err error) 
 	x := vm.NewExecutor(job.Chain, parentChain{parent: p})
 	x.Continue(job.Prefix)
 	if job.Impersonation {
-		x.Develop(nil)
+		x.Develop(p.development(job.Chain))
 	}
 	n := &runner{&query.Chain{Ledger: parentLedger{chain: job.Chain, executor: x}, Limits: query.Limits{
 		JSTracers: true, MaxTraceBytes: job.MaxTraceBytes, CallGas: job.CallGas, CallTimeout: job.Timeout, TraceTimeout: job.Timeout,

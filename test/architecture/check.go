@@ -202,6 +202,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 			if from.dir == applications && slices.Contains(logInternals, dir) && !strings.HasSuffix(name, "_test.go") {
 				rule = fmt.Sprintf("imports %s: applications see only the model of the log", dir)
 			}
+			if (from.dir == "ledger" || from.dir == "rpc") && within(dir, development) && !within(path.Dir(name), development) && !strings.HasSuffix(name, "_test.go") {
+				rule = fmt.Sprintf("imports %s: %s knows the development chain only as an interface", dir, from.dir)
+			}
 			if dir == virtual && (from.engine() || from.dir == applications) && !strings.HasSuffix(name, "_test.go") {
 				rule = fmt.Sprintf("imports %s: engines and applications import it only in tests", dir)
 			}
@@ -220,6 +223,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 	}
 	return found, nil
 }
+
+// development is the part of the room ledger that neither the rest of it nor the room rpc imports.
+const development = "ledger/dev"
 
 // logInternals lists the packages in the room consensus that are for engines.
 var logInternals = []string{"consensus/engine", "consensus/store"}

@@ -11,7 +11,8 @@
 //
 // The rules:
 //
-//  1. A package imports only rooms that the table allows for its room.
+//  1. A package imports only rooms that the table allows for its room. ledger, its other packages
+//     and vm import nothing of ledger/dev.
 //  2. Only cmd/ledgerd and tests import an engine. Engines do not import each other. cli and node
 //     depend on no application, and on none of their libraries. Package rpc imports neither rpc/trace
 //     nor rpc/explorer, and no package below rpc imports rpc/dev.

@@ -19,6 +19,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"
+	"ledgerd/ledger/dev"
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/ethrpc"
@@ -173,7 +174,7 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 func (f *devFlags) adjust(settings *config.Config) error {
 	runtime.GOMAXPROCS(int(f.threads)) // 0 changes nothing
 	store := settings.Settings(ledger.App).(*ledger.Options)
-	store.Upstream = f.fork.upstream
+	store.Develop = dev.With(f.fork.upstream)
 	if f.history != "" {
 		blocks, err := strconv.ParseUint(f.history, 10, 32)
 		if err != nil {
@@ -206,11 +207,14 @@ func (c commands) serveDev(ctx context.Context, f *devFlags, chain *devChain, se
 	return c.Serve(ctx, node.Options{
 		Config: settings, Genesis: chain.file, Home: home.Home(f.datadir), OnePort: true,
 		Prepare: func(ctx context.Context, n *node.Node) error {
-			l, logger := ethrpc.Of(n).Ledger, n.Options().Logger
+			l, logger := dev.Of(ethrpc.Of(n).Ledger), n.Options().Logger
+			if l == nil {
+				return fmt.Errorf("%w: its genesis lacks ledger.cheats; use another --datadir", cli.ErrOtherChain)
+			}
 			if public, _ := listen.Reachable(settings.RPC.Listen); public {
 				logger.Warn("other machines can reach this address, and the keys of this chain are public", "listen", settings.RPC.Listen)
 			}
-			for _, start := range []func(context.Context, *ledger.Ledger) error{f.fork.start, f.chain.start, f.state.loadInto, f.mining.start} {
+			for _, start := range []func(context.Context, *dev.Chain) error{f.fork.start, f.chain.start, f.state.loadInto, f.mining.start} {
 				if err := start(ctx, l); err != nil {
 					return err
 				}
@@ -233,7 +237,7 @@ func (c commands) serveDev(ctx context.Context, f *devFlags, chain *devChain, se
 		},
 		Finish: func(ctx context.Context, n *node.Node) error {
 			stop()
-			return f.state.dumpFrom(ctx, ethrpc.Of(n).Ledger)
+			return f.state.dumpFrom(ctx, dev.Of(ethrpc.Of(n).Ledger))
 		},
 	}, opened)
 }

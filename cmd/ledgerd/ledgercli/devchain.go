@@ -29,7 +29,8 @@ import (
 	"ledgerd/consensus/network"
 	"ledgerd/contracts"
 	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node"
 	"ledgerd/node/devkeys"
@@ -175,7 +176,7 @@ func (f *devChainFlags) readInit(values map[string]uint64) error {
 }
 
 // start sets the clock and the head of a chain without blocks.
-func (f *devChainFlags) start(ctx context.Context, l *ledger.Ledger) error {
+func (f *devChainFlags) start(ctx context.Context, l *dev.Chain) error {
 	if l.CurrentHeader().Number.Sign() > 0 {
 		return nil
 	}

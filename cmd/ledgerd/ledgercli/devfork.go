@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
-	"ledgerd/ledger/fork"
+	"ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
+	"ledgerd/ledger/dev/fork"
 	"ledgerd/node/home"
 )
 
@@ -111,7 +111,7 @@ func (f *devForkFlags) parse(flags *pflag.FlagSet) (given bool, err error) {
 }
 
 // start continues the other chain, unless the stored chain does so already.
-func (f *devForkFlags) start(ctx context.Context, l *ledger.Ledger) error {
+func (f *devForkFlags) start(ctx context.Context, l *dev.Chain) error {
 	f.chain = l.Fork()
 	if f.upstream.URL == "" {
 		return nil

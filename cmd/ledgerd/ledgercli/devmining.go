@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
+	devchain "ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
 	"ledgerd/rpc/dev"
 )
 
@@ -19,7 +19,7 @@ type devMiningFlags struct {
 	manner, blockTime, order string
 	never, mixed, noTip      bool
 
-	want ledger.Mining // complete after check; Manner is "" if each client gets its own
+	want devchain.Mining // complete after check; Manner is "" if each client gets its own
 }
 
 func (f *devMiningFlags) register(flags *pflag.FlagSet) {
@@ -73,7 +73,7 @@ func (f *devMiningFlags) options() dev.Options {
 }
 
 // start gives the chain the settings of this run, unless it has them.
-func (f *devMiningFlags) start(ctx context.Context, l *ledger.Ledger) error {
+func (f *devMiningFlags) start(ctx context.Context, l *devchain.Chain) error {
 	want, s := f.want, f.settings()
 	if want.Manner = cmp.Or(want.Manner, l.Mining().Manner); want == l.Mining() {
 		return nil

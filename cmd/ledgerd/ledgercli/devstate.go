@@ -15,8 +15,8 @@ import (
 
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/wait"
-	"ledgerd/ledger"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev"
+	"ledgerd/ledger/dev/cheat"
 	"ledgerd/node/home"
 )
 
@@ -64,7 +64,7 @@ func stateFile(name string) string {
 }
 
 // loadInto loads the file.
-func (f *devStateFlags) loadInto(ctx context.Context, l *ledger.Ledger) error {
+func (f *devStateFlags) loadInto(ctx context.Context, l *dev.Chain) error {
 	if f.load == "" {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (f *devStateFlags) loadInto(ctx context.Context, l *ledger.Ledger) error {
 }
 
 // dumpOften writes the file at the interval, until ctx ends.
-func (f *devStateFlags) dumpOften(ctx context.Context, l *ledger.Ledger, logger *slog.Logger) {
+func (f *devStateFlags) dumpOften(ctx context.Context, l *dev.Chain, logger *slog.Logger) {
 	for range wait.Ticks(ctx, time.Duration(f.seconds)*time.Second) {
 		if err := f.dumpFrom(ctx, l); err != nil && ctx.Err() == nil {
 			logger.Warn("state file was not written", "err", err)
@@ -95,7 +95,7 @@ func (f *devStateFlags) dumpOften(ctx context.Context, l *ledger.Ledger, logger 
 }
 
 // dumpFrom writes the file.
-func (f *devStateFlags) dumpFrom(ctx context.Context, l *ledger.Ledger) error {
+func (f *devStateFlags) dumpFrom(ctx context.Context, l *dev.Chain) error {
 	if f.dump == "" || !f.loaded {
 		return nil
 	}

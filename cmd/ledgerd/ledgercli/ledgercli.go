@@ -19,6 +19,7 @@ import (
 
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"
+	"ledgerd/ledger/dev/devvm"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
@@ -50,7 +51,9 @@ func Extension(devApps ...string) cli.Extension {
 			cli.TaskMigrate.Add(root, c.importChain(), c.compare())
 			root.AddCommand(&cobra.Command{
 				Use: trace.ChildCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
-				RunE: func(cmd *cobra.Command, _ []string) error { return trace.RunChild(cmd.InOrStdin(), c.Stdout) },
+				RunE: func(cmd *cobra.Command, _ []string) error {
+					return trace.RunChild(cmd.InOrStdin(), c.Stdout, devvm.Fixed)
+				},
 			})
 			initialise, _, _ := root.Find([]string{"init"})
 			initialise.Long += "\n\n" + initHelp

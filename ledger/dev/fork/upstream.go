@@ -18,11 +18,12 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger/statestore"
 )
 
 var (
 	// ErrUpstream means that the other chain's node gave no usable answer.
-	ErrUpstream = errors.New("the upstream of the fork gave no answer")
+	ErrUpstream = statestore.ErrBase
 	// errNoBlock means that the other chain has no such block.
 	errNoBlock = errors.New("the upstream of the fork has no such block")
 )

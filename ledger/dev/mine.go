@@ -1,4 +1,4 @@
-package ledger
+package dev
 
 import (
 	"cmp"
@@ -17,9 +17,9 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
-	"ledgerd/ledger/cheat"
-	"ledgerd/vm"
+	"ledgerd/ledger/dev/cheat"
 )
 
 // This file makes the blocks that clients of a development chain ask for.
@@ -30,20 +30,20 @@ const maxNumber = (1<<53 - 1) / 1000
 
 // Mine makes the blocks that m describes, none if m.Blocks is 0, and returns the first one. While
 // transactions wait for a command, each block has those that fit by the gas that they use.
-func (l *Ledger) Mine(ctx context.Context, m cheat.Mine) (first *types.Header, err error) {
+func (d *Chain) Mine(ctx context.Context, m cheat.Mine) (first *types.Header, err error) {
 	for left, waiting := m.Blocks, true; left > 0; left -= m.Blocks {
 		m.Blocks, m.Transactions = left, nil
 		underpriced := false
-		if waiting && l.dev.cheats.Load().paused() {
-			underpriced = l.dev.underpriced()
-			if m.Transactions, err = encodeAll(l.dev.waiting()); err != nil {
+		if waiting && d.cheats.Load().paused() {
+			underpriced = d.underpriced()
+			if m.Transactions, err = encodeAll(d.waiting()); err != nil {
 				return first, err
 			}
 		}
 		if len(m.Transactions) > 0 || underpriced {
 			m.Blocks = 1
 		}
-		made, err := l.Cheat(ctx, &cheat.Command{Mine: &m})
+		made, err := d.Cheat(ctx, &cheat.Command{Mine: &m})
 		if err != nil {
 			return first, err
 		}
@@ -56,10 +56,10 @@ func (l *Ledger) Mine(ctx context.Context, m cheat.Mine) (first *types.Header, e
 }
 
 // underpriced reports whether a transaction waits for a lower base fee that empty blocks can reach.
-func (d *devChain) underpriced() bool {
+func (d *Chain) underpriced() bool {
 	const lowest = params.DefaultBaseFeeChangeDenominator - 1 // wei; an eighth of it is rounded to 0
 	fee := d.BaseFee()
-	pending, _ := d.pool.Content()
+	pending, _ := d.Pool().Content()
 	for _, list := range pending {
 		if len(list) > 0 && list[0].GasFeeCapIntCmp(fee) < 0 && list[0].GasFeeCapIntCmp(big.NewInt(lowest)) >= 0 {
 			return true
@@ -70,9 +70,9 @@ func (d *devChain) underpriced() bool {
 
 // MineWaiting makes blocks until no executable transaction waits, if transactions get their blocks at
 // once and the pool does not order them itself.
-func (l *Ledger) MineWaiting(ctx context.Context) error {
-	for c := l.dev.cheats.Load(); !c.Manual && c.paused() && len(l.dev.waiting()) > 0; {
-		if made, err := l.Mine(ctx, cheat.Mine{Blocks: 1}); err != nil || made.GasUsed == 0 {
+func (d *Chain) MineWaiting(ctx context.Context) error {
+	for c := d.cheats.Load(); !c.Manual && c.paused() && len(d.waiting()) > 0; {
+		if made, err := d.Mine(ctx, cheat.Mine{Blocks: 1}); err != nil || made.GasUsed == 0 {
 			return err
 		}
 	}
@@ -80,7 +80,7 @@ func (l *Ledger) MineWaiting(ctx context.Context) error {
 }
 
 // paused reports whether commands order the transactions. Otherwise the pool does, and transactions
-// that arrive together share a block.
+// that arrive together spread a block.
 func (c *cheats) paused() bool { return c.Manual || c.Manner == cheat.Hardhat || c.MaxTransactions > 0 }
 
 func encodeAll(txs []*types.Transaction) (raws [][]byte, err error) {
@@ -93,7 +93,7 @@ func encodeAll(txs []*types.Transaction) (raws [][]byte, err error) {
 
 // waiting returns the executable transactions of the pool in the order of the next block, as many as
 // one command holds.
-func (d *devChain) waiting() (txs []*types.Transaction) {
+func (d *Chain) waiting() (txs []*types.Transaction) {
 	c, next := d.cheats.Load(), d.NextParameters()
 	before := func(a, b *types.Transaction) int {
 		byFee := 0
@@ -109,7 +109,7 @@ func (d *devChain) waiting() (txs []*types.Transaction) {
 	// A transaction cannot overtake a lower nonce, so it takes the rank of the worst one before it.
 	type ranked struct{ tx, as *types.Transaction }
 	var all []ranked
-	pending, _ := d.pool.Content()
+	pending, _ := d.Pool().Content()
 	for _, list := range pending {
 		var worst *types.Transaction
 		for _, tx := range list {
@@ -137,10 +137,10 @@ func (d *devChain) waiting() (txs []*types.Transaction) {
 // WithPending calls f with the block that the waiting transactions of a development chain would make
 // now, and with the state after that block. f may run several times, and the errors are as in
 // WithState.
-func (l *Ledger) WithPending(ctx context.Context, f func(*types.Block, *state.StateDB) error) error {
-	txs, head := l.dev.waiting(), l.CurrentHeader()
-	return l.WithState(ctx, head, func(st *state.StateDB) error {
-		block, err := l.executor.Preview(st, head, l.NextHeader(head, time.Now()), l.Limits(), txs)
+func (d *Chain) WithPending(ctx context.Context, f func(*types.Block, *state.StateDB) error) error {
+	txs, head := d.waiting(), d.CurrentHeader()
+	return d.WithState(ctx, head, func(st *state.StateDB) error {
+		block, err := d.Executor().Preview(st, head, d.NextHeader(head, time.Now()), d.Limits(), txs)
 		if err != nil {
 			return err
 		}
@@ -148,9 +148,9 @@ func (l *Ledger) WithPending(ctx context.Context, f func(*types.Block, *state.St
 	})
 }
 
-// checkMine returns an error if the blocks of a command would pass maxNumber. The caller holds exec.
-func (d *devChain) checkMine(m *cheat.Mine, e consensus.Entry) error {
-	c, head, blocks := d.cheats.Load(), d.exec.head, max(m.Blocks, 1)
+// checkMine returns an error if the blocks of a command would pass maxNumber.
+func (d *Chain) checkMine(m *cheat.Mine, e consensus.Entry) error {
+	c, head, blocks := d.cheats.Load(), d.core.Newest(), max(m.Blocks, 1)
 	first := max(c.timeOf(head, e.UnixMilli/1000), m.Time)
 	if blocks > maxNumber-min(maxNumber, head.Number.Uint64()) || max(m.Later, m.Step, c.Interval) > (maxNumber-min(maxNumber, first))/blocks || first > maxNumber {
 		return fmt.Errorf("the number or the time of the last block would exceed %d", uint64(maxNumber))
@@ -158,12 +158,12 @@ func (d *devChain) checkMine(m *cheat.Mine, e consensus.Entry) error {
 	return nil
 }
 
-// executeMine is executeBlock for a command, which may make many blocks. After the first ones, all but
-// the last one are idle (dev_idle.go).
-func (d *devChain) executeMine(ctx context.Context, done *executed, results []*batchResult, e consensus.Entry, prepared []*preparation) error {
-	mine := prepared[0].command.Mine
-	if results[0].Err = d.checkMine(mine, e); results[0].Err != nil {
-		return nil // the command fails, and the ledger goes on
+// executeMine makes the blocks of a command. Only the first one has transactions. After the first
+// blocks, all but the last one are idle (idle.go).
+func (d *Chain) executeMine(ctx context.Context, draft *ledger.Draft, mine *cheat.Mine) error {
+	if err := d.checkMine(mine, draft.Entry()); err != nil {
+		draft.Refuse(err) // the command fails, and the ledger goes on
+		return nil
 	}
 	for n := uint64(1); ; n++ {
 		c := *d.cheats.Load()
@@ -172,37 +172,36 @@ func (d *devChain) executeMine(ctx context.Context, done *executed, results []*b
 		case n == 1 && mine.Time > 0:
 			c.NextTime = mine.Time
 		case n > 1 && mine.Step > 0:
-			c.NextTime = d.exec.head.Time + mine.Step
+			c.NextTime = d.core.Newest().Time + mine.Step
 		}
-		d.cheats.Store(&c)
+		d.setCheats(&c)
 		if busyBlocks < n && n < mine.Blocks {
-			done.before = append(done.before, d.mineIdle(c, e, mine, mine.Blocks-n))
+			d.mineIdle(draft, c, mine, mine.Blocks-n)
 			n = mine.Blocks - 1
 			continue
 		}
-		if err := d.executeBlock(ctx, done, results, e, prepared); err != nil || n >= mine.Blocks {
+		if _, err := d.execute(ctx, draft); err != nil {
 			return err
 		}
-		// Only the first block has transactions, and its header is the command's result.
-		results, prepared = []*batchResult{{}}, []*preparation{{command: prepared[0].command}}
-		before := *done
-		before.before = nil
-		*done = executed{lsn: done.lsn, published: done.published, before: append(done.before, &before)}
+		if n >= mine.Blocks {
+			draft.Put(keyCheats, d.cheats.Load().encode())
+			return nil
+		}
+		draft.Next()
 	}
 }
 
 // mineIdle makes the idle blocks of a command. c has the time of the first one.
-func (d *devChain) mineIdle(c cheats, e consensus.Entry, mine *cheat.Mine, blocks uint64) *executed {
-	state, root := d.stateAfter(d.exec.head)
-	first := vm.IdleHeader(d.envOf(d.exec.head, e), root)
+func (d *Chain) mineIdle(draft *ledger.Draft, c cheats, mine *cheat.Mine, blocks uint64) {
+	state, root := d.stateAfter(d.core.Newest())
+	first := idleHeader(c.adjust(draft.Env(), d.core.Newest(), draft.Entry().UnixMilli/1000), root)
 	step := cmp.Or(mine.Step, c.Interval, mine.Later)
 	if c.Manner == cheat.Hardhat {
 		step = max(step, 1)
 	}
 	c.Offset += int64((blocks - 1) * mine.Later)
-	done := d.addIdle(&c, first, blocks, step, state)
-	d.useUp(done, e)
-	return done
+	d.addIdle(draft, &c, first, blocks, step, state)
+	d.useUp(draft)
 }
 
 // baseFeeAfter returns the base fee of the block after h in a development chain. It follows EIP-1559,
@@ -215,21 +214,22 @@ func baseFeeAfter(h *types.Header) *big.Int {
 }
 
 // useUp removes the cheats that were meant for the newest block alone, and sets the next base fee.
-func (d *devChain) useUp(done *executed, e consensus.Entry) {
-	d.exec.parameters.BaseFee, _ = uint256.FromBig(baseFeeAfter(d.exec.head)) // a sender has paid the old fee many times
-	done.cheats, done.next = d.cheats.Load().after(d.exec.head, d.exec.parameters, e.UnixMilli/1000), new(d.exec.parameters)
-	d.cheats.Store(done.cheats)
+func (d *Chain) useUp(draft *ledger.Draft) {
+	head, next := d.core.Newest(), d.core.Parameters()
+	next.BaseFee, _ = uint256.FromBig(baseFeeAfter(head)) // a sender has paid the old fee many times
+	draft.SetParameters(next)
+	d.setCheats(d.cheats.Load().after(head, next, draft.Entry().UnixMilli/1000))
 }
 
 // mineOften makes blocks at the interval that a command has set.
-func (d *devChain) mineOften(ctx context.Context) error {
-	for last, share := time.Now(), rand.Float64(); ; {
-		pause, c := heartbeatWait/10, d.cheats.Load() // until the next look
-		if every := time.Duration(c.MineEvery+uint64(share*float64(c.Jitter))) * time.Millisecond; c.MineEvery > 0 {
+func (d *Chain) mineOften(ctx context.Context) error {
+	for last, spread := time.Now(), rand.Float64(); ; {
+		pause, c := 100*time.Millisecond, d.cheats.Load() // until the next look
+		if every := time.Duration(c.MineEvery+uint64(spread*float64(c.Jitter))) * time.Millisecond; c.MineEvery > 0 {
 			if pause = min(pause, time.Until(last.Add(every))); pause <= 0 {
-				last, share = time.Now(), rand.Float64()
+				last, spread = time.Now(), rand.Float64()
 				if _, err := d.Mine(ctx, cheat.Mine{Blocks: 1}); err != nil && ctx.Err() == nil {
-					d.opts.Logger.Warn("block was not ordered", "err", err)
+					d.core.Logger.Warn("block was not ordered", "err", err)
 				}
 			}
 		} else {
@@ -254,7 +254,7 @@ type Mining struct {
 }
 
 // Mining returns the current settings.
-func (l *Ledger) Mining() Mining {
-	c := l.dev.cheats.Load()
+func (d *Chain) Mining() Mining {
+	c := d.cheats.Load()
 	return Mining{cmp.Or(c.Manner, cheat.Anvil), !c.Manual, time.Duration(c.MineEvery) * time.Millisecond, c.ByArrival, c.MaxTransactions, c.ImpersonateAll}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 
-	"ledgerd/vm"
+	"ledgerd/ledger/dev/devvm"
 )
 
 // This file has the blocks of a State, in the JSON of Anvil 1.7.
@@ -95,7 +95,7 @@ func (s *State) AddBlock(b *types.Block, receipts types.Receipts, signer types.S
 			return err
 		}
 		written, outcome := fileTransaction{Transaction: fields}, outcomeOf(tx, from, receipts[i])
-		if _, ok := vm.Impersonated(tx); ok { // Anvil finds the outcome by a hash that covers the sender
+		if _, ok := devvm.Impersonated(tx); ok { // Anvil finds the outcome by a hash that covers the sender
 			encoded, err := rlp.EncodeToBytes(tx)
 			if err != nil {
 				return err
@@ -187,13 +187,13 @@ func (b *fileBlock) encode(outcomes map[common.Hash][]fileOutcome) (number uint6
 	return header.Number.Uint64(), encoded, err
 }
 
-// decode returns the transaction. An impersonated one gets the signature of vm.Impersonate, because
+// decode returns the transaction. An impersonated one gets the signature of devvm.Impersonate, because
 // Anvil's signature does not name the sender.
 func (t *fileTransaction) decode() (*types.Transaction, error) {
 	fields := object{}
 	maps.Copy(fields, t.Transaction)
 	if t.Impersonated != nil {
-		signature := vm.Impersonate(*t.Impersonated)
+		signature := devvm.Impersonate(*t.Impersonated)
 		for key, value := range map[string][]byte{"r": signature[:32], "s": signature[32:64]} {
 			fields[key] = (*hexutil.Big)(common.Hash(value).Big())
 		}

@@ -1,4 +1,4 @@
-package ledger
+package dev
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
-	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/dev/cheat"
 	"ledgerd/vm"
 )
 
@@ -46,9 +46,9 @@ func keysOf(out *vm.Result, idle []*types.Header) map[common.Hash]common.Hash {
 
 // storeNames stores the names of what a block has created. An older value has its name already,
 // unless it comes from another chain. u has the hashes of slots, and keys has the slots.
-func (d *devChain) storeNames(u *state.StateUpdate, keys map[common.Hash]common.Hash) (err error) {
-	foreign := d.forked.Load() != nil
-	batch := d.store.db.NewBatch()
+func (d *Chain) storeNames(u *state.StateUpdate, keys map[common.Hash]common.Hash) (err error) {
+	foreign := d.Fork() != nil
+	batch := d.db.NewBatch()
 	defer batch.Close()
 	for address, before := range u.AccountsOrigin {
 		if before == nil || foreign {
@@ -80,20 +80,22 @@ func putNames(w ethdb.KeyValueWriter, accounts map[common.Address]cheat.Account)
 
 // DumpState returns the accounts of a development chain after the head, and its blocks. Idle blocks
 // and those of a chain that this one continues are left out.
-func (l *Ledger) DumpState(ctx context.Context) (*cheat.State, error) {
-	head := l.CurrentHeader()
-	accounts, err := l.accounts(ctx, head)
+func (d *Chain) DumpState(ctx context.Context) (*cheat.State, error) {
+	head := d.CurrentHeader()
+	accounts, err := d.accounts(ctx, head)
 	if err != nil {
 		return nil, err
 	}
 	s, last := cheat.NewState(head, accounts), head.Number.Uint64()
-	for n := l.base(); n <= last; n++ {
-		n = min(l.skipIdle(n), last)
-		block := l.BlockByNumber(n)
+	for n := d.OldestBlock(); n <= last; n++ {
+		if run, end := d.cheats.Load().idleRunOf(n); run != nil {
+			n = min(end+1, last)
+		}
+		block := d.BlockByNumber(n)
 		if block == nil {
 			return nil, fmt.Errorf("the chain has returned to a block before %d meanwhile", n)
 		}
-		if err := errors.Join(s.AddBlock(block, l.ReceiptsByHash(block.Hash()), l.executor.Signer()), ctx.Err()); err != nil {
+		if err := errors.Join(s.AddBlock(block, d.ReceiptsByHash(block.Hash()), d.Executor().Signer()), ctx.Err()); err != nil {
 			return nil, err
 		}
 	}
@@ -101,16 +103,16 @@ func (l *Ledger) DumpState(ctx context.Context) (*cheat.State, error) {
 }
 
 // accounts returns all accounts after h's block, with everything that is not zero.
-func (l *Ledger) accounts(ctx context.Context, h *types.Header) (accounts map[common.Address]cheat.Account, err error) {
-	err = l.WithState(ctx, h, func(st *state.StateDB) error {
+func (d *Chain) accounts(ctx context.Context, h *types.Header) (accounts map[common.Address]cheat.Account, err error) {
+	err = d.WithState(ctx, h, func(st *state.StateDB) error {
 		accounts = make(map[common.Address]cheat.Account)
-		for address, a := range l.genesis.Alloc {
+		for address, a := range d.core.Genesis.Alloc {
 			addAccount(accounts, st, address)
 			for slot := range a.Storage {
 				addSlot(accounts, st, address, slot)
 			}
 		}
-		it := l.store.db.NewIterator([]byte{namePrefix}, nil)
+		it := d.db.NewIterator([]byte{namePrefix}, nil)
 		defer it.Release()
 		for it.Next() && ctx.Err() == nil {
 			name := it.Key()[1:]

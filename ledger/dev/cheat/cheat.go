@@ -71,8 +71,8 @@ func (f *Fork) Block() (*types.Header, error) {
 	return h, nil
 }
 
-// Mine makes blocks. Only the first one has transactions, and most of the others are idle (ledger's
-// dev_idle.go).
+// Mine makes blocks. Only the first one has transactions, and most of the others are idle (package
+// dev).
 type Mine struct {
 	Blocks       uint64   `json:"blocks,omitempty"` // 0: one
 	Later        uint64   `json:"later,omitempty"`  // seconds by which the clock is advanced before each block
