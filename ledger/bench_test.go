@@ -21,7 +21,7 @@ import (
 	"ledgerd/ledger/batch"
 )
 
-// BenchmarkCatchUp measures how fast a ledger plays an existing log with one transfer per block.
+// BenchmarkCatchUp measures how fast a ledger replays an existing log with one transfer per block.
 // Such blocks are the most expensive way to order transactions, and typical of an idle chain. On a
 // busy machine, cpu-ms/block is more reliable than the wall time.
 //
@@ -31,7 +31,7 @@ func BenchmarkCatchUp(b *testing.B) {
 }
 
 // BenchmarkCatalog measures the cost of the catalog in the same way: with transfers of ether, and
-// with a token that only logs its transfers, each to another account. The second number is that of
+// with a token that only logs its transfers, each to another account. The second number counts
 // transactions in a block.
 //
 //	go test ./ledger -run '^$' -bench Catalog/token-100 -benchtime 200x -count 10
@@ -57,7 +57,7 @@ func transferToken(i int) *types.DynamicFeeTx {
 	return &types.DynamicFeeTx{Gas: 50_000, To: &token, Data: append(make([]byte, 32), to[:]...)}
 }
 
-// catchUp plays b.N blocks.
+// catchUp replays b.N blocks.
 func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i int) *types.DynamicFeeTx) {
 	log := apptest.NewLog(networkID(b))
 	for block := range b.N {
@@ -71,14 +71,15 @@ func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i in
 	}
 	opts.CacheBytes = 128 << 20
 	l := open(b, b.TempDir(), opts)
-	used := timePlay(b, l, log)
+	used := timeReplay(b, l, log)
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "blocks/s")
 	b.ReportMetric(used.Seconds()*1000/float64(b.N), "cpu-ms/block")
 	require.NoError(b, l.Close())
 }
 
-// timePlay times how a ledger plays a log of b.N blocks, and returns the processor time of all cores.
-func timePlay(b *testing.B, l *ledger.Ledger, log *apptest.Log) time.Duration {
+// timeReplay times how a ledger replays a log of b.N blocks, and returns the processor time of all
+// cores.
+func timeReplay(b *testing.B, l *ledger.Ledger, log *apptest.Log) time.Duration {
 	var before, after syscall.Rusage
 	b.ResetTimer()
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
@@ -125,7 +126,7 @@ func BenchmarkGrowth(b *testing.B) {
 				}
 				log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(n + 1)}, Payload: batch.Encode(raws)})
 			}
-			used := timePlay(b, l, log)
+			used := timeReplay(b, l, log)
 			b.ReportMetric(float64(b.N*transfers)/b.Elapsed().Seconds(), "tx/s")
 			b.ReportMetric(used.Seconds()*1e6/float64(b.N*transfers), "cpu-µs/tx")
 		})

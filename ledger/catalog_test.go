@@ -56,10 +56,10 @@ func (h *catalogHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 		}
 		h.log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(h.blocks)}, Payload: batch.Encode(raws)})
 	}
-	h.play(t, l)
+	h.replay(t, l)
 }
 
-func (h *catalogHistory) play(t testing.TB, l *ledger.Ledger) {
+func (h *catalogHistory) replay(t testing.TB, l *ledger.Ledger) {
 	for int(l.Applied()) < h.blocks {
 		entries, err := h.log.Follow(context.Background(), l.Applied()+1, h.blocks)
 		require.NoError(t, err)
@@ -222,13 +222,13 @@ func TestCatalog(t *testing.T) {
 	require.NoError(t, l.Close())
 
 	l = open(t, t.TempDir(), ledger.Options{})
-	h.play(t, l)
+	h.replay(t, l)
 	require.Empty(t, l.CatalogKeys())
 	require.NoError(t, l.Close())
 
 	fresh := t.TempDir()
 	l = open(t, fresh, ledger.Options{})
-	h.play(t, l)
+	h.replay(t, l)
 	require.NoError(t, l.Close())
 	l = open(t, fresh, on)
 	require.NoError(t, l.BuildCatalog(t.Context()))
@@ -236,7 +236,7 @@ func TestCatalog(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestCatalogRollsBack removes blocks, and plays them again.
+// TestCatalogRollsBack removes blocks, and applies them again.
 func TestCatalogRollsBack(t *testing.T) {
 	testenv.NotShort(t)
 	dir, on := t.TempDir(), ledger.Options{Catalog: true}
@@ -256,7 +256,7 @@ func TestCatalogRollsBack(t *testing.T) {
 			require.Contains(t, before, key)
 		}
 	}
-	h.play(t, l)
+	h.replay(t, l)
 	h.check(t, l)
 	require.Equal(t, after, l.CatalogKeys())
 }

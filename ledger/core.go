@@ -39,7 +39,7 @@ type Core struct {
 // [Draft] is the header of its first block, which is published by then, and the error is the argument
 // of [Draft.Refuse].
 func (c *Core) Propose(ctx context.Context, payload []byte) (any, error) {
-	applier := c.Ledger.player.Load()
+	applier := c.Ledger.applier.Load()
 	if applier == nil {
 		return nil, apps.ErrStopped
 	}

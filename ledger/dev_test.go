@@ -66,7 +66,7 @@ func TestABillionBlocks(t *testing.T) {
 	d.setLogger()
 	d.call(1337, 0)
 	snapshot := d.do(cheat.Command{Snapshot: true}).Snapshot
-	// Fingerprint walks back over the blocks that are executed and not yet published.
+	// StateHashAt walks back over the blocks that are executed and not yet published.
 	before, lsn := d.CurrentHeader().Hash(), d.Applied()
 	var asking sync.WaitGroup
 	asking.Go(func() {

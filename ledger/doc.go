@@ -1,5 +1,5 @@
-// Package ledger is the EVM ledger: a view of the shared log whose entries are batches of signed
-// transactions. Its state is an Ethereum chain.
+// Package ledger is the EVM ledger: an application of the shared log whose entries are batches of
+// signed transactions. Its state is an Ethereum chain.
 //
 //	eth_sendRawTransaction                                  eth_call, eth_getLogs, …
 //	        │                                                        ▲
@@ -18,7 +18,7 @@
 // that were ordered together make one block, or several if they exceed its gas limit (space.go).
 // Without an included transaction they make no block, but the applied LSN advances.
 //
-// The chain may begin with a prefix that another client has made (border.go).
+// The chain may begin with a prefix that another client has made (prefix.go).
 //
 // Invariants:
 //
@@ -37,7 +37,7 @@
 //     so WithState checks them.
 //  7. A block has the ledger parameters (gas limit, base fee, coinbase) of its parent, changed by
 //     the log segments that began between the two. The header stores them, so no block needs the
-//     log's chain of segments twice. The pool and RPC use the parameters of the next block, which
+//     log's segments twice. The pool and RPC use the parameters of the next block, which
 //     may be known before that block exists.
 //  8. Every block after the prefix comes from entries that the log holds or has trimmed. If a recovery of the log
 //     cut off entries, the ledger removes their blocks before it applies new entries (rollback.go).

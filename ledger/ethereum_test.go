@@ -71,7 +71,7 @@ func TestEthereum(t *testing.T) {
 	}
 	var imported, applied, executed atomic.Int64
 	t.Cleanup(func() {
-		t.Logf("%d chains imported, %d played from a log, %d state tests", imported.Load(), applied.Load(), executed.Load())
+		t.Logf("%d chains imported, %d applied from a log, %d state tests", imported.Load(), applied.Load(), executed.Load())
 		require.NotZero(t, imported.Load()+executed.Load(), "no tests in %s", dir)
 	})
 	require.NoError(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, _ fs.DirEntry, err error) error {
@@ -138,8 +138,8 @@ func (f *fixture) importBlocks(t *testing.T, name string) {
 	require.NoError(t, l.VerifyState(t.Context()), name)
 }
 
-// applyTransactions plays the transactions of a blockchain test from a log, the invalid ones too. The
-// blocks have other headers and rules than the test's. So go-ethereum's processor, on its own
+// applyTransactions applies the transactions of a blockchain test from a log, the invalid ones too.
+// The blocks have other headers and rules than the test's. So go-ethereum's processor, on its own
 // database, says what the results must be.
 func (f *fixture) applyTransactions(t *testing.T, name string) {
 	g := genesis.Dev(1, nil)

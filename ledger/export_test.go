@@ -26,7 +26,7 @@ func (l *Ledger) CanonicalHash(number uint64) common.Hash { return l.canonicalHa
 
 // Sync returns once everything acknowledged before the call, on any node, can be read here.
 func (l *Ledger) Sync(ctx context.Context) error {
-	applier := l.player.Load()
+	applier := l.applier.Load()
 	if applier == nil {
 		return apps.ErrStopped
 	}
@@ -65,7 +65,7 @@ func (l *Ledger) LoseTable(prefix byte) error {
 }
 
 // Attached reports whether Run has compared the ledger with its log.
-func (l *Ledger) Attached() bool { return l.player.Load() != nil }
+func (l *Ledger) Attached() bool { return l.applier.Load() != nil }
 
 type RollBack = rollbackTarget
 
@@ -75,7 +75,7 @@ func (l *Ledger) RollBack(r *RollBack) error { return l.prepareRollback(r) }
 
 func (l *Ledger) VerifyState(ctx context.Context) error { return l.verifyState(ctx) }
 
-// CommitNext lets change work on the state of the genesis, and commits the result as that of block 1.
+// CommitNext lets change work on the state of the genesis, and commits the result as block 1's state.
 func (l *Ledger) CommitNext(change func(*state.StateDB)) (common.Hash, error) {
 	st, err := state.New(l.first.Root, l.store.state)
 	if err != nil {

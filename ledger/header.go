@@ -62,7 +62,7 @@ func UnixMilliOf(h *types.Header) uint64 {
 // positionOf is PositionOf for the headers of this chain. Blocks from another chain have no positions
 // here, whatever their extraData is.
 func (l *Ledger) positionOf(h *types.Header) (Position, bool) {
-	if h.Number.Uint64() <= max(l.border(), l.ancestry().Loaded) {
+	if h.Number.Uint64() <= max(l.lastImported(), l.ancestry().Loaded) {
 		return Position{}, false
 	}
 	return PositionOf(h)
@@ -78,7 +78,7 @@ func prevRandao(parent common.Hash, lsn consensus.LSN) common.Hash {
 func (l *Ledger) env(parent *types.Header, p Parameters, position Position, digest consensus.Digest) vm.Env {
 	earliest := foreign.Seconds(parent)
 	// The rules of Osaka begin a second after the prefix (vm.ConfigAfter).
-	if l.genesis.Ledger.StrictTimestamps || l.genesis.Ledger.Prefix != nil && parent.Number.Uint64() == l.border() {
+	if l.genesis.Ledger.StrictTimestamps || l.genesis.Ledger.Prefix != nil && parent.Number.Uint64() == l.lastImported() {
 		earliest++
 	}
 	hash := parent.Hash()

@@ -46,7 +46,7 @@ func (l *Ledger) beat(ctx context.Context, log apps.LogReader) {
 			continue
 		}
 		if err := l.reachTail(ctx, log); err != nil {
-			pause = heartbeatWait // the host reports a failure of the log or the ledger
+			pause = heartbeatWait // the dispatcher reports a failure of the log or the ledger
 			continue
 		}
 		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {

@@ -27,7 +27,7 @@ var (
 	ErrBadBlock = errors.New("bad block")
 )
 
-// Import appends blocks to the chain's prefix (genesis.Prefix), up to its border, and returns the
+// Import appends blocks to the chain's prefix (genesis.Prefix), up to its end, and returns the
 // number of new blocks. The blocks are as their client has exported them. Import verifies each one
 // under the rules of its number and time: its seals or, for Ethereum's engine, its header and uncles
 // without the proof of work; and every root that execution gives. It skips known blocks, so it can
@@ -136,7 +136,7 @@ func (i *importer) prepare(b *incoming) {
 
 // add verifies and executes a block, unless the chain has it.
 func (i *importer) add(ctx context.Context, b *incoming) error {
-	parent, border := i.exec.head, i.genesis.Border()
+	parent, end := i.exec.head, i.genesis.PrefixEnd()
 	switch number := b.NumberU64(); {
 	case b.bad != nil:
 		return fmt.Errorf("%w: %w", ErrBadBlock, b.bad)
@@ -146,8 +146,8 @@ func (i *importer) add(ctx context.Context, b *incoming) error {
 		return i.compareKnown(ctx, b)
 	case b.ParentHash() != parent.Hash():
 		return fmt.Errorf("%w: its parent is %v, the chain ends with %v%s", ErrBadBlock, b.ParentHash(), parent.Hash(), otherGenesis(number-1))
-	case number > border.Block || number == border.Block && b.Hash() != border.Hash:
-		return fmt.Errorf("%w: the genesis ends the import with block %d, %v", ErrBadBlock, border.Block, border.Hash)
+	case number > end.Block || number == end.Block && b.Hash() != end.Hash:
+		return fmt.Errorf("%w: the genesis ends the import with block %d, %v", ErrBadBlock, end.Block, end.Hash)
 	}
 	if len(b.Uncles()) > 0 { // checked against earlier blocks, which must be in the store
 		if err := i.writer.drain(ctx); err != nil {

@@ -95,7 +95,7 @@ func (l *Ledger) stageDump(ctx context.Context, m Move, g *genesis.Genesis, tail
 // writeTail stores block 0, and the last headers of the old chain with the newest one as the head.
 func (s *store) writeTail(g *genesis.Genesis, first *types.Header, tail []oldHeader) (err error) {
 	batch, head := s.db.NewBatch(), tail[len(tail)-1]
-	for _, h := range tail[uint64(len(tail))-1-g.Border().Ancestors:] {
+	for _, h := range tail[uint64(len(tail))-1-g.PrefixEnd().Ancestors:] {
 		rawdb.WriteHeader(batch, h.hashed)
 	}
 	for _, h := range []*types.Header{first, head.hashed} {

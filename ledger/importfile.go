@@ -52,7 +52,7 @@ type Imported struct {
 // ImportFiles moves another client's chain into the ledger, which must be closed afterwards.
 //
 // If the ledger lacks the prefix that its genesis names, the files must have that prefix. Otherwise
-// their last block becomes the border of a new genesis. So an import can be extended until the node
+// their last block ends the prefix of a new genesis. So an import can be extended until the node
 // first starts.
 //
 // The import works on a copy of the store, which replaces the ledger at the end. After an error in a
@@ -63,7 +63,7 @@ func (l *Ledger) ImportFiles(ctx context.Context, m Move) (done Imported, err er
 		return done, errNoPrefix
 	}
 	staging := l.dir + importingSuffix
-	extends := l.checkBorder(l.CurrentHeader()) == nil
+	extends := l.checkPrefix(l.CurrentHeader()) == nil
 	tail, err := l.readTail(ctx, m, extends)
 	if err != nil {
 		return done, fmt.Errorf("%s: %w", m.Blocks, err)
@@ -98,16 +98,16 @@ func (l *Ledger) ImportFiles(ctx context.Context, m Move) (done Imported, err er
 
 // repeats reports whether an import that ends with tail would add nothing to the ledger.
 func (l *Ledger) repeats(m Move, tail []oldHeader) bool {
-	border, head := l.genesis.Border(), tail[len(tail)-1].hashed
-	if border.Dump { // the number of headers is in the network id, which is final once the log has begun
-		return m.State != "" && head.Hash() == border.Hash && (uint64(len(tail)-1) == border.Ancestors || l.Applied() > 0)
+	end, head := l.genesis.PrefixEnd(), tail[len(tail)-1].hashed
+	if end.Dump { // the number of headers is in the network id, which is final once the log has begun
+		return m.State != "" && head.Hash() == end.Hash && (uint64(len(tail)-1) == end.Ancestors || l.Applied() > 0)
 	}
-	return m.State == "" && head.Number.Uint64() <= border.Block && l.HeaderByHash(head.Hash()) != nil
+	return m.State == "" && head.Number.Uint64() <= end.Block && l.HeaderByHash(head.Hash()) != nil
 }
 
 func importedOf(g *genesis.Genesis, blocks int, failed error) (Imported, error) {
 	id, err := g.NetworkID()
-	return Imported{blocks, g.Border().Block, g.Border().Hash, id}, errors.Join(failed, err)
+	return Imported{blocks, g.PrefixEnd().Block, g.PrefixEnd().Hash, id}, errors.Join(failed, err)
 }
 
 func setGenesis(m Move, g *genesis.Genesis) error {
@@ -139,7 +139,7 @@ func replaceDir(dir, fresh string) error {
 
 // genesisAfter returns the genesis of the network after an import that ends with tail.
 func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.Genesis, error) {
-	before, after := l.genesis.Border(), l.genesis.BorderAt(tail[len(tail)-1].hashed)
+	before, after := l.genesis.PrefixEnd(), l.genesis.PrefixEndAt(tail[len(tail)-1].hashed)
 	if after.Dump = m.State != ""; after.Dump {
 		after.Ancestors = uint64(len(tail) - 1)
 		if err := foreign.CheckForks(l.genesis.Config, tail[len(tail)-1].hashed); err != nil {
@@ -158,7 +158,7 @@ func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.
 	case after.Block == 0:
 		return nil, fmt.Errorf("%s ends with block 0, whose state is in the genesis file", m.Blocks)
 	case extends:
-		g := l.genesis.WithBorder(after)
+		g := l.genesis.WithPrefixEnd(after)
 		if unfinished(l.dir) != nil { // it was unused then, and has not started since
 			return g, g.Validate()
 		}
@@ -196,10 +196,10 @@ func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (a
 		return 0, err
 	}
 	err = readFile(m.Blocks, "importing", m.Progress, func(r *bufio.Reader) (err error) {
-		added, err = staged.Import(ctx, blocksUpTo(r, g.Border().Block))
+		added, err = staged.Import(ctx, blocksUpTo(r, g.PrefixEnd().Block))
 		return err
 	})
-	if last := staged.CurrentHeader().Number.Uint64(); err == nil && last < g.Border().Block {
+	if last := staged.CurrentHeader().Number.Uint64(); err == nil && last < g.PrefixEnd().Block {
 		err = fmt.Errorf("%w: it now ends with block %d; the file is read twice, so it must not change or be a pipe", ErrBadBlock, last)
 	}
 	if err != nil {
@@ -211,16 +211,16 @@ func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (a
 // An oldHeader is a header in the two forms of package foreign.
 type oldHeader struct{ sealed, hashed *types.Header }
 
-// maxAncestors is the number of headers before the border that BLOCKHASH can need.
+// maxAncestors is the number of headers before the last imported block that BLOCKHASH can need.
 const maxAncestors = 255
 
 // readTail reads the headers of the file of blocks, which takes a small part of the import's time,
 // and returns the last ones. It finds a cut, a gap or a wrong parent before anything is written.
-// Unless the import extends the prefix, it ends at the border.
+// Unless the import extends the prefix, it ends with the prefix.
 func (l *Ledger) readTail(ctx context.Context, m Move, extends bool) (tail []oldHeader, err error) {
 	engine, last := &l.genesis.Ledger.Prefix.Engine, uint64(math.MaxUint64)
 	if !extends {
-		last = l.border()
+		last = l.lastImported()
 	}
 	err = readFile(m.Blocks, "reading", m.Progress, func(r *bufio.Reader) error {
 		if start, _ := r.Peek(1); string(start) == "{" && m.State != "" {

@@ -37,7 +37,7 @@ func Kind() apps.Kind {
 	}
 }
 
-// app is a ledger as a node plays it.
+// app is a ledger as a node runs it.
 type app struct {
 	*Ledger
 	log apps.LogReader
@@ -93,7 +93,7 @@ func heartbeatTurn(env apps.Env, block uint64) (others int, ok bool) {
 
 // Attach implements apps.Worker. It checks that the ledger was made from log.
 func (a *app) Attach(ctx context.Context, log apps.LogReader) error {
-	if err := a.checkBorder(a.CurrentHeader()); err != nil {
+	if err := a.checkPrefix(a.CurrentHeader()); err != nil {
 		return err
 	}
 	err := a.compare(ctx, log)
@@ -103,7 +103,7 @@ func (a *app) Attach(ctx context.Context, log apps.LogReader) error {
 		return err
 	}
 	a.log = log
-	return a.enterChain(ctx, log, a.Applied())
+	return a.enterSegments(ctx, log, a.Applied())
 }
 
 // Work implements apps.Worker.
@@ -122,13 +122,13 @@ func headOf(h *types.Header) apply.Head {
 // Replica implements apply.Blockchain. It compares the stored accounts and slots with the head, whose
 // hash covers them.
 func (a *app) Replica(ctx context.Context, dir string) (apps.App, error) {
-	if err := a.checkBorder(a.CurrentHeader()); err != nil {
+	if err := a.checkPrefix(a.CurrentHeader()); err != nil {
 		return nil, err
 	}
 	if err := a.verifyState(ctx); err != nil {
 		return nil, err
 	}
-	l, err := a.openAtBorder(ctx, dir)
+	l, err := a.openAfterPrefix(ctx, dir)
 	if err != nil {
 		return nil, err
 	}

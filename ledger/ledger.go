@@ -78,8 +78,9 @@ func (o *Options) ensureDefaults() {
 // OffHeap returns the bytes of pebble's blocks and of trie nodes, which Go's collector does not see.
 func (o *Options) OffHeap() int64 { return int64(o.CacheBytes + o.CacheBytes/4) }
 
-// Ledger is the EVM ledger. Open returns an application for a apply.Dispatcher; Run plays a log into it
-// and accepts transactions. The read methods may be called concurrently and see the published head.
+// Ledger is the EVM ledger. Open returns an application for an apply.Dispatcher; Run applies a log to
+// it and accepts transactions. The read methods may be called concurrently and see the published
+// head.
 type Ledger struct {
 	*queries // the methods of index.Reader
 
@@ -100,8 +101,8 @@ type Ledger struct {
 	dev     Development              // nil, except in a development chain
 	foreign atomic.Pointer[Ancestry] // nil: zero
 
-	player atomic.Pointer[apply.Applier] // set while Run runs
-	head   atomic.Pointer[types.Header]  // the published head
+	applier atomic.Pointer[apply.Applier] // set while Run runs
+	head    atomic.Pointer[types.Header]  // the published head
 	// The newest executed block: a copy of exec.head that can be read without exec.
 	newest  atomic.Pointer[types.Header]
 	applied atomic.Uint64              // LSN; written under exec, after newest
@@ -123,7 +124,7 @@ type Ledger struct {
 
 		parameters Parameters                 // of the next block
 		epoch      consensus.Epoch            // the epoch of parameters
-		segments   func() []consensus.Segment // the chain of the log that Run plays; nil before Run
+		segments   func() []consensus.Segment // of the log that Run applies; nil before Run
 	}
 	writer writer
 	pace   pace
@@ -193,24 +194,24 @@ func (l *Ledger) open() (err error) {
 	return nil
 }
 
-// Run plays log into the ledger with a host of its own, and appends the pool's transactions to the
-// log. It returns when ctx ends or after a permanent failure of the log, the store or this replica
-// (a *apply.StopError, possibly caused by apply.ErrDivergence). It returns a *rollbackTarget if the log was
-// recovered without the newest blocks.
+// Run applies log to the ledger with a dispatcher of its own, and appends the pool's transactions to
+// the log. It returns when ctx ends or after a permanent failure of the log, the store or this
+// replica (an *apply.StopError, possibly caused by apply.ErrDivergence). It returns a
+// *rollbackTarget if the log was recovered without the newest blocks.
 func (l *Ledger) Run(ctx context.Context, log Log) error {
 	dispatcher, err := apply.NewDispatcher(log, apply.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
-	defer l.player.Store(nil) // the next Run may be on another log
+	defer l.applier.Store(nil) // the next Run may be on another log
 	applier, err := dispatcher.Add(App, &app{Ledger: l}, apply.AppOptions{Unbatched: true})
 	if err != nil {
 		return err
 	}
-	hosting, stop := context.WithCancel(ctx)
+	dispatching, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() { <-applier.Done(); stop() }()
-	if err := dispatcher.Run(hosting); err != nil || ctx.Err() != nil {
+	if err := dispatcher.Run(dispatching); err != nil || ctx.Err() != nil {
 		return err
 	}
 	return applier.Err()
@@ -218,7 +219,7 @@ func (l *Ledger) Run(ctx context.Context, log Log) error {
 
 // work appends the pool's transactions to the log, and runs the other background tasks.
 func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogReader) error {
-	l.player.Store(applier)
+	l.applier.Store(applier)
 	batching := l.opts.Batcher
 	batching.Pace = func() (time.Duration, bool) {
 		segments := log.Segments()
@@ -251,9 +252,8 @@ func ignoreEnd(ctx context.Context, err error) error {
 // Log is the part of the shared log that the ledger uses. *virtual.Log implements it.
 type Log = apply.SharedLog
 
-// enterChain applies the parameters in the log's chain of segments, from the entry after applied
-// on.
-func (l *Ledger) enterChain(ctx context.Context, log apps.LogReader, applied consensus.LSN) error {
+// enterSegments applies the parameters in the log's segments, from the entry after applied on.
+func (l *Ledger) enterSegments(ctx context.Context, log apps.LogReader, applied consensus.LSN) error {
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	l.exec.segments = log.Segments
@@ -272,7 +272,7 @@ func (l *Ledger) enterChain(ctx context.Context, log apps.LogReader, applied con
 // propose appends one batch. If the batch becomes a block, propose returns after that block is
 // published.
 func (l *Ledger) propose(ctx context.Context, payload []byte) error {
-	_, err := l.order(ctx, l.player.Load(), payload)
+	_, err := l.order(ctx, l.applier.Load(), payload)
 	return err
 }
 
@@ -339,7 +339,7 @@ func (l *Ledger) storeApplied(ctx context.Context) (consensus.LSN, error) {
 	return l.Applied(), nil
 }
 
-// Close makes everything applied durable, so that the next Open has nothing to repeat. The player
+// Close makes everything applied durable, so that the next Open has nothing to repeat. The applier
 // must have ended.
 func (l *Ledger) Close() error {
 	l.syncing.Lock()

@@ -131,8 +131,8 @@ func open(t testing.TB, dir string, opts ledger.Options) *ledger.Ledger {
 	return l
 }
 
-// play applies the records [l.Applied(), n) of h.
-func play(t testing.TB, l *ledger.Ledger, h *history, n int) {
+// replay applies the records [l.Applied(), n) of h.
+func replay(t testing.TB, l *ledger.Ledger, h *history, n int) {
 	t.Helper()
 	log := apptest.NewLog(networkID(t))
 	for i := range n {
@@ -214,8 +214,8 @@ func copyDir(t testing.TB, from string) string {
 	return to
 }
 
-// TestLedgerIsAView runs the suite of all views on the ledger.
-func TestLedgerIsAView(t *testing.T) {
+// TestLedgerIsAnApplication runs the suite of all applications on the ledger.
+func TestLedgerIsAnApplication(t *testing.T) {
 	testenv.NotShort(t)
 	h := new(history)
 	apptest.Run(t, apptest.Harness{
@@ -261,7 +261,7 @@ func TestHeadersDoNotDependOnTheNode(t *testing.T) {
 	h := new(history)
 	const records = 300
 	reference := open(t, t.TempDir(), ledger.Options{})
-	play(t, reference, h, records)
+	replay(t, reference, h, records)
 	want := headers(reference)
 	require.Greater(t, len(want), 200)
 	require.NoError(t, reference.Close())
@@ -270,11 +270,11 @@ func TestHeadersDoNotDependOnTheNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			l := open(t, dir, opts)
-			play(t, l, h, records/2)
+			replay(t, l, h, records/2)
 			dir = copyDir(t, dir)
 			require.NoError(t, l.Close())
 			l = open(t, dir, opts)
-			play(t, l, h, records)
+			replay(t, l, h, records)
 			require.Equal(t, want, headers(l))
 			require.NoError(t, l.Close())
 		})
@@ -286,7 +286,7 @@ func TestLogsAgainstScan(t *testing.T) {
 	testenv.NotShort(t)
 	h := new(history)
 	l := open(t, t.TempDir(), ledger.Options{})
-	play(t, l, h, 250)
+	replay(t, l, h, 250)
 	head := l.CurrentHeader().Number.Uint64()
 	rng := rand.New(rand.NewPCG(3, 4))
 	topic := func(n uint64) common.Hash { return common.BigToHash(new(big.Int).SetUint64(n)) }
@@ -381,7 +381,7 @@ func TestOldStates(t *testing.T) {
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, h, 400)
+	replay(t, l, h, 400)
 	check := func() {
 		nonces := map[common.Address]uint64{}
 		for n := uint64(0); n <= l.CurrentHeader().Number.Uint64(); n++ {
@@ -416,7 +416,7 @@ func TestDivergenceStops(t *testing.T) {
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, h, 300)
+	replay(t, l, h, 300)
 	crashed := copyDir(t, dir)
 	require.NoError(t, l.Close())
 
@@ -494,7 +494,7 @@ func TestStrictTimestamps(t *testing.T) {
 	g.Ledger.StrictTimestamps = true
 	l, err := ledger.Open(t.TempDir(), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
-	play(t, l, new(history), 30)
+	replay(t, l, new(history), 30)
 	for n := uint64(1); n <= l.CurrentHeader().Number.Uint64(); n++ {
 		require.Greater(t, l.HeaderByNumber(n).Time, l.HeaderByNumber(n-1).Time)
 	}
@@ -536,7 +536,7 @@ func TestAnnouncedIsThere(t *testing.T) {
 			}
 		}
 	}()
-	play(t, l, new(history), records)
+	replay(t, l, new(history), records)
 	sub.Unsubscribe()
 	require.NoError(t, <-done)
 	require.NoError(t, l.Close())
@@ -547,7 +547,7 @@ func TestRunRefusesAnotherLog(t *testing.T) {
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, h, 20)
+	replay(t, l, h, 20)
 	require.ErrorIs(t, l.Run(context.Background(), apptest.NewLog(networkID(t))), apply.ErrLogBehind)
 
 	other := apptest.NewLog(consensus.NetworkID{0xbad & 0xff})
@@ -558,7 +558,7 @@ func TestRunRefusesAnotherLog(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestRun sends transactions through pool, batcher, log and player.
+// TestRun sends transactions through pool, batcher, log and applier.
 func TestRun(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
 	log := apptest.NewLog(networkID(t))
@@ -593,11 +593,11 @@ func TestRun(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestSnapshotOfAnotherNetworkIsRefused checks the only refusal that the suite of views does not
-// cover.
+// TestSnapshotOfAnotherNetworkIsRefused checks the only refusal that the suite of applications does
+// not cover.
 func TestSnapshotOfAnotherNetworkIsRefused(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
-	play(t, l, new(history), 10)
+	replay(t, l, new(history), 10)
 	var snapshot bytes.Buffer
 	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())
@@ -621,12 +621,12 @@ func TestSnapshotTwice(t *testing.T) {
 		apptest.WriteSnapshot(t, l, &last)
 	}
 	snapshot() // of the genesis
-	play(t, l, h, 10)
+	replay(t, l, h, 10)
 	snapshot()
 	first := bytes.Clone(last.Bytes())
 	snapshot()
 	require.Equal(t, first, last.Bytes())
-	play(t, l, h, 20)
+	replay(t, l, h, 20)
 	want := headers(l)
 	require.NoError(t, l.Close())
 

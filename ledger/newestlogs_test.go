@@ -22,7 +22,7 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 	testenv.NotShort(t)
 	l := open(t, t.TempDir(), ledger.Options{})
 	defer l.Close()
-	play(t, l, new(history), 600)
+	replay(t, l, new(history), 600)
 	head := l.CurrentHeader().Number.Uint64()
 	rng := rand.New(rand.NewPCG(3, 4))
 	topic := func() common.Hash { return common.Hash{31: byte(rng.IntN(50))} }
@@ -76,7 +76,7 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 func TestScanHeaders(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
 	defer l.Close()
-	play(t, l, new(history), 40)
+	replay(t, l, new(history), 40)
 	next := uint64(3)
 	require.NoError(t, l.ScanHeaders(next, 1000, func(number uint64, hash common.Hash, time uint64, header []byte) {
 		want := l.HeaderByNumber(next)
@@ -90,7 +90,7 @@ func TestScanHeaders(t *testing.T) {
 func TestLogsOfLostTable(t *testing.T) {
 	for _, prefix := range []byte("hbr") {
 		l := open(t, t.TempDir(), ledger.Options{})
-		play(t, l, new(history), 20)
+		replay(t, l, new(history), 20)
 		require.NoError(t, l.LoseTable(prefix))
 		_, _, err := l.SearchLogs(t.Context(), index.LogQuery{To: 20})
 		require.ErrorIs(t, err, consensus.ErrCorrupt, "table %q", prefix)

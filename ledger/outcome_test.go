@@ -19,7 +19,7 @@ func TestOutcome(t *testing.T) {
 	dir := t.TempDir()
 	h := new(history)
 	l := open(t, dir, ledger.Options{})
-	play(t, l, h, records)
+	replay(t, l, h, records)
 	check := func(l *ledger.Ledger) {
 		t.Helper()
 		blocks, skipped := make(map[uint64]int), 0

@@ -219,13 +219,13 @@ func (l *Ledger) show(p Parameters, h *types.Header) *types.Header {
 func (l *Ledger) parametersOf(h *types.Header) (Parameters, consensus.Epoch) {
 	position, ok := l.positionOf(h)
 	if !ok {
-		border := l.genesis.Border()
-		return l.withHeaderless(Parameters{GasLimit: border.GasLimit, BaseFee: border.BaseFee, Coinbase: l.genesis.Coinbase}, nil), 1
+		end := l.genesis.PrefixEnd()
+		return l.withHeaderless(Parameters{GasLimit: end.GasLimit, BaseFee: end.BaseFee, Coinbase: l.genesis.Coinbase}, nil), 1
 	}
 	return l.withHeaderless(Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(h.BaseFee), Coinbase: h.Coinbase}, nil), position.Epoch
 }
 
-// withHeaderless sets the parameters of p that no header has: to those of the genesis file, with the
+// withHeaderless sets the parameters of p that no header has: to the genesis file's values, with the
 // changes of the segments.
 func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Parameters {
 	g := l.genesis.Ledger
@@ -250,7 +250,7 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 	}
 	segments := l.exec.segments() // dense, from epoch 1 on
 	if uint64(len(segments)) < uint64(epoch) {
-		return fmt.Errorf("ledger: entry of epoch %d: the log's chain has %d segments", epoch, len(segments))
+		return fmt.Errorf("ledger: entry of epoch %d: the log has %d segments", epoch, len(segments))
 	}
 	next := l.exec.parameters
 	for _, seg := range segments[l.exec.epoch:epoch] {

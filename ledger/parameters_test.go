@@ -108,7 +108,7 @@ func FuzzDecodeParameterChange(f *testing.F) {
 	})
 }
 
-// switching is a network with a single node, whose chain of segments the test extends.
+// switching is a network with a single node, whose segments the test extends.
 type switching struct {
 	t       testing.TB
 	genesis *genesis.Genesis
@@ -168,7 +168,7 @@ func (s *switching) open(dir string, opts ledger.Options) *ledger.Ledger {
 	return l
 }
 
-// start runs l and returns a function that ends it. When start returns, Run has begun to play.
+// start runs l and returns a function that ends it. When start returns, Run has begun to apply.
 func (s *switching) start(l *ledger.Ledger) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -180,7 +180,7 @@ func (s *switching) start(l *ledger.Ledger) (stop func()) {
 	return stop
 }
 
-// catchUp plays the log's entries into l.
+// catchUp applies the log's entries to l.
 func (s *switching) catchUp(l *ledger.Ledger) {
 	s.t.Helper()
 	s.start(l)()
@@ -195,7 +195,7 @@ func inForce(p ledger.Parameters) string {
 	return fmt.Sprintf("%d %v %x", p.GasLimit, p.BaseFee, p.Coinbase[18:])
 }
 
-// TestParametersBySegment changes parameters at segment borders. One segment has no block, one
+// TestParametersBySegment changes parameters from segment to segment. One segment has no block, one
 // changes nothing, and one has invalid parameters. The blocks must have the new parameters. Their
 // hashes must be the same in a ledger that follows the log, after a crash at any point, in a
 // replay, and after a snapshot.
@@ -275,7 +275,7 @@ func TestParametersBySegment(t *testing.T) {
 	})
 }
 
-// testCrashAfter plays some entries, kills the ledger and plays the others.
+// testCrashAfter applies some entries, kills the ledger and applies the others.
 func testCrashAfter(t *testing.T, s *switching, entries []consensus.Entry, want []common.Hash) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "ledger")
@@ -284,15 +284,15 @@ func testCrashAfter(t *testing.T, s *switching, entries []consensus.Entry, want 
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx, part) }()
-	testenv.Eventually(s.t, "play and sync", func() bool { return l.Durable()+1 == part.end })
-	played := headers(l)
+	testenv.Eventually(s.t, "apply and sync", func() bool { return l.Durable()+1 == part.end })
+	replayed := headers(l)
 	cancel()
 	require.NoError(t, <-ended)
 	left := copyDir(t, dir)
 	require.NoError(t, l.Close())
 
 	l = s.open(left, ledger.Options{})
-	require.Equal(t, played, headers(l), "recovered from a crash after lsn %d", part.end-1)
+	require.Equal(t, replayed, headers(l), "recovered from a crash after lsn %d", part.end-1)
 	s.catchUp(l)
 	require.Equal(t, want, headers(l), "crash after lsn %d", part.end-1)
 	require.NoError(t, l.Close())
@@ -312,7 +312,7 @@ func (p *prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, 
 	return p.Log.FollowApp(ctx, app, from, min(limit, int(p.end-from)))
 }
 
-// TestPoolFollowsSegments: once the Seal has been played, pool and fees use the parameters of the
+// TestPoolFollowsSegments: once the Seal has been applied, pool and fees use the parameters of the
 // next block. They cannot wait for that block, because perhaps no account could pay for it.
 func TestPoolFollowsSegments(t *testing.T) {
 	s := newSwitching(t)
@@ -381,7 +381,7 @@ func TestPoolFollowsSegments(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestEntryOfUnknownSegment: without the log's chain of segments, the parameters of a new segment
+// TestEntryOfUnknownSegment: without the log's segments, the parameters of a new segment
 // are unknown, so no block is made.
 func TestEntryOfUnknownSegment(t *testing.T) {
 	s := newSwitching(t)

@@ -61,7 +61,7 @@ func (a *app) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 
 // Finish implements apps.Finisher.
 func (a *app) Finish(ctx context.Context) {
-	if applier := a.player.Load(); applier != nil {
+	if applier := a.applier.Load(); applier != nil {
 		a.pool.HandOver(ctx, applier.Quorum() == nil)
 	}
 }

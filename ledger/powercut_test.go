@@ -21,7 +21,7 @@ func TestPowerCut(t *testing.T) {
 	const records, rounds = 400, 12
 	h := new(history)
 	reference := open(t, t.TempDir(), ledger.Options{})
-	play(t, reference, h, records)
+	replay(t, reference, h, records)
 	want := headers(reference)
 	require.NoError(t, reference.Close())
 
@@ -30,7 +30,7 @@ func TestPowerCut(t *testing.T) {
 	for round := range rounds {
 		opts := ledger.Options{Catalog: true, ArchiveProofs: round%3 == 2}
 		l := open(t, dir, opts)
-		play(t, l, h, min(records, int(l.Applied())+1+rng.IntN(2*records/rounds)))
+		replay(t, l, h, min(records, int(l.Applied())+1+rng.IntN(2*records/rounds)))
 		before := l.Applied()
 		left := copyDir(t, dir)
 		require.NoError(t, l.Close())
@@ -48,7 +48,7 @@ func TestPowerCut(t *testing.T) {
 	}
 	require.Greater(t, lost, rounds, "the cuts took next to nothing")
 	l := open(t, dir, ledger.Options{Catalog: true})
-	play(t, l, h, records)
+	replay(t, l, h, records)
 	require.Equal(t, want, headers(l))
 	require.NoError(t, l.Close())
 }

@@ -26,7 +26,7 @@ type stretch struct {
 	ready    chan struct{}
 }
 
-// readAhead has the entries between Prefetch and Apply. The host's inbox bounds them.
+// readAhead has the entries between Prefetch and Apply. The dispatcher's inbox bounds them.
 type readAhead struct {
 	sync.Mutex
 	byLSN   map[consensus.LSN]*preparation

@@ -79,8 +79,8 @@ func TestHintsChangeNoBlock(t *testing.T) {
 			h, reg := hinted(t, records, c.encode), prometheus.NewRegistry()
 			on, off := open(t, t.TempDir(), ledger.Options{Registerer: reg}), open(t, t.TempDir(), ledger.Options{})
 			off.IgnoreHints()
-			play(t, on, h, records) // no record is large enough for a check of its own
-			play(t, off, h, records)
+			replay(t, on, h, records) // no record is large enough for a check of its own
+			replay(t, off, h, records)
 			require.Equal(t, headers(off), headers(on))
 			require.Equal(t, c.passes, counter(t, reg, "senders_hinted_total") > 0)
 			require.Equal(t, c.refuted, counter(t, reg, "false_hints_total") > 0)

@@ -42,7 +42,7 @@ func (l *Ledger) BaseFeeAfter(parent *types.Header) *big.Int {
 	if parent.Hash() == l.CurrentHeader().Hash() {
 		return l.BaseFee()
 	}
-	if number := parent.Number.Uint64(); l.genesis.Ledger.Prefix != nil && number <= l.border() {
+	if number := parent.Number.Uint64(); l.genesis.Ledger.Prefix != nil && number <= l.lastImported() {
 		parent = cmp.Or(l.HeaderByNumber(number+1), parent)
 	}
 	return cmp.Or(parent.BaseFee, new(big.Int))

@@ -29,12 +29,12 @@ func (l *Ledger) recover(setup *Setup) error {
 	if err := l.store.checkChain(stored, head.Number.Uint64()); err != nil {
 		return err
 	}
-	if err := l.checkBorder(head); err != nil && !errors.Is(err, errIncomplete) { // an import or a snapshot may follow
+	if err := l.checkPrefix(head); err != nil && !errors.Is(err, errIncomplete) { // an import or a snapshot may follow
 		return err
 	}
 	after, wanted := l.stateAfter(head)
 	if number, root := l.store.state.Head(); number != after {
-		return fmt.Errorf("ledger: %w: the state is that of block %d, the head is block %d", consensus.ErrCorrupt, number, head.Number)
+		return fmt.Errorf("ledger: %w: the state is from block %d, the head is block %d", consensus.ErrCorrupt, number, head.Number)
 	} else if root != wanted {
 		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", apply.ErrDivergence, number, wanted, root)
 	}

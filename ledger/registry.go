@@ -19,7 +19,7 @@ import (
 // ledger with the log, some blocks may not be from that log, so WaitApplied waits for that too.
 func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	for {
-		if applier := l.player.Load(); applier != nil {
+		if applier := l.applier.Load(); applier != nil {
 			return applier.WaitApplied(ctx, lsn)
 		}
 		if err := wait.Sleep(ctx, 10*time.Millisecond); err != nil {
@@ -47,7 +47,7 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 	}
 	q := index.LogQuery{From: before + 1, To: last, Addresses: []common.Address{contracts.RegistryAddress}, Limit: 1}
 	for len(b.Changes) == 0 && q.From <= q.To {
-		logs, next, err := l.SearchLogs(ctx, q) // those of one block, because of the limit
+		logs, next, err := l.SearchLogs(ctx, q) // the logs of one block, because of the limit
 		if err != nil {
 			return b, false, err
 		}

@@ -41,7 +41,7 @@ func TestRegistryBlock(t *testing.T) {
 		h.payloads = append(h.payloads, batch.Encode(raws))
 	}
 	l := open(t, t.TempDir(), ledger.Options{})
-	play(t, l, h, records)
+	replay(t, l, h, records)
 	require.EqualValues(t, records, l.CurrentHeader().Number.Uint64())
 	for from := consensus.LSN(1); from <= records; from++ {
 		for to := from; to <= records; to++ {

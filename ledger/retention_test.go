@@ -11,8 +11,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestRetention: the reported oldest state can be read and the oldest proof can be made, and those
-// of the block before cannot.
+// TestRetention: the reported oldest state can be read and the oldest proof can be made. Neither
+// works for the block before.
 func TestRetention(t *testing.T) {
 	testenv.NotShort(t)
 	const records = 420 // more blocks than there are layers in memory
@@ -28,7 +28,7 @@ func TestRetention(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			l := open(t, t.TempDir(), tc.opts)
 			defer func() { require.NoError(t, l.Close()) }()
-			play(t, l, new(history), records)
+			replay(t, l, new(history), records)
 			require.Greater(t, l.CurrentHeader().Number.Uint64(), uint64(200))
 			states, proofs := l.OldestState(), l.OldestProof()
 			require.True(t, tc.states(states), "oldest state %d", states)

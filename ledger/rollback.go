@@ -23,8 +23,8 @@ import (
 )
 
 // This file removes blocks that are no longer in the log. The ledger can have applied more than its
-// node's log holds: a power failure loses the unsynced end of the log, but perhaps not that of the
-// ledger. Usually the log receives the same entries again. But if the segment was recovered
+// node's log holds: a power failure loses the unsynced end of the log, but perhaps not the
+// ledger's. Usually the log receives the same entries again. But if the segment was recovered
 // meanwhile (consensus.Recovery), the log may continue with other entries.
 //
 //	Run        compares the ledger with the log, and returns a rollbackTarget if blocks are not from it
@@ -112,7 +112,7 @@ func recoveredAfter(segments []consensus.Segment, lsn consensus.LSN) bool {
 	return slices.ContainsFunc(segments, func(s consensus.Segment) bool { return s.Recovery > 0 && s.Base > lsn })
 }
 
-// cutOff reports whether the chain of segments alone proves that a block is no longer from the log:
+// cutOff reports whether the segments alone prove that a block is no longer from the log:
 // a recovery ended the block's segment before the block's entry.
 func (l *Ledger) cutOff(h *types.Header, segments []consensus.Segment) bool {
 	position, ok := l.positionOf(h)
@@ -142,11 +142,11 @@ func (l *Ledger) isFrom(ctx context.Context, log apps.LogReader, tail consensus.
 // log too, since a digest covers the past.
 func (l *Ledger) newestFrom(ctx context.Context, log apps.LogReader, tail consensus.LSN) (*types.Header, error) {
 	var failed error
-	border := l.border()
-	other := sort.Search(int(l.CurrentHeader().Number.Uint64()-border), func(i int) bool {
-		h := l.HeaderByNumber(border + uint64(i) + 1)
+	imported := l.lastImported()
+	other := sort.Search(int(l.CurrentHeader().Number.Uint64()-imported), func(i int) bool {
+		h := l.HeaderByNumber(imported + uint64(i) + 1)
 		if h == nil {
-			failed = fmt.Errorf("ledger: %w: block %d is missing", consensus.ErrCorrupt, border+uint64(i)+1)
+			failed = fmt.Errorf("ledger: %w: block %d is missing", consensus.ErrCorrupt, imported+uint64(i)+1)
 		}
 		if failed != nil {
 			return true
@@ -155,10 +155,10 @@ func (l *Ledger) newestFrom(ctx context.Context, log apps.LogReader, tail consen
 		failed = err
 		return !same
 	})
-	return l.HeaderByNumber(border + uint64(other)), failed
+	return l.HeaderByNumber(imported + uint64(other)), failed
 }
 
-// repeatFrom makes the ledger play the entries after lsn again if the log may now hold other
+// repeatFrom makes the ledger apply the entries after lsn again if the log may now hold other
 // entries there. These entries made no block; if they are unchanged, they make none again.
 func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segment) {
 	if l.Applied() < tail && !recoveredAfter(segments, lsn) {
@@ -178,7 +178,8 @@ func (l *Ledger) prepareRollback(r *rollbackTarget) error {
 	return nil
 }
 
-// rollBack carries out the stored order, if there is one. Without settle, it must be a rollbackTarget.
+// rollBack carries out the stored order, if there is one. Without settle, it must be a
+// rollbackTarget.
 func (l *Ledger) rollBack(settle Settler) error {
 	db := l.store.db
 	if ordered, err := db.Has(keyRollBack); err != nil || !ordered {

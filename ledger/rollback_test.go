@@ -80,7 +80,7 @@ func stored(t *testing.T, l *ledger.Ledger) []byte {
 }
 
 // TestRollBack: a recovery removed entries from the log that the ledger has applied. The ledger
-// rolls back. Afterwards its blocks, indexes and state equal those of a ledger that never applied
+// rolls back. Afterwards its blocks, indexes and state are as in a ledger that never applied
 // the entries.
 func TestRollBack(t *testing.T) {
 	h := new(history)

@@ -61,7 +61,7 @@ func TestLongChain(t *testing.T) {
 	start = time.Now()
 	l = open(t, crashed, ledger.Options{CacheBytes: 128 << 20})
 	recovered := l.CurrentHeader().Number
-	replay(t, l, log)
+	applyRest(t, l, log)
 	t.Logf("start after a crash %v, %d blocks of it from the log", time.Since(start).Round(time.Millisecond), uint64(blocks)-recovered.Uint64())
 	require.NoError(t, l.Drain(context.Background()))
 	require.Equal(t, head, l.CurrentHeader().Hash())
@@ -78,14 +78,14 @@ func extend(t testing.TB, l *ledger.Ledger, n int, topic func(i int) uint64) *ap
 			To: &emitterAddress, Data: logCall(1, topic(i)),
 		})
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: batch.Encode([][]byte{raw})})
-		replay(t, l, log)
+		applyRest(t, l, log)
 	}
 	require.NoError(t, l.Drain(context.Background()))
 	return log
 }
 
-// replay applies the entries of log that l has not applied.
-func replay(t testing.TB, l *ledger.Ledger, log *apptest.Log) {
+// applyRest applies the entries of log that l has not applied.
+func applyRest(t testing.TB, l *ledger.Ledger, log *apptest.Log) {
 	for {
 		tail, err := log.Tail(context.Background(), consensus.Fast)
 		require.NoError(t, err)

@@ -34,7 +34,7 @@ func TestStoredSenders(t *testing.T) {
 	}
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, new(history), 10)
+	replay(t, l, new(history), 10)
 	var snapshot bytes.Buffer
 	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())

@@ -176,7 +176,7 @@ func (l *Ledger) verifySnapshot(ctx context.Context, s *store, head common.Hash)
 		return fmt.Errorf("%w: block %d has stateRoot %v, the state is %v of block %d", ErrBadSnapshot, number, header.Root, root, at)
 	}
 	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, config: l.config, first: l.first}, query: &VerifyQuery{}}
-	if err := check.checkBorder(header); err != nil {
+	if err := check.checkPrefix(header); err != nil {
 		return fmt.Errorf("%w: %v", ErrBadSnapshot, err)
 	}
 	for n := uint64(0); n <= number && ctx.Err() == nil; n = max(n+1, l.base()) {

@@ -36,7 +36,7 @@ func forge(t *testing.T, snapshot, key []byte, change func(value []byte) (newKey
 // TestForgedSnapshot: a lying peer cannot change the state in ways that the root does not show.
 func TestForgedSnapshot(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{})
-	play(t, l, new(history), 10)
+	replay(t, l, new(history), 10)
 	var snapshot bytes.Buffer
 	apptest.WriteSnapshot(t, l, &snapshot)
 	require.NoError(t, l.Close())

@@ -7,9 +7,9 @@ import (
 )
 
 // This file says how many blocks the log's groups make. The batches of a group make one block. If
-// their gas limits exceed that of a block, another block begins before the first batch that does
-// not fit. So blocks grow with the load of the whole network, and their borders are a function of
-// the log.
+// their gas limits exceed a block's, another block begins before the first batch that does
+// not fit. So blocks grow with the load of the whole network, and the log alone decides
+// where each one ends.
 
 // A space is the gas that is left in a block while the batches of a group are put into it.
 type space struct {

@@ -37,7 +37,7 @@ func TestAgainstPathDatabase(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := open(t, t.TempDir(), opts)
 			defer func() { require.NoError(t, l.Close()) }()
-			play(t, l, h, records)
+			replay(t, l, h, records)
 			replayOnPathDatabase(t, l)
 		})
 	}
@@ -71,7 +71,7 @@ func replayOnPathDatabase(t *testing.T, l *ledger.Ledger) {
 func TestMissingState(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, new(history), 10)
+	replay(t, l, new(history), 10)
 	require.NoError(t, l.Close())
 	kv, err := pebble.New(filepath.Join(dir, "chaindata"), 16, 16, "", false)
 	require.NoError(t, err)

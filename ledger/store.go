@@ -73,7 +73,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 
 // openState opens the state. It must match the newest block.
 func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
-	importing := g.Border().Block > 0 && rawdb.ReadCanonicalHash(s.db, g.Border().Block) == common.Hash{}
+	importing := g.PrefixEnd().Block > 0 && rawdb.ReadCanonicalHash(s.db, g.PrefixEnd().Block) == common.Hash{}
 	s.state, err = statestore.Open(s.db, statestore.Options{
 		CacheMiB:  opts.CacheBytes >> 21,
 		History:   opts.StateHistory,
@@ -86,7 +86,7 @@ func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 
 // init writes the genesis into an empty store, or checks that the stored genesis is the same.
 func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
-	id, err := g.OriginID() // checkBorder compares the rest
+	id, err := g.OriginID() // checkPrefix compares the rest
 	if err != nil {
 		return nil, err
 	}

@@ -37,12 +37,12 @@ func TestBlocksDuringSync(t *testing.T) {
 	}))
 	l, h := open(t, t.TempDir(), ledger.Options{}.OnFS(disk)), new(history)
 	defer l.Close()
-	play(t, l, h, 2)
+	replay(t, l, h, 2)
 	slow.Store(true)
 	synced := make(chan error)
 	go func() { synced <- l.MakeDurable(t.Context()) }()
 	<-waiting
-	play(t, l, h, 5)
+	replay(t, l, h, 5)
 	close(answered)
 	require.NoError(t, <-synced)
 	require.False(t, gaveUp.Load(), "the blocks have waited for the sync")
@@ -68,7 +68,7 @@ func TestReadsWhileTheDiskHangs(t *testing.T) {
 	defer l.Close()
 	hung.Store(true)
 	var writing sync.WaitGroup
-	writing.Go(func() { play(t, l, new(history), 150) })
+	writing.Go(func() { replay(t, l, new(history), 150) })
 	<-stuck.Done()
 
 	head := l.CurrentHeader()

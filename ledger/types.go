@@ -16,8 +16,8 @@ type Position struct {
 }
 
 // HeadEvent announces a new head, once per block, in chain order and without gaps. A development
-// chain also returns to earlier blocks (Rewound), and announces idle blocks with the next one. Everything in it can already be queried. Receivers share its values and must not change
-// them.
+// chain also returns to earlier blocks (Rewound), and announces idle blocks with the next one.
+// Everything in it can already be queried. Receivers share its values and must not change them.
 type HeadEvent struct {
 	Block    *types.Block
 	Receipts types.Receipts // in the order of the transactions, derived fields filled in

@@ -186,7 +186,7 @@ func (c *verification) header(h *types.Header, number uint64, hash common.Hash) 
 	}
 	at, ok := c.positionOf(h)
 	if !ok {
-		if number <= c.border() {
+		if number <= c.lastImported() {
 			return nil
 		}
 		return corrupt("its extraData is not a position in the log")

@@ -67,7 +67,7 @@ func TestVerify(t *testing.T) {
 			h := new(history)
 			l := open(t, t.TempDir(), tc.opts)
 			defer func() { require.NoError(t, l.Close()) }()
-			play(t, l, h, 300)
+			replay(t, l, h, 300)
 			log := logOf(t, h, 300)
 			log.trimmed = tc.trimmed
 			head := l.CurrentHeader()
@@ -118,7 +118,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	play(t, l, h, 100)
+	replay(t, l, h, 100)
 	head := l.CurrentHeader().Number.Uint64()
 	block := l.BlockByNumber(40)
 	receipts := l.ReceiptsByHash(block.Hash())

@@ -21,7 +21,7 @@ var (
 // no gaps.
 //
 //	logs    a a b b b c          one list for all open frames, the outermost first
-//	marks   0   2     5          the start of each frame: a revert cuts the list there
+//	starts  0   2     5          the start of each frame: a revert cuts the list there
 type logCollector struct {
 	transfers    bool
 	number, time uint64
@@ -29,7 +29,7 @@ type logCollector struct {
 	tx        common.Hash
 	txIndex   int
 	logs      []*types.Log
-	marks     []int
+	starts    []int
 	collected uint // logs of the previous transactions
 }
 
@@ -40,7 +40,7 @@ func (c *logCollector) hooks() *tracing.Hooks {
 
 // begin must be called before each transaction.
 func (c *logCollector) begin(tx common.Hash, index int) {
-	c.tx, c.txIndex, c.logs, c.marks = tx, index, nil, nil
+	c.tx, c.txIndex, c.logs, c.starts = tx, index, nil, nil
 }
 
 // end returns the logs of the transaction, without block hash.
@@ -50,7 +50,7 @@ func (c *logCollector) end() []*types.Log {
 }
 
 func (c *logCollector) enter(_ int, kind byte, from, to common.Address, _ []byte, _ uint64, value *big.Int) {
-	c.marks = append(c.marks, len(c.logs))
+	c.starts = append(c.starts, len(c.logs))
 	if op := gethvm.OpCode(kind); !c.transfers || op == gethvm.DELEGATECALL || op == gethvm.CALLCODE || value == nil || value.Sign() == 0 {
 		return
 	}
@@ -62,11 +62,11 @@ func (c *logCollector) enter(_ int, kind byte, from, to common.Address, _ []byte
 }
 
 func (c *logCollector) exit(_ int, _ []byte, _ uint64, _ error, reverted bool) {
-	last := len(c.marks) - 1
+	last := len(c.starts) - 1
 	if reverted {
-		c.logs = c.logs[:c.marks[last]]
+		c.logs = c.logs[:c.starts[last]]
 	}
-	c.marks = c.marks[:last]
+	c.starts = c.starts[:last]
 }
 
 func (c *logCollector) log(l *types.Log) {

@@ -162,7 +162,7 @@ var innerFactory = types.GenesisAlloc{common.HexToAddress("0xc0de000000000000000
 	Nonce: 1, Balance: big.NewInt(1), Code: program.New().Create2(deployer([]byte{0x60, 1}), 2).Bytes(),
 }}
 
-// The deploy permission is that of tx.origin. A factory cannot bypass it, whatever it does
+// The deploy permission is tx.origin's. A factory cannot bypass it, whatever it does
 // afterwards, and the block is the same as without the transaction. Senders with the flag may use
 // the factory.
 func TestFactories(t *testing.T) {

@@ -19,7 +19,7 @@ var errBlockMismatch = errors.New("block does not replay to its header")
 // Replay executes a finished block on st, the state after its parent, as any Ethereum client would:
 // every transaction must be valid, and permissions and Limits are ignored, EIP-7825's cap among
 // them. It leaves st ready to Commit. The executor's chain must know the parent header. The rules
-// are those of the block's number and time, so an imported block may use rules older than Osaka.
+// follow from the block's number and time, so an imported block may use rules older than Osaka.
 // Before Berlin, Result.Touched lacks the accounts of internal calls.
 //
 // If the header differs, the error wraps errBlockMismatch and names the fields. Replay does not

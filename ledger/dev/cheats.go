@@ -216,7 +216,7 @@ func (d *Chain) ImpersonatedAccounts() []common.Address { return d.cheats.Load()
 // set changes the settings.
 func (c *cheats) set(s *cheat.Settings, head *types.Header, now int64) error {
 	if s.NextTime != nil && *s.NextTime < head.Time {
-		return fmt.Errorf("timestamp %d is before that of the head, %d", *s.NextTime, head.Time)
+		return fmt.Errorf("timestamp %d is before the head's, %d", *s.NextTime, head.Time)
 	}
 	for _, seconds := range []*uint64{&s.Later, &s.NotBefore, s.Clock, s.NextTime, s.Interval} {
 		if seconds != nil && *seconds > maxNumber {

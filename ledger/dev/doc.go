@@ -6,10 +6,10 @@
 //	                                                             ▼                  ▼
 //	                                                       ledger.Core.Apply    cheats.go, mine.go, …
 //
-// Each change is a command in the log (package cheat). A command makes blocks (mine.go, idle.go), sets
-// accounts or the clock (cheats.go), returns to an earlier state (rewind.go), continues another chain
-// (fork.go, package fork), or loads a state file (load.go, dump.go). Package devvm has the rules in
-// which the chain's EVM differs.
+// Each change is a command in the log (package cheat). A command makes blocks (mine.go, idle.go),
+// sets accounts or the clock (cheats.go), returns to an earlier state (rewind.go), continues
+// another chain (fork.go, package fork), or loads a state file (load.go, dump.go). Package devvm
+// has the rules in which the chain's EVM differs.
 //
 // The ledger imports nothing of this package. It calls a [ledger.Development], and this package
 // reaches into the ledger through a [ledger.Core].

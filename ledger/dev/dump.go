@@ -79,7 +79,7 @@ func putNames(w ethdb.KeyValueWriter, accounts map[common.Address]cheat.Account)
 }
 
 // DumpState returns the accounts of a development chain after the head, and its blocks. Idle blocks
-// and those of a chain that this one continues are left out.
+// and the blocks of a chain that this one continues are left out.
 func (d *Chain) DumpState(ctx context.Context) (*cheat.State, error) {
 	head := d.CurrentHeader()
 	accounts, err := d.accounts(ctx, head)

@@ -148,8 +148,8 @@ func (d *Chain) idleBefore(parent *types.Header) (idle []*types.Header) {
 }
 
 // catchUp lets the next block store the parent hashes of the idle blocks before it (EIP-2935), the
-// oldest first. It leaves out their beacon roots, which are all equal and would take two thirds of the
-// time. A contract that somebody has put in the place of Ethereum's keeps its storage.
+// oldest first. It leaves out their beacon roots, which are all equal and would take two thirds of
+// the time. A contract that somebody has put in the place of Ethereum's keeps its storage.
 func (d *Chain) catchUp(st *state.StateDB, idle []*types.Header) {
 	if len(idle) == 0 {
 		return

@@ -67,11 +67,11 @@ func (d *Chain) returnToGenesis(ctx context.Context, c *cheats, e consensus.Entr
 }
 
 // returnTo removes the blocks and states after a snapshot, with all later snapshots. The command at
-// e stays the last one that was applied, so the log is not played again from there.
+// e stays the last one that was applied, so the log is not replayed from there.
 func (d *Chain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s chainSnapshot) error {
 	target := d.HeaderByNumber(s.Block)
 	if c.Fork == nil && s.Block == 0 {
-		target, c.Origin = d.core.First, nil // block 0 may be that of a fork or of a state file, which ends here
+		target, c.Origin = d.core.First, nil // block 0 may be from a fork or a state file, which ends here
 	}
 	if target == nil {
 		return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, s.Block)

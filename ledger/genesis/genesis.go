@@ -40,7 +40,7 @@ const (
 	// AppLedger is the ledger's name in the network's list of applications.
 	AppLedger = "ledger"
 
-	// MinGasLimit is the smallest gas limit of a block or a transaction: that of a transfer.
+	// MinGasLimit is the smallest gas limit of a block or a transaction: the gas of a transfer.
 	MinGasLimit = params.TxGas
 
 	// MinTxBytes is the smallest limit for the size of a transaction.
@@ -347,4 +347,4 @@ func (g *Genesis) NetworkID() (consensus.NetworkID, error) {
 }
 
 // FixedBaseFee returns the base fee of the log's blocks, in wei, until a segment changes it.
-func (g *Genesis) FixedBaseFee() *uint256.Int { return g.Border().BaseFee }
+func (g *Genesis) FixedBaseFee() *uint256.Int { return g.PrefixEnd().BaseFee }

@@ -19,14 +19,14 @@ import (
 )
 
 // A Prefix is the part of a chain that another client has made: block 0, which the rest of the
-// genesis file describes, and the blocks up to the border.
+// genesis file describes, and the blocks up to its end.
 type Prefix struct {
 	Engine foreign.Engine `json:"engine"`
-	Border Border         `json:"border"`
+	End    PrefixEnd      `json:"border"`
 }
 
-// A Border is the last block of a prefix, with the parameters that the log's first block inherits.
-type Border struct {
+// A PrefixEnd is the last block of a prefix, with the parameters that the log's first block inherits.
+type PrefixEnd struct {
 	Block    uint64       `json:"block"`
 	Hash     common.Hash  `json:"hash"`
 	Time     uint64       `json:"time"` // seconds
@@ -39,20 +39,20 @@ type Border struct {
 	Ancestors uint64 `json:"ancestors,omitempty"`
 }
 
-// endless is the border's block of Foreign.
+// endless is the last block of Foreign's prefix.
 const endless = math.MaxInt64
 
 // Foreign returns the genesis of a chain of Ethereum whose prefix has no end: a ledger with it can
 // import any number of blocks, and cannot run. Nothing is added to first, and nothing is validated.
 func Foreign(first core.Genesis) *Genesis {
-	g := &Genesis{Genesis: first, Ledger: Ledger{Prefix: &Prefix{Border: Border{Block: endless, GasLimit: first.GasLimit, BaseFee: new(uint256.Int)}}}}
+	g := &Genesis{Genesis: first, Ledger: Ledger{Prefix: &Prefix{End: PrefixEnd{Block: endless, GasLimit: first.GasLimit, BaseFee: new(uint256.Int)}}}}
 	g.ensureDefaults()
 	return g
 }
 
-// BorderAt returns the border at the block with a hashed header. The log continues with the gas
-// limit and the base fee that the next block of the old chain would have had.
-func (g *Genesis) BorderAt(h *types.Header) Border {
+// PrefixEndAt returns the end of a prefix at the block with a hashed header. The log continues with
+// the gas limit and the base fee that the next block of the old chain would have had.
+func (g *Genesis) PrefixEndAt(h *types.Header) PrefixEnd {
 	fee := h.BaseFee
 	switch {
 	case fee == nil || !g.Config.IsLondon(h.Number):
@@ -61,30 +61,30 @@ func (g *Genesis) BorderAt(h *types.Header) Border {
 		fee = eip1559.CalcBaseFee(g.Config, h)
 	}
 	baseFee, _ := uint256.FromBig(fee)
-	return Border{Block: h.Number.Uint64(), Hash: h.Hash(), Time: foreign.Seconds(h), GasLimit: max(h.GasLimit, MinGasLimit), BaseFee: baseFee}
+	return PrefixEnd{Block: h.Number.Uint64(), Hash: h.Hash(), Time: foreign.Seconds(h), GasLimit: max(h.GasLimit, MinGasLimit), BaseFee: baseFee}
 }
 
-// WithBorder returns a copy of g, which must have a prefix, with another border. It is the genesis
-// of another network.
-func (g *Genesis) WithBorder(b Border) *Genesis {
+// WithPrefixEnd returns a copy of g whose prefix ends with b. g must have a prefix. The copy is the
+// genesis of another network.
+func (g *Genesis) WithPrefixEnd(b PrefixEnd) *Genesis {
 	changed := *g
 	changed.Ledger.Prefix = &Prefix{g.Ledger.Prefix.Engine, b}
 	return &changed
 }
 
-// Border returns the last block that is not from the log. Without a prefix that is block 0, and
+// PrefixEnd returns the last block that is not from the log. Without a prefix that is block 0, and
 // the hash is not set.
-func (g *Genesis) Border() Border {
+func (g *Genesis) PrefixEnd() PrefixEnd {
 	if p := g.Ledger.Prefix; p != nil {
-		return p.Border
+		return p.End
 	}
-	return Border{Time: g.Timestamp, GasLimit: g.GasLimit, BaseFee: uint256.MustFromBig(g.BaseFee)}
+	return PrefixEnd{Time: g.Timestamp, GasLimit: g.GasLimit, BaseFee: uint256.MustFromBig(g.BaseFee)}
 }
 
-// OriginID is NetworkID without the border, so an import does not change it.
+// OriginID is NetworkID without the prefix's end, so an import does not change it.
 func (g *Genesis) OriginID() (consensus.NetworkID, error) {
 	if g.Ledger.Prefix != nil {
-		g = g.WithBorder(Border{})
+		g = g.WithPrefixEnd(PrefixEnd{})
 	}
 	return g.NetworkID()
 }
@@ -96,10 +96,10 @@ func (g *Genesis) Rules() (*params.ChainConfig, *vm.Prefix) {
 		return g.Config, nil
 	}
 	config := g.Config
-	if p.Border.Block != endless {
-		config = vm.ConfigAfter(config, p.Border.Block, p.Border.Time)
+	if p.End.Block != endless {
+		config = vm.ConfigAfter(config, p.End.Block, p.End.Time)
 	}
-	return config, &vm.Prefix{Last: p.Border.Block, Engine: p.Engine, Install: g.predeploys()}
+	return config, &vm.Prefix{Last: p.End.Block, Engine: p.Engine, Install: g.predeploys()}
 }
 
 // predeploys returns the contracts that a ledger has from its first block on.
@@ -121,7 +121,7 @@ func (g *Genesis) validatePrefix(bad func(format string, args ...any)) {
 	if err := p.Engine.Validate(); err != nil {
 		bad("ledger.prefix.engine: %w", err)
 	}
-	if b := p.Border; b.BaseFee == nil || b.GasLimit < MinGasLimit || b.Block >= endless || b.Time > maxTime || b.Ancestors > b.Block {
+	if b := p.End; b.BaseFee == nil || b.GasLimit < MinGasLimit || b.Block >= endless || b.Time > maxTime || b.Ancestors > b.Block {
 		bad("ledger.prefix.border: the log cannot continue block %d with time %d, gas limit %d and base fee %v", b.Block, b.Time, b.GasLimit, b.BaseFee)
 	}
 	if g.Ledger.Cheats {

@@ -91,7 +91,7 @@ func (t *transitions) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// An adoption turns the genesis of another client into that of a ledger.
+// An adoption turns the genesis of another client into a ledger's genesis.
 type adoption struct {
 	*Genesis
 	client   clientConfig
@@ -228,16 +228,16 @@ func (a *adoption) adopt() {
 		}
 	}
 	a.completeForks()
-	a.Ledger.Prefix.Border = Border{GasLimit: MinGasLimit, BaseFee: new(uint256.Int)}
+	a.Ledger.Prefix.End = PrefixEnd{GasLimit: MinGasLimit, BaseFee: new(uint256.Int)}
 	if a.validateChain() == nil { // otherwise go-ethereum may panic, and the caller reports why
-		a.Ledger.Prefix.Border = a.BorderAt(a.ToBlock().Header())
+		a.Ledger.Prefix.End = a.PrefixEndAt(a.ToBlock().Header())
 	}
 	if a.GasLimit > 0 && a.GasLimit < MinGasLimit { // the old chain may have raised it
 		a.note("changed: if the last old block has a gas limit below %d too, new blocks get that much, the gas of a transfer", MinGasLimit)
 	}
 	a.note("taken over: chain id %v, block 0 with %d accounts; `ledgerd import` adds the other blocks, or a dump of the state", a.Config.ChainID, len(a.Alloc))
 	if a.BaseFee == nil || c.ZeroBaseFee {
-		a.Ledger.Prefix.Border.BaseFee = new(uint256.Int)
+		a.Ledger.Prefix.End.BaseFee = new(uint256.Int)
 		a.note("taken over: gas is free, unless the imported blocks have a base fee")
 	}
 	a.adoptPeriod()

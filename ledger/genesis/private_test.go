@@ -28,7 +28,7 @@ const (
 )
 
 // TestPrivateChains: the genesis file of another client keeps its block 0, and its settings become
-// those of the ledger.
+// the ledger's.
 func TestPrivateChains(t *testing.T) {
 	beneficiary := common.Address{19: 0xb}
 	for name, test := range map[string]struct {
@@ -91,7 +91,7 @@ func TestPrivateChains(t *testing.T) {
 			require.NoError(t, err)
 			require.Contains(t, strings.Join(notes, "\n"), test.note)
 			first := g.ToBlock()
-			test.ledger.Prefix = &genesis.Prefix{Engine: test.engine, Border: genesis.Border{
+			test.ledger.Prefix = &genesis.Prefix{Engine: test.engine, End: genesis.PrefixEnd{
 				Hash: first.Hash(), Time: 0x58ee40ba, GasLimit: 0xf7b760, BaseFee: uint256.NewInt(test.baseFee),
 			}}
 			require.Equal(t, test.ledger, g.Ledger)
@@ -147,15 +147,15 @@ func TestMalformedValues(t *testing.T) {
 	}
 }
 
-// TestBorderIsInTheNetworkID: nodes with different prefixes are not one network.
-func TestBorderIsInTheNetworkID(t *testing.T) {
+// TestPrefixEndIsInTheNetworkID: nodes with different prefixes are not one network.
+func TestPrefixEndIsInTheNetworkID(t *testing.T) {
 	g, _, err := genesis.ParseForInit(clientFile(`"qbft": {}`, ""))
 	require.NoError(t, err)
-	border := g.Border()
-	border.Hash[0]++
+	end := g.PrefixEnd()
+	end.Hash[0]++
 	id, err := g.NetworkID()
 	require.NoError(t, err)
-	other, err := g.WithBorder(border).NetworkID()
+	other, err := g.WithPrefixEnd(end).NetworkID()
 	require.NoError(t, err)
 	require.NotEqual(t, id, other)
 }

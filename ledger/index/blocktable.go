@@ -14,8 +14,9 @@ import (
 	"ledgerd/ledger/chaindb"
 )
 
-// A blockTable reads one of go-ethereum's tables for many blocks. It keeps its place, and needs no block
-// hash because the chain never forks. Package rawdb would search the store twice for each value.
+// A blockTable reads one of go-ethereum's tables for many blocks. It keeps its place, and needs no
+// block hash because the chain never forks. Package rawdb would search the store twice for each
+// value.
 type blockTable struct {
 	kv      *chaindb.DB
 	prefix  byte

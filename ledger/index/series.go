@@ -170,8 +170,8 @@ func (t *totals) quantilesSince(before *totals) (found [3]time.Duration) {
 	if sum == 0 {
 		return found
 	}
-	for i, share := range []float64{0.5, 0.95, 0.99} {
-		rank := share * float64(sum)
+	for i, quantile := range []float64{0.5, 0.95, 0.99} {
+		rank := quantile * float64(sum)
 		for bucket := range t.latencies {
 			n := float64(t.latencies[bucket] - before.latencies[bucket])
 			if rank > n {

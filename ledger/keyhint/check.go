@@ -21,7 +21,7 @@ const (
 	// minCheck keeps the cost of a failed check below half of the recovery that follows. A check
 	// that passes would pay from about 4 signatures on.
 	minCheck = 16
-	// splitCheck is the least share of a core. Each check has a fixed cost of about two recoveries.
+	// splitCheck is the least work for a core. Each check has a fixed cost of about two recoveries.
 	splitCheck = 48
 	// maxCheck bounds the memory of a check to about 2 MB, and the recoveries that one false hint causes.
 	maxCheck = 256
@@ -37,8 +37,8 @@ type Counts struct {
 	False     int // the part of Recovered whose hint was found to be false
 }
 
-// A claim is a transaction with its hint.
-type claim struct {
+// A candidate is a transaction with its hint.
+type candidate struct {
 	tx *types.Transaction
 	Hint
 	signature
@@ -68,13 +68,13 @@ func (s *Scheme) Senders(txs []*types.Transaction, hints []Hint) Counts {
 	work := func() {
 		for i := int(next.Add(1)); i <= checks; i = int(next.Add(1)) {
 			part := hinted[(i-1)*n/checks : i*n/checks]
-			claims := make([]claim, 0, len(part))
+			candidates := make([]candidate, 0, len(part))
 			for _, j := range part {
 				if sig, ok := s.parse(txs[j]); ok {
-					claims, settled[j] = append(claims, claim{tx: txs[j], Hint: hints[j], signature: sig}), true
+					candidates, settled[j] = append(candidates, candidate{tx: txs[j], Hint: hints[j], signature: sig}), true
 				}
 			}
-			c := s.settle(claims)
+			c := s.settle(candidates)
 			passed.Add(int64(c.Hinted))
 			refuted.Add(int64(c.False))
 		}
@@ -96,11 +96,11 @@ func (s *Scheme) Senders(txs []*types.Transaction, hints []Hint) Counts {
 	return Counts{Hinted: int(passed.Load()), Recovered: len(txs) - int(passed.Load()), False: int(refuted.Load())}
 }
 
-// settle caches the senders of claims: by one check if it passes, and otherwise by recovery. The
+// settle caches the senders of candidates: by one check if it passes, and otherwise by recovery. The
 // recovery reuses the hash, which may cost more than the arithmetic.
-func (s *Scheme) settle(claims []claim) (counts Counts) {
-	plausible := claims[:0]
-	for _, c := range claims {
+func (s *Scheme) settle(candidates []candidate) (counts Counts) {
+	plausible := candidates[:0]
+	for _, c := range candidates {
 		if c.lift() {
 			plausible = append(plausible, c)
 		} else {
@@ -130,8 +130,9 @@ func (s *Scheme) settle(claims []claim) (counts Counts) {
 	return counts
 }
 
-// recover caches the sender of a claim, if it has one, and reports whether the claimed key is right.
-func (s *Scheme) recover(c *claim) bool {
+// recover caches the sender of a candidate, if it has one, and reports whether the hinted key is
+// right.
+func (s *Scheme) recover(c *candidate) bool {
 	key, err := c.recoverKey()
 	if err != nil {
 		return false
@@ -140,9 +141,9 @@ func (s *Scheme) recover(c *claim) bool {
 	return *key == *c.key
 }
 
-// lift sets the claim's points. It reports whether both are on the curve, and R is the point that
+// lift sets the candidate's points. It reports whether both are on the curve, and R is the point that
 // recovery would choose.
-func (c *claim) lift() bool {
+func (c *candidate) lift() bool {
 	return c.y[yBytes-1]&1 == c.rsv[64] && c.r.set(c.rsv[:32], c.y[:]) && c.p.set(c.key[:32], c.key[32:])
 }
 
@@ -156,17 +157,17 @@ var generator = func() point {
 var sums = sync.Pool{New: func() any { return new(sum) }}
 
 // holds reports whether Σ a·(R - z/s·G - r/s·P) is infinity, with one coefficient a for each lifted
-// claim.
-func holds(claims []claim, coefficients []byte) bool {
-	inverses := make([]fr.Element, len(claims))
-	for i := range claims {
-		inverses[i].SetBytes(claims[i].rsv[32:64])
+// candidate.
+func holds(candidates []candidate, coefficients []byte) bool {
+	inverses := make([]fr.Element, len(candidates))
+	for i := range candidates {
+		inverses[i].SetBytes(candidates[i].rsv[32:64])
 	}
 	inverses = fr.BatchInvert(inverses)
 	terms := sums.Get().(*sum)
 	var ofG, ofKey fr.Element
-	for i := range claims {
-		c := &claims[i]
+	for i := range candidates {
+		c := &candidates[i]
 		var a, r, z fr.Element
 		var wide [fr.Bytes]byte // SetBytes is slow for other lengths
 		copy(wide[fr.Bytes-coefficientBytes:], coefficients[i*coefficientBytes:])
@@ -174,7 +175,7 @@ func holds(claims []claim, coefficients []byte) bool {
 		a.Mul(&a, &inverses[i])
 		ofG.Sub(&ofG, z.SetBytes(c.hash[:]).Mul(&z, &a)) // SetBytes reduces, as recovery does
 		ofKey.Sub(&ofKey, r.SetBytes(c.rsv[:32]).Mul(&r, &a))
-		if i+1 == len(claims) || claims[i+1].p != c.p {
+		if i+1 == len(candidates) || candidates[i+1].p != c.p {
 			terms.add(&c.p, &ofKey)
 			ofKey.SetZero()
 		}

@@ -93,8 +93,8 @@ func (x *trial) solve(i int, parity byte) {
 	}
 }
 
-func (x *trial) claim(i int) (c claim, ok bool) {
-	c = claim{tx: x.txs[i], Hint: x.hints[i]}
+func (x *trial) candidate(i int) (c candidate, ok bool) {
+	c = candidate{tx: x.txs[i], Hint: x.hints[i]}
 	c.signature, ok = scheme.parse(c.tx)
 	return c, ok && c.key != nil && c.lift()
 }
@@ -102,8 +102,8 @@ func (x *trial) claim(i int) (c claim, ok bool) {
 // cancel moves the keys of two hints so that their errors cancel if their coefficients are equal.
 func (x *trial) cancel(i, j int) {
 	for sign, at := range []int{i, j} {
-		if c, ok := x.claim(at); ok {
-			var r, s fr.Element // the error of the claim becomes -r/s · s/r·G, or the opposite
+		if c, ok := x.candidate(at); ok {
+			var r, s fr.Element // the error of the candidate becomes -r/s · s/r·G, or the opposite
 			if s.SetBytes(c.rsv[32:64]).Div(&s, r.SetBytes(c.rsv[:32])); sign == 1 {
 				s.Neg(&s)
 			}
@@ -230,8 +230,8 @@ func FuzzSenders(f *testing.F) {
 			require.Equal(t, wantErr == nil && tx.Type() != types.BlobTxType, r.Hint.key != nil)
 
 			isTrue := r.Hint.key != nil && reflect.DeepEqual(r.Hint, x.hints[i])
-			c, ok := x.claim(i)
-			require.Equal(t, isTrue, ok && holds([]claim{c}, bytes.Repeat([]byte{0x9b}, coefficientBytes)), "hint %d alone", i)
+			c, ok := x.candidate(i)
+			require.Equal(t, isTrue, ok && holds([]candidate{c}, bytes.Repeat([]byte{0x9b}, coefficientBytes)), "hint %d alone", i)
 			if isTrue {
 				honest++
 			}
@@ -274,11 +274,11 @@ func TestCancellingPair(t *testing.T) {
 	x := &trial{t: t}
 	x.txs, x.hints = signed(t, minCheck, minCheck)
 	x.cancel(0, 1)
-	claims := make([]claim, minCheck)
-	for i := range claims {
-		claims[i], _ = x.claim(i)
+	candidates := make([]candidate, minCheck)
+	for i := range candidates {
+		candidates[i], _ = x.candidate(i)
 	}
-	require.True(t, holds(claims, bytes.Repeat([]byte{7}, minCheck*coefficientBytes)))
+	require.True(t, holds(candidates, bytes.Repeat([]byte{7}, minCheck*coefficientBytes)))
 	require.Equal(t, Counts{Recovered: minCheck, False: 2}, scheme.Senders(x.txs, x.hints))
 	wantCached(t, x.txs, minCheck)
 }
@@ -288,11 +288,11 @@ func TestExtremeHashes(t *testing.T) {
 	for _, hash := range []common.Hash{{}, common.BigToHash(fr.Modulus()), common.MaxHash} {
 		rsv, err := crypto.Sign(hash[:], keyOf(1))
 		require.NoError(t, err)
-		c := claim{signature: signature{hash, [65]byte(rsv)}}
+		c := candidate{signature: signature{hash, [65]byte(rsv)}}
 		c.key, err = c.recoverKey()
 		require.NoError(t, err)
 		c.y = c.liftY()
-		require.True(t, c.lift() && holds([]claim{c}, bytes.Repeat([]byte{7}, coefficientBytes)))
+		require.True(t, c.lift() && holds([]candidate{c}, bytes.Repeat([]byte{7}, coefficientBytes)))
 	}
 }
 

@@ -9,7 +9,8 @@ const (
 	noKey      = 0xffff // an index that no key has
 )
 
-// A Hint is a claim about the signature of one transaction. The zero value is a missing hint.
+// A Hint has what a quick check of one transaction's signature needs. It may be false. The zero
+// value is a missing hint.
 type Hint struct {
 	key *[keyBytes]byte // x and y of the sender's public key
 	y   *[yBytes]byte   // of the signature's point R

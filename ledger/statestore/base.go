@@ -21,7 +21,8 @@ type Base interface {
 	Slot(account common.Address, key common.Hash) (common.Hash, error)
 }
 
-// ErrBase is wrapped by the errors of a Base that cannot be read now. The stored state is not damaged.
+// ErrBase is wrapped by the errors of a Base that cannot be read now. The stored state is not
+// damaged.
 var ErrBase = errors.New("the upstream of the fork gave no answer")
 
 // SetBase sets the state below state 0; nil: none. Nothing may be executed or written meanwhile.

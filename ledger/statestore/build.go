@@ -46,7 +46,7 @@ func (s *Store) buildTries(head position) error {
 		return err
 	}
 	s.oldest.Store(head.number)
-	if err := s.moveMark(batch, nil, head); err != nil {
+	if err := s.moveCheckpoint(batch, nil, head); err != nil {
 		return err
 	}
 	return s.openProofs()

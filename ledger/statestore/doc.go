@@ -10,7 +10,7 @@
 //	        │ Commit                                   │  one batch for each block, not synced
 //	        └─────────────► Write, Written ────────────┴───────────────────────┘
 //
-//	open tries ──── a mark, once a second ───► the changed trie nodes, in the batch of their block
+//	open tries ─ a checkpoint, once a second ─► the changed trie nodes, in the batch of their block
 //
 // go-ethereum's path database keeps 128 versions of the newest states in memory because a chain may
 // change its mind. This one cannot, so there is one newest value of everything.
@@ -31,11 +31,11 @@
 // # Tries
 //
 // Execution keeps the tries open from block to block, so a state root costs only the changed paths.
-// Once a second, a mark stores the nodes that have changed since the last mark. The tries of
-// another block are made on demand: of those at the mark, and the values that differ. This serves
-// proofs for the newest 128 blocks, rolling back, and a start after a crash. Nothing is executed
-// again, and the resulting root must be that of the block's header. With Options.Proofs, every
-// block is a mark, and the earlier nodes are kept like earlier values.
+// Once a second, a checkpoint stores the nodes that have changed since the last one. The tries of
+// another block are made on demand, from the checkpoint's tries and the values that differ. This
+// serves proofs for the newest 128 blocks, rolling back, and a start after a crash. Nothing is
+// executed again, and the resulting root must match the block's header. With Options.Proofs, every
+// block is a checkpoint, and the earlier nodes are kept like earlier values.
 //
 // A large block updates the open tries on all cores (opentrie.go). The leaves that it replaces are
 // encoded from the values that it has read, and so need no disk read (leaves.go).
@@ -43,14 +43,14 @@
 // # Invariants
 //
 //  1. The newest values on disk are those after the newest block on disk, because both are written
-//     in one batch. The mark on disk is at that block or before it.
+//     in one batch. The checkpoint on disk is at that block or before it.
 //  2. Execution alone sees blocks that are not written. Readers of values only need the disk and
 //     the cache, and take no lock that is held during I/O. They wait only for a batch of RollBack.
-//     Readers of tries may also wait for a mark, and for other readers of the same block's tries.
+//     Readers of tries may also wait for a checkpoint, and for other readers of the same block's tries.
 //  3. The cache has no value that is older than the newest one on disk. Readers fill it only if no
 //     batch was written meanwhile. Execution always may: it knows what those batches change.
-//  4. A trie node is compared with its hash. So the tries of a mark cannot be mixed with those of
-//     the next one: the read fails, and Store.Read repeats it.
+//  4. A trie node is compared with its hash. So the tries of two checkpoints cannot be
+//     mixed: the read fails, and Store.Read repeats it.
 //
 // # Base
 //
@@ -69,7 +69,7 @@
 //	e2 owner, path, ff        ─► RLP of a trie node
 //	e8, e9, ea                   earlier values of e0, e1 and e2: the same keys, and the block
 //	ef 'h'                    ─► newest block, its state root
-//	ef 'm'                    ─► block of the mark, its state root
+//	ef 'm'                    ─► block of the checkpoint, its state root
 //	ef 'o'                    ─► oldest block whose state can be read
 //	ef 'p'                    ─► oldest block whose trie nodes are kept (Options.Proofs)
 //	ef 'j' block              ─► journal: state root before the block, then the changed keys, each

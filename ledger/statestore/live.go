@@ -29,12 +29,12 @@ type live struct {
 	skip  func(common.Address, common.Hash) bool // see SkipBase; nil: none
 }
 
-// openTries are the tries of the newest block. They stay open until the next mark.
+// openTries are the tries of the newest block. They stay open until the next checkpoint.
 type openTries struct {
 	accounts *accountTrie // nil: not open
 	lent     bool         // to a block that is not committed yet
-	since    position     // the mark on which they are based
-	at       time.Time    // when that mark was made
+	since    position     // the checkpoint on which they are based
+	at       time.Time    // when that checkpoint was made
 	changes  int          // since then
 
 	sync.Mutex // of the fields below: go-ethereum hashes the contracts of a block in parallel
@@ -43,9 +43,9 @@ type openTries struct {
 }
 
 const (
-	// A mark is due after this many changed values, because its nodes are written in one batch.
-	maxUnmarked = 1 << 13
-	// Readers of tries postpone a mark by this factor at most, because it replaces nodes.
+	// A checkpoint is due after this many changed values, because its nodes are written in one batch.
+	maxChanged = 1 << 13
+	// Readers of tries postpone a checkpoint by this factor at most, because it replaces nodes.
 	maxPostponement = 10
 )
 
@@ -58,7 +58,7 @@ func (s *Store) TrieDB() *triedb.Database { return nil }
 // Reader implements state.Database.
 func (s *Store) Reader(root common.Hash) (state.Reader, error) {
 	if root != s.live.head.root {
-		return nil, fmt.Errorf("state %v is not that of the newest block, %v", root, s.live.head.root)
+		return nil, fmt.Errorf("state %v is not the newest block's, %v", root, s.live.head.root)
 	}
 	return &liveReader{s.codes.Reader(), s}, nil
 }
@@ -133,9 +133,9 @@ func (s *Store) newestSlot(at place) (slot, error) {
 func (s *Store) OpenTrie(root common.Hash) (state.Trie, error) {
 	t := &s.live.tries
 	if root != s.live.head.root {
-		return nil, fmt.Errorf("trie %v is not that of the newest block, %v", root, s.live.head.root)
+		return nil, fmt.Errorf("trie %v is not the newest block's, %v", root, s.live.head.root)
 	}
-	if s.markEach() {
+	if s.checkpointEach() {
 		t.close() // perhaps an invalid block has changed them
 	} else if t.lent {
 		return nil, fmt.Errorf("the tries after block %d were changed by a block that was not committed", s.live.head.number)
@@ -154,8 +154,8 @@ func (s *Store) OpenTrie(root common.Hash) (state.Trie, error) {
 
 func (t *openTries) close() { t.accounts, t.storage, t.lent, t.failed = nil, nil, false, nil }
 
-// markEach reports whether each block is a mark.
-func (s *Store) markEach() bool { return s.opts.Proofs || s.opts.RootPerTx }
+// checkpointEach reports whether each block is a checkpoint.
+func (s *Store) checkpointEach() bool { return s.opts.Proofs || s.opts.RootPerTx }
 
 // OpenStorageTrie implements state.Database.
 func (s *Store) OpenStorageTrie(stateRoot common.Hash, a common.Address, root common.Hash, _ state.Trie) (state.Trie, error) {
@@ -186,7 +186,7 @@ func (s *Store) Commit(u *state.StateUpdate) error {
 		return fmt.Errorf("update the tries for block %d: %w", head.number, err)
 	}
 	if next := s.live.head.number + 1; !s.live.empty && head.number != next || s.live.empty && head.number != 0 {
-		return fmt.Errorf("state of block %d cannot follow that of block %d", head.number, s.live.head.number)
+		return fmt.Errorf("state of block %d cannot follow block %d", head.number, s.live.head.number)
 	}
 	if u.OriginRoot != s.live.head.root {
 		return fmt.Errorf("block %d was executed on state %v, not on %v", head.number, u.OriginRoot, s.live.head.root)
@@ -202,10 +202,10 @@ func (s *Store) Commit(u *state.StateUpdate) error {
 	s.live.head, s.live.empty, s.live.tries.lent = head, false, false
 	s.live.tries.changes += len(b.accounts) + len(b.slots)
 	// The open tries return no nodes, so these are of storage that the block has wiped.
-	if wiped := u.Nodes != nil && len(u.Nodes.Sets) > 0; !wiped && !s.markDue() {
+	if wiped := u.Nodes != nil && len(u.Nodes.Sets) > 0; !wiped && !s.checkpointDue() {
 		return nil
 	}
-	return s.markAt(b, u.Nodes)
+	return s.checkpointAt(b, u.Nodes)
 }
 
 func (s *Store) storeCodes(u *state.StateUpdate) error {
@@ -261,29 +261,29 @@ func (u *unwritten) add(b *changes) {
 	}
 }
 
-// markDue reports whether the newest committed block is to be a mark.
-func (s *Store) markDue() bool {
+// checkpointDue reports whether the newest committed block is to be a checkpoint.
+func (s *Store) checkpointDue() bool {
 	t, age := &s.live.tries, time.Since(s.live.tries.at)
 	blocks := s.live.head.number - t.since.number
 	switch {
-	case s.markEach(), s.live.head.number == 0:
+	case s.checkpointEach(), s.live.head.number == 0:
 		return true
-	case t.accounts == nil: // nothing has changed since the last mark
+	case t.accounts == nil: // nothing has changed since the last checkpoint
 		return false
-	case t.changes >= maxUnmarked*maxPostponement, blocks >= undo/2:
+	case t.changes >= maxChanged*maxPostponement, blocks >= undo/2:
 		return true
 	case s.holding.Load() > 0:
 		return false
 	case s.proving.Load() > 0:
-		return age >= maxPostponement*s.opts.MarkInterval
+		return age >= maxPostponement*s.opts.CheckpointInterval
 	}
-	// Old states are kept up to the mark, whatever Options.History says.
-	return age >= s.opts.MarkInterval || t.changes >= maxUnmarked || s.opts.History > 0 && blocks >= s.opts.History/4
+	// Old states are kept up to the checkpoint, whatever Options.History says.
+	return age >= s.opts.CheckpointInterval || t.changes >= maxChanged || s.opts.History > 0 && blocks >= s.opts.History/4
 }
 
-// markAt adds the trie nodes that have changed since the last mark to a block. deleted has the
-// nodes of storage that the block wiped.
-func (s *Store) markAt(b *changes, deleted *trienode.MergedNodeSet) error {
+// checkpointAt adds the trie nodes that have changed since the last checkpoint to a block. deleted
+// has the nodes of storage that the block wiped.
+func (s *Store) checkpointAt(b *changes, deleted *trienode.MergedNodeSet) error {
 	nodes, t := deleted, &s.live.tries
 	if nodes == nil {
 		nodes = trienode.NewMergedNodeSet()
@@ -316,7 +316,7 @@ func (s *Store) markAt(b *changes, deleted *trienode.MergedNodeSet) error {
 		}
 	}
 	t.close()
-	b.nodes, b.marked = changedNodes(nodes, b.number), true
+	b.nodes, b.checkpointed = changedNodes(nodes, b.number), true
 	if s.opts.Proofs {
 		if err := s.keepOldNodes(b.nodes); err != nil {
 			return err

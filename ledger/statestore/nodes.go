@@ -10,8 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/triedb/database"
 )
 
-// nodeReader reads trie nodes from the store: those of the mark on disk, with live the unwritten
-// ones as well, and with at those of an earlier block (Options.Proofs).
+// nodeReader reads trie nodes from the store. It finds the nodes of the checkpoint on disk, with live
+// also the unwritten ones, and with at the nodes of an earlier block (Options.Proofs).
 type nodeReader struct {
 	s    *Store
 	live bool

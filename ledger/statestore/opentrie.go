@@ -10,7 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/trie/trienode"
 )
 
-// An openTrie is a trie that execution keeps from block to block. It is committed with the mark.
+// An openTrie is a trie that execution keeps from block to block. It is committed with the
+// checkpoint.
 //
 // StateDB updates a trie key by key, and in a large state each update reads nodes from the disk. So
 // most updates of a large block are deferred until Hash, which applies them as one batch on all

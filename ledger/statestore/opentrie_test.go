@@ -73,11 +73,11 @@ func coldPair(t *testing.T, node func(rlp []byte) error) *pair {
 func TestLargeBlocks(t *testing.T) {
 	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{
-		"each a mark": {MarkInterval: time.Nanosecond},
-		"few marks":   {MarkInterval: time.Hour},
-		"small cache": {CacheMiB: 1, MarkInterval: 5 * time.Millisecond},
-		"proofs":      {Proofs: true},
-		"pruned":      {History: statestore.Recent},
+		"each a checkpoint": {CheckpointInterval: time.Nanosecond},
+		"few checkpoints":   {CheckpointInterval: time.Hour},
+		"small cache":       {CacheMiB: 1, CheckpointInterval: 5 * time.Millisecond},
+		"proofs":            {Proofs: true},
+		"pruned":            {History: statestore.Recent},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "small cache" {

@@ -22,15 +22,15 @@ const (
 	tableNode    = 0xe2
 	tableMeta    = 0xef
 
-	earlier = 0x08 // added to a table's prefix: that of its earlier values
+	earlier = 0x08 // added to a table's prefix, it gives the prefix of the earlier values
 )
 
 var (
-	keyHead   = []byte{tableMeta, 'h'}
-	keyMark   = []byte{tableMeta, 'm'}
-	keyOldest = []byte{tableMeta, 'o'}
-	keyProofs = []byte{tableMeta, 'p'}
-	journals  = []byte{tableMeta, 'j'}
+	keyHead       = []byte{tableMeta, 'h'}
+	keyCheckpoint = []byte{tableMeta, 'm'}
+	keyOldest     = []byte{tableMeta, 'o'}
+	keyProofs     = []byte{tableMeta, 'p'}
+	journals      = []byte{tableMeta, 'j'}
 )
 
 // Local reports whether a key depends on the node's history or options. The other keys of this
@@ -63,7 +63,7 @@ func IsOld(key []byte) bool {
 	return len(key) > 0 && key[0] >= tableNode && key[0] < tableMeta
 }
 
-// AfterOld returns the first key after those of IsOld.
+// AfterOld returns the first key after the keys that IsOld accepts.
 func AfterOld() []byte { return []byte{tableMeta} }
 
 func accountKey(owner common.Hash) []byte { return append([]byte{tableAccount}, owner[:]...) }
@@ -88,7 +88,7 @@ func journalKey(block uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{tableMeta, 'j'}, block)
 }
 
-// position is a block with its state root: the head or the mark.
+// position is a block with its state root: the head or the checkpoint.
 type position struct {
 	number uint64
 	root   common.Hash

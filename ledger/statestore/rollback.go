@@ -61,12 +61,12 @@ func (s *Store) rollBackSome(to uint64) error {
 		blocks = append(blocks, undone{target.number, keys})
 	}
 	batch := s.kv.NewBatch()
-	mark := *s.mark.Load()
+	checkpoint := *s.checkpoint.Load()
 	withNodes := s.opts.Proofs && target.number >= s.proofs.Load() // the nodes are in the journals
 	switch {
 	case withNodes:
-		mark = target
-	case mark.number > target.number:
+		checkpoint = target
+	case checkpoint.number > target.number:
 		nodes, err := s.triesAt(target.number).changes(target.root)
 		if err != nil {
 			return err
@@ -74,7 +74,7 @@ func (s *Store) rollBackSome(to uint64) error {
 		if err := addNodes(batch, nodes); err != nil {
 			return err
 		}
-		mark = target
+		checkpoint = target
 	}
 	if err := s.restore(batch, blocks, withNodes); err != nil {
 		return err
@@ -90,14 +90,14 @@ func (s *Store) rollBackSome(to uint64) error {
 	err := errors.Join(
 		batch.DeleteRange(journalKey(target.number+1), journalKey(blocks[0].number+1)),
 		batch.Put(keyHead, target.encode()),
-		batch.Put(keyMark, mark.encode()),
+		batch.Put(keyCheckpoint, checkpoint.encode()),
 		batch.Write(),
 	)
 	if err != nil {
 		return err
 	}
 	s.setHead(target)
-	s.setMark(mark)
+	s.setCheckpoint(checkpoint)
 	s.accounts.clear()
 	s.slots.clear()
 	return nil
@@ -142,11 +142,11 @@ func addNodes(batch ethdb.Batch, nodes []changedNode) error {
 	return out.err
 }
 
-// moveMark writes the nodes of a new mark.
-func (s *Store) moveMark(batch ethdb.Batch, nodes []changedNode, mark position) error {
-	if err := errors.Join(addNodes(batch, nodes), batch.Put(keyMark, mark.encode()), batch.Write()); err != nil {
-		return fmt.Errorf("store the tries after block %d: %w", mark.number, err)
+// moveCheckpoint writes the nodes of a new checkpoint.
+func (s *Store) moveCheckpoint(batch ethdb.Batch, nodes []changedNode, checkpoint position) error {
+	if err := errors.Join(addNodes(batch, nodes), batch.Put(keyCheckpoint, checkpoint.encode()), batch.Write()); err != nil {
+		return fmt.Errorf("store the tries after block %d: %w", checkpoint.number, err)
 	}
-	s.setMark(mark)
+	s.setCheckpoint(checkpoint)
 	return nil
 }

@@ -46,14 +46,14 @@ type Options struct {
 	// Proofs keeps the tries of every block whose state is kept.
 	Proofs bool
 	// RootPerTx is for imported blocks from before Byzantium, which have a state root after each
-	// transaction. Such a block may delete a contract between two roots. The option costs a mark for
-	// each block. Without it, only a block that deletes an account with storage has that cost.
+	// transaction. Such a block may delete a contract between two roots. The option costs a checkpoint
+	// for each block. Without it, only a block that deletes an account with storage has that cost.
 	RootPerTx bool
 	// Rewinds keeps what is needed to return to every state that can be read, not only to recent
 	// ones.
 	Rewinds bool
-	// MarkInterval is the time between marks. Default 1 s.
-	MarkInterval time.Duration
+	// CheckpointInterval is the time between checkpoints. Default 1 s.
+	CheckpointInterval time.Duration
 }
 
 // Store is the state of a chain. One goroutine at a time executes: it uses the store as a
@@ -67,8 +67,8 @@ type Store struct {
 	// The newest block whose batch may have reached the disk, and the newest whose batch has.
 	writing, written atomic.Uint64
 	rolledBack       atomic.Uint64            // rises before and after each batch of RollBack: odd during one
-	marking          atomic.Uint64            // the block of the newest mark whose batch may have
-	mark             atomic.Pointer[position] // the one on disk
+	checkpointing    atomic.Uint64            // the block of the newest checkpoint whose batch may have
+	checkpoint       atomic.Pointer[position] // the one on disk
 	oldest           atomic.Uint64            // the oldest block whose state can be read
 	proofs           atomic.Uint64            // the oldest block whose nodes are kept; with Options.Proofs
 
@@ -77,8 +77,8 @@ type Store struct {
 	slots    *cache[place, slot]
 	nodes    *fastcache.Cache // node key -> hash and RLP of the node
 	recent   *lru.Cache[uint64, *tries]
-	proving  atomic.Int32 // readers with open tries, who postpone marks
-	holding  atomic.Int32 // readers whose tries have disappeared before, who postpone marks for longer
+	proving  atomic.Int32 // readers with open tries, who postpone checkpoints
+	holding  atomic.Int32 // readers whose tries have disappeared before, who postpone checkpoints for longer
 
 	unwritten unwritten
 	live      live
@@ -97,11 +97,11 @@ type unwritten struct {
 // changes is what a block changes.
 type changes struct {
 	position
-	before   common.Hash // state root before the block
-	accounts []changed[common.Hash, account]
-	slots    []changed[place, slot]
-	nodes    []changedNode
-	marked   bool // the nodes belong to a mark
+	before       common.Hash // state root before the block
+	accounts     []changed[common.Hash, account]
+	slots        []changed[place, slot]
+	nodes        []changedNode
+	checkpointed bool // the nodes belong to a checkpoint
 }
 
 type changed[K comparable, V any] struct {
@@ -123,11 +123,11 @@ type changedNode struct {
 }
 
 // Open opens the state in kv, which must be a pebble database. A state without tries, such as a
-// restored one, gets them. If kv holds no state, the first Commit is that of the genesis. Errors:
+// restored one, gets them. If kv holds no state, the first Commit takes the genesis. Errors:
 // consensus.ErrCorrupt.
 func Open(kv ethdb.KeyValueStore, opts Options) (*Store, error) {
 	opts.CacheMiB = cmp.Or(opts.CacheMiB, 64)
-	opts.MarkInterval = cmp.Or(opts.MarkInterval, time.Second)
+	opts.CheckpointInterval = cmp.Or(opts.CheckpointInterval, time.Second)
 	if opts.History > 0 {
 		opts.History = max(opts.History, Recent)
 	}
@@ -157,18 +157,18 @@ func (s *Store) open() error {
 	if head == nil {
 		s.live.head.root = types.EmptyRootHash
 		s.live.empty = true
-		s.setMark(position{root: types.EmptyRootHash})
+		s.setCheckpoint(position{root: types.EmptyRootHash})
 		return nil
 	}
 	s.setHead(*head)
-	mark, err := s.readPosition(keyMark)
+	checkpoint, err := s.readPosition(keyCheckpoint)
 	if err != nil {
 		return err
 	}
-	if mark == nil {
+	if checkpoint == nil {
 		return s.buildTries(*head)
 	}
-	s.setMark(*mark)
+	s.setCheckpoint(*checkpoint)
 	oldest, err := s.get(keyOldest)
 	if err != nil || len(oldest) != 8 {
 		return fmt.Errorf("%w: the oldest state is not known: %w", consensus.ErrCorrupt, err)
@@ -209,10 +209,10 @@ func (s *Store) setHead(head position) {
 	s.written.Store(head.number)
 }
 
-// setMark sets the mark on disk, and drops the tries that were made from the last one.
-func (s *Store) setMark(mark position) {
-	s.marking.Store(mark.number)
-	s.mark.Store(&mark)
+// setCheckpoint sets the checkpoint on disk, and drops the tries that were made from the last one.
+func (s *Store) setCheckpoint(checkpoint position) {
+	s.checkpointing.Store(checkpoint.number)
+	s.checkpoint.Store(&checkpoint)
 	s.recent.Purge()
 }
 
@@ -293,9 +293,9 @@ func (s *Store) Write(w ethdb.Batch, number uint64) error {
 		}
 	}
 	out.set(keyHead, b.encode())
-	if b.marked {
-		s.marking.Store(number)
-		out.set(keyMark, b.encode())
+	if b.checkpointed {
+		s.checkpointing.Store(number)
+		out.set(keyCheckpoint, b.encode())
 	}
 	if number == 0 {
 		out.set(keyOldest, make([]byte, 8))
@@ -349,8 +349,8 @@ func (s *Store) Written(number uint64) {
 		s.keepNode(c.key, c.node)
 	}
 	s.written.Store(number)
-	if b.marked {
-		s.setMark(b.position)
+	if b.checkpointed {
+		s.setCheckpoint(b.position)
 	}
 	s.unwritten.drop(b)
 }
@@ -391,9 +391,9 @@ func (s *Store) prune(w ethdb.Batch, number uint64) error {
 		}
 		return w.DeleteRange(journals, journalKey(number-undo))
 	}
-	oldest, marked := s.oldest.Load(), s.mark.Load().number // the tries are made from the mark's
+	oldest, checkpointed := s.oldest.Load(), s.checkpoint.Load().number // the tries are made from the checkpoint's
 	for range pruneStep {
-		if oldest+s.opts.History >= number || oldest >= marked {
+		if oldest+s.opts.History >= number || oldest >= checkpointed {
 			break
 		}
 		oldest++

@@ -198,8 +198,8 @@ func (p *pair) write(t testing.TB, number uint64) {
 	p.store.Written(number)
 }
 
-// play makes blocks. Up to lag committed blocks wait to be written.
-func (p *pair) play(t testing.TB, blocks, lag int) {
+// grow makes blocks. Up to lag committed blocks wait to be written.
+func (p *pair) grow(t testing.TB, blocks, lag int) {
 	t.Helper()
 	written := len(p.roots)
 	for range blocks {
@@ -333,16 +333,16 @@ func TestAgainstPathDatabase(t *testing.T) {
 	testenv.NotShort(t)
 	blocks := testenv.Size(150, 150, 400)
 	for name, opts := range map[string]statestore.Options{
-		"archive":          {MarkInterval: 10 * time.Millisecond},
-		"few marks":        {MarkInterval: time.Hour},
-		"small cache":      {CacheMiB: 1, MarkInterval: 5 * time.Millisecond},
-		"proofs":           {Proofs: true},
-		"pruned":           {History: 200, MarkInterval: 10 * time.Millisecond},
-		"pruned, proofs":   {History: 200, Proofs: true},
-		"before Cancun":    {RootPerTx: true},
-		"wipes, few marks": {MarkInterval: time.Hour},
-		"wipes, proofs":    {RootPerTx: true, Proofs: true},
-		"wipes and prune":  {RootPerTx: true, History: 150},
+		"archive":                {CheckpointInterval: 10 * time.Millisecond},
+		"few checkpoints":        {CheckpointInterval: time.Hour},
+		"small cache":            {CacheMiB: 1, CheckpointInterval: 5 * time.Millisecond},
+		"proofs":                 {Proofs: true},
+		"pruned":                 {History: 200, CheckpointInterval: 10 * time.Millisecond},
+		"pruned, proofs":         {History: 200, Proofs: true},
+		"before Cancun":          {RootPerTx: true},
+		"wipes, few checkpoints": {CheckpointInterval: time.Hour},
+		"wipes, proofs":          {RootPerTx: true, Proofs: true},
+		"wipes and prune":        {RootPerTx: true, History: 150},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -350,7 +350,7 @@ func TestAgainstPathDatabase(t *testing.T) {
 			w.wipes = strings.Contains(name, "wipes") || opts.RootPerTx
 			p := newPair(t, w, opts)
 			for len(p.roots) < blocks {
-				p.play(t, 1+w.rng.IntN(60), w.rng.IntN(5))
+				p.grow(t, 1+w.rng.IntN(60), w.rng.IntN(5))
 				newest := uint64(len(p.roots) - 1)
 				oldest := p.store.Oldest()
 				if opts.History == 0 {
@@ -382,7 +382,7 @@ func TestOtherOptions(t *testing.T) {
 	w := newWorld(11, 12)
 	p := newPair(t, w, statestore.Options{})
 	for range 15 {
-		p.play(t, 20+w.rng.IntN(80), 2)
+		p.grow(t, 20+w.rng.IntN(80), 2)
 		newest := uint64(len(p.roots) - 1)
 		p.check(t, newest)
 		p.check(t, p.store.Oldest())
@@ -396,7 +396,7 @@ func TestOtherOptions(t *testing.T) {
 			p.check(t, p.store.OldestTries())
 		}
 		p.close(t)
-		p.opts = statestore.Options{Proofs: w.rng.IntN(2) == 0, History: []uint64{0, 0, 150, 300}[w.rng.IntN(4)], MarkInterval: time.Duration(w.rng.IntN(20)) * time.Millisecond}
+		p.opts = statestore.Options{Proofs: w.rng.IntN(2) == 0, History: []uint64{0, 0, 150, 300}[w.rng.IntN(4)], CheckpointInterval: time.Duration(w.rng.IntN(20)) * time.Millisecond}
 		p.open(t)
 	}
 }
@@ -405,8 +405,8 @@ func TestOtherOptions(t *testing.T) {
 // bound.
 func TestEndOfArchive(t *testing.T) {
 	testenv.NotShort(t)
-	p := newPair(t, newWorld(3, 12), statestore.Options{MarkInterval: time.Millisecond})
-	p.play(t, 300, 0)
+	p := newPair(t, newWorld(3, 12), statestore.Options{CheckpointInterval: time.Millisecond})
+	p.grow(t, 300, 0)
 	require.NoError(t, p.kv.DeleteRange([]byte("\xefj"), []byte("\xefj\x00\x00\x00\x00\x00\x00\x00\x40")))
 	p.close(t)
 	p.open(t)
@@ -417,7 +417,7 @@ func TestEndOfArchive(t *testing.T) {
 	p.open(t)
 	require.EqualValues(t, 299, p.store.Oldest())
 	p.check(t, 299)
-	p.play(t, 400, 0)
+	p.grow(t, 400, 0)
 	require.Greater(t, p.store.Oldest(), uint64(500))
 	p.check(t, p.store.Oldest())
 	it := p.kv.NewIterator([]byte{0xe8}, nil)
@@ -433,19 +433,19 @@ func TestEndOfArchive(t *testing.T) {
 func TestRollBack(t *testing.T) {
 	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{
-		"archive":          {MarkInterval: 10 * time.Millisecond},
-		"few marks":        {MarkInterval: time.Hour},
-		"proofs":           {Proofs: true},
-		"pruned":           {History: 300},
-		"wipes":            {RootPerTx: true},
-		"wipes, few marks": {MarkInterval: time.Hour},
+		"archive":                {CheckpointInterval: 10 * time.Millisecond},
+		"few checkpoints":        {CheckpointInterval: time.Hour},
+		"proofs":                 {Proofs: true},
+		"pruned":                 {History: 300},
+		"wipes":                  {RootPerTx: true},
+		"wipes, few checkpoints": {CheckpointInterval: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(7, 12)
 			w.wipes = strings.Contains(name, "wipes") || opts.RootPerTx
 			p := newPair(t, w, opts)
-			p.play(t, 300, 2)
+			p.grow(t, 300, 2)
 			for range testenv.Size(2, 2, 6) {
 				to := uint64(len(p.roots) - 1 - w.rng.IntN(120))
 				require.NoError(t, p.store.RollBack(to))
@@ -461,7 +461,7 @@ func TestRollBack(t *testing.T) {
 					p.open(t)
 				}
 				p.replayPath(t)
-				p.play(t, 100, 3)
+				p.grow(t, 100, 3)
 				p.check(t, uint64(len(p.roots)-1))
 			}
 			before := p.store.Oldest()
@@ -488,7 +488,7 @@ func (p *pair) replayPath(t testing.TB) {
 func TestCopiedValues(t *testing.T) {
 	testenv.NotShort(t)
 	p := newPair(t, newWorld(3, 20), statestore.Options{})
-	p.play(t, 200, 0)
+	p.grow(t, 200, 0)
 	copied := newPair(t, p.world, statestore.Options{})
 	copied.close(t)
 	copied.dir = t.TempDir()
@@ -507,7 +507,7 @@ func TestCopiedValues(t *testing.T) {
 	require.EqualValues(t, 199, copied.store.Oldest())
 	copied.check(t, 199)
 	require.ErrorIs(t, copied.store.Read(t.Context(), 198, nil), statestore.ErrPruned)
-	copied.play(t, 50, 0)
+	copied.grow(t, 50, 0)
 	copied.check(t, 199)
 	copied.check(t, 249)
 }
@@ -515,8 +515,8 @@ func TestCopiedValues(t *testing.T) {
 // TestDamage: a changed value or a lost table is noticed, at the latest when the tries are made.
 func TestDamage(t *testing.T) {
 	testenv.NotShort(t)
-	p := newPair(t, newWorld(3, 20), statestore.Options{MarkInterval: time.Hour})
-	p.play(t, 200, 0)
+	p := newPair(t, newWorld(3, 20), statestore.Options{CheckpointInterval: time.Hour})
+	p.grow(t, 200, 0)
 	it := p.kv.NewIterator([]byte{0xe0}, nil)
 	require.True(t, it.Next())
 	key, value := common.CopyBytes(it.Key()), common.CopyBytes(it.Value())
@@ -528,12 +528,12 @@ func TestDamage(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrCorrupt)
 }
 
-// TestReadersWhileWriting reads states while blocks are made and marks are written. Every answer
-// must be right, or an error that a repetition does not have.
+// TestReadersWhileWriting reads states while blocks are made and checkpoints are written. Every
+// answer must be right, or an error that a repetition does not have.
 func TestReadersWhileWriting(t *testing.T) {
 	w := newWorld(5, 12)
-	p := newPair(t, w, statestore.Options{CacheMiB: 1, MarkInterval: time.Millisecond, History: 150})
-	p.play(t, 200, 0)
+	p := newPair(t, w, statestore.Options{CacheMiB: 1, CheckpointInterval: time.Millisecond, History: 150})
+	p.grow(t, 200, 0)
 	type known struct {
 		number uint64
 		root   common.Hash
@@ -556,7 +556,7 @@ func TestReadersWhileWriting(t *testing.T) {
 		}()
 	}
 	for range testenv.Size(100, 200, 600) {
-		p.play(t, 1, 0)
+		p.grow(t, 1, 0)
 		number := len(p.roots) - 1 - w.rng.IntN(40)
 		select {
 		case blocks <- known{uint64(number), p.roots[number], w.states[number]}:

@@ -16,13 +16,13 @@ import (
 	"ledgerd/consensus"
 )
 
-// tries holds the tries of a block near the mark. They are made from the mark's tries and the values that
-// differ between the two blocks.
+// tries holds the tries of a block near the checkpoint. They are made from the checkpoint's tries
+// and the values that differ between the two blocks.
 type tries struct {
 	s      *Store
-	from   position // the mark
+	from   position // the checkpoint
 	number uint64
-	missed atomic.Bool // a node was not found: a newer mark has taken its place
+	missed atomic.Bool // a node was not found: a newer checkpoint has taken its place
 
 	mu struct {
 		sync.Mutex
@@ -35,7 +35,7 @@ type tries struct {
 // difference has the accounts that may differ between two states, each with its slots that may.
 type difference map[common.Hash]map[common.Hash]struct{}
 
-// madeTrie is a trie of which only the nodes that differ from the mark's are in memory. It
+// madeTrie is a trie of which only the nodes that differ from the checkpoint's are in memory. It
 // implements database.NodeDatabase.
 type madeTrie struct {
 	root  common.Hash
@@ -79,11 +79,11 @@ func (v *View) openTrie(id *trie.ID) (state.Trie, error) {
 
 // triesAt returns the tries after a written block.
 func (s *Store) triesAt(number uint64) *tries {
-	mark := *s.mark.Load()
-	if t, ok := s.recent.Get(number); ok && t.from == mark && !t.missed.Load() {
+	checkpoint := *s.checkpoint.Load()
+	if t, ok := s.recent.Get(number); ok && t.from == checkpoint && !t.missed.Load() {
 		return t
 	}
-	t := &tries{s: s, from: mark, number: number}
+	t := &tries{s: s, from: checkpoint, number: number}
 	t.mu.made = make(map[common.Hash]*madeTrie)
 	t.mu.changed = trienode.NewMergedNodeSet()
 	s.recent.Add(number, t)
@@ -133,7 +133,7 @@ func (t *tries) make(owner common.Hash) (*madeTrie, error) {
 	return made, nil
 }
 
-// accounts returns the leaves of the account trie that may differ from the mark's.
+// accounts returns the leaves of the account trie that may differ from the checkpoint's.
 func (t *tries) accounts() (map[common.Hash][]byte, error) {
 	leaves := make(map[common.Hash][]byte, len(t.mu.differ))
 	for owner := range t.mu.differ {
@@ -148,14 +148,14 @@ func (t *tries) accounts() (map[common.Hash][]byte, error) {
 	return leaves, nil
 }
 
-// storage returns the storage trie of an account at the mark, and the leaves that may differ.
+// storage returns the storage trie of an account at the checkpoint, and the leaves that may differ.
 func (t *tries) storage(owner common.Hash) (*trie.ID, map[common.Hash][]byte, error) {
-	atMark, err := t.s.accountAt(owner, t.from.number)
+	atCheckpoint, err := t.s.accountAt(owner, t.from.number)
 	if err != nil {
 		return nil, nil, err
 	}
-	if !atMark.exists() {
-		atMark.root = types.EmptyRootHash
+	if !atCheckpoint.exists() {
+		atCheckpoint.root = types.EmptyRootHash
 	}
 	leaves := make(map[common.Hash][]byte, len(t.mu.differ[owner]))
 	for key := range t.mu.differ[owner] {
@@ -167,10 +167,10 @@ func (t *tries) storage(owner common.Hash) (*trie.ID, map[common.Hash][]byte, er
 			return nil, nil, err
 		}
 	}
-	return trie.StorageTrieID(t.from.root, owner, atMark.root), leaves, nil
+	return trie.StorageTrieID(t.from.root, owner, atCheckpoint.root), leaves, nil
 }
 
-// changes makes all tries and returns the nodes that differ from the mark's. The error is
+// changes makes all tries and returns the nodes that differ from the checkpoint's. The error is
 // consensus.ErrCorrupt if the result does not have the given state root.
 func (t *tries) changes(root common.Hash) ([]changedNode, error) {
 	t.mu.Lock()
@@ -271,15 +271,15 @@ func (d difference) add(keys [][]byte) {
 	}
 }
 
-// catchUp moves the mark to the newest block, which is on disk.
+// catchUp moves the checkpoint to the newest block, which is on disk.
 func (s *Store) catchUp() error {
 	head := s.live.head
-	if *s.mark.Load() == head {
+	if *s.checkpoint.Load() == head {
 		return nil
 	}
 	nodes, err := s.triesAt(head.number).changes(head.root)
 	if err != nil {
 		return err
 	}
-	return s.moveMark(s.kv.NewBatch(), nodes, head)
+	return s.moveCheckpoint(s.kv.NewBatch(), nodes, head)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // A View is the state after a written block, for reading. It implements state.Database. Its values
-// can always be read. Its tries can disappear when a mark is written; see Read.
+// can always be read. Its tries can disappear when a checkpoint is written; see Read.
 type View struct {
 	s      *Store
 	number uint64
@@ -25,7 +25,7 @@ type View struct {
 
 var _ state.Database = (*View)(nil)
 
-// maxAttempts is more than the marks that can already be on their way to the disk when a reader
+// maxAttempts is more than the checkpoints that can already be on their way to the disk when a reader
 // begins to hold others up.
 const maxAttempts = 10
 
@@ -44,7 +44,7 @@ func (s *Store) Read(ctx context.Context, number uint64, f func(*View) error) er
 			s.holding.Add(1)
 			defer s.holding.Add(-1)
 		}
-		if err := s.awaitMark(ctx); err != nil {
+		if err := s.awaitCheckpoint(ctx); err != nil {
 			return err
 		}
 	}
@@ -62,9 +62,9 @@ func (s *Store) readOnce(number uint64, f func(*View) error) (moved bool, err er
 	return v.tries != nil && v.tries.missed.Load(), err
 }
 
-// awaitMark returns when no mark is being written.
-func (s *Store) awaitMark(ctx context.Context) error {
-	for s.marking.Load() != s.mark.Load().number {
+// awaitCheckpoint returns when no checkpoint is being written.
+func (s *Store) awaitCheckpoint(ctx context.Context) error {
+	for s.checkpointing.Load() != s.checkpoint.Load().number {
 		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}

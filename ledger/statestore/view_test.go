@@ -28,7 +28,7 @@ func (s interrupted) NewIterator(prefix, start []byte) ethdb.Iterator {
 // A roll back between the two lookups of a read must not show a value of a removed block.
 func TestReadDuringRollBack(t *testing.T) {
 	p := newPair(t, newWorld(1, 12), statestore.Options{})
-	p.play(t, 10, 0)
+	p.grow(t, 10, 0)
 	p.store.Close()
 	var interrupt func()
 	var err error

@@ -68,10 +68,10 @@ func (p *Pool) take(limits batch.Limits) *taken {
 		t     = new(taken)
 		unfit []*sender
 		open  = true
-		share = max(2*limits.Transactions, p.mu.waiting/2)
+		quota = max(2*limits.Transactions, p.mu.waiting/2)
 	)
 	for s := p.mu.line.front; s != nil; s = p.mu.line.next(s) {
-		if share <= 0 && s.ready >= longBacklog {
+		if quota <= 0 && s.ready >= longBacklog {
 			continue
 		}
 		e := s.list[0]
@@ -84,7 +84,7 @@ func (p *Pool) take(limits batch.Limits) *taken {
 		}
 		s.flightEnd = e.nonce + 1
 		t.senders = append(t.senders, s)
-		share -= s.ready
+		quota -= s.ready
 	}
 	rest := slices.Clone(t.senders)
 	for round := 1; open && len(rest) > 0; round++ {

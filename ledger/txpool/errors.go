@@ -10,8 +10,8 @@ import (
 	"ledgerd/vm"
 )
 
-// Errors of Add besides those of go-ethereum's core and core/txpool, whose texts are kept because
-// wallets and libraries match them. Some of these are also reasons in a Status.
+// Errors of Add besides the errors of go-ethereum's core and core/txpool, whose texts are kept
+// because wallets and libraries match them. Some of these are also reasons in a Status.
 var (
 	// errPoolFull: the pool is full, and no queued transaction can be evicted.
 	errPoolFull = errors.New("txpool is full")

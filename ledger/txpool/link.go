@@ -57,7 +57,7 @@ const (
 	maxSilence = 5 * time.Second
 )
 
-// errProtocol marks a message that no honest node sends. It ends the link.
+// errProtocol reports a message that no honest node sends. It ends the link.
 var errProtocol = errors.New("invalid message")
 
 // A link is a connection to the pool of another node. Two nodes that dial each other at the same

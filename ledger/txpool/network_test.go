@@ -31,7 +31,7 @@ import (
 )
 
 // A town is a network of pools in the fake time of synctest. The first nodes are the members. The
-// test plays the log and the batchers.
+// test acts as the log and the batchers.
 type town struct {
 	t       *testing.T
 	members int
@@ -392,7 +392,7 @@ func TestReplacementsAgree(t *testing.T) {
 			n[i%5].accepts(version(i))
 			w.wantEverywhere(u, version(i))
 		}
-		require.ErrorIs(t, n[0].send(version(10)), txpool.ErrReplaceUnderpriced, "a stranger replays a replaced one")
+		require.ErrorIs(t, n[0].send(version(10)), txpool.ErrReplaceUnderpriced, "an outsider replays a replaced one")
 		n[2].wantStatus(version(3), StateDropped, "replaced by "+version(4).Hash().Hex())
 
 		var clients sync.WaitGroup
@@ -611,7 +611,7 @@ func TestFloodOfAMemberDisplacesNothing(t *testing.T) {
 	})
 }
 
-func TestLiarCannotDrop(t *testing.T) {
+func TestByzantineMemberCannotDrop(t *testing.T) {
 	w := &town{members: 4, mayLie: 1}
 	inTown(t, w, 1, func(t *testing.T, n []*townNode) {
 		n[3].kill()
@@ -642,7 +642,7 @@ func TestLiarCannotDrop(t *testing.T) {
 }
 
 // A Byzantine member has another transaction that the sender once signed for the nonce.
-func TestLiarCannotEmptyANonce(t *testing.T) {
+func TestByzantineMemberCannotEmptyANonce(t *testing.T) {
 	inTown(t, &town{members: 4, mayLie: 1}, 0, func(t *testing.T, n []*townNode) {
 		n[3].kill()
 		u := newUser(1)

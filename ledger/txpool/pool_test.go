@@ -184,7 +184,7 @@ func TestGaps(t *testing.T) {
 		t.Fatal("Get and Has disagree with Content")
 	}
 	if pending, queued := f.ContentFrom(newUser(9).address); pending != nil || queued != nil {
-		t.Fatal("content of a stranger")
+		t.Fatal("content of an unknown account")
 	}
 }
 
@@ -702,7 +702,7 @@ func TestOptions(t *testing.T) {
 func TestRealState(t *testing.T) {
 	st, err := state.New(types.EmptyRootHash, state.NewDatabaseForTesting())
 	require.NoError(t, err)
-	sender, deployer, stranger := newUser(1), newUser(2), newUser(3)
+	sender, deployer, outsider := newUser(1), newUser(2), newUser(3)
 	account := contracts.Permissions{RestrictSend: true, RestrictDeploy: true,
 		Senders: []common.Address{sender.address, deployer.address}, Deployers: []common.Address{deployer.address},
 		Admins: []common.Address{sender.address}}.Account()
@@ -721,7 +721,7 @@ func TestRealState(t *testing.T) {
 		{sender.transfer(4, value(9)), nil},
 		{sender.transfer(5, creates()), vm.ErrDeployNotPermitted},
 		{deployer.transfer(0, creates()), nil},
-		{stranger.transfer(0), vm.ErrSendNotPermitted},
+		{outsider.transfer(0), vm.ErrSendNotPermitted},
 	} {
 		assert.ErrorIs(t, p.Add(tt.tx), tt.want, "%v", i)
 	}

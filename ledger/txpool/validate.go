@@ -22,7 +22,7 @@ import (
 const acceptedTypes = 1<<types.LegacyTxType | 1<<types.AccessListTxType | 1<<types.DynamicFeeTxType | 1<<types.SetCodeTxType
 
 // validationRules returns the options of go-ethereum's checks. Osaka adds only EIP-7825's cap to them
-// and a rule for blobs. Chain.Limits replaces that cap, so the checks are those of Prague.
+// and a rule for blobs. Chain.Limits replaces that cap, so the checks are Prague's.
 func validationRules(config *params.ChainConfig, minTip uint64) txpool.ValidationOptions {
 	prague := *config
 	prague.OsakaTime = nil

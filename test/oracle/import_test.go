@@ -29,7 +29,7 @@ func genesisUpTo(t testing.TB, first *core.Genesis, blocks []*types.Block) *gene
 	require.NoError(t, err)
 	g, _, err := genesis.ParseForInit(text)
 	require.NoError(t, err)
-	canonical, err := g.WithBorder(g.BorderAt(blocks[len(blocks)-1].Header())).File()
+	canonical, err := g.WithPrefixEnd(g.PrefixEndAt(blocks[len(blocks)-1].Header())).File()
 	require.NoError(t, err)
 	g, err = genesis.Parse(canonical.Text)
 	require.NoError(t, err)

@@ -48,7 +48,7 @@ func parseExtra(raw []byte) (extra, error) {
 		Seals      [][]byte `rlp:"optional"`
 	}
 	if err := rlp.DecodeBytes(raw, &list); err != nil {
-		return extra{}, fmt.Errorf("its extraData is not that of Istanbul, IBFT 2.0 or QBFT: %w", err)
+		return extra{}, fmt.Errorf("its extraData is not from Istanbul, IBFT 2.0 or QBFT: %w", err)
 	}
 	x := extra{protocol: ibft2, vanity: list.Vanity, validators: list.Validators, vote: list.Vote, seals: list.Seals}
 	if list.Round != nil {
@@ -151,16 +151,16 @@ func (v *Verifier) verifyBFT(parent, h *types.Header, signers []common.Address) 
 	if len(signers) < max(quorum, 1) {
 		return fmt.Errorf("it has %d seals, and its %d validators need %d", len(signers), len(validators), quorum)
 	}
-	if len(x.validators) == 0 || v.vouched(parent, h, signers) {
+	if len(x.validators) == 0 || v.endorsed(parent, h, signers) {
 		return nil
 	}
 	return errors.New("its seals are from validators that neither its parent nor the genesis has authorized")
 }
 
-// vouched reports whether at least one honest validator from before h is among its signers, as in
+// endorsed reports whether at least one honest validator from before h is among its signers, as in
 // Tendermint's light client. That validator has checked the new list against the votes, so the
 // clients' ways of counting votes do not matter here.
-func (v *Verifier) vouched(parent, h *types.Header, signers []common.Address) bool {
+func (v *Verifier) endorsed(parent, h *types.Header, signers []common.Address) bool {
 	enough := func(trusted []common.Address) bool {
 		others := slices.DeleteFunc(slices.Clone(signers), func(s common.Address) bool { return slices.Contains(trusted, s) })
 		return len(signers)-len(others) > tolerated(len(trusted))

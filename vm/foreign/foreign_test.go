@@ -130,17 +130,17 @@ func TestBFTSeals(t *testing.T) {
 		"too few":                   {before: "1234", validators: "1234", signers: "13", want: "it has 2 seals, and its 4 validators need 3"},
 		"no seals":                  {before: "1", validators: "1", want: "it has 0 seals"},
 		"one seal twice":            {before: "1234", validators: "1234", signers: "113", want: "two seals from"},
-		"stranger":                  {before: "1234", validators: "1234", signers: "1235", want: "not a validator"},
+		"outsider":                  {before: "1234", validators: "1234", signers: "1235", want: "not a validator"},
 		"voted in":                  {before: "1234", validators: "12345", signers: "2345"},
 		"voted out":                 {before: "1234", validators: "123", signers: "23"},
-		"strangers list themselves": {before: "1234", validators: "5678", signers: "5678", want: "neither its parent nor the genesis"},
-		"one liar lists strangers":  {before: "1234", validators: "1678", signers: "1678", want: "neither its parent nor the genesis"},
-		"transition":                {before: "1234", validators: "5678", signers: "567", change: Change{From: 1, Validators: accounts("5678")}},
-		"later transition":          {before: "1234", validators: "5678", signers: "567", change: Change{From: 2, Validators: accounts("5678")}, want: "neither"},
-		"contract":                  {signers: "567", change: contract, contract: "5678"},
-		"not of the contract":       {signers: "123", change: contract, contract: "5678", want: "not a validator"},
-		"listed from a contract":    {before: "1234", validators: "5678", signers: "567", change: contract, contract: "5678"},
-		"no contract":               {before: "1", signers: "1", want: "names no contract"},
+		"outsiders list themselves": {before: "1234", validators: "5678", signers: "5678", want: "neither its parent nor the genesis"},
+		"one Byzantine validator lists outsiders": {before: "1234", validators: "1678", signers: "1678", want: "neither its parent nor the genesis"},
+		"transition":             {before: "1234", validators: "5678", signers: "567", change: Change{From: 1, Validators: accounts("5678")}},
+		"later transition":       {before: "1234", validators: "5678", signers: "567", change: Change{From: 2, Validators: accounts("5678")}, want: "neither"},
+		"contract":               {signers: "567", change: contract, contract: "5678"},
+		"not of the contract":    {signers: "123", change: contract, contract: "5678", want: "not a validator"},
+		"listed from a contract": {before: "1234", validators: "5678", signers: "567", change: contract, contract: "5678"},
+		"no contract":            {before: "1", signers: "1", want: "names no contract"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, p := range []protocol{istanbul, ibft2, qbft} {
@@ -191,16 +191,16 @@ func TestCliqueVotes(t *testing.T) {
 		steps []string
 		want  string // of the last step
 	}{
-		"stranger":                     {[]string{"1=1", "2"}, "not a signer"},
-		"twice in a row":               {[]string{"1=12", "1", "1"}, "has just signed block 1"},
-		"a single signer adds one":     {[]string{"1=1", "1+2", "2"}, ""},
-		"half is no majority":          {[]string{"1=12", "1+3", "2", "3"}, "not a signer"},
-		"a vote counts once":           {[]string{"1=12", "1+3", "2", "1+3", "3"}, "not a signer"},
-		"dropped":                      {[]string{"1=123", "1-3", "2-3", "3"}, "not a signer"},
-		"a dropped signer's votes end": {[]string{"1=123", "3+4", "1-3", "2-3", "1+4", "4"}, "not a signer"},
-		"a checkpoint ends all votes":  {[]string{"1=12", "1", "2", "1", "2", "1+3", "2=12", "1", "2+3", "3"}, "not a signer"},
-		"a checkpoint has the voted":   {[]string{"1=12", "1+3", "2+3", "3", "1", "2", "3=123", "1"}, ""},
-		"a checkpoint adds a stranger": {[]string{"1=12", "1", "2", "1", "2", "1", "2=123"}, "it lists the signers"},
+		"outsider":                      {[]string{"1=1", "2"}, "not a signer"},
+		"twice in a row":                {[]string{"1=12", "1", "1"}, "has just signed block 1"},
+		"a single signer adds one":      {[]string{"1=1", "1+2", "2"}, ""},
+		"half is no majority":           {[]string{"1=12", "1+3", "2", "3"}, "not a signer"},
+		"a vote counts once":            {[]string{"1=12", "1+3", "2", "1+3", "3"}, "not a signer"},
+		"dropped":                       {[]string{"1=123", "1-3", "2-3", "3"}, "not a signer"},
+		"a dropped signer's votes end":  {[]string{"1=123", "3+4", "1-3", "2-3", "1+4", "4"}, "not a signer"},
+		"a checkpoint ends all votes":   {[]string{"1=12", "1", "2", "1", "2", "1+3", "2=12", "1", "2+3", "3"}, "not a signer"},
+		"a checkpoint has the voted":    {[]string{"1=12", "1+3", "2+3", "3", "1", "2", "3=123", "1"}, ""},
+		"a checkpoint adds an outsider": {[]string{"1=12", "1", "2", "1", "2", "1", "2=123"}, "it lists the signers"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, interrupted := range []bool{false, true} {

@@ -68,7 +68,7 @@ func (c commands) permissionsShow() *cobra.Command {
 		Use:   "show [ADDRESS...]",
 		Short: "Print the restrictions, and the rights of accounts",
 		Long: `Prints whether sending and deploying are restricted, and the rights of the given accounts. Without an address it prints
-the accounts whose rights have changed since the first block. Those of the genesis file are in its section ledger.permissions.`,
+the accounts whose rights have changed since the first block. The genesis file lists its accounts in ledger.permissions.`,
 		Example: "  ledgerd permissions show --rpc http://127.0.0.1:18545",
 		Args:    cobra.ArbitraryArgs,
 	}, func(ctx context.Context, args []string) (*permissionsAnswer, error) {

@@ -187,8 +187,8 @@ func (b *fileBlock) encode(outcomes map[common.Hash][]fileOutcome) (number uint6
 	return header.Number.Uint64(), encoded, err
 }
 
-// decode returns the transaction. An impersonated one gets the signature of devvm.Impersonate, because
-// Anvil's signature does not name the sender.
+// decode returns the transaction. An impersonated one gets the signature of devvm.Impersonate,
+// because Anvil's signature does not name the sender.
 func (t *fileTransaction) decode() (*types.Transaction, error) {
 	fields := object{}
 	maps.Copy(fields, t.Transaction)

@@ -1,6 +1,6 @@
 // Package cheat encodes the commands that only a development chain obeys: to make a block, to set
 // the clock or an account, to take a snapshot, and to return to it. A command is a record of the
-// shared log, like a batch of transactions (package batch). So a node that plays the log again gets
+// shared log, like a batch of transactions (package batch). So a node that replays the log gets
 // the same chain.
 //
 // A payload is the byte 0x02, which no batch begins with, and the JSON of a Command.

@@ -16,15 +16,15 @@ import (
 // parameters. Do not increment it for changes outside the hash: storage, indexes, the pool, RPC.
 const rules uint32 = 6
 
-// StateHashAt returns a digest of the ledger's state after the entry at lsn: the hash of the newest
+// StateHashAt returns the ledger's state hash after the entry at lsn: the hash of the newest
 // block from that entry or an earlier one, or of the genesis block. The hash covers the state and
-// the whole history, so replicas with equal fingerprints are equal up to lsn. Executed blocks count
+// the whole history, so replicas with equal state hashes are equal up to lsn. Executed blocks count
 // before they are published, so every LSN up to Applied can be asked for. Questions about recent
 // entries rarely access the disk. Errors: consensus.ErrUnwritten if lsn is not applied yet,
 // consensus.ErrCorrupt if the store lacks a header.
 func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 	if applied := l.Applied(); lsn > applied { // read before newest, which can then only be newer
-		return consensus.Digest{}, fmt.Errorf("ledger: fingerprint at lsn %d: applied up to lsn %d: %w", lsn, applied, consensus.ErrUnwritten)
+		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: applied up to lsn %d: %w", lsn, applied, consensus.ErrUnwritten)
 	}
 	// Walk down to the published head by parent hashes, because newer blocks may not be in the
 	// store yet.
@@ -40,7 +40,7 @@ func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 		h = l.newestAtOrBelow(lsn, h.Number.Uint64())
 	}
 	if h == nil {
-		return consensus.Digest{}, fmt.Errorf("ledger: fingerprint at lsn %d: %w: a header is missing from the store", lsn, consensus.ErrCorrupt)
+		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: %w: a header is missing from the store", lsn, consensus.ErrCorrupt)
 	}
 	return consensus.Digest(h.Hash()), nil
 }

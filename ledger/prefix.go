@@ -19,7 +19,7 @@ import (
 )
 
 // A chain is a prefix that another client has made, and then the blocks of the log. The genesis
-// names the last block of the prefix, the border, so all nodes of a network have the same prefix.
+// names the last block of the prefix, so all nodes of a network have the same prefix.
 //
 //	no prefix      0 │ 1  2  …
 //	from blocks    0  1  …  N │ N+1  …
@@ -43,10 +43,10 @@ var keySealed = []byte("\xf0sealed-")
 
 func sealedKey(number uint64) []byte { return slices.Concat(keySealed, chaindb.Number(number)) }
 
-// border returns the number of the newest block that is not from the log.
-func (l *Ledger) border() uint64 {
+// lastImported returns the number of the newest block that is not from the log.
+func (l *Ledger) lastImported() uint64 {
 	if p := l.genesis.Ledger.Prefix; p != nil {
-		return p.Border.Block
+		return p.End.Block
 	}
 	return l.base()
 }
@@ -54,8 +54,8 @@ func (l *Ledger) border() uint64 {
 // base returns the number of the newest block that is not this chain's own: 0 for the genesis, the
 // fork's, or the dump's.
 func (l *Ledger) base() uint64 {
-	if p := l.genesis.Ledger.Prefix; p != nil && p.Border.Dump {
-		return p.Border.Block
+	if p := l.genesis.Ledger.Prefix; p != nil && p.End.Dump {
+		return p.End.Block
 	}
 	return l.ancestry().ForkNumber()
 }
@@ -82,42 +82,42 @@ func (l *Ledger) Sealed(h *types.Header) *types.Header {
 
 func (l *Ledger) hasSeals(h *types.Header) bool {
 	p := l.genesis.Ledger.Prefix
-	return p != nil && p.Engine.Kind == foreign.BFT && h.Number.Uint64() <= p.Border.Block && p.Engine.Signs(h)
+	return p != nil && p.Engine.Kind == foreign.BFT && h.Number.Uint64() <= p.End.Block && p.Engine.Signs(h)
 }
 
 // errIncomplete means that the ledger lacks the prefix that its genesis names.
 var errIncomplete = errors.New("add it with `ledgerd import`, or set node.join = \"snapshot\" in a new home")
 
-// checkBorder compares the store, whose newest block is head, with the prefix of the genesis. Errors:
+// checkPrefix compares the store, whose newest block is head, with the prefix of the genesis. Errors:
 // errIncomplete, consensus.ErrWrongNetwork, consensus.ErrCorrupt.
-func (l *Ledger) checkBorder(head *types.Header) error {
+func (l *Ledger) checkPrefix(head *types.Header) error {
 	if l.genesis.Ledger.Prefix == nil {
 		return nil
 	}
-	db, border := l.store.db, l.genesis.Border()
-	if _, ordered := PositionOf(head); head.Number.Uint64() < border.Block && (!ordered || l.store.applied() == 0) {
-		return fmt.Errorf("ledger: the network continues another chain after its block %d, %v, and this node lacks that block; %w", border.Block, border.Hash, errIncomplete)
+	db, end := l.store.db, l.genesis.PrefixEnd()
+	if _, ordered := PositionOf(head); head.Number.Uint64() < end.Block && (!ordered || l.store.applied() == 0) {
+		return fmt.Errorf("ledger: the network continues another chain after its block %d, %v, and this node lacks that block; %w", end.Block, end.Hash, errIncomplete)
 	}
-	same := rawdb.ReadCanonicalHash(db, border.Block) == border.Hash
-	if same && head.Number.Uint64() > border.Block {
-		next := rawdb.ReadHeader(db, rawdb.ReadCanonicalHash(db, border.Block+1), border.Block+1)
+	same := rawdb.ReadCanonicalHash(db, end.Block) == end.Hash
+	if same && head.Number.Uint64() > end.Block {
+		next := rawdb.ReadHeader(db, rawdb.ReadCanonicalHash(db, end.Block+1), end.Block+1)
 		if next == nil {
-			return fmt.Errorf("ledger: %w: block %d is missing from the store", consensus.ErrCorrupt, border.Block+1)
+			return fmt.Errorf("ledger: %w: block %d is missing from the store", consensus.ErrCorrupt, end.Block+1)
 		}
 		_, same = PositionOf(next)
 	}
 	if !same {
-		return fmt.Errorf("ledger: %w: the log of the genesis file begins after block %d, %v, and the data's does not", consensus.ErrWrongNetwork, border.Block, border.Hash)
+		return fmt.Errorf("ledger: %w: the log of the genesis file begins after block %d, %v, and the data's does not", consensus.ErrWrongNetwork, end.Block, end.Hash)
 	}
-	hash := border.Hash
-	for back := range border.Ancestors + 1 {
-		h := rawdb.ReadHeader(db, hash, border.Block-back)
+	hash := end.Hash
+	for back := range end.Ancestors + 1 {
+		h := rawdb.ReadHeader(db, hash, end.Block-back)
 		if h == nil || h.Hash() != hash {
-			return fmt.Errorf("ledger: %w: the header of block %d is missing from the store", consensus.ErrCorrupt, border.Block-back)
+			return fmt.Errorf("ledger: %w: the header of block %d is missing from the store", consensus.ErrCorrupt, end.Block-back)
 		}
 		hash = h.ParentHash
 	}
-	if oldest := border.Block - border.Ancestors; border.Dump && oldest > 1 && rawdb.HasHeader(db, hash, oldest-1) { // BLOCKHASH would see more
+	if oldest := end.Block - end.Ancestors; end.Dump && oldest > 1 && rawdb.HasHeader(db, hash, oldest-1) { // BLOCKHASH would see more
 		return fmt.Errorf("ledger: %w: the genesis file begins with a dump, and the data has older blocks", consensus.ErrWrongNetwork)
 	}
 	return nil
@@ -131,13 +131,13 @@ func unfinished(dir string) error {
 	return fmt.Errorf("ledger: an import was interrupted; repeat `ledgerd import`, which goes on where it has stopped, or give it up by deleting %s", dir+importingSuffix)
 }
 
-// openAtBorder opens a second ledger in the new directory dir, with the prefix and nothing else. It
-// executes the imported blocks again.
-func (l *Ledger) openAtBorder(ctx context.Context, dir string) (*Ledger, error) {
-	border := l.genesis.Border()
-	if border.Dump {
+// openAfterPrefix opens a second ledger in the new directory dir, with the prefix and nothing else.
+// It executes the imported blocks again.
+func (l *Ledger) openAfterPrefix(ctx context.Context, dir string) (*Ledger, error) {
+	end := l.genesis.PrefixEnd()
+	if end.Dump {
 		if _, err := os.Stat(l.dir + dumpSuffix); err != nil {
-			return nil, fmt.Errorf("ledger: the state after block %d is not on this node, which has not imported the dump: %w", border.Block, err)
+			return nil, fmt.Errorf("ledger: the state after block %d is not on this node, which has not imported the dump: %w", end.Block, err)
 		}
 		dump, err := openKeyValues(l.dir+dumpSuffix, &l.opts)
 		if err != nil {
@@ -148,11 +148,11 @@ func (l *Ledger) openAtBorder(ctx context.Context, dir string) (*Ledger, error) 
 		}
 	}
 	second, err := Open(dir, l.genesis, l.aside())
-	if err != nil || border.Dump || border.Block == 0 {
+	if err != nil || end.Dump || end.Block == 0 {
 		return second, err
 	}
 	_, err = second.Import(ctx, func(yield func(*types.Block, error) bool) {
-		for number := uint64(1); number <= border.Block; number++ {
+		for number := uint64(1); number <= end.Block; number++ {
 			b := l.BlockByNumber(number)
 			if b == nil {
 				yield(nil, fmt.Errorf("block %d is missing", number))

@@ -16,8 +16,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// fingerprints searches the newest block at or below each LSN up to last, without an index.
-func fingerprints(l *ledger.Ledger, last consensus.LSN) []consensus.Digest {
+// stateHashes searches the newest block at or below each LSN up to last, without an index.
+func stateHashes(l *ledger.Ledger, last consensus.LSN) []consensus.Digest {
 	all := make([]consensus.Digest, last+1)
 	next := uint64(1)
 	all[0] = consensus.Digest(l.HeaderByNumber(0).Hash())
@@ -39,9 +39,9 @@ func TestStateHash(t *testing.T) {
 	const records, foreign = 200, 5
 	h, dir := new(history), t.TempDir()
 	l := open(t, dir, ledger.Options{PipelineDepth: 64})
-	play(t, l, h, records)
+	replay(t, l, h, records)
 	require.NoError(t, l.Advance(t.Context(), records+foreign)) // entries of other applications
-	want := fingerprints(l, l.Applied())
+	want := stateHashes(l, l.Applied())
 	blocks := l.CurrentHeader().Number.Uint64()
 	require.Less(t, blocks, uint64(records), "no entry without a block")
 	require.Equal(t, want[records], want[records+foreign])
@@ -76,16 +76,16 @@ func TestStateHash(t *testing.T) {
 	})
 	t.Run("WithoutOldStates", func(t *testing.T) {
 		l := open(t, filepath.Join(t.TempDir(), "pruned"), ledger.Options{StateHistory: 1})
-		play(t, l, h, records)
+		replay(t, l, h, records)
 		require.NoError(t, l.Advance(t.Context(), records+foreign))
 		check(t, l)
 		require.NoError(t, l.Close())
 	})
 }
 
-// TestFingerprintWhileRunning asks for fingerprints of applied entries while blocks are in the
+// TestStateHashWhileRunning asks for state hashes of applied entries while blocks are in the
 // pipeline. There is always an answer, and it never changes.
-func TestFingerprintWhileRunning(t *testing.T) {
+func TestStateHashWhileRunning(t *testing.T) {
 	l := open(t, t.TempDir(), ledger.Options{PipelineDepth: 64})
 	stop := make(chan struct{})
 	var asking sync.WaitGroup
@@ -99,7 +99,7 @@ func TestFingerprintWhileRunning(t *testing.T) {
 				lsn := applied - min(applied, consensus.LSN(i*30))
 				got, err := l.StateHashAt(lsn)
 				if before, ok := answers[i][lsn]; err == nil && ok && before != got {
-					err = fmt.Errorf("lsn %d had fingerprint %v, and now has %v", lsn, before, got)
+					err = fmt.Errorf("lsn %d had state hash %v, and now has %v", lsn, before, got)
 				}
 				if errs[i] = err; err != nil {
 					return
@@ -113,10 +113,10 @@ func TestFingerprintWhileRunning(t *testing.T) {
 			}
 		})
 	}
-	play(t, l, new(history), 200)
+	replay(t, l, new(history), 200)
 	close(stop)
 	asking.Wait()
-	want := fingerprints(l, l.Applied())
+	want := stateHashes(l, l.Applied())
 	for i := range answers {
 		require.NoError(t, errs[i])
 		for lsn, got := range answers[i] {
@@ -126,11 +126,11 @@ func TestFingerprintWhileRunning(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// BenchmarkFingerprint asks for the fingerprint of an entry at a given distance below the last one.
-func BenchmarkFingerprint(b *testing.B) {
+// BenchmarkStateHash asks for the state hash of an entry at a given distance below the last one.
+func BenchmarkStateHash(b *testing.B) {
 	l := open(b, b.TempDir(), ledger.Options{})
 	const records = 4000
-	play(b, l, new(history), records)
+	replay(b, l, new(history), records)
 	for _, behind := range []consensus.LSN{0, 1, 100, 3999} {
 		b.Run(fmt.Sprintf("behind=%d", behind), func(b *testing.B) {
 			for b.Loop() {

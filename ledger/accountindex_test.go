@@ -53,7 +53,7 @@ func newAccountHistory(t testing.TB) *accountHistory {
 	}
 }
 
-// grow plays n more records. Each makes a block with the number of the record.
+// grow applies n more records. Each makes a block with the number of the record.
 func (h *accountHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 	t.Helper()
 	for range n {
@@ -246,7 +246,7 @@ func TestAccountIndexTravels(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// BenchmarkApply plays blocks of plain transfers between distinct accounts, with all work for a
+// BenchmarkApply applies blocks of plain transfers between distinct accounts, with all work for a
 // block on one core. It shows the cost of the indexes.
 func BenchmarkApply(b *testing.B) {
 	for _, perBlock := range []int{1, 200} {

@@ -54,21 +54,21 @@ func openWith(t *testing.T, dir string, g *genesis.Genesis) *ledger.Ledger {
 	return l
 }
 
-// TestAcrossTheBorder: a ledger with a prefix verifies itself, gives a snapshot to a node without the
-// prefix, and rolls back to the border.
-func TestAcrossTheBorder(t *testing.T) {
+// TestAfterThePrefix: a ledger with a prefix verifies itself, gives a snapshot to a node without the
+// prefix, and rolls back to the last imported block.
+func TestAfterThePrefix(t *testing.T) {
 	testenv.NotShort(t)
 	for _, test := range []struct{ chain, dump string }{{"clique", ""}, {"raft", ""}, {"bft", "dump.json"}} {
 		t.Run(test.chain, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "ledger")
 			g := moved(t, dir, test.chain, test.dump)
-			l, border := openWith(t, dir, g), g.Border()
+			l, end := openWith(t, dir, g), g.PrefixEnd()
 			id, err := g.NetworkID()
 			require.NoError(t, err)
 			user := crypto.ToECDSAUnsafe(common.FromHex("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"))
 			logOf := func(values ...int64) *apptest.Log {
 				log := apptest.NewLog(id)
-				nonce := nonceAt(t, l, border.Block, crypto.PubkeyToAddress(user.PublicKey))
+				nonce := nonceAt(t, l, end.Block, crypto.PubkeyToAddress(user.PublicKey))
 				for i, value := range values {
 					raw, err := types.MustSignNewTx(user, l.Executor().Signer(), &types.DynamicFeeTx{
 						Nonce: nonce + uint64(i), To: &common.Address{1}, Value: big.NewInt(value), Gas: 21_000, GasFeeCap: big.NewInt(1e9),
@@ -80,10 +80,10 @@ func TestAcrossTheBorder(t *testing.T) {
 			}
 			log := logOf(1, 2)
 			require.NoError(t, runTo(t, l, log))
-			require.Equal(t, border.Hash, l.HeaderByNumber(border.Block+1).ParentHash)
-			verified, err := l.Verify(t.Context(), ledger.VerifyQuery{To: border.Block + 2, Log: readable{log}, Execute: true})
+			require.Equal(t, end.Hash, l.HeaderByNumber(end.Block+1).ParentHash)
+			verified, err := l.Verify(t.Context(), ledger.VerifyQuery{To: end.Block + 2, Log: readable{log}, Execute: true})
 			require.NoError(t, err)
-			require.Equal(t, border.Block+2-l.OldestBlock(), verified.StateRoots)
+			require.Equal(t, end.Block+2-l.OldestBlock(), verified.StateRoots)
 			require.EqualValues(t, 2, verified.Entries)
 
 			joining := openWith(t, filepath.Join(t.TempDir(), "ledger"), g)
@@ -91,7 +91,7 @@ func TestAcrossTheBorder(t *testing.T) {
 			require.NoError(t, joining.Restore(t.Context(), bytes.NewReader(stored(t, l))))
 			require.NoError(t, runTo(t, joining, logOf(1, 2, 3)))
 			require.Equal(t, l.CurrentHeader().Hash(), joining.CurrentHeader().ParentHash)
-			last := l.HeaderByNumber(border.Block)
+			last := l.HeaderByNumber(end.Block)
 			require.Equal(t, l.Sealed(last), joining.Sealed(last))
 
 			var back *ledger.RollBack
@@ -100,13 +100,13 @@ func TestAcrossTheBorder(t *testing.T) {
 			require.NoError(t, l.RollBack(back))
 			require.NoError(t, l.Close())
 			l = openWith(t, dir, g)
-			require.Equal(t, border.Hash, l.CurrentHeader().Hash())
+			require.Equal(t, end.Hash, l.CurrentHeader().Hash())
 			require.NoError(t, runTo(t, l, other))
-			require.EqualValues(t, 7, l.BlockByNumber(border.Block + 1).Transactions()[0].Value().Int64())
+			require.EqualValues(t, 7, l.BlockByNumber(end.Block + 1).Transactions()[0].Value().Int64())
 			require.NoError(t, l.Close())
 
-			border.Hash[0]++
-			_, err = ledger.Open(dir, g.WithBorder(border), ledger.Options{CacheBytes: 16 << 20})
+			end.Hash[0]++
+			_, err = ledger.Open(dir, g.WithPrefixEnd(end), ledger.Options{CacheBytes: 16 << 20})
 			require.ErrorIs(t, err, consensus.ErrWrongNetwork)
 		})
 	}
@@ -131,7 +131,7 @@ func nonceAt(t *testing.T, l *ledger.Ledger, number uint64, account common.Addre
 func TestForgedPrefix(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ledger")
 	g := moved(t, dir, "bft", "dump.json")
-	l, number := openWith(t, dir, g), g.Border().Block
+	l, number := openWith(t, dir, g), g.PrefixEnd().Block
 	for want, key := range map[string][]byte{
 		"is missing from the store": append(binary.BigEndian.AppendUint64([]byte("h"), number-1), l.CurrentHeader().ParentHash[:]...),
 		"its seals are missing":     binary.BigEndian.AppendUint64([]byte("\xf0sealed-"), number),
