@@ -1,4 +1,5 @@
-// Package architecture tests the direction of imports in the repository, and what packages export.
+// Package architecture tests the direction of imports in the repository, what packages export, and how
+// large they are.
 //
 // The parts of the repository, called rooms here, are the top-level directories and, below consensus,
 // the engines and the test suites. The table rooms in check.go lists the allowed imports between
@@ -24,6 +25,8 @@
 //  6. The set of top-level directories is fixed. A new room starts with a line in the table.
 //  7. The table has no cycle.
 //  8. A package exports only what another package uses, or the tests of another package.
+//  9. Each top directory, each package and the two contracts stay below their ceilings of lines, files
+//     and exported names. ceilings_test.go has the numbers, and says how to raise one.
 //
 // The test of rules 1 to 7 parses files and does not build them, so these rules also hold for files
 // with build tags.
