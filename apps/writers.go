@@ -65,8 +65,8 @@ func CheckWriters(spec consensus.Spec, app string, params map[string]string) err
 	return nil
 }
 
-// MayWrite returns an ErrNotWriter unless a node may propose to an application in the last segment of
-// segment list. The application is not Unbatched.
+// MayWrite returns an ErrNotWriter unless a node may propose to an application in the last of the
+// segments. The application is not Unbatched.
 func MayWrite(segments []consensus.Segment, app string, node ed25519.PublicKey) error {
 	_, err := WritersOf(segments, app).Node(node)
 	return err
@@ -82,6 +82,7 @@ type Writers struct {
 	AnyOrigin bool
 }
 
+// WritersOf returns the writers of an application in the last of the segments.
 func WritersOf(segments []consensus.Segment, app string) *Writers {
 	last := segments[len(segments)-1]
 	return &Writers{app: app, Spec: last.Spec, names: writerNames(consensus.Params(segments, app, last.Epoch))}
@@ -102,6 +103,7 @@ func (w *Writers) Node(key ed25519.PublicKey) (string, error) {
 	return m.String(), nil
 }
 
+// Member returns an ErrNotWriter unless the member with this name may write.
 func (w *Writers) Member(name string) error {
 	if hasMember(w.names, name) {
 		return nil

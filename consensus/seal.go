@@ -359,6 +359,7 @@ func decodeStateReport(payload []byte) (StateReport, error) {
 	return c, nil
 }
 
+// IsStateReport reports whether a record has the form of a StateReport.
 func IsStateReport(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindReport
 }

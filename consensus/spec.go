@@ -88,7 +88,7 @@ func (s Spec) validateNodes() error {
 	case n > maxMembers:
 		return fmt.Errorf("%w: spec: %d members and log servers, at most %d", ErrInvalid, n, maxMembers)
 	case len(s.Servers) > 0 && len(s.Members) == 0:
-		return fmt.Errorf("%w: spec: log servers need a member, which leads and plays the log", ErrInvalid)
+		return fmt.Errorf("%w: spec: log servers need a member, which leads and applies the log", ErrInvalid)
 	case len(s.Observers) > maxObservers:
 		return fmt.Errorf("%w: spec: %d observers, at most %d", ErrInvalid, len(s.Observers), maxObservers)
 	case len(s.Observers) > 0 && !(s.HasNodeKeys() && Spec{Members: s.Observers}.HasNodeKeys()):

@@ -34,7 +34,7 @@ func testAuthors(t *testing.T, own bool) {
 		require.ErrorIs(t, v.Err, reason)
 	}
 	seg := s.seg
-	plain := consensus.Record{App: "app", ID: consensus.RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")}
+	plain := consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 8, Payload: []byte("x")}
 	original := seg.Accept(c.Keys[3], plain)
 	require.Equal(t, uint64(1), original.Author)
 	if own { // what is remembered of it must not help a changed copy
@@ -84,7 +84,7 @@ func signedAs(r, other consensus.Record) consensus.Record {
 func TestAuthorOfAnotherSegment(t *testing.T) {
 	c, s := authored()
 	first := s.seg
-	plain := consensus.Record{App: "app", ID: consensus.RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")}
+	plain := consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 8, Payload: []byte("x")}
 	forwarded := plain
 	forwarded.Origin = make([]byte, 32)
 	c.Spec.Members = c.Spec.Members[:1]
@@ -112,7 +112,7 @@ func TestPrefetch(t *testing.T) {
 	c, s := authored()
 	replica := &Replica{seg: s.seg, store: &Store{}}
 	s.signatures = &replica.store.signatures
-	valid := s.seg.Accept(c.Keys[3], consensus.Record{App: "app", ID: consensus.RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
+	valid := s.seg.Accept(c.Keys[3], consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 8, Payload: []byte("x")})
 	forged := valid
 	forged.Payload = []byte("y")
 	replica.Prefetch([]consensus.Record{valid, forged})
@@ -125,7 +125,7 @@ func TestOwnSignatures(t *testing.T) {
 	c, s := authored()
 	store := &Store{}
 	s.signatures = &store.signatures
-	r := store.Accept(s.seg, c.Keys[3], consensus.Record{App: "app", ID: consensus.RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
+	r := store.Accept(s.seg, c.Keys[3], consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 8, Payload: []byte("x")})
 	require.Equal(t, s.seg.Accept(c.Keys[3], r), r)
 	r.Signature = make([]byte, len(r.Signature)) // wrong, so verifying it would fail
 	require.ErrorIs(t, s.Next(1, r).Err, consensus.ErrInvalid)

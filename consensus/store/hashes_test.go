@@ -11,7 +11,7 @@ import (
 
 func TestHashCache(t *testing.T) {
 	var c hashCache
-	r := consensus.Record{ID: consensus.RecordID{1, 1}, Payload: payload(1, minCachedPayload)}
+	r := consensus.Record{ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload(1, minCachedPayload)}
 	hash := c.bare(r).Dropped
 	r.Payload = slices.Clone(r.Payload)
 	require.Same(t, hash, c.bare(r).Dropped, "a copy is not hashed")

@@ -133,7 +133,7 @@ func TestRecover(t *testing.T) {
 				require.Equal(t, Data, verdicts[len(verdicts)-4].Kind)
 				tail, err := old.Tail()
 				require.NoError(t, err)
-				require.Equal(t, consensus.Tail{10, true}, tail)
+				require.Equal(t, consensus.Tail{Offset: 10, Sealed: true}, tail)
 				_, pending := s.Pending()
 				require.False(t, pending)
 			}

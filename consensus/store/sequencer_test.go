@@ -161,7 +161,7 @@ func TestSequencersAgree(t *testing.T) {
 		return newSequencer(seg, sequencerState{Next: 1, Digest: seg.BaseDigest, Window: newWindow(5, 1)})
 	}
 	item := func(i int) (uint64, consensus.Record) {
-		r := consensus.Record{App: "app", ID: consensus.RecordID{1, uint64(i*i%17) + 1}}
+		r := consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: uint64(i*i%17) + 1}}
 		if i == 70 {
 			r = c.Seal(2).Record()
 		}
@@ -210,7 +210,7 @@ func TestForeignIDs(t *testing.T) {
 		require.Equal(t, want, v.Kind, "%v", v.Err)
 		require.Equal(t, lsn, v.LSN)
 	}
-	mine := consensus.Record{App: "app", ID: consensus.RecordID{1, 1}, Payload: []byte("mine")}
+	mine := consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: []byte("mine")}
 	his := consensus.Record{App: "app", ID: mine.ID, Payload: []byte("his")}
 	kind(Data, 1, his)
 	kind(Data, 2, mine)

@@ -54,7 +54,7 @@ func payload(seed uint64, n int) []byte {
 }
 
 func testRecord(n uint64) consensus.Record {
-	return consensus.Record{App: "app", ID: consensus.RecordID{1, n}, Payload: payload(n, 200)}
+	return consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: n}, Payload: payload(n, 200)}
 }
 
 func items(from, to uint64) (list []Item) {

@@ -101,7 +101,7 @@ func (r *reserve) overLimit(free uint64) map[string]error {
 	for _, app := range apps {
 		share := int64(r.min/2/diskPerPayload) / int64(len(apps))
 		if len(apps) > 1 && r.store.PayloadBytes(app, r.since) > share {
-			over[app] = fmt.Errorf("%w: %d MiB are free, and %s has used its share of them", consensus.ErrNoSpace, free>>20, app)
+			over[app] = fmt.Errorf("%w: %d MiB are free, and %s has used its part of them", consensus.ErrNoSpace, free>>20, app)
 		}
 	}
 	return over

@@ -74,7 +74,7 @@ func (s *Store) awaitCheckpoint(ctx context.Context) error {
 
 func (s *Store) kept(number uint64) error {
 	if oldest, written := s.oldest.Load(), s.written.Load(); number < oldest || number > written {
-		return fmt.Errorf("%w: block %d; there are those of blocks %d to %d", ErrPruned, number, oldest, written)
+		return fmt.Errorf("%w: block %d; the node has the states of blocks %d to %d", ErrPruned, number, oldest, written)
 	}
 	return nil
 }

@@ -33,9 +33,9 @@ func TestUpgradeOfEverything(t *testing.T) {
 	upgrade := func(t *testing.T, n node, home string) {
 		report := n.reconfigure(t, home, "--upgrade")
 		t.Log(report)
-		require.Regexp(t, `rehearsal +atomic on solo: 0 of .*; the state is the same\n`, report) // its commands come late
+		require.Regexp(t, `dry run +atomic on solo: 0 of .*; the state is the same\n`, report) // its commands come late
 		for _, app := range []string{"counter", "kv", "ledger", "postgres", "topics", "zookeeper"} {
-			require.Regexp(t, `rehearsal +`+app+` on solo: 0 of [1-9]\d* commands .*; the state is the same\n`, report)
+			require.Regexp(t, `dry run +`+app+` on solo: 0 of [1-9]\d* commands .*; the state is the same\n`, report)
 		}
 		c := connect(t, n)
 		c.checkFirstRound()

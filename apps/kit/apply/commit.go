@@ -287,5 +287,5 @@ func (c *committer) outcome(ctx context.Context, lsn consensus.LSN, results [][]
 	if refusal != nil {
 		return apps.Outcome{}, refusal
 	}
-	return apps.Outcome{lsn, all}, nil
+	return apps.Outcome{LSN: lsn, Result: all}, nil
 }

@@ -9,7 +9,7 @@ type collector struct{ dispatcher *Dispatcher }
 var (
 	descSize     = prometheus.NewDesc("ledgerd_app_state_bytes", "Size of the application's state, as its quota counts it.", []string{"app"}, nil)
 	descQuota    = prometheus.NewDesc("ledgerd_app_quota_bytes", "Size from which on the application refuses commands that add to its state.", []string{"app"}, nil)
-	descApplied  = prometheus.NewDesc("ledgerd_app_applied_lsn", "LSN up to which the application has played the log.", []string{"app"}, nil)
+	descApplied  = prometheus.NewDesc("ledgerd_app_applied_lsn", "LSN up to which the application has applied the log.", []string{"app"}, nil)
 	descWaits    = prometheus.NewDesc("ledgerd_app_waits", "1 while the application stands at an atomic entry, because the vote of another one is missing.", []string{"app", "for"}, nil)
 	descCommands = prometheus.NewDesc("ledgerd_app_commands_total", "Commands that the application has applied since it was opened.", []string{"app"}, nil)
 )

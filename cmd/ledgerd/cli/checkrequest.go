@@ -19,7 +19,7 @@ const (
 // requestCheck says whether a request would succeed now.
 type requestCheck struct {
 	logapi.Check
-	rehearsals rehearsals
+	dryRuns dryRuns
 }
 
 // inspect asks a node to check a request without sending it. If the request cannot succeed, the
@@ -35,7 +35,7 @@ func (f *reconfigureFlags) inspect(ctx context.Context, q request.Asked) (check 
 		return err
 	})
 	if err = errors.Join(refused, err); err == nil {
-		check.rehearsals, err = f.rehearse(ctx, q)
+		check.dryRuns, err = f.tryUpgrade(ctx, q)
 	}
 	return check, err
 }
@@ -49,12 +49,12 @@ func (r requestCheck) problems() []string {
 	if !r.Enough {
 		problems = append(problems, fmt.Sprintf("%d of the %d next nodes answer, but the switch needs %s", r.Answer, len(r.Members), r.Needs))
 	}
-	return append(problems, r.rehearsals.problems()...)
+	return append(problems, r.dryRuns.problems()...)
 }
 
 // lines describes the check, including members that do not answer.
 func (r requestCheck) lines() (lines []request.Line) {
-	lines = r.rehearsals.lines()
+	lines = r.dryRuns.lines()
 	if r.Log != nil {
 		lines = append(lines, request.Line{About: "no quorum", Text: *r.Log})
 	}

@@ -64,7 +64,7 @@ var exitCodes = []exitRow{
 	{ExitUsage, "a mistake in the command line or in config.toml; also a Go panic, with a stack on stderr", "correct it; a restart does not help", isUsage},
 	{ExitCutOff, "the log was recovered without this node, and the node has entries that are no longer part of it",
 		"run `ledgerd log recover apply` with the recovery's files; it moves these entries to a file, and the node joins again", is(consensus.ErrCutOff)},
-	{ExitDivergence, "an application got another state when it played the log again, or the members agree on another history than this node's",
+	{ExitDivergence, "an application got another state when it replayed the log, or the members agree on another history than this node's",
 		"do not restart; keep the home, compare with other nodes, rebuild from the log", is(apply.ErrDivergence, consensus.ErrDiverged)},
 	{ExitStorage, "a write or sync failed, or did not return in time (log.max_write)", "repair the disk (full, broken or hanging), then restart",
 		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},

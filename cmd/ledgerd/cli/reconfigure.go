@@ -180,7 +180,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
-		if err := c.rehearseFirst(ctx, f, q); err != nil {
+		if err := c.dryRunFirst(ctx, f, q); err != nil {
 			return err
 		}
 		return c.follow(ctx, f, q, signatures) // the node checks the request
@@ -416,8 +416,8 @@ func (c Console) writeRequest(f reconfigureFlags, q request.Asked, now requestCh
 		return err
 	}
 	form := map[string]any{"file": f.out, "request": q.Hash().String(), "problems": now.problems()}
-	if now.rehearsals != nil {
-		form["rehearsals"] = now.rehearsals
+	if now.dryRuns != nil {
+		form["rehearsals"] = now.dryRuns
 	}
 	return c.Print(f.json, form, func(w io.Writer) {
 		printLines(w, append(request.Compare(f.catalog, q.Last, q.Spec), now.lines()...))
@@ -449,8 +449,8 @@ func (c Console) printDryRun(f reconfigureFlags, q request.Asked, signatures []c
 		Signed   string   `json:"signed"`
 		Problems []string `json:"problems"`
 
-		Rehearsals rehearsals `json:"rehearsals,omitempty"`
-	}{q.Hash().String(), uint64(q.Epoch), uint64(q.NotAfter), q.Expires, nil, signedBy(q.Last, signatures), now.problems(), now.rehearsals}
+		DryRuns dryRuns `json:"rehearsals,omitempty"`
+	}{q.Hash().String(), uint64(q.Epoch), uint64(q.NotAfter), q.Expires, nil, signedBy(q.Last, signatures), now.problems(), now.dryRuns}
 	lines := request.Compare(f.catalog, q.Last, q.Spec)
 	for _, l := range lines {
 		form.Changes = append(form.Changes, l.String())

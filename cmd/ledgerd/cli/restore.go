@@ -36,7 +36,7 @@ func (c Console) restore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore --home DIR",
 		Short: "Restore a network, a node or a copy from a backup",
-		Long: `Fills a home without data from a backup, and prints the digest of each application. All applications stand at one
+		Long: `Fills a home without data from a backup, and prints the state hash of each application. All applications stand at one
 position: the last end of a group at or before --until. The command verifies all that it reads, and overwrites nothing.
 
 To restore the whole network, stop all nodes. Run the command with --key at one member. It signs a recovery that abandons

@@ -16,12 +16,12 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// rehearsals are the nodes' reports on an upgrade.
-type rehearsals []logapi.Rehearsal
+// dryRuns are the nodes' reports on an upgrade.
+type dryRuns []logapi.Rehearsal
 
-// rehearse lets the nodes rehearse a request, and waits for their reports. There are none unless the
+// tryUpgrade lets the nodes do a dry run of a request, and waits for their reports. There are none unless the
 // request raises rules.
-func (f *reconfigureFlags) rehearse(ctx context.Context, q request.Asked) (reports rehearsals, err error) {
+func (f *reconfigureFlags) tryUpgrade(ctx context.Context, q request.Asked) (reports dryRuns, err error) {
 	if q.Spec.Raised(q.Last) == nil {
 		return nil, nil
 	}
@@ -43,14 +43,14 @@ func (f *reconfigureFlags) rehearse(ctx context.Context, q request.Asked) (repor
 		}
 	}
 	if waiting.Err() != nil && ctx.Err() == nil {
-		err = fmt.Errorf("%w: the nodes still rehearse the upgrade after %v; raise --wait", errNotReconfigured, f.wait)
+		err = fmt.Errorf("%w: the nodes have not finished the dry run of the upgrade after %v; raise --wait", errNotReconfigured, f.wait)
 	}
 	return nil, err
 }
 
-// rehearseFirst shows the reports on an upgrade that is about to be sent, and refuses it if a member
+// dryRunFirst shows the reports on an upgrade that is about to be sent, and refuses it if a member
 // cannot follow. It does nothing if the requested epoch has begun.
-func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q request.Asked) error {
+func (c Console) dryRunFirst(ctx context.Context, f reconfigureFlags, q request.Asked) error {
 	if q.Spec.Raised(q.Last) == nil {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q reques
 	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.CheckedSegments(ctx); return err }); err != nil || len(segments) >= int(q.Epoch) {
 		return err
 	}
-	reports, err := f.rehearse(ctx, q)
+	reports, err := f.tryUpgrade(ctx, q)
 	if problems := reports.problems(); len(problems) > 0 {
 		return fmt.Errorf("%w: %s", errNotReconfigured, strings.Join(problems, "\n"))
 	} else if err == nil && !f.json {
@@ -68,7 +68,7 @@ func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q reques
 }
 
 // problems lists the members that cannot follow.
-func (all rehearsals) problems() (problems []string) {
+func (all dryRuns) problems() (problems []string) {
 	for _, r := range all {
 		if r.Error != nil && !r.Observer {
 			problems = append(problems, printable(r.Node+" cannot follow the upgrade: "+*r.Error))
@@ -78,7 +78,7 @@ func (all rehearsals) problems() (problems []string) {
 }
 
 // lines describes the reports. Nodes with the same report share its lines.
-func (all rehearsals) lines() (lines []request.Line) {
+func (all dryRuns) lines() (lines []request.Line) {
 	add := func(about, format string, args ...any) {
 		lines = append(lines, request.Line{About: about, Text: printable(fmt.Sprintf(format, args...))})
 	}
@@ -100,7 +100,7 @@ func (all rehearsals) lines() (lines []request.Line) {
 			}
 		}
 		for _, app := range r.Apps {
-			add("rehearsal", "%s on %s: %s", app.Name, strings.Join(nodes, ", "), summaryOf(app))
+			add("dry run", "%s on %s: %s", app.Name, strings.Join(nodes, ", "), summaryOf(app))
 			for _, d := range app.Differences {
 				add("otherwise", "lsn %d, command %d: %s -> %s", d.LSN, d.Command, d.Was, d.Would)
 			}

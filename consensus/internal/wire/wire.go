@@ -26,12 +26,23 @@ func CheckVersion(what string, found, own uint32) error {
 // A Writer appends fields to its buffer.
 type Writer struct{ Buf []byte }
 
-func (w *Writer) Uint8(v byte)    { w.Buf = append(w.Buf, v) }
+// Uint8 appends one byte.
+func (w *Writer) Uint8(v byte) { w.Buf = append(w.Buf, v) }
+
+// Uint32 appends four bytes.
 func (w *Writer) Uint32(v uint32) { w.Buf = binary.BigEndian.AppendUint32(w.Buf, v) }
+
+// Uint64 appends eight bytes.
 func (w *Writer) Uint64(v uint64) { w.Buf = binary.BigEndian.AppendUint64(w.Buf, v) }
-func (w *Writer) Fixed(v []byte)  { w.Buf = append(w.Buf, v...) }
-func (w *Writer) Bytes(v []byte)  { w.Uint32(uint32(len(v))); w.Buf = append(w.Buf, v...) }
-func (w *Writer) Text(v string)   { w.Uint32(uint32(len(v))); w.Buf = append(w.Buf, v...) }
+
+// Fixed appends v without its length.
+func (w *Writer) Fixed(v []byte) { w.Buf = append(w.Buf, v...) }
+
+// Bytes appends v after its length.
+func (w *Writer) Bytes(v []byte) { w.Uint32(uint32(len(v))); w.Buf = append(w.Buf, v...) }
+
+// Text appends v after its length.
+func (w *Writer) Text(v string) { w.Uint32(uint32(len(v))); w.Buf = append(w.Buf, v...) }
 
 // A Reader keeps its first error and returns zeros from then on, so that decoders need no error
 // checks between fields.
@@ -40,6 +51,7 @@ type Reader struct {
 	Err  error
 }
 
+// Fail sets Err to an ErrInvalid with a reason, unless an earlier field has failed.
 func (r *Reader) Fail(format string, args ...any) {
 	if r.Err == nil {
 		r.Err = fmt.Errorf("%w: "+format, append([]any{ErrInvalid}, args...)...)
@@ -54,6 +66,7 @@ func (r *Reader) Version(own byte) {
 	}
 }
 
+// Take returns the next n bytes, which point into the input.
 func (r *Reader) Take(n int) []byte {
 	if r.Err != nil || n > len(r.Rest) {
 		r.Fail("%d bytes wanted, %d left", n, len(r.Rest))
@@ -64,6 +77,7 @@ func (r *Reader) Take(n int) []byte {
 	return v
 }
 
+// Uint8 reads one byte.
 func (r *Reader) Uint8() byte {
 	if v := r.Take(1); v != nil {
 		return v[0]
@@ -71,6 +85,7 @@ func (r *Reader) Uint8() byte {
 	return 0
 }
 
+// Uint32 reads four bytes.
 func (r *Reader) Uint32() uint32 {
 	if v := r.Take(4); v != nil {
 		return binary.BigEndian.Uint32(v)
@@ -78,6 +93,7 @@ func (r *Reader) Uint32() uint32 {
 	return 0
 }
 
+// Uint64 reads eight bytes.
 func (r *Reader) Uint64() uint64 {
 	if v := r.Take(8); v != nil {
 		return binary.BigEndian.Uint64(v)
@@ -85,6 +101,7 @@ func (r *Reader) Uint64() uint64 {
 	return 0
 }
 
+// Digest reads a hash.
 func (r *Reader) Digest() (d [32]byte) {
 	copy(d[:], r.Take(len(d)))
 	return d
@@ -101,8 +118,11 @@ func (r *Reader) Count(min int) int {
 	return int(n)
 }
 
+// Bytes reads what Writer.Bytes wrote. The result points into the input.
 func (r *Reader) Bytes() []byte { return r.Take(int(r.Uint32())) }
-func (r *Reader) Text() string  { return string(r.Bytes()) }
+
+// Text reads what Writer.Text wrote.
+func (r *Reader) Text() string { return string(r.Bytes()) }
 
 // Owned returns a copy of bytes; nil if there are none.
 func (r *Reader) Owned() []byte { return append([]byte(nil), r.Bytes()...) }
