@@ -18,13 +18,27 @@ func TestTutorial(t *testing.T) {
 	testenv.Shard(t, "operations")
 	testenv.Need(t, "curl")
 	testenv.Need(t, "etcdctl")
+	guide.Follow(t, "docs/tutorial.md", searchPath(t))
+}
+
+// TestAtomicGuide follows docs/atomic.md: a commit, a refusal, and a crash at the worst moment.
+func TestAtomicGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	testenv.Need(t, "kcat")
+	testenv.Need(t, "psql")
+	testenv.Postgres(t, "postgres")
+	guide.Follow(t, "docs/atomic.md", searchPath(t))
+}
+
+// searchPath returns the variable PATH with ledgerd and Foundry's cast.
+func searchPath(t *testing.T) string {
 	casts, _ := filepath.Glob(filepath.Join(process.Bin(t, ".."), "test/clients/node_modules/@foundry-rs/cast-*/bin"))
 	if len(casts) == 0 {
 		testenv.Missing(t, "cast: run `make client-programs`")
 	}
 	bin := t.TempDir()
 	require.NoError(t, os.Symlink(process.Binary(t), filepath.Join(bin, "ledgerd")))
-	guide.Follow(t, "docs/tutorial.md", "PATH="+strings.Join([]string{bin, casts[0], os.Getenv("PATH")}, ":"))
+	return "PATH=" + strings.Join([]string{bin, casts[0], os.Getenv("PATH")}, ":")
 }
 
 // TestApplicationsGuide builds, runs and tests the two programs of docs/applications.md, as printed.

@@ -56,6 +56,7 @@ func Follow(t *testing.T, page string, env ...string) {
 
 	shell := exec.Command("timeout", "--signal=KILL", "15m", "bash", "-ec", script) // a first build takes minutes
 	shell.Dir, shell.Env = t.TempDir(), append(os.Environ(), env...)
+	require.NoError(t, os.Chmod(filepath.Dir(shell.Dir), 0o755)) // under root, PostgreSQL runs as another user
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, shell.Start())
 	err := shell.Wait()
