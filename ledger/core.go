@@ -27,7 +27,6 @@ type Core struct {
 	Dir     string
 	Genesis *genesis.Genesis
 	First   *types.Header // the genesis block's
-	Initial Parameters    // of block 1
 	Store   ethdb.Database
 	State   *statestore.Store
 	Logger  *slog.Logger
@@ -48,6 +47,13 @@ func (c *Core) Propose(ctx context.Context, payload []byte) (any, error) {
 		return r.Header, r.Err
 	}
 	return result, err
+}
+
+// Initial returns the parameters of block 1. The result shares no memory with an earlier one. It may
+// also be called within [Options.Develop].
+func (c *Core) Initial() Parameters {
+	p, _ := c.Ledger.parametersOf(c.First)
+	return p
 }
 
 // SetAncestry says which blocks are from other chains.

@@ -96,9 +96,8 @@ func (l *Ledger) develop() (*Setup, error) {
 	if l.opts.Develop == nil {
 		return nil, errors.New("ledger: the genesis has ledger.cheats, and this program has no development chain")
 	}
-	initial, _ := l.parametersOf(l.first)
 	s, err := l.opts.Develop(&Core{
-		Ledger: l, Dir: l.dir, Genesis: l.genesis, First: l.first, Initial: initial,
+		Ledger: l, Dir: l.dir, Genesis: l.genesis, First: l.first,
 		Store: l.store.db, State: l.store.state, Logger: l.opts.Logger, Original: l.opts.original,
 	})
 	if err != nil {

@@ -40,7 +40,7 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 	if err := cmp.Or(access.ClientOf(ctx).CheckMethod("eth_sendRawTransaction"), apps.DecodeRequest(request, &raw)); err != nil {
 		return nil, err
 	}
-	tx, err := vm.DecodeTransaction(raw)
+	tx, err := l.executor.DecodeSigned(raw)
 	if err == nil {
 		err = l.checkPart(tx)
 	}
@@ -54,9 +54,7 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 }
 
 func (l *Ledger) checkPart(tx *types.Transaction) error {
-	if _, r, s := tx.RawSignatureValues(); !crypto.ValidateSignatureValues(0, r, s, true) { // a development chain's pool takes these
-		return types.ErrInvalidSig
-	} else if !tx.Protected() {
+	if !tx.Protected() {
 		return errors.New("only replay-protected (EIP-155) transactions take part")
 	}
 	return l.pool.Check(tx)

@@ -33,7 +33,7 @@ func newSubmitAPI(n *node) *submitAPI { return &submitAPI{n, new(sync.Mutex)} }
 // SendRawTransaction adds a signed transaction to the pool and returns its hash. The transaction
 // then survives a crash of the node. With rpc.acknowledge = "ordered" it is in a block.
 func (api *submitAPI) SendRawTransaction(ctx context.Context, raw hexutil.Bytes) (common.Hash, error) {
-	tx, err := api.mode.Decode(raw)
+	tx, err := api.backend.Executor().DecodeSigned(raw)
 	if err != nil {
 		return common.Hash{}, err
 	}
@@ -107,7 +107,7 @@ func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
 // most timeout milliseconds. After that the error has code 4 with the hash as data, and the
 // transaction stays in the pool.
 func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.Bytes, timeout *gethmath.HexOrDecimal64) (*ethjson.Receipt, error) {
-	tx, err := api.mode.Decode(raw)
+	tx, err := api.backend.Executor().DecodeSigned(raw)
 	if err != nil {
 		return nil, err
 	}

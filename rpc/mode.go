@@ -9,7 +9,6 @@ import (
 
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/query"
-	"ledgerd/vm"
 )
 
 // Mode has the decisions in which a development chain differs from a production chain. It is all
@@ -17,8 +16,6 @@ import (
 type Mode interface {
 	query.Mode
 
-	// Decode decodes a transaction that a client has signed.
-	Decode(raw []byte) (*types.Transaction, error)
 	// Accept gives a transaction to the pool (Steps.Add).
 	Accept(ctx context.Context, tx *types.Transaction) error
 	// PendingBlock returns the block "pending", nil if it cannot be made.
@@ -38,8 +35,6 @@ type Mode interface {
 
 // production is the default Mode.
 type production struct{ n *node }
-
-func (production) Decode(raw []byte) (*types.Transaction, error) { return vm.DecodeTransaction(raw) }
 
 func (p production) Accept(ctx context.Context, tx *types.Transaction) error { return p.n.add(ctx, tx) }
 

@@ -17,6 +17,8 @@ type Variant interface {
 	// Signer recovers the senders of new transactions, and SignerOf the senders in a block.
 	Signer() types.Signer
 	SignerOf(number *big.Int, time uint64) types.Signer
+	// Unsigned reports whether a transaction names its sender without that sender's signature.
+	Unsigned(tx *types.Transaction) bool
 	// Admit may change the checks for the message of a transaction. An error makes the transaction
 	// invalid in a block with these rules.
 	Admit(config *params.ChainConfig, tx *types.Transaction, msg *core.Message) error
@@ -33,6 +35,8 @@ func (e ethereum) SignerOf(number *big.Int, time uint64) types.Signer {
 	return types.MakeSigner(e.config, number, time)
 }
 
+func (ethereum) Unsigned(*types.Transaction) bool { return false }
+
 func (ethereum) Admit(*params.ChainConfig, *types.Transaction, *core.Message) error { return nil }
 
 // Develop makes the executor follow a variant of Ethereum's rules. It must be called before the
@@ -44,6 +48,16 @@ func (x *Executor) Develop(v Variant) { x.variant, x.signer = v, v.Signer() }
 func (x *Executor) Impersonates() bool {
 	_, plain := x.variant.(ethereum)
 	return !plain
+}
+
+// DecodeSigned is DecodeTransaction for a transaction from a client. It returns types.ErrInvalidSig for
+// the signature of an impersonated account, which only the node itself may make.
+func (x *Executor) DecodeSigned(raw []byte) (*types.Transaction, error) {
+	tx, err := DecodeTransaction(raw)
+	if err == nil && x.variant.Unsigned(tx) {
+		return nil, types.ErrInvalidSig
+	}
+	return tx, err
 }
 
 // NextConfig returns the rules with the chain id of the blocks that are not made yet.

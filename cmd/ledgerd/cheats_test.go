@@ -21,6 +21,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/ledger/dev/devvm"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/offline"
 	"ledgerd/rpc/feed/protocol"
@@ -180,6 +182,47 @@ func TestImpersonation(t *testing.T) {
 	p.ask("debug_traceBlockByNumber", "latest")
 	p.ask("anvil_stopImpersonatingAccount", contract)
 	require.Equal(t, "No Signer available", p.refusal("eth_sendTransaction", map[string]any{"from": contract, "to": to}))
+}
+
+// TestClientsCannotImpersonate: only the node may make the signature of an impersonated account. A
+// client's copy is refused, also if `start` runs the chain without the methods for development.
+func TestClientsCannotImpersonate(t *testing.T) {
+	testenv.NotShort(t)
+	dir, victim := filepath.Join(t.TempDir(), "chain"), devkeys.Accounts()[0].Address
+	for _, args := range [][]string{{"dev", "--datadir", dir, "--http", "127.0.0.1:0", "--kv", ""}, {"start", "--home", dir}} {
+		p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, args...)
+		id := big.NewInt(cli.DefaultChainID)
+		theft := &types.DynamicFeeTx{ChainID: id, Gas: 21_000, GasFeeCap: big.NewInt(2e9), To: &common.Address{0x33}, Value: common.Big1}
+		tx, err := types.NewTx(theft).WithSignature(types.LatestSignerForChainID(id), devvm.Impersonate(victim))
+		require.NoError(t, err)
+		raw, err := tx.MarshalBinary()
+		require.NoError(t, err)
+		for _, method := range []string{"eth_sendRawTransaction", "eth_sendRawTransactionSync"} {
+			require.Contains(t, p.refusal(method, hexutil.Bytes(raw)), types.ErrInvalidSig.Error(), args[0])
+		}
+		require.Contains(t, p.refusal("log_commit", map[string]any{"ledger": hexutil.Bytes(raw), "topics": []any{map[string]any{"topic": "t"}}}), types.ErrInvalidSig.Error(), args[0])
+		require.Equal(t, 0, p.signal(syscall.SIGTERM))
+	}
+}
+
+// TestResetAfterRestart: a reset returns to the parameters of the genesis, and not to the ones with
+// which the node has started. Otherwise a replay of the log would make other blocks.
+func TestResetAfterRestart(t *testing.T) {
+	testenv.NotShort(t)
+	dir, self := filepath.Join(t.TempDir(), "chain"), devkeys.Accounts()[0].Address
+	var fees []*big.Int // of block 1
+	for run := range 2 {
+		p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--kv", "")
+		if run > 0 {
+			p.ask("anvil_reset")
+		}
+		p.send(map[string]any{"from": self, "to": self})
+		fees = append(fees, p.head().BaseFee)
+		p.ask("anvil_setNextBlockBaseFeePerGas", "0x7")
+		require.Equal(t, 0, p.signal(syscall.SIGTERM))
+	}
+	require.Equal(t, fees[0], fees[1])
+	must(t, "verify", "--home", dir)
 }
 
 // TestFeedAfterRevert: a subscription ends if it has sent events that no longer exist, and a cursor

@@ -103,7 +103,7 @@ func amendmentKey(block uint64) []byte {
 
 // openCheats reads the cheats of a development chain.
 func (d *Chain) openCheats() error {
-	c := &cheats{Parameters: d.core.Initial}
+	c := &cheats{Parameters: d.core.Initial()}
 	db := d.db
 	if known, err := db.Has(keyCheats); err != nil {
 		return fmt.Errorf("ledger: cheats: %w", err)

@@ -63,7 +63,7 @@ func (d *Chain) returnToGenesis(ctx context.Context, c *cheats, e consensus.Entr
 	if c.Manner == cheat.Hardhat {
 		c.NextID, c.Impersonated = 0, nil
 	}
-	return d.returnTo(ctx, c, e, chainSnapshot{Root: d.core.First.Root, Parameters: d.core.Initial})
+	return d.returnTo(ctx, c, e, chainSnapshot{Root: d.core.First.Root, Parameters: d.core.Initial()})
 }
 
 // returnTo removes the blocks and states after a snapshot, with all later snapshots. The command at

@@ -111,7 +111,7 @@ func (api *anvilAPI) signReorg(ctx context.Context, parent uint64, transactions 
 	at := new(gethrpc.BlockNumberOrHashWithNumber(gethrpc.BlockNumber(parent)))
 	for _, t := range transactions {
 		if t.raw != nil {
-			if _, err := (mode{}).Decode(t.raw); err != nil {
+			if _, err := api.backend.Executor().DecodeSigned(t.raw); err != nil {
 				return nil, err
 			}
 			blocks[t.block] = append(blocks[t.block], t.raw)

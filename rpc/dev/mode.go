@@ -8,24 +8,11 @@ import (
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 
-	"ledgerd/ledger/dev/devvm"
 	"ledgerd/rpc/ethjson"
-	"ledgerd/vm"
 )
 
 // mode is the rpc.Mode of a development chain.
 type mode struct{ *development }
-
-// Decode refuses the signature of an impersonated account, which only the node may make.
-func (mode) Decode(raw []byte) (*types.Transaction, error) {
-	tx, err := vm.DecodeTransaction(raw)
-	if err == nil {
-		if _, ok := devvm.Impersonated(tx); ok {
-			err = types.ErrInvalidSig
-		}
-	}
-	return tx, err
-}
 
 // Accept gives a transaction to the pool. If commands order the transactions and no client has to ask
 // for that, it returns after the block.

@@ -64,6 +64,12 @@ func (v *variant) Admit(config *params.ChainConfig, tx *types.Transaction, msg *
 	return nil
 }
 
+// Unsigned implements vm.Variant.
+func (*variant) Unsigned(tx *types.Transaction) bool {
+	_, ok := Impersonated(tx)
+	return ok
+}
+
 // impersonation is the s of an impersonated transaction.
 var impersonation = new(big.Int).Sub(new(big.Int).Lsh(common.Big1, 255), common.Big1)
 
