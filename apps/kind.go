@@ -16,7 +16,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// An Kind is an application as a program knows it: its name, its rules, and how it is opened on
+// A Kind is an application as a program knows it: its name, its rules, and how it is opened on
 // a node. Each application's package declares its own, and a program has a list of them.
 type Kind struct {
 	Name string // in the log's records, and in a Spec

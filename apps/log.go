@@ -11,6 +11,9 @@ import (
 
 // A Log is the shared log as one application uses it on one node. The application's network interface
 // writes with Propose, and calls Sync before it reads the state. All methods may be called concurrently.
+//
+// A node always passes an *apply.Applier. The few applications that need more of the runtime, such as
+// the ledger, rely on that.
 type Log interface {
 	// Propose appends a command to the log, and returns its outcome after this node has applied it. The
 	// command has at most MaxCommandBytes, and the caller must not change it afterwards.

@@ -70,7 +70,7 @@
 //  6. The first valid Seal in a segment's order is its last entry. Validity is a pure function of
 //     segment, LSN, time and record. An invalid Seal is void and seals nothing. So the sealed tail
 //     is the same on every replica. In every epoch after the first, a record that is ordered before
-//     the segment's SegmentStart is void.
+//     the SegmentStart is void.
 //  7. One atomic batch stores new entries, the position that covers them and, after a Seal, the next
 //     segment. So the stored segment list is a function of the stored entries. It is never ahead of the
 //     engine. If it is behind, the engine repeats the missing items.

@@ -273,7 +273,7 @@ func SegmentStart(seg Segment) Record {
 	return Record{App: AppLog, ID: RecordID{Session: binary.BigEndian.Uint64(seg.Identity[:]) | 1, Seq: uint64(seg.Epoch)}, Payload: w.Buf}
 }
 
-// IsSegmentStart reports whether a record has the form of a segment's SegmentStart.
+// IsSegmentStart reports whether a record has the form of a SegmentStart.
 func IsSegmentStart(r Record) bool {
 	return r.App == AppLog && len(r.Payload) > 0 && r.Payload[0] == logKindStart
 }

@@ -28,7 +28,7 @@ type App struct {
 	home     string // the server's directory, beside the store's
 
 	log      interface{ Sync() error }     // set by Attach; may be nil
-	player   atomic.Pointer[apply.Applier] // set by Work
+	applier  atomic.Pointer[apply.Applier] // set by Work
 	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
 	leading  atomic.Uint64                 // the term that this node takes or writes in; 0: none
 	wanted   atomic.Bool                   // a client has asked for a database
@@ -61,7 +61,7 @@ func (a *App) Attach(_ context.Context, log apps.LogReader) error {
 
 // Work implements apps.Worker. Only a failure of the store ends it early (invariant 3).
 func (a *App) Work(ctx context.Context, p apps.Log) error {
-	a.player.Store(p.(*apply.Applier)) // the writer also commits through its Dispatcher
+	a.applier.Store(p.(*apply.Applier)) // the writer also commits through its Dispatcher
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return a.keepSynced(ctx) })
 	g.Go(func() error {
@@ -84,7 +84,7 @@ func (a *App) Work(ctx context.Context, p apps.Log) error {
 // does not wait for a lease, and this directory needs no pg_rewind.
 func (a *App) Finish(ctx context.Context) {
 	close(a.finishing)
-	if a.player.Load() != nil {
+	if a.applier.Load() != nil {
 		select {
 		case <-a.supervised:
 		case <-ctx.Done():
@@ -240,7 +240,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		blocked = e.writer.commits.blockedQueues()
 	}
 	for desc, value := range map[*prometheus.Desc]float64{
-		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.player.Load().Quorum() == nil), descStandby: metric.Bool(standby),
+		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.applier.Load().Quorum() == nil), descStandby: metric.Bool(standby),
 		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin), descBlocked: float64(blocked),
 	} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)

@@ -64,7 +64,7 @@ type commits struct {
 	}
 }
 
-func (a *App) dispatcher() *apply.Dispatcher { return a.player.Load().Dispatcher() }
+func (a *App) dispatcher() *apply.Dispatcher { return a.applier.Load().Dispatcher() }
 
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {

@@ -55,7 +55,7 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 
 // propose appends a command, and returns the reason for its refusal.
 func (a *App) propose(ctx context.Context, command []byte) error {
-	outcome, err := a.player.Load().Propose(ctx, command)
+	outcome, err := a.applier.Load().Propose(ctx, command)
 	if refusal, refused := outcome.Result.(error); refused {
 		return refusedError{refusal}
 	} else if errors.Is(err, apps.ErrNotWriter) {
@@ -78,7 +78,7 @@ func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{})
 		present = !errors.Is(a.hearWriter(ctx, now, func() bool { heard = time.Now(); return true }), errNotWriter)
 	}
 	// This node may be the one that was cut off or paused. So it asks the log, and then once more.
-	if _, err := a.player.Load().Sync(ctx); err != nil || a.status().Term != now.Term {
+	if _, err := a.applier.Load().Sync(ctx); err != nil || a.status().Term != now.Term {
 		return false
 	}
 	return (!present || a.pingWriter(ctx, now) != nil) && ctx.Err() == nil

@@ -103,7 +103,7 @@ func withoutOutcomes(list []pending) []byte {
 
 // outcomeOf waits for the outcome of a pending transaction.
 func (a *App) outcomeOf(ctx context.Context, p pending) (outcome, error) {
-	applier := a.player.Load()
+	applier := a.applier.Load()
 	if p.Outcome != unknown {
 		return p.Outcome, nil
 	} else if applier == nil {

@@ -112,7 +112,7 @@ func (a *App) awaitWriter(ctx context.Context) error {
 
 // catchUp makes the store durable up to the end of the log.
 func (a *App) catchUp(ctx context.Context) error {
-	if _, err := a.player.Load().Sync(ctx); err != nil {
+	if _, err := a.applier.Load().Sync(ctx); err != nil {
 		return err
 	}
 	return a.sync()

@@ -82,7 +82,7 @@ func (a *App) supervise(ctx context.Context) {
 	}
 }
 
-// Trouble implements apply.Supervisor.
+// Trouble implements apply.ExternalServer.
 func (a *App) Trouble() error {
 	if last := a.problem.Load(); last != nil && a.endpoint.Load() == nil {
 		return fmt.Errorf("the server does not run: %w", *last)

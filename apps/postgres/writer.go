@@ -323,7 +323,7 @@ func (w *writer) confirmTerm(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	asked := time.Now()
-	if _, err := w.player.Load().Sync(ctx); err != nil {
+	if _, err := w.applier.Load().Sync(ctx); err != nil {
 		return fmt.Errorf("the log does not confirm the term: %w", err)
 	}
 	if err := w.sameTerm(w.term); err != nil {

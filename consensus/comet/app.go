@@ -187,7 +187,7 @@ func (a *app) judge(txs [][]byte) error {
 		}
 	}
 	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != store.Started) {
-		return fmt.Errorf("%w: the block lacks the segment's SegmentStart", consensus.ErrInvalid)
+		return fmt.Errorf("%w: the block lacks the SegmentStart", consensus.ErrInvalid)
 	}
 	return nil
 }

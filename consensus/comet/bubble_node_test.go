@@ -45,7 +45,7 @@ type bubbleNode struct {
 	log *virtual.Log // nil while the node is off
 }
 
-// An honest member is a villain that never lies.
+// An honest member has hooks that never lie.
 type honest struct{ types.PrivValidator }
 
 func (honest) begin()                                 {}

@@ -122,7 +122,7 @@ func (o *Options) lie(lies ...string) error {
 	return nil
 }
 
-// A byzantine is a villain that tells the configured lies.
+// A byzantine has the hooks that tell the configured lies.
 type byzantine struct {
 	types.PrivValidator // an honest member's
 	l                   *loglet
@@ -154,7 +154,7 @@ func (v *byzantine) tell(lie string, height int64) {
 	}
 }
 
-// propose implements villain.
+// propose implements byzantineHooks.
 func (v *byzantine) propose(height int64, txs [][]byte) [][]byte {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -280,7 +280,7 @@ func (v *byzantine) sign(message []byte) ([]byte, error) {
 	return cmted25519.PrivKey(v.l.opts.ConsensusKey).Sign(message)
 }
 
-// begin implements villain.
+// begin implements byzantineHooks.
 func (v *byzantine) begin() {
 	if slices.Contains(v.lies, lieFlood) {
 		v.l.wait.Go(v.flood)

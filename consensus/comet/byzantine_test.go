@@ -10,7 +10,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// byzantineHooks returns the villain of a member.
+// byzantineHooks returns the hooks of a member.
 func (c *cluster) byzantineHooks(id uint64) *byzantine {
 	return c.Loglet(id).app.byzantineHooks.(*byzantine)
 }

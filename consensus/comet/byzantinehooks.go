@@ -2,7 +2,7 @@ package comet
 
 import "github.com/cometbft/cometbft/types"
 
-// A byzantineHooks is a member that lies: it replaces the signer, and changes the proposals. Only a build
+// byzantineHooks make a member lie: they replace the signer, and change the proposals. Only a build
 // with the tag byzantine has one.
 type byzantineHooks interface {
 	types.PrivValidator

@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/store"
 )
 
-// An Kind is an engine as a program knows it: what the engine tolerates and needs, and how it
+// A Kind is an engine as a program knows it: what the engine tolerates and needs, and how it
 // is opened on a node. Each engine's package declares its own, and a program has a list of them.
 type Kind struct {
 	Name       string               // by which a Spec calls the engine

@@ -106,7 +106,7 @@ type Hosted interface {
 	Release(ctx context.Context, seg consensus.Segment) error
 }
 
-// An Func is an Engine that consists of Open alone.
+// A Func is an Engine that consists of Open alone.
 type Func func(ctx context.Context, store *store.Store, seg consensus.Segment) (Loglet, error)
 
 // Open is Engine.Open.

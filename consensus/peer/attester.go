@@ -37,7 +37,7 @@ func (p *Peers) Attestation(ctx context.Context, m consensus.Member, state strin
 			return err
 		}
 		if n := len(resp.Msg.GetFingerprint()); n != len(stateHash) {
-			return nonsense(fmt.Errorf("a fingerprint of %d bytes", n))
+			return nonsense(fmt.Errorf("a state hash of %d bytes", n))
 		}
 		stateHash, signature = consensus.Digest(resp.Msg.GetFingerprint()), resp.Msg.GetSignature()
 		return nil

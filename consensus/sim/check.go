@@ -331,7 +331,7 @@ func (c *checker) put(n *node, s *sequence) {
 	switch {
 	case last == 0 && len(c.segs) >= int(s.seg.Epoch) && !n.missed && firstLSN(frames[0]) != c.segs[s.seg.Epoch-1].Base,
 		last > 0 && logBefore(frames[last]) != logAfter(frames[last-1]) && !s.silent:
-		c.w.fail("%v has put frame %d of epoch %d, which does not continue the host's frames", n, last, s.seg.Epoch)
+		c.w.fail("%v has put frame %d of epoch %d, which does not continue the backing store's frames", n, last, s.seg.Epoch)
 	}
 }
 
@@ -341,7 +341,7 @@ func (c *checker) trimmed(n *node, s *sequence) {
 	spec := s.seg.Spec
 	holders := spec.SetOf(func(m consensus.Member) bool { return c.synced[c.w.operator.node(m)] >= s.first() })
 	if recovered := c.w.operator.recovery; (recovered == nil || recovered.Epoch <= s.seg.Epoch) && (len(spec.Members) < 2 || !spec.HoldsHistory(holders)) {
-		c.w.fail("%v has trimmed the host before lsn %d, which too few members have synced", n, s.first())
+		c.w.fail("%v has trimmed the backing store before lsn %d, which too few members have synced", n, s.first())
 	}
 }
 

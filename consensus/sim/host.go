@@ -24,7 +24,7 @@ const (
 	hostTimeout = 5 * time.Second // of a request, as in package hosted
 )
 
-var errHostAway = errors.New("the host is away")
+var errHostAway = errors.New("the backing store is away")
 
 // A sequence is the backing store's data of one segment.
 type sequence struct {
@@ -256,7 +256,7 @@ func (s *sequence) serve(n *node, request string, do func() error) error {
 			return errTimeout
 		}
 	case request == "Trim" && s.first() > first:
-		n.say("has trimmed the host before frame %d of epoch %d", data.First.Position, s.seg.Epoch)
+		n.say("has trimmed the backing store before frame %d of epoch %d", data.First.Position, s.seg.Epoch)
 		w.stats.HostTrims++
 		w.check.trimmed(n, s)
 	}

@@ -16,11 +16,11 @@ func (w *world) outage() {
 	w.stats.Outages++
 	until := w.now + w.between(w.mix.minCut, w.mix.maxCut)
 	if n := pick(w, w.nodes); w.chance(0.5) {
-		n.say("is cut off the host until %v", until)
+		n.say("is cut off the backing store until %v", until)
 		n.hostCut = max(n.hostCut, until)
 		return
 	}
-	w.say("the host is away until %v", until)
+	w.say("the backing store is away until %v", until)
 	w.hostAway = max(w.hostAway, until)
 	for _, s := range w.sequences {
 		s.memory.Restart(func(map[string]*hostedtest.Stored) {})
@@ -42,10 +42,10 @@ func (w *world) hostDisaster(last consensus.Segment) {
 	w.stats.Disasters++
 	switch w.rng.IntN(5) {
 	case 0:
-		w.say("the host of epoch %d is gone", last.Epoch)
+		w.say("the backing store of epoch %d is gone", last.Epoch)
 		s.closed = true
 	case 1:
-		w.say("epoch %d is given up, although its host is well", last.Epoch)
+		w.say("epoch %d is given up, although its backing store is well", last.Epoch)
 	default:
 		s.lose()
 	}
@@ -71,7 +71,7 @@ func (s *sequence) lose() {
 	} else {
 		s.lostAt = s.seg.Base
 	}
-	w.say("the host keeps %d of %d frames of epoch %d, up to lsn %d", s.kept, len(data.Frames), s.seg.Epoch, s.lostAt-1)
+	w.say("the backing store keeps %d of %d frames of epoch %d, up to lsn %d", s.kept, len(data.Frames), s.seg.Epoch, s.lostAt-1)
 	w.stats.HostLosses++
 	edit := s.memory.Restart
 	if s.silent {

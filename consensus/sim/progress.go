@@ -55,7 +55,7 @@ func (p *progress) lookHosted(w *world, last consensus.Segment) {
 		p.waited += w.now - p.looked
 	}
 	if p.looked, p.since = w.now, w.now; p.waited > standstill {
-		w.fail("the log has stood still for %v, and the host and a member are well", standstill)
+		w.fail("the log has stood still for %v, and the backing store and a member are well", standstill)
 	}
 }
 

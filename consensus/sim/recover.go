@@ -182,7 +182,7 @@ func (n *node) unapplied(seg consensus.Segment) (all engine.Unapplied, err error
 			break
 		}
 	}
-	n.say("reads %d items from the host: %v", len(all.Items), err)
+	n.say("reads %d items from the backing store: %v", len(all.Items), err)
 	return all, nil
 }
 

@@ -48,8 +48,8 @@ func TestSeeds(t *testing.T) {
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
 			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
 			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
-			"hosted segments": all.Hosted, "outages of the host": all.Outages, "lost answers": all.LostAnswers, "frames stored late": all.LatePuts,
-			"trims of the host": all.HostTrims, "hosts that lose frames": all.HostLosses, "fences": all.Fences, "old backups": all.Backups,
+			"hosted segments": all.Hosted, "outages of the backing store": all.Outages, "lost answers": all.LostAnswers, "frames stored late": all.LatePuts,
+			"trims of the backing store": all.HostTrims, "hosts that lose frames": all.HostLosses, "fences": all.Fences, "old backups": all.Backups,
 		} {
 			require.Positive(t, count, what)
 		}

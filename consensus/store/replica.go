@@ -34,7 +34,7 @@ type Batch struct {
 	// Sync makes the batch durable before Apply returns. An engine that stores its items itself
 	// does not need it. A batch with the Seal is always synced.
 	Sync bool
-	// Started: the segment's SegmentStart was ordered before the items. It is set for entries that were
+	// Started: the SegmentStart was ordered before the items. It is set for entries that were
 	// copied from another node, because those never include the SegmentStart.
 	Started bool
 	// Observed: the items do not come from the segment's engine. The engine never orders the

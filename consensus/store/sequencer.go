@@ -7,9 +7,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// errNotStarted: the engine ordered the record before the segment's SegmentStart, so this copy is void on
+// errNotStarted: the engine ordered the record before the SegmentStart, so this copy is void on
 // every replica. virtual.Log appends the record again.
-var errNotStarted = errors.New("ordered before the segment's SegmentStart")
+var errNotStarted = errors.New("ordered before the SegmentStart")
 
 // A VerdictKind says what the sequencer made of an item.
 type VerdictKind int
@@ -21,7 +21,7 @@ const (
 	Duplicate
 	// Void: the record is void for another reason, given in Verdict.Err.
 	Void
-	// Started: the record is the segment's SegmentStart, which takes no position.
+	// Started: the record is the SegmentStart, which takes no position.
 	Started
 )
 
@@ -51,7 +51,7 @@ type sequencerState struct {
 	UnixMilli uint64           // of the entry at Next-1; 0 in an empty log
 	Window    *window          // keys of the last entries
 	Sealed    bool             // the entry at Next-1 is the segment's Seal
-	Started   bool             // the segment's SegmentStart was ordered; unused in epoch 1, which has no SegmentStart
+	Started   bool             // the SegmentStart was ordered; unused in epoch 1, which has no SegmentStart
 	Recovery  uint64           // Count of the log's last recovery, up to this segment; 0: there was none
 }
 
@@ -63,7 +63,7 @@ type sequencerState struct {
 //
 //	record malformed or too large                 void       only a Byzantine engine orders these
 //	key was ordered at l, and next - l <= W       duplicate  of l, also after the Seal
-//	app `log`, a SegmentStart                             based      if it is this segment's SegmentStart;
+//	app `log`, a SegmentStart                             based      if it is this SegmentStart;
 //	                                              void       otherwise: ErrInvalid or ErrDiverged
 //	segment is sealed, or ended by a recovery     void       ErrSealed
 //	epoch > 1, and no SegmentStart was ordered yet        void       errNotStarted

@@ -64,7 +64,7 @@ func items(from, to uint64) (list []Item) {
 	return list
 }
 
-// apply applies items as if the segment's SegmentStart lay before them.
+// apply applies items as if the SegmentStart lay before them.
 func apply(t *testing.T, r *Replica, list []Item) []Verdict {
 	t.Helper()
 	v, err := r.Apply(Batch{Started: true, Applied: r.Applied() + uint64(len(list)), Items: list, Sync: true})

@@ -22,8 +22,8 @@ func (s *Supervisor) Summaries() (all []logapi.AppStatus) {
 	open, failed := s.now()
 	for name, r := range open {
 		status := logapi.AppStatus{Name: name, Applied: r.Applier.Applied(), Err: r.Applier.Problem()}
-		if supervisor, ok := r.App.(apply.Supervisor); ok && status.Err == nil {
-			status.Err = supervisor.Trouble()
+		if server, ok := r.App.(apply.ExternalServer); ok && status.Err == nil {
+			status.Err = server.Trouble()
 		}
 		all = append(all, status)
 	}

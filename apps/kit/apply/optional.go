@@ -24,10 +24,10 @@ type BatchInterval interface {
 	Interval() time.Duration
 }
 
-// A Supervisor is an App that serves its clients through another program, which may fail while Apply
+// An ExternalServer is an App that serves its clients through another program, which may fail while Apply
 // goes on. Trouble returns why that program does not run, or nil, and does not block. The node then
 // reports the application as stopped, and not ready.
-type Supervisor interface {
+type ExternalServer interface {
 	Trouble() error
 }
 

@@ -72,8 +72,8 @@ func ReplacedAt(segments []consensus.Segment, app string, lsn consensus.LSN) con
 	return 0
 }
 
-// Continues reports whether a state of an application at lsn can continue in the last segment of
-// segment list. It cannot if the application was added later, or if the state has a record that the
+// Continues reports whether a state of an application at lsn can continue in the last of the
+// segments. It cannot if the application was added later, or if the state has a record that the
 // administrators have skipped later.
 func Continues(segments []consensus.Segment, app string, lsn consensus.LSN) bool {
 	first := consensus.FirstOf(segments, app)

@@ -55,7 +55,7 @@ func (c *counter) count(e *consensus.Entry, complete func(*votes.Entry)) {
 	}
 }
 
-// An voteReader finds the votes on atomic entries, by ascending LSN. It asks this node first, and then reads
+// A voteReader finds the votes on atomic entries, by ascending LSN. It asks this node first, and then reads
 // the log after the entry. So no node stores the decisions, and a replay finds them all.
 type voteReader struct {
 	counter

@@ -24,7 +24,7 @@ const (
 	smallBytes = 1 << 20
 )
 
-// An waitLimit is the time for which a reservation may wait for its client: a base, and a further second
+// A waitLimit is the time for which a reservation may wait for its client: a base, and a further second
 // for each rate bytes of the reservation.
 type waitLimit struct {
 	base time.Duration

@@ -21,7 +21,7 @@ type Port interface {
 	TLS() (offered, required bool)
 	// MaxClientConnections returns the limit for one client, or 0 if there is none.
 	MaxClientConnections() int
-	// Memory returns the memory that the requests on all ports share. ServeWeb opens an Reservation for
+	// Memory returns the memory that the requests on all ports share. ServeWeb opens a Reservation for
 	// each HTTP request. Other protocols open their own.
 	Memory() *Memory
 	// Gate returns the gate at which the port's clients log in (PortKind.Authenticates).

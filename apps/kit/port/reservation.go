@@ -11,7 +11,7 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// An Reservation has the memory of one request, as a part of the node's Memory. The request reserves
+// A Reservation has the memory of one request, as a part of the node's Memory. The request reserves
 // bytes before it allocates them, and marks the times in which it waits for its client.
 //
 // An HTTP request has a reservation in its context, and the port reserves for its body and for each

@@ -18,7 +18,7 @@ func (c Console) verify() *cobra.Command {
 		Use:   "verify --home DIR",
 		Short: "Replay a node's log from the beginning and compare the result",
 		Long: `Replays the stored log of a stopped node from the genesis into new applications in a temporary directory (TMPDIR), and
-compares the fingerprint of each application's state with the stored one. The fingerprint of the ledger is the hash of its
+compares the state hash of each application with the stored one. The state hash of the ledger is the hash of its
 head, which covers the transactions, receipts and state of all blocks. If an application differs, the command names it, and
 the first different block of the ledger, and exits with code 76.
 

@@ -308,7 +308,7 @@ func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis
 	return g, g.Validate()
 }
 
-// compare returns an cli.ErrOtherChain if a given flag asks for something else than the stored chain.
+// compare returns a cli.ErrOtherChain if a given flag asks for something else than the stored chain.
 func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Genesis) error {
 	for _, c := range []struct {
 		flag         string

@@ -112,7 +112,7 @@ var shards = []part{
 	},
 	{
 		name: "release", about: "equal checksums, the package under systemd, the images, deploy/, the tour, and a renamed module",
-		folders: words("test/module test/release"), before: words("release bin/debian client-programs"),
+		folders: words("test/module test/release"), before: words("release bin/debia client-programs"),
 	},
 	{
 		name: "mutants", about: "each planted bug makes the test fail that is named for it",
