@@ -25,7 +25,7 @@ UNIT_PACKAGES = $(LONGEST) $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./.
 
 # The packages with goroutines. The tests of cmd/ledgerd start their own binary as the node. Each
 # package costs some seconds of linking, so those without goroutines are left out.
-SEQUENTIAL := config devkeys home recovery request specs sim batch chaindb genesis protocol apidoc chain dialect jute
+SEQUENTIAL := consensus config devkeys home recovery request specs sim batch chaindb genesis protocol apidoc chain dialect jute
 RACE_PACKAGES = $(LONGEST) $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(GO) list -e ./cmd/... ./node/... ./consensus/... ./ledger/... ./rpc/... ./apps/...))
 
 GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
