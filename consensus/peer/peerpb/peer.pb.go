@@ -14,12 +14,11 @@
 package peerpb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -2760,7 +2759,7 @@ var file_peer_proto_depIdxs = []int32{
 	15, // 19: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
 	23, // 20: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
 	25, // 21: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
-	27, // 22: ledgerd.peer.v1.Log.StartAttestation:input_type -> ledgerd.peer.v1.BegunRequest
+	27, // 22: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
 	29, // 23: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
 	31, // 24: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
 	33, // 25: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
@@ -2774,7 +2773,7 @@ var file_peer_proto_depIdxs = []int32{
 	16, // 33: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
 	24, // 34: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
 	26, // 35: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
-	28, // 36: ledgerd.peer.v1.Log.StartAttestation:output_type -> ledgerd.peer.v1.BegunResponse
+	28, // 36: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
 	30, // 37: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
 	32, // 38: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
 	34, // 39: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse

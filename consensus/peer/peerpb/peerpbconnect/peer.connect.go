@@ -12,14 +12,12 @@
 package peerpbconnect
 
 import (
+	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
+	peerpb "ledgerd/consensus/peer/peerpb"
 	http "net/http"
 	strings "strings"
-
-	connect "connectrpc.com/connect"
-
-	peerpb "ledgerd/consensus/peer/peerpb"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -258,7 +256,7 @@ func (c *logClient) SegmentEnd(ctx context.Context, req *connect.Request[peerpb.
 	return c.segmentEnd.CallUnary(ctx, req)
 }
 
-// Begun calls ledgerd.peer.v1.Log.StartAttestation.
+// Begun calls ledgerd.peer.v1.Log.Begun.
 func (c *logClient) Begun(ctx context.Context, req *connect.Request[peerpb.BegunRequest]) (*connect.Response[peerpb.BegunResponse], error) {
 	return c.begun.CallUnary(ctx, req)
 }
