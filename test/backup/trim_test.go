@@ -94,7 +94,7 @@ func TestBucket(t *testing.T) {
 	until := fmt.Sprint(n.backedUp(0))
 
 	n.loseDisks()
-	n.fails(2, "host .* may have acknowledged writes", "restore", "--home", "node0", "--key", "admin.key")
+	n.fails(2, "backing store .* may have acknowledged writes", "restore", "--home", "node0", "--key", "admin.key")
 	n.restoreAll("--key", "admin.key", "--until", until)
 	n.put(0, "third", 1)
 	require.Equal(t, []string{"first", "k", "second", "third"}, keysOf(t, n.Nodes[0].Node))
