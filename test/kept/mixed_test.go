@@ -17,9 +17,6 @@ import (
 	"ledgerd/testnet"
 )
 
-// firstRelease is the commit of release 1.0.0.
-const firstRelease = "c4524cc80577b04ad58f136b5399af70c5cce1d4"
-
 // A mixedNetwork has members of two releases. Its nodes with an even index begin with the old one.
 type mixedNetwork struct {
 	*process.Cluster
@@ -33,7 +30,7 @@ type mixedNetwork struct {
 // releases. Under each engine, both releases lead, take writes and catch up from the other one.
 func TestMixedNetwork(t *testing.T) {
 	testenv.Shard(t, "operations")
-	n := &mixedNetwork{t: t, old: process.Release(t, firstRelease), new: process.Binary(t)}
+	n := &mixedNetwork{t: t, old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
 	n.Cluster = process.Init(t, n.old, t.TempDir(), 4, "--engine", "raft", "--observers", "2", "--apps", "atomic,counter,kv,topics,zookeeper")
 	for _, r := range n.Nodes {
 		r.Binary = []string{n.old, n.new}[r.Index%2]

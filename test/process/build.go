@@ -59,6 +59,9 @@ func Edited(t testing.TB, edits map[string][]string) string {
 	return binary
 }
 
+// FirstRelease is the commit of release 1.0.0.
+const FirstRelease = "c4524cc80577b04ad58f136b5399af70c5cce1d4"
+
 // Release builds the ledgerd of an earlier commit. It needs git, and a clone that has the commit.
 func Release(t testing.TB, commit string) string {
 	t.Helper()
