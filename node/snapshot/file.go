@@ -131,7 +131,7 @@ type part struct {
 
 func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogState, parts []apply.Part) error {
 	t := table{Parts: make([]part, len(parts))}
-	// Members forget old state hashs, so they are asked while the file is written.
+	// Members forget old state hashes, so they are asked while the file is written.
 	var proving sync.WaitGroup
 	defer proving.Wait()
 	if s.Prove != nil {
