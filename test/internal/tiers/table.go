@@ -24,8 +24,8 @@ var (
 // A part is a shard, or a part of the soak.
 type part struct {
 	name, about string
-	// directories have the Go tests that belong to the shard unless they name another one. A directory
-	// includes the directories below it that no shard has.
+	// folders have the Go tests that belong to the shard unless they name another one. A folder
+	// includes the folders below it that no shard has.
 	folders []string
 	// before and after are verbs of the Makefile. The first build the programs that the Go tests
 	// need, and the others run further tests.
@@ -112,7 +112,7 @@ var shards = []part{
 	},
 	{
 		name: "release", about: "equal checksums, the package under systemd, the images, deploy/, the tour, and a renamed module",
-		folders: words("test/module test/release"), before: words("release bin/debia client-programs"),
+		folders: words("test/module test/release"), before: words("release bin/debian client-programs"),
 	},
 	{
 		name: "mutants", about: "each planted bug makes the test fail that is named for it",

@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -154,4 +156,16 @@ func TestRunsAreRecorded(t *testing.T) {
 	require.Regexp(t, `^log +old .* passed *\nraft +\w{8} .* FAILED *\nrace +newer .* FAILED`, out)
 	_, err = run("rafd")
 	require.ErrorContains(t, err, `no part "rafd"`)
+}
+
+// A step that the Makefile lacks would otherwise show only when its shard runs.
+func TestStepsAreInTheMakefile(t *testing.T) {
+	makefile, err := os.ReadFile("../../../Makefile")
+	require.NoError(t, err)
+	for _, p := range slices.Concat(shardTier.parts, soakTier.parts) {
+		for _, step := range p.steps() {
+			rule := regexp.MustCompile(`(?m)^([^\s:#]+ )*` + regexp.QuoteMeta(step) + `( [^\s:]+)*:`)
+			require.True(t, rule.Match(makefile), "the Makefile has no rule for %q, a step of %s", step, p.name)
+		}
+	}
 }
