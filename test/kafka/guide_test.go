@@ -22,7 +22,7 @@ func TestGuide(t *testing.T) {
 	_, web, _ := strings.Cut(n.Banner[len(n.Banner)-1], " apps=")
 
 	script := exec.CommandContext(testenv.Context(t), "sh", "-c", guide.Block(t, "docs/topics.md", "LOG="))
-	script.Env = append(os.Environ(), "LOG="+web+"/topics/orders")
+	script.Env = append(os.Environ(), "LOG="+web+"/topics/notes")
 	out, err := script.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
