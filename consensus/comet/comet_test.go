@@ -127,16 +127,17 @@ func (t *town) closePorts(parity int, closed bool) {
 }
 
 // harness is the suite's. The suite seals with a spec whose members have no keys, so the engine
-// gets the town's members.
+// gets the town's members. The timeout is for a whole check, and the 25 crashes take a minute.
 func harness(members int) logtest.Harness {
-	return logtest.Harness{Members: members, Timeout: 2 * time.Minute, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
+	return logtest.Harness{Members: members, Timeout: 5 * time.Minute, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 		t := newTown(tb, members)
+		cut := &powerCut{tb: tb, town: t}
 		spec := consensus.Spec{Engine: Name, Faults: consensus.ByzantineFaults}
 		for i := range members {
 			spec.Members = append(spec.Members, consensus.Member{ID: uint64(i) + 1})
 		}
 		return logtest.Cluster{
-			Spec: spec, Freeze: t.freeze,
+			Spec: spec, Freeze: cut.freeze,
 			Engine: func(member int) engine.Engine {
 				opts := t.options(member)
 				opts.Now = env.Now
@@ -145,6 +146,9 @@ func harness(members int) logtest.Harness {
 				t.engines = append(t.engines, e)
 				return engine.Func(func(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 					if err := store.AllowVoting(1); err != nil {
+						return nil, err
+					}
+					if err := cut.restore(e.walDir(seg), store.EngineArea(seg.Epoch)); err != nil {
 						return nil, err
 					}
 					seg.Spec.Members, seg.Spec.Faults = t.members, consensus.ByzantineFaults
