@@ -70,8 +70,10 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 	c.Stop(c.Nodes[3], c.Nodes[4])
 	// CometBFT drops its blocks up to 64 heights after their entries.
 	beyond := map[string]logapi.Quantity{"raft": 300, "paxos": 300, "comet": 2500}[engine]
-	for _, n := range c.Nodes[:3] {
-		n.Await("trims", func(s logapi.Status) bool { return s.Trimmed > beyond })
+	for lsn := logapi.Quantity(100); lsn <= beyond; lsn += 100 { // in steps, so that a slow machine meets no timeout
+		for _, n := range c.Nodes[:3] {
+			n.Await("trims", func(s logapi.Status) bool { return s.Trimmed > lsn })
+		}
 	}
 	return c, b, stop
 }
