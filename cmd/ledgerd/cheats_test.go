@@ -189,8 +189,12 @@ func TestImpersonation(t *testing.T) {
 func TestClientsCannotImpersonate(t *testing.T) {
 	testenv.NotShort(t)
 	dir, victim := filepath.Join(t.TempDir(), "chain"), devkeys.Accounts()[0].Address
+	var freePorts []string // unlike dev, start fails if another program has a default port
+	for _, section := range []string{"RPC", "METRICS", "APPS", "KV", "TOPICS", "SQL"} {
+		freePorts = append(freePorts, "LEDGERD_"+section+"_LISTEN=127.0.0.1:0")
+	}
 	for _, args := range [][]string{{"dev", "--datadir", dir, "--http", "127.0.0.1:0", "--kv", ""}, {"start", "--home", dir}} {
-		p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, args...)
+		p := spawn(t, freePorts, args...)
 		id := big.NewInt(cli.DefaultChainID)
 		theft := &types.DynamicFeeTx{ChainID: id, Gas: 21_000, GasFeeCap: big.NewInt(2e9), To: &common.Address{0x33}, Value: common.Big1}
 		tx, err := types.NewTx(theft).WithSignature(types.LatestSignerForChainID(id), devvm.Impersonate(victim))
