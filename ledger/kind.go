@@ -24,8 +24,8 @@ const format = 2
 // chains takes dev.Kind instead.
 func Kind() apps.Kind {
 	return apps.Kind{
-		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
-		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
+		Name: App, Rules: rules, OldestRules: oldestRules, Format: format, Unbatched: true, Essential: true, Local: true,
+		ValidateParams: validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
 		Parts: &apps.PartKind{Make: makePart, Describe: describePart},
 		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
@@ -168,6 +168,19 @@ func describeParams(raw []byte) (lines [][2]string) {
 	}
 	if c.MaxTxBytes != nil {
 		lines = append(lines, [2]string{"transaction size", fmt.Sprintf("at most %d bytes", *c.MaxTxBytes)})
+	}
+	bound := func(subject, format string, value *uint64) {
+		if value != nil && *value == 0 {
+			lines = append(lines, [2]string{subject, "none"})
+		} else if value != nil {
+			lines = append(lines, [2]string{subject, fmt.Sprintf(format, *value)})
+		}
+	}
+	bound("block period", "at least %d s between two blocks", c.BlockPeriod)
+	bound("chain's budget", "%d gas a second", c.GasPerSecond)
+	bound("sender's budget", "%d gas a second", c.SenderGasPerSecond)
+	if c.MaxCodeSize != nil {
+		lines = append(lines, [2]string{"contract size", fmt.Sprintf("at most %d bytes", *c.MaxCodeSize)})
 	}
 	if c.Heartbeat != nil && *c.Heartbeat == 0 {
 		lines = append(lines, [2]string{"heartbeat", "off: no block without a transaction"})

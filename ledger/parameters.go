@@ -32,6 +32,16 @@ type Parameters struct {
 	Heartbeat  uint64
 	MaxTxGas   uint64 // largest gas limit of a transaction
 	MaxTxBytes uint64 // longest encoding of a transaction
+
+	// Rules is the version of the ledger's rules. The parameters below are zero under oldestRules.
+	Rules uint32
+	// BlockPeriod is the least time between the ends of two blocks, in seconds; 0: a block ends with
+	// the entries that were ordered together.
+	BlockPeriod uint64
+	// The gas that all transactions, and the transactions of one sender, may use in a second; 0: any.
+	GasPerSecond, SenderGasPerSecond uint64
+	// MaxCodeSize is the longest code of a new contract, in bytes; 0: as in EIP-170.
+	MaxCodeSize uint64
 }
 
 // maxBlockGas is the gas that a block may use, whatever its gas limit is. Private chains often have a
@@ -43,7 +53,7 @@ const maxBlockGas = 2_000_000_000
 func (l *Ledger) Limits() vm.Limits { return l.limitsOf(l.NextParameters()) }
 
 func (l *Ledger) limitsOf(p Parameters) vm.Limits {
-	return vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes, BlockGas: l.blockGas}
+	return vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes, BlockGas: l.blockGas, Legacy: p.Rules <= oldestRules}
 }
 
 // ParameterChange is the ledger's part of consensus.Spec.Apps. A nil field keeps the value of the
@@ -54,6 +64,10 @@ type ParameterChange struct {
 	Coinbase             *common.Address
 	Heartbeat            *uint64 // seconds
 	MaxTxGas, MaxTxBytes *uint64
+
+	BlockPeriod                      *uint64 // seconds
+	GasPerSecond, SenderGasPerSecond *uint64
+	MaxCodeSize                      *uint64 // bytes
 }
 
 // The keys of a ParameterChange in JSON.
@@ -64,7 +78,41 @@ const (
 	keyHeartbeat  = "heartbeat"
 	keyMaxTxGas   = "maxTxGas"
 	keyMaxTxBytes = "maxTxBytes"
+
+	keyBlockPeriod        = "blockPeriod"
+	keyGasPerSecond       = "gasPerSecond"
+	keySenderGasPerSecond = "senderGasPerSecond"
+	keyMaxCodeSize        = "maxCodeSize"
 )
+
+// oldestKeys are the keys that oldestRules have.
+var oldestKeys = []string{keyGasLimit, keyBaseFee, keyCoinbase, keyHeartbeat, keyMaxTxGas, keyMaxTxBytes}
+
+// rulesOf returns the version of the ledger's rules in a spec. Only the specs of tests name none.
+func rulesOf(s consensus.Spec) uint32 { return cmp.Or(s.Rules[App], rules) }
+
+// changeIn returns the change that a spec makes. The error is errBadParameters, also for a key that
+// the spec's rules do not have.
+func changeIn(s consensus.Spec) (ParameterChange, error) {
+	c, err := decodeParameterChange(s.Apps[App])
+	if err == nil {
+		err = validateSpec(s, c.Params())
+	}
+	if err != nil {
+		return ParameterChange{}, err
+	}
+	return c, nil
+}
+
+// validateSpec implements apps.Kind.ValidateSpec.
+func validateSpec(s consensus.Spec, params map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(params)) {
+		if rulesOf(s) <= oldestRules && !slices.Contains(oldestKeys, key) {
+			return fmt.Errorf("%w: version %d of the ledger's rules has no parameter %s; add --upgrade to the request", errBadParameters, rulesOf(s), key)
+		}
+	}
+	return nil
+}
 
 // errBadParameters means that the ledger's part of a spec is not a valid ParameterChange.
 var errBadParameters = errors.New("bad ledger parameters")
@@ -81,7 +129,8 @@ func validateParams(raw []byte) error {
 // nothing. Otherwise raw is a JSON object with any of these keys:
 //
 //	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa",
-//	 "maxTxGas": "0x1c9c380", "maxTxBytes": "0x40000"}
+//	 "maxTxGas": "0x1c9c380", "maxTxBytes": "0x40000", "blockPeriod": "0x1",
+//	 "gasPerSecond": "0x3938700", "senderGasPerSecond": "0x2625a00", "maxCodeSize": "0x8000"}
 //
 // Each key may occur once, in this spelling, and numbers have no leading zeros, as everywhere in
 // JSON-RPC. The error is errBadParameters.
@@ -111,7 +160,10 @@ func parseParameters(raw []byte) (c ParameterChange, err error) {
 
 // numbers returns the fields of 64 bits by their keys.
 func (c *ParameterChange) numbers() map[string]**uint64 {
-	return map[string]**uint64{keyGasLimit: &c.GasLimit, keyHeartbeat: &c.Heartbeat, keyMaxTxGas: &c.MaxTxGas, keyMaxTxBytes: &c.MaxTxBytes}
+	return map[string]**uint64{
+		keyGasLimit: &c.GasLimit, keyHeartbeat: &c.Heartbeat, keyMaxTxGas: &c.MaxTxGas, keyMaxTxBytes: &c.MaxTxBytes,
+		keyBlockPeriod: &c.BlockPeriod, keyGasPerSecond: &c.GasPerSecond, keySenderGasPerSecond: &c.SenderGasPerSecond, keyMaxCodeSize: &c.MaxCodeSize,
+	}
 }
 
 func (c *ParameterChange) set(key, text string) error {
@@ -156,7 +208,14 @@ func (c ParameterChange) validate() error {
 	if c.Heartbeat != nil && *c.Heartbeat > genesis.MaxHeartbeat {
 		return fmt.Errorf("%s: %d seconds, at most %d", keyHeartbeat, *c.Heartbeat, uint64(genesis.MaxHeartbeat))
 	}
-	return nil
+	p := Parameters{}.With(c)
+	return genesis.CheckPace(p.BlockPeriod, p.GasPerSecond, p.SenderGasPerSecond)
+}
+
+// stateChange returns the part of c that changes the state.
+func (c ParameterChange) stateChange() (change vm.Change) {
+	override(&change.MaxCodeSize, c.MaxCodeSize)
+	return change
 }
 
 // Params returns the change as parameters of the application. It does not validate.
@@ -178,25 +237,23 @@ func (c ParameterChange) Params() map[string]string {
 
 // With returns p after a change.
 func (p Parameters) With(c ParameterChange) Parameters {
-	if c.GasLimit != nil {
-		p.GasLimit = *c.GasLimit
-	}
-	if c.BaseFee != nil {
-		p.BaseFee = c.BaseFee
-	}
-	if c.Coinbase != nil {
-		p.Coinbase = *c.Coinbase
-	}
-	if c.Heartbeat != nil {
-		p.Heartbeat = *c.Heartbeat
-	}
-	if c.MaxTxGas != nil {
-		p.MaxTxGas = *c.MaxTxGas
-	}
-	if c.MaxTxBytes != nil {
-		p.MaxTxBytes = *c.MaxTxBytes
-	}
+	p.BaseFee = cmp.Or(c.BaseFee, p.BaseFee)
+	override(&p.GasLimit, c.GasLimit)
+	override(&p.Coinbase, c.Coinbase)
+	override(&p.Heartbeat, c.Heartbeat)
+	override(&p.MaxTxGas, c.MaxTxGas)
+	override(&p.MaxTxBytes, c.MaxTxBytes)
+	override(&p.BlockPeriod, c.BlockPeriod)
+	override(&p.GasPerSecond, c.GasPerSecond)
+	override(&p.SenderGasPerSecond, c.SenderGasPerSecond)
+	override(&p.MaxCodeSize, c.MaxCodeSize)
 	return p
+}
+
+func override[T any](value, change *T) {
+	if change != nil {
+		*value = *change
+	}
 }
 
 // show returns h with the gas limit, base fee and difficulty of the next block, for the pool. Otherwise, if
@@ -230,11 +287,13 @@ func (l *Ledger) parametersOf(h *types.Header) (Parameters, consensus.Epoch) {
 func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Parameters {
 	g := l.genesis.Ledger
 	p.Heartbeat, p.MaxTxGas, p.MaxTxBytes = g.Heartbeat, cmp.Or(g.MaxTxGas, vm.DefaultTxGas), cmp.Or(g.MaxTxBytes, vm.DefaultTxBytes)
+	p.BlockPeriod, p.GasPerSecond, p.SenderGasPerSecond, p.MaxCodeSize = g.BlockPeriod, g.GasPerSecond, g.SenderGasPerSecond, g.MaxCodeSize
+	p.Rules = cmp.Or(l.genesis.Network.Rules[App], rules)
 	for _, seg := range segments {
-		// follow logs the error of an invalid change.
-		if c, err := decodeParameterChange(seg.Spec.Apps[App]); err == nil {
-			p = p.With(ParameterChange{Heartbeat: c.Heartbeat, MaxTxGas: c.MaxTxGas, MaxTxBytes: c.MaxTxBytes})
-		}
+		c, _ := changeIn(seg.Spec) // follow logs the error of an invalid change
+		c.GasLimit, c.BaseFee, c.Coinbase = nil, nil, nil
+		p = p.With(c)
+		p.Rules = rulesOf(seg.Spec)
 	}
 	return p
 }
@@ -268,7 +327,8 @@ func (l *Ledger) announceParameters() error {
 
 // follow returns p after seg's change. Invalid parameters change nothing, on every replica.
 func (l *Ledger) follow(p Parameters, seg consensus.Segment) Parameters {
-	change, err := decodeParameterChange(seg.Spec.Apps[App])
+	p.Rules = rulesOf(seg.Spec)
+	change, err := changeIn(seg.Spec)
 	if err != nil {
 		l.opts.Logger.Error("segment has invalid ledger parameters, the old ones stay in force", "segment", uint64(seg.Epoch), "err", err)
 		return p

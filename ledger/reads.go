@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/consensus"
@@ -303,6 +304,10 @@ func (c poolChain) CurrentHeader() *types.Header {
 }
 
 func (c poolChain) Limits() vm.Limits { return c.l.Limits() }
+
+func (c poolChain) BlockPeriod() time.Duration {
+	return time.Duration(c.l.NextParameters().BlockPeriod) * time.Second
+}
 
 func (c poolChain) ReadState(f func(txpool.StateReader) error) error {
 	head := c.l.CurrentHeader()

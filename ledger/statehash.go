@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/genesis"
 )
 
 // rules is the version of the rules by which this program executes the log. Members state their
@@ -14,7 +15,10 @@ import (
 // change that can give an entry another block hash: the fork or its gas costs, the conditions for
 // skipping, the content of headers, the encoding of batches, the keys and bounds of the ledger's
 // parameters. Do not increment it for changes outside the hash: storage, indexes, the pool, RPC.
-const rules uint32 = 6
+const rules uint32 = 7
+
+// oldestRules are the rules of ledgerd 1.0.
+const oldestRules uint32 = genesis.OldestRules
 
 // StateHashAt returns the ledger's state hash after the entry at lsn: the hash of the newest
 // block from that entry or an earlier one, or of the genesis block. The hash covers the state and

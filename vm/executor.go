@@ -38,6 +38,9 @@ type Env struct {
 
 	Limits Limits
 
+	// Changes precede the transactions of the block.
+	Changes []Change
+
 	// AllowEmpty makes a block even if no transaction is included. It is not in the header.
 	AllowEmpty bool
 	// RecordWrites asks for Result.Written. It is not in the header.

@@ -17,6 +17,9 @@
 //	      "administrators": ["0x…"], "senders": ["0x…"], "deployers": ["0x…"]},
 //	    "heartbeat": 0,                        seconds until an idle chain makes an empty block;
 //	                                           0: never
+//	    "blockPeriod": 0,                      the least seconds between two blocks
+//	    "gasPerSecond": 0,                     the gas budget of the chain; 0: none
+//	    "senderGasPerSecond": 0,               the gas budget of one sender; 0: none
 //	    "maxTxGas": 16777216,                  the largest gas limit of a transaction
 //	    "maxTxBytes": 131072,                  the largest size of a transaction
 //	    "strictTimestamps": false              true: at most one block a second, local engine only
@@ -27,8 +30,8 @@
 // that chain, with any rules up to Osaka, and "ledger" has the key "prefix": the old chain's engine,
 // and its last block. `ledgerd init` and `ledgerd import` write that key.
 //
-// Later segments of the log may change the gas limit, base fee, coinbase, heartbeat and the limits
-// of a transaction.
+// Later segments of the log may change the gas limit, base fee, coinbase, heartbeat, block period, gas
+// budgets and the limits of a transaction.
 //
 // Invariants:
 //

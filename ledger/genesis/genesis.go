@@ -31,6 +31,12 @@ const (
 	// MaxHeartbeat is the largest heartbeat, in seconds.
 	MaxHeartbeat = 24 * 60 * 60
 
+	// maxBlockPeriod is the longest block period, in seconds.
+	maxBlockPeriod = 10 * 60
+
+	// OldestRules is the version of the ledger's rules in ledgerd 1.0.
+	OldestRules = 6
+
 	// maxTime is the latest time of a block that the log continues, in seconds. Later ones could
 	// overflow as milliseconds.
 	maxTime = 1 << 48
@@ -63,6 +69,13 @@ type Ledger struct {
 	MaxTxGas         uint64       `json:"maxTxGas,omitempty"`   // 0: vm.DefaultTxGas
 	MaxTxBytes       uint64       `json:"maxTxBytes,omitempty"` // 0: vm.DefaultTxBytes
 	StrictTimestamps bool         `json:"strictTimestamps,omitempty"`
+
+	// These need newer rules than OldestRules.
+	BlockPeriod        uint64 `json:"blockPeriod,omitempty"`        // seconds; 0: none
+	GasPerSecond       uint64 `json:"gasPerSecond,omitempty"`       // of the chain; 0: no budget
+	SenderGasPerSecond uint64 `json:"senderGasPerSecond,omitempty"` // of one sender; 0: no budget
+	MaxCodeSize        uint64 `json:"maxCodeSize,omitempty"`        // bytes; 0: as in EIP-170
+
 	// Cheats makes a development chain: its accounts, clock and head obey the commands of package
 	// cheat.
 	Cheats bool `json:"cheats,omitempty"`
@@ -71,6 +84,26 @@ type Ledger struct {
 	// Imported asks ParseForInit for a prefix, even if the file could begin a chain of the log. It
 	// is false afterwards.
 	Imported bool `json:"imported,omitempty"`
+}
+
+// SetConsortiumDefaults sets the block period and the gas budgets of a new consortium. An ERC-20 transfer
+// takes about 52,000 gas to a new holder, and 35,000 to another one. So the chain admits 1,000 of the first
+// kind in a second, and one sender 1,000 of the second kind, which leaves a third to the other senders.
+func (l *Ledger) SetConsortiumDefaults() {
+	l.BlockPeriod, l.GasPerSecond, l.SenderGasPerSecond = 1, 60_000_000, 40_000_000
+}
+
+// CheckPace returns an error unless a chain can have this block period, in seconds, and these gas budgets.
+func CheckPace(blockPeriod, gasPerSecond, senderGasPerSecond uint64) error {
+	switch {
+	case blockPeriod > maxBlockPeriod:
+		return fmt.Errorf("blockPeriod: %d seconds, at most %d", blockPeriod, maxBlockPeriod)
+	case gasPerSecond != 0 && gasPerSecond < MinGasLimit:
+		return fmt.Errorf("gasPerSecond: %d is below %d, the gas of a transfer", gasPerSecond, MinGasLimit)
+	case senderGasPerSecond != 0 && senderGasPerSecond < MinGasLimit:
+		return fmt.Errorf("senderGasPerSecond: %d is below %d, the gas of a transfer", senderGasPerSecond, MinGasLimit)
+	}
+	return nil
 }
 
 // Permissions is the initial content of the Permissions contract. Without it the contract is open:
@@ -294,6 +327,12 @@ func (g *Genesis) validateFirstBlock(bad func(format string, args ...any)) {
 }
 
 func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
+	if err := CheckPace(g.Ledger.BlockPeriod, g.Ledger.GasPerSecond, g.Ledger.SenderGasPerSecond); err != nil {
+		bad("ledger.%w", err)
+	}
+	if l := g.Ledger; g.Network.Rules[AppLedger] == OldestRules && cmp.Or(l.BlockPeriod, l.GasPerSecond, l.SenderGasPerSecond, l.MaxCodeSize) != 0 {
+		bad("network.rules: version %d of the ledger's rules has no blockPeriod, gasPerSecond, senderGasPerSecond and maxCodeSize", OldestRules)
+	}
 	if g.Ledger.Heartbeat > MaxHeartbeat {
 		bad("ledger.heartbeat: %d seconds, at most %d", g.Ledger.Heartbeat, MaxHeartbeat)
 	}

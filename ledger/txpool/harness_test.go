@@ -470,3 +470,5 @@ func wantNonces(t testing.TB, what string, txs []*types.Transaction, want ...uin
 		t.Fatalf("%s: nonces %v, want %v", what, got, want)
 	}
 }
+
+func (*fakeChain) BlockPeriod() time.Duration { return 0 }

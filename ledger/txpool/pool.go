@@ -43,6 +43,9 @@ type Chain interface {
 	CurrentHeader() *types.Header
 	// Limits returns the limits for the transactions of the next block.
 	Limits() vm.Limits
+
+	// BlockPeriod returns the least time between two blocks, or 0.
+	BlockPeriod() time.Duration
 	// ReadState calls f with the state at the head, which is at least as new as the last Applied.
 	// It may call f again if the first state went stale meanwhile.
 	ReadState(f func(StateReader) error) error

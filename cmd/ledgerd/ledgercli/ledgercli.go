@@ -152,6 +152,16 @@ func addParameters(cmd *cobra.Command) {
 	number("gas-limit", "maximum `GAS` of a block", &change.GasLimit)
 	number("max-tx-gas", "maximum `GAS` of a transaction", &change.MaxTxGas)
 	number("max-tx-bytes", "maximum size of a transaction, in `BYTES`", &change.MaxTxBytes)
+	number("max-code-size", "maximum size of a new contract's code, in `BYTES`", &change.MaxCodeSize)
+	number("gas-per-second", "`GAS` that all transactions may use in a second; 0: any", &change.GasPerSecond)
+	number("sender-gas-per-second", "`GAS` that the transactions of one sender may use in a second; 0: any", &change.SenderGasPerSecond)
+	flags.Func("block-period", "least `TIME` between two blocks, such as 1s; 0s: a block as soon as there are transactions", func(text string) error {
+		d, err := time.ParseDuration(text)
+		if change.BlockPeriod = new(uint64(d / time.Second)); err != nil || d < 0 || d%time.Second != 0 {
+			return errors.New("want whole seconds, such as 2s")
+		}
+		return nil
+	})
 	flags.Func("base-fee", "base fee of every block, in `WEI`", func(text string) error {
 		v, ok := new(big.Int).SetString(text, 0)
 		if !ok || v.Sign() < 0 || v.BitLen() > 256 {
