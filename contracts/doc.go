@@ -5,7 +5,7 @@
 // read, and some contracts that tools expect at the same address on every chain. Predeploys returns
 // all of them.
 //
-//	0x…1ed6E40001                 Permissions     src/Permissions.sol, compiled to artifacts/
+//	0x…1Ed6E40001                 Permissions     src/Permissions.sol, compiled to artifacts/
 //	0x…1ed6e40002                 Registry        src/Registry.sol, likewise: entries for clients of etcd
 //	0x000F3df6D732…0Beac02        EIP-4788        beacon roots: here the digest of the log
 //	0x0000F90827F1…53fe2935       EIP-2935        block hashes
@@ -17,16 +17,20 @@
 // Go code reads the storage slots of Permissions instead of calling it: a read costs no gas, warms
 // no slot, and cannot fail. Therefore the storage layout is part of the protocol:
 //
-//	slot 0  mapping(address => uint256)  flags of an account: FlagSend, FlagDeploy, FlagAdmin
+//	slot 0  mapping(address => uint256)  flags of an account: FlagSend, FlagDeploy, FlagAdmin,
+//	                                     FlagFactory; from bit 64 on, the term in which they were set
 //	slot 1  uint256                      number of accounts with FlagAdmin
 //	slot 2  uint256                      restrictions: RestrictSend, RestrictDeploy; 0: open ledger
+//	slot 3  uint256                      largest size of a new contract's code; 0: the genesis file's
+//	slot 4  address                      the judge of transactions; 0: none
+//	slot 5  uint256                      the term; FlagAdmin from an earlier term does not count
 //
 // Invariants, which Permissions.Account establishes and the contract keeps:
 //
 //  1. The layout never changes, and only the named bits are set.
 //  2. Slot 1 counts the accounts with FlagAdmin.
-//  3. The last administrator cannot be removed. A ledger without administrators in its genesis
-//     block never gets any, and can never change its restrictions.
+//  3. The last administrator cannot be removed. Only the network's administrators give a ledger
+//     its first one, or replace all of them, which begins a term.
 //  4. An account with FlagAdmin also has FlagSend. Otherwise RestrictSend could lock out all
 //     administrators for ever.
 //
@@ -35,7 +39,8 @@
 //  5. The committed artifacts/ are the pinned compiler's output for src/, which `npm run check`
 //     verifies. The committed bindings/ are the generator's output for artifacts/, which a test
 //     verifies.
-//  6. Changes here never affect an existing ledger, because its genesis file contains the code.
+//  6. The predeployed code is part of the ledger's rules, because moved chains and system
+//     transactions take it from the program. Other code needs new rules, and the old code stays.
 package contracts
 
 //go:generate go run ./internal/gen

@@ -3,6 +3,7 @@ package contracts
 import (
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -16,9 +17,10 @@ var PermissionsAddress = common.HexToAddress("0x0000000000000000000000000000001e
 
 // The bits of an account's flags (slot 0).
 const (
-	FlagSend   uint64 = 1 << iota // may send transactions under RestrictSend
-	FlagDeploy                    // may create contracts under RestrictDeploy
-	FlagAdmin                     // may change flags and restrictions
+	FlagSend    uint64 = 1 << iota // may send transactions under RestrictSend
+	FlagDeploy                     // may create contracts under RestrictDeploy
+	FlagAdmin                      // may change flags and restrictions
+	FlagFactory                    // may create contracts for senders without FlagDeploy
 )
 
 // The bits of the restrictions (slot 2).
@@ -31,7 +33,13 @@ const (
 var (
 	adminCountSlot   = word(1)
 	RestrictionsSlot = word(2)
+	MaxCodeSizeSlot  = word(3)
+	JudgeSlot        = word(4)
+	TermSlot         = word(5)
 )
+
+// PermissionsCode returns the contract's code, which the caller must not change.
+var PermissionsCode = sync.OnceValue(func() []byte { return codeOf(permissionsArtifact) })
 
 // PermissionsSlot returns the storage slot of account's flags: keccak256(account ++ 0), both as 32
 // bytes. This is how Solidity stores the mapping at slot 0.
@@ -42,13 +50,16 @@ func PermissionsSlot(account common.Address) common.Hash {
 }
 
 // Permissions is the content of the Permissions contract in a genesis block. The zero value is an
-// open ledger that can never be restricted, because it has no administrator.
+// open ledger without an administrator.
 type Permissions struct {
 	RestrictSend, RestrictDeploy bool
 
 	Senders   []common.Address // FlagSend
 	Deployers []common.Address // FlagDeploy; under RestrictSend they must be senders too
 	Admins    []common.Address // FlagAdmin and FlagSend (invariant 4)
+
+	Judge  common.Address // of transactions; zero: none
+	Legacy bool           // selects the contract of ledgerd 1.0, which has no judge
 }
 
 // Validate reports all reasons against starting a ledger with p: the zero address in a list, which
@@ -71,6 +82,9 @@ func (p Permissions) Validate() error {
 	}
 	if p.RestrictDeploy && len(p.Deployers) == 0 && len(p.Admins) == 0 {
 		errs = append(errs, errors.New("permissions: deploying is restricted, but no account may deploy and there is no administrator to change that"))
+	}
+	if p.Legacy && p.Judge != (common.Address{}) {
+		errs = append(errs, errors.New("permissions: the rules of ledgerd 1.0 have no judge"))
 	}
 	return errors.Join(errs...)
 }
@@ -110,5 +124,11 @@ func (p Permissions) Account() types.Account {
 	if restrictions != 0 {
 		storage[RestrictionsSlot] = word(restrictions)
 	}
-	return predeploy(codeOf(permissionsArtifact), storage)
+	if p.Judge != (common.Address{}) {
+		storage[JudgeSlot] = common.BytesToHash(p.Judge[:])
+	}
+	if p.Legacy {
+		return predeploy(codeOf(legacyPermissionsArtifact), storage)
+	}
+	return predeploy(PermissionsCode(), storage)
 }

@@ -46,6 +46,9 @@ func TestPermissionsLayout(t *testing.T) {
 		"0+0 mapping(address => uint256) _flags",
 		"1+0 uint256 _administrators",
 		"2+0 uint256 _restrictions",
+		"3+0 uint256 _maxCodeSize",
+		"4+0 address _judge",
+		"5+0 uint256 _term",
 	}, layout)
 	require.Empty(t, artifact.Immutables, "the runtime code would need a constructor")
 
@@ -64,6 +67,7 @@ func TestPermissionsLayout(t *testing.T) {
 		{contracts.FlagSend, perms.PackSEND()},
 		{contracts.FlagDeploy, perms.PackDEPLOY()},
 		{contracts.FlagAdmin, perms.PackADMINISTER()},
+		{contracts.FlagFactory, perms.PackFACTORY()},
 		{contracts.RestrictSend, perms.PackRESTRICTSEND()},
 		{contracts.RestrictDeploy, perms.PackRESTRICTDEPLOY()},
 	} {
@@ -426,7 +430,7 @@ func randomCall(rng *rand.Rand, actors []common.Address) call {
 	}
 	bits := func() uint64 {
 		if rng.IntN(15) == 0 {
-			return 8 | rng.Uint64N(8)
+			return 16 | rng.Uint64N(8)
 		}
 		return rng.Uint64N(8)
 	}

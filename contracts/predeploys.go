@@ -60,6 +60,9 @@ func word(n uint64) common.Hash {
 //go:embed artifacts/Permissions.json
 var permissionsArtifact []byte
 
+//go:embed predeploys/permissions-1.0.json
+var legacyPermissionsArtifact []byte
+
 //go:embed artifacts/Registry.json
 var registryArtifact []byte
 
@@ -72,7 +75,7 @@ func Artifacts() [][]byte {
 	if err != nil {
 		panic(fmt.Sprintf("contracts: embedded ABI: %v", err))
 	}
-	return [][]byte{permissionsArtifact, registryArtifact, multicall}
+	return [][]byte{legacyPermissionsArtifact, permissionsArtifact, registryArtifact, multicall}
 }
 
 // Names returns names for the contracts of a genesis block.

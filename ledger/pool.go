@@ -1,11 +1,15 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
 	"net"
 	"time"
+
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
@@ -21,6 +25,16 @@ func placePool(opts *txpool.Options, env apps.Env) {
 	if env.LocalDir != "" && env.NodeKey != nil {
 		opts.Network = poolNetwork{env}
 	}
+}
+
+// Screen implements txpool.Chain.
+func (c poolChain) Screen(tx *types.Transaction) error {
+	next, limits := c.l.NextHeader(c.l.CurrentHeader(), time.Now()), c.Limits()
+	return c.ReadState(func(reader txpool.StateReader) error {
+		st := reader.(*state.StateDB)
+		verdict := c.l.executor.Screen(st, next, limits, tx)
+		return cmp.Or(st.Error(), verdict)
+	})
 }
 
 // poolNetwork implements txpool.Network.

@@ -131,7 +131,7 @@ func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc
 			in[0].Block = atTime(in[0].Block, next.Time)
 		}
 		out, err := api.backend.Executor().Simulate(ctx, st, h, in, vm.SimulateOptions{
-			GasCap: api.opts.CallGas, Timeout: api.opts.CallTimeout,
+			GasCap: api.opts.CallGas, Timeout: api.opts.CallTimeout, Limits: api.backend.Limits(),
 			Validate: sim.Validation, TraceTransfers: sim.TraceTransfers, BaseFee: api.backend.BaseFeeAfter,
 		})
 		if err != nil {
@@ -234,6 +234,7 @@ func simulationError(err error) error {
 		{core.ErrIntrinsicGas, codeIntrinsicGas},
 		{gethvm.ErrMaxInitCodeSizeExceeded, codeInitCodeTooLarge},
 		{vm.ErrSendNotPermitted, ethjson.CodeTransactionRejected},
+		{vm.ErrJudgeRefused, ethjson.CodeTransactionRejected},
 		{vm.ErrDeployNotPermitted, ethjson.CodeTransactionRejected},
 	} {
 		if errors.Is(err, known.err) {

@@ -63,6 +63,8 @@ type CallOptions struct {
 	State   StateOverride   // applied first
 	Block   *BlockOverrides // nil: no overrides
 	Tracer  *tracing.Hooks  // only for Call, which also calls OnTxStart and OnTxEnd; nil: none
+
+	guard *guard // makes Call return the verdict of the permissions
 }
 
 func (o CallOptions) withDefaults() CallOptions {
@@ -130,10 +132,13 @@ func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.He
 	stop := context.AfterFunc(ctx, evm.Cancel)
 	defer stop()
 
+	if err := opts.guard.begin(evm); err != nil {
+		return nil, cmp.Or(st.Error(), err)
+	}
 	result, err := applyCall(evm, st, message)
 	// Check this first, because an unreadable state looks like an empty one.
-	if dbErr := st.Error(); dbErr != nil {
-		return nil, dbErr
+	if err := cmp.Or(st.Error(), opts.guard.end()); err != nil {
+		return nil, err
 	}
 	if evm.Cancelled() {
 		return nil, opts.aborted(ctx)
@@ -149,9 +154,9 @@ func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.He
 // msg sets a fee, by the sender's funds. Message and options are as for Call, except that precompiles cannot
 // be moved and nothing is traced. Only opts.State changes st.
 //
-// EstimateGas returns an error for a sender whose transaction Execute would skip for lack of
-// permission, because wallets estimate right before they send. Exceptions are the zero address,
-// which clients use by default, and contracts that a called factory creates.
+// EstimateGas returns an error if Execute would skip the transaction for lack of permission, because
+// wallets estimate right before they send. No permission is needed by the zero address, which clients
+// use by default, and by a contract, from which tools estimate an inner call.
 //
 // A reverted execution gives a *RevertError.
 func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, opts CallOptions) (uint64, error) {
@@ -163,13 +168,12 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 	if err := opts.State.apply(st, nil); err != nil {
 		return 0, err
 	}
-	if msg.From != (common.Address{}) {
-		if err := permitted(st, msg.From, msg.To == nil); err != nil {
-			return 0, err
-		}
-	}
 	header = opts.Block.header(header)
 	message, err := msg.message(header.BaseFee, opts.GasCap)
+	if err != nil {
+		return 0, err
+	}
+	guard, err := x.newGuard(st, message, opts.Limits, msg.From == common.Address{} || isContract(st, msg.From))
 	if err != nil {
 		return 0, err
 	}
@@ -205,6 +209,14 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 		return 0, newRevertError(revert)
 	case err != nil:
 		return 0, err
+	}
+	if guard != nil { // go-ethereum's estimator has no place for it, and the judge needs the gas limit
+		guard.st = st.Copy()
+		msg.Gas, message.GasLimit = gas, gas
+		opts.State, opts.Tracer, opts.guard = nil, nil, guard
+		if _, err := x.Call(ctx, guard.st, header, msg, opts); err != nil {
+			return 0, err
+		}
 	}
 	return gas, nil
 }

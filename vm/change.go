@@ -1,10 +1,115 @@
 package vm
 
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/core/tracing"
+	"github.com/ethereum/go-ethereum/core/types"
+	gethvm "github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
+	"github.com/holiman/uint256"
+
+	"ledgerd/contracts"
+	binding "ledgerd/contracts/bindings/permissions"
+)
+
 // A Change is what the network's administrators change in the state, with a new segment of the log.
+// A block carries it as a system transaction, so the blocks alone give the state (ADR 035).
 type Change struct {
-	Upgrade     bool   // from the rules of ledgerd 1.0
+	// Upgrade is the step from the rules of ledgerd 1.0. It needs only what every change does first: it
+	// gives the Permissions contract its present code.
+	Upgrade     bool
 	MaxCodeSize uint64 // bytes; 0: unchanged
+	PermissionsChange
 }
 
+// A PermissionsChange overrules the chain's administrators. A nil field changes nothing.
+type PermissionsChange struct {
+	Administrators []common.Address // replace all others; at most MaxAdministrators, and none is zero
+	Restrictions   *uint64          // contracts.RestrictSend and contracts.RestrictDeploy
+	Judge          *common.Address  // zero: none
+}
+
+const (
+	// MaxAdministrators is the largest number of administrators that one change names.
+	MaxAdministrators = 64
+	// changeGas bounds the execution of a system transaction. An administrator takes about 27,000.
+	changeGas = 5_000_000
+)
+
 // IsZero reports whether c changes nothing.
-func (c Change) IsZero() bool { return c == Change{} }
+func (c Change) IsZero() bool {
+	return !c.Upgrade && c.MaxCodeSize == 0 && len(c.Administrators) == 0 && c.Restrictions == nil && c.Judge == nil
+}
+
+// changeSignature is both r and s of every system transaction. As in a keyless deployment, each
+// transaction then has a sender of its own, whose key nobody knows.
+var changeSignature = bytes.Repeat([]byte{0x22}, 32)
+
+// IsChange reports whether a transaction of a block is the system transaction of a Change. Its gas
+// limit is 0, so a copy from a client or a member is skipped under all rules.
+func IsChange(tx *types.Transaction) bool {
+	if tx.Gas() != 0 || tx.To() == nil || *tx.To() != contracts.PermissionsAddress {
+		return false
+	}
+	_, r, s := tx.RawSignatureValues()
+	return r.Cmp(s) == 0 && bytes.Equal(r.Bytes(), changeSignature)
+}
+
+// applyChanges includes a system transaction for each change.
+func (r *blockRun) applyChanges(changes []Change) error {
+	for _, c := range changes {
+		data := binding.NewPermissions().PackApplyChange(binding.PermissionsChange{
+			BlockNumber: r.header.Number.Uint64(), Index: uint64(len(r.txs)),
+			MaxCodeSize: c.MaxCodeSize, Administrators: c.Administrators,
+			SetsRestrictions: c.Restrictions != nil, Restrictions: *cmp.Or(c.Restrictions, new(uint64)),
+			SetsJudge: c.Judge != nil, Judge: *cmp.Or(c.Judge, new(common.Address)),
+		})
+		// The price is the base fee, because tools subtract that from it to get the tip.
+		tx, err := types.NewTx(&types.LegacyTx{To: &contracts.PermissionsAddress, GasPrice: r.header.BaseFee, Data: data}).
+			WithSignature(types.LatestSigner(r.x.config), append(bytes.Repeat(changeSignature, 2), 0))
+		if err == nil {
+			err = r.force(tx, r.x.signer)
+		}
+		if err := cmp.Or(r.st.Error(), err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyChange takes the place of core.ApplyMessage for a system transaction. It uses no gas of the block.
+func applyChange(evm *gethvm.EVM, msg *core.Message) (*core.ExecutionResult, error) {
+	st, to := evm.StateDB, contracts.PermissionsAddress
+	st.Prepare(evm.GetRules(), msg.From, evm.Context.Coinbase, &to, nil, nil)
+	st.SetNonce(msg.From, 1, tracing.NonceChangeEoACall)
+	if code := contracts.PermissionsCode(); !bytes.Equal(st.GetCode(to), code) {
+		st.SetCode(to, code, tracing.CodeChangeUnspecified)
+	}
+	evm.SetTxContext(gethvm.TxContext{Origin: params.SystemAddress, GasPrice: msg.GasPrice})
+	if _, _, err := evm.Call(msg.From, to, msg.Data, gethvm.NewGasBudget(changeGas, 0), new(uint256.Int)); err != nil {
+		return nil, fmt.Errorf("system transaction: %w", err)
+	}
+	return new(core.ExecutionResult), nil
+}
+
+// change is core.ApplyTransactionWithEVM for a system transaction.
+func (r *Rerun) change(evm *gethvm.EVM, tx *types.Transaction, msg *core.Message) (receipt *types.Receipt, err error) {
+	hooks := cmp.Or(evm.Config.Tracer, new(tracing.Hooks))
+	if hooks.OnTxStart != nil {
+		hooks.OnTxStart(evm.GetVMContext(), tx, msg.From)
+	}
+	result, err := applyChange(evm, msg)
+	if err == nil {
+		evm.StateDB.Finalise(evm.GetRules())
+		receipt = core.MakeReceipt(evm, result, r.st, r.header.Number, common.Hash{}, r.header.Time, tx, r.gas.CumulativeUsed(), nil)
+	}
+	if hooks.OnTxEnd != nil {
+		hooks.OnTxEnd(receipt, err)
+	}
+	return receipt, err
+}

@@ -23,7 +23,8 @@
 //     transactions in the input, provided that the input's gas limits fit into the block.
 //  3. A block replays under the plain EVM rules. All further decisions (permissions, limits)
 //     leave a transaction out, but never change its execution. Only a ledger that has raised
-//     [Limits] above EIP-7825's cap has blocks that Ethereum would refuse.
+//     [Limits] above EIP-7825's cap has blocks that Ethereum would refuse. The one addition
+//     is the system transaction of a [Change].
 //  4. Permissions are read at the transaction's turn, so changes by earlier transactions of the
 //     same block count.
 //  5. An error of the state database is never a reason to skip. It ends Execute, because another

@@ -153,6 +153,9 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 	if err := st.Error(); err != nil {
 		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
 	}
+	if err := run.applyChanges(env.Changes); err != nil {
+		return nil, fmt.Errorf("block %d: %w", env.Number, err)
+	}
 	for i, tx := range txs {
 		if err := run.offer(i, tx, env.Referee); err != nil {
 			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", env.Number, i, tx.Hash(), err)
@@ -237,7 +240,7 @@ type blockRun struct {
 	rules  params.Rules
 	evm    *gethvm.EVM
 	gas    *core.GasPool
-	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped
+	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped, and of the judge's gas
 
 	last *core.ExecutionResult // of the last included transaction
 
@@ -316,7 +319,8 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	if err != nil {
 		return err
 	}
-	if left := r.limits.GasOf(r.header.GasLimit) - r.gas.Used() - r.wasted; r.wasted > 0 && msg.GasLimit > left {
+	left := r.limits.GasOf(r.header.GasLimit) - r.gas.Used()
+	if left -= min(left, r.wasted); r.wasted > 0 && msg.GasLimit > left {
 		return fmt.Errorf("%w: have %d after skipped transactions, want %d", core.ErrGasLimitReached, left, msg.GasLimit)
 	}
 	r.st.SetTxContext(tx.Hash(), len(r.txs), uint32(len(r.txs)+1))
@@ -407,23 +411,41 @@ func (r *blockRun) endAsEthereum(body *types.Body) {
 	}
 }
 
-// run applies the message. With a guard, an attempt to create a contract is an error.
-func (r *blockRun) run(msg *core.Message, guard *deployGuard) (*core.ExecutionResult, error) {
-	if guard == nil {
-		return core.ApplyMessage(r.evm, msg, r.gas)
+// permit returns the guard of a transaction. It spares the judge the transactions that ApplyMessage
+// refuses at once; a used nonce is also the better reason, because it is permanent.
+func (r *blockRun) permit(msg *core.Message) (*guard, error) {
+	nonce := r.st.GetNonce(msg.From)
+	if msg.Nonce < nonce {
+		return nil, nil
 	}
-	guard.evm = r.evm
-	r.evm.StateDB = guard
-	result, err := core.ApplyMessage(r.evm, msg, r.gas)
-	r.evm.StateDB = &r.accounts
-	if !guard.tripped {
-		return result, err
+	g, err := r.x.newGuard(r.st, msg, r.limits, false)
+	if msg.Nonce > nonce || msg.GasLimit < params.TxGas {
+		return nil, err
 	}
-	r.wasted += msg.GasLimit
-	// A cancelled EVM stays cancelled, so the rest of the block needs a new one.
-	r.evm.Release()
-	r.newEVM()
-	return nil, guard.err()
+	return g, err
+}
+
+// run applies the message. The guard's refusal is an error.
+func (r *blockRun) run(msg *core.Message, g *guard) (result *core.ExecutionResult, err error) {
+	if g != nil {
+		defer func() {
+			if r.wasted += g.judgeGas; err == nil {
+				r.wasted -= min(g.judgeGas, freeJudgeGas)
+			}
+		}()
+	}
+	if err := g.begin(r.evm); err != nil {
+		return nil, err
+	}
+	result, err = core.ApplyMessage(r.evm, msg, r.gas)
+	if refusal := g.end(); refusal != nil {
+		r.wasted += msg.GasLimit
+		// A cancelled EVM stays cancelled, so the rest of the block needs a new one.
+		r.evm.Release()
+		r.newEVM()
+		return nil, refusal
+	}
+	return result, err
 }
 
 // setBlockHash fills in the block hash, which is known only after the rest of the receipts.

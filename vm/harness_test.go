@@ -89,6 +89,8 @@ type testChain struct {
 	// For the next block.
 	gasLimit uint64
 	baseFee  *uint256.Int
+	limits   Limits
+	changes  []Change
 }
 
 // Ways to store a state, which must not affect blocks.
@@ -168,6 +170,7 @@ func (c *testChain) env() Env {
 		Number: number, Time: c.head.Time + number%2, ParentHash: c.head.Hash(), GasLimit: c.gasLimit, BaseFee: c.baseFee,
 		Coinbase: coinbase, PrevRandao: crypto.Keccak256Hash([]byte("randao"), c.head.Hash().Bytes()),
 		BeaconRoot: crypto.Keccak256Hash([]byte("digest"), c.head.Hash().Bytes()), Extra: []byte{1, 2, 3},
+		Limits: c.limits, Changes: c.changes,
 	}
 }
 
@@ -212,7 +215,9 @@ func (c *testChain) execute(txs []*types.Transaction) (*Result, *state.StateDB) 
 		require.NoError(c.tb, err)
 		require.Equal(c.tb, res.Receipts, again.Receipts)
 		require.Equal(c.tb, res.Reverts, again.Reverts)
-		c.requireEthereum(res.Block)
+		if len(c.changes) == 0 {
+			c.requireEthereum(res.Block)
+		}
 		c.requireRerun(res)
 	}
 	return res, st

@@ -66,8 +66,7 @@ func TestPermittedTable(t *testing.T) {
 		t.Run(fmt.Sprintf("restrictions %b flags %b", test.restrictions, test.flags), func(t *testing.T) {
 			c := newChain(t, permissionsAlloc(test.restrictions, map[account]uint64{alice: test.flags}))
 			check := func(tx *types.Transaction, want error) {
-				create := tx.To() == nil
-				got := permitted(c.state(), alice.addr, create)
+				got := c.x.Screen(c.state(), HeaderOf(c.env()), Limits{}, tx)
 				res := c.try(tx)
 				if want == nil {
 					require.NoError(t, got)
@@ -91,7 +90,7 @@ func TestPermittedTable(t *testing.T) {
 
 // A ledger without the contract, or with another contract at its address, is open.
 func TestPermissionsAbsent(t *testing.T) {
-	require.NoError(t, permitted(newChain(t, nil).state(), alice.addr, true))
+	newChain(t, nil).mustBlock(alice.create(0, 100_000, []byte{0}))
 }
 
 // Invariant 4 in both directions: permissions revoked and granted earlier in the same block.
@@ -210,9 +209,10 @@ func TestGuardStopsTheExecution(t *testing.T) {
 	c := newChain(t, nil)
 	run := newBlockRun(c.x, c.state(), &types.Header{Number: common.Big1, Difficulty: new(big.Int), BaseFee: new(big.Int)}, Limits{})
 	defer run.release()
-	guard := &deployGuard{recorder: &run.accounts, evm: run.evm, sender: bob.addr}
+	guard := &guard{msg: &core.Message{From: bob.addr}, legacy: true}
+	require.NoError(t, guard.begin(run.evm))
 	guard.CreateContract(carol.addr)
-	require.True(t, guard.tripped)
+	require.ErrorIs(t, guard.end(), ErrDeployNotPermitted)
 	require.True(t, run.evm.Cancelled())
 }
 
@@ -242,13 +242,14 @@ func TestGuardDoesNotOverreach(t *testing.T) {
 	}
 }
 
-// Only the sender of a set-code transaction needs permission, not the authorities.
+// Under the rules of 1.0, only the sender of a set-code transaction needs permission, not the authorities.
 func TestPermissionsOfSponsors(t *testing.T) {
 	address, alloc := contractAt([]byte{0})
 	for a, account := range permissionsAlloc(contracts.RestrictSend, map[account]uint64{alice: contracts.FlagSend}) {
 		alloc[a] = account
 	}
 	c := newChain(t, alloc)
+	c.limits.Legacy = true
 	auth, err := types.SignSetCode(bob.key, types.SetCodeAuthorization{Address: address})
 	require.NoError(t, err)
 	setCode := func(by account) *types.Transaction {

@@ -53,23 +53,40 @@ func (r *blockRun) replay(ctx context.Context, parent *types.Header, body *types
 	}
 	signer, blobGas := r.x.SignerOf(h.Number, h.Time), uint64(0)
 	for i, tx := range body.Transactions {
-		msg, err := r.x.messageOf(tx, signer, h.BaseFee)
-		var result *core.ExecutionResult
-		if err = cmp.Or(err, ctx.Err()); err == nil {
-			r.st.SetTxContext(tx.Hash(), i, uint32(i+1))
-			r.accounts.begin()
-			result, err = core.ApplyMessage(r.evm, msg, r.gas)
+		err := ctx.Err()
+		if err == nil {
+			err = r.force(tx, signer)
 		}
 		if err != nil {
 			return fmt.Errorf("transaction %d (%s): %w", i, tx.Hash(), err)
 		}
-		r.include(tx, msg, result)
 		blobGas += tx.BlobGas()
 	}
 	if h.BlobGasUsed != nil {
 		h.BlobGasUsed = &blobGas
 	}
 	return r.finish(body)
+}
+
+// force includes a system transaction, or a transaction that is known to be part of the block, without
+// regard to limits and permissions. After an error the run must not be used.
+func (r *blockRun) force(tx *types.Transaction, signer types.Signer) error {
+	msg, err := r.x.messageOf(tx, signer, r.header.BaseFee)
+	if err != nil {
+		return err
+	}
+	r.st.SetTxContext(tx.Hash(), len(r.txs), uint32(len(r.txs)+1))
+	r.accounts.begin()
+	var result *core.ExecutionResult
+	if IsChange(tx) {
+		result, err = applyChange(r.evm, msg)
+	} else {
+		result, err = core.ApplyMessage(r.evm, msg, r.gas)
+	}
+	if err == nil {
+		r.include(tx, msg, result)
+	}
+	return err
 }
 
 // compareHeaders returns an error that names the differing results of execution.

@@ -73,6 +73,8 @@ type SimulateOptions struct {
 	// Validate applies the checks of a transaction to each call: nonce, funds, fees, and the
 	// ledger's permissions. The signature, EIP-3607 and EIP-7825's cap are not checked.
 	Validate bool
+	// Limits choose the rules of the permissions.
+	Limits Limits
 	// TraceTransfers adds a log for each movement of ether, in the form of an ERC-20 Transfer from
 	// the address of ERC-7528.
 	TraceTransfers bool
@@ -381,10 +383,21 @@ func (r *simulatedRun) call(ctx context.Context, c *SimulateCall) error {
 	index := len(r.txs)
 	r.st.SetTxContext(tx.Hash(), index, uint32(index+1))
 	r.logs.begin(tx.Hash(), index)
+	var g *guard
+	if r.opts.Validate {
+		if g, err = r.x.newGuard(r.st, message, r.opts.Limits, isContract(r.st, c.From)); err == nil {
+			err = g.begin(r.evm)
+		}
+		if err != nil {
+			return cmp.Or[error](r.st.Error(), &InvalidCallError{err})
+		}
+	}
 	result, err := core.ApplyMessage(r.evm, message, r.gas)
-	switch {
+	switch refusal := g.end(); {
 	case r.st.Error() != nil:
 		return r.st.Error()
+	case refusal != nil:
+		return &InvalidCallError{refusal}
 	case r.evm.Cancelled():
 		return &InvalidCallError{r.bounds.aborted(ctx)}
 	case err != nil:
@@ -397,16 +410,10 @@ func (r *simulatedRun) call(ctx context.Context, c *SimulateCall) error {
 	return nil
 }
 
-// message returns the message of a call, after the checks of a transaction that go-ethereum omits
-// here.
+// message returns the message of a call.
 func (r *simulatedRun) message(c *SimulateCall, nonce, gas uint64) (*core.Message, error) {
 	if r.header.BaseFee == nil && (c.GasFeeCap != nil || c.GasTipCap != nil) {
 		return nil, errors.New("maxFeePerGas and maxPriorityFeePerGas are not valid before London is active")
-	}
-	if r.opts.Validate {
-		if err := permitted(r.st, c.From, c.To == nil); err != nil {
-			return nil, &InvalidCallError{err}
-		}
 	}
 	message, err := c.message(r.header.BaseFee, math.MaxUint64)
 	if err != nil {

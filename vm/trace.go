@@ -120,7 +120,12 @@ func (r *Rerun) Next(ctx context.Context, hooks *tracing.Hooks) (*types.Receipt,
 	stop := context.AfterFunc(ctx, evm.Cancel)
 	defer stop()
 	r.st.SetTxContext(tx.Hash(), r.index, uint32(r.index+1))
-	receipt, _, err := core.ApplyTransactionWithEVM(ctx, msg, r.gas, r.st, r.block.Number(), common.Hash{}, r.block.Time(), tx, evm)
+	var receipt *types.Receipt
+	if IsChange(tx) {
+		receipt, err = r.change(evm, tx, msg)
+	} else {
+		receipt, _, err = core.ApplyTransactionWithEVM(ctx, msg, r.gas, r.st, r.block.Number(), common.Hash{}, r.block.Time(), tx, evm)
+	}
 	// Check this first, because an unreadable state looks like an empty one.
 	if dbErr := r.st.Error(); dbErr != nil {
 		return fail(dbErr)

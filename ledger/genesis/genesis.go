@@ -107,13 +107,14 @@ func CheckPace(blockPeriod, gasPerSecond, senderGasPerSecond uint64) error {
 }
 
 // Permissions is the initial content of the Permissions contract. Without it the contract is open:
-// all accounts may send and deploy, and no account can change that.
+// all accounts may send and deploy, and only the network's administrators can change that.
 type Permissions struct {
 	RestrictSend   bool             `json:"restrictSend,omitempty"`
 	RestrictDeploy bool             `json:"restrictDeploy,omitempty"`
 	Administrators []common.Address `json:"administrators,omitempty"`
 	Senders        []common.Address `json:"senders,omitempty"`
 	Deployers      []common.Address `json:"deployers,omitempty"`
+	Judge          common.Address   `json:"judge,omitzero"` // a contract with Besu's transactionAllowed
 }
 
 // Parse reads a genesis file, fills in defaults (gas limit, base fee 0, engine, window) and
@@ -231,7 +232,7 @@ func Dev(chainID uint64, accounts []common.Address) *Genesis {
 // Complete adds the predeployed contracts that the allocations lack. An existing account at such an
 // address keeps its balance and storage, and its code if it has any.
 func (g *Genesis) Complete() {
-	for addr, want := range contracts.Predeploys() {
+	for addr, want := range g.predeploys() {
 		have, ok := g.Alloc[addr]
 		if ok && len(have.Code) > 0 {
 			continue
@@ -241,8 +242,8 @@ func (g *Genesis) Complete() {
 		}
 		g.Alloc[addr] = want
 	}
-	if p := g.Ledger.Permissions; p != nil {
-		account := p.contract().Account()
+	if g.Ledger.Permissions != nil {
+		account := g.permissions().Account()
 		if have, ok := g.Alloc[contracts.PermissionsAddress]; ok && have.Balance != nil {
 			account.Balance = have.Balance
 		}
@@ -250,13 +251,17 @@ func (g *Genesis) Complete() {
 	}
 }
 
-func (p *Permissions) contract() contracts.Permissions {
+// permissions returns the Permissions contract under the first rules of the network.
+func (g *Genesis) permissions() contracts.Permissions {
+	p := cmp.Or(g.Ledger.Permissions, new(Permissions))
 	return contracts.Permissions{
 		RestrictSend:   p.RestrictSend,
 		RestrictDeploy: p.RestrictDeploy,
 		Admins:         p.Administrators,
 		Senders:        p.Senders,
 		Deployers:      p.Deployers,
+		Judge:          p.Judge,
+		Legacy:         g.Network.Rules[AppLedger] == OldestRules,
 	}
 }
 
@@ -350,9 +355,9 @@ func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
 	}
 	if p := g.Ledger.Permissions; p != nil {
 		if (p.RestrictSend || p.RestrictDeploy) && len(p.Administrators) == 0 {
-			bad("ledger.permissions.administrators: none, so the permissions could never be changed")
+			bad("ledger.permissions.administrators: none, so no account could change the permissions")
 		}
-		if err := p.contract().Validate(); err != nil {
+		if err := g.permissions().Validate(); err != nil {
 			bad("ledger.permissions: %w", err)
 		}
 	}

@@ -105,9 +105,7 @@ func (g *Genesis) Rules() (*params.ChainConfig, *vm.Prefix) {
 // predeploys returns the contracts that a ledger has from its first block on.
 func (g *Genesis) predeploys() types.GenesisAlloc {
 	all := contracts.Predeploys()
-	if p := g.Ledger.Permissions; p != nil {
-		all[contracts.PermissionsAddress] = p.contract().Account()
-	}
+	all[contracts.PermissionsAddress] = g.permissions().Account()
 	return all
 }
 
@@ -129,7 +127,9 @@ func (g *Genesis) validatePrefix(bad func(format string, args ...any)) {
 	}
 	// No transaction can put other code at these addresses, so the allocations decide.
 	for _, address := range []common.Address{contracts.PermissionsAddress, contracts.RegistryAddress} {
-		if code := g.Alloc[address].Code; len(code) > 0 && !bytes.Equal(code, contracts.Predeploys()[address].Code) {
+		code := g.Alloc[address].Code
+		legacy := address == contracts.PermissionsAddress && bytes.Equal(code, contracts.Permissions{Legacy: true}.Account().Code)
+		if len(code) > 0 && !legacy && !bytes.Equal(code, contracts.Predeploys()[address].Code) {
 			bad("alloc %v: it has other code than the contract %s, which a ledger needs there", address, contracts.Names()[address])
 		}
 	}

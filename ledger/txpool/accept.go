@@ -44,6 +44,8 @@ var (
 	errStale = errors.New("stale")
 	// errUnasked means that the decision needs the other nodes' transactions of the sender.
 	errUnasked = errors.New("unasked")
+	// errUnscreened means that the decision needs Chain.Screen, which must not run under the lock.
+	errUnscreened = errors.New("unscreened")
 )
 
 // A submission is a client's transaction on its way into the pool.
@@ -52,6 +54,8 @@ type submission struct {
 	arrived  time.Time // of the request; zero: do not ask other nodes
 	asked    time.Time // the start of a Sync for its sender; zero: there was none
 	replaces bool
+	screened bool
+	verdict  error // of Chain.Screen
 }
 
 func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.Time) error {
@@ -67,19 +71,30 @@ func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.T
 		p.awaitStart(ctx)
 	}
 	sub := &submission{entry: e, arrived: arrived}
-	decide := func(s *sender, read bool) error { return p.admit(s, sub, read) }
-	if err = p.enter(e, decide); errors.Is(err, errUnasked) {
+	if err = p.enterScreened(sub); errors.Is(err, errUnasked) {
 		sub.asked = time.Now()
 		p.Sync(ctx, Query{Senders: []common.Address{e.from}})
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		err = p.enter(e, decide)
+		err = p.enterScreened(sub)
 	}
 	if sub.replaces && !arrived.IsZero() {
 		p.Sync(ctx, Query{})
 	}
 	return err
+}
+
+// enterScreened is enter for a client's transaction. Copies are not screened, so that other nodes cannot
+// keep this node's judge busy.
+func (p *Pool) enterScreened(sub *submission) error {
+	decide := func(s *sender, read bool) error { return p.admit(s, sub, read) }
+	sub.screened = false
+	if err := p.enter(sub.entry, decide); !errors.Is(err, errUnscreened) {
+		return err
+	}
+	sub.screened, sub.verdict = true, p.chain.Screen(sub.tx)
+	return p.enter(sub.entry, decide)
 }
 
 // A decision puts an entry into its sender's list, or returns the reason for refusing it. It runs
@@ -161,6 +176,12 @@ func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 	refusal := e.admit(s.account, &s.cost, old)
 	if refusal != nil && !read {
 		return errStale
+	}
+	if refusal == nil && (s.account.judged || e.tx.Type() == types.SetCodeTxType) {
+		if !sub.screened {
+			return errUnscreened
+		}
+		refusal = sub.verdict
 	}
 	// The common case is the next nonce of a sender that only this node serves.
 	plain := refusal == nil && s.copies == 0 && s.ready == len(s.list) && e.nonce == s.nonce+uint64(s.ready)

@@ -51,6 +51,7 @@ func label(err error) string {
 		{core.ErrInsufficientFunds, "insufficient_funds"},
 		{vm.ErrSendNotPermitted, "send_not_permitted"},
 		{vm.ErrDeployNotPermitted, "deploy_not_permitted"},
+		{vm.ErrJudgeRefused, "judge_refused"},
 		{errPoolFull, "pool_full"},
 		{txpool.ErrAccountLimitExceeded, "account_limit"},
 		{core.ErrFeeCapTooLow, "fee_cap_too_low"},

@@ -106,6 +106,8 @@ func newChain() *fakeChain {
 	}
 }
 
+func (*fakeChain) Screen(*types.Transaction) error { return nil }
+
 func (c *fakeChain) Config() *params.ChainConfig { return testConfig }
 
 func (c *fakeChain) Limits() vm.Limits { return vm.Limits{} }

@@ -49,6 +49,8 @@ type Chain interface {
 	// ReadState calls f with the state at the head, which is at least as new as the last Applied.
 	// It may call f again if the first state went stale meanwhile.
 	ReadState(f func(StateReader) error) error
+	// Screen returns the verdict of vm.Executor.Screen on that state.
+	Screen(tx *types.Transaction) error
 }
 
 // Options configure a Pool. Zero means the default.

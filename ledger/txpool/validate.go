@@ -128,6 +128,7 @@ type account struct {
 	balance   uint256.Int
 	maySend   bool
 	mayDeploy bool
+	judged    bool // the chain has a judge
 }
 
 // readAccounts reads the accounts at the head, in the order of addresses.
@@ -145,6 +146,7 @@ func (p *Pool) readAccounts(addresses ...common.Address) ([]account, error) {
 				balance:   *st.GetBalance(address),
 				maySend:   restrictions&contracts.RestrictSend == 0 || flags&contracts.FlagSend != 0,
 				mayDeploy: restrictions&contracts.RestrictDeploy == 0 || flags&contracts.FlagDeploy != 0,
+				judged:    vm.JudgeOf(st) != common.Address{},
 			}
 		}
 		return nil
