@@ -351,7 +351,7 @@ func (m *model) call(from common.Address, c call) []string {
 	var lines []string
 	for i, a := range c.accounts {
 		before, after := next[a], c.bits[i]
-		if c.verb != "batch" && c.verb != "set" && after > 7 {
+		if c.verb != "batch" && c.verb != "set" && after > 15 {
 			return []string{fmt.Sprintf("error: PermissionsInvalidFlags(%d)", after)}
 		}
 		switch c.verb {
@@ -363,7 +363,7 @@ func (m *model) call(from common.Address, c call) []string {
 		switch {
 		case a == common.Address{}:
 			return []string{fmt.Sprintf("error: PermissionsInvalidAccount(%s)", name(a))}
-		case after > 7:
+		case after > 15:
 			return []string{fmt.Sprintf("error: PermissionsInvalidFlags(%d)", after)}
 		case after&contracts.FlagAdmin != 0 && after&contracts.FlagSend == 0:
 			return []string{fmt.Sprintf("error: PermissionsAdministratorMustSend(%s)", name(a))}

@@ -187,7 +187,7 @@ func describeParams(raw []byte) (lines [][2]string) {
 	} else if c.Heartbeat != nil {
 		lines = append(lines, [2]string{"heartbeat", fmt.Sprintf("an empty block after %d s without a block", *c.Heartbeat)})
 	}
-	return lines
+	return append(lines, describePermissions(c.Permissions)...)
 }
 
 // outcome implements apps.Kind.Outcome. The root of the receipts covers the status, the gas and the

@@ -15,6 +15,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
+	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
 	"ledgerd/vm"
 )
@@ -68,6 +69,9 @@ type ParameterChange struct {
 	BlockPeriod                      *uint64 // seconds
 	GasPerSecond, SenderGasPerSecond *uint64
 	MaxCodeSize                      *uint64 // bytes
+
+	// Permissions is applied once, at the start of the segment.
+	Permissions vm.PermissionsChange
 }
 
 // The keys of a ParameterChange in JSON.
@@ -83,7 +87,14 @@ const (
 	keyGasPerSecond       = "gasPerSecond"
 	keySenderGasPerSecond = "senderGasPerSecond"
 	keyMaxCodeSize        = "maxCodeSize"
+
+	keyChainAdmins   = "chainAdmins"
+	keyChainRestrict = "chainRestrict"
+	keyChainJudge    = "chainJudge"
 )
+
+// restrictions are the values of keyChainRestrict, by the bits of the Permissions contract.
+var restrictions = []string{0: "none", contracts.RestrictSend: "send", contracts.RestrictDeploy: "deploy", contracts.RestrictSend | contracts.RestrictDeploy: "send,deploy"}
 
 // oldestKeys are the keys that oldestRules have.
 var oldestKeys = []string{keyGasLimit, keyBaseFee, keyCoinbase, keyHeartbeat, keyMaxTxGas, keyMaxTxBytes}
@@ -130,7 +141,8 @@ func validateParams(raw []byte) error {
 //
 //	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa",
 //	 "maxTxGas": "0x1c9c380", "maxTxBytes": "0x40000", "blockPeriod": "0x1",
-//	 "gasPerSecond": "0x3938700", "senderGasPerSecond": "0x2625a00", "maxCodeSize": "0x8000"}
+//	 "gasPerSecond": "0x3938700", "senderGasPerSecond": "0x2625a00", "maxCodeSize": "0x8000",
+//	 "chainAdmins": "0x…,0x…", "chainRestrict": "send,deploy", "chainJudge": "none"}
 //
 // Each key may occur once, in this spelling, and numbers have no leading zeros, as everywhere in
 // JSON-RPC. The error is errBadParameters.
@@ -166,7 +178,7 @@ func (c *ParameterChange) numbers() map[string]**uint64 {
 	}
 }
 
-func (c *ParameterChange) set(key, text string) error {
+func (c *ParameterChange) set(key, text string) (err error) {
 	if field := c.numbers()[key]; field != nil {
 		v, err := hexutil.DecodeUint64(text)
 		*field = &v
@@ -180,18 +192,65 @@ func (c *ParameterChange) set(key, text string) error {
 		}
 		c.BaseFee = uint256.MustFromBig(v)
 	case keyCoinbase:
-		v, err := hexutil.Decode(text)
-		if err != nil {
-			return err
+		c.Coinbase, err = parseAddress(text)
+	case keyChainAdmins:
+		for word := range strings.SplitSeq(text, ",") {
+			admin, err := parseAddress(word)
+			if err != nil {
+				return err
+			}
+			c.Permissions.Administrators = append(c.Permissions.Administrators, *admin)
 		}
-		if len(v) != common.AddressLength {
-			return fmt.Errorf("%d bytes are not an address", len(v))
+	case keyChainRestrict:
+		bits := slices.Index(restrictions, text)
+		if bits < 0 {
+			return fmt.Errorf("want one of %q", restrictions)
 		}
-		c.Coinbase = new(common.BytesToAddress(v))
+		c.Permissions.Restrictions = new(uint64(bits))
+	case keyChainJudge:
+		if c.Permissions.Judge = new(common.Address); text != "none" {
+			c.Permissions.Judge, err = parseAddress(text)
+		}
 	default:
-		return fmt.Errorf("unknown parameter; the ledger has %s, %s, %s", keyBaseFee, keyCoinbase, strings.Join(slices.Sorted(maps.Keys(c.numbers())), ", "))
+		keys := slices.AppendSeq([]string{keyBaseFee, keyCoinbase, keyChainAdmins, keyChainRestrict, keyChainJudge}, maps.Keys(c.numbers()))
+		slices.Sort(keys)
+		return fmt.Errorf("unknown parameter; the ledger has %s", strings.Join(keys, ", "))
 	}
-	return nil
+	return err
+}
+
+func parseAddress(text string) (*common.Address, error) {
+	v, err := hexutil.Decode(text)
+	if err == nil && len(v) != common.AddressLength {
+		err = fmt.Errorf("%d bytes are not an address", len(v))
+	}
+	return new(common.BytesToAddress(v)), err
+}
+
+func joinAddresses(all []common.Address, separator string) string {
+	words := make([]string, len(all))
+	for i, a := range all {
+		words[i] = a.Hex()
+	}
+	return strings.Join(words, separator)
+}
+
+// describePermissions returns the lines of describeParams for a change of the permissions.
+func describePermissions(c vm.PermissionsChange) (lines [][2]string) {
+	if c.Administrators != nil {
+		lines = append(lines, [2]string{"chain's admins", joinAddresses(c.Administrators, ", ") + "; all other accounts lose the right to administer"})
+	}
+	if c.Restrictions != nil {
+		who := map[bool]string{false: "everybody", true: "only listed accounts"}
+		lines = append(lines, [2]string{"may send", who[*c.Restrictions&contracts.RestrictSend != 0]},
+			[2]string{"may deploy", who[*c.Restrictions&contracts.RestrictDeploy != 0]})
+	}
+	if c.Judge != nil && *c.Judge == (common.Address{}) {
+		lines = append(lines, [2]string{"chain's judge", "none: no contract is asked about transactions"})
+	} else if c.Judge != nil {
+		lines = append(lines, [2]string{"chain's judge", "the contract " + c.Judge.Hex() + " must allow each transaction"})
+	}
+	return lines
 }
 
 // validate applies the bounds of a genesis file to a change.
@@ -208,6 +267,9 @@ func (c ParameterChange) validate() error {
 	if c.Heartbeat != nil && *c.Heartbeat > genesis.MaxHeartbeat {
 		return fmt.Errorf("%s: %d seconds, at most %d", keyHeartbeat, *c.Heartbeat, uint64(genesis.MaxHeartbeat))
 	}
+	if admins := c.Permissions.Administrators; len(admins) > vm.MaxAdministrators || slices.Contains(admins, common.Address{}) {
+		return fmt.Errorf("%s: want at most %d accounts, without the zero address", keyChainAdmins, vm.MaxAdministrators)
+	}
 	p := Parameters{}.With(c)
 	return genesis.CheckPace(p.BlockPeriod, p.GasPerSecond, p.SenderGasPerSecond)
 }
@@ -215,6 +277,7 @@ func (c ParameterChange) validate() error {
 // stateChange returns the part of c that changes the state.
 func (c ParameterChange) stateChange() (change vm.Change) {
 	override(&change.MaxCodeSize, c.MaxCodeSize)
+	change.PermissionsChange = c.Permissions
 	return change
 }
 
@@ -231,6 +294,15 @@ func (c ParameterChange) Params() map[string]string {
 	}
 	if c.Coinbase != nil {
 		params[keyCoinbase] = hexutil.Encode(c.Coinbase[:])
+	}
+	if admins := c.Permissions.Administrators; admins != nil {
+		params[keyChainAdmins] = joinAddresses(admins, ",")
+	}
+	if bits := c.Permissions.Restrictions; bits != nil {
+		params[keyChainRestrict] = restrictions[*bits]
+	}
+	if judge := c.Permissions.Judge; judge != nil {
+		params[keyChainJudge] = judge.Hex()
 	}
 	return params
 }

@@ -48,12 +48,15 @@ func (api *ledgerAPI) TransactionStatus(hash common.Hash) transactionStatus {
 
 // accountPermissions is the answer of ledger_permissions.
 type accountPermissions struct {
-	MaySend    bool `json:"maySend"`    // may send transactions
-	MayDeploy  bool `json:"mayDeploy"`  // may create contracts, directly or through other contracts
-	Administer bool `json:"administer"` // may change permissions
+	MaySend    bool `json:"maySend"`           // may send transactions
+	MayDeploy  bool `json:"mayDeploy"`         // may create contracts, directly or through other contracts
+	Administer bool `json:"administer"`        // may change permissions
+	Factory    bool `json:"factory,omitempty"` // may create contracts for any sender
 
 	RestrictSend   bool `json:"restrictSend"`   // only accounts with permission may send
 	RestrictDeploy bool `json:"restrictDeploy"` // the same for creating contracts
+
+	Judge *common.Address `json:"judge,omitempty"` // the contract that must also allow each transaction
 }
 
 // Permissions returns the permissions of an account after a block (default: the head), from the
@@ -70,8 +73,12 @@ func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, b
 			MaySend:        !p.RestrictSend || p.Send,
 			MayDeploy:      (!p.RestrictSend || p.Send) && (!p.RestrictDeploy || p.Deploy),
 			Administer:     p.Administer,
+			Factory:        p.Factory,
 			RestrictSend:   p.RestrictSend,
 			RestrictDeploy: p.RestrictDeploy,
+		}
+		if judge := vm.JudgeOf(st); judge != (common.Address{}) {
+			answer.Judge = &judge
 		}
 		return st.Error()
 	})

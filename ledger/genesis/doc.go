@@ -14,7 +14,7 @@
 //	  "ledger": {
 //	    "permissions": {                       who may send and deploy; default: everybody
 //	      "restrictSend": true, "restrictDeploy": true,
-//	      "administrators": ["0x…"], "senders": ["0x…"], "deployers": ["0x…"]},
+//	      "administrators": ["0x…"], "senders": ["0x…"], "deployers": ["0x…"], "judge": "0x…"},
 //	    "heartbeat": 0,                        seconds until an idle chain makes an empty block;
 //	                                           0: never
 //	    "blockPeriod": 0,                      the least seconds between two blocks

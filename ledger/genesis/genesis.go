@@ -152,6 +152,9 @@ func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
 	a.Genesis = g
 	imported := g.Ledger.Imported || a.client.kind() != foreign.Ethereum || g.Difficulty.Sign() > 0 || !ours && vm.ValidateChainConfig(g.Config) != nil
 	g.Ledger.Imported = false
+	if g.Ledger.Prefix == nil && (imported || !ours) {
+		a.adoptPermissions()
+	}
 	switch {
 	case g.Config == nil || g.Ledger.Prefix != nil:
 	case imported:

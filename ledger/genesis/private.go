@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
+	"ledgerd/contracts"
 	"ledgerd/vm"
 	"ledgerd/vm/foreign"
 )
@@ -251,6 +252,39 @@ func (a *adoption) adopt() {
 	}
 	if slices.ContainsFunc(a.Ledger.Prefix.Engine.Changes, func(c foreign.Change) bool { return c.Reward != nil && !c.Reward.IsZero() }) {
 		a.note("changed: new blocks have no reward")
+	}
+}
+
+// accountIngress is where the genesis files of Besu's permissioned chains have the contract that Besu asks.
+var accountIngress = common.HexToAddress("0x8888")
+
+// adoptPermissions says who may use the chain. Other clients take their permissions from the settings of
+// each node, so the file shows only a contract in block 0. That contract becomes the judge, unless the file
+// has permissions of ours.
+func (a *adoption) adoptPermissions() {
+	if a.Ledger.Permissions == nil && len(a.Alloc[contracts.PermissionsAddress].Code) > 0 {
+		a.note("taken over: the permissions in the contract %v", contracts.PermissionsAddress)
+		return
+	}
+	ingress := bytes.Contains(a.Alloc[accountIngress].Code, []byte(vm.JudgeSelector))
+	if ingress && a.Ledger.Permissions == nil && !a.permissions().Legacy {
+		a.Ledger.Permissions = &Permissions{Judge: accountIngress}
+	}
+	p := a.permissions()
+	if ingress && p.Judge != accountIngress {
+		a.note("left out: the permissions of Besu's contract %v; name it in ledger.permissions.judge to keep them", accountIngress)
+	}
+	switch {
+	case p.Judge != common.Address{}:
+		a.note("permissions: the contract %v judges each transaction, as in Besu", p.Judge)
+	case !p.RestrictSend:
+		a.note("permissions: every account may send, whatever another client has enforced; `ledgerd log reconfigure --chain-restrict send,deploy` closes the chain")
+	}
+	if p.RestrictSend {
+		a.note("permissions: only the accounts in ledger.permissions may send")
+	}
+	if len(p.Admins) == 0 {
+		a.note("permissions: no account administers them; `ledgerd log reconfigure --chain-admins` names some")
 	}
 }
 

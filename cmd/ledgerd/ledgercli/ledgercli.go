@@ -181,6 +181,12 @@ func addParameters(cmd *cobra.Command) {
 		change.Heartbeat = &v
 		return err
 	})
+	verbatim := func(name, param, usage string) {
+		flags.Func(name, usage, func(text string) error { return flags.Set("app-param", ledger.App+"."+param+"="+text) })
+	}
+	verbatim("chain-admins", "chainAdmins", "`ADDRESSES` of the accounts that replace all administrators of the chain's permissions, with commas")
+	verbatim("chain-restrict", "chainRestrict", "the `RIGHTS` that only listed accounts have: \"send,deploy\", \"send\", \"deploy\" or \"none\"")
+	verbatim("chain-judge", "chainJudge", "`ADDRESS` of the contract that judges each transaction, or \"none\"")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
 		for name, value := range change.Params() {
 			err = errors.Join(err, flags.Set("app-param", ledger.App+"."+name+"="+value))

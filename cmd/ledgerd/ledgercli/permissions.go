@@ -34,7 +34,7 @@ import (
 var rights = []struct {
 	name string
 	flag uint64
-}{{"send", contracts.FlagSend}, {"deploy", contracts.FlagDeploy}, {"administer", contracts.FlagAdmin}}
+}{{"send", contracts.FlagSend}, {"deploy", contracts.FlagDeploy}, {"administer", contracts.FlagAdmin}, {"factory", contracts.FlagFactory}}
 
 func (c commands) permissions() *cobra.Command {
 	return cli.Group(&cobra.Command{
@@ -42,11 +42,11 @@ func (c commands) permissions() *cobra.Command {
 		Short: "Show and change who may send transactions and create contracts",
 		Long: fmt.Sprintf(`On a permissioned network, only listed accounts may send transactions (send) and create contracts (deploy).
 Administrators (administer) change the list. It is a contract at %v, which any wallet can call;
-contracts/README.md describes it.`, contracts.PermissionsAddress),
+docs/permissions.md describes it.`, contracts.PermissionsAddress),
 		Example: `  ledgerd permissions show
   ledgerd permissions grant 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json
   ledgerd permissions revoke 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 deploy --key ./net/accounts.json`,
-	}, c.permissionsShow(), c.permissionsChange("grant", "Give rights to an account"), c.permissionsChange("revoke", "Take rights from an account"))
+	}, c.permissionsShow(), c.permissionsChange("grant", "Give rights to an account"), c.permissionsChange("revoke", "Take rights from an account"), c.permissionsJudge())
 }
 
 // permissionsAnswer is what `permissions show` prints.
@@ -54,6 +54,7 @@ type permissionsAnswer struct {
 	RestrictSend   bool           `json:"restrictSend"`
 	RestrictDeploy bool           `json:"restrictDeploy"`
 	Administrators uint64         `json:"administrators"`
+	Judge          common.Address `json:"judge,omitzero"`
 	Accounts       []accountRight `json:"accounts"`
 }
 
@@ -81,6 +82,11 @@ the accounts whose rights have changed since the first block. The genesis file l
 			return nil, err
 		}
 		defer p.Close()
+		if len(asked) == 0 {
+			if asked, err = p.changed(); err != nil {
+				return nil, err
+			}
+		}
 		return p.show(asked)
 	}, printPermissions)
 	f.Add(cmd)
@@ -96,6 +102,9 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
+	if a.Judge != (common.Address{}) {
+		fmt.Fprintf(t, "judge\t%v\n", a.Judge)
+	}
 	for _, account := range a.Accounts {
 		fmt.Fprintf(t, "%v\t%s\n", account.Address, cmp.Or(strings.Join(account.Rights, ", "), "none"))
 	}
@@ -103,17 +112,48 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 }
 
 func (c commands) permissionsChange(verb, short string) *cobra.Command {
-	var f cli.RPCFlags
-	var keyFile string
-	cmd := cli.Printing(c.Console, &cobra.Command{
+	return c.administer(&cobra.Command{
 		Use:   verb + " ADDRESS RIGHT...",
 		Short: short,
-		Long: `The rights are send, deploy and administer; an administrator also needs send. The command returns when the change is in
-a block. It takes effect with the next transaction.`,
+		Long: `The rights are send, deploy, administer and factory. An administrator also needs send. A contract with the right factory
+may create contracts for senders without deploy.`,
 		Example: "  ledgerd permissions " + verb + " 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json",
 		Args:    cobra.MinimumNArgs(2),
-	}, func(ctx context.Context, args []string) (*permissionsAnswer, error) {
+	}, func(contract *permissions.Permissions, args []string) ([]byte, []common.Address, error) {
 		account, flags, err := parseRights(args)
+		pack := contract.PackGrant
+		if verb == "revoke" {
+			pack = contract.PackRevoke
+		}
+		return pack(account, new(big.Int).SetUint64(flags)), []common.Address{account}, err
+	})
+}
+
+func (c commands) permissionsJudge() *cobra.Command {
+	return c.administer(&cobra.Command{
+		Use:   "judge ADDRESS|none",
+		Short: "Name a contract that judges each transaction",
+		Long: `The contract has Besu's function transactionAllowed. A transaction then needs both the sender's rights and the answer true.
+If a judge refuses the administrators too, remove it with ` + "`ledgerd log reconfigure --chain-judge none`.",
+		Example: "  ledgerd permissions judge 0x0000000000000000000000000000000000008888 --key ./net/accounts.json",
+		Args:    cobra.ExactArgs(1),
+	}, func(contract *permissions.Permissions, args []string) ([]byte, []common.Address, error) {
+		if args[0] == "none" {
+			return contract.PackSetJudge(common.Address{}), nil, nil
+		}
+		_, err := parseAddresses(args)
+		return contract.PackSetJudge(common.HexToAddress(args[0])), nil, err
+	})
+}
+
+// administer completes a command that sends an administrator's transaction. call returns its data, and
+// the accounts to show afterwards.
+func (c commands) administer(cmd *cobra.Command, call func(*permissions.Permissions, []string) ([]byte, []common.Address, error)) *cobra.Command {
+	var f cli.RPCFlags
+	var keyFile string
+	cmd.Long += "\n\nThe command returns when the change is in a block. It takes effect with the next transaction."
+	cmd = cli.Printing(c.Console, cmd, func(ctx context.Context, args []string) (*permissionsAnswer, error) {
+		data, accounts, err := call(permissions.NewPermissions(), args)
 		if err != nil {
 			return nil, err
 		}
@@ -126,18 +166,10 @@ a block. It takes effect with the next transaction.`,
 			return nil, err
 		}
 		defer p.Close()
-		pack := p.contract.TryPackGrant
-		if verb == "revoke" {
-			pack = p.contract.TryPackRevoke
-		}
-		data, err := pack(account, new(big.Int).SetUint64(flags))
-		if err != nil {
-			return nil, err
-		}
 		if err := p.send(key, data); err != nil {
 			return nil, err
 		}
-		return p.show([]common.Address{account})
+		return p.show(accounts)
 	}, printPermissions)
 	f.Add(cmd)
 	cmd.Flags().StringVar(&keyFile, "key", "", "`FILE` with the private key of an administrator's account, in hexadecimal; or the accounts.json of a testnet")
@@ -169,7 +201,7 @@ next:
 				continue next
 			}
 		}
-		return account, 0, cli.Usagef("%q is not a right; want send, deploy or administer", arg)
+		return account, 0, cli.Usagef("%q is not a right; want send, deploy, administer or factory", arg)
 	}
 	return all[0], flags, nil
 }
@@ -213,15 +245,8 @@ func dialPermissions(ctx context.Context, f *cli.RPCFlags) (*permissionsClient, 
 	return &permissionsClient{client, ctx, contract, contract.Instance(client, contracts.PermissionsAddress)}, nil
 }
 
-// show returns the restrictions and the rights of accounts; of those that ever changed if none is
-// given.
+// show returns the restrictions and the rights of accounts.
 func (p *permissionsClient) show(accounts []common.Address) (*permissionsAnswer, error) {
-	if len(accounts) == 0 {
-		var err error
-		if accounts, err = p.changed(); err != nil {
-			return nil, err
-		}
-	}
 	restrictions, err := bind.Call(p.instance, p.callOpts(), p.contract.PackRestrictions(), p.contract.UnpackRestrictions)
 	if err != nil {
 		return nil, fmt.Errorf("ask the Permissions contract: %w", err)
@@ -230,9 +255,13 @@ func (p *permissionsClient) show(accounts []common.Address) (*permissionsAnswer,
 	if err != nil {
 		return nil, fmt.Errorf("ask the Permissions contract: %w", err)
 	}
+	judge, err := p.PendingStorageAt(p.ctx, contracts.PermissionsAddress, contracts.JudgeSlot) // the contract of 1.0 has no function for it
+	if err != nil {
+		return nil, fmt.Errorf("ask the Permissions contract: %w", err)
+	}
 	answer := &permissionsAnswer{
 		RestrictSend: restrictions.Uint64()&contracts.RestrictSend != 0, RestrictDeploy: restrictions.Uint64()&contracts.RestrictDeploy != 0,
-		Administrators: administrators.Uint64(), Accounts: []accountRight{},
+		Administrators: administrators.Uint64(), Judge: common.BytesToAddress(judge), Accounts: []accountRight{},
 	}
 	for _, a := range accounts {
 		flags, err := bind.Call(p.instance, p.callOpts(), p.contract.PackPermissionsOf(a), p.contract.UnpackPermissionsOf)
@@ -288,7 +317,11 @@ func (p *permissionsClient) send(key *ecdsa.PrivateKey, data []byte) error {
 	opts.Context = p.ctx
 	tx, err := bind.Transact(p.instance, opts, data)
 	if err != nil {
-		return p.explain(err)
+		err = p.explain(err)
+		if code, _ := p.PendingCodeAt(p.ctx, contracts.PermissionsAddress); bytes.Equal(code, contracts.Permissions{Legacy: true}.Account().Code) {
+			err = fmt.Errorf("%w (the chain has the contract of ledgerd 1.0; factories and judges need `ledgerd log reconfigure --upgrade`)", err)
+		}
+		return err
 	}
 	receipt, err := bind.WaitMined(p.ctx, p, tx.Hash())
 	if err != nil {
