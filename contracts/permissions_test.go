@@ -531,3 +531,12 @@ func show(v any) string {
 	}
 	return fmt.Sprint(v)
 }
+
+// ethers and solc refuse an address with a wrong checksum (EIP-55).
+func TestDocumentedAddress(t *testing.T) {
+	for _, file := range []string{"README.md", "src/Permissions.sol", "../docs/permissions.md"} {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		require.Contains(t, string(text), contracts.PermissionsAddress.Hex(), file)
+	}
+}

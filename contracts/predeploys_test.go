@@ -29,6 +29,9 @@ func TestPredeployedCode(t *testing.T) {
 		crypto.Keccak256Hash(alloc[contracts.Multicall3Address].Code))
 	require.Equal(t, common.HexToHash("0x2fa86add0aed31f33a762c9d88e807c475bd51d0f52bd0955754b2608f7e4989"),
 		crypto.Keccak256Hash(alloc[contracts.DeterministicProxyAddress].Code))
+	// Invariant 6: these two belong to versions 6 and 7 of the ledger's rules.
+	require.Equal(t, "0xe9f7de6e152d15e305d75b9acdb488d583017962a7ecbc169cc155b5f7f7cede", crypto.Keccak256Hash(contracts.Permissions{Legacy: true}.Account().Code).Hex())
+	require.Equal(t, "0x86bcf0ab0d6860445a60a9529278170792f07ce4e07dd5e6a88ccd104f9d322b", crypto.Keccak256Hash(contracts.PermissionsCode()).Hex())
 	for addr, a := range alloc {
 		require.NotEmpty(t, a.Code, addr)
 		require.EqualValues(t, 1, a.Nonce, addr)

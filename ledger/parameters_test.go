@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/big"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -84,6 +85,11 @@ func TestDecodeParameterChange(t *testing.T) {
 		{`{"gasLimit": "0x10000000000000000"}`, "64"},
 		{`{"coinbase": "0xc0ffee"}`, "3 bytes are not an address"},
 		{`{"coinbase": ""}`, ""},
+		{`{"chainAdmins": ""}`, "chainAdmins"},
+		{`{"chainAdmins": "` + common.Address{}.Hex() + `"}`, "without the zero address"},
+		{`{"chainAdmins": "` + strings.Repeat(","+address(0).Hex(), 65)[1:] + `"}`, "at most 64"},
+		{`{"chainRestrict": "all"}`, "want one of"},
+		{`{"chainJudge": "0x8888"}`, "not an address"},
 	} {
 		_, err := ledger.DecodeParameterChange([]byte(bad.raw))
 		require.ErrorIs(t, err, ledger.ErrBadParameters, bad.raw)

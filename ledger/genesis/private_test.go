@@ -10,6 +10,7 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
 	"ledgerd/vm/foreign"
 )
@@ -158,4 +159,40 @@ func TestPrefixEndIsInTheNetworkID(t *testing.T) {
 	other, err := g.WithPrefixEnd(end).NetworkID()
 	require.NoError(t, err)
 	require.NotEqual(t, id, other)
+}
+
+func TestPermissionsOfAMovedChain(t *testing.T) {
+	const ingress = `"0x0000000000000000000000000000000000008888": {"balance": "0", "code": "63936421d5"},`
+	for _, test := range []struct {
+		alloc, rest, note string
+		judge             common.Hash
+	}{
+		{"", "", "every account may send", common.Hash{}},
+		{ingress, "", "8888 judges each transaction", common.HexToHash("0x8888")},
+		{ingress, `"difficulty": "1", "ledger": {"permissions": {}}`, "left out: the permissions of Besu's contract", common.Hash{}},
+	} {
+		text := strings.Replace(string(clientFile(besuForks+`"qbft": {}`, test.rest)), `"alloc": {`, `"alloc": {`+test.alloc, 1)
+		g, notes, err := genesis.ParseForInit([]byte(text))
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(notes, "\n"), test.note)
+		g, err = genesis.Parse(textOf(t, g))
+		require.NoError(t, err)
+		_, prefix := g.Rules()
+		require.Equal(t, test.judge, prefix.Install[contracts.PermissionsAddress].Storage[contracts.JudgeSlot])
+	}
+}
+
+// A network of 1.0 keeps the contract of 1.0: in its file, and in the first block after a prefix.
+func TestPermissionsOfTheOldestRules(t *testing.T) {
+	old := contracts.Permissions{Legacy: true, Admins: []common.Address{{1}}}.Account()
+	g := genesis.Dev(1337, nil)
+	g.Network.Rules = map[string]uint32{genesis.AppLedger: genesis.OldestRules}
+	g.Ledger.Permissions, g.Alloc[contracts.PermissionsAddress] = &genesis.Permissions{Administrators: []common.Address{{1}}}, old
+	again, _, err := genesis.ParseForInit(textOf(t, g))
+	require.NoError(t, err)
+	require.Equal(t, textOf(t, g), textOf(t, again))
+
+	g.Ledger.Prefix = new(genesis.Prefix)
+	_, prefix := g.Rules()
+	require.Equal(t, old, prefix.Install[contracts.PermissionsAddress])
 }
