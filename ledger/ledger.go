@@ -174,6 +174,7 @@ func (l *Ledger) open() (err error) {
 	config, prefix := l.genesis.Rules()
 	l.config, l.executor = config, vm.NewExecutor(config, l)
 	l.executor.Continue(prefix)
+	l.executor.SetInitialCodeSize(l.genesis.Ledger.MaxCodeSize)
 	var setup *Setup
 	if l.genesis.Ledger.Cheats {
 		if setup, err = l.develop(); err != nil {

@@ -54,7 +54,7 @@ const maxBlockGas = 2_000_000_000
 func (l *Ledger) Limits() vm.Limits { return l.limitsOf(l.NextParameters()) }
 
 func (l *Ledger) limitsOf(p Parameters) vm.Limits {
-	return vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes, BlockGas: l.blockGas, Legacy: p.Rules <= oldestRules}
+	return vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes, BlockGas: l.blockGas, CodeSize: p.MaxCodeSize, Legacy: p.Rules <= oldestRules}
 }
 
 // ParameterChange is the ledger's part of consensus.Spec.Apps. A nil field keeps the value of the
@@ -263,6 +263,11 @@ func (c ParameterChange) validate() error {
 	}
 	if c.MaxTxBytes != nil && (*c.MaxTxBytes < genesis.MinTxBytes || *c.MaxTxBytes > vm.MaxTxBytes) {
 		return fmt.Errorf("%s: %d, want %d to %d", keyMaxTxBytes, *c.MaxTxBytes, genesis.MinTxBytes, vm.MaxTxBytes)
+	}
+	if c.MaxCodeSize != nil {
+		if err := vm.ValidateCodeSize(*c.MaxCodeSize); err != nil {
+			return fmt.Errorf("%s: %w", keyMaxCodeSize, err)
+		}
 	}
 	if c.Heartbeat != nil && *c.Heartbeat > genesis.MaxHeartbeat {
 		return fmt.Errorf("%s: %d seconds, at most %d", keyHeartbeat, *c.Heartbeat, uint64(genesis.MaxHeartbeat))

@@ -100,7 +100,7 @@ func (x *Executor) callTraced(ctx context.Context, st *state.StateDB, header *ty
 	evm.SetJumpDestCache(x.jumpDests)
 	stop := context.AfterFunc(ctx, evm.Cancel)
 	defer stop()
-	result, err := core.ApplyMessage(evm, message, nil)
+	result, err := x.applyMessage(evm, header.Number.Uint64()+1, message, nil)
 	switch {
 	case st.Error() != nil:
 		return nil, st.Error()

@@ -18,6 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/eth/gasestimator"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 )
 
@@ -135,7 +136,7 @@ func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.He
 	if err := opts.guard.begin(evm); err != nil {
 		return nil, cmp.Or(st.Error(), err)
 	}
-	result, err := applyCall(evm, st, message)
+	result, err := x.applyCall(evm, header.Number.Uint64()+1, st, message)
 	// Check this first, because an unreadable state looks like an empty one.
 	if err := cmp.Or(st.Error(), opts.guard.end()); err != nil {
 		return nil, err
@@ -186,17 +187,24 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 
 	ctx, cancel := opts.context(ctx)
 	defer cancel()
-	gas, revert, err := gasestimator.Estimate(ctx, message, &gasestimator.Options{
-		Config:      x.config,
-		Chain:       x.chain,
-		Header:      header,
-		State:       st,
-		BlobBaseFee: opts.Block.blobBaseFee(),
-		ErrorRatio:  estimateErrorRatio,
-	}, most)
-	if err != nil && most > DefaultTxGas && x.config.IsOsaka(header.Number, header.Time) {
-		if above := x.estimateAboveCap(ctx, st, header, msg, most, opts); above > 0 {
-			gas, err = above, nil
+	gas, large, err := x.estimateLarge(ctx, st, header, msg, most, opts)
+	if !large {
+		var revert []byte
+		gas, revert, err = gasestimator.Estimate(ctx, message, &gasestimator.Options{
+			Config:      x.config,
+			Chain:       x.chain,
+			Header:      header,
+			State:       st,
+			BlobBaseFee: opts.Block.blobBaseFee(),
+			ErrorRatio:  estimateErrorRatio,
+		}, most)
+		if err != nil && most > DefaultTxGas && x.config.IsOsaka(header.Number, header.Time) {
+			if above := x.estimateAboveCap(ctx, st, header, msg, most, opts); above > 0 {
+				gas, err = above, nil
+			}
+		}
+		if errors.Is(err, gethvm.ErrExecutionReverted) {
+			err = newRevertError(revert)
 		}
 	}
 	switch {
@@ -205,8 +213,6 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 	case ctx.Err() != nil:
 		// The estimate is worthless, because a cancelled execution looks like a finished one.
 		return 0, opts.aborted(ctx)
-	case errors.Is(err, gethvm.ErrExecutionReverted):
-		return 0, newRevertError(revert)
 	case err != nil:
 		return 0, err
 	}
@@ -224,30 +230,75 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 // estimateAboveCap continues the search of go-ethereum's estimator, which ends at EIP-7825's cap. It
 // returns 0 if msg fails with the most gas too.
 func (x *Executor) estimateAboveCap(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, most uint64, opts CallOptions) uint64 {
-	low, high := DefaultTxGas, min(most, cmp.Or(msg.Gas, header.GasLimit))
-	if price := cmp.Or(msg.GasPrice, msg.GasFeeCap); price != nil && !price.IsZero() {
-		left, short := new(uint256.Int).SubOverflow(st.GetBalance(msg.From), orZero(msg.Value))
-		if left.Div(left, price); !short && left.LtUint64(high) {
-			high = left.Uint64()
-		}
-	}
 	opts.State, opts.Tracer = nil, nil // st has the overrides
-	succeeds := func(gas uint64) bool {
-		msg.Gas = gas
-		result, err := x.Call(ctx, st.Copy(), header, msg, opts)
-		return err == nil && !result.Failed()
-	}
-	if high <= low || !succeeds(high) {
+	if msg.Gas = allowance(st, header, msg, most); msg.Gas <= DefaultTxGas || !x.succeeds(ctx, st, header, msg, opts) {
 		return 0
 	}
+	return x.leastGas(ctx, st, header, msg, DefaultTxGas, opts)
+}
+
+// estimateLarge estimates a message that meets Ethereum's limits for new code. go-ethereum's
+// estimator cannot, because it makes its own EVM. large is false for other messages, and if the
+// chain has these limits too.
+func (x *Executor) estimateLarge(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, most uint64, opts CallOptions) (gas uint64, large bool, err error) {
+	if !x.codeLimitsAt(st, header.Number.Uint64()+1).raised() {
+		return 0, false, nil
+	}
+	if msg.Gas < params.TxGas { // go-ethereum's estimator ignores such a limit too
+		msg.Gas = 0
+	}
+	msg.Gas, large = allowance(st, header, msg, most), msg.To == nil && len(msg.Data) > params.MaxInitCodeSize
+	creates := make(map[int]bool) // by the depth of a running frame
+	opts.State, opts.Tracer = nil, &tracing.Hooks{
+		OnEnter: func(depth int, op byte, _, _ common.Address, input []byte, _ uint64, _ *big.Int) {
+			creates[depth] = op == byte(gethvm.CREATE) || op == byte(gethvm.CREATE2)
+			large = large || creates[depth] && len(input) > params.MaxInitCodeSize
+		},
+		OnExit: func(depth int, output []byte, _ uint64, _ error, _ bool) {
+			large = large || creates[depth] && len(output) > params.MaxCodeSize
+		},
+	}
+	result, err := x.Call(ctx, st.Copy(), header, msg, opts)
+	switch {
+	case !large || err != nil:
+		return 0, large, err
+	case errors.Is(result.Err, gethvm.ErrOutOfGas):
+		return 0, true, fmt.Errorf("gas required exceeds allowance (%d)", msg.Gas)
+	case result.Failed():
+		return 0, true, ResultError(result)
+	}
+	opts.Tracer = nil
+	return x.leastGas(ctx, st, header, msg, result.UsedGas-1, opts), true, nil
+}
+
+// allowance returns the greatest gas limit, up to most, that msg allows and its sender can pay.
+func allowance(st *state.StateDB, header *types.Header, msg CallMsg, most uint64) uint64 {
+	most = min(most, cmp.Or(msg.Gas, header.GasLimit))
+	if price := cmp.Or(msg.GasPrice, msg.GasFeeCap); price != nil && !price.IsZero() {
+		left, short := new(uint256.Int).SubOverflow(st.GetBalance(msg.From), orZero(msg.Value))
+		if left.Div(left, price); !short && left.LtUint64(most) {
+			return left.Uint64()
+		}
+	}
+	return most
+}
+
+// leastGas searches the gas limit for a message that fails with low and succeeds with its own limit.
+func (x *Executor) leastGas(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, low uint64, opts CallOptions) uint64 {
+	high := msg.Gas
 	for float64(high-low)/float64(high) > estimateErrorRatio {
-		if middle := low + min((high-low)/2, low); succeeds(middle) {
-			high = middle
+		if msg.Gas = low + min((high-low)/2, low); x.succeeds(ctx, st, header, msg, opts) {
+			high = msg.Gas
 		} else {
-			low = middle
+			low = msg.Gas
 		}
 	}
 	return high
+}
+
+func (x *Executor) succeeds(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, opts CallOptions) bool {
+	result, err := x.Call(ctx, st.Copy(), header, msg, opts)
+	return err == nil && !result.Failed()
 }
 
 // message returns m as the message that go-ethereum applies.

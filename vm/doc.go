@@ -35,6 +35,9 @@
 // A chain may begin with the blocks of another client (prefix.go). These replay under their own
 // rules, and the next block begins by creating the contracts that a ledger needs.
 //
+// A chain may raise the limits for new code (codesize.go). That is the one parameter that changes
+// execution, so replays and traces follow it too.
+//
 // A development chain changes a few rules through a [Variant].
 //
 // [Executor.Rerun] executes a finished block again, transaction by transaction, for tracers. By

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
@@ -98,6 +99,9 @@ type Executor struct {
 	prefix  *Prefix      // nil: none
 	// jumpDests holds the results of JUMPDEST analysis by code hash, for all blocks and calls.
 	jumpDests gethvm.JumpDestCache
+
+	codeSize    uint64    // see SetInitialCodeSize
+	largeTables *sync.Map // the results of largeTable
 }
 
 // NewExecutor returns an executor for the chain with the given rules (see [ValidateChainConfig]).
@@ -110,6 +114,8 @@ func NewExecutor(config *params.ChainConfig, chain core.ChainContext) *Executor 
 		variant:   ethereum{config},
 		signer:    types.LatestSigner(config),
 		jumpDests: core.NewJumpDestCache(),
+
+		largeTables: new(sync.Map),
 	}
 }
 
@@ -437,7 +443,7 @@ func (r *blockRun) run(msg *core.Message, g *guard) (result *core.ExecutionResul
 	if err := g.begin(r.evm); err != nil {
 		return nil, err
 	}
-	result, err = core.ApplyMessage(r.evm, msg, r.gas)
+	result, err = r.x.applyMessage(r.evm, r.header.Number.Uint64(), msg, r.gas)
 	if refusal := g.end(); refusal != nil {
 		r.wasted += msg.GasLimit
 		// A cancelled EVM stays cancelled, so the rest of the block needs a new one.

@@ -215,7 +215,7 @@ func (c *testChain) execute(txs []*types.Transaction) (*Result, *state.StateDB) 
 		require.NoError(c.tb, err)
 		require.Equal(c.tb, res.Receipts, again.Receipts)
 		require.Equal(c.tb, res.Reverts, again.Reverts)
-		if len(c.changes) == 0 {
+		if len(c.changes) == 0 && !c.x.codeLimitsAt(st, res.Block.NumberU64()).raised() {
 			c.requireEthereum(res.Block)
 		}
 		c.requireRerun(res)

@@ -25,6 +25,7 @@ type Limits struct {
 	TxGas    uint64 // largest gas limit of a transaction; 0: DefaultTxGas
 	TxBytes  uint64 // longest encoding of a transaction; 0: DefaultTxBytes
 	BlockGas uint64 // gas that a block may use if its header allows more; 0: no such bound
+	CodeSize uint64 // longest new code, only for CheckInitCode; 0: as in EIP-170
 
 	// Legacy selects the conditions for skipping of ledgerd 1.0.
 	Legacy bool

@@ -138,13 +138,14 @@ func (x *Executor) Install(st *state.StateDB, after uint64) {
 }
 
 // Oversized executes a block on st, the state after its parent. It returns an error that names the
-// first transaction whose contract exceeds the size of EIP-170, or nil. Other clients let their
-// operators raise that size.
+// first transaction whose contract exceeds the block's limit, or nil. The old chain may have had a
+// higher limit than its genesis file says.
 func (x *Executor) Oversized(ctx context.Context, st *state.StateDB, block *types.Block) (found error) {
 	run, err := x.Rerun(ctx, st, block)
 	hooks := &tracing.Hooks{OnExit: func(_ int, _ []byte, _ uint64, err error, _ bool) {
 		if errors.Is(err, gethvm.ErrMaxCodeSizeExceeded) {
-			found = fmt.Errorf("transaction %v deploys a contract of more than %d bytes", block.Transactions()[run.Index()].Hash(), params.MaxCodeSize)
+			found = fmt.Errorf("transaction %v deploys a contract of more than %d bytes, the limit that the genesis file gives this block",
+				block.Transactions()[run.Index()].Hash(), x.codeLimitsAt(st, block.NumberU64()).code)
 		}
 	}}
 	for err == nil && found == nil && run.Index() < len(block.Transactions()) {

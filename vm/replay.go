@@ -81,7 +81,7 @@ func (r *blockRun) force(tx *types.Transaction, signer types.Signer) error {
 	if IsChange(tx) {
 		result, err = applyChange(r.evm, msg)
 	} else {
-		result, err = core.ApplyMessage(r.evm, msg, r.gas)
+		result, err = r.x.applyMessage(r.evm, r.header.Number.Uint64(), msg, r.gas)
 	}
 	if err == nil {
 		r.include(tx, msg, result)

@@ -392,7 +392,7 @@ func (r *simulatedRun) call(ctx context.Context, c *SimulateCall) error {
 			return cmp.Or[error](r.st.Error(), &InvalidCallError{err})
 		}
 	}
-	result, err := core.ApplyMessage(r.evm, message, r.gas)
+	result, err := r.x.applyMessage(r.evm, r.header.Number.Uint64(), message, r.gas)
 	switch refusal := g.end(); {
 	case r.st.Error() != nil:
 		return r.st.Error()

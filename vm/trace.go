@@ -124,6 +124,9 @@ func (r *Rerun) Next(ctx context.Context, hooks *tracing.Hooks) (*types.Receipt,
 	if IsChange(tx) {
 		receipt, err = r.change(evm, tx, msg)
 	} else {
+		if limits := r.x.codeLimitsAt(r.st, r.block.NumberU64()); limits.raised() {
+			defer r.x.raise(evm, limits, msg)()
+		}
 		receipt, _, err = core.ApplyTransactionWithEVM(ctx, msg, r.gas, r.st, r.block.Number(), common.Hash{}, r.block.Time(), tx, evm)
 	}
 	// Check this first, because an unreadable state looks like an empty one.
@@ -140,19 +143,19 @@ func (r *Rerun) Next(ctx context.Context, hooks *tracing.Hooks) (*types.Receipt,
 	return receipt, nil
 }
 
-// applyCall is core.ApplyMessage with the calls to OnTxStart and OnTxEnd that tracers of
+// applyCall is applyMessage with the calls to OnTxStart and OnTxEnd that tracers of
 // transactions expect.
-func applyCall(evm *gethvm.EVM, st *state.StateDB, message *core.Message) (result *core.ExecutionResult, err error) {
+func (x *Executor) applyCall(evm *gethvm.EVM, number uint64, st *state.StateDB, message *core.Message) (result *core.ExecutionResult, err error) {
 	hooks := evm.Config.Tracer
 	if hooks == nil || (hooks.OnTxStart == nil && hooks.OnTxEnd == nil) {
-		return core.ApplyMessage(evm, message, nil)
+		return x.applyMessage(evm, number, message, nil)
 	}
 	tx := transactionOf(message, evm)
 	if hooks.OnTxStart != nil {
 		hooks.OnTxStart(evm.GetVMContext(), tx, message.From)
 	}
 	st.SetTxContext(common.Hash{}, 0, 1)
-	result, err = core.ApplyMessage(evm, message, nil)
+	result, err = x.applyMessage(evm, number, message, nil)
 	var receipt *types.Receipt
 	if err == nil {
 		evm.StateDB.Finalise(evm.GetRules())

@@ -90,6 +90,7 @@ func open(core *ledger.Core, upstream fork.Options) (*ledger.Setup, error) {
 		return nil, errors.Join(err, s.closeForks())
 	}
 	executor := vm.NewExecutor(d.Config(), ancestors{d})
+	executor.SetInitialCodeSize(core.Ledger.Executor().InitialCodeSize())
 	executor.Develop(devvm.New(d.Config(), d.chainIDAt))
 	c := d.cheats.Load()
 	return &ledger.Setup{

@@ -350,6 +350,9 @@ func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
 	if size := g.Ledger.MaxTxBytes; size != 0 && (size < MinTxBytes || size > vm.MaxTxBytes) {
 		bad("ledger.maxTxBytes: %d, want %d to %d", size, MinTxBytes, vm.MaxTxBytes)
 	}
+	if err := vm.ValidateCodeSize(cmp.Or(g.Ledger.MaxCodeSize, params.MaxCodeSize)); err != nil {
+		bad("ledger.maxCodeSize: %w", err)
+	}
 	if g.Ledger.StrictTimestamps && g.Network.Engine != network.DefaultEngine {
 		bad("ledger.strictTimestamps: needs the %s engine, not %q", network.DefaultEngine, g.Network.Engine)
 	}

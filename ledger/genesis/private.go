@@ -35,10 +35,11 @@ type clientConfig struct {
 	ZeroBaseFee, FixedBaseFee bool
 	ConstantinopleFixBlock    *big.Int
 
-	TxnSizeLimit      number // KiB
-	MaxCodeSize       number // KiB
-	MaxCodeSizeConfig []struct{ Size number }
-	ContractSizeLimit number // bytes
+	TxnSizeLimit           number // KiB
+	MaxCodeSize            number // KiB
+	MaxCodeSizeConfig      []struct{ Block, Size number }
+	MaxCodeSizeChangeBlock number
+	ContractSizeLimit      number // bytes
 
 	EVMStackSize *number
 	ECCurve      *string
@@ -46,7 +47,7 @@ type clientConfig struct {
 
 // withoutEffect are the other documented keys. Their absence changes no public contract.
 var withoutEffect = []string{
-	"checkpoint", "discovery", "eip150hash", "enablegaspriceblock", "ismps", "maxcodesizechangeblock", "privacyenhancementsblock",
+	"checkpoint", "discovery", "eip150hash", "enablegaspriceblock", "ismps", "privacyenhancementsblock",
 	"privacyprecompileblock", "qip714block", "terminalblockhash", "terminalblocknumber", "terminaltotaldifficultypassed",
 	"consolidationrequestcontractaddress", "withdrawalrequestcontractaddress",
 }
@@ -381,15 +382,9 @@ func (a *adoption) adoptPeriod() {
 func (a *adoption) adoptLimits() {
 	c := &a.client
 	var gas *number
-	size, code := c.TxnSizeLimit, max(c.ContractSizeLimit, c.MaxCodeSize<<10)
-	if c.goQuorum() {
-		code = cmp.Or(code, 32<<10) // its default
-	}
-	for _, s := range c.MaxCodeSizeConfig {
-		code = s.Size << 10
-	}
+	size := c.TxnSizeLimit
 	for _, s := range c.history() {
-		gas, size, code = cmp.Or(s.PerTxGasLimit, gas), cmp.Or(s.TransactionSizeLimit, size), cmp.Or(s.ContractSizeLimit<<10, code)
+		gas, size = cmp.Or(s.PerTxGasLimit, gas), cmp.Or(s.TransactionSizeLimit, size)
 	}
 	switch {
 	case a.Ledger.MaxTxGas != 0:
@@ -403,9 +398,51 @@ func (a *adoption) adoptLimits() {
 		a.Ledger.MaxTxBytes = uint64(size) << 10
 		a.note("taken over: %d KiB for a transaction, as ledger.maxTxBytes", size)
 	}
-	if code != 0 && code != params.MaxCodeSize {
-		a.note("changed: a new contract can have %d bytes, not %d; existing contracts of any size run", params.MaxCodeSize, code)
+	a.adoptCodeSize()
+}
+
+// adoptCodeSize gives the old blocks their limits for new code, and the ledger the last one.
+func (a *adoption) adoptCodeSize() {
+	sizes := a.client.codeSizes()
+	if len(sizes) == 0 {
+		return
 	}
+	if a.Ledger.Prefix != nil {
+		a.Ledger.Prefix.Engine.CodeSizes = sizes
+	}
+	switch last := sizes[len(sizes)-1].Bytes; {
+	case a.Ledger.MaxCodeSize != 0:
+	case last > params.MaxCodeSize:
+		a.Ledger.MaxCodeSize = min(last, vm.AnyCodeSize)
+		a.note("taken over: %d bytes for a new contract, as ledger.maxCodeSize", a.Ledger.MaxCodeSize)
+	case last < params.MaxCodeSize:
+		a.note("changed: a new contract can have %d bytes, not %d", params.MaxCodeSize, last)
+	}
+}
+
+// codeSizes returns the limits for new code, with the precedence of GoQuorum's GetMaxCodeSize.
+func (c *clientConfig) codeSizes() (sizes []foreign.CodeSize) {
+	add := func(from, size number) {
+		if size != 0 {
+			sizes = append(sizes, foreign.CodeSize{From: uint64(from), Bytes: uint64(size)})
+		}
+	}
+	switch {
+	case len(c.MaxCodeSizeConfig) > 0:
+		for _, s := range c.MaxCodeSizeConfig {
+			add(s.Block, s.Size<<10)
+		}
+	case c.MaxCodeSize > 0:
+		add(c.MaxCodeSizeChangeBlock, c.MaxCodeSize<<10)
+	case c.ContractSizeLimit > 0:
+		add(0, c.ContractSizeLimit)
+	case c.goQuorum():
+		add(0, 32<<10) // its documented default
+	}
+	for _, s := range c.history() {
+		add(s.Block, s.ContractSizeLimit<<10)
+	}
+	return sizes
 }
 
 // tidy rewrites what Besu accepts and go-ethereum does not: missing balances and difficulty, code

@@ -55,7 +55,7 @@ func TestPrivateChains(t *testing.T) {
 		"Besu's IBFT 2.0 with a large code size": {
 			config: besuForks + `"zeroBaseFee": true, "contractSizeLimit": 2147483647, "ibft2": {"blockperiodseconds": 5, "requesttimeoutseconds": 10}`,
 			engine: foreign.Engine{Kind: foreign.BFT, FixedFee: true}, ledger: genesis.Ledger{Heartbeat: 5}, london: true,
-			note: "a new contract can have 24576 bytes, not 2147483647",
+			note: "2147483647 bytes for a new contract",
 		},
 		"Besu's QBFT with transitions": {
 			config: `"cancunTime": 0, "ecCurve": "secp256k1", "discovery": {}, "qbft": {"blockperiodseconds": 2, "blockreward": "5000", "pertxgaslimit": 0},
@@ -72,7 +72,7 @@ func TestPrivateChains(t *testing.T) {
 		},
 		"GoQuorum's QBFT": {
 			config: goQuorumForks + `"qbft": {"epochLength": 30000, "blockPeriodSeconds": 5}, "transitions": [{"block": 0, "transactionSizeLimit": 96, "contractSizeLimit": 64}]`,
-			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "not 65536",
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "65536 bytes for a new contract",
 		},
 		"payments that GoQuorum ignores": {
 			config: goQuorumForks + `"ibft": {"miningBeneficiary": "` + beneficiary.Hex() + `"}, "qbft": {"beneficiaryMode": "list"}`,
@@ -95,6 +95,7 @@ func TestPrivateChains(t *testing.T) {
 			test.ledger.Prefix = &genesis.Prefix{Engine: test.engine, End: genesis.PrefixEnd{
 				Hash: first.Hash(), Time: 0x58ee40ba, GasLimit: 0xf7b760, BaseFee: uint256.NewInt(test.baseFee),
 			}}
+			test.ledger.MaxCodeSize, test.ledger.Prefix.Engine.CodeSizes = g.Ledger.MaxCodeSize, g.Ledger.Prefix.Engine.CodeSizes // see TestCodeSizes
 			require.Equal(t, test.ledger, g.Ledger)
 			require.Len(t, g.Alloc, 1)
 			require.Equal(t, test.london, first.BaseFee() != nil)
@@ -108,6 +109,27 @@ func TestPrivateChains(t *testing.T) {
 			require.Equal(t, string(text), string(textOf(t, again)), "another member can use the home's own file")
 		})
 	}
+}
+
+// TestCodeSizes: each old block keeps its limit for new code, and the ledger gets the last one.
+func TestCodeSizes(t *testing.T) {
+	for config, want := range map[string][3]uint64{ // in block 9, in block 10, of the ledger
+		`"qbft": {}`: {},
+		`"qbft": {}, "contractSizeLimit": 8000000`:        {8_000_000, 8_000_000, 8_000_000},
+		`"qbft": {}, "contractSizeLimit": 1000`:           {1000, 1000, 0},
+		`"isQuorum": true`:                                {32 << 10, 32 << 10, 32 << 10},
+		`"maxCodeSize": 35, "maxCodeSizeChangeBlock": 10`: {0, 35 << 10, 35 << 10},
+
+		`"maxCodeSizeConfig": [{"block": 0, "size": 64}, {"block": 10, "size": 24}]`:  {64 << 10, 24 << 10, 0},
+		`"maxCodeSize": 35, "transitions": [{"block": 10, "contractSizeLimit": 128}]`: {35 << 10, 128 << 10, 128 << 10},
+	} {
+		g, _, err := genesis.ParseForInit(clientFile(`"berlinBlock": 0, `+config, ""))
+		require.NoError(t, err)
+		old := g.Ledger.Prefix.Engine
+		require.Equal(t, want, [3]uint64{old.CodeSizeAt(9), old.CodeSizeAt(10), g.Ledger.MaxCodeSize}, config)
+	}
+	_, _, err := genesis.ParseForInit(clientFile(`"berlinBlock": 0`, `"ledger": {"maxCodeSize": 64}`))
+	require.ErrorContains(t, err, "ledger.maxCodeSize: 64, want 24576 to 2147483647")
 }
 
 // TestLimitsForOlderRules: the section ledger does not turn another client's file into a wrong one of ours.

@@ -87,6 +87,8 @@ func (u user) transfers(from, n uint64, shapes ...shape) []*types.Transaction {
 
 // fakeChain executes transfers on a state of two maps. It decides which transactions are valid.
 type fakeChain struct {
+	codeSize uint64
+
 	mu       sync.Mutex
 	header   *types.Header
 	nonces   map[common.Address]uint64
@@ -110,7 +112,7 @@ func (*fakeChain) Screen(*types.Transaction) error { return nil }
 
 func (c *fakeChain) Config() *params.ChainConfig { return testConfig }
 
-func (c *fakeChain) Limits() vm.Limits { return vm.Limits{} }
+func (c *fakeChain) Limits() vm.Limits { return vm.Limits{CodeSize: c.codeSize} }
 
 func (c *fakeChain) CurrentHeader() *types.Header {
 	c.mu.Lock()

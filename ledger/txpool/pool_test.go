@@ -28,6 +28,22 @@ import (
 
 var _ StateReader = (*state.StateDB)(nil)
 
+// TestLargeInitCode: with a higher limit, the pool takes exactly the creations that can begin.
+func TestLargeInitCode(t *testing.T) {
+	f := newFixture(t, Options{})
+	f.chain.codeSize = 25_600
+	check := func(size int, gas uint64) error {
+		return f.Check(newUser(1).transfer(0, func(d *types.DynamicFeeTx) {
+			d.To, d.Data, d.Gas, d.AccessList = nil, make([]byte, size), gas, make(types.AccessList, 200) // above EIP-7623's floor
+		}))
+	}
+	const intrinsic = 53_000 + 4*51_200 + 2*51_200/32 + 200*2400
+	require.NoError(t, check(51_200, intrinsic))
+	require.ErrorIs(t, check(51_200, intrinsic-1), core.ErrIntrinsicGas)
+	require.ErrorIs(t, check(51_200, testGasLimit+1), txpool.ErrGasLimit)
+	require.EqualError(t, check(51_201, 900_000), "max initcode size exceeded: code size 51201 limit 51200")
+}
+
 // Wallets, libraries and scripts match these texts, so the test compares them completely.
 func TestAddErrors(t *testing.T) {
 	alice, bob := newUser(1), newUser(2)

@@ -74,7 +74,7 @@ func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Hea
 	if p.hinting.Load() {
 		signer = recorder
 	}
-	if err := txpool.ValidateTransaction(tx, head, signer, &p.rules); err != nil {
+	if err := p.checkAsEthereum(tx, head, signer); err != nil {
 		return nil, err
 	}
 	from, err := types.Sender(p.signer, tx) // cached in tx by the validation
@@ -90,6 +90,28 @@ func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Hea
 		e.raw = encodingOf(tx)
 	}
 	return e, nil
+}
+
+// checkAsEthereum makes go-ethereum's checks, with the chain's limit for init code.
+func (p *Pool) checkAsEthereum(tx *types.Transaction, head *types.Header, signer types.Signer) error {
+	if tx.To() != nil || len(tx.Data()) <= params.MaxInitCodeSize {
+		return txpool.ValidateTransaction(tx, head, signer, &p.rules)
+	}
+	if err := p.chain.Limits().CheckInitCode(len(tx.Data())); err != nil {
+		return err
+	}
+	// Shanghai adds only EIP-3860 to the checks: the constant limit, and the gas for init code.
+	opts := p.rules
+	opts.Config = new(*opts.Config)
+	opts.Config.ShanghaiTime = nil
+	if err := txpool.ValidateTransaction(tx, head, signer, &opts); err != nil {
+		return err
+	}
+	gas, err := core.IntrinsicGas(tx.Data(), tx.AccessList(), nil, common.Address{}, nil, nil, p.rules.Config.Rules(head.Number, true, head.Time))
+	if err == nil && tx.Gas() < gas {
+		return fmt.Errorf("%w: gas %v, minimum needed %v", core.ErrIntrinsicGas, tx.Gas(), gas)
+	}
+	return err
 }
 
 // maxKeptBytes is the size of the longest transaction whose encoding the pool keeps. Encoding costs

@@ -81,6 +81,7 @@ func (p *parent) run(ctx context.Context) (traces []json.RawMessage, err error) 
 	job := &p.job
 	x := vm.NewExecutor(job.Chain, parentChain{parent: p})
 	x.Continue(job.Prefix)
+	x.SetInitialCodeSize(job.CodeSize)
 	if job.Impersonation {
 		x.Develop(p.development(job.Chain))
 	}

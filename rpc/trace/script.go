@@ -36,6 +36,7 @@ import (
 type scriptJob struct {
 	Chain         *params.ChainConfig
 	Prefix        *vm.Prefix
+	CodeSize      uint64
 	Impersonation bool
 	Config        traceCallConfig
 	Timeout       time.Duration // of one trace
@@ -132,6 +133,7 @@ const minScriptMemory = 128 << 20
 // runScript completes a job, and returns the traces of a child that has run it on st.
 func (rn *runner) runScript(ctx context.Context, st *state.StateDB, job scriptJob) (_ []json.RawMessage, err error) {
 	job.Chain, job.Prefix, job.Impersonation = rn.chain.ChainConfig(), rn.chain.Executor().Prefix(), rn.chain.Executor().Impersonates()
+	job.CodeSize = rn.chain.Executor().InitialCodeSize()
 	job.Memory, job.MaxTraceBytes, job.CallGas = max(2*rn.chain.Limits.MaxTraceBytes, minScriptMemory), rn.chain.Limits.MaxTraceBytes, rn.chain.Limits.CallGas
 	if job.Timeout, err = rn.traceTimeout(&job.Config.TraceConfig); err != nil {
 		return nil, err

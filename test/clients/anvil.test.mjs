@@ -33,7 +33,7 @@ test('dev knows every flag of Anvil, with its aliases', () => {
   assert.ok(args.length > 120, args.join(' '))
   const { status, stderr } = spawnSync(binary(dir), ['dev', ...args], { encoding: 'utf8' })
   assert.equal(status, 2)
-  assert.match(stderr, /--hardfork is not supported: .*--code-size-limit is not supported: /s, 'all flags were parsed, and all refusals are reported')
+  assert.match(stderr, /--hardfork is not supported: .*--memory-limit is not supported: /s, 'all flags were parsed, and all refusals are reported')
 })
 
 test('flags give both programs the same chain', async (t) => {

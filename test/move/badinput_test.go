@@ -80,12 +80,13 @@ func TestBadBFTBlocks(t *testing.T) {
 	blocks := beforeLargeContract(t)
 	forged, _ := sealQBFT(t, blocks[14], blocks[14].Header(), []common.Address{user}, userKey)
 	private := types.MustSignNewTx(userKey, types.NewEIP155Signer(common.Big1), &types.LegacyTx{Data: make([]byte, 64)}) // v is 37 or 38
-	refuses(t, genesisOf("bft"), map[string]badImport{
+	lowered := bytes.Replace(read(t, genesisOf("bft")), []byte(`"size": 64`), []byte(`"size": 29`), 1)
+	refuses(t, file(t, lowered), map[string]badImport{
 		"bad seal of Istanbul": {blocks: withChanged(t, blocks, 2, func(h *types.Header) { h.Extra[len(h.Extra)-9]++ }), want: "which is not a validator"},
 		"bad seal of QBFT":     {blocks: withChanged(t, blocks, 14, func(h *types.Header) { h.Root[0]++ }), want: "which is not a validator"},
 		"other validators":     {blocks: encode(t, append(slices.Clone(blocks[:14]), forged)...), want: "neither its parent nor the genesis has authorized"},
 		"private":              {blocks: encode(t, blocks[1].WithBody(types.Body{Transactions: types.Transactions{private}})), want: private.Hash().Hex() + " is private"},
-		"large contract":       {blocks: read(t, "testdata/bft/blocks.rlp.gz"), want: "deploys a contract of more than 24576 bytes\n`ledgerd import --state`"},
+		"large contract":       {blocks: read(t, "testdata/bft/blocks.rlp.gz"), want: "deploys a contract of more than 29696 bytes, the limit that the genesis file gives this block\n`ledgerd import --state`"},
 	})
 }
 

@@ -1,12 +1,14 @@
 package move
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"encoding/json"
 	"fmt"
 	"math/big"
 	"testing"
 
+	"github.com/ethereum/go-ethereum"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/consensus/beacon"
@@ -16,6 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rlp"
+	"github.com/ethereum/go-ethereum/trie"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/vm"
@@ -98,4 +101,45 @@ func TestBesuAfterShanghai(t *testing.T) {
 	raw, err := tx.MarshalBinary()
 	require.NoError(t, err)
 	n.ask(new(*types.Receipt), "eth_sendRawTransactionSync", hexutil.Bytes(raw))
+}
+
+// TestLargeContractOfBesu: a block that deploys 32 KiB imports under contractSizeLimit, and the
+// ledger deploys that much too. go-ethereum cannot make the block, so the test states its results.
+func TestLargeContractOfBesu(t *testing.T) {
+	t.Parallel()
+	const size = 32 << 10
+	initCode := common.FromHex("6180005ff3") // returns so many zeros
+	genesis, blocks := besuChain(t, 1, func(_ int, b *core.BlockGen) {
+		b.AddTx(types.MustSignNewTx(userKey, signer, &types.DynamicFeeTx{Gas: 7_000_000, Data: initCode}))
+	})
+	var after core.Genesis
+	require.NoError(t, json.Unmarshal(read(t, genesis), &after))
+	after.Alloc[user] = types.Account{Balance: big.NewInt(params.Ether), Nonce: 1}
+	after.Alloc[common.Address{0xbe}] = types.Account{Balance: big.NewInt(params.GWei)}
+	after.Alloc[crypto.CreateAddress(user, 0)] = types.Account{Nonce: 1, Code: make([]byte, size)}
+	h := blocks[0].Header()
+	const data, opcodes, memory = 4*16 + 4 + 2, 3 + 2, 3*1024 + 1024*1024/512
+	h.Root, h.GasUsed = after.ToBlock().Root(), params.TxGasContractCreation+data+opcodes+memory+size*params.CreateDataGas
+	h.ReceiptHash = types.DeriveSha(types.Receipts{{Type: types.DynamicFeeTxType, Status: 1, CumulativeGasUsed: h.GasUsed}}, trie.NewStackTrie(nil))
+	block, _ := sealQBFT(t, blocks[0], h, nil, validatorKey)
+	export := file(t, encode(t, block))
+	require.Contains(t, fails(t, "import", "--home", newHome(t, genesis), export), "more than 24576 bytes")
+
+	home := newHome(t, file(t, bytes.Replace(read(t, genesis), []byte(`"chainId"`), []byte(`"contractSizeLimit":32768,"chainId"`), 1)))
+	require.Equal(t, 1, importInto(t, home, export).Blocks)
+	n := startWithAll(t, home)
+	gas, err := n.Client.EstimateGas(t.Context(), ethereum.CallMsg{From: user, Data: initCode})
+	require.NoError(t, err)
+	again := types.MustSignNewTx(userKey, signer, &types.DynamicFeeTx{Nonce: 1, Gas: gas, Data: initCode})
+	raw, err := again.MarshalBinary()
+	require.NoError(t, err)
+	n.ask(new(*types.Receipt), "eth_sendRawTransactionSync", hexutil.Bytes(raw))
+	for _, tx := range []*types.Transaction{block.Transactions()[0], again} {
+		code, err := n.Client.CodeAt(t.Context(), crypto.CreateAddress(user, tx.Nonce()), nil)
+		require.NoError(t, err)
+		require.Len(t, code, size)
+		var used uint64 // a script runs in another process, which must know the limits too
+		n.ask(&used, "debug_traceTransaction", tx.Hash(), map[string]any{"tracer": "{fault() {}, result(tx) { return tx.gasUsed }}", "timeout": "1m"})
+		require.Equal(t, h.GasUsed, used)
+	}
 }

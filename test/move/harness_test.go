@@ -48,7 +48,7 @@ func exported(t testing.TB, chain string) (blocks []*types.Block) {
 	}
 }
 
-// beforeLargeContract returns the blocks of GoQuorum's BFT chain that go-ethereum can execute.
+// beforeLargeContract returns the blocks of GoQuorum's BFT chain before its contract of 30,000 bytes.
 func beforeLargeContract(t testing.TB) []*types.Block {
 	blocks := exported(t, "bft")
 	return blocks[:2+slices.IndexFunc(blocks[2:], func(b *types.Block) bool {

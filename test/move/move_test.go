@@ -32,7 +32,7 @@ import (
 // TestMoveWithBlocks: every old block is served as its client has made it, and the log continues the
 // chain. The node can verify and rebuild all of it.
 func TestMoveWithBlocks(t *testing.T) {
-	for chain, blocks := range map[string][]*types.Block{"clique": exported(t, "clique"), "bft": beforeLargeContract(t), "raft": exported(t, "raft")} {
+	for chain, blocks := range map[string][]*types.Block{"clique": exported(t, "clique"), "bft": exported(t, "bft"), "raft": exported(t, "raft")} {
 		t.Run(chain, func(t *testing.T) {
 			t.Parallel()
 			home, export, last := newHome(t, genesisOf(chain)), file(t, encode(t, blocks...)), uint64(len(blocks)-1)

@@ -36,6 +36,24 @@ type Engine struct {
 	GoQuorum bool     `json:"goQuorum,omitempty"` // the client was GoQuorum
 	FixedFee bool     `json:"fixedFee,omitempty"` // the base fee does not follow EIP-1559
 	Changes  []Change `json:"changes,omitempty"`  // of a BFT chain, the earliest first
+
+	CodeSizes []CodeSize `json:"codeSizes,omitempty"` // of the entries that have begun, the last counts
+}
+
+// A CodeSize is the limit for the code of new contracts, from a block on.
+type CodeSize struct {
+	From  uint64 `json:"from"`
+	Bytes uint64 `json:"bytes"`
+}
+
+// CodeSizeAt returns the limit for new code in a block, in bytes; 0: as in EIP-170.
+func (e *Engine) CodeSizeAt(number uint64) (size uint64) {
+	for _, s := range e.CodeSizes {
+		if s.From <= number {
+			size = s.Bytes
+		}
+	}
+	return size
 }
 
 // A Change is a setting of a BFT chain's genesis, or one of its transitions. Empty fields keep

@@ -37,6 +37,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc"
+	"ledgerd/vm"
 )
 
 const (
@@ -62,13 +63,14 @@ type devChainFlags struct {
 	path      string
 	baseFee   uint64 // wei
 	gasLimit  uint64
+	codeSize  uint64 // bytes
 	timestamp uint64 // seconds; 0: now
 	number    uint64 // of the first head
 	initFile  string
 	engine    string
 	params    []string // of the engine
 
-	anyGas, capGas, noDeployer bool
+	anyGas, anyCode, capGas, noDeployer bool
 
 	coinbase common.Address
 	alloc    types.GenesisAlloc // of initFile
@@ -86,6 +88,8 @@ func (f *devChainFlags) register(flags *pflag.FlagSet, optional *optionalValues)
 	flags.Uint64Var(&f.gasLimit, "gas-limit", genesis.DefaultGasLimit, "gas limit of a block; only for a new chain")
 	flags.BoolVar(&f.anyGas, "disable-block-gas-limit", false, "give blocks the greatest gas limit; only for a new chain")
 	flags.BoolVar(&f.capGas, "enable-tx-gas-limit", false, "refuse transactions above 16,777,216 gas (EIP-7825); only for a new chain")
+	flags.Uint64Var(&f.codeSize, "code-size-limit", params.MaxCodeSize, "maximum size of a new contract's code, in `BYTES`; only for a new chain")
+	flags.BoolVar(&f.anyCode, "disable-code-size-limit", false, "let only gas bound the size of a new contract; only for a new chain")
 	flags.BoolVar(&f.noDeployer, "disable-default-create2-deployer", false, "leave out the deterministic deployment proxy; only for a new chain")
 	flags.Uint64Var(&f.number, "number", 0, "begin at block `N`, after empty blocks; only for a new chain")
 	flags.StringVar(&f.initFile, "init", "", "take accounts, chain id, gas limit, base fee, coinbase, number and time from the genesis in `FILE`; only for a new chain")
@@ -131,6 +135,16 @@ func (f *devChainFlags) check(flags *pflag.FlagSet, manner cheat.Manner) (err er
 		if value, ok := defaults[name]; ok && !flags.Changed(name) {
 			*field = value
 		}
+	}
+	if f.anyCode {
+		if flags.Changed("code-size-limit") {
+			return cli.Usagef("--disable-code-size-limit and --code-size-limit exclude each other")
+		}
+		f.codeSize = vm.AnyCodeSize
+	}
+	f.codeSize = min(f.codeSize, vm.AnyCodeSize) // Anvil's users write any large number
+	if err := vm.ValidateCodeSize(f.codeSize); err != nil {
+		return cli.Usagef("--code-size-limit %w", err)
 	}
 	if f.timestamp > maxDevNumber/1000 {
 		return cli.Usagef("--timestamp %d: want at most %d", f.timestamp, uint64(maxDevNumber/1000))
@@ -298,6 +312,9 @@ func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis
 	if !f.capGas {
 		g.Ledger.MaxTxGas = maxDevNumber // only the block bounds a transaction
 	}
+	if f.codeSize > params.MaxCodeSize {
+		g.Ledger.MaxCodeSize = f.codeSize
+	}
 	if g.Timestamp = f.timestamp; g.Timestamp == 0 {
 		g.Timestamp = uint64(time.Now().Unix()) // suites take the head's time as the present
 	}
@@ -317,6 +334,8 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		{"chain-id", stored.Config.ChainID, want.Config.ChainID},
 		{"base-fee", stored.FixedBaseFee(), want.FixedBaseFee()},
 		{"gas-limit", stored.GasLimit, want.GasLimit},
+		{"code-size-limit", max(stored.Ledger.MaxCodeSize, params.MaxCodeSize), f.codeSize},
+		{"disable-code-size-limit", stored.Ledger.MaxCodeSize == vm.AnyCodeSize, f.anyCode},
 		{"engine", stored.Network.Engine, want.Network.Engine},
 		{"param", stored.Network.Params, want.Network.Params},
 		{"timestamp", stored.Timestamp, want.Timestamp},

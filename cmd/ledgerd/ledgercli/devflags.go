@@ -50,11 +50,10 @@ type foreignFlag struct {
 }
 
 const (
-	codeSizeReason = "go-ethereum's EVM deploys at most 24576 bytes and has no setting for it; anvil_setCode and hardhat_setCode take code of any size"
-	diskReason     = "the node keeps blocks and states on disk; see --datadir and --prune-history"
-	outputReason   = "see --silent, --log-level and --log-format"
-	networkReason  = "the chain has Ethereum's rules"
-	rateReason     = "the node does not limit its rate, and repeats the requests that the upstream refuses for it"
+	diskReason    = "the node keeps blocks and states on disk; see --datadir and --prune-history"
+	outputReason  = "see --silent, --log-level and --log-format"
+	networkReason = "the chain has Ethereum's rules"
+	rateReason    = "the node does not limit its rate, and repeats the requests that the upstream refuses for it"
 )
 
 var foreignFlags = []foreignFlag{
@@ -74,8 +73,6 @@ var foreignFlags = []foreignFlag{
 
 	{name: "hardfork", takesValue: true, met: []string{"latest", "osaka", "Osaka"}, needed: true,
 		reason: "the ledger executes only the Osaka rules, under which code for earlier forks runs too; omit the flag"},
-	{name: "code-size-limit", takesValue: true, met: []string{"24576", "0x6000"}, needed: true, reason: codeSizeReason},
-	{name: "disable-code-size-limit", needed: true, reason: codeSizeReason},
 	{name: "network", short: "n", takesValue: true, met: []string{"ethereum"}, needed: true, reason: networkReason},
 	{name: "celo", needed: true, reason: networkReason},
 	{name: "optimism", needed: true, reason: networkReason},
