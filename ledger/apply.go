@@ -2,11 +2,13 @@ package ledger
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sort"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -23,7 +25,8 @@ import (
 // batchResult is the outcome of a batch for its proposer. All fields except Published are equal on
 // every replica.
 type batchResult struct {
-	Header  *types.Header // of the block that the batch is part of; nil if there is none
+	Header  *types.Header // of the block that ends with the batch; nil if there is none
+	Open    bool          // the batch has added to a block that stays open
 	Skipped []vm.Skipped  // of the batch
 	Err     error         // why the record is not a batch; nil if it is one
 
@@ -32,7 +35,7 @@ type batchResult struct {
 }
 
 // executed is the outcome of the entries of one block, on its way from execution to the store: a
-// block, skipped transactions, new parameters, or nothing.
+// block, a step of the open block, skipped transactions, new parameters, or nothing.
 type executed struct {
 	before    []*executed   // earlier blocks of the same entry; see Draft.Next
 	imported  bool          // block is of the prefix
@@ -50,8 +53,13 @@ type executed struct {
 	skipped   []txpool.Skipped
 	refused   []refusal   // skipped, by entry
 	next      *Parameters // of the blocks after this one; nil: no change
+	changed   bool        // with next: a change waits for its block
 	begun     time.Time   // when the first entry reached the ledger; zero if block is not from batches
 	published chan struct{}
+
+	open      *openView // the step; nil if there is none
+	span      *span     // of block, if it has been open
+	announced int       // transactions of the earlier steps
 }
 
 // preparation is what Prefetch did for one entry.
@@ -117,7 +125,7 @@ type Group struct {
 }
 
 // Apply implements apps.App. The commands are batches of transactions that were ordered together.
-// Apply executes them on the newest block, as one block or several (space), and hands the outcome
+// Apply executes them on the newest block, in one draft or several (space), and hands the outcome
 // to the writer. It does not end with the context, because a block that is executed but not written
 // would be missing after a clean stop.
 func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
@@ -129,6 +137,9 @@ func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	}
 	if first := b.Entries[0].LSN; first <= l.Applied() {
 		panic(fmt.Sprintf("ledger: lsn %d is applied already, the ledger is at %d", first, l.Applied()))
+	}
+	if err := l.resume(); err != nil {
+		return nil, err
 	}
 	if err := l.enter(b.Entries[0].Epoch); err != nil {
 		return nil, err
@@ -159,6 +170,7 @@ func (l *Ledger) applyGroup(g Group, execute func(*Draft) error) ([]any, error) 
 			return nil, err
 		}
 		results, first = append(results, of...), i
+		room.limit = l.newSpace(l.exec.parameters.GasLimit).limit // as on a replica that restarts here
 	}
 	of, err := l.applyBlock(g.Entries[first:], g.prepared[first:], execute)
 	return append(results, of...), err
@@ -170,27 +182,23 @@ func (l *Ledger) applyBlock(entries []consensus.Entry, prepared []*preparation, 
 	if err := execute(d); err != nil {
 		return nil, err
 	}
-	return d.Finish()
+	results, err := d.Finish()
+	if err != nil {
+		return nil, err
+	}
+	return results, l.enter(d.Entry().Epoch) // a segment may have begun while the block was open
 }
 
-// execute makes the block of a draft on the state of the newest block.
+// execute runs a draft on the state of the newest block.
 func (l *Ledger) execute(d *Draft) error {
-	_, err := d.Execute(func(env vm.Env, txs []*types.Transaction) (*vm.Result, uint64, error) {
-		st, err := state.New(l.exec.head.Root, l.store.state)
-		if err != nil {
-			return nil, 0, err
-		}
-		out, err := l.executor.Execute(st, l.exec.head, env, txs)
-		if err != nil || out.Block == nil {
-			return out, 0, err
-		}
-		return out, env.Number, l.commit(out.Block, env.Number, st.Commit)
+	_, err := d.Extend(func(st *state.StateDB, out *vm.Result) (uint64, error) {
+		return out.Block.NumberU64(), l.commit(out.Block, out.Block.NumberU64(), st.Commit)
 	})
 	return err
 }
 
-// A Draft is a block in the making: Execute makes it from its entries, and Finish hands it to the
-// writer. A Draft is used only while Apply runs.
+// A Draft is a block in the making, or a step of the open block: Execute or Extend makes it from its entries,
+// and Finish hands it to the writer. A Draft is used only while Apply runs.
 type Draft struct {
 	ledger   *Ledger
 	entries  []consensus.Entry // not empty
@@ -221,9 +229,13 @@ func (d *Draft) Entry() consensus.Entry { return d.entries[len(d.entries)-1] }
 
 // Env returns the environment of the block, which follows from its entry, its parent and the
 // parameters in force (invariant 1).
-func (d *Draft) Env() vm.Env {
-	l, e := d.ledger, d.Entry()
-	return l.env(l.exec.head, l.exec.parameters, Position{LSN: e.LSN, Epoch: e.Epoch, UnixMilli: e.UnixMilli}, e.Digest)
+func (d *Draft) Env() vm.Env { return d.ledger.envAt(anchorOf(d.Entry())) }
+
+// envAt returns the environment of a block on the newest one that begins at an entry. The caller holds exec.
+func (l *Ledger) envAt(first anchor) vm.Env {
+	env := l.env(l.exec.head, l.exec.parameters, first.position(first.LSN), first.Digest)
+	env.Changes, env.AllowEmpty = l.pendingChanges()
+	return env
 }
 
 // A Runner executes transactions on the newest block. If they make a block, it commits the state
@@ -236,6 +248,7 @@ func (d *Draft) Execute(run Runner) (made bool, err error) {
 	start := time.Now()
 	l, done, last := d.ledger, &d.done, d.Entry()
 	parent, env := l.exec.head, d.Env()
+	env.AllowEmpty = env.AllowEmpty || l.exec.open != nil
 	env.Referee = l.refereeOf(d.prepared[0], last.Epoch)
 	var txs []*types.Transaction
 	var of []int // the first transaction of each batch
@@ -251,18 +264,25 @@ func (d *Draft) Execute(run Runner) (made bool, err error) {
 		return false, fmt.Errorf("execute on block %d: %w", parent.Number, err)
 	}
 	for _, s := range out.Skipped {
-		done.skipped = append(done.skipped, txpool.Skipped{Hash: s.Hash, Tx: txs[s.Index], Err: s.Err})
+		tx, reason := txs[s.Index], s.Err
+		if errors.Is(reason, core.ErrGasLimitReached) && tx.Gas() <= env.Limits.GasOf(env.GasLimit) {
+			reason = txpool.ErrDeferred // other transactions have taken the gas
+		}
+		done.skipped = append(done.skipped, txpool.Skipped{Hash: s.Hash, Tx: tx, Err: reason})
 		i := sort.SearchInts(of, s.Index+1) - 1 // the last batch that begins at or before it
 		s.Index -= of[i]
 		d.results[i].Skipped = append(d.results[i].Skipped, s)
 	}
 	l.metrics.skipped.Add(float64(len(out.Skipped)))
-	if out.Block == nil {
+	for _, result := range d.results {
+		result.Open = done.open != nil
+	}
+	if done.begun = d.prepared[0].begun; out.Block == nil {
 		return false, nil
 	}
-	done.state, done.begun = number, d.prepared[0].begun
+	done.state = number
 	done.block, done.receipts, done.logs, done.touched, done.created = out.Block, out.Receipts, out.Logs, out.Touched, out.Created
-	done.reverts, done.latencies = out.Reverts, latenciesOf(d.prepared)
+	done.reverts, done.latencies = out.Reverts, append(done.latencies, latenciesOf(d.prepared)...)
 	l.take(done)
 	for _, result := range d.results {
 		result.Header = l.exec.head
@@ -277,10 +297,13 @@ func (d *Draft) Finish() ([]any, error) {
 	if d.prepared[0].voter != nil {
 		d.done.skipped = nil // the pool would refuse them from now on
 	}
+	if d.done.open != nil {
+		d.ledger.setSpan(d.done.open.span)
+	}
 	if err := d.ledger.writer.hand(&d.done); err != nil {
 		return nil, err
 	}
-	d.ledger.applied.Store(uint64(d.Entry().LSN)) // after hand, so that Drain publishes everything up to here
+	d.ledger.applied.Store(uint64(d.done.lsn)) // after hand, so that Drain publishes everything up to here
 	return d.answers, nil
 }
 
@@ -288,13 +311,20 @@ func (d *Draft) Finish() ([]any, error) {
 func (l *Ledger) take(done *executed) {
 	header := done.block.Header()
 	l.unwritten.Store(done.block.Hash(), header)
+	if done.span != nil {
+		l.last.Store(&done.span.Last)
+	}
 	l.setNewest(header)
 }
 
 // setNewest sets the block on which the next one is executed. The caller holds exec, or no other
 // goroutine runs yet.
 func (l *Ledger) setNewest(h *types.Header) {
-	l.exec.head = h
+	l.exec.head, l.exec.span = h, nil
+	if p, _ := l.positionOf(h); p.Span == 0 { // otherwise the caller has set last
+		end, _ := l.endOf(h) // from the header alone
+		l.last.Store(&end)
+	}
 	l.newest.Store(h)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/ledger/budget"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/index"
@@ -72,9 +73,26 @@ func (c *Core) SetParameters(p Parameters) error {
 }
 
 // Apply applies a group without commands as any ledger does, except that execute takes each block
-// through [Draft.Execute].
+// through [Draft.Execute] or [Draft.Extend].
 func (c *Core) Apply(g Group, execute func(*Draft) error) ([]any, error) {
 	return c.Ledger.applyGroup(g, execute)
+}
+
+// EndOpenBlock ends the open block, if there is one, before its period is over. execute is as in Apply, and
+// must call [Draft.Extend].
+func (c *Core) EndOpenBlock(execute func(*Draft) error) error {
+	s := c.Ledger.exec.span
+	if s == nil {
+		return nil
+	}
+	last := consensus.Entry{LSN: s.Last.LSN, Epoch: s.Last.Epoch, UnixMilli: s.Last.UnixMilli, Digest: s.Last.Digest}
+	d := c.Ledger.newDraft([]consensus.Entry{last}, []*preparation{{forced: true}})
+	d.done.lsn = c.Ledger.Applied() // later entries have skipped their transactions in this block
+	if err := execute(d); err != nil {
+		return err
+	}
+	_, err := d.Finish()
+	return err
 }
 
 // Commit commits the state after a block under a number, for a [Runner].
@@ -125,6 +143,11 @@ func (c *Core) Rewind(head *types.Header, settle Settler) error {
 func (c *Core) SetHead(h *types.Header) error {
 	c.Ledger.head.Store(h)
 	c.Ledger.setNewest(h)
+	c.Ledger.exec.metered = common.Hash{}
+	c.Ledger.meter.Store(new(budget.Meter))
+	if err := c.Ledger.recoverSpan(h); err != nil {
+		return err
+	}
 	return c.Ledger.indexes.Resume(h.Number.Uint64())
 }
 

@@ -14,9 +14,10 @@
 //	        └─────── writer:    block, receipts, indexes, state, applied LSN in one batch; publish
 //
 // Transactions are ordered first and executed afterwards. A transaction that is not valid at its
-// turn is skipped and leaves no trace, so a duplicate is harmless and no block is invalid. Entries
-// that were ordered together make one block, or several if they exceed its gas limit (space.go).
-// Without an included transaction they make no block, but the applied LSN advances.
+// turn is skipped and leaves no trace, so a duplicate is harmless and no block is invalid. Without a
+// block period, entries that were ordered together make one block, or several if they exceed its gas limit.
+// With a period, a block stays open for the entries of that time (openblock.go), and transactions beyond its
+// gas wait for a later one (gas.go). Entries without an included transaction begin no block.
 //
 // The chain may begin with a prefix that another client has made (prefix.go).
 //
@@ -36,13 +37,16 @@
 //  6. A read never mixes states, and never waits for the writer. go-ethereum records errors aside,
 //     so WithState checks them.
 //  7. A block has the ledger parameters (gas limit, base fee, coinbase) of its parent, changed by
-//     the log segments that began between the two. The header stores them, so no block needs the
+//     the log segments that began between the beginnings of the two. The header stores them, so no block needs the
 //     log's segments twice. The pool and RPC use the parameters of the next block, which
 //     may be known before that block exists.
 //  8. Every block after the prefix comes from entries that the log holds or has trimmed. If a recovery of the log
 //     cut off entries, the ledger removes their blocks before it applies new entries (rollback.go).
-//  9. Only a heartbeat makes an empty block, and only if it is due by the log's clock
-//     (heartbeat.go).
+//  9. Only a heartbeat that is due by the log's clock makes an empty block (heartbeat.go), or the
+//     first entry after a change of the parameters.
+//  10. A block ends at least a block period after its parent, by the log's clock.
+//  11. The state at an LSN is the newest block with the open block's transactions up to there. The
+//     state hash, the snapshots and the stored applied LSN all cover both (span.go).
 //
 // The log of a development chain also has commands. They may make empty blocks, change the state
 // without a block, and remove the newest blocks. Package dev has their code. The ledger knows it

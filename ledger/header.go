@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/vm"
 	"ledgerd/vm/foreign"
 )
@@ -21,10 +22,11 @@ import (
 //	+------+--------------+--------------+--------------+
 //
 // Integers are big endian; milliseconds are since the Unix epoch. The extraData of the genesis
-// block comes from its file.
+// block comes from its file. If Position.Span is not 0, it follows in 6 more bytes.
 const (
 	extraVersion = 0x01
 	extraLength  = 1 + 3*8
+	spanLength   = 6
 )
 
 func encodeExtra(p Position) []byte {
@@ -32,19 +34,26 @@ func encodeExtra(p Position) []byte {
 	extra = append(extra, extraVersion)
 	extra = binary.BigEndian.AppendUint64(extra, uint64(p.Epoch))
 	extra = binary.BigEndian.AppendUint64(extra, uint64(p.LSN))
-	return binary.BigEndian.AppendUint64(extra, p.UnixMilli)
+	extra = binary.BigEndian.AppendUint64(extra, p.UnixMilli)
+	if p.Span > 0 {
+		extra = append(extra, chaindb.Number(uint64(p.Span))[8-spanLength:]...)
+	}
+	return extra
 }
 
 // PositionOf returns the log position of a block from its header. It returns false for a block that
 // is not from a log: genesis, or an imported block.
 func PositionOf(h *types.Header) (Position, bool) {
-	if h.Number.Sign() == 0 || len(h.Extra) != extraLength || h.Extra[0] != extraVersion {
+	if h.Number.Sign() == 0 || len(h.Extra) != extraLength && len(h.Extra) != extraLength+spanLength || h.Extra[0] != extraVersion {
 		return Position{}, false
 	}
+	var span [8]byte
+	copy(span[8-spanLength:], h.Extra[extraLength:])
 	return Position{
 		Epoch:     consensus.Epoch(binary.BigEndian.Uint64(h.Extra[1:])),
 		LSN:       consensus.LSN(binary.BigEndian.Uint64(h.Extra[9:])),
 		UnixMilli: binary.BigEndian.Uint64(h.Extra[17:]),
+		Span:      consensus.LSN(binary.BigEndian.Uint64(span[:])),
 	}, true
 }
 
@@ -84,7 +93,7 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 	hash := parent.Hash()
 	return vm.Env{
 		Number:     parent.Number.Uint64() + 1,
-		Time:       max(position.UnixMilli/1000, earliest),
+		Time:       max(position.UnixMilli/1000, l.dueAfter(parent, p)/1000, earliest),
 		ParentHash: hash,
 		GasLimit:   p.GasLimit,
 		BaseFee:    p.BaseFee,
@@ -100,8 +109,12 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 // entry were ordered now. Estimates and calls on "pending" run in it. Fields that depend on the log
 // or on execution are empty: log position and digest, gas used, bloom and roots.
 func (l *Ledger) NextHeader(head *types.Header, now time.Time) *types.Header {
-	position := Position{LSN: l.Applied() + 1, UnixMilli: uint64(max(0, now.UnixMilli()))}
-	env := l.env(head, l.NextParameters(), position, consensus.Digest{})
+	if v := l.shown.Load(); v != nil && v.parent.Number.Cmp(head.Number) == 0 {
+		return types.CopyHeader(v.header)
+	}
+	p := l.NextParameters()
+	position := Position{LSN: l.Applied() + 1, UnixMilli: max(uint64(max(0, now.UnixMilli())), l.dueAfter(head, p))}
+	env := l.env(head, p, position, consensus.Digest{})
 	if l.dev != nil {
 		env = l.dev.Adjust(env, head, position.UnixMilli)
 	}

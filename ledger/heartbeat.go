@@ -15,14 +15,21 @@ import (
 
 // This file is the heartbeat of an idle chain: an empty block after Parameters.Heartbeat seconds
 // without a block. It serves clients that wait for confirmations and contracts that are read at the
-// head's time.
+// head's time. A heartbeat also ends an open block, and makes the block for a change of the parameters.
 //
 // A node requests a heartbeat by appending a batch without transactions. The batch makes a block
 // only if it is due by the log's clock; otherwise every replica ignores it. So each interval has
 // one such block, even if several nodes ask at once or a node's clock is wrong.
 
-// heartbeatWait is the time between attempts, of one node or of different nodes.
-const heartbeatWait = time.Second
+const (
+	// heartbeatWait is the time between the attempts of different nodes, and the longest one between the
+	// attempts of one node.
+	heartbeatWait = time.Second
+	// periodWait replaces the first of these times at the end of a period, when clients wait for the block.
+	periodWait = 100 * time.Millisecond
+	// firstRetry follows a heartbeat that came too early, because this node's clock is ahead of the log's.
+	firstRetry = 10 * time.Millisecond
+)
 
 // heartbeatDue reports whether a heartbeat ordered at unixMilli makes a block on parent.
 func (l *Ledger) heartbeatDue(parent *types.Header, unixMilli uint64) bool {
@@ -41,20 +48,25 @@ func milliOf(h *types.Header) uint64 {
 // beat appends heartbeats at this node's turn, until ctx ends. It first applies the log, because
 // a lagging node does not know the age of the head.
 func (l *Ledger) beat(ctx context.Context, log apps.LogReader) {
-	for pause, turn := time.Duration(0), false; wait.Sleep(ctx, pause) == nil; {
-		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {
+	for retry := firstRetry; ctx.Err() == nil; {
+		if pause := l.untilHeartbeat(time.Now()); pause > 0 {
+			retry = firstRetry
+			select {
+			case <-time.After(min(pause, heartbeatWait)): // the members may change
+			case <-l.moved:
+			case <-ctx.Done():
+			}
 			continue
 		}
-		if err := l.reachTail(ctx, log); err != nil {
-			pause = heartbeatWait // the dispatcher reports a failure of the log or the ledger
-			continue
+		// The dispatcher reports a failure of the log or the ledger.
+		if l.reachTail(ctx, log) == nil && l.untilHeartbeat(time.Now()) <= 0 {
+			if err := l.propose(ctx, batch.Encode(nil)); err != nil && ctx.Err() == nil {
+				l.opts.Logger.Warn("heartbeat was not appended", "err", err)
+				retry = heartbeatWait
+			}
 		}
-		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {
-			continue
-		}
-		pause = heartbeatWait
-		if err := l.propose(ctx, batch.Encode(nil)); err != nil && ctx.Err() == nil {
-			l.opts.Logger.Warn("heartbeat was not appended", "err", err)
+		if l.untilHeartbeat(time.Now()) <= 0 {
+			wait.Backoff(ctx, nil, &retry, heartbeatWait)
 		}
 	}
 }
@@ -71,19 +83,23 @@ func (l *Ledger) reachTail(ctx context.Context, log apps.LogReader) error {
 	return l.Drain(ctx)
 }
 
-// untilHeartbeat returns the time until the next look, and whether this node then appends a
-// heartbeat.
-func (l *Ledger) untilHeartbeat(now time.Time) (pause time.Duration, turn bool) {
-	interval := time.Duration(l.NextParameters().Heartbeat) * time.Second
-	if interval == 0 {
-		return heartbeatWait, false
+// untilHeartbeat returns the time until this node appends a heartbeat, or until it should look again.
+func (l *Ledger) untilHeartbeat(now time.Time) time.Duration {
+	awaited := l.shown.Load() != nil || l.changed.Load()
+	head, p := l.CurrentHeader(), l.NextParameters()
+	others, turn := 0, awaited || p.Heartbeat > 0
+	if turn && l.opts.Turn != nil {
+		others, turn = l.opts.Turn(head.Number.Uint64())
 	}
-	head, others := l.CurrentHeader(), 0
-	if l.opts.Turn != nil {
-		if others, turn = l.opts.Turn(head.Number.Uint64()); !turn {
-			return heartbeatWait, false
-		}
+	if !turn {
+		return heartbeatWait
 	}
-	due := time.UnixMilli(int64(milliOf(head))).Add(interval + time.Duration(others)*heartbeatWait)
-	return due.Sub(now), true
+	due, stagger := l.dueAfter(head, p), periodWait
+	if !awaited && p.Heartbeat > p.BlockPeriod {
+		stagger = heartbeatWait
+	}
+	if !awaited {
+		due = max(due, milliOf(head)+1000*p.Heartbeat)
+	}
+	return time.UnixMilli(int64(due)).Add(time.Duration(others) * stagger).Sub(now)
 }

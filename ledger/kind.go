@@ -199,6 +199,8 @@ func outcome(result any) string {
 		return "done"
 	case r.Err != nil:
 		return r.Err.Error()
+	case r.Open:
+		return fmt.Sprintf("%d skipped, the others in the open block", len(r.Skipped))
 	case r.Header == nil:
 		return fmt.Sprintf("%d skipped, no block", len(r.Skipped))
 	}

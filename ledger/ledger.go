@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/consensus/beacon"
 	"github.com/ethereum/go-ethereum/consensus/ethash"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -23,6 +24,7 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/keyhint"
@@ -108,11 +110,17 @@ type Ledger struct {
 	applied atomic.Uint64              // LSN; written under exec, after newest
 	durable atomic.Uint64              // LSN
 	next    atomic.Pointer[Parameters] // of the block after head; set by the writer
+	last    atomic.Pointer[anchor]     // the newest known entry that has changed the state hash
+	shown   atomic.Pointer[openView]   // the published part of the open block; nil: there is none
+	changed atomic.Bool                // next has a change that no published block has
+	meter   atomic.Pointer[budget.Meter]
+	moved   chan struct{} // tells beat that the next heartbeat may be due at another time
 	heads   event.FeedOf[HeadEvent]
 	recent  recentBlocks
 
 	ahead     readAhead
 	unwritten sync.Map // common.Hash -> *types.Header, executed and not yet in the store
+	spans     sync.Map // block number -> *span, of the open block and of blocks that are not yet in the store
 
 	syncing sync.Mutex // keeps the store open during a sync; locked before exec
 
@@ -121,6 +129,10 @@ type Ledger struct {
 		sync.Mutex
 		head   *types.Header // of the newest executed block; set by setNewest
 		closed bool
+
+		span    *span       // of the open block; nil: there is none
+		open    *openBlock  // its execution; nil also before resume
+		metered common.Hash // the newest block, if meter has the gas up to it
 
 		parameters Parameters                 // of the next block
 		epoch      consensus.Epoch            // the epoch of parameters
@@ -157,7 +169,9 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		blockGas: maxBlockGas,
 		engine:   beacon.New(ethash.NewFaker()),
 		recent:   newRecentBlocks(opts.CacheBytes / 8),
+		moved:    make(chan struct{}, 1),
 	}
+	l.meter.Store(new(budget.Meter))
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
@@ -226,6 +240,12 @@ func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogR
 		segments := log.Segments()
 		return l.Interval(), len(segments[len(segments)-1].Spec.Members) < 2
 	}
+	batching.Allowance = func() txpool.Allowance {
+		if a := l.allowanceNow(); a != nil {
+			return a
+		}
+		return nil
+	}
 	if l.genesis.Ledger.StrictTimestamps {
 		// Otherwise timestamps would run ahead of the clock.
 		batching.MinInterval = max(batching.MinInterval, time.Second)
@@ -259,6 +279,9 @@ func (l *Ledger) enterSegments(ctx context.Context, log apps.LogReader, applied 
 	defer l.exec.Unlock()
 	l.exec.segments = log.Segments
 	segments := log.Segments()
+	if p, _ := l.positionOf(l.exec.head); p.Span > 0 && l.exec.open == nil { // the header names the epoch of its end
+		l.exec.epoch = l.firstEpochOf(l.exec.head)
+	}
 	l.exec.parameters = l.withHeaderless(l.exec.parameters, segments[:min(len(segments), int(l.exec.epoch))])
 	if err := l.enterAt(applied); err != nil {
 		return err
@@ -267,11 +290,13 @@ func (l *Ledger) enterSegments(ctx context.Context, log apps.LogReader, applied 
 	if err := l.announceParameters(); err != nil {
 		return err
 	}
+	if err := l.resume(); err != nil {
+		return err
+	}
 	return l.writer.drain(ctx)
 }
 
-// propose appends one batch. If the batch becomes a block, propose returns after that block is
-// published.
+// propose appends one batch, and returns after its effects are published.
 func (l *Ledger) propose(ctx context.Context, payload []byte) error {
 	_, err := l.order(ctx, l.applier.Load(), payload)
 	return err
@@ -334,7 +359,7 @@ func (l *Ledger) storeApplied(ctx context.Context) (consensus.LSN, error) {
 	if err := l.writer.drain(ctx); err != nil {
 		return 0, err
 	}
-	if err := putApplied(l.store.db, l.Applied()); err != nil {
+	if err := l.putProgress(); err != nil {
 		return 0, fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
 	}
 	return l.Applied(), nil
@@ -354,26 +379,22 @@ func (l *Ledger) Close() error {
 	if err := errors.Join(l.writer.stop(), l.pool.Close()); err != nil {
 		return errors.Join(err, l.store.close())
 	}
-	err := putApplied(l.store.db, l.Applied())
+	err := l.putProgress()
 	return errors.Join(err, l.store.close())
 }
 
-// LastEntry implements apps.App. A block's header holds the log digest at the block's entry.
+// LastEntry implements apps.App.
 func (l *Ledger) LastEntry() (consensus.LSN, consensus.Digest) {
-	head := l.newest.Load()
-	position, ok := l.positionOf(head)
-	if !ok {
-		return 0, consensus.Digest{}
-	}
-	return position.LSN, consensus.Digest(*head.ParentBeaconRoot)
+	last := l.last.Load()
+	return last.LSN, last.Digest
 }
 
 // StateHash implements apps.App. The hash of the newest executed block covers the state and the whole
-// history.
+// history. While a block is open, the state hash also covers its transactions.
 func (l *Ledger) StateHash() (consensus.Digest, error) {
 	l.exec.Lock()
 	defer l.exec.Unlock()
-	return consensus.Digest(l.exec.head.Hash()), nil
+	return l.exec.span.stateHash(l.exec.head), nil
 }
 
 // Applied implements apps.App.

@@ -174,12 +174,17 @@ func headers(l *ledger.Ledger) []common.Hash {
 // replica keeps a ledger in a directory. A crash is a copy of the directory while the ledger runs.
 // This is the state after kill -9, because the operating system has all written data.
 type replica struct {
-	dir  string
-	open *ledger.Ledger
+	dir    string
+	open   *ledger.Ledger
+	period uint64
 }
 
 func (r *replica) Open(t testing.TB) apps.App {
-	r.open = open(t, r.dir, ledger.Options{})
+	g := testGenesis()
+	g.Ledger.BlockPeriod = r.period
+	var err error
+	r.open, err = ledger.Open(r.dir, g, ledger.Options{CacheBytes: 16 << 20})
+	require.NoError(t, err)
 	return r.open
 }
 
@@ -217,13 +222,20 @@ func copyDir(t testing.TB, from string) string {
 // TestLedgerIsAnApplication runs the suite of all applications on the ledger.
 func TestLedgerIsAnApplication(t *testing.T) {
 	testenv.NotShort(t)
+	t.Run("without a period", func(t *testing.T) { testApplication(t, 0) })
+	t.Run("with a period", func(t *testing.T) { testApplication(t, 2) })
+}
+
+func testApplication(t *testing.T, period uint64) {
 	h := new(history)
 	apptest.Run(t, apptest.Harness{
 		App:       ledger.App,
 		Unbatched: true,
-		New:       func(t testing.TB) apptest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
-		Payload:   h.payload,
-		Parts:     ledger.Kind().Parts,
+		New: func(t testing.TB) apptest.Instance {
+			return &replica{dir: filepath.Join(t.TempDir(), "ledger"), period: period}
+		},
+		Payload: h.payload,
+		Parts:   ledger.Kind().Parts,
 		Part: func(i int) []byte { // each of another sender, who pays no fee
 			return sign(accounts+i, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Gas: 100_000, Data: common.FromHex([]string{"00", "00", "5f5ffd"}[i%3])})
 		},
@@ -237,7 +249,7 @@ func hostileBatch(t *testing.T, d apptest.Dice) []byte {
 	var raws [][]byte
 	l, nonces := d.App.(*ledger.Ledger), make([]uint64, accounts)
 	require.NoError(t, l.Drain(t.Context()))
-	require.NoError(t, l.WithState(t.Context(), l.CurrentHeader(), func(st *state.StateDB) error {
+	require.NoError(t, l.Pending().WithState(t.Context(), func(st *state.StateDB) error {
 		for i := range nonces {
 			nonces[i] = st.GetNonce(address(i))
 		}

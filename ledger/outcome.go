@@ -108,7 +108,7 @@ func describe(payload []byte) string {
 
 // An Outcome is what an entry of the log did to the ledger.
 type Outcome struct {
-	Block        *types.Header // with the transactions of the entry; nil: there is none
+	Block        *types.Header // with the transactions of the entry; nil: there is none, or it is open
 	Transactions int           // of the entry, in Block
 	Skipped      []SkippedTransaction
 }
@@ -127,6 +127,7 @@ func (l *Ledger) Outcome(e consensus.Entry) Outcome {
 	if err != nil {
 		return Outcome{}
 	}
+	open := l.openView() // first, because the block may end meanwhile
 	h := l.blockOf(e.LSN)
 	included := make(map[common.Hash]bool)
 	if h != nil {
@@ -141,13 +142,13 @@ func (l *Ledger) Outcome(e consensus.Entry) Outcome {
 		switch why := reasons[hash]; {
 		case len(why) > 0:
 			out.Skipped, reasons[hash] = append(out.Skipped, SkippedTransaction{hash, why[0]}), why[1:]
-		case included[hash]:
+		case included[hash], h == nil && open.transaction(hash) != nil:
 			out.Transactions++
 		default:
 			out.Skipped = append(out.Skipped, SkippedTransaction{Hash: hash})
 		}
 	}
-	if h != nil && (out.Transactions > 0 || l.lsnOf(h) == e.LSN && len(included) == 0) {
+	if h != nil && (out.Transactions > 0 || l.lsnOf(h) == e.LSN && (len(included) == 0 || len(raws) == 0)) {
 		out.Block = h
 	}
 	return out

@@ -376,8 +376,12 @@ func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Para
 }
 
 // enter applies the parameters of an epoch to the next block: the current ones with the changes of
-// all segments up to that epoch, even of segments without a block. The caller holds exec.
+// all segments up to that epoch, even of segments without a block. An open block keeps the parameters with which
+// it has begun. The caller holds exec.
 func (l *Ledger) enter(epoch consensus.Epoch) error {
+	if l.exec.span != nil {
+		epoch = min(epoch, l.exec.span.First.Epoch)
+	}
 	if epoch <= l.exec.epoch {
 		return nil
 	}
@@ -399,7 +403,42 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 // announceParameters hands the parameters of the next block to the writer, which publishes them. The
 // caller holds exec.
 func (l *Ledger) announceParameters() error {
-	return l.writer.hand(&executed{next: new(l.exec.parameters), published: make(chan struct{})})
+	_, changed := l.pendingChanges()
+	return l.writer.hand(&executed{next: new(l.exec.parameters), changed: changed, published: make(chan struct{})})
+}
+
+// firstEpochOf returns the epoch in which a block has begun; 1 if it is not from the log. The caller holds exec.
+func (l *Ledger) firstEpochOf(h *types.Header) consensus.Epoch {
+	p, _ := l.positionOf(h)
+	epoch := max(p.Epoch, 1)
+	if p.Span > 0 && epoch > 1 {
+		for segments := l.exec.segments(); epoch > 1 && segments[epoch-1].Base > p.LSN-p.Span; {
+			epoch--
+		}
+	}
+	return epoch
+}
+
+// pendingChanges reports whether the segments since the beginning of the newest block ask for a block
+// (invariant 9), and returns their changes of the state. The caller holds exec.
+func (l *Ledger) pendingChanges() (changes []vm.Change, changed bool) {
+	if l.exec.segments == nil {
+		return nil, false
+	}
+	for epoch := l.firstEpochOf(l.exec.head); epoch < l.exec.epoch; epoch++ {
+		segments := l.exec.segments()
+		last, next := segments[epoch-1].Spec, segments[epoch].Spec
+		if rulesOf(next) <= oldestRules {
+			continue
+		}
+		c, _ := changeIn(next) // an invalid change is none
+		change := c.stateChange()
+		if change.Upgrade = rulesOf(last) <= oldestRules; !change.IsZero() {
+			changes = append(changes, change)
+		}
+		changed = changed || change.Upgrade || len(c.Params()) > 0
+	}
+	return changes, changed
 }
 
 // follow returns p after seg's change. Invalid parameters change nothing, on every replica.
@@ -413,7 +452,8 @@ func (l *Ledger) follow(p Parameters, seg consensus.Segment) Parameters {
 	next := p.With(change)
 	if len(seg.Spec.Apps[App]) > 0 {
 		l.opts.Logger.Info("ledger parameters", "segment", uint64(seg.Epoch), "lsn", uint64(seg.Base), "gasLimit", next.GasLimit, "baseFee", next.BaseFee,
-			"coinbase", next.Coinbase, "heartbeat", next.Heartbeat, "maxTxGas", next.MaxTxGas, "maxTxBytes", next.MaxTxBytes)
+			"coinbase", next.Coinbase, "heartbeat", next.Heartbeat, "maxTxGas", next.MaxTxGas, "maxTxBytes", next.MaxTxBytes,
+			"blockPeriod", next.BlockPeriod, "gasPerSecond", next.GasPerSecond, "senderGasPerSecond", next.SenderGasPerSecond)
 	}
 	return next
 }

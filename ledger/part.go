@@ -31,7 +31,7 @@ import (
 //	invalid at its turn        skipped, and refuses the commit
 //	fails in the EVM           included with status 0, and refuses the commit
 //
-// The included parts of an entry make one block.
+// The included parts of an entry are in one block. Their outcomes are final even if that block stays open.
 
 // makePart implements apps.PartKind.Make. The request is the transaction in hexadecimal.
 func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]byte, error) {
@@ -46,6 +46,9 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 	}
 	if err != nil {
 		return nil, apps.Classify(consensus.ErrInvalid, err)
+	}
+	if d := l.mustWait(tx); d != nil {
+		return nil, *d
 	}
 	if l.genesis.Ledger.StrictTimestamps && l.dev == nil { // otherwise timestamps would run ahead of the clock
 		err = wait.Sleep(ctx, time.Until(time.Unix(int64(l.CurrentHeader().Time), 0)))
@@ -83,6 +86,7 @@ func (l *Ledger) applyParts(g Group, execute func(*Draft) error) ([]any, error) 
 			return nil, err
 		}
 	}
+	number := hexutil.Uint64(l.exec.head.Number.Uint64() + 1)
 	done, err := l.applyBlock(b.Entries, []*preparation{p}, execute)
 	if err != nil {
 		return nil, err
@@ -90,7 +94,7 @@ func (l *Ledger) applyParts(g Group, execute func(*Draft) error) ([]any, error) 
 	made, results := done[0].(*batchResult), make([]any, len(b.Commands))
 	v.published = made.Published
 	for _, i := range v.succeeded {
-		result := partResult{published: &v.published, TransactionHash: p.txs[i].Hash(), BlockNumber: hexutil.Uint64(made.Header.Number.Uint64())}
+		result := partResult{published: &v.published, TransactionHash: p.txs[i].Hash(), BlockNumber: number}
 		if _, bound := vm.Binding(p.txs[i]); !bound {
 			result.Caution = "the transaction is not bound: after a refused commit, a reader of the log could send it alone (docs/atomic.md)"
 		}
@@ -163,7 +167,7 @@ func (v *voter) Done(i int, included bool, failure error) error {
 	return err
 }
 
-// published is closed once the block of an entry can be read.
+// published is closed once the effects of an entry can be read.
 type published <-chan struct{}
 
 func (p *published) await(ctx context.Context) {

@@ -201,11 +201,19 @@ func (l *Ledger) Code(hash common.Hash) []byte { return rawdb.ReadCode(l.store.d
 // holds.
 func (l *Ledger) TransactionStatus(hash common.Hash) TransactionStatus {
 	s := l.pool.Status(hash) // first, because the transaction may move from the pool into a block
+	if l.OpenTransaction(hash) != nil {
+		return TransactionStatus{State: TransactionInFlight, Reason: "is executed, and waits for the end of its block"}
+	}
 	if _, blockHash, _, _, ok := l.Transaction(hash); ok {
 		return TransactionStatus{State: TransactionIncluded, BlockHash: blockHash}
 	}
 	switch s.State {
 	case txpool.StatePending, txpool.StateQueued:
+		if tx := l.pool.Get(hash); tx != nil && s.State == txpool.StatePending {
+			if d := l.mustWait(tx); d != nil {
+				s.Reason = "waits, because " + d.cause
+			}
+		}
 		return TransactionStatus{State: TransactionPending, Reason: s.Reason}
 	case txpool.StateInFlight:
 		return TransactionStatus{State: TransactionInFlight}
@@ -310,9 +318,9 @@ func (c poolChain) BlockPeriod() time.Duration {
 }
 
 func (c poolChain) ReadState(f func(txpool.StateReader) error) error {
-	head := c.l.CurrentHeader()
-	return c.l.WithState(context.Background(), head, func(st *state.StateDB) error {
-		c.l.executor.Install(st, head.Number.Uint64()) // the permissions of the next block
+	m := c.l.Pending()
+	return m.WithState(context.Background(), func(st *state.StateDB) error {
+		c.l.executor.Install(st, m.head.Number.Uint64()) // the permissions of the next block
 		return f(st)
 	})
 }

@@ -39,6 +39,9 @@ func (l *Ledger) recover(setup *Setup) error {
 		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", apply.ErrDivergence, number, wanted, root)
 	}
 	l.setNewest(head)
+	if err := l.recoverSpan(head); err != nil {
+		return fmt.Errorf("ledger: %w", err)
+	}
 	if err := l.openIndexes(head.Number.Uint64()); err != nil {
 		return err
 	}

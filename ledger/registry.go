@@ -53,8 +53,11 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 		}
 		b.Changes, q.From = registryChanges(logs), next
 		if len(b.Changes) > 0 {
-			h := l.HeaderByNumber(logs[0].BlockNumber)
-			b.LSN, b.Digest = l.lsnOf(h), consensus.Digest(*h.ParentBeaconRoot)
+			end, err := l.endOf(l.HeaderByNumber(logs[0].BlockNumber))
+			if err != nil {
+				return b, false, err
+			}
+			b.LSN, b.Digest = end.LSN, end.Digest
 		}
 	}
 	return b, len(b.Changes) > 0, nil

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -56,9 +57,9 @@ func (r *rollbackTarget) Error() string {
 // recovered and some blocks are not from it. A difference without a recovery is apply.ErrLogBehind
 // or apply.ErrDivergence.
 func (l *Ledger) compare(ctx context.Context, log apps.LogReader) error {
-	head, applied := l.CurrentHeader(), l.Applied()
+	head, last, applied := l.CurrentHeader(), *l.last.Load(), l.Applied()
 	tail, err := log.Tail(ctx, consensus.Fast)
-	if err == nil && tail <= applied && !l.cutOff(head, log.Segments()) {
+	if err == nil && tail <= applied && !last.cutOff(log.Segments()) {
 		// After a crash, the log first fetches the committed entries from a quorum, or learns that
 		// the quorum does not have them.
 		tail, err = log.Tail(ctx, consensus.Consistent)
@@ -69,7 +70,7 @@ func (l *Ledger) compare(ctx context.Context, log apps.LogReader) error {
 	if trimmed := log.Trimmed(); trimmed > applied {
 		return fmt.Errorf("ledger: %w: applied up to lsn %d, the log begins after lsn %d", consensus.ErrTrimmed, applied, trimmed)
 	}
-	same, err := l.isFrom(ctx, log, tail, head)
+	same, err := last.isIn(ctx, log, tail)
 	if err != nil {
 		return err
 	}
@@ -78,33 +79,36 @@ func (l *Ledger) compare(ctx context.Context, log apps.LogReader) error {
 			apply.ErrLogBehind, applied, tail, l.dir)
 	}
 	if same {
-		l.repeatFrom(max(l.lsnOf(head), log.Trimmed()), tail, log.Segments())
+		l.repeatFrom(max(last.LSN, log.Trimmed()), tail, log.Segments())
 		return nil
 	}
 	newest, err := l.newestFrom(ctx, log, tail)
 	if err != nil {
 		return err
 	}
-	if !recoveredAfter(log.Segments(), l.lsnOf(newest)) {
-		return l.unexplained(ctx, log, tail, head)
+	number := head.Number.Uint64()
+	if last.LSN > l.lsnOf(head) {
+		number++ // the open block
 	}
-	return &rollbackTarget{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed()), Head: head.Number.Uint64()}
+	if !recoveredAfter(log.Segments(), l.lsnOf(newest)) {
+		return l.unexplained(ctx, log, tail, number, last)
+	}
+	return &rollbackTarget{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed()), Head: number}
 }
 
 // unexplained returns the error for a head that is not from the log although the log was never
 // recovered.
-func (l *Ledger) unexplained(ctx context.Context, log apps.LogReader, tail consensus.LSN, head *types.Header) error {
-	position, _ := l.positionOf(head)
-	if position.LSN >= tail {
+func (l *Ledger) unexplained(ctx context.Context, log apps.LogReader, tail consensus.LSN, block uint64, last anchor) error {
+	if last.LSN >= tail {
 		return fmt.Errorf("ledger: %w: block %d is from lsn %d, the log ends before lsn %d. Restore the log. If its end is lost for good, move %s away, "+
-			"and the node rebuilds the ledger from the log", apply.ErrLogBehind, head.Number, position.LSN, tail, l.dir)
+			"and the node rebuilds the ledger from the log", apply.ErrLogBehind, block, last.LSN, tail, l.dir)
 	}
-	digest, err := log.DigestAt(ctx, position.LSN)
+	digest, err := log.DigestAt(ctx, last.LSN)
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
 	return fmt.Errorf("ledger: %w: at lsn %d the log has digest %v, block %d was made from %x",
-		apply.ErrDivergence, position.LSN, digest, head.Number, *head.ParentBeaconRoot)
+		apply.ErrDivergence, last.LSN, digest, block, last.Digest[:])
 }
 
 // recoveredAfter reports whether a recovery may have changed the log's entries after an LSN.
@@ -112,30 +116,28 @@ func recoveredAfter(segments []consensus.Segment, lsn consensus.LSN) bool {
 	return slices.ContainsFunc(segments, func(s consensus.Segment) bool { return s.Recovery > 0 && s.Base > lsn })
 }
 
-// cutOff reports whether the segments alone prove that a block is no longer from the log:
-// a recovery ended the block's segment before the block's entry.
-func (l *Ledger) cutOff(h *types.Header, segments []consensus.Segment) bool {
-	position, ok := l.positionOf(h)
-	return ok && slices.ContainsFunc(segments, func(s consensus.Segment) bool {
-		return s.Recovery > 0 && s.Epoch > position.Epoch && s.Base <= position.LSN
+// cutOff reports whether the segments alone prove that an entry is no longer in the log: a recovery
+// ended its segment before it.
+func (a anchor) cutOff(segments []consensus.Segment) bool {
+	return slices.ContainsFunc(segments, func(s consensus.Segment) bool {
+		return s.Recovery > 0 && s.Epoch > a.Epoch && s.Base <= a.LSN
 	})
 }
 
-// isFrom reports whether a block was made from the log, which ends before tail. A block from a
-// trimmed entry counts as the log's.
-func (l *Ledger) isFrom(ctx context.Context, log apps.LogReader, tail consensus.LSN, h *types.Header) (bool, error) {
-	position, ok := l.positionOf(h)
-	if !ok || position.LSN <= log.Trimmed() {
+// isIn reports whether an entry is in the log, which ends before tail. A trimmed entry counts as the
+// log's, and so does the zero anchor.
+func (a anchor) isIn(ctx context.Context, log apps.LogReader, tail consensus.LSN) (bool, error) {
+	if a.LSN <= log.Trimmed() {
 		return true, nil
 	}
-	if position.LSN >= tail {
+	if a.LSN >= tail {
 		return false, nil
 	}
-	digest, err := log.DigestAt(ctx, position.LSN)
+	digest, err := log.DigestAt(ctx, a.LSN)
 	if err != nil {
 		return false, fmt.Errorf("ledger: %w", err)
 	}
-	return common.Hash(digest) == *h.ParentBeaconRoot, nil
+	return digest == a.Digest, nil
 }
 
 // newestFrom returns the newest block that was made from the log. All blocks before it are from the
@@ -151,15 +153,16 @@ func (l *Ledger) newestFrom(ctx context.Context, log apps.LogReader, tail consen
 		if failed != nil {
 			return true
 		}
-		same, err := l.isFrom(ctx, log, tail, h)
-		failed = err
+		end, unreadable := l.endOf(h)
+		same, err := end.isIn(ctx, log, tail)
+		failed = cmp.Or(unreadable, err)
 		return !same
 	})
 	return l.HeaderByNumber(imported + uint64(other)), failed
 }
 
 // repeatFrom makes the ledger apply the entries after lsn again if the log may now hold other
-// entries there. These entries made no block; if they are unchanged, they make none again.
+// entries there. These entries changed nothing; if they are the same, they change nothing again.
 func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segment) {
 	if l.Applied() < tail && !recoveredAfter(segments, lsn) {
 		return
@@ -172,7 +175,16 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segmen
 
 // prepareRollback stores the result of Run. The ledger must then be closed; the next Open rolls back.
 func (l *Ledger) prepareRollback(r *rollbackTarget) error {
-	if err := errors.Join(l.store.db.Put(keyRollBack, r.encode()), l.store.db.SyncKeyValue()); err != nil {
+	// The next block may begin with trimmed entries, which cannot be applied again. It is then open again.
+	next, err := l.spanOf(r.Block + 1)
+	if err != nil {
+		return fmt.Errorf("ledger: roll back: %w", err)
+	}
+	l.exec.Lock()
+	defer l.exec.Unlock()
+	l.exec.span = next.upTo(r.LSN) // Close stores it too
+	batch := l.store.db.NewBatch()
+	if err := errors.Join(putSpan(batch, keyOpen, l.exec.span), batch.Put(keyRollBack, r.encode()), batch.Write(), l.store.db.SyncKeyValue()); err != nil {
 		return fmt.Errorf("ledger: roll back: %w: %w", consensus.ErrFailed, err)
 	}
 	return nil
@@ -244,7 +256,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 				}
 			}
 		}
-		if err := batch.Delete(sendersKey(number, hash)); err != nil {
+		if err := errors.Join(batch.Delete(sendersKey(number, hash)), batch.Delete(spanKey(number))); err != nil {
 			return err
 		}
 		rawdb.DeleteBlock(batch, hash, number)
@@ -269,7 +281,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 func (l *Ledger) dropBlocks(to uint64, head common.Hash) error {
 	batch := l.store.db.NewBatch()
 	rawdb.WriteHeadBlockHash(batch, head)
-	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, sendersPrefix} {
+	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, sendersPrefix, spanPrefix} {
 		if err := batch.DeleteRange(append([]byte{table}, chaindb.Number(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}

@@ -110,7 +110,7 @@ func (l *Ledger) Capture(ctx context.Context) (apps.Snapshot, error) {
 	if err := l.writer.drain(ctx); err != nil {
 		return nil, err
 	}
-	if err := putApplied(l.store.db, l.Applied()); err != nil {
+	if err := l.putProgress(); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
 	iters := [2]ethdb.Iterator{l.store.db.NewIterator(nil, nil), l.store.db.NewIterator(nil, statestore.AfterOld())}

@@ -21,14 +21,29 @@ const rules uint32 = 7
 const oldestRules uint32 = genesis.OldestRules
 
 // StateHashAt returns the ledger's state hash after the entry at lsn: the hash of the newest
-// block from that entry or an earlier one, or of the genesis block. The hash covers the state and
+// block from that entry or an earlier one, or of the genesis block. If a block was open there, its transactions
+// up to lsn are hashed too. The hash covers the state and
 // the whole history, so replicas with equal state hashes are equal up to lsn. Executed blocks count
 // before they are published, so every LSN up to Applied can be asked for. Questions about recent
 // entries rarely access the disk. Errors: consensus.ErrUnwritten if lsn is not applied yet,
 // consensus.ErrCorrupt if the store lacks a header.
 func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
+	h, err := l.HeaderAt(lsn)
+	if err != nil {
+		return consensus.Digest{}, err
+	}
+	next, err := l.spanOf(h.Number.Uint64() + 1)
+	if err != nil {
+		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: %w", lsn, err)
+	}
+	return next.upTo(lsn).stateHash(h), nil
+}
+
+// HeaderAt returns the newest block that has ended at lsn or before, published or not. The errors are as in
+// StateHashAt.
+func (l *Ledger) HeaderAt(lsn consensus.LSN) (*types.Header, error) {
 	if applied := l.Applied(); lsn > applied { // read before newest, which can then only be newer
-		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: applied up to lsn %d: %w", lsn, applied, consensus.ErrUnwritten)
+		return nil, fmt.Errorf("ledger: state hash at lsn %d: applied up to lsn %d: %w", lsn, applied, consensus.ErrUnwritten)
 	}
 	// Walk down to the published head by parent hashes, because newer blocks may not be in the
 	// store yet.
@@ -44,9 +59,9 @@ func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 		h = l.newestAtOrBelow(lsn, h.Number.Uint64())
 	}
 	if h == nil {
-		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: %w: a header is missing from the store", lsn, consensus.ErrCorrupt)
+		return nil, fmt.Errorf("ledger: state hash at lsn %d: %w: a header is missing from the store", lsn, consensus.ErrCorrupt)
 	}
-	return consensus.Digest(h.Hash()), nil
+	return h, nil
 }
 
 // newestAtOrBelow returns the newest published header below number whose block is from lsn or an

@@ -241,6 +241,11 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, receipts []byte, signer
 	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
 	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
+	if b.span != nil {
+		if err := errors.Join(putSpan(batch, spanKey(b.block.NumberU64()), b.span), batch.Delete(keyOpen)); err != nil {
+			return err
+		}
+	}
 	if b.sealed != nil {
 		if err := batch.Put(sealedKey(b.block.NumberU64()), b.sealed); err != nil {
 			return err

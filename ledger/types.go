@@ -12,7 +12,11 @@ import (
 type Position struct {
 	LSN       consensus.LSN
 	Epoch     consensus.Epoch
-	UnixMilli uint64 // never decreases; the header's timestamp is the whole seconds
+	UnixMilli uint64 // never decreases; the header's timestamp is the whole seconds, or less if Span is not 0
+
+	// Span is the number of entries for which the block has been open. Its parentBeaconBlockRoot, its prevRandao
+	// and its parameters belong to the entry at LSN - Span.
+	Span consensus.LSN
 }
 
 // HeadEvent announces a new head, once per block, in chain order and without gaps. A development
@@ -35,7 +39,7 @@ type TransactionState int
 const (
 	TransactionUnknown  TransactionState = iota // never seen here, or forgotten
 	TransactionPending                          // in the pool
-	TransactionInFlight                         // handed to the log, outcome unknown
+	TransactionInFlight                         // handed to the log, or in the open block
 	TransactionIncluded                         // in a block
 	TransactionDropped                          // left the pool without being included
 )

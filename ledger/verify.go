@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -192,14 +193,15 @@ func (c *verification) header(h *types.Header, number uint64, hash common.Hash) 
 		return corrupt("its extraData is not a position in the log")
 	}
 	before, _ := c.positionOf(c.parent)
-	follows := at.LSN > before.LSN || at.LSN == before.LSN && c.dev != nil // see further
+	follows := at.Span < at.LSN && at.LSN-at.Span > before.LSN || at.LSN == before.LSN && c.dev != nil // see further
 	switch {
 	case !follows || at.Epoch < before.Epoch || at.UnixMilli < before.UnixMilli:
 		return corrupt("it has lsn %d, epoch %d, millisecond %d, which do not follow its parent's %d, %d, %d", at.LSN, at.Epoch, at.UnixMilli, before.LSN, before.Epoch, before.UnixMilli)
-	case h.MixDigest != prevRandao(h.ParentHash, at.LSN) && c.dev == nil:
-		return corrupt("its prevRandao does not match lsn %d", at.LSN)
+	case h.MixDigest != prevRandao(h.ParentHash, at.LSN-at.Span) && c.dev == nil:
+		return corrupt("its prevRandao does not match lsn %d", at.LSN-at.Span)
 	}
-	return nil
+	_, err := c.endOf(h)
+	return err
 }
 
 // sealsMatch reports whether the stored seals of a block belong to its header. It does not
@@ -257,10 +259,12 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 		return false, nil
 	}
 	before, ok := c.positionOf(c.parent)
-	var digest consensus.Digest
-	if ok {
-		digest = consensus.Digest(*c.parent.ParentBeaconRoot)
-	} else { // the parent is the genesis block: the digest begins with the network id
+	end, err := c.endOf(c.parent)
+	if err != nil {
+		return false, err
+	}
+	digest := end.Digest
+	if !ok { // the parent is the genesis block: the digest begins with the network id
 		id, err := c.genesis.NetworkID()
 		if err != nil {
 			return false, err
@@ -272,7 +276,8 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 	}
 	room := c.newSpace(b.GasLimit())
 	var raws [][]byte // transactions of the entries that the block is made of, up to next
-	heartbeat := false
+	heartbeat, first := false, at.LSN-at.Span
+	changed := at.Epoch > max(before.Epoch, 1) || before.Span > 0 // a segment may have asked for a block
 	for next := before.LSN + 1; next <= at.LSN; {
 		entries, err := c.query.Log.Read(ctx, next, min(at.LSN+1, next+verifyStep))
 		switch {
@@ -292,15 +297,20 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 			}
 			if consensus.Names(e.Record.App, App) {
 				more, txs, command := c.transactionsOf(e)
-				if !room.put(txs) || command {
+				if e.LSN <= first && (!room.put(txs) || command) {
 					raws, heartbeat = nil, false
 				}
 				raws, heartbeat = append(raws, more...), heartbeat || more != nil && (len(more) == 0 || command)
 			}
-			if digest, next = e.Digest, next+1; e.LSN == at.LSN {
-				return true, sameEntries(b, at, e, raws, heartbeat)
+			if e.LSN == first {
+				if err := sameDigest(b, e); err != nil {
+					return true, err
+				}
 			}
-			if command, invalid := c.command(e.Record.Payload); !e.More || command != nil || invalid != nil {
+			if digest, next = e.Digest, next+1; e.LSN == at.LSN {
+				return true, sameEntries(b, at, e, raws, heartbeat || changed)
+			}
+			if command, invalid := c.command(e.Record.Payload); e.LSN < first && (!e.More || command != nil || invalid != nil) {
 				room, raws, heartbeat = c.newSpace(b.GasLimit()), nil, false
 			}
 		}
@@ -321,7 +331,7 @@ func (c *verification) further(ctx context.Context, b *types.Block, at Position)
 	if _, command, err := c.decode(entries[0].Record); err != nil || command == nil || command.Blocks < 2 {
 		return false, corrupt("its parent is from lsn %d too, which is no command to make several blocks", at.LSN)
 	}
-	return true, sameEntries(b, at, entries[0], nil, true)
+	return true, cmp.Or(sameDigest(b, entries[0]), sameEntries(b, at, entries[0], nil, true))
 }
 
 // transactionsOf returns the records of transactions in an entry, and those that decode. raws is
@@ -353,19 +363,28 @@ func (c *verification) decode(r consensus.Record) (raws [][]byte, command *Comma
 	return raws, nil, err
 }
 
+// sameDigest checks that a block has begun at an entry.
+func sameDigest(b *types.Block, e consensus.Entry) error {
+	if root := b.BeaconRoot(); root == nil || consensus.Digest(*root) != e.Digest {
+		return corrupt("its parentBeaconBlockRoot is not %v, the digest of the log at lsn %d", e.Digest, e.LSN)
+	}
+	return nil
+}
+
 // sameEntries checks that a block was made from entries with these transactions. e is the last of
 // the entries; heartbeat reports whether one of them has no transactions. Transactions that are not
 // in the block were skipped.
 func sameEntries(b *types.Block, at Position, e consensus.Entry, raws [][]byte, heartbeat bool) error {
-	switch root := b.BeaconRoot(); {
-	case root == nil || consensus.Digest(*root) != e.Digest:
-		return corrupt("its parentBeaconBlockRoot is not %v, the digest of the log at lsn %d", e.Digest, e.LSN)
+	switch {
 	case !consensus.Names(e.Record.App, App) || e.Epoch != at.Epoch || e.UnixMilli != at.UnixMilli:
 		return corrupt("the entry at lsn %d is of %q in epoch %d, millisecond %d; the block says epoch %d, millisecond %d", e.LSN, e.Record.App, e.Epoch, e.UnixMilli, at.Epoch, at.UnixMilli)
 	case len(b.Transactions()) == 0 && !heartbeat:
 		return corrupt("the block is empty, and its entries up to lsn %d have %d transactions and no heartbeat", e.LSN, len(raws))
 	}
 	for _, tx := range b.Transactions() {
+		if vm.IsChange(tx) { // from a segment, and not from an entry
+			continue
+		}
 		raw, err := tx.MarshalBinary()
 		if err != nil {
 			return corrupt("transaction %v: %w", tx.Hash(), err)

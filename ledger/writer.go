@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger/txpool"
 )
 
@@ -94,35 +96,92 @@ func (w *writer) stop() error {
 	return w.err
 }
 
-// publish makes b's block the published head, then informs the pool, then the subscribers. When a
-// subscriber hears of a head, that head can be queried and the pool's pending nonces match it.
+// publish makes b's block the published head, or shows its step of the open block. Then it informs the pool,
+// and then the subscribers. When a subscriber hears of a head, that head can be queried and the pool's pending
+// nonces match it.
 func (l *Ledger) publish(b *executed) {
 	if b.next != nil {
 		l.next.Store(b.next)
 	}
-	next := l.next.Load()
-	if b.block == nil {
-		if len(b.skipped) > 0 || b.next != nil {
-			l.pool.Applied(txpool.Applied{Header: l.show(*next, l.CurrentHeader()), Skipped: b.skipped})
+	news := txpool.Applied{Skipped: b.skipped, Touched: b.touched[min(b.announced, len(b.touched)):]}
+	switch {
+	case b.block != nil:
+		if l.showBlock(b); b.imported { // there are no clients yet
+			return
 		}
+		news.Included = b.block.Transactions()[b.announced:]
+	case b.open != nil:
+		news.Included = l.showOpen(b.open, b.announced)
+	case len(b.skipped) == 0 && b.next == nil:
 		return
 	}
-	hash := b.block.Hash()
-	header := b.block.Header()
+	next := l.NextParameters()
+	if b.block != nil || b.next != nil {
+		l.changed.Store(b.changed)
+	}
+	if b.next != nil || next.BlockPeriod > 0 && (b.block != nil || b.open != nil && b.announced == 0) {
+		wait.Notify(l.moved)
+	}
+	news.Header, news.Open = l.show(next, l.CurrentHeader()), len(l.Pending().open)
+	l.pool.Applied(news)
+	if !b.begun.IsZero() && (b.block != nil || b.open != nil) {
+		l.pace.observe(len(news.Included), time.Since(b.begun))
+	}
+	if b.block != nil {
+		l.metrics.transactions.Add(float64(len(b.block.Transactions())))
+		l.metrics.gas.Add(float64(b.block.GasUsed()))
+		position, _ := l.positionOf(l.CurrentHeader())
+		l.heads.Send(HeadEvent{Block: b.block, Receipts: b.receipts, Logs: b.logs, Position: position})
+	}
+}
+
+// showBlock makes a stored block the published head.
+func (l *Ledger) showBlock(b *executed) {
+	hash, header := b.block.Hash(), b.block.Header()
 	l.recent.headers.Add(hash, header)
 	l.recent.blocks.Add(hash, b.block)
 	l.recent.receipts.Add(hash, b.receipts)
 	l.head.Store(header)
 	l.unwritten.Delete(hash)
-	if b.imported { // there are no clients yet
-		return
+	if v := l.shown.Swap(nil); v != nil {
+		l.spans.Delete(b.block.NumberU64())
+		close(v.ended)
 	}
-	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped, Touched: b.touched})
-	if !b.begun.IsZero() {
-		l.pace.observe(len(b.block.Transactions()), time.Since(b.begun))
-	}
-	l.metrics.transactions.Add(float64(len(b.block.Transactions())))
-	l.metrics.gas.Add(float64(b.block.GasUsed()))
-	position, _ := l.positionOf(header)
-	l.heads.Send(HeadEvent{Block: b.block, Receipts: b.receipts, Logs: b.logs, Position: position})
 }
+
+// A block costs each node as much as some twenty transfers in it. So a ledger under load asks for a
+// pause between blocks, in which the transactions of the whole network gather.
+const (
+	// rest is added to the time that a block takes on this node.
+	rest = 5 * time.Millisecond
+	// loadedBlocks is the number of blocks for which a block with several transactions shows load. A
+	// client that waits for each receipt makes no such block, and so never waits for the interval.
+	loadedBlocks = 4
+)
+
+// pace derives the interval between blocks from the last blocks.
+type pace struct {
+	interval atomic.Int64 // time.Duration
+
+	// Owned by the writer.
+	loaded int           // blocks until the load counts as gone
+	last   time.Duration // the latency of the last block
+}
+
+// observe notes a published block. latency is the time since its first entry reached the ledger. It
+// includes the waits for earlier blocks and for the CPU, so blocks grow until the node keeps up.
+func (p *pace) observe(transactions int, latency time.Duration) {
+	steady := min(latency, p.last) // one slow block must not delay the next
+	p.last, p.loaded = latency, max(p.loaded-1, 0)
+	if transactions > 1 {
+		p.loaded = loadedBlocks
+	}
+	interval := min(steady+rest, consensus.MaxInterval)
+	if p.loaded == 0 {
+		interval = 0
+	}
+	p.interval.Store(int64(interval))
+}
+
+// Interval implements apply.BatchInterval. It counts from the last group, so a quiet network has no delay.
+func (l *Ledger) Interval() time.Duration { return time.Duration(l.pace.interval.Load()) }

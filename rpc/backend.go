@@ -48,8 +48,12 @@ type Backend interface {
 	TransactionStatus(hash common.Hash) ledger.TransactionStatus
 	// Outcome returns what an applied entry did to the ledger.
 	Outcome(e consensus.Entry) ledger.Outcome
-	// StateHashAt returns the hash of the newest block from lsn or an earlier entry.
-	StateHashAt(lsn consensus.LSN) (consensus.Digest, error)
+	// HeaderAt returns the newest block that has ended at lsn or before.
+	HeaderAt(lsn consensus.LSN) (*types.Header, error)
+
+	// Pending returns the head with the open block. AwaitBlockOf waits while that block has a transaction.
+	Pending() ledger.Moment
+	AwaitBlockOf(ctx context.Context, hash common.Hash) error
 	// Verify checks stored blocks. A bad block is a *ledger.BadBlockError. When ctx ends, Verify
 	// returns ctx's error and its result so far.
 	Verify(ctx context.Context, q ledger.VerifyQuery) (ledger.Verified, error)

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -129,7 +130,7 @@ func (api *blockAPI) GetTransactionByHash(hash common.Hash) *ethjson.Transaction
 	if tx, blockHash, _, index, ok := api.backend.Transaction(hash); ok {
 		return api.chain.Forms.Transaction(tx, api.backend.HeaderByHash(blockHash), blockHash, index)
 	}
-	if tx := api.pool.Get(hash); tx != nil {
+	if tx := api.waiting(hash); tx != nil {
 		return api.chain.Forms.Pending(tx)
 	}
 	// The transaction may have moved from the pool into a block between the two lookups.
@@ -137,6 +138,11 @@ func (api *blockAPI) GetTransactionByHash(hash common.Hash) *ethjson.Transaction
 		return api.chain.Forms.Transaction(tx, api.backend.HeaderByHash(blockHash), blockHash, index)
 	}
 	return nil
+}
+
+// waiting returns a transaction of the pool or of the open block, or nil.
+func (n *node) waiting(hash common.Hash) *types.Transaction {
+	return cmp.Or(n.pool.Get(hash), n.backend.OpenTransaction(hash))
 }
 
 // GetTransactionByBlockNumberAndIndex returns a transaction by its place.
@@ -164,9 +170,9 @@ func (api *blockAPI) GetTransactionReceipt(hash common.Hash) *ethjson.Receipt {
 // GetRawTransactionByHash returns the encoding of an included or pending transaction, "0x" if there
 // is none.
 func (api *blockAPI) GetRawTransactionByHash(hash common.Hash) (hexutil.Bytes, error) {
-	tx, _, _, _, ok := api.backend.Transaction(hash)
-	if !ok {
-		if tx = api.pool.Get(hash); tx == nil {
+	tx := api.waiting(hash)
+	if tx == nil {
+		if tx, _, _, _, _ = api.backend.Transaction(hash); tx == nil {
 			return nil, nil
 		}
 	}
@@ -205,14 +211,15 @@ func (api *blockAPI) GetBlockAccessList(ref gethrpc.BlockNumberOrHash) (any, err
 // nonce. It is null if there is none, also if the nonce was used in another way (EIP-7702, or a
 // contract that created a contract).
 func (api *blockAPI) GetTransactionBySenderAndNonce(ctx context.Context, account common.Address, nonce hexutil.Uint64) (*ethjson.Transaction, error) {
+	pending, queued := api.pool.ContentFrom(account) // in the order in which a transaction moves
+	open := api.backend.Pending().Open()
 	number, ok, err := api.nonceUsedIn(ctx, account, uint64(nonce))
 	if err != nil {
 		return nil, err
 	}
 	if !ok {
-		pending, queued := api.pool.ContentFrom(account)
-		for _, tx := range slices.Concat(pending, queued) {
-			if tx.Nonce() == uint64(nonce) {
+		for _, tx := range slices.Concat(open, pending, queued) {
+			if from, _ := types.Sender(api.chain.Signer, tx); from == account && tx.Nonce() == uint64(nonce) {
 				return api.chain.Forms.Pending(tx), nil
 			}
 		}

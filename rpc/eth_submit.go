@@ -65,6 +65,9 @@ func (n *node) add(ctx context.Context, tx *types.Transaction) error {
 		return errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
 	}
 	err := n.pool.Submit(ctx, tx, jsonrpc.Arrival(ctx))
+	if err != nil && n.backend.OpenTransaction(tx.Hash()) != nil {
+		return gethpool.ErrAlreadyKnown // "nonce too low" without a receipt would mean that it was replaced
+	}
 	if errors.Is(err, consensus.ErrNoSpace) {
 		return jsonrpc.Busyf("%v", err)
 	}
@@ -84,7 +87,7 @@ func (n *node) journal(ctx context.Context) error {
 func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
 	bounded, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(n.opts.SyncTimeout))
 	defer cancel()
-	if n.pool.Await(bounded, hash) != nil { // also if the node stops
+	if n.pool.Await(bounded, hash) != nil || n.backend.AwaitBlockOf(bounded, hash) != nil { // also if the node stops
 		if err := n.journal(context.WithoutCancel(ctx)); err != nil {
 			return err
 		}

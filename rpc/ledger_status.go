@@ -36,7 +36,7 @@ type transactionStatus struct {
 }
 
 // TransactionStatus returns the state of a transaction. "inflight" means that this node is appending
-// it; other nodes say "pending".
+// it, while other nodes say "pending", or that it is executed and waits for the end of its block.
 func (api *ledgerAPI) TransactionStatus(hash common.Hash) transactionStatus {
 	s := api.backend.TransactionStatus(hash)
 	answer := transactionStatus{Status: transactionStates[s.State], Reason: s.Reason}
@@ -93,6 +93,10 @@ type ledgerParameters struct {
 	Heartbeat  hexutil.Uint64 `json:"heartbeat"`  // seconds between empty blocks; 0: none
 	MaxTxGas   hexutil.Uint64 `json:"maxTxGas"`   // largest gas limit of a transaction
 	MaxTxBytes hexutil.Uint64 `json:"maxTxBytes"` // longest encoding of a transaction
+
+	BlockPeriod        hexutil.Uint64 `json:"blockPeriod"`        // least seconds between two blocks
+	GasPerSecond       hexutil.Uint64 `json:"gasPerSecond"`       // budget of the chain; 0: none
+	SenderGasPerSecond hexutil.Uint64 `json:"senderGasPerSecond"` // budget of one sender; 0: none
 }
 
 // Parameters returns the ledger's parameters for the next block. Only a new segment of the log
@@ -102,6 +106,7 @@ func (api *ledgerAPI) Parameters() ledgerParameters {
 	return ledgerParameters{
 		GasLimit: hexutil.Uint64(p.GasLimit), BaseFee: (*hexutil.Big)(p.BaseFee.ToBig()), Coinbase: p.Coinbase,
 		Heartbeat: hexutil.Uint64(p.Heartbeat), MaxTxGas: hexutil.Uint64(p.MaxTxGas), MaxTxBytes: hexutil.Uint64(p.MaxTxBytes),
+		BlockPeriod: hexutil.Uint64(p.BlockPeriod), GasPerSecond: hexutil.Uint64(p.GasPerSecond), SenderGasPerSecond: hexutil.Uint64(p.SenderGasPerSecond),
 	}
 }
 

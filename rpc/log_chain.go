@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
@@ -23,12 +22,8 @@ func (logChain) App() string { return ledger.App }
 func (c logChain) Head() logapi.Block { return newLogBlock(c.CurrentHeader()) }
 
 func (c logChain) BlockAt(lsn consensus.LSN) (block logapi.Block, ok bool) {
-	hash, err := c.StateHashAt(lsn)
-	if err != nil {
-		return block, false
-	}
-	h := c.HeaderByHash(common.Hash(hash))
-	if h == nil {
+	h, err := c.HeaderAt(lsn)
+	if err != nil || h.Number.Cmp(c.CurrentHeader().Number) > 0 {
 		return block, false
 	}
 	return newLogBlock(h), true

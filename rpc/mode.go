@@ -46,8 +46,8 @@ func (p production) PendingBlock() *types.Block {
 	return types.NewBlock(next, &types.Body{Withdrawals: types.Withdrawals{}}, nil, trie.NewStackTrie(nil))
 }
 
-func (p production) WithPendingState(ctx context.Context, head *types.Header, f func(*state.StateDB) error) error {
-	return p.n.backend.WithState(ctx, head, f)
+func (p production) WithPendingState(ctx context.Context, _ *types.Header, f func(*state.StateDB) error) error {
+	return p.n.backend.Pending().WithState(ctx, f)
 }
 
 // FirstComplete is above 0 on a chain that began with a state dump.
@@ -59,7 +59,7 @@ func (p production) FirstComplete() uint64 {
 	return oldest + 1
 }
 
-func (production) EstimatesPending() bool                                         { return false }
+func (production) EstimatesPending() bool                                         { return true }
 func (production) PrepareCall(context.Context, *ethjson.CallArgs, *state.StateDB) {}
 func (production) Announced(number uint64, _ bool) uint64                         { return number }
 func (production) Forked() bool                                                   { return false }

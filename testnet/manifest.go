@@ -31,6 +31,7 @@ type Manifest struct {
 	Permissioned bool              `toml:"permissioned"` // only Accounts may send and deploy
 	DedupWindow  uint64            `toml:"dedup_window"` // W; 0: the default of a genesis. The last W entries are never trimmed
 	Apps         []string          `toml:"apps"`         // the applications beside the ledger
+	BlockPeriod  time.Duration     `toml:"block_period"` // the least time between two blocks; whole seconds
 	Heartbeat    time.Duration     `toml:"heartbeat"`    // an idle chain makes an empty block after this time; whole seconds, 0: never
 	Faults       []Fault           `toml:"fault"`        // in order
 }
@@ -139,6 +140,9 @@ func (m Manifest) Validate() error {
 	}
 	if last := m.Port(m.Processes(), 0) - 1; m.BasePort < 1024 || last > 65535 {
 		bad("base_port: %d, and the last port %d; want them between 1024 and 65535", m.BasePort, last)
+	}
+	if m.BlockPeriod < 0 || m.BlockPeriod%time.Second != 0 {
+		bad("block_period: %v, want whole seconds", m.BlockPeriod)
 	}
 	if m.Heartbeat < 0 || m.Heartbeat%time.Second != 0 {
 		bad("heartbeat: %v, want whole seconds", m.Heartbeat)

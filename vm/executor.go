@@ -46,8 +46,9 @@ type Env struct {
 	AllowEmpty bool
 	// RecordWrites asks for Result.Written. It is not in the header.
 	RecordWrites bool
-	// Referee may be nil. It is not in the header.
-	Referee Referee
+	// Referee and Observer may be nil. They are not in the header.
+	Referee  Referee
+	Observer Observer
 }
 
 // Result is the outcome of a batch. Its memory belongs to the caller.
@@ -144,36 +145,19 @@ func (x *Executor) Signer() types.Signer { return x.signer }
 // Errors: errInvalidEnv, or an error of the state database or of Env.Referee. None depends on a transaction or on
 // the content of the state.
 func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs []*types.Transaction) (*Result, error) {
-	x = x.at(env.Number)
-	header, err := x.newHeader(parent, env)
+	b, err := x.Begin(st, parent, env)
 	if err != nil {
 		return nil, err
 	}
-	run := newBlockRun(x, st, header, env.Limits)
-	defer run.release()
-	if env.RecordWrites {
-		run.accounts.written = &run.Written
+	defer b.Release()
+	skipped, err := b.Offer(txs, env.Referee, nil)
+	if err != nil {
+		return nil, err
 	}
-
-	run.begin(parent)
-	if err := st.Error(); err != nil {
-		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
+	if len(b.run.txs) == 0 && !env.AllowEmpty {
+		return &Result{Skipped: skipped}, nil
 	}
-	if err := run.applyChanges(env.Changes); err != nil {
-		return nil, fmt.Errorf("block %d: %w", env.Number, err)
-	}
-	for i, tx := range txs {
-		if err := run.offer(i, tx, env.Referee); err != nil {
-			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", env.Number, i, tx.Hash(), err)
-		}
-	}
-	if len(run.txs) == 0 && !env.AllowEmpty {
-		return &Result{Skipped: run.Skipped}, nil
-	}
-	if err := run.finish(&types.Body{Transactions: run.txs, Withdrawals: types.Withdrawals{}}); err != nil {
-		return nil, fmt.Errorf("block %d: %w", env.Number, err)
-	}
-	return new(run.Result), nil
+	return b.Finish(env.Extra)
 }
 
 // Preview is Execute for a block that is only shown to clients. It computes no state root, so st
@@ -246,6 +230,7 @@ type blockRun struct {
 	rules  params.Rules
 	evm    *gethvm.EVM
 	gas    *core.GasPool
+	budget Budget // nil: none
 	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped, and of the judge's gas
 
 	last *core.ExecutionResult // of the last included transaction
@@ -318,6 +303,9 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 		return err
 	}
 	msg, err := r.x.messageOf(tx, r.x.signer, r.header.BaseFee)
+	if err == nil && r.budget != nil {
+		err = r.budget.Admit(msg.From, msg.GasLimit)
+	}
 	if err != nil {
 		return err
 	}
@@ -343,6 +331,9 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 		return err
 	}
 	r.include(tx, msg, result)
+	if r.budget != nil {
+		r.budget.Charge(msg.From, result.UsedGas)
+	}
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/holiman/uint256"
 )
 
 // A recorder is the EVM's view of the state. It records the accounts that a transaction calls,
@@ -24,6 +25,7 @@ type recorder struct {
 	creator  common.Address   // of the newest contract
 	created  []Creation       // by the running transaction, even if undone later
 	written  *[]common.Hash   // receives the keys of SetState; nil: nobody needs them
+	observer Observer         // nil: none
 }
 
 // A Creation is a contract that a transaction has created.
@@ -52,6 +54,7 @@ func (r *recorder) SetNonce(a common.Address, nonce uint64, reason tracing.Nonce
 	if reason == tracing.NonceChangeContractCreator {
 		r.creator = a
 	}
+	r.changes(a)
 	r.StateDB.SetNonce(a, nonce, reason)
 }
 
@@ -124,5 +127,28 @@ func (r *recorder) SetState(account common.Address, key, value common.Hash) comm
 	if r.written != nil {
 		*r.written = append(*r.written, key)
 	}
+	if r.observer != nil {
+		r.observer.TouchSlot(account, key)
+	}
 	return r.StateDB.SetState(account, key, value)
+}
+
+// AddBalance implements go-ethereum's vm.StateDB.
+func (r *recorder) AddBalance(a common.Address, amount *uint256.Int, reason tracing.BalanceChangeReason) uint256.Int {
+	r.changes(a)
+	return r.StateDB.AddBalance(a, amount, reason)
+}
+
+// SubBalance implements go-ethereum's vm.StateDB.
+func (r *recorder) SubBalance(a common.Address, amount *uint256.Int, reason tracing.BalanceChangeReason) uint256.Int {
+	r.changes(a)
+	return r.StateDB.SubBalance(a, amount, reason)
+}
+
+// changes tells the observer of an account. Nonces and balances suffice, because a transaction that sets
+// an account's code or destroys the account also sets its nonce (EIP-161, EIP-6780, EIP-7702).
+func (r *recorder) changes(a common.Address) {
+	if r.observer != nil {
+		r.observer.TouchAccount(a)
+	}
 }

@@ -34,7 +34,7 @@ func (d development) Apply(ctx context.Context, g ledger.Group) (results []any, 
 		g.Refusal = errForkVotes
 	}
 	execute := func(draft *ledger.Draft) error {
-		made, err := d.execute(ctx, draft)
+		made, err := d.extend(ctx, draft)
 		if made {
 			draft.Put(keyCheats, d.cheats.Load().encode())
 		}
@@ -51,6 +51,9 @@ func (d development) Apply(ctx context.Context, g ledger.Group) (results []any, 
 			continue
 		}
 		before, err := d.core.Apply(g.Slice(first, i), execute)
+		if err == nil {
+			err = d.core.EndOpenBlock(execute) // commands work on whole blocks
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -184,6 +187,18 @@ func (d *Chain) change(ctx context.Context, c *cheats, g ledger.Group, command *
 	return new(CheatResult), d.returnToGenesis(ctx, c, e)
 }
 
+// extend is execute for entries that are no commands. They follow the block period and the gas budgets, except
+// in a fork, which must be able to repeat an execution.
+func (d *Chain) extend(ctx context.Context, draft *ledger.Draft) (made bool, err error) {
+	if !d.core.Parameters().Paced() || d.Fork() != nil {
+		return d.execute(ctx, draft)
+	}
+	if made, err = draft.Extend(d.commit); made {
+		d.useUp(draft)
+	}
+	return made, err
+}
+
 // execute makes the block of a draft, if it has one, with the clock and the state that commands have
 // left. The caller stores the new cheats with the block.
 func (d *Chain) execute(ctx context.Context, draft *ledger.Draft) (made bool, err error) {
@@ -227,7 +242,15 @@ func (d *Chain) runOnAmended(ctx context.Context, env vm.Env, txs []*types.Trans
 	if err != nil || out.Block == nil {
 		return out, 0, err
 	}
-	return out, before + 1, d.core.Commit(out.Block, before+1, func(rules params.Rules, number uint64) (common.Hash, error) {
+	number, err = d.commit(st, out)
+	return out, number, err
+}
+
+// commit is the ledger.Committer of a development chain.
+func (d *Chain) commit(st *state.StateDB, out *vm.Result) (uint64, error) {
+	before, _ := d.stateAfter(d.core.Newest())
+	idle := d.idleBefore(d.core.Newest())
+	return before + 1, d.core.Commit(out.Block, before+1, func(rules params.Rules, number uint64) (common.Hash, error) {
 		root, update, err := st.CommitWithUpdate(rules, number)
 		if err == nil {
 			err = d.storeNames(update, keysOf(out, idle))

@@ -361,7 +361,7 @@ func (a *adoption) completeForks() {
 	}
 }
 
-// adoptPeriod turns the last time between two empty blocks into the heartbeat.
+// adoptPeriod takes over the last block period, and the last time between two empty blocks as the heartbeat.
 func (a *adoption) adoptPeriod() {
 	period, idle, empty := number(0), number(0), true
 	if a.client.kind() == foreign.BFT {
@@ -372,9 +372,13 @@ func (a *adoption) adoptPeriod() {
 		idle = *cmp.Or(s.EmptyBlockPeriodSeconds, s.XEmptyBlockPeriodSeconds, &idle)
 		empty = *cmp.Or(s.CreateEmptyBlocks, &empty)
 	}
+	if period > 0 && a.Ledger.BlockPeriod == 0 {
+		a.Ledger.BlockPeriod = min(uint64(period), maxBlockPeriod)
+		a.note("taken over: the block period of %d s", a.Ledger.BlockPeriod)
+	}
 	if seconds := min(uint64(max(period, idle)), MaxHeartbeat); empty && seconds > 0 && a.Ledger.Heartbeat == 0 {
 		a.Ledger.Heartbeat = seconds
-		a.note("taken over: the block period, as a heartbeat of %d s; transactions do not wait for it", seconds)
+		a.note("taken over: empty blocks, as a heartbeat of %d s", seconds)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/consensus/wait"
 )
 
 // Applied is the outcome of an entry of the log, from any node.
@@ -17,7 +19,10 @@ type Applied struct {
 	// Header is the head after the entry, in the form of Chain.CurrentHeader. If nothing was
 	// included it is the previous head.
 	Header *types.Header
-	// Included are the transactions of the block, in order, with cached senders.
+	// Open is the number of transactions in the open block after Header.
+	Open int
+
+	// Included are the transactions that the entry has added to a block, in order, with cached senders.
 	Included []*types.Transaction
 	// Skipped are the transactions that were not valid at their turn.
 	Skipped []Skipped
@@ -45,6 +50,7 @@ type Skipped struct {
 //	                                       sender's first, the nonce is read again
 //	insufficient funds                     kept; the sender is held until the state has changed
 //	block gas limit reached                kept, unless it does not fit an empty block either
+//	ErrDeferred                            kept
 //	anything else: permissions, gas, type  dropped as permanently invalid
 //
 // A nonce can also advance without a transaction of the account: by an EIP-7702 authorization, or
@@ -65,7 +71,10 @@ func (p *Pool) Applied(a Applied) {
 func (p *Pool) apply(a Applied) (gapped []common.Address) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.head.Store(a.Header)
+	if p.head.Swap(a.Header).Number.Cmp(a.Header.Number) != 0 && p.mu.waiting > 0 {
+		wait.Notify(p.wake) // the next block has a new Allowance
+	}
+	p.mu.open = a.Open
 	p.mu.applied++
 	now := p.opts.Now()
 	if p.mu.moved != nil {
@@ -129,7 +138,7 @@ func (p *Pool) announceUnseen(included []*types.Transaction) {
 
 // final reports whether a transaction that was skipped for a reason is always dropped.
 func final(reason error) bool {
-	return !slices.ContainsFunc([]error{core.ErrNonceTooHigh, core.ErrInsufficientFunds, core.ErrInsufficientFundsForTransfer, core.ErrGasLimitReached},
+	return !slices.ContainsFunc([]error{core.ErrNonceTooHigh, core.ErrInsufficientFunds, core.ErrInsufficientFundsForTransfer, core.ErrGasLimitReached, ErrDeferred},
 		func(passing error) bool { return errors.Is(reason, passing) })
 }
 
@@ -207,6 +216,7 @@ func (p *Pool) skipped(s *sender, e *entry, reason error, unused bool, now time.
 	case errors.Is(reason, core.ErrInsufficientFunds), errors.Is(reason, core.ErrInsufficientFundsForTransfer):
 		s.setback = true
 		p.hold(s, lacksFunds, now)
+	case errors.Is(reason, ErrDeferred):
 	case errors.Is(reason, core.ErrGasLimitReached):
 		if unused { // the limit was lowered, and no header has shown it yet
 			p.drop(s, e, txpool.ErrGasLimit, now)

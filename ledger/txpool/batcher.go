@@ -16,13 +16,14 @@ import (
 
 // taken is a batch between take and release.
 type taken struct {
-	senders []*sender // in the order of the line
-	txs     []*types.Transaction
-	entries []*entry       // of txs
-	hints   []keyhint.Hint // for txs
-	gas     uint64         // sum of the gas limits
-	items   int            // sum of the sizes in a payload
-	weight  int            // from 1 to fullWeight
+	senders  []*sender // in the order of the line
+	txs      []*types.Transaction
+	entries  []*entry       // of txs
+	hints    []keyhint.Hint // for txs
+	gas      uint64         // sum of the gas limits
+	expected uint64         // sum of the results of ration.grant
+	items    int            // sum of the sizes in a payload
+	weight   int            // from 1 to fullWeight
 }
 
 // fullWeight is the weight of a batch that has reached one of its limits.
@@ -53,24 +54,36 @@ func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 // longBacklog is the number of executable transactions from which take may leave a sender out.
 const longBacklog = 64
 
-// take returns the next batch, or nil if nothing is executable. The batch's transactions are in
+// take returns the next batch, or nil if nothing is executable within the allowance, which may be nil.
+// The batch's transactions are in
 // flight until release. The first transaction that does not fit ends the batch, so that small
 // transactions cannot overtake a large one for ever.
 //
 // A batch with all senders would be the only one in flight, so ordering, execution and writing
 // could not overlap. If several batches are waiting, take therefore leaves about half of the
 // senders with a long backlog for the next batch.
-func (p *Pool) take(limits batch.Limits) *taken {
+func (p *Pool) take(limits batch.Limits, allowance Allowance) *taken {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var (
-		head  = p.head.Load()
-		t     = new(taken)
-		unfit []*sender
-		open  = true
-		quota = max(2*limits.Transactions, p.mu.waiting/2)
+		head   = p.head.Load()
+		t      = new(taken)
+		unfit  []*sender
+		open   = true
+		quota  = max(2*limits.Transactions, p.mu.waiting/2)
+		ration = p.rationOf(allowance)
 	)
-	for s := p.mu.line.front; s != nil; s = p.mu.line.next(s) {
+	add := func(s *sender, e *entry) bool {
+		expected, granted := ration.grant(s, e)
+		if !granted {
+			return false
+		}
+		if open = t.add(e, head.GasLimit, limits); open {
+			s.flightEnd, t.expected = e.nonce+1, t.expected+expected
+		}
+		return open
+	}
+	for s := p.mu.line.front; s != nil && open && !ration.empty(); s = p.mu.line.next(s) {
 		if quota <= 0 && s.ready >= longBacklog {
 			continue
 		}
@@ -79,25 +92,18 @@ func (p *Pool) take(limits batch.Limits) *taken {
 			unfit = append(unfit, s)
 			continue
 		}
-		if open = t.add(e, head.GasLimit, limits); !open {
-			break
+		if add(s, e) {
+			t.senders = append(t.senders, s)
+			quota -= s.ready
 		}
-		s.flightEnd = e.nonce + 1
-		t.senders = append(t.senders, s)
-		quota -= s.ready
 	}
 	rest := slices.Clone(t.senders)
 	for round := 1; open && len(rest) > 0; round++ {
 		more := rest[:0]
 		for _, s := range rest {
-			if round == s.ready || s.list[round].fits(head) != nil {
-				continue
+			if open && round < s.ready && s.list[round].fits(head) == nil && add(s, s.list[round]) {
+				more = append(more, s)
 			}
-			if open = t.add(s.list[round], head.GasLimit, limits); !open {
-				break
-			}
-			s.flightEnd = s.list[round].nonce + 1
-			more = append(more, s)
 		}
 		rest = more
 	}
@@ -112,6 +118,7 @@ func (p *Pool) take(limits batch.Limits) *taken {
 	if len(t.txs) == 0 {
 		return nil
 	}
+	p.mu.expected += t.expected
 	if t.weight = fullWeight; open {
 		t.weigh(head.GasLimit, limits)
 	}
@@ -123,6 +130,7 @@ func (p *Pool) take(limits batch.Limits) *taken {
 func (p *Pool) release(t *taken, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.mu.expected -= t.expected
 	if err != nil {
 		slices.Reverse(t.senders)
 	}
@@ -176,6 +184,9 @@ type BatcherOptions struct {
 	// Pace returns the time that the ledger wants between two blocks now, and whether the batcher must
 	// keep it. Otherwise the log's leader keeps it. nil: no time.
 	Pace func() (interval time.Duration, keep bool)
+	// Allowance returns the gas that the ledger would take now. It, or its result, is nil if there is no bound.
+	Allowance func() Allowance
+
 	// MinBackoff and MaxBackoff bound the pause after a failed append, which doubles with each
 	// failure. Defaults 20 ms and 5 s.
 	MinBackoff, MaxBackoff time.Duration
@@ -198,8 +209,9 @@ func (o *BatcherOptions) ensureDefaults() {
 }
 
 const (
-	recheckInterval = 100 * time.Millisecond // between two reads of held senders
-	tidyInterval    = 10 * time.Second       // between two checks of the clock on an idle node
+	recheckInterval   = 100 * time.Millisecond // between two reads of held senders
+	allowanceInterval = 50 * time.Millisecond  // between two looks at a used up Allowance, which grows with time
+	tidyInterval      = 10 * time.Second       // between two checks of the clock on an idle node
 	// recordsPerInterval bounds the small records of a node in one block, because every member
 	// verifies the signature of each.
 	recordsPerInterval = 3
@@ -240,6 +252,9 @@ func NewBatcher(pool *Pool, propose ProposeFunc, opts BatcherOptions) *Batcher {
 	opts.ensureDefaults()
 	if opts.Pace == nil {
 		opts.Pace = func() (time.Duration, bool) { return 0, false }
+	}
+	if opts.Allowance == nil {
+		opts.Allowance = func() Allowance { return nil }
 	}
 	return &Batcher{pool: pool, propose: propose, opts: opts, returned: make(chan outcome)}
 }
@@ -286,11 +301,12 @@ func (b *Batcher) step(ctx context.Context, now time.Time) time.Time {
 			}
 			return earlier(next, at)
 		}
-		t := b.pool.take(batch.Limits{Transactions: b.opts.MaxTransactions, Bytes: b.opts.MaxBytes})
-		if t == nil {
-			continue // no transaction fitted, and take has dropped those
+		t := b.pool.take(batch.Limits{Transactions: b.opts.MaxTransactions, Bytes: b.opts.MaxBytes}, b.opts.Allowance())
+		if t != nil {
+			b.start(ctx, t, now)
+		} else if b.pool.await(waiting+1) == waiting { // otherwise take has dropped some, or others have arrived
+			return earlier(next, now.Add(allowanceInterval))
 		}
-		b.start(ctx, t, now)
 	}
 	b.pool.await(math.MaxInt) // until an append returns
 	return next

@@ -192,7 +192,7 @@ func TestLongBacklogs(t *testing.T) {
 	f.add(single)
 	limits := batch.Limits{Transactions: 10, Bytes: batch.MaxBytes}
 	for i, senders := range []int{3, 1, 1} {
-		got := f.take(limits)
+		got := f.take(limits, nil)
 		require.Len(t, got.senders, senders, "batch %d", i)
 		require.Len(t, got.txs, limits.Transactions)
 		require.Equal(t, i == 0, slices.Contains(got.txs, single))

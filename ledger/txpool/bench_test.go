@@ -81,7 +81,7 @@ func BenchmarkHead(b *testing.B) {
 	heads := 0
 	b.ReportAllocs()
 	for b.Loop() {
-		t := p.take(batch.Limits{Transactions: 100, Bytes: batch.MaxBytes})
+		t := p.take(batch.Limits{Transactions: 100, Bytes: batch.MaxBytes}, nil)
 		start := time.Now()
 		p.Applied(Applied{Header: p.head.Load(), Included: t.txs})
 		applied += time.Since(start)

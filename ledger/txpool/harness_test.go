@@ -279,7 +279,7 @@ func (f *fixture) apply(txs ...*types.Transaction) Applied {
 
 func (f *fixture) takeAll() *taken {
 	f.t.Helper()
-	t := f.take(batch.Limits{Transactions: batch.MaxTransactions, Bytes: batch.MaxBytes})
+	t := f.take(batch.Limits{Transactions: batch.MaxTransactions, Bytes: batch.MaxBytes}, nil)
 	checkPool(f.t, f.Pool)
 	return t
 }

@@ -30,6 +30,9 @@ type message struct {
 	Answers  bool      // this message and the earlier ones have what the question asked for
 	Head     uint64    // with an answer: the number of the newest published block
 	Takes    bool      // the sending node lets the receiving one append
+	// With an answer: the transactions in the open block after Head. Version 1.0 has no open blocks, and
+	// refuses this field.
+	Open uint64 `rlp:"optional"`
 }
 
 // A txCopy is a waiting transaction.
@@ -71,14 +74,14 @@ type link struct {
 	end     context.CancelCauseFunc
 	wake    chan struct{} // tells write that there is something to send
 	tasks   sync.WaitGroup
-	// doubted is a peer's head that the local chain did not reach in time. Until the chain reaches
+	// doubted is a peer's progress that the local chain did not reach in time. Until the chain reaches
 	// it, no read waits for this peer's heads.
 	doubted atomic.Uint64
 
 	// Guarded by Pool.mu.
 	member, gives bool          // the other node may vote; it may append
 	takes, tell   bool          // it lets this node append; it has not been told of gives
-	head          uint64        // in its last answer
+	head          uint64        // the progress in its last answer
 	outbox        []common.Hash // transactions to send, if they are still in the pool
 	limit         int           // of outbox
 	votes         []vote        // to send
@@ -94,7 +97,7 @@ type round struct {
 	link  *link
 	begun time.Time
 	done  chan struct{} // closed with the answer, or with the link
-	head  uint64        // of the answer; 0: do not wait
+	head  uint64        // the progress in the answer; 0: do not wait
 }
 
 // link adds a link, and ends an earlier one of the same node and direction. The caller calls serve.
@@ -211,7 +214,7 @@ func (l *link) write() error {
 				m.Question, m.Answers = last.Question, last.Answers
 			}
 			if m.Answers { // after copies, so that the head has the transactions that have left the pool
-				m.Head = l.pool.chain.CurrentHeader().Number.Uint64()
+				m.Head, m.Open = l.pool.published()
 			}
 			if err := writeMessage(l.conn, m); err != nil {
 				return err
@@ -303,8 +306,8 @@ func (l *link) converse(m message) error {
 		if l.open == nil {
 			return fmt.Errorf("%w: an answer without a question", errProtocol)
 		}
-		if l.head = m.Head; l.doubted.Load() <= p.head.Load().Number.Uint64() {
-			l.open.head = m.Head
+		if l.head = progressOf(m.Head, m.Open); l.doubted.Load() <= p.progress() {
+			l.open.head = l.head
 		}
 		close(l.open.done)
 		if l.open = nil; l.next != nil {

@@ -189,7 +189,7 @@ func (m *model) take() *taken {
 	if len(m.flights) == 3 {
 		return nil
 	}
-	t := m.Pool.take(batch.Limits{Transactions: 8, Bytes: batch.MaxBytes})
+	t := m.Pool.take(batch.Limits{Transactions: 8, Bytes: batch.MaxBytes}, nil)
 	if t == nil {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -93,7 +94,7 @@ func (p *Pool) ask(ctx context.Context, q question, bound time.Duration, whom fu
 	for _, r := range rounds {
 		select {
 		case <-r.done:
-			if r.head > 0 && p.Reach(bounded, r.head) != nil && ctx.Err() == nil {
+			if r.head > 0 && p.reach(bounded, r.head) != nil && ctx.Err() == nil {
 				r.link.doubted.Store(r.head)
 			}
 		case <-bounded.Done():
@@ -122,8 +123,8 @@ func (p *Pool) Current(ctx context.Context) error {
 	p.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, maxBehind)
 	defer cancel()
-	if p.Reach(ctx, proven) != nil {
-		return fmt.Errorf("this node is catching up: it has block %d, the network has block %d", p.head.Load().Number, proven)
+	if p.reach(ctx, proven) != nil {
+		return fmt.Errorf("this node is catching up: it has block %d, the network has block %d", p.head.Load().Number, proven>>openBits)
 	}
 	return nil
 }
@@ -138,9 +139,36 @@ func honest(numbers []uint64, mayLie int) (_ uint64, ok bool) {
 
 // Reach returns nil once the pool knows the block with a number, or ctx's error.
 func (p *Pool) Reach(ctx context.Context, block uint64) error {
+	return p.reach(ctx, progressOf(block, 0))
+}
+
+// openBits has room for the transactions of a block with 20 billion gas.
+const openBits = 20
+
+// progressOf returns a number that grows with a node's head, and with the transactions of its open block.
+func progressOf(head, open uint64) uint64 {
+	return min(head, math.MaxUint64>>openBits)<<openBits | min(open, 1<<openBits-1)
+}
+
+// progress returns how far the pool knows the chain. The caller holds mu.
+func (p *Pool) progress() uint64 { return progressOf(p.head.Load().Number.Uint64(), uint64(p.mu.open)) }
+
+// published returns the head that clients may have seen here, and the transactions of its open block.
+func (p *Pool) published() (head, open uint64) {
+	head = p.chain.CurrentHeader().Number.Uint64()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if known := p.head.Load().Number.Uint64(); known >= head {
+		return known, uint64(p.mu.open)
+	}
+	return head, 0
+}
+
+// reach is Reach for a result of progressOf.
+func (p *Pool) reach(ctx context.Context, progress uint64) error {
 	for {
 		p.mu.Lock()
-		if p.head.Load().Number.Uint64() >= block {
+		if p.progress() >= progress {
 			p.mu.Unlock()
 			return nil
 		}

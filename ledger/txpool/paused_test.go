@@ -31,7 +31,7 @@ func TestPaused(t *testing.T) {
 	require.Equal(t, StateDropped, pool.Status(txs[0].Hash()).State)
 	require.Equal(t, StateQueued, pool.Status(txs[1].Hash()).State)
 	pool.Pause(false)
-	require.NotNil(t, pool.take(batch.Limits{Transactions: 10, Bytes: batch.MaxBytes}))
+	require.NotNil(t, pool.take(batch.Limits{Transactions: 10, Bytes: batch.MaxBytes}, nil))
 	require.False(t, pool.Drop(txs[2].Hash()), "in flight")
 }
 

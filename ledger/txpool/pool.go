@@ -46,7 +46,7 @@ type Chain interface {
 
 	// BlockPeriod returns the least time between two blocks, or 0.
 	BlockPeriod() time.Duration
-	// ReadState calls f with the state at the head, which is at least as new as the last Applied.
+	// ReadState calls f with the state after the head and the open block, at least as new as the last Applied.
 	// It may call f again if the first state went stale meanwhile.
 	ReadState(f func(StateReader) error) error
 	// Screen returns the verdict of vm.Executor.Screen on that state.
@@ -188,6 +188,9 @@ type Pool struct {
 		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
 
 		moved chan struct{} // closed at the next Applied; nil: nobody waits
+
+		open     int    // Applied.Open
+		expected uint64 // taken.expected of the appends in flight
 
 		paused  bool   // no transaction is given to the Batcher
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge

@@ -188,6 +188,15 @@ func (l chainLedger) Wait(ctx context.Context, lsn consensus.LSN) error {
 	return l.Drain(ctx)
 }
 
+// MomentAt implements chain.Ledger.
+func (l chainLedger) MomentAt(h *types.Header, lsn consensus.LSN) (chain.Moment, error) {
+	m, err := l.Ledger.MomentAt(h, lsn)
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
 // Position implements chain.Ledger.
 func (l chainLedger) Position(h *types.Header) (consensus.LSN, consensus.Epoch, bool) {
 	p, ok := ledger.PositionOf(h)

@@ -16,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/ledger"
 	devchain "ledgerd/ledger/dev"
 	"ledgerd/ledger/dev/cheat"
 	"ledgerd/ledger/dev/fork"
@@ -28,6 +29,8 @@ import (
 // Cheats is a development chain, whose clock, accounts and head obey the clients. *devchain.Chain
 // implements it, and describes the methods. They may be called concurrently.
 type Cheats interface {
+	// Pending returns the head with the open block.
+	Pending() ledger.Moment
 	Cheat(ctx context.Context, c *cheat.Command) (devchain.CheatResult, error)
 	Snapshots() map[uint64]uint64
 	Rewound(since int) (times int, lowest uint64)

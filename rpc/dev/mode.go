@@ -47,15 +47,20 @@ func (d mode) PendingBlock() (pending *types.Block) {
 
 // WithPendingState includes the waiting transactions in the state.
 func (d mode) WithPendingState(ctx context.Context, head *types.Header, f func(*state.StateDB) error) error {
+	if pending := d.cheats.Pending(); len(pending.Open()) > 0 {
+		return pending.WithState(ctx, f)
+	}
 	if waiting, _ := d.pool.Stats(); waiting > 0 {
 		return d.cheats.WithPending(ctx, func(_ *types.Block, st *state.StateDB) error { return f(st) })
 	}
 	return d.backend.WithState(ctx, head, f)
 }
 
-// EstimatesPending is true without automine, because the message then follows the waiting
+// EstimatesPending is true without automine or with an open block, because the message then follows the waiting
 // transactions.
-func (d mode) EstimatesPending() bool { return !d.cheats.Mining().Automatic }
+func (d mode) EstimatesPending() bool {
+	return !d.cheats.Mining().Automatic || len(d.cheats.Pending().Open()) > 0
+}
 
 // PrepareCall gives a message of Hardhat the first account as its default sender, and lends the sender
 // the value.

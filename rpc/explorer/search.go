@@ -1,6 +1,7 @@
 package explorer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -115,7 +116,7 @@ func (s *searching) hashes() error {
 		s.add(kindBlock, hexutil.EncodeUint64(s.api.chain.HeaderByHash(hash).Number.Uint64()), "", len(digits) == digitsOfHash)
 	}
 	switch {
-	case len(digits) == digitsOfHash && s.api.Pool.Get(common.HexToHash(digits)) != nil:
+	case len(digits) == digitsOfHash && cmp.Or(s.api.Pool.Get(common.HexToHash(digits)), s.api.chain.OpenTransaction(common.HexToHash(digits))) != nil:
 		s.add(kindTransaction, common.HexToHash(digits).Hex(), "", true)
 	case len(digits) == digitsOfAddress:
 		a := common.HexToAddress(digits)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"time"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
@@ -78,6 +79,8 @@ type Refusal struct {
 	App   string    `json:"app"`   // whose part was refused; "": the commit as a whole
 	LSN   *Quantity `json:"lsn"`   // of the entry with the refused parts; null: they are not in the log
 	Class string    `json:"class"` // such as "conflict"; docs/json-rpc.md lists the classes
+	// The milliseconds after which the same commit may succeed, if the application knows them.
+	RetryAfter Quantity `json:"retryAfter,omitempty"`
 }
 
 // refusalClasses has the class and the code of a refusal, by its first matching cause.
@@ -179,6 +182,10 @@ func commitError(err error) error {
 		if refusal.App = jsonrpc.Shorten(part.App, maxSummaryRunes); part.LSN != 0 {
 			refusal.LSN = new(Quantity(part.LSN))
 		}
+	}
+	var hint interface{ RetryAfter() time.Duration }
+	if errors.As(err, &hint) {
+		refusal.RetryAfter = Quantity(hint.RetryAfter().Milliseconds())
 	}
 	for _, class := range refusalClasses {
 		if slices.ContainsFunc(class.causes, func(cause error) bool { return errors.Is(err, cause) }) {

@@ -41,6 +41,8 @@ type Ledger interface {
 	ReceiptsByHash(hash common.Hash) types.Receipts
 	// Transaction returns an included transaction and its place.
 	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
+	// OpenTransaction returns a transaction that is executed and waits for the end of its block, or nil.
+	OpenTransaction(hash common.Hash) *types.Transaction
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
 	// stops before a block whose logs would exceed q.Limit or q.MaxBytes, unless there are no logs
 	// yet, and when ctx ends, with ctx's error.

@@ -19,7 +19,7 @@ const (
 	accountContract
 )
 
-// accountsTable has the accounts as of the block that the statement sees. The state has only the
+// accountsTable has the accounts at the statement's position, also within an open block. The state has only the
 // hashes of addresses, so it cannot be listed.
 var accountsTable = &table{
 	schema: "chain", name: "accounts", key: []int{accountAddress}, rows: 1e6,
@@ -67,7 +67,11 @@ func ofState(f *filter, read func(*state.StateDB, common.Address) row) (rows, er
 		return nil, ErrNeedsAddress
 	}
 	var found listed
-	err := f.chain.Ledger.WithState(f.ctx, f.snapshot.at, func(st *state.StateDB) error {
+	moment, err := f.snapshot.state()
+	if err != nil {
+		return nil, err
+	}
+	err = moment.WithState(f.ctx, func(st *state.StateDB) error {
 		found = nil
 		if !st.Exist(addresses[0]) {
 			return nil

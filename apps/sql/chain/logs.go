@@ -51,15 +51,14 @@ func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (ro
 		From: uint64(first), To: uint64(max(last, 0)), Addresses: wanted(f, logAddress, common.BytesToAddress), Topics: topics,
 		Content: expand != nil || f.used>>logAddress != 0, TxHash: f.used&(1<<logHash) != 0, Time: f.used&(1<<logMoment) != 0,
 	}
-	if first > last {
-		return noRows{}, nil
-	}
 	if hashes := wanted(f, logHash, common.BytesToHash); hashes != nil {
-		_, _, number, _, found := f.chain.Ledger.Transaction(hashes[0])
-		if !found || !f.selects(number) {
-			return noRows{}, nil
+		number, _, found, err := f.locate(hashes[0])
+		if !found {
+			return noRows{}, err
 		}
 		q.From, q.To = number, number
+	} else if first > last {
+		return noRows{}, nil
 	}
 	search := forwards(f, q)
 	if f.newestFirst {

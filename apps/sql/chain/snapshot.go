@@ -23,10 +23,12 @@ type Snapshot struct {
 	at    *types.Header // the newest block that the snapshot shows; nil: choose has not been called
 	// choose is called when a table is read for the first time, so that other statements neither
 	// wait for the ledger nor fail with it.
-	choose  func(context.Context) (*types.Header, error)
-	readers map[string]apps.TableReader // of the applications that were read
-	headers headerRun
-	grouped int64 // bytes; see View.Grouping
+	choose      func(context.Context) (*types.Header, error)
+	readers     map[string]apps.TableReader // of the applications that were read
+	wholeBlocks bool                        // the snapshot does not show the open block
+	moment      Moment                      // nil: not read yet
+	headers     headerRun
+	grouped     int64 // bytes; see View.Grouping
 }
 
 // Received returns a snapshot with all entries that this node has. Reading a table waits until the
@@ -62,6 +64,7 @@ func (c *Chain) AtBlock(ctx context.Context, number uint64) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.wholeBlocks = true
 	s.choose = func(context.Context) (*types.Header, error) {
 		if h := c.Ledger.HeaderByNumber(number); h != nil {
 			return h, nil
@@ -98,6 +101,18 @@ func (s *Snapshot) header(ctx context.Context) (_ *types.Header, err error) {
 		s.at, err = s.choose(ctx)
 	}
 	return s.at, err
+}
+
+// state returns the chain at the snapshot's position. It follows header.
+func (s *Snapshot) state() (_ Moment, err error) {
+	if s.moment == nil {
+		lsn := s.lsn
+		if s.wholeBlocks {
+			lsn = 0
+		}
+		s.moment, err = s.chain.Ledger.MomentAt(s.at, lsn)
+	}
+	return s.moment, err
 }
 
 // ReadApplications opens the tables of some applications at the snapshot's position. The error is

@@ -39,7 +39,10 @@ type Ledger interface {
 	// ScanHeaders calls f for the blocks in [from, to] that the node has, ascending. The time is in
 	// seconds. The header is in RLP, and valid only during the call.
 	ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error
-	WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error
+	// MomentAt returns the chain after a block, with the next block's transactions up to lsn.
+	MomentAt(h *types.Header, lsn consensus.LSN) (Moment, error)
+	// AwaitBlockOf returns once a transaction is not in the open block.
+	AwaitBlockOf(ctx context.Context, hash common.Hash) error
 	// Wait waits until everything that the log has up to lsn is published.
 	Wait(ctx context.Context, lsn consensus.LSN) error
 	// Position returns the place of a block in the shared log. ok is false for a block that is not
@@ -47,6 +50,14 @@ type Ledger interface {
 	Position(h *types.Header) (lsn consensus.LSN, epoch consensus.Epoch, ok bool)
 	// Contract returns the name of the contract with this code, "" if it is unknown.
 	Contract(codeHash common.Hash, code []byte) string
+}
+
+// A Moment is the chain at an entry of the log. With a block period, a block may be open there.
+type Moment interface {
+	// Open returns the transactions that the open block has executed.
+	Open() []*types.Transaction
+	// WithState calls f with the state after them.
+	WithState(ctx context.Context, f func(*state.StateDB) error) error
 }
 
 // LogQuery selects the logs of the blocks [From, To]. Empty lists match everything.

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"math/big"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -42,9 +43,9 @@ var transactionsTable = &table{
 func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.Block, i int) row) (rows, error) {
 	ledger := f.chain.Ledger
 	if hashes := wanted(f, hash, common.BytesToHash); hashes != nil {
-		_, _, number, index, found := ledger.Transaction(hashes[0])
-		if !found || !f.selects(number) {
-			return noRows{}, nil
+		number, index, found, err := f.locate(hashes[0])
+		if !found {
+			return noRows{}, err
 		}
 		return &listed{newRow(ledger.BlockByNumber(number), int(index))}, nil
 	}
@@ -63,6 +64,25 @@ func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.
 		}
 		return all, nil
 	}), nil
+}
+
+// locate returns the place of a transaction, if f selects its block. If the snapshot has the transaction in its
+// open block, locate waits for the end of that block, so that a client finds the receipt of its own commit.
+func (f *filter) locate(hash common.Hash) (number, index uint64, found bool, err error) {
+	ledger := f.chain.Ledger
+	if _, _, number, index, found = ledger.Transaction(hash); found && number <= f.newest {
+		return number, index, f.selects(number), nil
+	}
+	moment, err := f.snapshot.state()
+	if err != nil || !slices.ContainsFunc(moment.Open(), func(tx *types.Transaction) bool { return tx.Hash() == hash }) {
+		return 0, 0, false, err
+	}
+	if err := ledger.AwaitBlockOf(f.ctx, hash); err != nil {
+		return 0, 0, false, err
+	}
+	_, _, number, index, found = ledger.Transaction(hash)
+	f.newest = max(f.newest, number)
+	return number, index, found && f.selects(number), nil
 }
 
 // paged returns the rows of one page after the other.

@@ -54,6 +54,7 @@ var shape = map[string]func(m, flags *testnet.Manifest){
 	"base-port":     func(m, flags *testnet.Manifest) { m.BasePort = flags.BasePort },
 	"accounts":      func(m, flags *testnet.Manifest) { m.Accounts = flags.Accounts },
 	"apps":          func(m, flags *testnet.Manifest) { m.Apps = flags.Apps },
+	"block-period":  func(m, flags *testnet.Manifest) { m.BlockPeriod = flags.BlockPeriod },
 	"heartbeat":     func(m, flags *testnet.Manifest) { m.Heartbeat = flags.Heartbeat },
 	"permissioned":  func(m, flags *testnet.Manifest) { m.Permissioned = flags.Permissioned },
 }
@@ -86,6 +87,7 @@ func (f *testnetFlags) add(c Console, cmd *cobra.Command) {
 	flags.BoolVar(&f.manifest.Chain, "chain", true, "the network has the ledger; =false leaves only --apps")
 	flags.Uint64Var(&f.manifest.ChainID, "chain-id", d.ChainID, "chain id")
 	flags.IntVar(&f.manifest.Accounts, "accounts", d.Accounts, "number of funded accounts")
+	flags.DurationVar(&f.manifest.BlockPeriod, "block-period", d.BlockPeriod, "least time between two blocks, in whole seconds")
 	flags.DurationVar(&f.manifest.Heartbeat, "heartbeat", d.Heartbeat, "make an empty block after this time without a block, in whole seconds; 0s: never")
 	flags.BoolVar(&f.manifest.Permissioned, "permissioned", d.Permissioned, "only these accounts may send and deploy, and the first one administers; =false allows everybody")
 }

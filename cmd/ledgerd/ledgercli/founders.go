@@ -43,6 +43,7 @@ func (chain) Found(chainID uint64, founders card.Founders) ([]byte, error) {
 	}
 	g := genesis.Dev(chainID, accounts)
 	g.Ledger.Permissions = &genesis.Permissions{RestrictSend: true, RestrictDeploy: true, Administrators: accounts, Senders: accounts, Deployers: accounts}
+	g.Ledger.SetConsortiumDefaults()
 	g.Complete()
 	file, err := g.File()
 	if err != nil {

@@ -122,7 +122,7 @@ func (chain) Testnet(m testnet.Manifest, accountsFile string) ([]byte, error) {
 		return nil, err
 	}
 	g := genesis.Dev(m.ChainID, addresses)
-	g.Ledger.Heartbeat = uint64(m.Heartbeat / time.Second)
+	g.Ledger.Heartbeat, g.Ledger.BlockPeriod = uint64(m.Heartbeat/time.Second), uint64(m.BlockPeriod/time.Second)
 	if m.Permissioned {
 		g.Ledger.Permissions = &genesis.Permissions{
 			RestrictSend: true, RestrictDeploy: true, Administrators: addresses[:1], Senders: addresses, Deployers: addresses,

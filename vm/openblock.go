@@ -1,0 +1,85 @@
+package vm
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
+)
+
+// An OpenBlock is a block that gets its transactions in several steps. The outcome of a transaction is final
+// when Offer returns. Only one goroutine at a time may use the block and its state.
+type OpenBlock struct{ run *blockRun }
+
+// A Budget bounds the gas of transactions over time. Like a Referee, it only decides whether a transaction is
+// skipped (invariant 3).
+type Budget interface {
+	// Admit returns a reason to skip a transaction with a gas limit, or nil.
+	Admit(sender common.Address, gasLimit uint64) error
+	// Charge gets the gas that an included transaction has used.
+	Charge(sender common.Address, gas uint64)
+}
+
+// An Observer learns which accounts and slots the transactions of a block may have changed.
+type Observer interface {
+	TouchAccount(common.Address)
+	TouchSlot(common.Address, common.Hash)
+}
+
+// Begin is the first part of [Executor.Execute], and has its errors. It makes the changes that precede the
+// transactions. It ignores Env.AllowEmpty and Env.Referee. The caller must Release the block.
+func (x *Executor) Begin(st *state.StateDB, parent *types.Header, env Env) (*OpenBlock, error) {
+	x = x.at(env.Number)
+	header, err := x.newHeader(parent, env)
+	if err != nil {
+		return nil, err
+	}
+	run := newBlockRun(x, st, header, env.Limits)
+	if run.accounts.observer = env.Observer; env.RecordWrites {
+		run.accounts.written = &run.Written
+	}
+	run.begin(parent)
+	if err := cmp.Or(st.Error(), run.applyChanges(env.Changes)); err != nil {
+		run.release()
+		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
+	}
+	return &OpenBlock{run}, nil
+}
+
+// Offer includes or skips each of txs, as [Executor.Execute] does, and returns the skipped ones. Their work
+// counts only against the rest of txs, so the included transactions alone give the same block again. referee
+// and budget may be nil.
+func (b *OpenBlock) Offer(txs []*types.Transaction, referee Referee, budget Budget) ([]Skipped, error) {
+	r := b.run
+	r.Skipped, r.wasted, r.budget = nil, 0, budget
+	for i, tx := range txs {
+		if err := r.offer(i, tx, referee); err != nil {
+			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", r.header.Number, i, tx.Hash(), err)
+		}
+	}
+	return r.Skipped, nil
+}
+
+// Included returns the transactions so far, with their part of Result.Touched. The elements never change.
+func (b *OpenBlock) Included() ([]*types.Transaction, [][]common.Address) {
+	return b.run.txs, b.run.Touched
+}
+
+// GasUsed returns the gas of the included transactions.
+func (b *OpenBlock) GasUsed() uint64 { return b.run.gas.Used() }
+
+// Finish ends the block. extra replaces Env.Extra, which no contract can read. Result.Skipped is from the last
+// Offer. The error is the state database's.
+func (b *OpenBlock) Finish(extra []byte) (*Result, error) {
+	r := b.run
+	r.header.Extra = extra
+	if err := r.finish(&types.Body{Transactions: r.txs, Withdrawals: types.Withdrawals{}}); err != nil {
+		return nil, fmt.Errorf("block %d: %w", r.header.Number, err)
+	}
+	return new(r.Result), nil
+}
+
+// Release frees the block's EVM.
+func (b *OpenBlock) Release() { b.run.release() }
