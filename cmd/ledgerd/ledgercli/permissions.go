@@ -103,7 +103,7 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
 	if a.Judge != (common.Address{}) {
-		fmt.Fprintf(t, "judge\t%v\n", a.Judge)
+		fmt.Fprintf(t, "judge\t%v must also allow each transaction\n", a.Judge)
 	}
 	for _, account := range a.Accounts {
 		fmt.Fprintf(t, "%v\t%s\n", account.Address, cmp.Or(strings.Join(account.Rights, ", "), "none"))
