@@ -156,7 +156,7 @@ func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query
 	switch method {
 	case "eth_sendRawTransaction", "eth_sendRawTransactionSync": // the pool asks if it has to
 		return q, false
-	case "txpool_status", "txpool_content", "txpool_inspect":
+	case "txpool_status", "txpool_content", "txpool_inspect", "txpool_besuPendingTransactions":
 		return txpool.Query{All: true}, true
 	case "ots_getTransactionBySenderAndNonce":
 		return q, true

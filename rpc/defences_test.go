@@ -111,7 +111,7 @@ func TestHeavyRequestsLeaveRoom(t *testing.T) {
 func TestPoolContentIsHeavy(t *testing.T) {
 	n := startNode(t, Options{CallTimeout: time.Millisecond}, jsonrpc.Options{MaxHeavy: 1})
 	c := n.dial(t, "http")
-	requests := map[string][]any{"txpool_content": nil, "txpool_inspect": nil, "txpool_contentFrom": {alice.address}}
+	requests := map[string][]any{"txpool_content": nil, "txpool_inspect": nil, "txpool_besuPendingTransactions": nil, "txpool_contentFrom": {alice.address}}
 	for method, args := range requests {
 		call(t, c, method, args...)
 	}

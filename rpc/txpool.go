@@ -2,6 +2,8 @@ package rpc
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -76,6 +78,30 @@ func (api *txpoolAPI) ContentFrom(ctx context.Context, account common.Address) (
 	defer release()
 	pending, queued := api.pool.ContentFrom(account)
 	return accountContent{api.pooled(pending), api.pooled(queued)}, nil
+}
+
+// BesuPendingTransactions returns the pool's transactions as one list, as Besu does: the executable
+// ones first, each part by sender and nonce. It returns at most limit, by default all. Besu's filters
+// are not supported.
+func (api *txpoolAPI) BesuPendingTransactions(ctx context.Context, limit *uint64) ([]*ethjson.Transaction, error) {
+	release, err := api.chain.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	list := []*ethjson.Transaction{}
+	pending, queued := api.pool.Content()
+	for _, part := range []map[common.Address][]*types.Transaction{pending, queued} {
+		for _, sender := range slices.SortedFunc(maps.Keys(part), common.Address.Cmp) {
+			for _, tx := range part[sender] {
+				if limit != nil && uint64(len(list)) == *limit {
+					return list, nil
+				}
+				list = append(list, api.chain.Forms.Pending(tx))
+			}
+		}
+	}
+	return list, nil
 }
 
 // Inspect returns a line of text for each transaction.

@@ -108,7 +108,9 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	}
 	pool := spacedPool{s.Ledger.Pool(), n.Log()}
 	if chain := devchain.Of(s.Ledger); opts.KeyStore != nil && chain != nil {
-		s.Methods, err = dev.New(server, s.Ledger, pool, n.Log(), opts, chain, settings.Dev)
+		devOpts := settings.Dev
+		devOpts.Contracts = s.Contracts
+		s.Methods, err = dev.New(server, s.Ledger, pool, n.Log(), opts, chain, devOpts)
 	} else {
 		s.Methods, err = rpc.New(server, s.Ledger, pool, n.Log(), opts)
 	}

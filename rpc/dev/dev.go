@@ -24,6 +24,7 @@ import (
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/query"
+	"ledgerd/rpc/registry"
 )
 
 // Cheats is a development chain, whose clock, accounts and head obey the clients. *devchain.Chain
@@ -64,6 +65,8 @@ type Options struct {
 	AnvilAccounts int
 	// NoTip makes the node suggest no tip. Otherwise it suggests 1 gwei, unless gas is free.
 	NoTip bool
+	// Contracts names custom errors in Hardhat's manner; nil: they have no names.
+	Contracts *registry.Registry
 }
 
 // maxInterval bounds the milliseconds between two blocks, so that they fit into a time.Duration.

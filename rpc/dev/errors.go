@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"reflect"
 	"regexp"
 	"strings"
 
@@ -22,6 +23,7 @@ import (
 	"ledgerd/rpc"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/registry"
 	"ledgerd/vm"
 )
 
@@ -141,7 +143,7 @@ func refusal(format string, args ...any) error {
 // hardhatError returns Hardhat's form of the error of a request with these parameters.
 func (d *development) hardhatError(ctx context.Context, params []json.RawMessage, err error) error {
 	if h := haltOf(err); h != nil {
-		return h.forHardhat(ctx, nil)
+		return h.forHardhat(ctx, d.opts.Contracts, nil)
 	}
 	if asked, ok := missingBlock(params, err); ok {
 		err = refusal("Received invalid block tag %d. Latest block number is %d", asked, d.backend.CurrentHeader().Number)
@@ -200,14 +202,14 @@ func (d *development) hardhatRefusal(ctx context.Context, from common.Address, t
 }
 
 // forHardhat returns the error of a call, or of the transaction with a hash. Hardhat 3 has its own form.
-func (h *halt) forHardhat(ctx context.Context, hash *common.Hash) error {
+func (h *halt) forHardhat(ctx context.Context, known *registry.Registry, hash *common.Hash) error {
 	output := append(hexutil.Bytes{}, h.output...)
-	code, text := jsonrpc.CodeInternal, "Error: "+h.describe()
+	code, text := jsonrpc.CodeInternal, "Error: "+h.describe(known)
 	switch halted := codeOfHalt(h.err); {
 	case halted == gethvm.VMErrorCodeOutOfGas || halted == gethvm.VMErrorCodeCodeStoreOutOfGas:
 		code, text = jsonrpc.CodeDefault, "Transaction ran out of gas"
 	case strings.HasPrefix(jsonrpc.CallerOf(ctx).Agent, "Hardhat 3"):
-		return &jsonrpc.Error{Code: new(vm.RevertError).ErrorCode(), Message: h.describe(), Data: output}
+		return &jsonrpc.Error{Code: new(vm.RevertError).ErrorCode(), Message: h.describe(known), Data: output}
 	}
 	return &jsonrpc.Error{Code: code, Message: text, Data: hardhatData{text, hash, &output}}
 }
@@ -228,8 +230,8 @@ var hardhatPanics = map[string]string{
 	"51": "Called a zero-initialized variable of internal function type",
 }
 
-// describe returns Hardhat's text for a contract whose source it does not have.
-func (h *halt) describe() string {
+// describe returns Hardhat's text, without a stack trace. known may be nil.
+func (h *halt) describe(known *registry.Registry) string {
 	const exception = "VM Exception while processing transaction: "
 	reason, undecoded := abi.UnpackRevert(h.output)
 	switch halted := codeOfHalt(h.err); {
@@ -240,6 +242,9 @@ func (h *halt) describe() string {
 	case len(h.output) == 0 || halted != gethvm.VMErrorCodeExecutionReverted:
 		return "Transaction reverted without a reason string"
 	case undecoded != nil:
+		if text, ok := customError(known, h.output); ok {
+			return exception + "reverted with custom error '" + text + "'"
+		}
 		return exception + fmt.Sprintf("reverted with an unrecognized custom error (return data: %#x)", h.output)
 	case bytes.HasPrefix(h.output, panicSelector):
 		code := new(big.Int).SetBytes(h.output[4:36]).Text(16)
@@ -249,4 +254,50 @@ func (h *halt) describe() string {
 		return exception + "reverted with unknown panic code 0x" + code
 	}
 	return exception + "reverted with reason string '" + reason + "'"
+}
+
+// customError returns the name and the arguments of an error that any known contract declares,
+// because a contract passes on the errors of its callees.
+func customError(known *registry.Registry, output []byte) (text string, ok bool) {
+	if known == nil || len(output) < 4 {
+		return "", false
+	}
+	for _, signature := range known.Signatures(output[:4]) {
+		declared, err := registry.ParseSignature(signature)
+		if err != nil {
+			continue
+		}
+		values, err := declared.Inputs.Unpack(output[4:])
+		if err != nil {
+			continue
+		}
+		texts := make([]string, len(values))
+		for i, v := range values {
+			texts[i] = hardhatValue(&declared.Inputs[i].Type, reflect.ValueOf(v))
+		}
+		return declared.Name + "(" + strings.Join(texts, ", ") + ")", true
+	}
+	return "", false
+}
+
+// hardhatValue prints an argument of an error as Hardhat does.
+func hardhatValue(t *abi.Type, v reflect.Value) string {
+	var parts []string
+	switch t.T {
+	case abi.StringTy, abi.AddressTy:
+		return fmt.Sprintf(`"%v"`, v)
+	case abi.BytesTy, abi.FixedBytesTy, abi.FunctionTy:
+		return fmt.Sprintf(`"0x%x"`, v.Interface())
+	case abi.SliceTy, abi.ArrayTy:
+		for i := range v.Len() {
+			parts = append(parts, hardhatValue(t.Elem, v.Index(i)))
+		}
+	case abi.TupleTy:
+		for i, field := range t.TupleElems {
+			parts = append(parts, hardhatValue(field, v.Field(i)))
+		}
+	default:
+		return fmt.Sprint(v)
+	}
+	return "[" + strings.Join(parts, ", ") + "]"
 }

@@ -78,7 +78,7 @@ func (d *development) failureOf(ctx context.Context, r *ethjson.Receipt) error {
 	if err != nil {
 		return err
 	}
-	return why.forHardhat(ctx, &r.TransactionHash)
+	return why.forHardhat(ctx, d.opts.Contracts, &r.TransactionHash)
 }
 
 // hardhatAPI is the hardhat_ namespace of Hardhat Network.

@@ -66,11 +66,20 @@ func isSignature(text string) bool {
 	if len(text) > maxSignatureLength || strings.IndexByte(text, '(') < 1 {
 		return false
 	}
-	parsed, err := abi.ParseSelector(text)
+	method, err := ParseSignature(text)
+	return err == nil && method.Sig == text
+}
+
+// ParseSignature returns the name and the inputs of a signature such as "transfer(address,uint256)".
+func ParseSignature(text string) (abi.Method, error) {
+	selector, err := abi.ParseSelector(text)
 	if err != nil {
-		return false
+		return abi.Method{}, err
 	}
-	raw, err := json.Marshal([]abi.SelectorMarshaling{parsed})
-	all := signatures(raw)
-	return err == nil && len(all) == 1 && all[0].text == text
+	raw, err := json.Marshal([]abi.SelectorMarshaling{selector})
+	if err != nil {
+		return abi.Method{}, err
+	}
+	parsed, err := abi.JSON(bytes.NewReader(raw))
+	return parsed.Methods[selector.Name], err
 }

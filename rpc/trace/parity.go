@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,8 +22,8 @@ import (
 
 // traceAPI is OpenEthereum's trace_ namespace, which indexers and explorers use (The Graph,
 // Blockscout). The frames come from go-ethereum's flatCallTracer, with OpenEthereum's error texts.
-// As in OpenEthereum, a failed call has an error and no result. There are no reward traces, because
-// blocks have no reward.
+// A failed call has an error. If it has reverted, it also has a result with its output, as in Erigon.
+// There are no reward traces, because blocks have no reward.
 type traceAPI struct{ *runner }
 
 // parityTrace is a call frame. The fields for its place are absent in trace_replay… and trace_call.
@@ -31,13 +32,21 @@ type parityTrace struct {
 	BlockHash   *common.Hash `json:"blockHash,omitempty"`
 	BlockNumber *uint64      `json:"blockNumber,omitempty"`
 	Error       string       `json:"error,omitempty"`
-	// Null for a self-destruction or a failed call.
-	Result              *parityResult `json:"result"`
-	Subtraces           int           `json:"subtraces"`
-	TraceAddress        []int         `json:"traceAddress"`
-	TransactionHash     *common.Hash  `json:"transactionHash,omitempty"`
-	TransactionPosition *uint64       `json:"transactionPosition,omitempty"`
-	Type                string        `json:"type"` // call, create, suicide
+	// Null for a self-destruction. Absent for a call that has failed without a revert.
+	Result              **parityResult `json:"result,omitempty"`
+	Subtraces           int            `json:"subtraces"`
+	TraceAddress        []int          `json:"traceAddress"`
+	TransactionHash     *common.Hash   `json:"transactionHash,omitempty"`
+	TransactionPosition *uint64        `json:"transactionPosition,omitempty"`
+	Type                string         `json:"type"` // call, create, suicide
+}
+
+// result returns the frame's result, or an empty one.
+func (t *parityTrace) result() parityResult {
+	if t.Result == nil || *t.Result == nil {
+		return parityResult{}
+	}
+	return **t.Result
 }
 
 type parityAction struct {
@@ -72,16 +81,16 @@ func parseTraces(raw json.RawMessage) (traces []*parityTrace, output hexutil.Byt
 		return nil, nil, fmt.Errorf("flatCallTracer: %w", err)
 	}
 	for i, t := range traces {
-		if i == 0 && t.Result != nil {
-			switch {
-			case t.Result.Output != nil:
-				output = *t.Result.Output
-			case t.Result.Code != nil:
-				output = *t.Result.Code
-			}
+		r := t.result()
+		returned := cmp.Or(r.Output, r.Code, new(hexutil.Bytes))
+		if i == 0 {
+			output = *returned
 		}
-		if t.Error != "" {
-			t.Result = nil
+		switch {
+		case t.Type == "suicide":
+			t.Result = new(*parityResult)
+		case t.Error != "" && t.Result != nil: // the data of a constructor's revert is no code
+			*t.Result = &parityResult{GasUsed: r.GasUsed, Output: returned}
 		}
 	}
 	return traces, output, nil
@@ -167,8 +176,8 @@ func (f *traceFilter) matches(t *parityTrace) bool {
 	switch {
 	case t.Type == "suicide":
 		from, to = t.Action.Address, t.Action.RefundAddress
-	case t.Type == "create" && t.Result != nil:
-		to = t.Result.Address
+	case t.Type == "create":
+		to = t.result().Address
 	}
 	in := func(list []common.Address, a *common.Address) bool { return a != nil && slices.Contains(list, *a) }
 	byFrom, byTo := in(f.FromAddress, from), in(f.ToAddress, to)
@@ -291,9 +300,7 @@ func (t *parityTrace) size() int {
 		return 2 * len(*b)
 	}
 	size := frameOverhead + bytes(t.Action.Init) + bytes(t.Action.Input)
-	if t.Result != nil {
-		size += bytes(t.Result.Code) + bytes(t.Result.Output)
-	}
+	size += bytes(t.result().Code) + bytes(t.result().Output)
 	return size
 }
 

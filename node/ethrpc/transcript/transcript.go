@@ -8,7 +8,6 @@ package transcript
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math/big"
@@ -23,6 +22,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/registry"
 )
 
 const (
@@ -272,11 +272,11 @@ func (t *Transcript) decode(ctx context.Context, data []byte) (string, bool) {
 		return "", false
 	}
 	for _, text := range signatures[hexutil.Encode(data[:4])] {
-		inputs, name, err := parseSignature(text)
+		method, err := registry.ParseSignature(text)
 		if err != nil {
 			continue
 		}
-		values, err := inputs.Unpack(data[4:])
+		values, err := method.Inputs.Unpack(data[4:])
 		if err != nil {
 			continue
 		}
@@ -284,26 +284,9 @@ func (t *Transcript) decode(ctx context.Context, data []byte) (string, bool) {
 		for i, v := range values {
 			texts[i] = value(v)
 		}
-		return visible(name + "(" + strings.Join(texts, ", ") + ")"), true
+		return visible(method.Name + "(" + strings.Join(texts, ", ") + ")"), true
 	}
 	return "", false
-}
-
-// parseSignature returns the inputs of a signature such as "transfer(address,uint256)".
-func parseSignature(text string) (abi.Arguments, string, error) {
-	selector, err := abi.ParseSelector(text)
-	if err != nil {
-		return nil, "", err
-	}
-	encoded, err := json.Marshal([]abi.SelectorMarshaling{selector})
-	if err != nil {
-		return nil, "", err
-	}
-	parsed, err := abi.JSON(strings.NewReader(string(encoded)))
-	if err != nil {
-		return nil, "", err
-	}
-	return parsed.Methods[selector.Name].Inputs, selector.Name, nil
 }
 
 // visible cuts a text from the chain, and shows its control characters, which could rewrite the
