@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -29,7 +30,7 @@ func Kind() apps.Kind {
 		Parts: &apps.PartKind{Make: makePart, Describe: describePart},
 		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
-			o := &Options{Catalog: true, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
+			o := &Options{Catalog: true, ProofWindow: 5 * time.Minute, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
 			o.ensureDefaults()
 			return o
 		},

@@ -42,6 +42,8 @@ type Options struct {
 	ArchiveProofs bool   `setting:"archive_proofs" doc:"Keeps the tries of these states, for eth_getProof on old blocks (about 3 KB per transaction)."`
 	Catalog       bool   `setting:"catalog" doc:"Keeps lists of contracts, tokens and their holders, and sums for time series, for the explorer. Switched on later, the node adds the older blocks in the background."`
 
+	ProofWindow time.Duration `setting:"proof_window" range:"0s..1h" doc:"How long eth_getProof still answers for a block that is not among the newest 128, counted from the next block. The node must have its state, and must not have restarted since."`
+
 	// PipelineDepth is the number of executed blocks that may wait to be written. Default 4.
 	PipelineDepth int
 	// SyncInterval is the time between syncs of the store, which advance Durable(). Default 3 s.

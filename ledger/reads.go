@@ -267,6 +267,7 @@ func (l *Ledger) OldestState() uint64 { return l.blockOfState(l.store.state.Olde
 func (l *Ledger) OldestProof() uint64 { return l.blockOfState(l.store.state.OldestTries()) }
 
 // StateRetention returns the number of recent blocks whose states and tries are kept; 0: all.
+// Options.ProofWindow may keep more tries.
 func (l *Ledger) StateRetention() (states, proofs uint64) {
 	if states = l.opts.StateHistory; states > 0 {
 		states = max(states, statestore.Recent)

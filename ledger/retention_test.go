@@ -3,6 +3,7 @@ package ledger_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/stretchr/testify/require"
@@ -23,6 +24,8 @@ func TestRetention(t *testing.T) {
 	}{
 		{"archive", ledger.Options{}, isZero, isLater},
 		{"archive with proofs", ledger.Options{ArchiveProofs: true}, isZero, isZero},
+		{"window of proofs", ledger.Options{ProofWindow: time.Hour}, isZero, isZero},
+		{"pruned in the window", ledger.Options{StateHistory: 20, ProofWindow: time.Hour}, isLater, isLater},
 		{"pruned", ledger.Options{StateHistory: 20}, isLater, isLater},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

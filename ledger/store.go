@@ -80,6 +80,9 @@ func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 		Proofs:    opts.ArchiveProofs,
 		RootPerTx: importing && !g.Config.IsByzantium(common.Big1),
 		Rewinds:   g.Ledger.Cheats,
+
+		ProofWindow: opts.ProofWindow,
+		Snapshot:    s.kv.Snapshot,
 	})
 	return err
 }

@@ -406,9 +406,12 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 		return false, false, nil
 	}
 	err = c.WithState(ctx, c.parent, func(st *state.StateDB) error {
-		_, root := c.stateAfter(c.parent)
+		number, root := c.stateAfter(c.parent)
 		if c.dev != nil {
 			c.dev.CatchUp(st, c.parent)
+		}
+		if head, _ := c.stateAfter(c.CurrentHeader()); !c.opts.ArchiveProofs && number+statestore.Recent <= head {
+			return c.receipts(ctx, st, b) // making the tries of all blocks in the ProofWindow would take too long
 		}
 		_, err := st.Database().OpenTrie(root)
 		if rooted = err == nil; errors.Is(err, statestore.ErrNoTries) {

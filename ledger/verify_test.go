@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -59,7 +60,7 @@ func TestVerify(t *testing.T) {
 		roots   bool // of all blocks
 		trimmed consensus.LSN
 	}{
-		{"archive", ledger.Options{}, false, 0},
+		{"archive", ledger.Options{ProofWindow: time.Hour}, false, 0},
 		{"archive of tries", ledger.Options{ArchiveProofs: true}, true, 0},
 		{"trimmed log", ledger.Options{}, false, 100},
 	} {

@@ -164,3 +164,27 @@ func TestForkFlagsOfAnvil(t *testing.T) {
 	p.ask("anvil_setRpcUrl", up.URL)
 	require.Equal(t, `"0x5"`, p.ask("eth_getBalance", common.Address{1}, "latest"))
 }
+
+// TestCodeSizeLimit: the flags of Anvil raise the limits of code and of init code.
+func TestCodeSizeLimit(t *testing.T) {
+	deploying := func(size string) map[string]any { // with 60,005 bytes of init code
+		return map[string]any{"from": devkeys.Accounts()[0].Address, "data": "0x61" + size + "5ff3" + strings.Repeat("00", 60_000)}
+	}
+	p := spawnDev(t, "--code-size-limit", "0x8000")
+	require.Len(t, p.ask("eth_getCode", p.send(deploying("8000")).ContractAddress, "latest"), len(`"0x"`)+2*0x8000)
+	require.Contains(t, p.refusal("eth_estimateGas", deploying("8001")), "CreateContractSizeLimit")
+	require.NotContains(t, p.ask("eth_createAccessList", deploying("8000")), "error")
+	p = spawnDev(t, "--disable-code-size-limit", "--manner", "hardhat")
+	require.Equal(t, types.ReceiptStatusSuccessful, p.send(deploying("ffff")).Status)
+}
+
+// TestProofAfterManyBlocks: by default, a proof outlasts 128 blocks.
+func TestProofAfterManyBlocks(t *testing.T) {
+	p, from := spawnDev(t), devkeys.Accounts()[0].Address
+	p.send(map[string]any{"from": from, "to": from})
+	proof := p.ask("eth_getProof", from, []string{}, "0x1")
+	for range 140 {
+		p.ask("evm_mine")
+	}
+	require.Equal(t, proof, p.ask("eth_getProof", from, []string{}, "0x1"))
+}

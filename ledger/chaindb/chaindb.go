@@ -117,9 +117,11 @@ func (d *DB) Checkpoint(dir string) error {
 }
 
 // Get returns a copy of a value, or pebble.ErrNotFound.
-func (d *DB) Get(key []byte) (value []byte, err error) {
+func (d *DB) Get(key []byte) ([]byte, error) { return d.get(d.db, key) }
+
+func (d *DB) get(from pebble.Reader, key []byte) (value []byte, err error) {
 	err = d.use(func() error {
-		stored, closer, err := d.db.Get(key)
+		stored, closer, err := from.Get(key)
 		if err != nil {
 			return err
 		}

@@ -37,6 +37,10 @@
 // executed again, and the resulting root must match the block's header. With Options.Proofs, every
 // block is a checkpoint, and the earlier nodes are kept like earlier values.
 //
+// On a fast chain, 128 blocks last a second. For Options.ProofWindow, the store therefore pins a
+// checkpoint about every ten seconds, with a snapshot of the database (pins.go). The tries of an older
+// block are made from the next pin, so their cost does not grow with the block's age.
+//
 // A large block updates the open tries on all cores (opentrie.go). The leaves that it replaces are
 // encoded from the values that it has read, and so need no disk read (leaves.go).
 //

@@ -16,6 +16,7 @@ type nodeReader struct {
 	s    *Store
 	live bool
 	at   *uint64
+	pin  *pin // takes the place of the checkpoint; may be nil
 	// missed is set when a node is not found. It may be nil.
 	missed *atomic.Bool
 }
@@ -44,12 +45,16 @@ func (r nodeReader) Node(owner common.Hash, path []byte, hash common.Hash) ([]by
 			return leaf, err
 		}
 	}
-	found, err := r.s.get(key)
+	get := r.s.get
+	if r.pin != nil {
+		get = r.pin.get
+	}
+	found, err := get(key)
 	if err != nil {
 		return nil, err
 	}
 	if crypto.Keccak256Hash(found) == hash {
-		if !r.live { // execution reads a node to replace it
+		if !r.live && r.pin == nil { // execution reads a node to replace it, and a pin's may be outdated
 			r.s.keepNode(key, node{hash: hash, rlp: found})
 		}
 		return found, nil

@@ -28,6 +28,7 @@ func (s *Store) RollBack(to uint64) error {
 			return errors.Join(fmt.Errorf("%w: roll back to block %d: only %d blocks can be taken back", ErrPruned, to, undo), err)
 		}
 	}
+	s.unpinAfter(to)
 	for s.written.Load() > to {
 		if err := s.rollBackSome(to); err != nil {
 			return fmt.Errorf("roll back to block %d: %w", to, err)
@@ -67,7 +68,7 @@ func (s *Store) rollBackSome(to uint64) error {
 	case withNodes:
 		checkpoint = target
 	case checkpoint.number > target.number:
-		nodes, err := s.triesAt(target.number).changes(target.root)
+		nodes, err := s.triesAt(target.number, nil).changes(target.root)
 		if err != nil {
 			return err
 		}

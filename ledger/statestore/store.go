@@ -20,6 +20,7 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 )
 
 var (
@@ -45,6 +46,12 @@ type Options struct {
 	History uint64
 	// Proofs keeps the tries of every block whose state is kept.
 	Proofs bool
+	// ProofWindow is how long the tries of a block stay readable after the next block, if its state is
+	// kept and the store stays open. It needs Snapshot, which is of the store's database.
+	ProofWindow time.Duration
+	Snapshot    func() *chaindb.Snapshot
+	// Now is the clock for ProofWindow. Default time.Now.
+	Now func() time.Time
 	// RootPerTx is for imported blocks from before Byzantium, which have a state root after each
 	// transaction. Such a block may delete a contract between two roots. The option costs a checkpoint
 	// for each block. Without it, only a block that deletes an account with storage has that cost.
@@ -80,6 +87,7 @@ type Store struct {
 	proving  atomic.Int32 // readers with open tries, who postpone checkpoints
 	holding  atomic.Int32 // readers whose tries have disappeared before, who postpone checkpoints for longer
 
+	pins      pins
 	unwritten unwritten
 	live      live
 }
@@ -128,6 +136,9 @@ type changedNode struct {
 func Open(kv ethdb.KeyValueStore, opts Options) (*Store, error) {
 	opts.CacheMiB = cmp.Or(opts.CacheMiB, 64)
 	opts.CheckpointInterval = cmp.Or(opts.CheckpointInterval, time.Second)
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
 	if opts.History > 0 {
 		opts.History = max(opts.History, Recent)
 	}
@@ -161,6 +172,7 @@ func (s *Store) open() error {
 		return nil
 	}
 	s.setHead(*head)
+	s.pins.oldest.Store(head.number)
 	checkpoint, err := s.readPosition(keyCheckpoint)
 	if err != nil {
 		return err
@@ -213,7 +225,7 @@ func (s *Store) setHead(head position) {
 func (s *Store) setCheckpoint(checkpoint position) {
 	s.checkpointing.Store(checkpoint.number)
 	s.checkpoint.Store(&checkpoint)
-	s.recent.Purge()
+	s.forgetTries(nil)
 }
 
 // openProofs begins or ends the keeping of trie nodes, if the option has changed.
@@ -234,8 +246,12 @@ func (s *Store) openProofs() error {
 	return errors.Join(s.kv.DeleteRange([]byte{tableNode + earlier}, []byte{tableNode + earlier + 1}), s.kv.Delete(keyProofs))
 }
 
-// Close frees memory that is not the garbage collector's. The store must not be used any more.
-func (s *Store) Close() { s.nodes.Reset() }
+// Close frees memory that is not the garbage collector's, and the pins. The store must not be used
+// any more.
+func (s *Store) Close() {
+	s.unpin(func(*pin) bool { return true })
+	s.nodes.Reset()
+}
 
 // Empty reports whether there is no state yet, not even a genesis state.
 func (s *Store) Empty() bool { return s.live.empty }
@@ -295,6 +311,7 @@ func (s *Store) Write(w ethdb.Batch, number uint64) error {
 	out.set(keyHead, b.encode())
 	if b.checkpointed {
 		s.checkpointing.Store(number)
+		s.pins.onDisk = number
 		out.set(keyCheckpoint, b.encode())
 	}
 	if number == 0 {
@@ -352,6 +369,7 @@ func (s *Store) Written(number uint64) {
 	if b.checkpointed {
 		s.setCheckpoint(b.position)
 	}
+	s.updatePins(b)
 	s.unwritten.drop(b)
 }
 
@@ -389,7 +407,7 @@ func (s *Store) prune(w ethdb.Batch, number uint64) error {
 		if number%every != 0 || number <= undo {
 			return nil
 		}
-		return w.DeleteRange(journals, journalKey(number-undo))
+		return w.DeleteRange(journals, journalKey(min(number-undo, s.oldestPinned())))
 	}
 	oldest, checkpointed := s.oldest.Load(), s.checkpoint.Load().number // the tries are made from the checkpoint's
 	for range pruneStep {

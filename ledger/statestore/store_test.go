@@ -26,6 +26,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/statestore"
 	"ledgerd/test/testenv"
 )
@@ -175,9 +176,9 @@ func newPair(t testing.TB, w *world, opts statestore.Options) *pair {
 }
 
 func (p *pair) open(t testing.TB) {
-	kv, err := pebble.New(p.dir, 16, 16, "", false)
+	kv, err := chaindb.Open(p.dir, chaindb.Options{CacheMiB: 16})
 	require.NoError(t, err)
-	p.kv = kv
+	p.kv, p.opts.Snapshot = kv, kv.Snapshot
 	p.store, err = statestore.Open(kv, p.opts)
 	require.NoError(t, err)
 }

@@ -21,6 +21,7 @@ import (
 type tries struct {
 	s      *Store
 	from   position // the checkpoint
+	pin    *pin     // of the checkpoint; nil: it is the newest one
 	number uint64
 	missed atomic.Bool // a node was not found: a newer checkpoint has taken its place
 
@@ -64,8 +65,11 @@ func (v *View) openTrie(id *trie.ID) (state.Trie, error) {
 		return trie.NewStateTrie(id, nodeReader{s: v.s})
 	}
 	if v.tries == nil {
-		v.s.proving.Add(1)
-		v.tries = v.s.triesAt(v.number)
+		pin := v.s.pinFor(v.number)
+		if pin == nil {
+			v.s.proving.Add(1)
+		}
+		v.tries = v.s.triesAt(v.number, pin)
 	}
 	made, err := v.tries.open(id.Owner)
 	switch {
@@ -77,13 +81,16 @@ func (v *View) openTrie(id *trie.ID) (state.Trie, error) {
 	return trie.NewStateTrie(id, made)
 }
 
-// triesAt returns the tries after a written block.
-func (s *Store) triesAt(number uint64) *tries {
+// triesAt returns the tries after a written block, made from a pin or, if that is nil, the checkpoint.
+func (s *Store) triesAt(number uint64, pin *pin) *tries {
 	checkpoint := *s.checkpoint.Load()
-	if t, ok := s.recent.Get(number); ok && t.from == checkpoint && !t.missed.Load() {
+	if pin != nil {
+		checkpoint = pin.position
+	}
+	if t, ok := s.recent.Get(number); ok && t.pin == pin && t.from == checkpoint && !t.missed.Load() {
 		return t
 	}
-	t := &tries{s: s, from: checkpoint, number: number}
+	t := &tries{s: s, from: checkpoint, pin: pin, number: number}
 	t.mu.made = make(map[common.Hash]*madeTrie)
 	t.mu.changed = trienode.NewMergedNodeSet()
 	s.recent.Add(number, t)
@@ -118,11 +125,11 @@ func (t *tries) make(owner common.Hash) (*madeTrie, error) {
 	if err != nil {
 		return nil, err
 	}
-	root, set, err := changeTrie(id, nodeReader{s: t.s, missed: &t.missed}, leaves)
+	root, set, err := changeTrie(id, nodeReader{s: t.s, pin: t.pin, missed: &t.missed}, leaves)
 	if err != nil {
 		return nil, fmt.Errorf("tries after block %d: %w", t.number, err)
 	}
-	made := &madeTrie{root: root, below: nodeReader{s: t.s, missed: &t.missed}}
+	made := &madeTrie{root: root, below: nodeReader{s: t.s, pin: t.pin, missed: &t.missed}}
 	if set != nil {
 		made.nodes = set.Nodes
 		if err := t.mu.changed.Merge(set); err != nil {
@@ -277,7 +284,7 @@ func (s *Store) catchUp() error {
 	if *s.checkpoint.Load() == head {
 		return nil
 	}
-	nodes, err := s.triesAt(head.number).changes(head.root)
+	nodes, err := s.triesAt(head.number, nil).changes(head.root)
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (s *Store) Read(ctx context.Context, number uint64, f func(*View) error) er
 func (s *Store) readOnce(number uint64, f func(*View) error) (moved bool, err error) {
 	v := &View{s: s, number: number}
 	defer func() { // f panics if pebble finds a damaged table
-		if v.tries != nil {
+		if v.tries != nil && v.tries.pin == nil {
 			s.proving.Add(-1)
 		}
 	}()
@@ -85,7 +85,7 @@ func (s *Store) Oldest() uint64 { return s.oldest.Load() }
 // OldestTries returns the oldest block whose tries can be read.
 func (s *Store) OldestTries() uint64 {
 	written, oldest := s.written.Load(), s.oldest.Load()
-	from := written - min(written, Recent-1)
+	from := min(written-min(written, Recent-1), s.oldestPinned())
 	if s.opts.Proofs {
 		from = min(from, s.proofs.Load())
 	}
