@@ -27,6 +27,9 @@ type Kind struct {
 	// Batch.Rules. Commands that only newer rules know must not be proposed before the last segment has
 	// these rules (Spec.Rules).
 	OldestRules uint32
+	// TightClockRules is the first version that needs the log's time within two seconds of the honest
+	// members' clocks, even if a member lies; 0: none does. It chooses a default of the engine.
+	TightClockRules uint32
 	// Format is the version of the application's files and snapshots. A node refuses files of another
 	// version. To change a layout in a running network, keep Format, and let new Rules convert the state.
 	Format uint32

@@ -26,7 +26,8 @@ const format = 2
 func Kind() apps.Kind {
 	return apps.Kind{
 		Name: App, Rules: rules, OldestRules: oldestRules, Format: format, Unbatched: true, Essential: true, Local: true,
-		ValidateParams: validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
+		TightClockRules: 7, // for the block period
+		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
 		Parts: &apps.PartKind{Make: makePart, Describe: describePart},
 		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {

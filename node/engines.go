@@ -55,7 +55,7 @@ func (n *Node) engines() (map[string]engine.Engine, error) {
 
 // engineEnv returns what this node offers an engine. lacks is the reason why the engine cannot run here.
 func (n *Node) engineEnv(kind engine.Kind) (env engine.Env, lacks, err error) {
-	env = engine.Env{Now: n.clock.Now, Applied: n.apps.Applied, Logger: n.opts.Logger, Registerer: n.registry}
+	env = engine.Env{Now: n.clock.Now, TightClock: n.catalog.TightClock, Applied: n.apps.Applied, Logger: n.opts.Logger, Registerer: n.registry}
 	if kind.SingleNode {
 		return env, nil, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/raft"
@@ -37,5 +38,12 @@ func TestDefaultApps(t *testing.T) {
 		opts, err := c.LoadHome(home.Home(dir))
 		require.NoError(t, err)
 		require.Equal(t, []string{counter.App}, slices.Sorted(maps.Keys(opts.Genesis.Spec().Apps)), args)
+	}
+}
+
+// TestTightClock: the default for a proposer's clock changes with the ledger's rules, not with the binary.
+func TestTightClock(t *testing.T) {
+	for rules, want := range map[uint32]bool{0: false, 6: false, 7: true} {
+		require.Equal(t, want, program().Catalog().TightClock(consensus.Spec{Rules: map[string]uint32{"ledger": rules, "kv": 9}}))
 	}
 }

@@ -35,6 +35,7 @@ type app struct {
 	pool           *pool
 	blocks         *cmtstore.BlockStore
 	now            func() time.Time
+	maxClockAhead  time.Duration // of a proposer, relative to now
 	logger         *slog.Logger
 	committed      func(block, []store.Verdict) // called after each applied block
 	offences       *offences
@@ -50,7 +51,6 @@ type app struct {
 }
 
 const (
-	maxClockAhead    = 15 * time.Second                  // of a proposer, relative to this node
 	maxProposalBytes = consensus.MaxRecordBytes + 64<<10 // of the transactions in a block
 	maxBarrierBytes  = 16 << 10                          // the part for barriers
 	proposalOverhead = 4<<10 + maxBarrierBytes           // the part for head, SegmentStart and barriers
@@ -170,7 +170,7 @@ func (a *app) judge(txs [][]byte) error {
 	if err := b.head.continues(at); err != nil {
 		return err
 	}
-	if limit := max(at.UnixMilli, uint64(max(0, a.now().Add(maxClockAhead).UnixMilli()))); b.head.unixMilli > limit {
+	if limit := max(at.UnixMilli, uint64(max(0, a.now().Add(a.maxClockAhead).UnixMilli()))); b.head.unixMilli > limit {
 		return fmt.Errorf("%w: the proposer's clock is %d, this node's is %d", consensus.ErrInvalid, b.head.unixMilli, a.now().UnixMilli())
 	}
 	if at.Sealed && (len(b.items) > 0 || len(b.nonces) > 0) {

@@ -51,7 +51,7 @@ import (
 //   - The logs of all honest nodes are equal, in order and digests, and no record is in them twice.
 //   - What was acknowledged is at its LSN.
 //   - The log's time never goes back, and is never further ahead of the true time than
-//     maxClockAhead, and the error of one clock.
+//     looseClockAhead, and the error of one clock.
 //   - No honest node stops, and none is found to have signed two things for one place.
 //   - When the faults have ended, and the Byzantine member goes on, each honest node appends and is in the last
 //     epoch within a minute. (If a reconfiguration has left an honest member out, the Byzantine member pauses
@@ -454,7 +454,7 @@ func (b *bubble) checkEntries(entries []consensus.Entry, all *answers) {
 		e := entries[a.lsn-1]
 		require.Equal(b, a.record, e.Record, "lsn %d", a.lsn)
 		ahead := time.UnixMilli(int64(e.UnixMilli)).Sub(a.at)
-		require.LessOrEqual(b, ahead, maxClockAhead+maxSkew, "the log's time is ahead at lsn %d", a.lsn)
+		require.LessOrEqual(b, ahead, looseClockAhead+maxSkew, "the log's time is ahead at lsn %d", a.lsn)
 	}
 }
 

@@ -19,8 +19,15 @@ type cluster struct {
 
 // newCluster makes a cluster whose members are down. options may change a member's options.
 func newCluster(t *testing.T, members int, options func(id uint64, o *Options)) *cluster {
+	return newClusterWith(t, members, nil, options)
+}
+
+// newClusterWith is newCluster with parameters of the engine.
+func newClusterWith(t *testing.T, members int, params map[string]string, options func(id uint64, o *Options)) *cluster {
 	c := &cluster{town: newTown(t, members)}
-	c.Rig = logtest.NewRig[*loglet](t, c.town.spec(), func(id uint64) engine.Engine {
+	spec := c.town.spec()
+	spec.Params = params
+	c.Rig = logtest.NewRig[*loglet](t, spec, func(id uint64) engine.Engine {
 		opts := c.town.options(int(id) - 1)
 		if options != nil {
 			options(id, &opts)

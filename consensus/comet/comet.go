@@ -51,6 +51,7 @@ type Options struct {
 
 	Metrics *Metrics // nil: none
 
+	tightClock     func(consensus.Spec) bool                                  // see engine.Env
 	byzantineHooks func(l *loglet, honest types.PrivValidator) byzantineHooks // nil: honest
 	network        newNetwork                                                 // default: tcp
 }

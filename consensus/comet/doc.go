@@ -65,7 +65,7 @@
 //     The block is stored and synced before Commit, and everything is in one write-ahead log, so a
 //     crash leaves a prefix of the writes. CometBFT replays the block that the position lacks.
 //  4. ProcessProposal is a pure function of the block and the log before it, except for the wall
-//     clock. The wall clock bounds the head's clock from above only (15 s ahead, or the log's own
+//     clock. The wall clock bounds the head's clock from above only (max_clock_ahead, or the log's own
 //     clock if that is later). So a block on which members are locked cannot become invalid later.
 //  5. A block that honest members vote for holds a head, the SegmentStart if and only if the segment has
 //     none yet, and records that all become entries, in their order. So the block alone determines

@@ -141,7 +141,7 @@ func TestClock(t *testing.T) {
 	c.Append(1, 8)
 	entries := c.Agree(1, 2, 3, 4)
 	for _, e := range entries {
-		require.Less(t, time.UnixMilli(int64(e.UnixMilli)), time.Now().Add(maxClockAhead))
+		require.Less(t, time.UnixMilli(int64(e.UnixMilli)), time.Now().Add(looseClockAhead))
 	}
 	ahead[1].Store(0)
 	// All clocks are set back. The log's clock stands still.
@@ -152,6 +152,63 @@ func TestClock(t *testing.T) {
 	entries = c.Agree(1, 2, 3, 4)
 	for i := 1; i < len(entries); i++ {
 		require.GreaterOrEqual(t, entries[i].UnixMilli, entries[i-1].UnixMilli)
+	}
+}
+
+// hasty is a member that stamps its proposals with a time of its choice.
+type hasty struct {
+	types.PrivValidator
+	stamp func() uint64
+}
+
+func (hasty) begin() {}
+
+func (h hasty) propose(_ int64, txs [][]byte) [][]byte {
+	b, err := decodeBlock(txs)
+	if err != nil {
+		panic(err)
+	}
+	b.head.unixMilli = h.stamp()
+	return append([][]byte{b.head.encode()}, txs[1:]...)
+}
+
+// TestLyingClock: a proposer can move the log's time ahead of the honest clocks by max_clock_ahead,
+// and from there not one millisecond further. The honest clocks stand still.
+func TestLyingClock(t *testing.T) {
+	testenv.NotShort(t)
+	for name, tt := range map[string]struct {
+		params map[string]string
+		tight  bool
+		bound  uint64 // milliseconds
+	}{
+		"by default":    {nil, true, 2000},
+		"rules of 1.0":  {nil, false, 15_000},
+		"the parameter": {map[string]string{"max_clock_ahead": "300ms"}, true, 300},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const now = 1_700_000_000_000
+			var lead, lies atomic.Uint64
+			lead.Store(tt.bound)
+			c := newClusterWith(t, 4, tt.params, func(id uint64, o *Options) {
+				o.Now = func() time.Time { return time.UnixMilli(now) }
+				o.tightClock = func(consensus.Spec) bool { return tt.tight }
+				if id == 4 {
+					o.byzantineHooks = func(_ *loglet, honest types.PrivValidator) byzantineHooks {
+						return hasty{honest, func() uint64 { lies.Add(1); return now + lead.Load() }}
+					}
+				}
+			})
+			c.Start(c.IDs()...)
+			ahead := func() uint64 {
+				c.Append(1, 1)
+				return c.Loglet(1).replica.Position().UnixMilli - now
+			}
+			c.Eventually("a lie within the bound is accepted", func() bool { return ahead() == tt.bound })
+			lead.Add(1)
+			lies.Store(0)
+			c.Eventually("the member has lied three more times", func() bool { return ahead() != tt.bound || lies.Load() >= 3 })
+			require.Equal(t, tt.bound, ahead())
+		})
 	}
 }
 

@@ -25,7 +25,7 @@ func newEngine(s engine.Env) (engine.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts := Options{NodeKey: s.NodeKey, ConsensusKey: s.ConsensusKey, Dir: s.Dir, Metrics: metrics}
+	opts := Options{NodeKey: s.NodeKey, ConsensusKey: s.ConsensusKey, Dir: s.Dir, Metrics: metrics, tightClock: s.TightClock}
 	copy(opts.Listen[:], s.Listen)
 	if err := misbehave(&opts, s.Logger); err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package comet
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -184,7 +185,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	n.gossip.reported = l.checkDrained
 	n.app = &app{
 		seg: l.seg, replica: l.replica, wal: &walCutter{path: filepath.Join(n.wal, walFile)}, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now, logger: n.logger,
-		committed: l.blockCommitted,
+		committed: l.blockCommitted, maxClockAhead: cmp.Or(conf.maxClockAhead, l.opts.defaultClockAhead(l.seg.Spec)),
 	}
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// A timeout is one of CometBFT's that a segment's spec may set, because all members should use the
+// A timeout is a duration that a segment's spec may set, because all members should use the
 // same value: a Go duration, such as 250ms.
 type timeout struct {
 	meaning  string
@@ -45,6 +45,22 @@ var timeouts = map[string]timeout{
 		s.Consensus.TimeoutPrevoteDelta, s.Consensus.TimeoutPrecommitDelta = d, d
 	}},
 	"timeout_max": {"upper bound of all of them, in any round", 5 * time.Second, func(s *settings, d time.Duration) { s.longest = d }},
+
+	"max_clock_ahead": {"of a proposer, relative to a voter; 0: defaultClockAhead", 0, func(s *settings, d time.Duration) { s.maxClockAhead = d }},
+}
+
+// The defaults of max_clock_ahead. The loose one is from ledgerd 1.0, and the default of a parameter
+// changes only with new rules.
+const (
+	tightClockAhead = 2 * time.Second
+	looseClockAhead = 15 * time.Second
+)
+
+func (o *Options) defaultClockAhead(s consensus.Spec) time.Duration {
+	if o.tightClock != nil && o.tightClock(s) {
+		return tightClockAhead
+	}
+	return looseClockAhead
 }
 
 // parameters returns the names of the parameters that a spec may set, sorted.
@@ -165,10 +181,11 @@ func peerID(m consensus.Member) p2p.ID { return p2p.PubKeyToID(cmted25519.PubKey
 // side by side for a while.
 func parity(epoch consensus.Epoch) int { return int(epoch % 2) }
 
-// settings are CometBFT's settings for a segment, and one that CometBFT lacks.
+// settings are CometBFT's settings for a segment, and two that CometBFT lacks.
 type settings struct {
 	*config.Config
-	longest time.Duration // upper bound of all timeouts
+	longest       time.Duration // upper bound of all timeouts
+	maxClockAhead time.Duration // 0: the spec does not set it
 }
 
 // settingsOf returns the settings of a segment. docs/adr/004-cometbft-from-its-parts.md gives the

@@ -109,6 +109,9 @@ type Env struct {
 	// BackedUp returns the LSN up to which the node's backup can restore the log, or 0. The backup counts
 	// as a further copy of these entries. It does not block, and may be nil.
 	BackedUp func() consensus.LSN
+	// TightClock reports whether an application of a segment needs the log's time within two seconds
+	// of the honest members' clocks. nil: none does.
+	TightClock func(consensus.Spec) bool
 }
 
 // A Login is how a node proves itself to another system.

@@ -175,3 +175,8 @@ func (c Catalog) ValidateNext(last, next consensus.Spec) error {
 	}
 	return errors.Join(errs...)
 }
+
+// TightClock implements engine.Env.TightClock.
+func (c Catalog) TightClock(s consensus.Spec) bool {
+	return slices.ContainsFunc(c.Apps, func(k apps.Kind) bool { return k.TightClockRules > 0 && s.Rules[k.Name] >= k.TightClockRules })
+}
