@@ -12,13 +12,14 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
-// MaxFileBytes bounds a file of a build directory.
+// MaxFileBytes bounds a file that a client uploads.
 const MaxFileBytes = 64 << 20
 
 // ReadDir calls file for each file of a build directory that Parse accepts, such as those in
 // Foundry's out or Hardhat's artifacts. Foundry's directory has no sources, so ReadDir looks for
 // them in the two directories above, and calls source for those with the hash that the compiler names.
-func ReadDir(dir string, file, source func(raw []byte) error) error {
+// A file of more than maxBytes is an error.
+func ReadDir(dir string, maxBytes int64, file, source func(raw []byte) error) error {
 	seen := make(map[string]bool)
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -27,8 +28,8 @@ func ReadDir(dir string, file, source func(raw []byte) error) error {
 		if !d.Type().IsRegular() || filepath.Ext(path) != ".json" {
 			return nil
 		}
-		if info, err := d.Info(); err != nil || info.Size() > MaxFileBytes {
-			return fmt.Errorf("registry: %s is larger than %d bytes, or gone", path, MaxFileBytes)
+		if info, err := d.Info(); err != nil || info.Size() > maxBytes {
+			return fmt.Errorf("registry: %s is larger than %d bytes, or gone", path, maxBytes)
 		}
 		raw, err := os.ReadFile(path)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -343,9 +344,10 @@ func (r *Registry) AddFile(raw []byte) (added, known []string, err error) {
 	return added, known, nil
 }
 
-// AddDir adds a build directory.
+// AddDir adds a build directory. Its files may have any size, because the operator names it, and
+// Hardhat puts the compiler's output for a whole project into one file.
 func (r *Registry) AddDir(dir string) (contracts int, err error) {
-	err = ReadDir(dir, func(raw []byte) error {
+	err = ReadDir(dir, math.MaxInt64, func(raw []byte) error {
 		added, known, err := r.AddFile(raw)
 		contracts += len(added) + len(known)
 		return err

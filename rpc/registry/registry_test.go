@@ -224,6 +224,11 @@ func TestAddDir(t *testing.T) {
 	_, err = r.AddDir(filepath.Join(project, "out"))
 	require.NoError(t, err)
 	require.False(t, r.HasSource(crypto.Keccak256Hash([]byte(source))))
+	large := filepath.Join(project, "out", "build-info.json")
+	require.NoError(t, os.WriteFile(large, nil, 0o600))
+	require.NoError(t, os.Truncate(large, 65<<20))
+	_, err = r.AddDir(filepath.Join(project, "out"))
+	require.NoError(t, err, "only uploads are bounded")
 	_, err = r.AddDir(filepath.Join(project, "nowhere"))
 	require.ErrorIs(t, err, os.ErrNotExist)
 }

@@ -68,7 +68,7 @@ func upload(ctx context.Context, f *cli.RPCFlags, dir string) (*uploaded, error)
 			return all.take(client, r)
 		}
 	}
-	if err := registry.ReadDir(dir, send("application/json"), send("text/plain; charset=utf-8")); err != nil {
+	if err := registry.ReadDir(dir, registry.MaxFileBytes, send("application/json"), send("text/plain; charset=utf-8")); err != nil {
 		return nil, err
 	}
 	if len(all.Added)+len(all.Known) == 0 {
