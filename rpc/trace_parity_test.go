@@ -87,7 +87,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 				require.EqualValues(t, i, *trace.TransactionPosition)
 				require.Equal(t, b.Hash(), *trace.BlockHash)
 				require.Equal(t, b.NumberU64(), *trace.BlockNumber)
-				require.Equal(t, trace.Error != "" || trace.Type == "suicide", trace.Result == nil)
+				require.Equal(t, trace.Error != "" && trace.Error != "Reverted" || trace.Type == "suicide", trace.Result == nil)
 				if at := trace.TraceAddress; len(at) > 0 {
 					children[fmt.Sprint(at[:len(at)-1])]++
 				}

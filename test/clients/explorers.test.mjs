@@ -95,7 +95,8 @@ test('The Graph: calls of a contract', async () => {
   assert.deepEqual(traces.map((trace) => [trace.transactionHash, trace.type]), expected.map(([receipt, type]) => [receipt.hash, type]))
   for (const trace of traces) {
     assert.equal(trace.blockNumber, (await provider.getTransactionReceipt(trace.transactionHash)).blockNumber)
-    assert.equal('error' in trace, trace.result === null)
+    assert.equal('error' in trace, trace.transactionHash === failed.hash)
+    assert.ok(trace.result.gasUsed, 'a revert has a result too')
   }
   const [block] = await send('debug_traceBlockByNumber', toQuantity(internal.blockNumber), { tracer: 'callTracer' })
   assert.equal(block.txHash, internal.hash)
