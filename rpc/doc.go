@@ -22,8 +22,8 @@
 // method is a new RPC method. A file with methods is named after their namespace.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
-// 0. "pending" is the block that would follow if it were ordered now. It has the head's state and
-// no transactions, since only the log decides which come next, but it has the next block's
+// 0. "pending" is the block that would follow if it were ordered now. It has the open block's state and
+// lists no transactions, since only the log decides which come next, but it has the next block's
 // number, time and fees. Calls on "pending" run in that block, and so do estimates on the head. A
 // pending nonce includes the pool. In a network, a call first fetches what it needs from the other
 // nodes (catchup.go).
