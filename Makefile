@@ -388,7 +388,7 @@ bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installe
 # The two halves of bench-peers, for .ci/soak.
 .PHONY: bench-ledger bench-apps
 bench-ledger:
-	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions'
+	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions|Period'
 bench-apps:
 	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
 

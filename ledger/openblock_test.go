@@ -351,3 +351,24 @@ func testEveryEntry(t *testing.T, rng *rand.Rand) {
 		require.NoError(t, errors.Join(l.Close(), joined.Close(), replayed.Close()))
 	}
 }
+
+// TestPoolWaitsForBudget: transactions beyond the budget stay in the pool, and not in the log, until their turn.
+func TestPoolWaitsForBudget(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	s := newSwitching(t)
+	s.seal(`{"blockPeriod": "0x1", "gasPerSecond": "0xa410"}`) // two transfers
+	l := s.open(t.TempDir(), ledger.Options{})
+	defer l.Close()
+	defer s.start(l)()
+	var last *types.Transaction
+	for nonce := range uint64(6) {
+		last = types.MustSignNewTx(key(0), l.Executor().Signer(), &types.LegacyTx{Nonce: nonce, Gas: 9_000_000, To: new(address(1))})
+		require.NoError(t, l.Pool().Add(last))
+	}
+	testenv.Eventually(t, "the last transaction", func() bool { return l.TransactionStatus(last.Hash()).State == ledger.TransactionIncluded })
+	for n := range l.CurrentHeader().Number.Uint64() {
+		require.LessOrEqual(t, len(l.BlockByNumber(n+1).Transactions()), 2)
+	}
+	require.Less(t, l.Applied(), consensus.LSN(30))
+}

@@ -114,6 +114,9 @@ func newBank(t *testing.T, places ...place) *bank {
 		postgres.Exec(t, postgres.Connect(t, b.url(0)), "CREATE TABLE accounts (number int PRIMARY KEY, balance bigint)",
 			fmt.Sprintf("INSERT INTO accounts SELECT generate_series(0, %d), %d", tellers-1, opening))
 	}
+	if testenv.Size(0, 0, 1) > 0 { // the gate has a chain without a period
+		b.Reconfigure("--block-period", "1s")
+	}
 	return b
 }
 

@@ -155,7 +155,7 @@ func deployToken(t *testing.T, c *ethclient.Client, owner *ecdsa.PrivateKey) com
 
 func tokens(t *testing.T, c *ethclient.Client, token, holder common.Address) int64 {
 	t.Helper()
-	out, err := c.CallContract(t.Context(), ethereum.CallMsg{To: &token, Data: artifacts.Token.Call("balanceOf", holder)}, nil)
+	out, err := c.PendingCallContract(t.Context(), ethereum.CallMsg{To: &token, Data: artifacts.Token.Call("balanceOf", holder)})
 	require.NoError(t, err)
 	return new(big.Int).SetBytes(out).Int64()
 }

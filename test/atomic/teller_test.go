@@ -87,7 +87,7 @@ func (tl *teller) signed(ctx context.Context, chain *ethclient.Client, change in
 	if change > 0 {
 		data = artifacts.Token.Call("transferFrom", owner, addressOf(key), big.NewInt(change))
 	}
-	nonce, err := chain.NonceAt(ctx, addressOf(key), nil)
+	nonce, err := chain.PendingNonceAt(ctx, addressOf(key))
 	return sign(key, nonce, &tl.token, data), err
 }
 
