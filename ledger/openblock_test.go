@@ -195,6 +195,15 @@ func TestBlockPeriod(t *testing.T) {
 	require.Len(t, l.BlockByNumber(4).Transactions(), 1)
 }
 
+// TestEmptyBlocksKeepThePeriod: a flood of heartbeats makes one block in each period.
+func TestEmptyBlocksKeepThePeriod(t *testing.T) {
+	s := newScript(t, func(g *genesis.Genesis) { g.Ledger.BlockPeriod, g.Ledger.Heartbeat = 2, 1 })
+	for range 100 {
+		s.send(100)
+	}
+	require.EqualValues(t, 5, s.play(s.fresh()).CurrentHeader().Number.Uint64())
+}
+
 // TestChangeMakesBlock: clients of an idle chain see a new base fee, but only under the newer rules.
 func TestChangeMakesBlock(t *testing.T) {
 	s := newScript(t, func(g *genesis.Genesis) { g.Network.Rules = map[string]uint32{ledger.App: genesis.OldestRules} })
@@ -357,6 +366,7 @@ func TestPoolWaitsForBudget(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
 	s := newSwitching(t)
+	s.rules = ledger.Kind().Rules
 	s.seal(`{"blockPeriod": "0x1", "gasPerSecond": "0xa410"}`) // two transfers
 	l := s.open(t.TempDir(), ledger.Options{})
 	defer l.Close()
@@ -368,7 +378,7 @@ func TestPoolWaitsForBudget(t *testing.T) {
 	}
 	testenv.Eventually(t, "the last transaction", func() bool { return l.TransactionStatus(last.Hash()).State == ledger.TransactionIncluded })
 	for n := range l.CurrentHeader().Number.Uint64() {
-		require.LessOrEqual(t, len(l.BlockByNumber(n+1).Transactions()), 2)
+		require.LessOrEqual(t, l.HeaderByNumber(n+1).GasUsed, uint64(2*21_000))
 	}
 	require.Less(t, l.Applied(), consensus.LSN(30))
 }

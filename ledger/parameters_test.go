@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"fmt"
@@ -114,7 +115,8 @@ func FuzzDecodeParameterChange(f *testing.F) {
 	})
 }
 
-// switching is a network with a single node, whose segments the test extends.
+// switching is a network with a single node, whose segments the test extends. It begins with the rules of
+// version 1.0, under which a change makes no block. The tests with a script have the newer rules.
 type switching struct {
 	t       testing.TB
 	genesis *genesis.Genesis
@@ -122,6 +124,7 @@ type switching struct {
 	admin   ed25519.PrivateKey
 	nonces  [accounts]uint64
 	records uint64
+	rules   uint32 // of the next segments; 0: as in the genesis
 }
 
 func newSwitching(t testing.TB) *switching {
@@ -129,6 +132,7 @@ func newSwitching(t testing.TB) *switching {
 	g := testGenesis()
 	g.Network.Administrators = []network.Administrator{{Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
 	g.Network.Threshold = 1
+	g.Network.Rules = map[string]uint32{ledger.App: genesis.OldestRules}
 	require.NoError(t, g.Validate())
 	id, err := g.NetworkID()
 	require.NoError(t, err)
@@ -146,6 +150,7 @@ func (s *switching) seal(params string) {
 	require.NoError(s.t, err)
 	q := consensus.Request{NetworkID: id, Epoch: consensus.Epoch(len(s.log.Segments()) + 1), Spec: s.genesis.Network.Spec(), NotAfter: 1 << 40}
 	q.Spec.Apps = map[string][]byte{ledger.App: []byte(params), "another": nil}
+	q.Spec.Rules = map[string]uint32{ledger.App: cmp.Or(s.rules, genesis.OldestRules)}
 	seal := consensus.Seal{Request: q, Signatures: []consensus.Signature{q.Sign(s.admin)}}
 	_, err = s.log.Append(context.Background(), seal.Record())
 	require.NoError(s.t, err)

@@ -31,7 +31,7 @@ func moved(t *testing.T, dir, chain, dump string) *genesis.Genesis {
 	require.NoError(t, err)
 	g, _, err := genesis.ParseForInit(text)
 	require.NoError(t, err)
-	g.Ledger.Heartbeat = 0 // it would add entries to the logs of the tests
+	g.Ledger.Heartbeat, g.Ledger.BlockPeriod = 0, 0 // they would add entries to the logs of the tests
 	m := ledger.Move{
 		Blocks: filepath.Join(chain, "blocks.rlp.gz"), Progress: func(string, uint64, uint64) {}, Unused: func() error { return nil },
 		SetGenesis: func(changed []byte) error { text = changed; return nil },

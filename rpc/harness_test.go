@@ -208,7 +208,7 @@ func (c *testChain) setBaseFee(wei int64) {
 		Epoch: logconsensus.Epoch(len(c.log.segments) + 1), Base: c.Applied() + 1,
 		Spec: logconsensus.Spec{Apps: map[string][]byte{ledger.App: fmt.Appendf(nil, `{"baseFee":"%#x"}`, wei)}},
 	})
-	c.apply()
+	require.NoError(c.tb, c.Advance(context.Background(), c.Applied()))
 	require.NoError(c.tb, c.Drain(context.Background()))
 }
 

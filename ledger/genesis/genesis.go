@@ -139,11 +139,11 @@ func Parse(data []byte) (*Genesis, error) {
 // taken over, changed and left out. Any other file gets the missing system contracts, predeployed
 // tools and permissions.
 func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
-	var file struct{ Config map[string]json.RawMessage }
+	var file struct{ Config, Ledger map[string]json.RawMessage }
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, nil, fmt.Errorf("genesis: %w", err)
 	}
-	var a adoption
+	a := adoption{hasPeriod: file.Ledger["blockPeriod"] != nil}
 	a.read(file.Config)
 	g, ours, err := decode(a.withoutMalformed(tidy(data)))
 	if err != nil {

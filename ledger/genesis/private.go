@@ -95,6 +95,8 @@ func (t *transitions) UnmarshalJSON(text []byte) error {
 
 // An adoption turns the genesis of another client into a ledger's genesis.
 type adoption struct {
+	hasPeriod bool // the section ledger names a block period, perhaps 0
+
 	*Genesis
 	client   clientConfig
 	leftOut  []string
@@ -372,7 +374,7 @@ func (a *adoption) adoptPeriod() {
 		idle = *cmp.Or(s.EmptyBlockPeriodSeconds, s.XEmptyBlockPeriodSeconds, &idle)
 		empty = *cmp.Or(s.CreateEmptyBlocks, &empty)
 	}
-	if period > 0 && a.Ledger.BlockPeriod == 0 {
+	if period > 0 && !a.hasPeriod {
 		a.Ledger.BlockPeriod = min(uint64(period), maxBlockPeriod)
 		a.note("taken over: the block period of %d s", a.Ledger.BlockPeriod)
 	}

@@ -42,19 +42,19 @@ func TestPrivateChains(t *testing.T) {
 	}{
 		"Besu's Clique": {
 			config: `"londonBlock": 0, "zeroBaseFee": true, "clique": {"blockperiodseconds": 15, "epochlength": 100}`,
-			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 100, FixedFee: true}, ledger: genesis.Ledger{Heartbeat: 15}, london: true, note: "gas is free",
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 100, FixedFee: true}, ledger: genesis.Ledger{BlockPeriod: 15, Heartbeat: 15}, london: true, note: "gas is free",
 		},
 		"Besu's Clique without empty blocks": {
 			config: `"berlinBlock": 0, "clique": {"blockperiodseconds": 15, "createemptyblocks": false}`,
-			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30000}, note: "rules of Osaka",
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30000}, ledger: genesis.Ledger{BlockPeriod: 15}, note: "rules of Osaka",
 		},
 		"geth's Clique": {
 			config: `"londonBlock": 0, "clique": {"period": 5, "epoch": 30}`, rest: `"difficulty": "1", "baseFeePerGas": "0x7"`,
-			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30}, ledger: genesis.Ledger{Heartbeat: 5}, london: true, baseFee: 7, note: "heartbeat of 5 s",
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30}, ledger: genesis.Ledger{BlockPeriod: 5, Heartbeat: 5}, london: true, baseFee: 7, note: "heartbeat of 5 s",
 		},
 		"Besu's IBFT 2.0 with a large code size": {
 			config: besuForks + `"zeroBaseFee": true, "contractSizeLimit": 2147483647, "ibft2": {"blockperiodseconds": 5, "requesttimeoutseconds": 10}`,
-			engine: foreign.Engine{Kind: foreign.BFT, FixedFee: true}, ledger: genesis.Ledger{Heartbeat: 5}, london: true,
+			engine: foreign.Engine{Kind: foreign.BFT, FixedFee: true}, ledger: genesis.Ledger{BlockPeriod: 5, Heartbeat: 5}, london: true,
 			note: "2147483647 bytes for a new contract",
 		},
 		"Besu's QBFT with transitions": {
@@ -63,27 +63,27 @@ func TestPrivateChains(t *testing.T) {
 			engine: foreign.Engine{Kind: foreign.BFT, Changes: []foreign.Change{
 				{Reward: uint256.NewInt(5000)}, {From: 9, Beneficiary: &beneficiary}, {From: 20, Beneficiary: new(common.Address)},
 			}},
-			ledger: genesis.Ledger{Heartbeat: 60, MaxTxGas: 1<<63 - 1}, london: true, note: "new blocks have no reward",
+			ledger: genesis.Ledger{BlockPeriod: 2, Heartbeat: 60, MaxTxGas: 1<<63 - 1}, london: true, note: "new blocks have no reward",
 		},
 		"GoQuorum's Istanbul": {
 			config: `"homesteadBlock": 0, "constantinopleBlock": 0, "istanbul": {"epoch": 30000, "policy": 0, "ceil2Nby3Block": 0}, "txnSizeLimit": 64,
 				"maxCodeSizeConfig": [{"block": 0, "size": 64}], "privacyEnhancementsBlock": 0`,
-			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 1, MaxTxBytes: 64 << 10}, note: "left out: privacyEnhancementsBlock",
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{BlockPeriod: 1, Heartbeat: 1, MaxTxBytes: 64 << 10}, note: "left out: privacyEnhancementsBlock",
 		},
 		"GoQuorum's QBFT": {
 			config: goQuorumForks + `"qbft": {"epochLength": 30000, "blockPeriodSeconds": 5}, "transitions": [{"block": 0, "transactionSizeLimit": 96, "contractSizeLimit": 64}]`,
-			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "65536 bytes for a new contract",
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{BlockPeriod: 5, Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "65536 bytes for a new contract",
 		},
 		"payments that GoQuorum ignores": {
 			config: goQuorumForks + `"ibft": {"miningBeneficiary": "` + beneficiary.Hex() + `"}, "qbft": {"beneficiaryMode": "list"}`,
-			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 1}, note: `beneficiaryMode "list"`,
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{BlockPeriod: 1, Heartbeat: 1}, note: `beneficiaryMode "list"`,
 		},
 		"GoQuorum's Raft": {
 			config: goQuorumForks + `"maxCodeSizeConfig": [{"block": 0, "size": 64}]`, rest: `"difficulty": "0x0", "mixhash": "0x647572616c65787365646c6578"`,
 			engine: foreign.Engine{Kind: foreign.Unsealed, GoQuorum: true}, note: "nanoseconds",
 		},
 		"with a section of ours": {
-			config: `"londonBlock": 0, "clique": {"period": 5}`, rest: `"difficulty": "1", "ledger": {"imported": true, "heartbeat": 9}`,
+			config: `"londonBlock": 0, "clique": {"period": 5}`, rest: `"difficulty": "1", "ledger": {"imported": true, "heartbeat": 9, "blockPeriod": 0}`,
 			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30000}, ledger: genesis.Ledger{Heartbeat: 9}, london: true, note: "block 0 with 1 accounts",
 		},
 	} {

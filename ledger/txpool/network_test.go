@@ -739,7 +739,7 @@ func FuzzMessage(f *testing.F) {
 		}
 		p := newFixture(t, Options{})
 		l := &link{pool: p.Pool, node: "other", running: t.Context(), member: true, gives: true}
-		_ = l.take(m, nil)
+		_ = l.take(m)
 		checkPool(t, p.Pool)
 	})
 }

@@ -67,6 +67,7 @@ func besuChain(t testing.TB, length int, fill func(i int, b *core.BlockGen)) (ge
 			"blockperiodseconds": 600, "blockreward": "1000000000", "miningbeneficiary": beneficiary, "validatorcontractaddress": contract, "pertxgaslimit": 0,
 		}},
 		"gasLimit": "0x1fffffffffffff", "difficulty": "0x1", "mixHash": bftDigest, "alloc": first.Alloc,
+		"ledger": map[string]any{"blockPeriod": 0}, // new transactions need not wait ten minutes
 	})
 	require.NoError(t, err)
 	h := first.ToBlock().Header()
