@@ -36,6 +36,7 @@ const (
 	lieFlood     = "flood"         // sends junk, and records that nobody appended
 
 	lieForgery    = "forged-records"  // proposes a valid block, with other payloads
+	lieHaste      = "hasty-block"     // proposes a time that is 1, 2, 4 or 8 s ahead
 	lieNoProposal = "withheld-blocks" // makes no block in its turn
 	lieNoVotes    = "withheld-votes"  // votes at every other height only
 )
@@ -80,7 +81,7 @@ var badBlocks = map[string]func(txs [][]byte) [][]byte{
 
 // allLies returns the names that lie accepts, sorted.
 func allLies() []string {
-	return slices.Sorted(slices.Values(append(slices.Collect(maps.Keys(badBlocks)), lieVotes, lieProposals, lieFlood, lieForgery, lieNoProposal, lieNoVotes)))
+	return slices.Sorted(slices.Values(append(slices.Collect(maps.Keys(badBlocks)), lieVotes, lieProposals, lieFlood, lieForgery, lieHaste, lieNoProposal, lieNoVotes)))
 }
 
 // liesVariable is the environment variable with the lies of this process's member, separated by
@@ -165,6 +166,9 @@ func (v *byzantine) propose(height int64, txs [][]byte) [][]byte {
 	v.mu.turn++
 	if lie, ok := badBlocks[v.mu.lie]; ok {
 		txs = lie(slices.Clone(txs))
+		v.tell(v.mu.lie, height)
+	} else if v.mu.lie == lieHaste {
+		txs = withHead(slices.Clone(txs), func(h *head) { h.unixMilli += 1000 << (h.unixMilli % 4) })
 		v.tell(v.mu.lie, height)
 	} else if v.mu.lie == lieForgery {
 		txs = forged(txs)

@@ -31,7 +31,7 @@ func TestByzantineLies(t *testing.T) {
 	require.ErrorIs(t, o.lie("two-votes", "white"), consensus.ErrInvalid)
 	require.Nil(t, o.byzantineHooks)
 	require.NoError(t, o.lie(allLies()...))
-	require.Len(t, allLies(), len(badBlocks)+6)
+	require.Len(t, allLies(), len(badBlocks)+7)
 }
 
 // TestByzantineVotes: one of four members always votes for two things. The others continue to

@@ -104,7 +104,7 @@ func TestNobodyHurriesTheChain(t *testing.T) {
 	testenv.Shard(t, "comet")
 	c := newCluster(t, "comet4.toml", "--block-period", "1s")
 	liar := c.Nodes[3]
-	liar.Binary, liar.Env = process.Byzantine(t), []string{"LEDGERD_BYZANTINE=LIE"}
+	liar.Binary, liar.Env = process.Byzantine(t), []string{"LEDGERD_BYZANTINE=hasty-block"}
 	c.start(c.Nodes...)
 	b, begun := newBook(c), time.Now()
 	stop := b.flood()
@@ -114,5 +114,5 @@ func TestNobodyHurriesTheChain(t *testing.T) {
 	b.verify()
 	t.Logf("60 blocks took %v", took)
 	require.GreaterOrEqual(t, took, 57*time.Second)
-	require.Contains(t, liar.Stderr(), "lie=LIE")
+	require.Contains(t, liar.Stderr(), "lie=hasty-block")
 }
