@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/big"
 	"sort"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
@@ -59,9 +60,10 @@ type Setup struct {
 	// Executor takes the place of the ledger's.
 	Executor *vm.Executor
 
-	Parameters Parameters // of the next block
-	Paused     bool       // the pool does not order transactions itself
-	AfterIdle  uint64     // the first block after all idle ones; 0 if there are none
+	Parameters Parameters    // of the next block
+	Paused     bool          // the pool does not order transactions itself
+	MineEvery  time.Duration // between the blocks that the chain makes by itself, or 0
+	AfterIdle  uint64        // the first block after all idle ones; 0 if there are none
 }
 
 // Ancestry says which blocks a development chain has from other chains. It is zero in other ledgers.

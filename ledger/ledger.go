@@ -201,11 +201,12 @@ func (l *Ledger) open() (err error) {
 	if err := l.recover(setup); err != nil {
 		return err
 	}
+	l.opts.Pool.Deferred = func(tx *types.Transaction) bool { return l.mustWait(tx) != nil }
 	if l.pool, err = txpool.Open(poolChain{l}, l.opts.Pool); err != nil {
 		return err
 	}
 	if setup != nil {
-		l.pool.Pause(setup.Paused)
+		l.pool.Pause(setup.Paused, setup.MineEvery)
 	}
 	l.writer.start(l, l.opts.PipelineDepth)
 	return nil

@@ -94,7 +94,8 @@ func open(core *ledger.Core, upstream fork.Options) (*ledger.Setup, error) {
 	executor.Develop(devvm.New(d.Config(), d.chainIDAt))
 	c := d.cheats.Load()
 	return &ledger.Setup{
-		Development: development{d}, Store: d.db, Executor: executor, Parameters: c.Parameters, Paused: c.paused(), AfterIdle: c.afterIdle(),
+		Development: development{d}, Store: d.db, Executor: executor, Parameters: c.Parameters,
+		Paused: c.paused(), MineEvery: d.Mining().Every, AfterIdle: c.afterIdle(),
 	}, nil
 }
 

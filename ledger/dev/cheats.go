@@ -275,7 +275,7 @@ func (d *Chain) storeCheats(c *cheats, lsn consensus.LSN) error {
 // useCheats applies stored cheats to the next blocks. The ledger must be drained.
 func (d *Chain) useCheats(c *cheats) error {
 	d.setCheats(c)
-	d.Pool().Pause(c.paused())
+	d.Pool().Pause(c.paused(), d.Mining().Every)
 	return d.core.SetParameters(c.Parameters)
 }
 

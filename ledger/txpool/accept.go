@@ -53,6 +53,7 @@ type submission struct {
 	*entry
 	arrived  time.Time // of the request; zero: do not ask other nodes
 	asked    time.Time // the start of a Sync for its sender; zero: there was none
+	deferred bool      // see mayWaitElsewhere
 	replaces bool
 	screened bool
 	verdict  error // of Chain.Screen
@@ -70,7 +71,7 @@ func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.T
 	if !arrived.IsZero() {
 		p.awaitStart(ctx)
 	}
-	sub := &submission{entry: e, arrived: arrived}
+	sub := &submission{entry: e, arrived: arrived, deferred: p.mayWaitElsewhere(e)}
 	if err = p.enterScreened(sub); errors.Is(err, errUnasked) {
 		sub.asked = time.Now()
 		p.Sync(ctx, Query{Senders: []common.Address{e.from}})
@@ -184,7 +185,8 @@ func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 		refusal = sub.verdict
 	}
 	// The common case is the next nonce of a sender that only this node serves.
-	plain := refusal == nil && s.copies == 0 && s.ready == len(s.list) && e.nonce == s.nonce+uint64(s.ready)
+	contested := p.contested(e)
+	plain := refusal == nil && !contested && !sub.deferred && s.copies == 0 && s.ready == len(s.list) && e.nonce == s.nonce+uint64(s.ready)
 	s.asked = later(s.asked, sub.asked)
 	if !plain && len(p.mu.links) > 0 && s.asked.Before(sub.arrived) && !errors.Is(refusal, core.ErrNonceTooLow) {
 		return errUnasked
@@ -192,7 +194,10 @@ func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 	if refusal != nil {
 		return refusal
 	}
-	e.stamp = p.stampFor(e, old)
+	if e.stamp = p.stampFor(e, old); contested {
+		p.mu.contests++
+		e.contest = p.mu.contests
+	}
 	var err error
 	if old == nil {
 		err = p.append(s, e)
@@ -221,19 +226,44 @@ func (p *Pool) stampFor(e, old *entry) uint64 {
 }
 
 // mayReplace returns the reason why a client cannot replace old by e, or nil. Where gas is free the
-// same price suffices, as in Besu, because the sender may have no funds for a higher one. But it does
-// not for a replaced transaction, which anybody could send again.
+// same price replaces a stuck transaction, because the sender may have no funds for a higher one. But a
+// replaced transaction cannot return in this way, because anybody could send it again.
 func (p *Pool) mayReplace(s *sender, old, e *entry) error {
 	if s.ordering(old) {
 		return errReplaceInFlight
 	}
 	baseFee := p.head.Load().BaseFee
 	reason, _ := p.mu.dropped.Peek(e.hash)
-	free := (baseFee == nil || baseFee.Sign() == 0) && !errors.Is(reason, errReplaced)
+	free := (baseFee == nil || baseFee.Sign() == 0) && !errors.Is(reason, errReplaced) && p.stuck(s, old)
 	if outbids(e.tx, old.tx, p.opts.PriceBump) || free && e.tx.GasFeeCapCmp(old.tx) >= 0 && e.tx.GasTipCapCmp(old.tx) >= 0 {
 		return nil
 	}
 	return txpool.ErrReplaceUnderpriced
+}
+
+// stuck reports whether a transaction will get no block unless somebody acts. While the pool orders
+// transactions, an executable one is never stuck, however long it waits for its turn or for the gas budget.
+func (p *Pool) stuck(s *sender, e *entry) bool {
+	i, _ := s.find(e.nonce)
+	return i >= s.pending() || p.mu.paused && p.late(e, p.mu.mineEvery)
+}
+
+// latePeriods is the number of block periods, each of at least a second, after which an executable
+// transaction is late.
+const latePeriods = 5
+
+func (p *Pool) late(e *entry, period time.Duration) bool {
+	return p.opts.Now().Sub(e.ripe)/latePeriods >= max(period, time.Second)
+}
+
+// Delayed reports whether the pool holds a transaction that cannot be expected in the next block: it is
+// stuck or late, or it waits until a client of a development chain asks for a block.
+func (p *Pool) Delayed(hash common.Hash) bool {
+	period := p.BlockPeriod()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e := p.mu.all[hash]
+	return e != nil && (p.stuck(p.mu.senders[e.from], e) || p.late(e, period) || p.mu.paused && p.mu.mineEvery == 0)
 }
 
 // replace puts e in the place of old, and charges it to r.

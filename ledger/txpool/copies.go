@@ -186,6 +186,7 @@ func (p *Pool) admitCopy(s *sender, e *entry, l *link, from source, read bool) e
 // displace replaces old by a copy that outranks it. The successor of an own transaction is an own
 // transaction too, so that the other node cannot withdraw it.
 func (p *Pool) displace(s *sender, old, e *entry, r *room, read bool) error {
+	old.rivalled, e.rivalled = true, true
 	if !e.outranks(old) {
 		p.mu.dropped.Add(e.hash, fmt.Errorf("%w by %v", errReplaced, old.hash))
 		return errOutranked
@@ -233,7 +234,7 @@ func (p *Pool) yields(s *sender, executable bool) bool {
 func (p *Pool) takeOver(now time.Time) {
 	for s := p.mu.yielding.front; s != nil && now.Sub(s.yielded) >= absentWait; {
 		next, from := p.mu.yielding.next(s), s.list[0].room
-		present := from.relayed || slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == from.node })
+		present := from.relayed || p.linked(from.node)
 		if !present || now.Sub(s.yielded) >= presentWait {
 			s.overdue = true
 			p.refresh(s)

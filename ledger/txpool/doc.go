@@ -50,6 +50,7 @@
 // through the log, so nothing is sent or verified twice. A node shares a transaction in three cases:
 //
 //	at once        it follows a gap, fills one or replaces another, or its sender has copies here
+//	               or is contested (rivals.go)
 //	on a question  a client of another node asks for its sender, its hash or the whole pool (Sync)
 //	in an outage   the node reaches no quorum
 //
@@ -92,6 +93,8 @@
 //     members as may lie (votes.go).
 //  10. After Sync, a node has every selected transaction that a linked node had accepted before the
 //     call, or its block. The exceptions are a node that misses the deadline, and a full room.
+//  11. The same price replaces only a stuck transaction. If clients have just read the same pending
+//     nonce and use it at different nodes, all but one transaction are refused or Lost.
 //
 // # Locks
 //

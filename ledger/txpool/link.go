@@ -322,6 +322,7 @@ func (l *link) converse(m message) error {
 		return fmt.Errorf("%w: a second question before the answer", errProtocol)
 	}
 	l.asked = true
+	p.noteQuestion(q.Query.Senders, true)
 	// A member answers for its observers too, because the asking node may have no link to them.
 	observer := func(other *link) bool {
 		return p.mu.roster.Member && !other.member && other.gives && other.node != l.node

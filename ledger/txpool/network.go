@@ -66,12 +66,26 @@ func (q *Query) add(more Query) {
 // Networked reports whether the pool may have other nodes.
 func (p *Pool) Networked() bool { return p.opts.Network != nil }
 
+// Linked reports whether the pool has a connection to a node.
+func (p *Pool) Linked(key ed25519.PublicKey) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.linked(nodeID(key))
+}
+
+func (p *Pool) linked(node nodeID) bool {
+	return slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == node })
+}
+
 // Sync returns once this node has every block that another node had published before the call, and
 // the waiting transactions that q selects (invariant 10). It returns after a second at the latest,
 // or when ctx ends. It does not wait for a node that is down, or that has missed an earlier deadline
 // and has not recovered.
 func (p *Pool) Sync(ctx context.Context, q Query) {
 	p.awaitStart(ctx)
+	p.mu.Lock()
+	p.noteQuestion(q.Senders, false)
+	p.mu.Unlock()
 	p.ask(ctx, question{Query: q}, patience, func(*link) bool { return true })
 }
 
@@ -166,11 +180,17 @@ func (p *Pool) published() (head, open uint64) {
 
 // reach is Reach for a result of progressOf.
 func (p *Pool) reach(ctx context.Context, progress uint64) error {
-	for {
-		p.mu.Lock()
-		if p.progress() >= progress {
-			p.mu.Unlock()
-			return nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.awaitEntries(ctx, func() bool { return p.progress() >= progress })
+}
+
+// awaitEntries returns nil once done holds, which it checks after each entry, or ctx's error. The caller
+// holds mu, which is released during the wait.
+func (p *Pool) awaitEntries(ctx context.Context, done func() bool) error {
+	for !done() {
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 		if p.mu.moved == nil {
 			p.mu.moved = make(chan struct{})
@@ -180,9 +200,10 @@ func (p *Pool) reach(ctx context.Context, progress uint64) error {
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return ctx.Err()
 		}
+		p.mu.Lock()
 	}
+	return nil
 }
 
 // awaitStart waits until Run has tried to reach each member, because a node without links neither
@@ -258,9 +279,7 @@ func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 	}
 	p.shareFor(Query{All: stalled})
 	p.takeOver(p.opts.Now())
-	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool {
-		return slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == nodeID(key) })
-	})
+	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool { return p.linked(nodeID(key)) })
 }
 
 // setRoster notes the members. The caller holds mu.

@@ -764,7 +764,7 @@ func TestNetworkModel(t *testing.T) {
 					if err := at.send(tx); err == nil {
 						promised[nonce] = tx
 					} else {
-						require.ErrorIs(t, err, errReplaceInFlight, "seed %d", seed)
+						require.ErrorIs(t, err, txpool.ErrReplaceUnderpriced, "seed %d", seed)
 					}
 				case k < 8:
 					if tx := promised[nonce]; tx != nil && at.drops(tx) == nil {

@@ -15,7 +15,7 @@ import (
 func TestPaused(t *testing.T) {
 	chain := newChain()
 	pool := newPool(chain, Options{})
-	pool.Pause(true)
+	pool.Pause(true, 0)
 	poor, rich := newUser(1), newUser(2)
 	for _, u := range []user{poor, rich} {
 		chain.balances[u.address] = uint256.NewInt(1e18)
@@ -30,7 +30,7 @@ func TestPaused(t *testing.T) {
 	require.False(t, pool.Drop(txs[0].Hash()))
 	require.Equal(t, StateDropped, pool.Status(txs[0].Hash()).State)
 	require.Equal(t, StateQueued, pool.Status(txs[1].Hash()).State)
-	pool.Pause(false)
+	pool.Pause(false, 0)
 	require.NotNil(t, pool.take(batch.Limits{Transactions: 10, Bytes: batch.MaxBytes}, nil))
 	require.False(t, pool.Drop(txs[2].Hash()), "in flight")
 }

@@ -60,7 +60,7 @@ type Options struct {
 	MaxPerSender      int           `setting:"max_per_sender" range:"1..10000000" doc:"Transactions of one sender in the pool."`
 	MaxBytesPerSender int           `setting:"max_bytes_per_sender,bytes" range:"128KiB..64GiB" doc:"Bytes of the transactions of one sender in the pool."`
 	QueueTTL          time.Duration `setting:"queue_ttl" range:"1s..720h" doc:"Time after which the pool drops a transaction that waits for a missing nonce."`
-	PriceBump         int           `setting:"price_bump" range:"1..1000" doc:"Percent by which a replacement must raise the fees of the transaction with the same nonce. With a base fee of 0, the same fees suffice."`
+	PriceBump         int           `setting:"price_bump" range:"1..1000" doc:"Percent by which a replacement must raise the fees of the transaction with the same nonce. With a base fee of 0, the same fees replace a stuck transaction."`
 	MinTip            uint64        `setting:"min_tip" doc:"Minimum tip in wei."`
 
 	// DropHistory is the number of dropped transactions whose reason is kept. Default 16,384.
@@ -77,6 +77,9 @@ type Options struct {
 	Rewinds bool
 	// Network has the other nodes. nil: there are none.
 	Network Network
+	// Deferred reports whether a transaction would now have to wait for gas. It is not called under a lock
+	// of the pool. nil: none would.
+	Deferred func(*types.Transaction) bool
 
 	// Signer recovers the senders. Default: the signer for the chain's rules.
 	Signer types.Signer
@@ -187,6 +190,12 @@ type Pool struct {
 		givers map[nodeID]bool                               // the nodes that had a link and the right to append
 		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
 
+		questions lru.BasicLRU[common.Address, questions]
+		contests  uint64 // the newest custody.contest
+		settled   uint64 // up to this contest, the other nodes have sent their rivals
+
+		mineEvery time.Duration // see Pause
+
 		moved chan struct{} // closed at the next Applied; nil: nobody waits
 
 		open     int    // Applied.Open
@@ -231,6 +240,7 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.mu.all = make(map[common.Hash]*entry)
 	p.mu.senders = make(map[common.Address]*sender)
 	p.mu.dropped = lru.NewBasicLRU[common.Hash, error](opts.DropHistory)
+	p.mu.questions = lru.NewBasicLRU[common.Address, questions](maxContested)
 	p.mu.unshared = make(map[*sender]struct{})
 	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]bool)
 	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
@@ -266,12 +276,21 @@ func (p *Pool) Close() error {
 // Restored reports whether Open has found waiting transactions in the journal.
 func (p *Pool) Restored() bool { return p.restored }
 
-// Pause keeps executable transactions in the pool, or ends that.
-func (p *Pool) Pause(paused bool) {
+// Pause keeps executable transactions in the pool, or ends that. mineEvery is the time between the
+// blocks that a development chain makes by itself, or 0.
+func (p *Pool) Pause(paused bool, mineEvery time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.paused = paused
+	p.mu.paused, p.mu.mineEvery = paused, mineEvery
 	wait.Notify(p.wake)
+}
+
+// BlockPeriod returns the time between two blocks, or 0 if transactions do not wait for a clock.
+func (p *Pool) BlockPeriod() time.Duration {
+	period := p.chain.BlockPeriod()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(period, p.mu.mineEvery)
 }
 
 // maxScans bounds the number of senders that one call of expire checks.

@@ -209,7 +209,7 @@ func TestReplacement(t *testing.T) {
 		baseFee, oldCap, oldTip, cap, tip int64
 		ok                                bool
 	}{
-		{0, 0, 0, 0, 0, true}, // where gas is free, the same price suffices
+		{0, 0, 0, 0, 0, true}, // where gas is free, the same price replaces a stuck one
 		{0, 0, 0, 1, 0, true},
 		{0, 100, 10, 100, 10, true},
 		{0, 100, 10, 99, 10, false},
@@ -228,6 +228,8 @@ func TestReplacement(t *testing.T) {
 		old, tx := u.transfer(0, fee(tt.oldCap, tt.oldTip)), u.transfer(0, fee(tt.cap, tt.tip), data(1), gas(30_000))
 		f.chain.header.BaseFee = big.NewInt(tt.baseFee)
 		f.add(old, u.transfer(1, fee(1, 0)))
+		f.Pause(true, 0)
+		f.now = f.now.Add(time.Minute)
 		ch := make(chan []*types.Transaction, 1)
 		sub := f.SubscribeTransactions(ch)
 		err := f.Add(tx)

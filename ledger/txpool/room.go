@@ -1,6 +1,10 @@
 package txpool
 
-import "github.com/ethereum/go-ethereum/common"
+import (
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+)
 
 // A load counts transactions and the bytes of their encodings.
 type load struct{ count, bytes int }
@@ -41,6 +45,9 @@ type custody struct {
 	unshared bool          // own, and not offered to the links
 	sent     bool          // another node has it, or may have it
 	joint    bool          // several nodes have promised it
+	rivalled bool          // another node has accepted another transaction for the nonce
+	contest  uint64        // its number among the transactions of contested senders, or 0
+	ripe     time.Time     // when it last became executable
 	left     chan struct{} // closed when it leaves the pool; nil until Await needs it
 	// replaced has the newest transactions for this nonce that this one has replaced.
 	replaced []common.Hash

@@ -227,6 +227,7 @@ func (p *Pool) extend(s *sender) {
 	var news []*types.Transaction
 	for s.ready < len(s.list) && s.list[s.ready].nonce == s.nonce+uint64(s.ready) {
 		e := s.list[s.ready]
+		e.ripe = p.opts.Now()
 		if p.ripen(s, e); !e.announced {
 			e.announced = true
 			news = append(news, e.tx)
