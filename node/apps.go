@@ -91,6 +91,10 @@ func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.Public
 		n.apps.DryRuns().Serve(from, conn)
 		return
 	}
+	if serve := n.peers.Handler(name); serve != nil {
+		serve(from, conn)
+		return
+	}
 	app, applier := n.App(name)
 	if server, ok := app.(apps.PeerServer); ok {
 		ctx, cancel := wait.Until(ctx, applier.Done())

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/ed25519"
 	"io"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,8 +9,8 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/port"
-	"ledgerd/consensus/peer"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/peering"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
@@ -114,11 +113,5 @@ func (n *Node) Metrics() prometheus.Registerer { return n.registry }
 // Service returns an open service, or nil.
 func (n *Node) Service(name string) Runner { return n.runners[name] }
 
-// Peer returns the listener for the other nodes, with this node's key; nil in a network without
-// members.
-func (n *Node) Peer() (*peer.Node, ed25519.PublicKey) {
-	if n.peers == nil {
-		return nil, nil
-	}
-	return n.peers.Node, n.peers.PublicKey()
-}
+// Peers returns the connection to the other nodes; nil in a network without members.
+func (n *Node) Peers() *peering.Peers { return n.peers }

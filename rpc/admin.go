@@ -9,11 +9,15 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"ledgerd/consensus"
+	"ledgerd/rpc/filter"
 )
 
-// Network is the part of the connections to other nodes that admin_ and net_peerCount use. Its
-// methods may be called concurrently.
+// Network is the part of the connections to other nodes that admin_, net_peerCount and the filters
+// use. Its methods may be called concurrently.
 type Network interface {
+	filter.Network
 	Self() NodeInfo
 	// Peers returns the connected nodes in a fixed order.
 	Peers() []PeerInfo
@@ -35,8 +39,12 @@ type PeerInfo struct {
 // noNetwork is the Network of a node without peers.
 type noNetwork struct{}
 
-func (noNetwork) Self() NodeInfo    { return NodeInfo{} }
-func (noNetwork) Peers() []PeerInfo { return nil }
+func (noNetwork) Self() NodeInfo                { return NodeInfo{} }
+func (noNetwork) Peers() []PeerInfo             { return nil }
+func (noNetwork) Reachable() []consensus.Member { return nil }
+func (noNetwork) Dial(context.Context, consensus.Member) (net.Conn, error) {
+	return nil, consensus.ErrUnknownNode
+}
 
 // adminAPI is the admin_ namespace with go-ethereum's forms: this node and its connections.
 // log_reconfigure changes members. The fields for enode addresses are empty, because nodes do not

@@ -241,7 +241,7 @@ func TestErrors(t *testing.T) {
 		{"eth_feeHistory", []any{1, "latest", []float64{5, 5}}, -32000, "invalid reward percentile: #0:5.000000 >= #1:5.000000", nil},
 
 		{"eth_sendRawTransaction", []any{rawOf(alice.transfer(0))}, -32000, "nonce too low: next nonce 10, tx nonce 0", nil},
-		{"eth_sendRawTransaction", []any{rawOf(unprotected)}, -32000, "only replay-protected (EIP-155) transactions allowed over RPC", nil},
+		{"eth_sendRawTransaction", []any{rawOf(unprotected)}, -32000, "only replay-protected (EIP-155) transactions allowed over RPC; sign with the chain id, or turn on the node's setting rpc.allow_unprotected", nil},
 		{"eth_sendRawTransaction", []any{"0x03"}, -32000, "blob transactions are not supported", nil},
 		{"eth_sendRawTransactionSync", []any{rawOf(alice.transfer(0))}, -32000, "nonce too low: next nonce 10, tx nonce 0", nil},
 		{"eth_sendTransaction", []any{map[string]any{"from": alice.address, "to": bob.address}}, -32000, "unknown account", nil},

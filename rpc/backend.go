@@ -70,6 +70,12 @@ type Pool interface {
 	Flush(ctx context.Context) error
 	// Await returns once the pool does not hold a transaction.
 	Await(ctx context.Context, hash common.Hash) error
+	// Lost follows Submit, and reports whether the nonce has gone to a transaction of another node.
+	Lost(ctx context.Context, tx *types.Transaction, arrived time.Time) bool
+	// Delayed reports whether the pool holds a transaction that cannot be expected in the next block.
+	Delayed(hash common.Hash) bool
+	// BlockPeriod returns the time between two blocks, or 0.
+	BlockPeriod() time.Duration
 
 	// Networked reports whether there may be other nodes.
 	Networked() bool

@@ -133,7 +133,8 @@ func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMess
 		return result, err // the error has another cause
 	}
 	var q txpool.Query
-	if method != "eth_getTransactionReceipt" { // clients poll it, and a waiting transaction has none
+	// Clients poll for receipts, also in large batches. They need a waiting transaction only to wait for it.
+	if method != "eth_getTransactionReceipt" || c.waiting(hash) == nil && time.Now().Before(c.receiptDeadline(ctx)) {
 		q.Hashes = []common.Hash{hash}
 	}
 	c.sync(ctx, q)
@@ -158,7 +159,7 @@ func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query
 		return q, false
 	case "txpool_status", "txpool_content", "txpool_inspect", "txpool_besuPendingTransactions":
 		return txpool.Query{All: true}, true
-	case "ots_getTransactionBySenderAndNonce":
+	case "ots_getTransactionBySenderAndNonce", "eth_getFilterLogs": // another node may have set the cursor
 		return q, true
 	case "eth_getTransactionCount":
 		var ref gethrpc.BlockNumberOrHash

@@ -39,11 +39,8 @@ const (
 // ErrUnknownAccount: the node has no key for the account. The text is go-ethereum's.
 var ErrUnknownAccount = errors.New("unknown account")
 
-// The texts are go-ethereum's, because tools compare them.
-var (
-	errFilterNotFound    = errors.New("filter not found")
-	errNoBlockAccessList = &jsonrpc.Error{Code: codeNoBlockAccessList, Message: "Block access list not available for pre-Amsterdam blocks"}
-)
+// The text is go-ethereum's, because tools compare it.
+var errNoBlockAccessList = &jsonrpc.Error{Code: codeNoBlockAccessList, Message: "Block access list not available for pre-Amsterdam blocks"}
 
 func syncTimeoutError(hash common.Hash, timeout time.Duration) *jsonrpc.Error {
 	return &jsonrpc.Error{

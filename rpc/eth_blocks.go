@@ -162,9 +162,15 @@ func (n *node) transactionAt(b *types.Block, index uint64) *ethjson.Transaction 
 	return n.chain.Forms.Transaction(b.Transactions()[index], b.Header(), b.Hash(), index)
 }
 
-// GetTransactionReceipt returns the receipt of an included transaction.
-func (api *blockAPI) GetTransactionReceipt(hash common.Hash) *ethjson.Receipt {
-	return api.chain.ReceiptOf(hash)
+// GetTransactionReceipt returns the receipt of an included transaction. If the transaction is about to
+// be included, the call waits for the block period and 2 s more, but at most for 8 s. The answer for an
+// unknown or stuck transaction is null at once.
+func (api *blockAPI) GetTransactionReceipt(ctx context.Context, hash common.Hash) (*ethjson.Receipt, error) {
+	if r := api.chain.ReceiptOf(hash); r != nil {
+		return r, nil
+	}
+	api.awaitImminent(ctx, hash)
+	return api.chain.ReceiptOf(hash), nil
 }
 
 // GetRawTransactionByHash returns the encoding of an included or pending transaction, "0x" if there

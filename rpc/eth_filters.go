@@ -1,20 +1,20 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
-	"maps"
-	"slices"
-	"sync"
-	"time"
+	"encoding/json"
+	"errors"
+	"math/big"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/consensus/wait"
 	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
+	"ledgerd/rpc/filter"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -29,215 +29,160 @@ func (api *filterAPI) GetLogs(ctx context.Context, crit filters.FilterCriteria) 
 
 // NewFilter creates a filter for logs of blocks after the current head.
 func (api *filterAPI) NewFilter(ctx context.Context, crit filters.FilterCriteria) (gethrpc.ID, error) {
-	match, err := api.newLogMatcher(crit)
-	if err != nil {
+	if _, err := api.newLogMatcher(crit); err != nil {
 		return "", err
 	}
-	return api.filters.install(ctx, &filter{crit: crit, match: match, next: api.backend.CurrentHeader().Number.Uint64() + 1})
+	bound := func(number *big.Int) uint64 {
+		return uint64(cmp.Or(number, big.NewInt(gethrpc.LatestBlockNumber.Int64())).Int64())
+	}
+	return api.install(ctx, filter.Filter{Kind: filter.Logs, From: bound(crit.FromBlock), To: bound(crit.ToBlock), Addresses: crit.Addresses, Topics: crit.Topics})
+}
+
+func criteriaOf(f filter.Filter) filters.FilterCriteria {
+	return filters.FilterCriteria{FromBlock: big.NewInt(int64(f.From)), ToBlock: big.NewInt(int64(f.To)), Addresses: f.Addresses, Topics: f.Topics}
 }
 
 // NewBlockFilter creates a filter for the hashes of new blocks.
 func (api *filterAPI) NewBlockFilter(ctx context.Context) (gethrpc.ID, error) {
-	return api.filters.install(ctx, &filter{next: api.backend.CurrentHeader().Number.Uint64() + 1})
+	return api.install(ctx, filter.Filter{Kind: filter.Blocks})
 }
 
 // NewPendingTransactionFilter creates a filter for transactions that become executable. It returns
 // their hashes or, if full is true, the transactions.
 func (api *filterAPI) NewPendingTransactionFilter(ctx context.Context, full *bool) (gethrpc.ID, error) {
-	f := &filter{pending: api.newPendingSubscriber(full)}
-	f.pending.kind = "pendingTransactionFilter"
-	f.pending.onOverflow = api.metrics.slow.Inc // the next poll then returns an error
-	id, err := api.filters.install(ctx, f)
-	if err != nil {
-		return "", err
+	if full != nil && *full {
+		return api.install(ctx, filter.Filter{Kind: filter.PendingTransactions})
 	}
-	api.hub.subscribe(f.pending)
-	return id, nil
+	return api.install(ctx, filter.Filter{Kind: filter.PendingHashes})
+}
+
+func (api *filterAPI) install(ctx context.Context, f filter.Filter) (gethrpc.ID, error) {
+	f.Next = api.backend.CurrentHeader().Number.Uint64() + 1
+	id, err := api.filters.Install(jsonrpc.CallerOf(ctx).Client(), f)
+	return gethrpc.ID(id), err
 }
 
 // UninstallFilter removes a filter and returns whether it existed.
-func (api *filterAPI) UninstallFilter(id gethrpc.ID) bool { return api.filters.uninstall(id) }
+func (api *filterAPI) UninstallFilter(ctx context.Context, id gethrpc.ID) (bool, error) {
+	if err := api.filters.Uninstall(ctx, string(id)); !errors.Is(err, filter.ErrNotFound) {
+		return err == nil, err
+	}
+	return false, nil
+}
 
-// GetFilterChanges returns everything new since the last call.
+// GetFilterChanges returns everything new since the last call, at any node. While the node that has
+// made the filter restarts, the answer is empty, and a later call has the changes.
 func (api *filterAPI) GetFilterChanges(ctx context.Context, id gethrpc.ID) (any, error) {
-	f := api.filters.use(id)
-	if f == nil {
-		return nil, errFilterNotFound
+	changes, err := api.poll(ctx, string(id))
+	if err == nil && changes == nil || errors.Is(err, filter.ErrAway) {
+		return []any{}, nil
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	return changes, err
+}
+
+// poll returns the changes of a filter, or nil.
+func (api *filterAPI) poll(ctx context.Context, id string) (changes any, err error) {
+	f, err := api.filters.Read(ctx, id)
+	head, next := api.backend.CurrentHeader().Number.Uint64(), f.Next
 	switch {
-	case f.pending != nil:
-		if f.pending.overflown() {
-			api.filters.uninstall(id)
-			return nil, errFilterNotFound
-		}
-		return ethjson.NotNil(f.pending.takeAll()), nil
-	case f.match != nil:
-		return api.newLogs(ctx, f)
+	case err != nil:
+	case f.Kind >= filter.PendingHashes:
+		txs, err := api.filters.Take(ctx, id)
+		return ethjson.NotNil(txs), err
+	case head < f.Next:
+	case f.Kind == filter.Logs:
+		changes, next, err = api.newLogs(ctx, f, head)
 	default:
-		return api.newBlocks(f), nil
+		changes, next = api.newBlocks(f.Next, head)
 	}
+	if err != nil || changes == nil {
+		return nil, err
+	}
+	// If the keeper's answer is lost, the cursor may have moved. A repeated log is better than a lost one.
+	if first, err := api.filters.Advance(ctx, id, f, next); !first && !errors.Is(err, filter.ErrAway) {
+		return nil, err
+	}
+	return changes, nil
 }
 
 // GetFilterLogs returns all logs that match a filter of NewFilter, including past ones.
 func (api *filterAPI) GetFilterLogs(ctx context.Context, id gethrpc.ID) ([]*types.Log, error) {
-	f := api.filters.use(id)
-	if f == nil || f.match == nil {
-		return nil, errFilterNotFound
+	f, err := api.filters.Read(ctx, string(id))
+	if err != nil || f.Kind != filter.Logs {
+		return nil, cmp.Or(err, filter.ErrNotFound)
 	}
-	return api.chain.Logs(ctx, f.crit)
+	return api.chain.Logs(ctx, criteriaOf(f))
 }
 
-// newLogs searches from the filter's cursor. An answer that would be too large stops at the end of
-// a block, and the next call continues there.
-func (n *node) newLogs(ctx context.Context, f *filter) ([]*types.Log, error) {
-	head := n.backend.CurrentHeader().Number.Uint64()
-	found := []*types.Log{}
-	if head < f.next {
-		return found, nil
-	}
-	logs, next, _, err := n.chain.SomeLogs(ctx, index.LogQuery{From: f.next, To: head, Addresses: f.crit.Addresses, Topics: f.crit.Topics})
+// newLogs searches from the filter's cursor, and returns the next cursor. An answer that would be too
+// large stops at the end of a block.
+func (n *node) newLogs(ctx context.Context, f filter.Filter, head uint64) ([]*types.Log, uint64, error) {
+	match, err := n.newLogMatcher(criteriaOf(f)) // it also checks the limits, which another keeper may ignore
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
+	logs, next, _, err := n.chain.SomeLogs(ctx, index.LogQuery{From: f.Next, To: head, Addresses: f.Addresses, Topics: f.Topics})
+	found := []*types.Log{}
 	for _, l := range logs {
-		if f.match.matches(l) {
+		if match.matches(l) {
 			found = append(found, l)
 		}
 	}
-	f.next = next
-	return found, nil
+	return found, next, err
 }
 
-func (n *node) newBlocks(f *filter) []common.Hash {
+// maxPolledBlocks bounds the blocks of one poll.
+const maxPolledBlocks = 1 << 15
+
+// newBlocks returns the hashes from a cursor on, and the next cursor.
+func (n *node) newBlocks(next, head uint64) ([]common.Hash, uint64) {
 	hashes := []common.Hash{}
-	for head := n.backend.CurrentHeader().Number.Uint64(); f.next <= head; f.next++ {
-		f.next = n.mode.Announced(f.next, true)
-		if h := n.backend.HeaderByNumber(f.next); h != nil {
+	for i := 0; next <= head && i < maxPolledBlocks; i, next = i+1, next+1 {
+		next = n.mode.Announced(next, true)
+		if h := n.backend.HeaderByNumber(next); h != nil {
 			hashes = append(hashes, h.Hash())
 		}
 	}
-	return hashes
+	return hashes, next
 }
 
-// moveCursors replaces the first unreported block of each filter, after a development chain has
-// returned to an earlier block or has begun a fork.
-func (t *filterTable) moveCursors(move func(next uint64) uint64) {
-	t.mu.Lock()
-	all := slices.Collect(maps.Values(t.filters))
-	t.mu.Unlock()
-	for _, f := range all {
-		f.mu.Lock()
-		f.next = move(f.next)
-		f.mu.Unlock()
+func (n *node) openFilters() (*filter.Table, error) {
+	opts := filter.Options{
+		Dir: n.opts.FilterDir, Self: n.opts.Network.Self().Key, Network: n.opts.Network, Subscribe: n.newPendingQueue,
+		Max: n.opts.MaxFilters, MaxPerClient: n.opts.MaxClientFilters, Timeout: n.opts.FilterTimeout, Count: n.metrics.filters, Logger: n.opts.Logger,
 	}
-}
-
-// filter is a filter that a client polls. Filters of logs and blocks are a cursor into the chain,
-// which never reorganises, so they miss nothing and cost nothing between polls. Pending
-// transactions need a bounded queue. A filter with a full queue is removed, so that the client
-// notices the loss.
-type filter struct {
-	crit    filters.FilterCriteria
-	match   *logMatcher // for logs
-	pending *subscriber // for pending transactions; if both are nil, the filter is for blocks
-
-	mu   sync.Mutex // one poll at a time
-	next uint64     // cursor: the first block not yet reported
-
-	client string    // see jsonrpc.Caller.Client
-	used   time.Time // guarded by filterTable.mu
-}
-
-// filterTable holds the filters of all clients.
-type filterTable struct {
-	*node
-	mu      sync.Mutex
-	filters map[gethrpc.ID]*filter
-	clients map[string]int // number of filters per client; no zeros
-}
-
-func newFilterTable(n *node) *filterTable {
-	return &filterTable{node: n, filters: make(map[gethrpc.ID]*filter), clients: make(map[string]int)}
-}
-
-// run removes idle filters until ctx ends.
-func (t *filterTable) run(ctx context.Context) error {
-	for now := range wait.Ticks(ctx, t.opts.FilterTimeout/4) {
-		t.expire(now)
-	}
-	return nil
-}
-
-func (t *filterTable) install(ctx context.Context, f *filter) (gethrpc.ID, error) {
-	f.client = jsonrpc.CallerOf(ctx).Client()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.filters) >= t.opts.MaxFilters {
-		return "", jsonrpc.Busyf("too many filters, at most %d", t.opts.MaxFilters)
-	}
-	if t.clients[f.client] >= t.opts.MaxClientFilters {
-		return "", ethjson.LimitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxClientFilters)
-	}
-	t.clients[f.client]++
-	id := gethrpc.NewID()
-	f.used = time.Now()
-	t.filters[id] = f
-	t.metrics.filters.Inc()
-	return id, nil
-}
-
-func (t *filterTable) use(id gethrpc.ID) *filter {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	f := t.filters[id]
-	if f != nil {
-		f.used = time.Now()
-	}
-	return f
-}
-
-func (t *filterTable) uninstall(id gethrpc.ID) bool {
-	t.mu.Lock()
-	f := t.filters[id]
-	if f != nil {
-		t.forget(id, f)
-	}
-	t.mu.Unlock()
-	if f == nil {
-		return false
-	}
-	t.removed(f)
-	return true
-}
-
-func (t *filterTable) expire(now time.Time) {
-	t.mu.Lock()
-	var idle []*filter
-	for id, f := range t.filters {
-		if now.Sub(f.used) > t.opts.FilterTimeout {
-			idle = append(idle, f)
-			t.forget(id, f)
+	if n.log != nil {
+		for _, seg := range n.log.Segments() {
+			if seg.Recovery > 0 { // only a recovery takes blocks back
+				opts.History = common.Hash(seg.Identity)
+			}
 		}
 	}
-	t.mu.Unlock()
-	for _, f := range idle {
-		t.removed(f)
-	}
+	return filter.Open(opts)
 }
 
-// forget removes f from the table. The caller holds mu.
-func (t *filterTable) forget(id gethrpc.ID, f *filter) {
-	delete(t.filters, id)
-	if t.clients[f.client]--; t.clients[f.client] == 0 {
-		delete(t.clients, f.client)
-	}
+// pendingQueue implements filter.Queue.
+type pendingQueue struct {
+	*subscriber
+	hub *hub
 }
 
-func (t *filterTable) removed(f *filter) {
-	if f.pending != nil {
-		t.hub.unsubscribe(f.pending)
-	}
-	t.metrics.filters.Dec()
+func (n *node) newPendingQueue(kind filter.Kind) filter.Queue {
+	s := n.newPendingSubscriber(new(kind == filter.PendingTransactions))
+	s.kind, s.onOverflow = "pendingTransactionFilter", n.metrics.slow.Inc
+	n.hub.subscribe(s)
+	return pendingQueue{s, n.hub}
 }
+
+func (q pendingQueue) Take(bytes int) (txs []json.RawMessage, ok bool) {
+	for bytes > 0 {
+		tx, more := q.take()
+		if !more {
+			break
+		}
+		txs, bytes = append(txs, tx), bytes-len(tx)
+	}
+	return txs, !q.overflown()
+}
+
+func (q pendingQueue) Close() { q.hub.unsubscribe(q.subscriber) }

@@ -2,8 +2,9 @@ package rpc
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -114,13 +115,7 @@ func TestFilterLimits(t *testing.T) {
 	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Equal(t, "too many filters, at most 2", message)
 
-	// An idle filter is removed.
-	table := n.server.filters
-	table.mu.Lock()
-	now := table.filters[gethrpc.ID(idle)].used.Add(n.server.opts.FilterTimeout + time.Second)
-	table.filters[gethrpc.ID(polled)].used = now
-	table.mu.Unlock()
-	table.expire(now)
+	call(t, c, "eth_uninstallFilter", idle)
 	require.EqualValues(t, 1, installed())
 	callError(t, c, "eth_getFilterChanges", idle)
 	changes[common.Hash](t, c, polled)
@@ -128,7 +123,9 @@ func TestFilterLimits(t *testing.T) {
 	// A filter whose queue of pending transactions is full is removed too, instead of losing some
 	// silently.
 	pending := install(t, c, "eth_newPendingTransactionFilter")
-	queue := table.use(gethrpc.ID(pending)).pending
+	n.server.hub.mu.Lock()
+	queue := slices.Collect(maps.Keys(n.server.hub.mu.subscribers))[0]
+	n.server.hub.mu.Unlock()
 	queued := func() bool {
 		queue.mu.Lock()
 		defer queue.mu.Unlock()
@@ -141,4 +138,19 @@ func TestFilterLimits(t *testing.T) {
 	_, message, _ = callError(t, c, "eth_getFilterChanges", pending)
 	require.Equal(t, "filter not found", message)
 	require.EqualValues(t, 1, installed())
+}
+
+// A listener resumes after the head of an idle chain.
+func TestLogsAfterTheHead(t *testing.T) {
+	n := startNode(t, Options{})
+	c, resume := n.dial(t, "http"), map[string]any{"fromBlock": "0x2", "toBlock": "latest"}
+	n.mine(alice.emit(0, common.Hash{1}))
+	id := install(t, c, "eth_newFilter", resume)
+	require.Equal(t, "[]", string(call(t, c, "eth_getFilterLogs", id)))
+	require.Equal(t, "[]", string(call(t, c, "eth_getLogs", resume)))
+	require.Equal(t, "[]", string(call(t, c, "eth_getLogs", map[string]any{"fromBlock": "0x2"})))
+	callError(t, c, "eth_getLogs", map[string]any{"fromBlock": "0x3"})
+	callError(t, c, "eth_getLogs", map[string]any{"fromBlock": "0x2", "toBlock": "0x2"}) // an indexer would skip the block
+	n.mine(alice.emit(1, common.Hash{1}))
+	require.Len(t, changes[types.Log](t, c, id), 1)
 }

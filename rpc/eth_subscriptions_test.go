@@ -333,3 +333,8 @@ func TestHeadBeforeRun(t *testing.T) {
 	cancel()
 	require.NoError(t, testenv.Receive(t, ended))
 }
+
+func (s *subscriber) takeAll() []json.RawMessage {
+	all, _ := pendingQueue{subscriber: s}.Take(1 << 30)
+	return all
+}

@@ -478,6 +478,12 @@ func (n fakeNetwork) Self() NodeInfo {
 	return NodeInfo{Key: make([]byte, 32), ListenAddress: "127.0.0.1:7001"}
 }
 
+func (fakeNetwork) Reachable() []logconsensus.Member { return nil }
+
+func (fakeNetwork) Dial(context.Context, logconsensus.Member) (net.Conn, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (n fakeNetwork) Peers() []PeerInfo {
 	peers := make([]PeerInfo, n)
 	for i := range peers {

@@ -384,15 +384,6 @@ func (s *subscriber) take() (m json.RawMessage, ok bool) {
 	return m, true
 }
 
-// takeAll empties the queue.
-func (s *subscriber) takeAll() []json.RawMessage {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	all := s.mu.queue
-	s.mu.queue, s.mu.bytes = nil, 0
-	return all
-}
-
 // overflown reports that messages were lost. No more are queued then.
 func (s *subscriber) overflown() bool {
 	s.mu.Lock()

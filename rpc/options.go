@@ -46,12 +46,15 @@ type Options struct {
 	Reverted func(method string, to *common.Address, input, output []byte)
 	// Network describes this node and its connections to others. Nil: the node has no peers.
 	Network Network
+	// FilterDir is the directory in which filters survive a restart. "": they do not.
+	FilterDir string
 	// Feed has the limits of the feed.
 	Feed feed.Options
 
 	MaxQueueBytes   int           // unsent, per subscription. Default 4 MiB
 	FilterTimeout   time.Duration // after which an unpolled filter is removed. Default 5 min
-	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync, and the wait for "ordered". Default 20 s
+	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync, and the wait for "ordered", beyond the block period. Default 20 s
+	ReceiptWait     time.Duration // of eth_getTransactionReceipt, beyond the block period. Default 2 s
 	MaxSyncTimeout  time.Duration // default 1 min
 	MaxLogCriteria  int           // addresses, or topics of one position. Default 1000
 	MaxFeeHistory   uint64        // blocks. Default 1024
@@ -98,6 +101,7 @@ func (o *Options) ensureDefaults() {
 	o.Version = cmp.Or(o.Version, "dev")
 	o.FilterTimeout = cmp.Or(o.FilterTimeout, 5*time.Minute)
 	o.SyncTimeout = cmp.Or(o.SyncTimeout, 20*time.Second)
+	o.ReceiptWait = cmp.Or(o.ReceiptWait, 2*time.Second)
 	o.MaxSyncTimeout = cmp.Or(o.MaxSyncTimeout, time.Minute)
 	o.MaxLogCriteria = cmp.Or(o.MaxLogCriteria, 1000)
 	o.MaxFeeHistory = cmp.Or(o.MaxFeeHistory, 1024)

@@ -238,6 +238,7 @@ func TestOneFormForEachThing(t *testing.T) {
 	require.Equal(t, hexutil.EncodeUint64((genesisTime+1)*1000+123), header["milliTimestamp"])
 	require.Equal(t, []any{}, byNumber["withdrawals"])
 	require.NotContains(t, header, "totalDifficulty")
+	require.Equal(t, "0x0", byNumber["totalDifficulty"])
 
 	var ofBlock []map[string]any
 	get(&ofBlock, "eth_getBlockReceipts", "0x1")

@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/feed"
+	"ledgerd/rpc/filter"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/query"
 )
@@ -34,7 +35,7 @@ type node struct {
 	mode    Mode
 	chain   *query.Chain
 	hub     *hub
-	filters *filterTable
+	filters *filter.Table
 	metrics *metrics
 	started uint64 // head when the service was made, for eth_syncing
 }
@@ -63,7 +64,9 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 		Server: server, Logger: opts.Logger,
 	}
 	n.hub = newHub(n)
-	n.filters = newFilterTable(n)
+	if n.filters, err = n.openFilters(); err != nil {
+		return nil, fmt.Errorf("rpc filters: %w", err)
+	}
 	s := &Service{node: n, sender: newSubmitAPI(n)}
 	if err := s.addFeed(); err != nil {
 		return nil, err
@@ -74,7 +77,7 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	if pool.Networked() {
 		server.SetHook(newCatchUp(n).hook)
 	}
-	server.ExtendTimeout(max(opts.TraceTimeout, opts.MaxSyncTimeout))
+	server.ExtendTimeout(max(opts.TraceTimeout, opts.SyncTimeout+opts.MaxSyncTimeout))
 	return s, nil
 }
 
@@ -84,7 +87,7 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 func (s *Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.hub.run(ctx) })
-	g.Go(func() error { return s.filters.run(ctx) })
+	g.Go(func() error { return s.filters.Run(ctx) })
 	if s.feed != nil {
 		g.Go(func() error { return s.feed.Run(ctx) })
 	}
@@ -93,6 +96,9 @@ func (s *Service) Run(ctx context.Context) error {
 
 // Query returns the chain as this service reads it, for the packages that add methods.
 func (s *Service) Query() *query.Chain { return s.chain }
+
+// Filters returns the filters of this node, which other nodes ask for.
+func (s *Service) Filters() *filter.Table { return s.filters }
 
 // BlockJSON returns a block as eth_getBlockByNumber does, with the hashes of its transactions.
 func (s *Service) BlockJSON(b *types.Block) []byte {
@@ -153,7 +159,7 @@ func (n *node) registerFrequent(submit *submitAPI) {
 		"eth_chainId":                jsonrpc.Getter0(chain.ChainId),
 		"eth_gasPrice":               jsonrpc.Getter0((&feeAPI{n}).GasPrice),
 		"eth_getTransactionByHash":   jsonrpc.Getter1(block.GetTransactionByHash),
-		"eth_getTransactionReceipt":  jsonrpc.Getter1(block.GetTransactionReceipt),
+		"eth_getTransactionReceipt":  jsonrpc.Func1(block.GetTransactionReceipt),
 		"eth_getBlockByHash":         jsonrpc.Getter2(block.GetBlockByHash),
 		"eth_getBlockByNumber":       jsonrpc.Getter2(block.GetBlockByNumber),
 	} {

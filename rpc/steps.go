@@ -85,4 +85,4 @@ func (s Steps) Stopped() <-chan struct{} { return s.api.hub.done }
 
 // MoveFilters replaces the first unreported block of each filter, after the chain has returned to an
 // earlier block or has begun a fork.
-func (s Steps) MoveFilters(move func(next uint64) uint64) { s.api.filters.moveCursors(move) }
+func (s Steps) MoveFilters(move func(next uint64) uint64) { s.api.filters.MoveCursors(move) }

@@ -6,6 +6,7 @@ package ethrpc
 import (
 	"context"
 	"io"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 	"ledgerd/rpc/dev"
 	"ledgerd/rpc/explorer"
 	"ledgerd/rpc/feed"
+	"ledgerd/rpc/filter"
 	"ledgerd/rpc/registry"
 	"ledgerd/rpc/trace"
 )
@@ -94,8 +96,11 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	opts := settings.Options
 	opts.Feed = settings.FeedOptions
 	opts.Version, opts.Logger, opts.Registerer = n.Options().Version, n.Options().Logger.With("part", "rpc"), n.Metrics()
-	if listener, key := n.Peer(); listener != nil {
-		opts.Network = peers{listener, key, n.Log()}
+	if h := n.Options().Home; h != "" {
+		opts.FilterDir = filepath.Join(h.LocalDir(ledger.App), "filters")
+	}
+	if n.Peers() != nil {
+		opts.Network = peers{n.Peers(), n.Log(), s.Ledger.Pool()}
 	}
 	if settings.Transcript != nil {
 		s.transcript = transcript.New(settings.Transcript)
@@ -116,6 +121,9 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if n.Peers() != nil {
+		n.Peers().Handle(filter.Tunnel, s.Methods.Filters().ServePeer)
 	}
 	trace.Register(s.Methods.Query())
 	explorer.Register(s.Methods.Query(), explorer.Sources{Index: s.Ledger, Registry: s.Contracts, Pool: pool, Log: n.Log()})

@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 
@@ -52,6 +53,7 @@ type Peers struct {
 	logger    *slog.Logger
 	directory *peer.Directory
 	segments  atomic.Pointer[[]consensus.Segment]
+	handlers  sync.Map // a Handler by the name of its tunnel
 
 	// roster serialises the changes of directory and listener.
 	roster struct {
@@ -124,6 +126,19 @@ func (p *Peers) Unreachable() error {
 	p.roster.Lock()
 	defer p.roster.Unlock()
 	return p.roster.moved
+}
+
+// A Handler serves a tunnel from another node, until conn is closed.
+type Handler func(from ed25519.PublicKey, conn net.Conn)
+
+// Handle gives the tunnels with a name to a service. No application may have this name.
+func (p *Peers) Handle(tunnel string, h Handler) { p.handlers.Store(tunnel, h) }
+
+// Handler returns what Handle has set, or nil.
+func (p *Peers) Handler(tunnel string) Handler {
+	found, _ := p.handlers.Load(tunnel)
+	h, _ := found.(Handler)
+	return h
 }
 
 // Known returns the nodes that this node may ask.

@@ -2,13 +2,16 @@ package dev
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
+	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/rpc/ethjson"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // mode is the rpc.Mode of a development chain.
@@ -23,7 +26,9 @@ func (d mode) Accept(ctx context.Context, tx *types.Transaction) error {
 	if d.isHardhat(ctx) {
 		return d.acceptForHardhat(ctx, tx)
 	}
-	if err := d.steps.Add(ctx, tx); err != nil {
+	if err := d.steps.Add(ctx, tx); errors.Is(err, core.ErrFeeCapTooLow) && tx.GasFeeCap().Sign() == 0 {
+		return jsonrpc.Errorf(ethjson.CodeTransactionRejected, "%v; --base-fee 0 or --consortium makes gas free", core.ErrFeeCapTooLow)
+	} else if err != nil {
 		return err
 	}
 	return d.cheats.MineWaiting(ctx)

@@ -104,6 +104,9 @@ func (t jsonText) header(h *Header) jsonText {
 
 func (t jsonText) block(b *Block) jsonText {
 	t = t.header(b.Header).uint(`,"size":`, &b.Size)
+	if b.TotalDifficulty != nil {
+		t = t.uint(`,"totalDifficulty":`, b.TotalDifficulty)
+	}
 	switch txs := b.Transactions.(type) {
 	case nil:
 	case []common.Hash:

@@ -124,6 +124,8 @@ func newHeader(h *types.Header, engines *engineNames) *Header {
 type Block struct {
 	*Header
 	Size hexutil.Uint64 `json:"size"`
+	// Always 0, as in Anvil, because web3j needs the field. Absent in simulated and imported blocks.
+	TotalDifficulty *hexutil.Uint64 `json:"totalDifficulty,omitempty"`
 	// []common.Hash or []*transaction; nil in an uncle.
 	Transactions any                 `json:"transactions,omitempty"`
 	Uncles       []common.Hash       `json:"uncles"` // only before the merge
@@ -135,7 +137,11 @@ func (f *Forms) Block(b *types.Block, full bool) *Block {
 	if b == nil {
 		return nil
 	}
-	return newBlock(b, full, f.signer, f.engines)
+	j := newBlock(b, full, f.signer, f.engines)
+	if !f.engines.imported || j.Epoch != nil {
+		j.TotalDifficulty = new(hexutil.Uint64)
+	}
+	return j
 }
 
 // DetachedBlock is Block for a block outside the chain: an uncle, or a simulated block.

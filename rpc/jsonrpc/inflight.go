@@ -77,6 +77,22 @@ func (q *Quota) Release(client string, n int) {
 	}
 }
 
+// Idle runs a wait without which the running call could answer too. It skips the wait if such calls
+// occupy half of the port's connections, or a quarter for this client. On a websocket, the waiting call
+// makes room for another message. So these waits never keep other calls out.
+func (s *Server) Idle(ctx context.Context, await func()) {
+	caller := CallerOf(ctx)
+	if ctx.Err() != nil || s.idlers.Acquire(caller.QuotaKey(), 1) != nil {
+		return
+	}
+	defer s.idlers.Release(caller.QuotaKey(), 1)
+	if caller.socket != nil {
+		caller.socket.window.end(0)
+		defer caller.socket.window.begin()
+	}
+	await()
+}
+
 // limitAnswer returns the bytes to write for the answer to r: the answer, or an error if the answer
 // is too long. A batch has its own limit.
 func (s *Server) limitAnswer(r *request, answer []byte) []byte {
@@ -105,7 +121,7 @@ func errorAnswer(id json.RawMessage, err error) []byte {
 }
 
 // window bounds the unanswered messages of a websocket: many, or few if the answers are long. One
-// goroutine calls wait and begin; any may call end.
+// goroutine calls wait; any may call begin and end.
 type window struct {
 	opened chan struct{} // capacity 1: signals that a message was answered
 	mu     struct {

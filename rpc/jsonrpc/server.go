@@ -1,6 +1,7 @@
 package jsonrpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -37,6 +38,7 @@ type Server struct {
 	subscribers *Quota // subscriptions of all websockets
 	heavy       *heavyPool
 	sessions    sessionTable
+	idlers      *Quota // calls in Idle
 	tasks       tasks
 	upgrader    websocket.Upgrader
 	metrics     struct {
@@ -53,6 +55,7 @@ func New(opts Options) (*Server, error) {
 		return nil, fmt.Errorf("rpc options: %w", err)
 	}
 	requests := max(minRequests, 2*opts.MaxConnections)
+	idlers := cmp.Or(opts.MaxConnections, minRequests) / 2
 	s := &Server{
 		opts:          opts,
 		methods:       make(map[string]Func),
@@ -64,6 +67,7 @@ func New(opts Options) (*Server, error) {
 		},
 		rights:      map[string]access.Right{"rpc": {}, "/metrics": {Scope: access.Metrics, Level: access.Read}},
 		requests:    NewQuota(requests, requests/2),
+		idlers:      NewQuota(idlers, idlers/2),
 		subscribers: NewQuota(opts.MaxSubscribers, opts.MaxClientSubscriptions),
 		heavy:       newHeavyPool(opts.MaxHeavy, opts.MaxHeavyQueue, opts.MaxClientHeavy),
 		upgrader: websocket.Upgrader{

@@ -62,6 +62,10 @@ func (c *Chain) Logs(ctx context.Context, crit filters.FilterCriteria) ([]*types
 				return []*types.Log{}, nil
 			}
 		}
+		// A listener that has handled the head resumes with the next block, which an idle chain lacks.
+		if q.From == head+1 && q.To == head && (crit.ToBlock == nil || crit.ToBlock.Sign() < 0) {
+			return []*types.Log{}, nil
+		}
 		if q.From > q.To {
 			return nil, ethjson.ErrInvalidBlockRange
 		}

@@ -1,0 +1,150 @@
+package filter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+)
+
+var keeperKey, otherKey = bytes.Repeat([]byte{0}, 32), bytes.Repeat([]byte{1}, 32)
+
+// A wire is a Network that leads to one keeper.
+type wire struct {
+	serve func(net.Conn) // nil: the keeper is down
+	far   []net.Conn
+}
+
+func (*wire) Reachable() []consensus.Member { return []consensus.Member{{NodeKey: keeperKey}} }
+
+func (w *wire) Dial(context.Context, consensus.Member) (net.Conn, error) {
+	serve := w.serve
+	if serve == nil {
+		return nil, errors.New("connection refused")
+	}
+	near, far := net.Pipe()
+	w.far = append(w.far, far)
+	go func() {
+		defer far.Close()
+		serve(far)
+	}()
+	return near, nil
+}
+
+// lead breaks the connections, and gives new ones to serve.
+func (w *wire) lead(serve func(net.Conn)) {
+	for _, conn := range w.far {
+		conn.Close()
+	}
+	w.serve = serve
+}
+
+func open(t *testing.T, opts Options) *Table {
+	opts.Max, opts.MaxPerClient, opts.Timeout = 10, 2, time.Minute
+	opts.Count, opts.Logger = prometheus.NewGauge(prometheus.GaugeOpts{Name: "filters"}), slog.New(slog.DiscardHandler)
+	table, err := Open(opts)
+	require.NoError(t, err)
+	go table.Run(t.Context())
+	return table
+}
+
+func TestOtherNodeAcrossRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, dir, ctx := new(wire), t.TempDir(), t.Context()
+		restart := func() *Table {
+			keeper := open(t, Options{Self: keeperKey, Network: w, Dir: dir})
+			w.lead(func(conn net.Conn) { keeper.ServePeer(otherKey, conn) })
+			return keeper
+		}
+		want := Filter{Kind: Logs, From: 3, To: 1 << 63, Addresses: []common.Address{{1}}, Topics: [][]common.Hash{{}, {{2}}}, Next: 120}
+		id, err := restart().Install("client", want)
+		require.NoError(t, err)
+		other := open(t, Options{Self: otherKey, Network: w})
+		for ; want.Next < 140; want.Next++ {
+			read, err := other.Read(ctx, id)
+			require.NoError(t, err)
+			want.Stamp = read.Stamp
+			require.Equal(t, want, read)
+			for _, first := range []bool{true, false} { // invariant 1
+				moved, err := other.Advance(ctx, id, read, read.Next+1)
+				require.NoError(t, err)
+				require.Equal(t, first, moved)
+				restart()
+			}
+		}
+		require.NoError(t, other.Uninstall(ctx, id))
+		restart()
+		require.ErrorIs(t, other.Uninstall(ctx, id), ErrNotFound)
+	})
+}
+
+func TestBadKeeper(t *testing.T) {
+	for name, serve := range map[string]func(net.Conn){
+		"down":        nil,
+		"version 1.0": func(net.Conn) {},
+		"silent":      func(c net.Conn) { io.Copy(io.Discard, c) },
+		"too long": func(c net.Conn) {
+			c.Read(make([]byte, maxRequestBytes))
+			send(c, &answer{Found: true, Filter: Filter{Addresses: make([]common.Address, maxAnswerBytes/20)}})
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := &wire{serve: serve}
+			id, _ := open(t, Options{Self: keeperKey, Network: w}).Install("", Filter{})
+			other := open(t, Options{Self: otherKey, Network: w})
+			for _, want := range []error{ErrAway, ErrAway, ErrNotFound} {
+				begun := time.Now()
+				_, err := other.Read(t.Context(), id)
+				require.ErrorIs(t, err, want, name)
+				require.LessOrEqual(t, time.Since(begun), patience, name)
+				time.Sleep(40 * time.Second)
+			}
+		})
+	}
+}
+
+func TestFilesThatAreDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts := Options{Dir: t.TempDir(), Network: new(wire)}
+		wantFiles := func(n int) {
+			files, _ := os.ReadDir(opts.Dir)
+			require.Len(t, files, n)
+		}
+		table := open(t, opts)
+		idle, _ := table.Install("a", Filter{})
+		polled, _ := table.Install("a", Filter{})
+		for range 3 {
+			time.Sleep(40 * time.Second)
+			_, err := table.Read(t.Context(), polled)
+			require.NoError(t, err)
+		}
+		synctest.Wait()
+		require.ErrorIs(t, table.Uninstall(t.Context(), idle), ErrNotFound)
+		wantFiles(1)
+
+		damaged, _ := table.Install("a", Filter{Next: 'X'})
+		_, err := open(t, opts).Install("a", Filter{})
+		require.ErrorContains(t, err, "too many filters of one client", "also after a restart")
+		content, _ := os.ReadFile(filepath.Join(opts.Dir, damaged))
+		require.NoError(t, os.WriteFile(filepath.Join(opts.Dir, damaged), bytes.Replace(content, []byte("X"), []byte("Y"), 1), 0o600))
+		require.ErrorIs(t, open(t, opts).Uninstall(t.Context(), damaged), ErrNotFound)
+		wantFiles(1)
+
+		opts.History = common.Hash{1}
+		require.ErrorIs(t, open(t, opts).Uninstall(t.Context(), polled), ErrNotFound)
+		wantFiles(0)
+	})
+}
