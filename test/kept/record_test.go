@@ -43,7 +43,9 @@ func TestRecord(t *testing.T) {
 	files, want := newArchive(t), expected{Homes: make(map[string][]stateHash)}
 	n, round := start(t, home), 0
 	work := func(changes ...string) {
-		n.reconfigure(t, home, changes...)
+		if len(changes) > 0 {
+			n.reconfigure(t, home, changes...)
+		}
 		round++
 		c := connect(t, n)
 		c.work(round, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")))
@@ -57,7 +59,7 @@ func TestRecord(t *testing.T) {
 			files.add(t, engine+"/"+name, filepath.Join(home, name))
 		}
 	}
-	work("--app-param", "atomic.ledger=true")
+	work()
 	keep("raft")
 	others := []*hosts.Host{hosts.ZooKeeper(t, 1), hosts.Postgres(t, hosts.NoStandby), hosts.Bucket(t)}
 	for _, h := range others {

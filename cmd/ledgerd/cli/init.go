@@ -221,10 +221,14 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 		}
 		section.Threshold = f.threshold
 	}
+	_, hadAtomic := section.Applications[consensus.AppAtomic]
 	if err := f.apply(c.Program.Catalog(), &section); err != nil {
 		return nil, chain, err
 	}
 	for _, kind := range c.Program.Apps {
+		if params := section.Applications[consensus.AppAtomic]; params != nil && !hadAtomic && kind.Essential && f.chain {
+			params[kind.Name] = "true" // the chain takes part in the commits that --apps asks for
+		}
 		if kind.Essential && c.chain() != nil && !f.chain && section.Spec().Runs(kind.Name) && len(section.Applications) > 0 {
 			return nil, chain, fmt.Errorf("application %s needs a genesis with a chain; omit it, or omit --chain=false", kind.Name)
 		}

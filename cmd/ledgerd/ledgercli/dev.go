@@ -73,6 +73,7 @@ After that it prints each transaction with its call, the output of console.log, 
 The keys are public: never use them on a chain that matters.`,
 		Example: `  ledgerd dev
   ledgerd dev --manner hardhat
+  ledgerd dev --consortium
   ledgerd dev --port 8546 --block-time 1s --accounts 20
   ledgerd dev --datadir ./chain --http 127.0.0.1:0 --chain-id 31337
   ledgerd dev --artifacts out
@@ -155,7 +156,7 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 	if err != nil {
 		return err
 	}
-	settings, err := c.devSettings(flags, h)
+	settings, err := c.devSettings(flags, h, f.chain.consortium)
 	if err != nil {
 		return err
 	}
@@ -243,7 +244,7 @@ func (c commands) serveDev(ctx context.Context, f *devFlags, chain *devChain, se
 }
 
 // devConfig returns the defaults of `dev`.
-func (c commands) devConfig() *config.Config {
+func (c commands) devConfig(consortium bool) *config.Config {
 	settings := c.Program.Config()
 	settings.Node.Name = "dev"
 	for name, port := range c.Program.Ports() {
@@ -254,15 +255,15 @@ func (c commands) devConfig() *config.Config {
 	settings.RPC.CORS = []string{"*"} // for pages of a development server, which get only the chain
 	settings.Apps.Listen, settings.Apps.Expose = cli.DefaultAppsAddress, []string{"*"}
 	eth := ethrpc.Settings(settings)
-	eth.AllowUnprotected, eth.JSTracers = true, true
+	eth.AllowUnprotected, eth.JSTracers = !consortium, true
 	eth.CallTimeout = time.Minute // the state of a fork may come from afar
 	return settings
 }
 
 // devSettings returns the settings in the data directory, or the defaults. Flags override them, and
 // an error names the flag.
-func (c commands) devSettings(flags *pflag.FlagSet, h home.Home) (*config.Config, error) {
-	settings := c.devConfig()
+func (c commands) devSettings(flags *pflag.FlagSet, h home.Home, consortium bool) (*config.Config, error) {
+	settings := c.devConfig(consortium)
 	if h != "" {
 		stored, err := c.LoadHome(h)
 		if err != nil {

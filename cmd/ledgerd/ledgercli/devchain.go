@@ -70,7 +70,7 @@ type devChainFlags struct {
 	engine    string
 	params    []string // of the engine
 
-	anyGas, anyCode, capGas, noDeployer bool
+	anyGas, anyCode, capGas, noDeployer, consortium bool
 
 	coinbase common.Address
 	alloc    types.GenesisAlloc // of initFile
@@ -86,6 +86,7 @@ func (f *devChainFlags) register(flags *pflag.FlagSet, optional *optionalValues)
 	flags.Uint64Var(&f.baseFee, "base-fee", defaultDevBaseFee, "base fee of the first block in wei; 0 makes gas free; only for a new chain")
 	flags.Uint64Var(&f.timestamp, "timestamp", 0, "time of the first block, in seconds since 1970; 0: now; only for a new chain")
 	flags.Uint64Var(&f.gasLimit, "gas-limit", genesis.DefaultGasLimit, "gas limit of a block; only for a new chain")
+	flags.BoolVar(&f.consortium, "consortium", false, "use the rules of a new network: its block period, gas budgets and limits, free gas, permissions, and only transactions with a chain id; only for a new chain")
 	flags.BoolVar(&f.anyGas, "disable-block-gas-limit", false, "give blocks the greatest gas limit; only for a new chain")
 	flags.BoolVar(&f.capGas, "enable-tx-gas-limit", false, "refuse transactions above 16,777,216 gas (EIP-7825); only for a new chain")
 	flags.Uint64Var(&f.codeSize, "code-size-limit", params.MaxCodeSize, "maximum size of a new contract's code, in `BYTES`; only for a new chain")
@@ -102,7 +103,7 @@ func (f *devChainFlags) register(flags *pflag.FlagSet, optional *optionalValues)
 const maxDevNumber = 1<<53 - 1
 
 // check fills in what the manner and other flags mean for the chain. A flag that is given wins over
-// --init, and that wins over the manner.
+// --init, that over --consortium, and that over the manner.
 func (f *devChainFlags) check(flags *pflag.FlagSet, manner cheat.Manner) (err error) {
 	defaults := map[string]uint64{}
 	switch manner {
@@ -119,6 +120,9 @@ func (f *devChainFlags) check(flags *pflag.FlagSet, manner cheat.Manner) (err er
 		case "":
 			f.listed = anvilAccounts
 		}
+	}
+	if f.consortium {
+		defaults["base-fee"], defaults["gas-limit"] = 0, genesis.DefaultGasLimit
 	}
 	if f.initFile != "" {
 		if err := f.readInit(defaults); err != nil {
@@ -247,7 +251,7 @@ func (f *devChainFlags) open(ctx context.Context, c commands, flags *pflag.FlagS
 		return chain, err
 	}
 	prepare := func() error { return node.Prepare(ctx, c.Program, h, chain.file) }
-	if err := h.Create(c.devConfig().TOML(), chain.file.Text, prepare); err != nil && !errors.Is(err, home.ErrExists) {
+	if err := h.Create(c.devConfig(f.consortium).TOML(), chain.file.Text, prepare); err != nil && !errors.Is(err, home.ErrExists) {
 		return nil, err
 	}
 	stored, err := c.LoadHome(h)
@@ -309,7 +313,10 @@ func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis
 		delete(g.Alloc, contracts.DeterministicProxyAddress)
 	}
 	g.Coinbase, g.Ledger.Cheats, g.Ledger.MaxTxBytes = f.coinbase, true, cheat.MaxTxBytes
-	if !f.capGas {
+	if f.consortium {
+		g.Ledger.MaxTxBytes = 0
+		setConsortiumRules(g, devkeys.AddressesOf(accounts))
+	} else if !f.capGas {
 		g.Ledger.MaxTxGas = maxDevNumber // only the block bounds a transaction
 	}
 	if f.codeSize > params.MaxCodeSize {
@@ -336,6 +343,7 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		{"gas-limit", stored.GasLimit, want.GasLimit},
 		{"code-size-limit", max(stored.Ledger.MaxCodeSize, params.MaxCodeSize), f.codeSize},
 		{"disable-code-size-limit", stored.Ledger.MaxCodeSize == vm.AnyCodeSize, f.anyCode},
+		{"consortium", stored.Ledger.BlockPeriod > 0, f.consortium},
 		{"engine", stored.Network.Engine, want.Network.Engine},
 		{"param", stored.Network.Params, want.Network.Params},
 		{"timestamp", stored.Timestamp, want.Timestamp},

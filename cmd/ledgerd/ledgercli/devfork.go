@@ -52,8 +52,8 @@ func (f *devForkFlags) check(ctx context.Context, flags *pflag.FlagSet, h home.H
 	if err != nil || f.upstream.URL == "" {
 		return err
 	}
-	if chain.number > 0 || chain.initFile != "" {
-		return cli.Usagef("a fork has the other chain's genesis; omit --init and --number")
+	if chain.number > 0 || chain.initFile != "" || chain.consortium {
+		return cli.Usagef("a fork has the other chain's genesis; omit --init, --number and --consortium")
 	}
 	if flags.Changed("base-fee") {
 		f.fee = &chain.baseFee

@@ -42,14 +42,19 @@ func (chain) Found(chainID uint64, founders card.Founders) ([]byte, error) {
 		accounts = append(accounts, account)
 	}
 	g := genesis.Dev(chainID, accounts)
-	g.Ledger.Permissions = &genesis.Permissions{RestrictSend: true, RestrictDeploy: true, Administrators: accounts, Senders: accounts, Deployers: accounts}
-	g.Ledger.SetConsortiumDefaults()
-	g.Complete()
+	setConsortiumRules(g, accounts)
 	file, err := g.File()
 	if err != nil {
 		return nil, err
 	}
 	return file.Text, nil
+}
+
+// setConsortiumRules gives a chain the rules of a new network, in which only some accounts have rights.
+func setConsortiumRules(g *genesis.Genesis, accounts []common.Address) {
+	g.Ledger.SetConsortiumDefaults()
+	g.Ledger.Permissions = &genesis.Permissions{RestrictSend: true, RestrictDeploy: true, Administrators: accounts, Senders: accounts, Deployers: accounts}
+	g.Complete()
 }
 
 // refusePublicAccounts returns an error if a network beyond this machine gives funds or rights to an
