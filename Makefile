@@ -165,6 +165,20 @@ test/kafka/programs/node_modules/.ledgerd-installed: test/kafka/programs/package
 	cd test/kafka/programs && $(NPM_CI)
 	touch $@
 
+# web3j from Maven Central, and web3.py with Ape from PyPI.
+.PHONY: enterprise-programs
+enterprise-programs: bin/web3j/.ledgerd-installed bin/python/.ledgerd-installed
+
+bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
+	rm -rf $(@D)
+	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
+	touch $@
+
+bin/python/.ledgerd-installed: test/enterprise/programs/requirements.txt
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/pip install -q --no-deps -r $<
+	touch $@
+
 # An older go-ethereum in a module of its own, and an indexer.
 .PHONY: move-programs
 move-programs: node-present test/move/indexer/node_modules/.ledgerd-installed

@@ -79,6 +79,10 @@ var shards = []part{
 		folders: words("cmd"), after: words("clients explorer outside"),
 	},
 	{
+		name: "enterprise", about: "web3j, web3.py's integration modules and Ape, on dev and behind a balancer; filters at every node",
+		folders: words("test/enterprise"), before: words("enterprise-programs"),
+	},
+	{
 		name: "etcd", about: "the key-value store, judged by etcdctl and by etcd's robustness test",
 		folders: words("apps/kv test/etcd"), before: words("etcd-programs"),
 	},
