@@ -61,8 +61,9 @@ type Extension struct {
 
 // A Chain makes the part of a genesis file that belongs to a blockchain. Package ledgercli has one.
 type Chain interface {
-	// Adopt completes a user's genesis file. If file is nil, it makes one with the chain id.
-	Adopt(file []byte, chainID uint64) (Adopted, error)
+	// Adopt completes a user's genesis file. If file is nil, it makes one with the chain id. consortium
+	// asks for the defaults of `genesis` where the file is silent.
+	Adopt(file []byte, chainID uint64, consortium bool) (Adopted, error)
 	// Account returns the account whose key is in a file. It makes the file if that is missing.
 	Account(keyFile string) (string, error)
 	// Found returns the genesis file of a chain that only the founders' accounts may use.

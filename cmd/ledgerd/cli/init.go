@@ -201,7 +201,7 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 				return nil, chain, err
 			}
 		}
-		if chain, err = c.chain().Adopt(text, f.chainID); err != nil {
+		if chain, err = c.chain().Adopt(text, f.chainID, f.founders != nil && f.genesis != ""); err != nil {
 			return nil, chain, fmt.Errorf("%s: %w", cmp.Or(f.genesis, "--chain-id"), err)
 		}
 		text = chain.Genesis

@@ -1,6 +1,7 @@
 package ledgercli
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -78,4 +79,17 @@ func refusePublicAccounts(g *genesis.Genesis) error {
 		}
 	}
 	return nil
+}
+
+// completePace gives a new chain the block period and the gas budgets of a consortium, unless its file names
+// them. A moved chain keeps what it had. It returns a note for the founders.
+func completePace(g *genesis.Genesis, text []byte) string {
+	l := &g.Ledger
+	if l.Prefix == nil && g.Network.Rules[genesis.AppLedger] != genesis.OldestRules {
+		var file struct{ Ledger genesis.Ledger }
+		file.Ledger.SetConsortiumDefaults()
+		_ = json.Unmarshal(text, &file) // g is from this text
+		l.BlockPeriod, l.GasPerSecond, l.SenderGasPerSecond = file.Ledger.BlockPeriod, file.Ledger.GasPerSecond, file.Ledger.SenderGasPerSecond
+	}
+	return fmt.Sprintf("the block period is %d s; the chain may use %d gas a second, and one sender %d (0: no bound)", l.BlockPeriod, l.GasPerSecond, l.SenderGasPerSecond)
 }

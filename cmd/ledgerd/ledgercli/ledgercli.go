@@ -74,7 +74,7 @@ be on loopback.
 type chain struct{}
 
 // Adopt implements cli.Chain.
-func (chain) Adopt(text []byte, chainID uint64) (a cli.Adopted, err error) {
+func (chain) Adopt(text []byte, chainID uint64, consortium bool) (a cli.Adopted, err error) {
 	var g *genesis.Genesis
 	if text != nil {
 		g, a.Notes, err = genesis.ParseForInit(text)
@@ -83,6 +83,9 @@ func (chain) Adopt(text []byte, chainID uint64) (a cli.Adopted, err error) {
 	}
 	if err != nil {
 		return a, err
+	}
+	if consortium {
+		a.Notes = append(a.Notes, completePace(g, text))
 	}
 	file, err := g.File()
 	if err != nil {
