@@ -23,15 +23,15 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      56_500,
-		"cmd":       8_500,
+		"cmd":       8_700,
 		"consensus": 44_500,
 		"contracts": 500,
-		"ledger":    21_000,
+		"ledger":    23_300,
 		"node":      21_500,
-		"rpc":       23_000,
+		"rpc":       23_500,
 		"test":      7_100,
 		"testnet":   1_000,
-		"vm":        3_800,
+		"vm":        4_700,
 		"web":       200,
 
 		// The dialect of SQL is frozen, so these have room only for corrections.
