@@ -185,8 +185,8 @@ func playBubble(t *testing.T, seed uint64, dir string) bubbleStats {
 func (b *bubble) populate(seed uint64) {
 	b.byzantine = b.rng.IntN(4)
 	all := slices.DeleteFunc(allLies(), func(lie string) bool {
-		// skipEvidenceUnderRace gives the reason for lieVotes.
-		return slices.Contains(costly, lie) || testenv.Race && lie == lieVotes
+		// skipEvidenceUnderRace gives the reason for lieVotes. TestNobodyHurriesTheChain has lieHaste.
+		return slices.Contains(costly, lie) || lie == lieHaste || testenv.Race && lie == lieVotes
 	})
 	for i := range 2 + b.rng.IntN(2) { // six seeds in a row have all of them
 		b.lies = append(b.lies, all[(2*int(seed)+i)%len(all)])
