@@ -51,6 +51,9 @@ const (
 
 	// MinTxBytes is the smallest limit for the size of a transaction.
 	MinTxBytes = 1 << 10
+
+	// AnyCodeSize is the greatest limit for the size of a contract.
+	AnyCodeSize = vm.AnyCodeSize
 )
 
 // Genesis is a parsed genesis file.

@@ -37,7 +37,6 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc"
-	"ledgerd/vm"
 )
 
 const (
@@ -144,11 +143,11 @@ func (f *devChainFlags) check(flags *pflag.FlagSet, manner cheat.Manner) (err er
 		if flags.Changed("code-size-limit") {
 			return cli.Usagef("--disable-code-size-limit and --code-size-limit exclude each other")
 		}
-		f.codeSize = vm.AnyCodeSize
+		f.codeSize = genesis.AnyCodeSize
 	}
-	f.codeSize = min(f.codeSize, vm.AnyCodeSize) // Anvil's users write any large number
-	if err := vm.ValidateCodeSize(f.codeSize); err != nil {
-		return cli.Usagef("--code-size-limit %w", err)
+	f.codeSize = min(f.codeSize, genesis.AnyCodeSize) // Anvil's users write any large number
+	if f.codeSize < params.MaxCodeSize {
+		return cli.Usagef("--code-size-limit %d: want at least %d", f.codeSize, params.MaxCodeSize)
 	}
 	if f.timestamp > maxDevNumber/1000 {
 		return cli.Usagef("--timestamp %d: want at most %d", f.timestamp, uint64(maxDevNumber/1000))
@@ -342,7 +341,7 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		{"base-fee", stored.FixedBaseFee(), want.FixedBaseFee()},
 		{"gas-limit", stored.GasLimit, want.GasLimit},
 		{"code-size-limit", max(stored.Ledger.MaxCodeSize, params.MaxCodeSize), f.codeSize},
-		{"disable-code-size-limit", stored.Ledger.MaxCodeSize == vm.AnyCodeSize, f.anyCode},
+		{"disable-code-size-limit", stored.Ledger.MaxCodeSize == genesis.AnyCodeSize, f.anyCode},
 		{"consortium", stored.Ledger.BlockPeriod > 0, f.consortium},
 		{"engine", stored.Network.Engine, want.Network.Engine},
 		{"param", stored.Network.Params, want.Network.Params},
