@@ -165,6 +165,14 @@ func TestForkFlagsOfAnvil(t *testing.T) {
 	require.Equal(t, `"0x5"`, p.ask("eth_getBalance", common.Address{1}, "latest"))
 }
 
+// TestBlockAsJSONNumber: OpenZeppelin's suite names a block in this way.
+func TestBlockAsJSONNumber(t *testing.T) {
+	p := spawnDev(t, "--manner", "hardhat")
+	p.ask("hardhat_mine", 17)
+	require.Contains(t, p.ask("eth_getBlockByNumber", 16, false), `"number":"0x10"`)
+	require.Equal(t, `"0x0"`, p.ask("eth_getBalance", common.Address{0xaa}, 0))
+}
+
 // TestCodeSizeLimit: the flags of Anvil raise the limits of code and of init code.
 func TestCodeSizeLimit(t *testing.T) {
 	deploying := func(size string) map[string]any { // with 60,005 bytes of init code

@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -227,6 +229,9 @@ func (d *development) hook(ctx context.Context, method string, params []json.Raw
 			return nil, err
 		}
 	}
+	if manner == cheat.Hardhat {
+		quoteBlockNumber(method, params)
+	}
 	result, err := d.toUpstream(ctx, method, params, next)
 	switch {
 	case !cheating && namespace != "eth" && namespace != "personal":
@@ -240,6 +245,17 @@ func (d *development) hook(ctx context.Context, method string, params []json.Raw
 		}
 	}
 	return result, err
+}
+
+// quoteBlockNumber turns a block that is given as a JSON number into a quantity. Hardhat takes both.
+func quoteBlockNumber(method string, params []json.RawMessage) {
+	about, ok := upstreamMethods[method]
+	if !ok || about.subject != aboutBlock && about.subject != aboutState || len(params) <= about.position {
+		return
+	}
+	if number, err := strconv.ParseUint(string(params[about.position]), 10, 64); err == nil {
+		params[about.position] = fmt.Appendf(nil, `"%#x"`, number)
+	}
 }
 
 // isQuestion reports whether a method of Anvil only reads.
