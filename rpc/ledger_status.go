@@ -1,12 +1,14 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
@@ -94,6 +96,7 @@ type ledgerParameters struct {
 	MaxTxGas   hexutil.Uint64 `json:"maxTxGas"`   // largest gas limit of a transaction
 	MaxTxBytes hexutil.Uint64 `json:"maxTxBytes"` // longest encoding of a transaction
 
+	MaxCodeSize        hexutil.Uint64 `json:"maxCodeSize"`        // longest code of a new contract, in bytes
 	BlockPeriod        hexutil.Uint64 `json:"blockPeriod"`        // least seconds between two blocks
 	GasPerSecond       hexutil.Uint64 `json:"gasPerSecond"`       // budget of the chain; 0: none
 	SenderGasPerSecond hexutil.Uint64 `json:"senderGasPerSecond"` // budget of one sender; 0: none
@@ -107,6 +110,7 @@ func (api *ledgerAPI) Parameters() ledgerParameters {
 		GasLimit: hexutil.Uint64(p.GasLimit), BaseFee: (*hexutil.Big)(p.BaseFee.ToBig()), Coinbase: p.Coinbase,
 		Heartbeat: hexutil.Uint64(p.Heartbeat), MaxTxGas: hexutil.Uint64(p.MaxTxGas), MaxTxBytes: hexutil.Uint64(p.MaxTxBytes),
 		BlockPeriod: hexutil.Uint64(p.BlockPeriod), GasPerSecond: hexutil.Uint64(p.GasPerSecond), SenderGasPerSecond: hexutil.Uint64(p.SenderGasPerSecond),
+		MaxCodeSize: hexutil.Uint64(cmp.Or(p.MaxCodeSize, params.MaxCodeSize)),
 	}
 }
 

@@ -169,7 +169,8 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 			require.False(t, strings.HasPrefix(method, namespace) && !checked[method], method)
 		}
 	}
-	require.JSONEq(t, `{"gasLimit":"0x8f0d180","baseFee":"0x7","coinbase":"`+strings.ToLower(coinbase.Hex())+`","heartbeat":"0x0","maxTxGas":"0x1000000","maxTxBytes":"0x20000"}`,
+	require.JSONEq(t, `{"gasLimit":"0x8f0d180","baseFee":"0x7","coinbase":"`+strings.ToLower(coinbase.Hex())+`","heartbeat":"0x0","maxTxGas":"0x1000000","maxTxBytes":"0x20000",
+		"maxCodeSize":"0x6000","blockPeriod":"0x0","gasPerSecond":"0x0","senderGasPerSecond":"0x0"}`,
 		string(call(t, c, "ledger_parameters")))
 	require.JSONEq(t, `{"maySend":true,"mayDeploy":true,"administer":false,"restrictSend":false,"restrictDeploy":false}`,
 		string(call(t, c, "ledger_permissions", pauper.address)))
