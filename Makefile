@@ -165,9 +165,13 @@ test/kafka/programs/node_modules/.ledgerd-installed: test/kafka/programs/package
 	cd test/kafka/programs && $(NPM_CI)
 	touch $@
 
-# web3j from Maven Central, and web3.py with Ape from PyPI.
+# web3j from Maven Central, web3.py with Ape from PyPI, and Ponder with OpenZeppelin's contracts from npm.
 .PHONY: enterprise-programs
-enterprise-programs: bin/web3j/.ledgerd-installed bin/python/.ledgerd-installed
+enterprise-programs: node-present bin/web3j/.ledgerd-installed bin/python/.ledgerd-installed test/enterprise/programs/chain/node_modules/.ledgerd-installed
+
+test/enterprise/programs/chain/node_modules/.ledgerd-installed: test/enterprise/programs/chain/package-lock.json
+	cd test/enterprise/programs/chain && $(NPM_CI)
+	touch $@
 
 bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
 	rm -rf $(@D)
@@ -408,7 +412,7 @@ bench-apps:
 
 .PHONY: clean
 clean: ## remove what was built and fetched
-	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/kafka/programs/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
+	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/kafka/programs/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules test/enterprise/programs/chain/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
 
 .PHONY: node-present
 node-present:
