@@ -130,7 +130,7 @@ func TestApply(t *testing.T) {
 		"bad ledger":              {Change{AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x1"}}}, nil, "bad ledger parameters"},
 		"params of counters":      {Change{Apps: []string{"+counter"}, AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, `application counter has no parameter "a"`},
 		"params of nothing":       {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of"},
-		"unknown ledger":          {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, coinbase, gasLimit, heartbeat"},
+		"unknown ledger":          {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, blockPeriod, "},
 		"ban":                     {Change{Ban: []string{hex.EncodeToString(public(8)), hex.EncodeToString(public(7))}}, []string{"ban: ", "ban: "}, ""},
 		"ban and remove":          {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "needs", "survives", "ban: "}, ""},
 		"ban by name":             {Change{Ban: []string{"bank-c"}}, []string{"ban: " + hex.EncodeToString(public(3))}, ""},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -82,15 +83,23 @@ func TestCommit(t *testing.T) {
 	require.NoError(t, c.Call(t.Context(), nil, "log_commit", json.RawMessage(`{"a":[{"a":1e999},{"a":"a"}],"b":0}`)))
 }
 
+// busyFor is a refusal that says when to repeat the commit.
+type busyFor time.Duration
+
+func (busyFor) Error() string               { return "no gas is left" }
+func (busyFor) Unwrap() error               { return apps.ErrBusy }
+func (b busyFor) RetryAfter() time.Duration { return time.Duration(b) }
+
 func TestRefusals(t *testing.T) {
 	for _, tc := range []struct {
 		atomic fakeAtomic
 		want   Refusal
 	}{
-		{fakeAtomic{err: &apply.PartError{App: "kv", LSN: 9, Err: apps.ErrConflict}}, Refusal{"kv", new(Quantity(9)), "conflict"}},
-		{fakeAtomic{err: &apply.PartError{App: "kv", Err: access.ErrDenied}}, Refusal{"kv", nil, "denied"}},
-		{fakeAtomic{err: &apply.PartError{App: "ledger", LSN: 9, Err: errors.New("reverted")}}, Refusal{"ledger", new(Quantity(9)), "refused"}},
+		{fakeAtomic{err: &apply.PartError{App: "kv", LSN: 9, Err: apps.ErrConflict}}, Refusal{App: "kv", LSN: new(Quantity(9)), Class: "conflict"}},
+		{fakeAtomic{err: &apply.PartError{App: "kv", Err: access.ErrDenied}}, Refusal{App: "kv", Class: "denied"}},
+		{fakeAtomic{err: &apply.PartError{App: "ledger", LSN: 9, Err: errors.New("reverted")}}, Refusal{App: "ledger", LSN: new(Quantity(9)), Class: "refused"}},
 		{fakeAtomic{err: apps.ErrBusy}, Refusal{Class: "busy"}},
+		{fakeAtomic{err: &apply.PartError{App: "ledger", Err: busyFor(412 * time.Millisecond)}}, Refusal{App: "ledger", Class: "busy", RetryAfter: 412}},
 		{fakeAtomic{off: consensus.ErrInvalid}, Refusal{Class: "invalid"}},
 	} {
 		_, c := newService(t, "kv", Options{Atomic: tc.atomic})

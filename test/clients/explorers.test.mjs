@@ -91,11 +91,10 @@ test('Otterscan: within a transaction', async () => {
 
 test('The Graph: calls of a contract', async () => {
   const traces = await send('trace_filter', { fromBlock: '0x0', toBlock: toQuantity(failed.blockNumber), toAddress: [token.target] })
-  const expected = [[deployed, 'create'], [direct, 'call'], [internal, 'call'], [internal, 'call'], [failed, 'call']]
-  assert.deepEqual(traces.map((trace) => [trace.transactionHash, trace.type]), expected.map(([receipt, type]) => [receipt.hash, type]))
+  const expected = [[deployed, 'create'], [direct, 'call'], [internal, 'call'], [internal, 'call', 'Reverted'], [failed, 'call', 'Reverted']]
+  assert.deepEqual(traces.map((trace) => [trace.transactionHash, trace.type, trace.error]), expected.map(([receipt, type, error]) => [receipt.hash, type, error]))
   for (const trace of traces) {
     assert.equal(trace.blockNumber, (await provider.getTransactionReceipt(trace.transactionHash)).blockNumber)
-    assert.equal('error' in trace, trace.transactionHash === failed.hash)
     assert.ok(trace.result.gasUsed, 'a revert has a result too')
   }
   const [block] = await send('debug_traceBlockByNumber', toQuantity(internal.blockNumber), { tracer: 'callTracer' })

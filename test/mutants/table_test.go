@@ -795,8 +795,8 @@ var table = []mutant{
 	{
 		id: "apply-9i", bug: "a block's time is rounded up",
 		file: "ledger/header.go",
-		old:  `max(position.UnixMilli/1000, earliest)`,
-		new:  `max((position.UnixMilli+999)/1000, earliest)`,
+		old:  `max(position.UnixMilli/1000,`,
+		new:  `max((position.UnixMilli+999)/1000,`,
 		test: "TestReplay", in: "test/kept",
 	},
 	{
