@@ -145,6 +145,14 @@ func (c *clients) useLedger() {
 		To: delegator.Address, Data: emitter.Input(7, 1), AuthList: []types.SetCodeAuthorization{delegation}})
 }
 
+// useLargeCode deploys 30,000 bytes. Their gas leaves a debt on the sender's budget, for which the transfer waits.
+func (c *clients) useLargeCode() {
+	deployment := c.call(nil, common.FromHex("6175305ff3"))
+	deployment.Gas = 7_000_000
+	require.Equal(c, types.ReceiptStatusSuccessful, c.send(deployment).Status)
+	c.transfer()
+}
+
 func (c *clients) useKeys(prefix string) {
 	kv, ctx, plain := c.kv, c.ctx, prefix+"/plain"
 	first := must(kv.Put(ctx, plain, "first")).Header.Revision

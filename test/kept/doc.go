@@ -13,6 +13,7 @@
 //
 // TestMixedNetwork runs this program in one network with the binary of release 1.0.0.
 //
+// Until a version is published, its rules may change: remove its directory, and record it again.
 // Never replace the directory of a published release. The recording needs the programs of `.ci/install
 // --long`. The archives have no keys: the tests derive them from their names. LEDGERD_BIN names another
 // binary to test.

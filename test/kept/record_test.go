@@ -69,7 +69,11 @@ func TestRecord(t *testing.T) {
 	for _, h := range others {
 		work(h.Flags()...)
 	}
-	work("--engine", "paxos", "--base-fee", "7", "--gas-limit", "60000000")
+	work("--engine", "paxos", "--base-fee", "7", "--gas-limit", "60000000", "--block-period", "1s", "--gas-per-second", "9000000",
+		"--sender-gas-per-second", "3000000", "--max-code-size", "32768", "--chain-restrict", "send", "--chain-admins", sender.Address.Hex()+","+delegator.Address.Hex())
+	c := connect(t, n)
+	c.useLargeCode()
+	c.close()
 	keep("paxos")
 	recoverAlone(t, home)
 	n = start(t, home)
