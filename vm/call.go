@@ -219,6 +219,9 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 	if guard != nil { // go-ethereum's estimator has no place for it, and the judge needs the gas limit
 		guard.st = st.Copy()
 		msg.Gas, message.GasLimit = gas, gas
+		if message.GasPrice.IsZero() && header.BaseFee != nil { // no block takes a lower price
+			message.GasPrice = uint256.MustFromBig(header.BaseFee)
+		}
 		opts.State, opts.Tracer, opts.guard = nil, nil, guard
 		if _, err := x.Call(ctx, guard.st, header, msg, opts); err != nil {
 			return 0, err

@@ -22,7 +22,7 @@ const (
 	// maxJudgeGas is the gas for all questions to the judge about one transaction.
 	maxJudgeGas = 2_000_000
 	// freeJudgeGas is the judge's gas for an included transaction that does not count as wasted. So the
-	// usual judges take no room in a block, and no judge multiplies its work by more than six.
+	// usual judges take no room in a block, and multiply the work of a transfer by at most six.
 	freeJudgeGas = 100_000
 )
 
@@ -51,7 +51,10 @@ func (x *Executor) Screen(st *state.StateDB, header *types.Header, limits Limits
 		return err
 	}
 	for _, authorization := range msg.SetCodeAuthorizations {
-		if authority, err := authorization.Authority(); err == nil {
+		// A block ignores an invalid authorization (EIP-7702).
+		authority, err := authorization.Authority()
+		ours := authorization.ChainID.IsZero() || authorization.ChainID.CmpBig(x.config.ChainID) == 0
+		if err == nil && ours && authorization.Nonce == st.GetNonce(authority) {
 			g.checkDelegated(authority)
 		}
 	}

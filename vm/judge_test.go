@@ -151,6 +151,30 @@ func TestJudgeSeesTheEstimate(t *testing.T) {
 	}
 }
 
+// A request without a price stands for a transaction that pays the base fee.
+func TestJudgeSeesTheBaseFee(t *testing.T) {
+	c := permissioned(t, contracts.Permissions{Judge: judgeAddress}, map[common.Address][]byte{
+		judgeAddress: answer(program.New().Push(7).Push(4+3*32).Op(gethvm.CALLDATALOAD, gethvm.EQ))})
+	header := types.CopyHeader(c.head)
+	for fee, want := range map[int64]error{7: nil, 6: ErrJudgeRefused} {
+		header.BaseFee = big.NewInt(fee)
+		_, err := c.x.EstimateGas(t.Context(), c.state(), header, CallMsg{From: bob.addr, To: &carol.addr}, CallOptions{Timeout: -1})
+		require.ErrorIs(t, err, want)
+	}
+}
+
+// A block ignores an invalid authorization, so the pool must not refuse its carrier.
+func TestInvalidAuthorizationNeedsNoRight(t *testing.T) {
+	c := permissioned(t, contracts.Permissions{RestrictSend: true}, nil)
+	for _, invalid := range []types.SetCodeAuthorization{{Nonce: 1}, {ChainID: *uint256.NewInt(testChainID + 1)}} {
+		auth, err := types.SignSetCode(bob.key, invalid)
+		require.NoError(t, err)
+		tx := alice.sign(&types.SetCodeTx{ChainID: uint256.NewInt(testChainID), To: carol.addr, Gas: 100_000, AuthList: []types.SetCodeAuthorization{auth}})
+		c.requireVerdict(nil, tx)
+		require.NoError(t, c.x.Screen(c.state(), HeaderOf(c.env()), c.limits, tx))
+	}
+}
+
 // Invariant 3: the harness replays the block without the judge, which writes, logs, creates and warms
 // here, both before a transaction and in the middle of one.
 func TestJudgeLeavesNoTrace(t *testing.T) {
