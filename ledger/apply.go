@@ -72,8 +72,14 @@ type preparation struct {
 	err       error            // why the payload is not a batch
 	places    []int            // of txs among the parts of an atomic entry
 	voter     *voter           // of an atomic entry
+	awaited   bool             // this node has appended the batch
 	begun     time.Time        // when the entry reached the ledger
 	stretch   *stretch
+}
+
+// appendedHere reports whether this node has appended p.txs[i].
+func (p *preparation) appendedHere(i int) bool {
+	return p.awaited || p.voter != nil && p.voter.commands[p.places[i]].Awaited
 }
 
 // prepare decodes a record. Transactions in this node's pool are reused together with their sender.
@@ -130,6 +136,11 @@ type Group struct {
 // would be missing after a clean stop.
 func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	g := Group{Batch: b, prepared: l.takePreparations(b.Entries)}
+	if !consensus.IsAtomic(b.Entries[0].Record.App) {
+		for i, c := range b.Commands { // one for each entry
+			g.prepared[i].awaited = c.Awaited
+		}
+	}
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	if l.exec.closed {

@@ -13,7 +13,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/ledger/budget"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/index"
@@ -144,7 +143,7 @@ func (c *Core) SetHead(h *types.Header) error {
 	c.Ledger.head.Store(h)
 	c.Ledger.setNewest(h)
 	c.Ledger.exec.metered = common.Hash{}
-	c.Ledger.meter.Store(new(budget.Meter))
+	c.Ledger.meters.Store(new(meters))
 	if err := c.Ledger.recoverSpan(h); err != nil {
 		return err
 	}

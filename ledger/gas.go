@@ -10,6 +10,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/apps"
 	"ledgerd/ledger/budget"
@@ -45,13 +46,27 @@ func (d deferral) Unwrap() []error {
 // RetryAfter implements logapi's hint for clients.
 func (d deferral) RetryAfter() time.Duration { return d.wait }
 
+// meters have the recent gas.
+type meters struct {
+	// used is the gas in the receipts. It is equal on all replicas.
+	used budget.Meter
+	// wasted is the work and the space in the log that no receipt shows (chargeWaste). Each sender has a second
+	// budget of the same size for it. It differs between nodes, so it decides only what this node appends.
+	wasted budget.Meter
+}
+
 // An allowance is the gas that one block has left. It implements vm.Budget and txpool.Allowance.
 type allowance struct {
-	meter       *budget.Meter
+	meters      *meters
 	rates       budget.Rates
 	timestamp   uint64 // of the block
 	limit, used uint64 // its gas
 	due, now    uint64 // the log's time from which it may end, and the present one, in milliseconds
+	overruled   bool   // it began before a change of the permissions, and so takes no more transactions
+
+	// The waste of one step, by transaction and by sender. Both are nil in an estimate.
+	wasteOf map[common.Hash]uint64
+	wasteBy map[common.Address]uint64
 }
 
 func (p Parameters) rates() budget.Rates {
@@ -63,14 +78,57 @@ func (p Parameters) Paced() bool { return p.rates() != budget.Rates{} }
 
 func (p Parameters) budgeted() bool { return p.GasPerSecond > 0 || p.SenderGasPerSecond > 0 }
 
-// budgetOf returns the budget for entries of b with a time, or nil if there is none. The caller holds exec.
-func (l *Ledger) budgetOf(b *openBlock, now uint64) vm.Budget {
+// allowanceOf returns the allowance for a step of b at a time of the log. The caller holds exec.
+func (l *Ledger) allowanceOf(b *openBlock, now uint64) *allowance {
 	p := l.exec.parameters
-	if !p.Paced() {
-		return nil
+	return &allowance{
+		meters: l.meters.Load(), rates: p.rates(), timestamp: b.header.Time, limit: l.limitsOf(p).GasOf(p.GasLimit), used: b.GasUsed(),
+		due: max(b.due, b.first.UnixMilli), now: now, overruled: uint64(b.first.Epoch) < l.overruled.Load(),
+		wasteOf: make(map[common.Hash]uint64), wasteBy: make(map[common.Address]uint64),
 	}
-	return &allowance{l.meter.Load(), p.rates(), b.header.Time, l.limitsOf(p).GasOf(p.GasLimit), b.GasUsed(), max(b.due, b.first.UnixMilli), now}
 }
+
+// offer gives the transactions of a draft to the open block, under the budgets.
+func (d *Draft) offer(b *openBlock, txs []*types.Transaction, referee vm.Referee) ([]vm.Skipped, error) {
+	if !d.ledger.exec.parameters.Paced() {
+		return b.Offer(txs, referee, nil)
+	}
+	a := d.ledger.allowanceOf(b, d.Entry().UnixMilli)
+	skipped, err := b.Offer(txs, referee, a)
+	if a.rates.Sender > 0 && len(skipped)+len(a.wasteOf) > 0 {
+		d.chargeWaste(a, skipped)
+	}
+	return skipped, err
+}
+
+// chargeWaste charges the senders for the waste of a step. A skipped transaction uses no gas, but it stays in the
+// log of every node, so its bytes count at the price of EIP-7623. Only the node that has appended it charges for
+// it, because a hostile member could append a victim's transaction again and again.
+func (d *Draft) chargeWaste(a *allowance, skipped []vm.Skipped) {
+	index := 0
+	for _, p := range d.prepared {
+		for i, tx := range p.txs {
+			gas := a.wasteOf[tx.Hash()]
+			if len(skipped) > 0 && skipped[0].Index == index {
+				gas += tx.Size() * params.TxTokenPerNonZeroByte * params.TxCostFloorPerToken
+				if !p.appendedHere(i) || errors.Is(skipped[0].Err, txpool.ErrDeferred) { // the first budget bounds these
+					gas = 0
+				}
+				skipped = skipped[1:]
+			}
+			if index++; gas > 0 {
+				sender, _ := types.Sender(d.ledger.executor.Signer(), tx) // this node has checked the signature
+				a.meters.wasted.Charge(sender, a.timestamp, gas)
+			}
+		}
+	}
+}
+
+// admitted is the budget of transactions that have been included once.
+type admitted struct{ *allowance }
+
+// Admit implements vm.Budget.
+func (admitted) Admit(common.Address, uint64) error { return nil }
 
 // allowanceNow estimates the allowance for an entry that is ordered now, or returns nil if the chain is not Paced.
 func (l *Ledger) allowanceNow() *allowance {
@@ -79,9 +137,10 @@ func (l *Ledger) allowanceNow() *allowance {
 		return nil
 	}
 	now := time.Now()
-	a := &allowance{meter: l.meter.Load(), rates: p.rates(), limit: l.limitsOf(p).GasOf(p.GasLimit), now: uint64(now.UnixMilli())}
+	a := &allowance{meters: l.meters.Load(), rates: p.rates(), limit: l.limitsOf(p).GasOf(p.GasLimit), now: uint64(now.UnixMilli())}
 	if v := l.openView(); v != nil {
 		a.timestamp, a.used, a.due = v.header.Time, v.gasUsed, v.due
+		a.overruled = uint64(v.span.First.Epoch) < l.overruled.Load()
 	} else {
 		a.timestamp, a.due = l.NextHeader(l.CurrentHeader(), now).Time, a.now
 	}
@@ -90,11 +149,13 @@ func (l *Ledger) allowanceNow() *allowance {
 
 // Admit implements vm.Budget.
 func (a *allowance) Admit(sender common.Address, gasLimit uint64) error {
-	chain, own := a.meter.OfChain(a.rates, a.timestamp), a.meter.OfSender(a.rates, a.timestamp, sender)
+	chain, own := a.meters.used.OfChain(a.rates, a.timestamp), a.balanceOf(sender)
 	var cause string
 	switch {
 	case gasLimit > a.limit: // no block has room for it, as the executor will say
 		return nil
+	case a.overruled:
+		cause = "the permissions change with the next block"
 	case own.Left == 0:
 		cause = "the sender's gas budget (senderGasPerSecond) is used up"
 	case chain.Left == 0:
@@ -116,21 +177,45 @@ func (a *allowance) Admit(sender common.Address, gasLimit uint64) error {
 // Charge implements vm.Budget.
 func (a *allowance) Charge(sender common.Address, gas uint64) {
 	a.used += gas
-	a.meter.Charge(sender, a.timestamp, gas)
+	a.meters.used.Charge(sender, a.timestamp, gas)
 }
+
+// Waste implements vm.Budget.
+func (a *allowance) Waste(tx common.Hash, sender common.Address, gas uint64) {
+	a.wasteOf[tx] += gas
+	a.wasteBy[sender] += gas
+}
+
+// balanceOf returns a sender's balance. In a step, the waste of that step counts too, as on all replicas. In an
+// estimate, the recent waste that this node has noted counts.
+func (a *allowance) balanceOf(sender common.Address) budget.Balance {
+	b := a.meters.used.OfSender(a.rates, a.timestamp, sender)
+	if a.wasteBy == nil {
+		w := a.meters.wasted.OfSender(a.rates, a.timestamp, sender)
+		b.Left, b.From = min(b.Left, w.Left), max(b.From, w.From)
+	} else if b.Left > 0 && a.wasteBy[sender] >= b.Left {
+		b.Left, b.From = 0, a.timestamp+max(a.rates.Period, 1)
+	}
+	return b
+}
+
+// Timestamp implements txpool.Allowance.
+func (a *allowance) Timestamp() uint64 { return a.timestamp }
 
 // OfChain implements txpool.Allowance.
 func (a *allowance) OfChain() (block, left uint64) {
 	block = budget.Unlimited
-	if a.rates.Period > 0 {
+	if a.overruled {
+		block = 0
+	} else if a.rates.Period > 0 {
 		block = a.limit - min(a.limit, a.used)
 	}
-	return block, a.meter.OfChain(a.rates, a.timestamp).Left
+	return block, a.meters.used.OfChain(a.rates, a.timestamp).Left
 }
 
 // OfSender implements txpool.Allowance.
 func (a *allowance) OfSender(sender common.Address) (left, last uint64) {
-	b := a.meter.OfSender(a.rates, a.timestamp, sender)
+	b := a.balanceOf(sender)
 	return b.Left, b.Last
 }
 
@@ -167,7 +252,7 @@ func (l *Ledger) loadMeter() error {
 			return corrupt("block %d is missing", number)
 		}
 	}
-	meter := new(budget.Meter)
+	fresh := new(meters)
 	for _, hash := range slices.Backward(recent) {
 		block, receipts := l.BlockByHash(hash), l.ReceiptsByHash(hash)
 		if block == nil || len(receipts) != len(block.Transactions()) {
@@ -176,10 +261,10 @@ func (l *Ledger) loadMeter() error {
 		signer := l.executor.SignerOf(block.Number(), block.Time())
 		for i, tx := range block.Transactions() {
 			sender, _ := types.Sender(signer, tx) // it was executed
-			meter.Charge(sender, block.Time(), receipts[i].GasUsed)
+			fresh.used.Charge(sender, block.Time(), receipts[i].GasUsed)
 		}
 	}
-	l.meter.Store(meter)
+	l.meters.Store(fresh)
 	l.exec.metered = head.Hash()
 	return nil
 }

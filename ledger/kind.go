@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,8 +15,10 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/txpool"
+	"ledgerd/vm"
 )
 
 // format is the version of the ledger's store and snapshots.
@@ -150,6 +153,9 @@ func (a *app) FirstDifference(replica apps.App) apply.Head {
 	return apply.Head{Block: first}
 }
 
+// longDebt is the wait for the chain's budget, in seconds, from which administrators get a warning.
+const longDebt = 10
+
 // describeParams implements apps.Kind.DescribeParams.
 func describeParams(raw []byte) (lines [][2]string) {
 	c, err := decodeParameterChange(raw)
@@ -181,6 +187,12 @@ func describeParams(raw []byte) (lines [][2]string) {
 	bound("block period", "at least %d s between two blocks", c.BlockPeriod)
 	bound("chain's budget", "%d gas a second", c.GasPerSecond)
 	bound("sender's budget", "%d gas a second", c.SenderGasPerSecond)
+	if rate := cmp.Or(c.GasPerSecond, new(uint64)); *rate > 0 {
+		largest := *cmp.Or(c.MaxTxGas, new(uint64(vm.DefaultTxGas)))
+		if seconds := largest / *rate; seconds >= longDebt {
+			lines = append(lines, [2]string{"caution", fmt.Sprintf("one transaction of %d gas makes all senders wait for %d s; --max-tx-gas bounds that", largest, min(seconds, budget.Horizon))})
+		}
+	}
 	if c.MaxCodeSize != nil {
 		lines = append(lines, [2]string{"contract size", fmt.Sprintf("at most %d bytes", *c.MaxCodeSize)})
 	}

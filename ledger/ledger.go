@@ -24,7 +24,6 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
-	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/keyhint"
@@ -115,10 +114,13 @@ type Ledger struct {
 	last    atomic.Pointer[anchor]     // the newest known entry that has changed the state hash
 	shown   atomic.Pointer[openView]   // the published part of the open block; nil: there is none
 	changed atomic.Bool                // next has a change that no published block has
-	meter   atomic.Pointer[budget.Meter]
+	meters  atomic.Pointer[meters]
 	moved   chan struct{} // tells beat that the next heartbeat may be due at another time
 	heads   event.FeedOf[HeadEvent]
 	recent  recentBlocks
+
+	// overruled is the newest epoch that has changed the permissions while a block was open.
+	overruled atomic.Uint64
 
 	ahead     readAhead
 	unwritten sync.Map // common.Hash -> *types.Header, executed and not yet in the store
@@ -134,7 +136,7 @@ type Ledger struct {
 
 		span    *span       // of the open block; nil: there is none
 		open    *openBlock  // its execution; nil also before resume
-		metered common.Hash // the newest block, if meter has the gas up to it
+		metered common.Hash // the newest block, if meters have the gas up to it
 
 		parameters Parameters                 // of the next block
 		epoch      consensus.Epoch            // the epoch of parameters
@@ -173,7 +175,7 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		recent:   newRecentBlocks(opts.CacheBytes / 8),
 		moved:    make(chan struct{}, 1),
 	}
-	l.meter.Store(new(budget.Meter))
+	l.meters.Store(new(meters))
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
 	}

@@ -76,7 +76,7 @@ func (d *Draft) Extend(commit Committer) (made bool, err error) {
 		} else if b, err = l.begin(at); err != nil {
 			return nil, 0, err
 		}
-		skipped, err := b.Offer(txs, env.Referee, l.budgetOf(b, at.UnixMilli))
+		skipped, err := d.offer(b, txs, env.Referee)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -167,7 +167,7 @@ func (l *Ledger) resume() error {
 	included, touched := b.Included()
 	for _, st := range s.Steps {
 		txs := s.Transactions[min(uint64(len(included)), st.Count):st.Count]
-		skipped, err := b.Offer(txs, nil, l.budgetOf(b, s.First.UnixMilli))
+		skipped, err := b.Offer(txs, nil, admitted{l.allowanceOf(b, s.First.UnixMilli)})
 		if err != nil {
 			return fmt.Errorf("ledger: resume the open block: %w", err)
 		}

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -247,6 +248,53 @@ func TestGasBudget(t *testing.T) {
 	}
 }
 
+// TestWasteOfAStep: transactions that the permissions refuse after their run count against their sender's budget,
+// and so does a costly judge.
+func TestWasteOfAStep(t *testing.T) {
+	reasons := func(permissions *genesis.Permissions, txs ...[]byte) (all []string) {
+		s := newScript(t, func(g *genesis.Genesis) {
+			// This judge loops until 1,000,000 gas is left, and then allows the transaction.
+			g.Alloc[common.Address{7}] = types.Account{Code: common.FromHex("5b5a620f4240105f57" + "60015f5260205ff3"), Balance: new(big.Int)}
+			g.Ledger.SenderGasPerSecond, g.Ledger.Permissions = 1_500_000, permissions
+			g.Complete()
+		})
+		s.send(1, txs...)
+		for _, skipped := range s.play(s.fresh()).Outcome(s.entries[0]).Skipped {
+			all = append(all, strings.SplitN(skipped.Reason, " ", 4)[2])
+		}
+		return all
+	}
+	create := func(salt byte) []byte {
+		return sign(0, &types.LegacyTx{Gas: 1_000_000, To: &contracts.DeterministicProxyAddress, Data: common.Hash{salt}.Bytes()})
+	}
+	closed := &genesis.Permissions{RestrictDeploy: true, Administrators: []common.Address{address(2)}}
+	require.Equal(t, []string{"not", "not", "gas"}, reasons(closed, create(1), create(2), create(3), count(1, 0)), "not permitted twice, then the gas budget")
+	require.Equal(t, []string{"gas"}, reasons(&genesis.Permissions{Judge: common.Address{7}}, count(0, 0), count(0, 1), count(0, 2), count(1, 0)))
+}
+
+// TestOverrulingEndsTheOpenBlock: no transaction runs under permissions that the network has replaced.
+func TestOverrulingEndsTheOpenBlock(t *testing.T) {
+	s, dir := newScript(t, withPeriod), filepath.Join(t.TempDir(), "ledger")
+	s.send(0, count(0, 0))
+	s.send(1, count(0, 1))
+	s.begin(`{"baseFee": "0x2"}`)
+	s.send(1, count(0, 2))
+	s.begin(fmt.Sprintf(`{"chainRestrict": "send", "chainAdmins": %q}`, address(1).Hex()))
+	s.send(1, count(0, 3))
+	l := s.play(s.open(dir))
+	require.Equal(t, "the permissions change with the next block; repeat the transaction in 997 ms", l.Outcome(s.entries[3]).Skipped[0].Reason)
+	require.NoError(t, l.Close())
+
+	s.send(1, count(1, 0)) // a restart must not forget the change
+	s.send(1000)
+	s.send(1000, count(0, 3), count(1, 0))
+	l = s.play(s.open(dir))
+	require.Len(t, l.BlockByNumber(2).Transactions(), 2)
+	require.Len(t, l.BlockByNumber(3).Transactions(), 2, "the change, and the new administrator's transaction")
+	require.Contains(t, l.Outcome(s.entries[6]).Skipped[0].Reason, "not permitted")
+	require.Equal(t, headers(s.play(s.fresh())), headers(l))
+}
+
 // describeMoment returns the values that the transactions of TestEveryEntry change.
 func describeMoment(t *testing.T, m ledger.Moment) (text string) {
 	require.NoError(t, m.WithState(t.Context(), func(st *state.StateDB) error {
@@ -381,4 +429,27 @@ func TestPoolWaitsForBudget(t *testing.T) {
 		require.LessOrEqual(t, l.HeaderByNumber(n+1).GasUsed, uint64(2*21_000))
 	}
 	require.Less(t, l.Applied(), consensus.LSN(30))
+}
+
+// TestSkippedTransactionsHaveABudget: a sender cannot fill the log with transactions that only their execution
+// refuses, although these use no gas.
+func TestSkippedTransactionsHaveABudget(t *testing.T) {
+	t.Parallel()
+	s := newSwitching(t)
+	s.rules = ledger.Kind().Rules
+	s.seal(`{"senderGasPerSecond": "0x5208", "chainRestrict": "deploy"}`)
+	l := s.open(t.TempDir(), ledger.Options{})
+	defer l.Close()
+	defer s.start(l)()
+	testenv.Eventually(t, "the block of the change", func() bool { return l.CurrentHeader().Number.Sign() > 0 })
+	send := func(from int, to common.Address, salt byte) func() ledger.TransactionStatus {
+		tx := types.MustSignNewTx(key(from), l.Executor().Signer(), &types.LegacyTx{Gas: 9_000_000, To: &to, Data: common.Hash{salt}.Bytes()})
+		require.NoError(t, l.Pool().Add(tx))
+		return func() ledger.TransactionStatus { return l.TransactionStatus(tx.Hash()) }
+	}
+	first := send(0, contracts.DeterministicProxyAddress, 1)
+	testenv.Eventually(t, "the refusal", func() bool { return first().State == ledger.TransactionDropped })
+	second, other := send(0, contracts.DeterministicProxyAddress, 2), send(1, address(0), 0)
+	testenv.Eventually(t, "another sender's block", func() bool { return other().State == ledger.TransactionIncluded })
+	require.Equal(t, ledger.TransactionStatus{State: ledger.TransactionPending, Reason: "waits, because the sender's gas budget (senderGasPerSecond) is used up"}, second())
 }

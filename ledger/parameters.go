@@ -244,6 +244,9 @@ func describePermissions(c vm.PermissionsChange) (lines [][2]string) {
 		who := map[bool]string{false: "everybody", true: "only listed accounts"}
 		lines = append(lines, [2]string{"may send", who[*c.Restrictions&contracts.RestrictSend != 0]},
 			[2]string{"may deploy", who[*c.Restrictions&contracts.RestrictDeploy != 0]})
+		if *c.Restrictions != 0 && c.Administrators == nil {
+			lines = append(lines, [2]string{"caution", "only the chain's administrators can list accounts; if it has none, add --chain-admins"})
+		}
 	}
 	if c.Judge != nil && *c.Judge == (common.Address{}) {
 		lines = append(lines, [2]string{"chain's judge", "none: no contract is asked about transactions"})
@@ -379,9 +382,6 @@ func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Para
 // all segments up to that epoch, even of segments without a block. An open block keeps the parameters with which
 // it has begun. The caller holds exec.
 func (l *Ledger) enter(epoch consensus.Epoch) error {
-	if l.exec.span != nil {
-		epoch = min(epoch, l.exec.span.First.Epoch)
-	}
 	if epoch <= l.exec.epoch {
 		return nil
 	}
@@ -392,12 +392,28 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 	if uint64(len(segments)) < uint64(epoch) {
 		return fmt.Errorf("ledger: entry of epoch %d: the log has %d segments", epoch, len(segments))
 	}
+	if s := l.exec.span; s != nil && epoch > s.First.Epoch {
+		l.noteOverruling(segments[s.First.Epoch:epoch])
+		if epoch = s.First.Epoch; epoch <= l.exec.epoch {
+			return nil
+		}
+	}
 	next := l.exec.parameters
 	for _, seg := range segments[l.exec.epoch:epoch] {
 		next = l.follow(next, seg)
 	}
 	l.exec.parameters, l.exec.epoch = next, epoch
 	return l.announceParameters()
+}
+
+// noteOverruling gets the segments that have begun while a block is open. If one changes the permissions, that
+// block takes no more transactions. Otherwise a dismissed administrator could still act for a period.
+func (l *Ledger) noteOverruling(segments []consensus.Segment) {
+	for _, seg := range segments {
+		if c, _ := changeIn(seg.Spec); !c.Permissions.IsZero() { // an invalid change is none
+			l.overruled.Store(uint64(seg.Epoch))
+		}
+	}
 }
 
 // announceParameters hands the parameters of the next block to the writer, which publishes them. The

@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
 
@@ -47,8 +48,8 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 	if err != nil {
 		return nil, apps.Classify(consensus.ErrInvalid, err)
 	}
-	if d := l.mustWait(tx); d != nil {
-		return nil, *d
+	if err := l.checkBudget(tx); err != nil {
+		return nil, err
 	}
 	if l.genesis.Ledger.StrictTimestamps && l.dev == nil { // otherwise timestamps would run ahead of the clock
 		err = wait.Sleep(ctx, time.Until(time.Unix(int64(l.CurrentHeader().Time), 0)))
@@ -61,6 +62,27 @@ func (l *Ledger) checkPart(tx *types.Transaction) error {
 		return errors.New("only replay-protected (EIP-155) transactions take part")
 	}
 	return l.pool.Check(tx)
+}
+
+// checkBudget returns a deferral if a part would have to wait. Under a sender's budget it also refuses a used nonce,
+// because anybody could otherwise waste that budget with the sender's old transactions.
+func (l *Ledger) checkBudget(tx *types.Transaction) error {
+	if l.NextParameters().SenderGasPerSecond > 0 {
+		sender, _ := types.Sender(l.executor.Signer(), tx) // checkPart has checked the signature
+		err := poolChain{l}.ReadState(func(st txpool.StateReader) error {
+			if next := st.GetNonce(sender); tx.Nonce() < next {
+				return fmt.Errorf("%w: address %v, tx: %d state: %d", core.ErrNonceTooLow, sender, tx.Nonce(), next)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if d := l.mustWait(tx); d != nil {
+		return *d
+	}
+	return nil
 }
 
 func describePart(raw []byte) string { return "transaction " + crypto.Keccak256Hash(raw).Hex() }

@@ -43,7 +43,12 @@ const (
 
 // IsZero reports whether c changes nothing.
 func (c Change) IsZero() bool {
-	return !c.Upgrade && c.MaxCodeSize == 0 && len(c.Administrators) == 0 && c.Restrictions == nil && c.Judge == nil
+	return !c.Upgrade && c.MaxCodeSize == 0 && c.PermissionsChange.IsZero()
+}
+
+// IsZero reports whether c changes nothing.
+func (c PermissionsChange) IsZero() bool {
+	return len(c.Administrators) == 0 && c.Restrictions == nil && c.Judge == nil
 }
 
 // changeSignature is both r and s of every system transaction. As in a keyless deployment, each

@@ -320,7 +320,11 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	r.st.SetTxContext(tx.Hash(), len(r.txs), uint32(len(r.txs)+1))
 	snapshot, gas := r.st.Snapshot(), r.gas.Snapshot()
 	r.accounts.begin()
+	wasted := r.wasted
 	result, err := r.run(msg, guard)
+	if r.budget != nil && r.wasted > wasted {
+		r.budget.Waste(tx.Hash(), msg.From, r.wasted-wasted)
+	}
 	if err != nil {
 		// go-ethereum buys the gas before it checks the last conditions, so there may be changes to
 		// undo. The journal has every change since the snapshot: balances, nonces, code and

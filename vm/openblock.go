@@ -20,6 +20,9 @@ type Budget interface {
 	Admit(sender common.Address, gasLimit uint64) error
 	// Charge gets the gas that an included transaction has used.
 	Charge(sender common.Address, gas uint64)
+	// Waste gets the gas of work that no receipt shows: the run of a transaction that the permissions have then
+	// refused, and the judge's gas beyond its free part.
+	Waste(tx common.Hash, sender common.Address, gas uint64)
 }
 
 // An Observer learns which accounts and slots the transactions of a block may have changed.

@@ -53,7 +53,7 @@ type submission struct {
 	*entry
 	arrived  time.Time // of the request; zero: do not ask other nodes
 	asked    time.Time // the start of a Sync for its sender; zero: there was none
-	deferred bool      // see mayWaitElsewhere
+	deferred bool      // Options.Deferred, asked only where it matters
 	replaces bool
 	screened bool
 	verdict  error // of Chain.Screen
@@ -78,6 +78,10 @@ func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.T
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		err = p.enterScreened(sub)
+	}
+	if errors.Is(err, errReplaceInFlight) && p.opts.Deferred(tx) {
+		sub.deferred = true
 		err = p.enterScreened(sub)
 	}
 	if sub.replaces && !arrived.IsZero() {
@@ -201,7 +205,7 @@ func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 	var err error
 	if old == nil {
 		err = p.append(s, e)
-	} else if err = p.mayReplace(s, old, e); err == nil {
+	} else if err = p.mayReplace(s, old, e, sub.deferred); err == nil {
 		err = p.replace(s, old, e, &p.mu.own)
 		sub.replaces = err == nil
 	}
@@ -228,8 +232,8 @@ func (p *Pool) stampFor(e, old *entry) uint64 {
 // mayReplace returns the reason why a client cannot replace old by e, or nil. Where gas is free the
 // same price replaces a stuck transaction, because the sender may have no funds for a higher one. But a
 // replaced transaction cannot return in this way, because anybody could send it again.
-func (p *Pool) mayReplace(s *sender, old, e *entry) error {
-	if s.ordering(old) {
+func (p *Pool) mayReplace(s *sender, old, e *entry, deferred bool) error {
+	if s.ordering(old, deferred) {
 		return errReplaceInFlight
 	}
 	baseFee := p.head.Load().BaseFee

@@ -2,6 +2,7 @@ package txpool
 
 import (
 	"errors"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/params"
@@ -14,6 +15,8 @@ var ErrDeferred = errors.New("the transaction must wait for a later block")
 // because the log would store them, and every replica would skip them. Its methods are called under the
 // pool's lock, and must not block.
 type Allowance interface {
+	// Timestamp identifies the block, or the second, to which the gas belongs.
+	Timestamp() uint64
 	// OfChain returns the gas that is left in the block, and in the chain's budget.
 	OfChain() (block, left uint64)
 	// OfSender returns the gas that is left in a sender's budget, and the gas that its last transaction used.
@@ -26,9 +29,14 @@ type ration struct {
 	block   uint64 // the largest gas limit that fits
 	left    uint64
 	senders map[*sender]*senderRation
+	full    bool // the chain's gas has kept a transaction out
 }
 
 type senderRation struct{ left, last uint64 }
+
+// headStart is the time for which the pool leaves new gas to atomic commits, after the chain's gas has run out. A
+// commit cannot wait in the pool, and its client would otherwise always come too late.
+const headStart = 200 * time.Millisecond
 
 // rationOf returns the ration of the next batch. The appends in flight get one member's share of the gas that
 // is left. Otherwise the fastest node would take all of it in each block. The caller holds mu.
@@ -36,11 +44,23 @@ func (p *Pool) rationOf(a Allowance) *ration {
 	if a == nil {
 		return nil
 	}
-	block, left := a.OfChain()
-	if left = min(block, left); left > 0 {
-		left = max(left/uint64(len(p.mu.roster.Members)+1), 1)
+	if p.mu.fullAt != 0 && p.mu.fullAt != a.Timestamp() {
+		p.mu.fullAt, p.mu.resumeAt = 0, p.opts.Now().Add(headStart)
 	}
-	return &ration{a, block, left - min(left, p.mu.expected), make(map[*sender]*senderRation)}
+	block, left := a.OfChain()
+	r := &ration{Allowance: a, block: block, senders: make(map[*sender]*senderRation), full: min(block, left) == 0}
+	if !r.full && !p.opts.Now().Before(p.mu.resumeAt) {
+		share := max(min(block, left)/uint64(len(p.mu.roster.Members)+1), 1)
+		r.left = share - min(share, p.mu.expected)
+	}
+	return r
+}
+
+// noteFull starts the next headStart if a ration was too small. The caller holds mu.
+func (p *Pool) noteFull(r *ration) {
+	if r != nil && r.full {
+		p.mu.fullAt = r.Timestamp()
+	}
 }
 
 func (r *ration) empty() bool { return r != nil && r.left == 0 }
@@ -57,7 +77,11 @@ func (r *ration) grant(s *sender, e *entry) (expected uint64, ok bool) {
 		own.left, own.last = r.OfSender(s.address)
 		r.senders[s] = own
 	}
-	if r.left == 0 || own.left == 0 || e.gas > r.block {
+	if r.left == 0 || own.left == 0 {
+		return 0, false
+	}
+	if e.gas > r.block {
+		r.full = true
 		return 0, false
 	}
 	expected = e.gas

@@ -73,6 +73,7 @@ func (p *Pool) take(limits batch.Limits, allowance Allowance) *taken {
 		quota  = max(2*limits.Transactions, p.mu.waiting/2)
 		ration = p.rationOf(allowance)
 	)
+	defer p.noteFull(ration)
 	add := func(s *sender, e *entry) bool {
 		expected, granted := ration.grant(s, e)
 		if !granted {

@@ -88,7 +88,7 @@
 //     transactions nor the copies of a third node.
 //  8. Among the transactions for a nonce, every node keeps the one with the highest fee cap, then
 //     tip, then stamp, then hash. A transaction that any node may be appending is not replaced or
-//     dropped for a client.
+//     dropped for a client. No node appends a transaction while it must wait for gas.
 //  9. A vote of another member drops a promised transaction only together with the votes of as many
 //     members as may lie (votes.go).
 //  10. After Sync, a node has every selected transaction that a linked node had accepted before the

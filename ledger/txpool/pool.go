@@ -117,6 +117,9 @@ func (o *Options) ensureDefaults() {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+	if o.Deferred == nil {
+		o.Deferred = func(*types.Transaction) bool { return false }
+	}
 	if o.Fatal == nil {
 		o.Fatal = func(err error) { panic(err) }
 	}
@@ -200,6 +203,9 @@ type Pool struct {
 
 		open     int    // Applied.Open
 		expected uint64 // taken.expected of the appends in flight
+
+		fullAt   uint64    // the Allowance.Timestamp at which the chain's gas has run out, or 0
+		resumeAt time.Time // the end of headStart
 
 		paused  bool   // no transaction is given to the Batcher
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge

@@ -51,7 +51,7 @@ func (p *Pool) contested(e *entry) bool {
 // mayWaitElsewhere reports whether an earlier rival of a new transaction may be waiting for the gas budget
 // at another node. Such a rival can stay unshared for long, so this node must ask for it.
 func (p *Pool) mayWaitElsewhere(e *entry) bool {
-	if !p.Networked() || p.opts.Deferred == nil {
+	if !p.Networked() {
 		return false
 	}
 	p.mu.Lock()

@@ -78,6 +78,27 @@ func TestRivalsAtSeveralNodes(t *testing.T) {
 	})
 }
 
+// While its sender waits for gas, no node appends a transaction, so a higher price replaces it and a member drops it.
+func TestReplaceWhatWaitsForTheBudget(t *testing.T) {
+	spent := false
+	inTown(t, &town{members: 2, opts: Options{Deferred: func(*types.Transaction) bool { return spent }}}, 0, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		for _, at := range n {
+			at.state.fund(u, 1e9)
+		}
+		n[0].accepts(u.transfer(0))
+		higher := u.transfer(0, fee(9, 9))
+		n[1].Sync(t.Context(), Query{Senders: []common.Address{u.address}})
+		require.ErrorIs(t, n[1].send(higher), errReplaceInFlight)
+		spent = true
+		require.NoError(t, n[1].send(higher))
+		require.Nil(t, n[0].Get(u.transfer(0).Hash()))
+		dropped, err := n[0].DropEverywhere(t.Context(), higher.Hash())
+		require.NoError(t, err)
+		require.True(t, dropped)
+	})
+}
+
 // The second client has not read the pending nonce, so only the budget makes its node ask.
 func TestRivalWaitsForTheBudget(t *testing.T) {
 	spent := false

@@ -125,10 +125,11 @@ func (s *sender) pending() int {
 // follows reports whether a nonce is missing before e.
 func (s *sender) follows(e *entry) bool { return e.nonce > s.nonce+uint64(s.ready) }
 
-// ordering reports whether this node or another one may be appending e.
-func (s *sender) ordering(e *entry) bool {
+// ordering reports whether this node or another one may be appending e. deferred means that the sender must wait
+// for gas, at the other nodes too.
+func (s *sender) ordering(e *entry, deferred bool) bool {
 	i, _ := s.find(e.nonce)
-	return i < s.inFlight() || e.sent && i < s.pending()
+	return i < s.inFlight() || e.sent && i < s.pending() && !deferred
 }
 
 // waitsFor says what keeps the queued transactions from being ordered.

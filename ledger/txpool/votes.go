@@ -34,7 +34,8 @@ var (
 // vote. The error then says how many votes are missing.
 func (p *Pool) DropEverywhere(ctx context.Context, hash common.Hash) (bool, error) {
 	p.Sync(ctx, Query{Hashes: []common.Hash{hash}})
-	voted, err := p.voteAgainst(hash)
+	tx := p.Get(hash)
+	voted, err := p.voteAgainst(hash, tx != nil && p.opts.Deferred(tx))
 	if !voted {
 		return false, err
 	}
@@ -46,7 +47,7 @@ func (p *Pool) DropEverywhere(ctx context.Context, hash common.Hash) (bool, erro
 }
 
 // voteAgainst casts this node's vote. The error says why other nodes keep the transaction.
-func (p *Pool) voteAgainst(hash common.Hash) (voted bool, err error) {
+func (p *Pool) voteAgainst(hash common.Hash, deferred bool) (voted bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := p.mu.all[hash]
@@ -55,7 +56,7 @@ func (p *Pool) voteAgainst(hash common.Hash) (voted bool, err error) {
 		return false, errDropObserver
 	case e == nil:
 		return false, nil
-	case p.mu.senders[e.from].ordering(e):
+	case p.mu.senders[e.from].ordering(e, deferred):
 		return false, errDropInFlight
 	}
 	// A node that is down may still have a transaction that e has replaced.

@@ -62,3 +62,25 @@ func TestOpenBlock(t *testing.T) {
 	require.Regexp(t, `senderGasPerSecond.* repeat the transaction in \d+ ms`, refusal.Message)
 	require.Equal(t, nonce, postgres.Value[uint64](t, c, "SELECT count(*) FROM orders"))
 }
+
+// TestRefusedCommitsHaveABudget: a transaction of a refused commit uses no gas, but it cannot fill the log. And
+// nobody can use up a sender's budget with its old transactions.
+func TestRefusedCommitsHaveABudget(t *testing.T) {
+	t.Parallel()
+	c := process.NewCluster(t, 1, "--apps", "atomic,kv")
+	c.Start()
+	c.Reconfigure("--app-param", "atomic.ledger=true", "--sender-gas-per-second", "21000")
+	type object = map[string]any
+	commit := func(version string, signed string) error {
+		compare := []object{{"key": []byte("k"), "target": "VERSION", "version": version}}
+		kv := object{"compare": compare, "success": []object{{"requestPut": object{"key": []byte("k")}}}}
+		return c.Nodes[0].Client.Client().Call(nil, "log_commit", object{"ledger": signed, "kv": kv})
+	}
+	keys, large := c.Keys(t), bytes.Repeat([]byte{1}, 40_000)
+	require.ErrorContains(t, commit("9", sign(keys[0], 0, &common.Address{1}, large)), "kv: ")
+	require.ErrorContains(t, commit("9", sign(keys[0], 0, &common.Address{1}, large)), "senderGasPerSecond")
+
+	old := sign(keys[1], 0, &common.Address{1}, nil)
+	require.NoError(t, commit("0", old))
+	require.ErrorContains(t, commit("9", old), "ledger: nonce too low")
+}

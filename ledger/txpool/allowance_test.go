@@ -1,0 +1,40 @@
+package txpool
+
+import (
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/ledger/batch"
+)
+
+// gasLeft is an Allowance with fixed values.
+type gasLeft struct{ timestamp, block, chain, sender uint64 }
+
+func (g gasLeft) Timestamp() uint64                           { return g.timestamp }
+func (g gasLeft) OfChain() (block, left uint64)               { return g.block, g.chain }
+func (g gasLeft) OfSender(common.Address) (left, last uint64) { return g.sender, 0 }
+
+// After the gas of the whole chain has run out, atomic commits get the next gas first.
+func TestHeadStartOfAtomicCommits(t *testing.T) {
+	const plenty = 1 << 30
+	limits := batch.Limits{Transactions: 10, Bytes: 1 << 20}
+	for name, c := range map[string]struct {
+		first gasLeft
+		waits bool
+	}{
+		"the chain's budget":  {gasLeft{1, plenty, 0, plenty}, true},
+		"a full block":        {gasLeft{1, 20_999, plenty, plenty}, true},
+		"the sender's budget": {gasLeft{1, plenty, plenty, 0}, false},
+	} {
+		f, next := newFixture(t, Options{}), gasLeft{2, plenty, plenty, plenty}
+		f.add(newUser(1).transfer(0))
+		require.Nil(t, f.take(limits, c.first), name)
+		if c.waits {
+			require.Nil(t, f.take(limits, next), name)
+			f.now = f.now.Add(headStart)
+		}
+		require.NotNil(t, f.take(limits, next), name)
+	}
+}
