@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -192,6 +193,17 @@ func (l *Ledger) Transaction(hash common.Hash) (tx *types.Transaction, blockHash
 		}
 	}
 	return nil, common.Hash{}, 0, 0, false
+}
+
+// GenesisAccounts returns the accounts to which the genesis file gives permissions, in ascending order.
+func (l *Ledger) GenesisAccounts() []common.Address {
+	p := l.genesis.Ledger.Permissions
+	if p == nil {
+		return nil
+	}
+	all := slices.Concat(p.Administrators, p.Senders, p.Deployers)
+	slices.SortFunc(all, common.Address.Cmp)
+	return slices.Compact(all)
 }
 
 // Code returns the contract code with this hash, nil if there is none.

@@ -39,6 +39,8 @@ type Backend interface {
 	BaseFeeAfter(parent *types.Header) *big.Int
 	// NextParameters returns the parameters of the next block, including its base fee.
 	NextParameters() ledger.Parameters
+	// GenesisAccounts returns the accounts to which the genesis file gives permissions.
+	GenesisAccounts() []common.Address
 	// Limits returns the limits for the transactions of the next block.
 	Limits() vm.Limits
 	// Applied returns the LSN of the newest executed entry. Drain returns once everything executed

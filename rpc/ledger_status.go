@@ -87,6 +87,12 @@ func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, b
 	return answer, err
 }
 
+// GenesisAccounts returns the accounts to which the genesis file gives permissions, in ascending order. All
+// later changes of permissions are events of the Permissions contract.
+func (api *ledgerAPI) GenesisAccounts() []common.Address {
+	return ethjson.NotNil(api.backend.GenesisAccounts())
+}
+
 // ledgerParameters is the answer of ledger_parameters.
 type ledgerParameters struct {
 	GasLimit   hexutil.Uint64 `json:"gasLimit"`   // of a block

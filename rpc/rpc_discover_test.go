@@ -123,6 +123,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 		{"ledger_sources", []any{emitter}},
 		{"ledger_names", []any{[]common.Address{alice.address, bob.address, emitter}}},
 		{"ledger_signatures", []any{[]string{crypto.Keccak256Hash([]byte("Word()")).Hex(), "0x12345678"}}},
+		{"ledger_genesisAccounts", nil},
 		{"ledger_contracts", nil},
 		{"ledger_contracts", []any{hexutil.Bytes(make([]byte, 12)), 1}},
 		{"ledger_events", []any{map[string]any{"address": emitter}, nil, 1}},

@@ -44,7 +44,7 @@ func TestPermissionsCommands(t *testing.T) {
 	require.NoError(t, os.WriteFile(key, []byte(admin.Hex()+"\n"), 0o600))
 	_, stderr, code := once(t, "init", "--home", home, "--genesis", file)
 	require.Equal(t, 0, code, stderr)
-	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, "start", "--home", home)
+	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_RPC_LOG_RESULTS=1"}, "start", "--home", home)
 
 	permissions := func(args ...string) (answer permissionsAnswer) {
 		t.Helper()
@@ -53,13 +53,16 @@ func TestPermissionsCommands(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(stdout), &answer))
 		return answer
 	}
-	require.Equal(t, permissionsAnswer{RestrictSend: true, Administrators: 1, Accounts: []accountRight{}}, permissions("show"))
+	founder := accountRight{admin.Address, []string{"send", "administer"}}
+	require.Equal(t, permissionsAnswer{RestrictSend: true, Administrators: 1, Accounts: []accountRight{founder}}, permissions("show"))
 	changed := []accountRight{{user.Address, []string{"send", "deploy"}}}
 	require.Equal(t, changed, permissions("grant", user.Address.Hex(), "send", "deploy", "--key", key).Accounts)
-	require.Equal(t, changed, permissions("show").Accounts)
+	require.Equal(t, append(changed, founder), permissions("show").Accounts)
 	p.transferFrom(user.Key, 1)
 	require.Equal(t, []accountRight{{user.Address, []string{"deploy"}}}, permissions("revoke", user.Address.Hex(), "send", "--key", key).Accounts)
-	require.Equal(t, []accountRight{{admin.Address, []string{"send", "administer"}}}, permissions("show", admin.Address.Hex()).Accounts)
+	require.Equal(t, []accountRight{founder}, permissions("show", admin.Address.Hex()).Accounts)
+	permissions("grant", accounts[2].Address.Hex(), "send", "--key", key)
+	require.Len(t, permissions("show").Accounts, 3, "the changes need three answers")
 
 	for _, test := range []struct {
 		args []string

@@ -28,6 +28,7 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/permissions"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // rights are the flags of an account, by the names that the commands take.
@@ -69,7 +70,7 @@ func (c commands) permissionsShow() *cobra.Command {
 		Use:   "show [ADDRESS...]",
 		Short: "Print the restrictions, and the rights of accounts",
 		Long: `Prints whether sending and deploying are restricted, and the rights of the given accounts. Without an address it prints
-the accounts whose rights have changed since the first block. The genesis file lists its accounts in ledger.permissions.`,
+every account that has ever had a right: from the genesis file, or from a later change.`,
 		Example: "  ledgerd permissions show --rpc http://127.0.0.1:18545",
 		Args:    cobra.ArbitraryArgs,
 	}, func(ctx context.Context, args []string) (*permissionsAnswer, error) {
@@ -83,7 +84,7 @@ the accounts whose rights have changed since the first block. The genesis file l
 		}
 		defer p.Close()
 		if len(asked) == 0 {
-			if asked, err = p.changed(); err != nil {
+			if asked, err = p.listed(); err != nil {
 				return nil, err
 			}
 		}
@@ -284,18 +285,19 @@ func (p *permissionsClient) callOpts() *bind.CallOpts {
 	return &bind.CallOpts{Context: p.ctx, Pending: true}
 }
 
-// changed returns the accounts whose rights have changed since the first block, in the order of
-// their addresses.
-func (p *permissionsClient) changed() ([]common.Address, error) {
-	logs, err := p.FilterLogs(p.ctx, ethereum.FilterQuery{
-		FromBlock: big.NewInt(gethrpc.EarliestBlockNumber.Int64()), // after a state dump, that is not block 0
-		Addresses: []common.Address{contracts.PermissionsAddress},
-		Topics:    [][]common.Hash{{p.contract.GetABI().Events[permissions.PermissionsPermissionsChangedEventName].ID}},
-	})
+// listed returns the accounts that have ever had a right, in the order of their addresses.
+func (p *permissionsClient) listed() ([]common.Address, error) {
+	var accounts []common.Address
+	err := p.Client.Client().CallContext(p.ctx, &accounts, "ledger_genesisAccounts")
+	if refused, ok := errors.AsType[gethrpc.Error](err); ok && refused.ErrorCode() == jsonrpc.CodeMethodNotFound {
+		return nil, errors.New("a node of ledgerd 1.0 cannot list the accounts of its genesis file; name the addresses, or ask a newer node")
+	} else if err != nil {
+		return nil, fmt.Errorf("ask for the accounts of the genesis file: %w", err)
+	}
+	logs, err := p.changes()
 	if err != nil {
 		return nil, fmt.Errorf("search the changes of permissions: %w", err)
 	}
-	var accounts []common.Address
 	for _, l := range logs {
 		event, err := p.contract.UnpackPermissionsChangedEvent(&l)
 		if err != nil {
@@ -305,6 +307,41 @@ func (p *permissionsClient) changed() ([]common.Address, error) {
 	}
 	slices.SortFunc(accounts, common.Address.Cmp)
 	return slices.Compact(accounts), nil
+}
+
+// changes returns all events PermissionsChanged. If they are too many for one answer, the node's error
+// names a range of blocks that fits.
+func (p *permissionsClient) changes() (all []types.Log, _ error) {
+	q := ethereum.FilterQuery{
+		FromBlock: big.NewInt(gethrpc.EarliestBlockNumber.Int64()), // after a state dump, that is not block 0
+		Addresses: []common.Address{contracts.PermissionsAddress},
+		Topics:    [][]common.Hash{{p.contract.GetABI().Events[permissions.PermissionsPermissionsChangedEventName].ID}},
+	}
+	for {
+		logs, err := p.FilterLogs(p.ctx, q)
+		switch fitting := lastFitting(err); {
+		case err == nil && q.ToBlock == nil:
+			return append(all, logs...), nil
+		case err == nil:
+			all, q.FromBlock, q.ToBlock = append(all, logs...), new(big.Int).Add(q.ToBlock, common.Big1), nil
+		case fitting == nil || q.ToBlock != nil && fitting.Cmp(q.ToBlock) >= 0:
+			return nil, err
+		default:
+			q.ToBlock = fitting
+		}
+	}
+}
+
+// lastFitting returns the end of the range that an error of eth_getLogs proposes, or nil.
+func lastFitting(err error) *big.Int {
+	refused, ok := errors.AsType[gethrpc.DataError](err)
+	if !ok {
+		return nil
+	}
+	data, _ := refused.ErrorData().(map[string]any)
+	text, _ := data["to"].(string)
+	last, _ := hexutil.DecodeBig(text)
+	return last
 }
 
 // send sends a transaction to the contract and waits for its receipt.
