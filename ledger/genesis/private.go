@@ -272,6 +272,8 @@ func (a *adoption) adoptPermissions() {
 	ingress := bytes.Contains(a.Alloc[accountIngress].Code, []byte(vm.JudgeSelector))
 	if ingress && a.Ledger.Permissions == nil && !a.permissions().Legacy {
 		a.Ledger.Permissions = &Permissions{Judge: accountIngress}
+		a.note("permissions: until Besu's contract %v has rules, it allows everything, and any account can give it rules; "+
+			`if the old nodes did not ask it, add "permissions": {} to the section ledger`, accountIngress)
 	}
 	p := a.permissions()
 	if ingress && p.Judge != accountIngress {
@@ -281,7 +283,7 @@ func (a *adoption) adoptPermissions() {
 	case p.Judge != common.Address{}:
 		a.note("permissions: the contract %v judges each transaction, as in Besu", p.Judge)
 	case !p.RestrictSend:
-		a.note("permissions: every account may send, whatever another client has enforced; `ledgerd log reconfigure --chain-restrict send,deploy` closes the chain")
+		a.note("permissions: every account may send, whatever another client has enforced; `ledgerd log reconfigure --chain-restrict send,deploy --chain-admins ADDRESS` closes the chain")
 	}
 	if p.RestrictSend {
 		a.note("permissions: only the accounts in ledger.permissions may send")

@@ -191,6 +191,7 @@ func TestPermissionsOfAMovedChain(t *testing.T) {
 	}{
 		{"", "", "every account may send", common.Hash{}},
 		{ingress, "", "8888 judges each transaction", common.HexToHash("0x8888")},
+		{ingress, "", "any account can give it rules", common.HexToHash("0x8888")},
 		{ingress, `"difficulty": "1", "ledger": {"permissions": {}}`, "left out: the permissions of Besu's contract", common.Hash{}},
 	} {
 		text := strings.Replace(string(clientFile(besuForks+`"qbft": {}`, test.rest)), `"alloc": {`, `"alloc": {`+test.alloc, 1)
