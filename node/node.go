@@ -505,7 +505,10 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready()); err != nil {
 		return err
 	}
-	return n.apps.Dispatcher().Quorum()
+	if err := n.apps.Dispatcher().Quorum(); err != nil || n.apps.Checked() {
+		return err
+	}
+	return errors.New("the node is starting, and has not yet compared its state with the log")
 }
 
 // onClose adds a function that Close calls, in reverse order.
