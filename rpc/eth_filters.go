@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"math/big"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -82,8 +83,9 @@ func (api *filterAPI) GetFilterChanges(ctx context.Context, id gethrpc.ID) (any,
 
 // poll returns the changes of a filter, or nil.
 func (api *filterAPI) poll(ctx context.Context, id string) (changes any, err error) {
-	f, err := api.filters.Read(ctx, id)
-	head, next := api.backend.CurrentHeader().Number.Uint64(), f.Next
+	head := api.backend.CurrentHeader().Number.Uint64()
+	f, err := api.filters.Read(ctx, id, head)
+	next := f.Next
 	switch {
 	case err != nil:
 	case f.Kind >= filter.PendingHashes:
@@ -107,7 +109,7 @@ func (api *filterAPI) poll(ctx context.Context, id string) (changes any, err err
 
 // GetFilterLogs returns all logs that match a filter of NewFilter, including past ones.
 func (api *filterAPI) GetFilterLogs(ctx context.Context, id gethrpc.ID) ([]*types.Log, error) {
-	f, err := api.filters.Read(ctx, string(id))
+	f, err := api.filters.Read(ctx, string(id), math.MaxUint64)
 	if err != nil || f.Kind != filter.Logs {
 		return nil, cmp.Or(err, filter.ErrNotFound)
 	}

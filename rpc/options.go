@@ -24,7 +24,7 @@ type Options struct {
 	AllowUnprotected bool `setting:"allow_unprotected" doc:"Accept legacy transactions without a chain id (before EIP-155). Deployments by accounts without a key need them, such as ERC-1820 and CreateX. Anybody can send them to other chains again."`
 	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. Each runs in a process of its own, with twice rpc.trace_memory."`
 
-	MaxFilters       int           `setting:"max_filters" range:"1..1000000" doc:"Filters of all clients (eth_newFilter and similar methods)."`
+	MaxFilters       int           `setting:"max_filters" range:"1..1000000" doc:"Filters of all clients (eth_newFilter and similar methods). A filter counts once more for each 4 KiB of its addresses and topics."`
 	MaxClientFilters int           `setting:"max_client_filters" range:"1..1000000" doc:"Filters of one client (IP address)."`
 	CallGas          uint64        `setting:"call_gas" range:"21000..1000000000000" doc:"Gas of one eth_call, eth_estimateGas or eth_simulateV1."`
 	CallTimeout      time.Duration `setting:"call_timeout" range:"10ms..10m" doc:"Time of one eth_call, eth_estimateGas, eth_createAccessList or eth_simulateV1."`

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Tunnel names the connections to a keeper, and the version of their messages. No application has this
@@ -22,7 +24,8 @@ const Tunnel = consensus.AppLog + "/filters/1"
 
 // A Network has the nodes that may keep filters. Its methods may be called concurrently.
 type Network interface {
-	// Reachable returns the nodes whose addresses this node knows.
+	// Reachable returns the nodes whose addresses this node knows. A node that has rotated its key is
+	// there with each key under one name, the newest first.
 	Reachable() []consensus.Member
 	// Dial connects to Table.ServePeer of a node. ctx bounds only the dial.
 	Dial(ctx context.Context, to consensus.Member) (net.Conn, error)
@@ -42,7 +45,8 @@ const (
 type request struct {
 	Op uint8
 	ID string
-	// For opAdvance: the stamp that the poll has read, and the new cursor with its stamp.
+	// For opAdvance: the stamp that the poll has read, and the new cursor with its stamp. For opRead, Next is
+	// the poll's newest block.
 	Read, Next, Stamp uint64
 }
 
@@ -70,22 +74,36 @@ type keeper struct {
 	first, last time.Time // of the failures since its last answer
 }
 
-// forward sends a request to the node that the id names, if this node knows it.
+// forward sends a request to the other node that the id names, if this node knows it.
 func (t *Table) forward(ctx context.Context, r request) (answer, error) {
-	for _, m := range t.opts.Network.Reachable() {
-		if len(r.ID) != idLength || !strings.HasPrefix(r.ID, prefixOf(m.NodeKey)) || m.NodeKey.Equal(t.opts.Self) {
-			continue
-		}
-		k := t.keeper(m.NodeKey)
-		a, err := t.call(ctx, k, m, r)
-		if away := k.note(err, t.opts.Timeout); err == nil || away > t.opts.Timeout {
-			return a, nil
-		} else if away == 0 {
-			t.opts.Logger.Warn(ErrAway.Error(), "node", m, "err", err)
-		}
-		return a, fmt.Errorf("%w: %v", ErrAway, m)
+	m, known := t.nodeOf(r.ID)
+	if !known || m.NodeKey.Equal(t.opts.Self) {
+		return answer{}, nil
 	}
-	return answer{}, nil
+	k := t.keeper(m.NodeKey)
+	if k.failedAfter(jsonrpc.Arrival(ctx)) { // so a batch waits only once for a keeper that hangs
+		return answer{}, fmt.Errorf("%w: %v", ErrAway, m)
+	}
+	a, err := t.call(ctx, k, m, r)
+	if away := k.note(err, t.opts.Timeout); err == nil || away > t.opts.Timeout {
+		return a, nil
+	} else if away == 0 {
+		t.opts.Logger.Warn(ErrAway.Error(), "node", m, "err", err)
+	}
+	return a, fmt.Errorf("%w: %v", ErrAway, m)
+}
+
+// nodeOf returns the keeper of a filter, with its present key.
+func (t *Table) nodeOf(id string) (_ consensus.Member, known bool) {
+	all := t.opts.Network.Reachable()
+	named := slices.IndexFunc(all, func(m consensus.Member) bool { return strings.HasPrefix(id, prefixOf(m.NodeKey)) })
+	if len(id) != idLength || named < 0 {
+		return consensus.Member{}, false
+	}
+	if name := all[named].Name; name != "" {
+		named = slices.IndexFunc(all, func(m consensus.Member) bool { return m.Name == name })
+	}
+	return all[named], true
 }
 
 func (t *Table) keeper(key ed25519.PublicKey) *keeper {
@@ -110,6 +128,13 @@ func (k *keeper) note(err error, pause time.Duration) time.Duration {
 		k.last = time.Time{}
 	}
 	return now.Sub(k.first)
+}
+
+// failedAfter reports whether the newest call has failed, and has ended after a time.
+func (k *keeper) failedAfter(at time.Time) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.last.After(at)
 }
 
 // call makes a request on a free line. If an old connection has broken, it repeats the request on a new one.

@@ -48,6 +48,18 @@ type Filter struct {
 	Stamp uint64 // changes with the cursor, at random
 }
 
+// placeBytes is the size of a query for which a filter takes one more place of Options.Max.
+const placeBytes = 4 << 10
+
+// places returns how often f counts against the limits. The keeper has its query in memory and on the disk.
+func (f Filter) places() int {
+	size := len(f.Addresses) * common.AddressLength
+	for _, alternatives := range f.Topics {
+		size += len(alternatives) * common.HashLength
+	}
+	return 1 + size/placeBytes
+}
+
 // A Queue collects the transactions for a filter of a pending kind.
 type Queue interface {
 	// Take removes the oldest transactions, until they exceed a size. ok is false if some were lost.
@@ -63,7 +75,7 @@ type Options struct {
 	Self    ed25519.PublicKey // this node's key
 	Network Network
 
-	Max, MaxPerClient int           // filters
+	Max, MaxPerClient int           // filters; a large one counts several times
 	Timeout           time.Duration // after which an unpolled filter is removed
 	Subscribe         func(Kind) Queue
 	Count             prometheus.Gauge
@@ -132,7 +144,7 @@ func (t *Table) Install(client string, f Filter) (string, error) {
 }
 
 func (t *Table) add(id string, r record) error {
-	if err := t.room.Acquire(r.Client, 1); errors.Is(err, jsonrpc.ErrLimit) {
+	if err := t.room.Acquire(r.Client, r.places()); errors.Is(err, jsonrpc.ErrLimit) {
 		return jsonrpc.Busyf("too many filters, at most %d", t.opts.Max)
 	} else if err != nil {
 		return ethjson.LimitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxPerClient)
@@ -149,9 +161,10 @@ func (t *Table) add(id string, r record) error {
 	return nil
 }
 
-// Read returns a filter of any node. Errors, also of the next three methods: ErrNotFound and ErrAway.
-func (t *Table) Read(ctx context.Context, id string) (Filter, error) {
-	a, err := t.ask(ctx, request{Op: opRead, ID: id})
+// Read returns a filter of any node. If its cursor is beyond the block head, a poll has nothing to search, and the
+// result lacks the addresses and the topics. Errors, also of the next three methods: ErrNotFound and ErrAway.
+func (t *Table) Read(ctx context.Context, id string, head uint64) (Filter, error) {
+	a, err := t.ask(ctx, request{Op: opRead, ID: id, Next: head})
 	return a.Filter, err
 }
 
@@ -201,7 +214,9 @@ func (t *Table) answer(r request) (a answer) {
 		a.Found, k.used = true, time.Now()
 		switch {
 		case r.Op == opRead:
-			a.Filter = k.Filter
+			if a.Filter = k.Filter; k.Next > r.Next {
+				a.Filter.Addresses, a.Filter.Topics = nil, nil
+			}
 		case r.Op == opAdvance:
 			if k.Stamp == r.Read {
 				k.Next, k.Stamp = r.Next, r.Stamp
@@ -249,7 +264,7 @@ func (t *Table) remove(k *kept) {
 		k.queue.Close()
 	}
 	t.erase(k.id)
-	t.room.Release(k.Client, 1)
+	t.room.Release(k.Client, k.places())
 	t.opts.Count.Dec()
 	t.mu.Lock()
 	defer t.mu.Unlock()

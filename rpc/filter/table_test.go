@@ -3,9 +3,11 @@ package filter
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -74,7 +76,7 @@ func TestOtherNodeAcrossRestarts(t *testing.T) {
 		require.NoError(t, err)
 		other := open(t, Options{Self: otherKey, Network: w})
 		for ; want.Next < 140; want.Next++ {
-			read, err := other.Read(ctx, id)
+			read, err := other.Read(ctx, id, math.MaxUint64)
 			require.NoError(t, err)
 			want.Stamp = read.Stamp
 			require.Equal(t, want, read)
@@ -107,7 +109,7 @@ func TestBadKeeper(t *testing.T) {
 			other := open(t, Options{Self: otherKey, Network: w})
 			for _, want := range []error{ErrAway, ErrAway, ErrNotFound} {
 				begun := time.Now()
-				_, err := other.Read(t.Context(), id)
+				_, err := other.Read(t.Context(), id, math.MaxUint64)
 				require.ErrorIs(t, err, want, name)
 				require.LessOrEqual(t, time.Since(begun), patience, name)
 				time.Sleep(40 * time.Second)
@@ -128,7 +130,7 @@ func TestFilesThatAreDropped(t *testing.T) {
 		polled, _ := table.Install("a", Filter{})
 		for range 3 {
 			time.Sleep(40 * time.Second)
-			_, err := table.Read(t.Context(), polled)
+			_, err := table.Read(t.Context(), polled, math.MaxUint64)
 			require.NoError(t, err)
 		}
 		synctest.Wait()
@@ -146,5 +148,60 @@ func TestFilesThatAreDropped(t *testing.T) {
 		opts.History = common.Hash{1}
 		require.ErrorIs(t, open(t, opts).Uninstall(t.Context(), polled), ErrNotFound)
 		wantFiles(0)
+	})
+}
+
+func TestLargeFilterTakesSeveralPlaces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := open(t, Options{Self: keeperKey, Network: new(wire)})
+		id, err := table.Install("client", Filter{Kind: Logs, Topics: [][]common.Hash{make([]common.Hash, placeBytes/common.HashLength)}})
+		require.NoError(t, err)
+		_, err = table.Install("client", Filter{})
+		require.ErrorContains(t, err, "too many filters of one client")
+		require.NoError(t, table.Uninstall(t.Context(), id))
+		for range 2 {
+			_, err = table.Install("client", Filter{})
+			require.NoError(t, err)
+		}
+	})
+}
+
+// rotated is a wire whose keeper has got a new key.
+type rotated struct{ *wire }
+
+func (rotated) Reachable() []consensus.Member {
+	return []consensus.Member{{Name: "keeper", NodeKey: bytes.Repeat([]byte{2}, 32)}, {Name: "keeper", NodeKey: keeperKey}}
+}
+
+func (r rotated) Dial(ctx context.Context, to consensus.Member) (net.Conn, error) {
+	if to.NodeKey.Equal(ed25519.PublicKey(keeperKey)) {
+		return nil, errors.New("the node has another key")
+	}
+	return r.wire.Dial(ctx, to)
+}
+
+func TestKeeperRotatesItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keeper := open(t, Options{Self: keeperKey, Network: new(wire)})
+		id, err := keeper.Install("client", Filter{Next: 7})
+		require.NoError(t, err)
+		w := &wire{serve: func(conn net.Conn) { keeper.ServePeer(otherKey, conn) }}
+		f, err := open(t, Options{Self: otherKey, Network: rotated{w}}).Read(t.Context(), id, math.MaxUint64)
+		require.NoError(t, err)
+		require.EqualValues(t, 7, f.Next)
+	})
+}
+
+// A poll without new blocks must not make the keeper send a large query.
+func TestIdlePollGetsOnlyTheCursor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, whole := open(t, Options{Self: keeperKey, Network: new(wire)}), Filter{Kind: Logs, Addresses: []common.Address{{1}}, Next: 7}
+		id, err := table.Install("client", whole)
+		require.NoError(t, err)
+		for head, want := range map[uint64]Filter{6: {Kind: Logs, Next: 7}, 7: whole} {
+			got, err := table.Read(t.Context(), id, head)
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		}
 	})
 }
