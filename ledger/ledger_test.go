@@ -2,10 +2,13 @@ package ledger_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"maps"
 	"math/big"
 	"math/rand/v2"
 	"os"
@@ -194,29 +197,31 @@ func (r *replica) Crash(t testing.TB) {
 	r.dir = left
 }
 
-func copyDir(t testing.TB, from string) string {
-	to := filepath.Join(t.TempDir(), "crashed")
-	require.NoError(t, filepath.WalkDir(from, func(path string, d os.DirEntry, err error) error {
-		if os.IsNotExist(err) {
-			return nil // a file that pebble removed meanwhile
+// If a compaction runs meanwhile, the copy's manifest may name files that it lacks, so copyDir begins again.
+func copyDir(t testing.TB, from string) (to string) {
+	testenv.Retry(t, "a copy without a compaction", func() error {
+		to = filepath.Join(t.TempDir(), "crashed")
+		before, err := tableSizes(from)
+		if err == nil {
+			err = os.CopyFS(to, os.DirFS(from))
 		}
-		if err != nil {
-			return err
+		if after, again := tableSizes(from); cmp.Or(err, again) != nil || !maps.Equal(before, after) {
+			return cmp.Or(err, again, errors.New("the files have changed"))
 		}
-		rel, _ := filepath.Rel(from, path)
-		if d.IsDir() {
-			return os.MkdirAll(filepath.Join(to, rel), 0o700)
-		}
-		data, err := os.ReadFile(path)
-		if os.IsNotExist(err) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(filepath.Join(to, rel), data, 0o600)
-	}))
+		return nil
+	})
 	return to
+}
+
+// tableSizes returns the sizes of pebble's files in a directory, except for its write-ahead logs.
+func tableSizes(dir string) (map[string]int64, error) {
+	sizes := make(map[string]int64)
+	return sizes, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if err == nil && !info.IsDir() && filepath.Ext(path) != ".log" {
+			sizes[path] = info.Size()
+		}
+		return err
+	})
 }
 
 // TestLedgerIsAnApplication runs the suite of all applications on the ledger.
