@@ -16,6 +16,7 @@ pragma solidity ^0.8.27;
 import "@openzeppelin/contracts/governance/extensions/GovernorCountingSimple.sol";
 import "@openzeppelin/contracts/governance/extensions/GovernorVotes.sol";
 import "@openzeppelin/contracts/token/ERC20/extensions/ERC20Votes.sol";
+import "@openzeppelin/contracts/utils/cryptography/EIP712.sol";
 contract Shares is ERC20Votes {
     constructor() ERC20("Shares", "S") EIP712("Shares", "1") { _mint(address(1), 75); _mint(msg.sender, 25); _delegate(msg.sender, msg.sender); }
 }
