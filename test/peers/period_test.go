@@ -10,11 +10,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/ledger/genesis"
 	"ledgerd/test/process"
 )
 
 // BenchmarkPeriod compares four Raft members with a block period of one second and without one. The gas limit
-// and the budgets are out of the way. The variables are as in BenchmarkPeers.
+// and the budgets are out of the way, except in the scenario "defaults". The variables are as in BenchmarkPeers.
 func BenchmarkPeriod(b *testing.B) {
 	const gas = 2_000_000_000
 	name := func(period string) string { return "period " + period }
@@ -35,6 +36,15 @@ func BenchmarkPeriod(b *testing.B) {
 			c, l := start()
 			l.steady(b, r, "1,000 a second", 1000, 10*time.Second)
 			l.throughput(b, r, batchesRow, 600, 50)
+			c.Stop()
+		}
+		if period != "0s" && matches(b, "LEDGERD_SCENARIOS", "defaults") {
+			c, l := start()
+			var defaults genesis.Ledger
+			defaults.SetConsortiumDefaults()
+			c.Reconfigure("--gas-limit", fmt.Sprint(genesis.DefaultGasLimit),
+				"--gas-per-second", fmt.Sprint(defaults.GasPerSecond), "--sender-gas-per-second", fmt.Sprint(defaults.SenderGasPerSecond))
+			l.steady(b, r, "1,000 a second, default budgets", 1000, 20*time.Second)
 			c.Stop()
 		}
 		if matches(b, "LEDGERD_SCENARIOS", "disk") {
