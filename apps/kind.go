@@ -40,7 +40,7 @@ type Kind struct {
 	// of its nodes. nil: they always do.
 	ValidateSpec func(s consensus.Spec, params map[string]string) error
 	// DescribeParams returns the parameters in words, as pairs of a subject and a text, for the
-	// administrators who sign a request. nil: they see NAME=VALUE.
+	// administrators who sign a request. The subject may be Warning. nil: they see NAME=VALUE.
 	DescribeParams func(raw []byte) [][2]string
 	// Fit returns why this node cannot run the application as a member of the last segment,
 	// which is being prepared. The reconfiguration then fails. settings is as in Env, and app is
@@ -205,3 +205,7 @@ type Listener interface {
 	// Serve serves clients of the application until ctx ends.
 	Serve(ctx context.Context, port port.Port, log Log) error
 }
+
+// Warning is the subject of a line of Kind.DescribeParams that the command also prints when it sends a request
+// without showing it.
+const Warning = "warning"

@@ -188,9 +188,9 @@ func describeParams(raw []byte) (lines [][2]string) {
 	bound("chain's budget", "%d gas a second", c.GasPerSecond)
 	bound("sender's budget", "%d gas a second", c.SenderGasPerSecond)
 	if rate := cmp.Or(c.GasPerSecond, new(uint64)); *rate > 0 {
-		largest := *cmp.Or(c.MaxTxGas, new(uint64(vm.DefaultTxGas)))
+		largest := *cmp.Or(c.MaxTxGas, new(vm.DefaultTxGas))
 		if seconds := largest / *rate; seconds >= longDebt {
-			lines = append(lines, [2]string{"caution", fmt.Sprintf("one transaction of %d gas makes all senders wait for %d s; --max-tx-gas bounds that", largest, min(seconds, budget.Horizon))})
+			lines = append(lines, [2]string{apps.Warning, fmt.Sprintf("one transaction of %d gas makes all senders wait for %d s; --max-tx-gas bounds that", largest, min(seconds, budget.Horizon))})
 		}
 	}
 	if c.MaxCodeSize != nil {

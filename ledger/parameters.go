@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/holiman/uint256"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
@@ -245,7 +246,7 @@ func describePermissions(c vm.PermissionsChange) (lines [][2]string) {
 		lines = append(lines, [2]string{"may send", who[*c.Restrictions&contracts.RestrictSend != 0]},
 			[2]string{"may deploy", who[*c.Restrictions&contracts.RestrictDeploy != 0]})
 		if *c.Restrictions != 0 && c.Administrators == nil {
-			lines = append(lines, [2]string{"caution", "only the chain's administrators can list accounts; if it has none, add --chain-admins"})
+			lines = append(lines, [2]string{apps.Warning, "only the chain's administrators can list accounts; if it has none, add --chain-admins"})
 		}
 	}
 	if c.Judge != nil && *c.Judge == (common.Address{}) {

@@ -133,6 +133,9 @@ func TestOverrulePermissions(t *testing.T) {
 	require.Contains(t, reconfigure("--chain-judge", "none", "--chain-admins", user.Address.Hex()), "no contract is asked")
 	p.transferFrom(user.Key, 1)
 	require.Contains(t, p.ask("ledger_permissions", admin.Address), `"administer":false`)
+	_, stderr, _ = once(t, append(request, "--chain-restrict", "send", "--gas-per-second", "1000000")...)
+	require.Contains(t, stderr, "warning: only the chain's administrators can list accounts")
+	require.Contains(t, stderr, "warning: one transaction of 16777216 gas makes all senders wait for 16 s")
 
 	require.Zero(t, p.signal(os.Interrupt))
 	must(t, "verify", "--home", home)

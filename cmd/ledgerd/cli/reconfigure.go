@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node/home"
@@ -180,6 +181,11 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
+		for _, line := range request.Compare(f.catalog, q.Last, q.Spec) {
+			if line.About == apps.Warning {
+				fmt.Fprintln(c.Stderr, line)
+			}
+		}
 		if err := c.dryRunFirst(ctx, f, q); err != nil {
 			return err
 		}
