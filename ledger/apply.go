@@ -52,6 +52,7 @@ type executed struct {
 	latencies []time.Duration // from the arrival at this node's pool, of transactions that came there
 	skipped   []txpool.Skipped
 	refused   []refusal   // skipped, by entry
+	parts     bool        // the entry is an atomic one
 	next      *Parameters // of the blocks after this one; nil: no change
 	changed   bool        // with next: a change waits for its block
 	begun     time.Time   // when the first entry reached the ledger; zero if block is not from batches
@@ -305,7 +306,7 @@ func (d *Draft) Execute(run Runner) (made bool, err error) {
 // Finish hands the outcome to the writer, and returns a result for each entry.
 func (d *Draft) Finish() ([]any, error) {
 	d.done.refused = append(d.done.refused, refusalsOf(d.entries, d.prepared, d.results)...)
-	if d.prepared[0].voter != nil {
+	if d.done.parts = d.prepared[0].voter != nil; d.done.parts {
 		d.done.skipped = nil // the pool would refuse them from now on
 	}
 	if d.done.open != nil {

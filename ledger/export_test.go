@@ -21,6 +21,9 @@ var (
 	ValidateParams   = validateParams
 )
 
+// Deferred is the pool's Options.Deferred.
+func (l *Ledger) Deferred(tx *types.Transaction, earlier uint64) bool { return l.deferred(tx, earlier) }
+
 // CanonicalHash returns the hash of block number, zero if there is none yet.
 func (l *Ledger) CanonicalHash(number uint64) common.Hash { return l.canonicalHash(number) }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 
@@ -48,11 +49,8 @@ func (d deferral) RetryAfter() time.Duration { return d.wait }
 
 // meters have the recent gas.
 type meters struct {
-	// used is the gas in the receipts. It is equal on all replicas.
-	used budget.Meter
-	// wasted is the work and the space in the log that no receipt shows (chargeWaste). Each sender has a second
-	// budget of the same size for it. It differs between nodes, so it decides only what this node appends.
-	wasted budget.Meter
+	used   budget.Meter // the gas in the receipts, which is equal on all replicas
+	wasted budget.Waste // see chargeWaste
 }
 
 // An allowance is the gas that one block has left. It implements vm.Budget and txpool.Allowance.
@@ -105,23 +103,45 @@ func (d *Draft) offer(b *openBlock, txs []*types.Transaction, referee vm.Referee
 // log of every node, so its bytes count at the price of EIP-7623. Only the node that has appended it charges for
 // it, because a hostile member could append a victim's transaction again and again.
 func (d *Draft) chargeWaste(a *allowance, skipped []vm.Skipped) {
-	index := 0
+	waste, index := &a.meters.wasted, 0
+	repeats := make(map[common.Address]bool) // of a sender's first skipped transaction, which causes the later skips
 	for _, p := range d.prepared {
 		for i, tx := range p.txs {
-			gas := a.wasteOf[tx.Hash()]
+			var reason error
 			if len(skipped) > 0 && skipped[0].Index == index {
+				reason, skipped = skipped[0].Err, skipped[1:]
+			}
+			index++
+			gas := a.wasteOf[tx.Hash()]
+			if reason == nil && gas == 0 || reason != nil && !p.appendedHere(i) || errors.Is(reason, txpool.ErrDeferred) {
+				continue // the first budget bounds the deferred ones
+			}
+			sender, _ := types.Sender(d.ledger.executor.Signer(), tx) // it has run, or this node has checked it
+			if reason != nil {
 				gas += tx.Size() * params.TxTokenPerNonZeroByte * params.TxCostFloorPerToken
-				if !p.appendedHere(i) || errors.Is(skipped[0].Err, txpool.ErrDeferred) { // the first budget bounds these
-					gas = 0
+				repeated := waste.Skipped(tx.Hash())
+				if _, later := repeats[sender]; !later || !errors.Is(reason, core.ErrNonceTooHigh) {
+					repeats[sender] = repeated
 				}
-				skipped = skipped[1:]
 			}
-			if index++; gas > 0 {
-				sender, _ := types.Sender(d.ledger.executor.Signer(), tx) // this node has checked the signature
-				a.meters.wasted.Charge(sender, a.timestamp, gas)
-			}
+			waste.Meter(reason != nil && repeats[sender]).Charge(sender, a.timestamp, gas)
 		}
 	}
+}
+
+// checkRepetition returns a deferral for a transaction that was skipped before, while its sender's budget for such
+// repetitions is used up. It must not wait in the pool, where it would take its sender's nonce.
+func (l *Ledger) checkRepetition(tx *types.Transaction) error {
+	if !l.meters.Load().wasted.Repeats(tx.Hash()) {
+		return nil
+	}
+	if a := l.allowanceNow(); a != nil {
+		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
+		if b := a.meters.wasted.Meter(true).OfSender(a.rates, a.timestamp, sender); b.Left == 0 {
+			return deferral{"the transaction was skipped before, and has been repeated too often", time.Duration(b.From-a.timestamp) * time.Second}
+		}
+	}
+	return nil
 }
 
 // admitted is the budget of transactions that have been included once.
@@ -191,7 +211,7 @@ func (a *allowance) Waste(tx common.Hash, sender common.Address, gas uint64) {
 func (a *allowance) balanceOf(sender common.Address) budget.Balance {
 	b := a.meters.used.OfSender(a.rates, a.timestamp, sender)
 	if a.wasteBy == nil {
-		w := a.meters.wasted.OfSender(a.rates, a.timestamp, sender)
+		w := a.meters.wasted.Meter(false).OfSender(a.rates, a.timestamp, sender)
 		b.Left, b.From = min(b.Left, w.Left), max(b.From, w.From)
 	} else if b.Left > 0 && a.wasteBy[sender] >= b.Left {
 		b.Left, b.From = 0, a.timestamp+max(a.rates.Period, 1)
@@ -228,6 +248,18 @@ func (l *Ledger) mustWait(tx *types.Transaction) *deferral {
 		}
 	}
 	return nil
+}
+
+// deferred implements txpool.Options.Deferred. Each earlier transaction uses at least the gas of a transfer.
+func (l *Ledger) deferred(tx *types.Transaction, earlier uint64) bool {
+	if a := l.allowanceNow(); a != nil && earlier > 0 {
+		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
+		block, chain := a.OfChain()
+		if min(block, chain, a.balanceOf(sender).Left)/params.TxGas < earlier {
+			return true
+		}
+	}
+	return l.mustWait(tx) != nil
 }
 
 // loadMeter fills the meter from the recent blocks, unless it has followed them. The caller holds exec, and no

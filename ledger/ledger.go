@@ -203,7 +203,7 @@ func (l *Ledger) open() (err error) {
 	if err := l.recover(setup); err != nil {
 		return err
 	}
-	l.opts.Pool.Deferred = func(tx *types.Transaction) bool { return l.mustWait(tx) != nil }
+	l.opts.Pool.Deferred, l.opts.Pool.Refuse = l.deferred, l.checkRepetition
 	if l.pool, err = txpool.Open(poolChain{l}, l.opts.Pool); err != nil {
 		return err
 	}

@@ -245,6 +245,10 @@ func TestGasBudget(t *testing.T) {
 		require.EqualValues(t, 4, l.Pool().Nonce(address(0)), "period %d", period)
 		require.EqualValues(t, 17, l.Pool().Nonce(address(1)), "period %d", period)
 		require.Regexp(t, `senderGasPerSecond.* repeat the transaction in [45]000 ms`, l.Outcome(s.entries[0]).Skipped[0].Reason)
+
+		idle := types.MustSignNewTx(key(2), l.Executor().Signer(), &types.LegacyTx{Gas: 21_000})
+		require.False(t, l.Deferred(idle, 4), "four transfers leave some gas")
+		require.True(t, l.Deferred(idle, 10), "ten do not")
 	}
 }
 
@@ -452,4 +456,26 @@ func TestSkippedTransactionsHaveABudget(t *testing.T) {
 	second, other := send(0, contracts.DeterministicProxyAddress, 2), send(1, address(0), 0)
 	testenv.Eventually(t, "another sender's block", func() bool { return other().State == ledger.TransactionIncluded })
 	require.Equal(t, ledger.TransactionStatus{State: ledger.TransactionPending, Reason: "waits, because the sender's gas budget (senderGasPerSecond) is used up"}, second())
+}
+
+// TestRepetitionsCostTheSenderNothing: anybody can send a skipped transaction again, but that does not hold back its
+// sender's other transactions.
+func TestRepetitionsCostTheSenderNothing(t *testing.T) {
+	t.Parallel()
+	s := newSwitching(t)
+	s.rules = ledger.Kind().Rules
+	s.seal(`{"senderGasPerSecond": "0x1e8480", "chainRestrict": "deploy"}`) // two runs, and a little more
+	l := s.open(t.TempDir(), ledger.Options{})
+	defer l.Close()
+	defer s.start(l)()
+	testenv.Eventually(t, "the block of the change", func() bool { return l.CurrentHeader().Number.Sign() > 0 })
+	refused := types.MustSignNewTx(key(0), l.Executor().Signer(), &types.LegacyTx{Gas: 900_000, To: &contracts.DeterministicProxyAddress, Data: make([]byte, 32)})
+	payment := types.MustSignNewTx(key(0), l.Executor().Signer(), &types.LegacyTx{Gas: 21_000, To: new(address(1))})
+	var err error
+	for tries := 0; err == nil && tries < 1000; tries++ {
+		err = l.Pool().Add(refused)
+		require.NoError(t, l.Pool().Await(testenv.Context(t), refused.Hash()))
+		require.False(t, l.Deferred(payment, 0))
+	}
+	require.ErrorContains(t, err, "has been repeated too often")
 }

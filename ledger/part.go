@@ -64,12 +64,13 @@ func (l *Ledger) checkPart(tx *types.Transaction) error {
 	return l.pool.Check(tx)
 }
 
-// checkBudget returns a deferral if a part would have to wait. Under a sender's budget it also refuses a used nonce,
-// because anybody could otherwise waste that budget with the sender's old transactions.
+// checkBudget returns a deferral if a part would have to wait. Under a sender's budget, it also refuses the parts
+// whose waste no budget could bound: anybody has old transactions of others, and keys without a permission.
 func (l *Ledger) checkBudget(tx *types.Transaction) error {
-	if l.NextParameters().SenderGasPerSecond > 0 {
+	budgeted, chain := l.NextParameters().SenderGasPerSecond > 0, poolChain{l}
+	if budgeted {
 		sender, _ := types.Sender(l.executor.Signer(), tx) // checkPart has checked the signature
-		err := poolChain{l}.ReadState(func(st txpool.StateReader) error {
+		err := chain.ReadState(func(st txpool.StateReader) error {
 			if next := st.GetNonce(sender); tx.Nonce() < next {
 				return fmt.Errorf("%w: address %v, tx: %d state: %d", core.ErrNonceTooLow, sender, tx.Nonce(), next)
 			}
@@ -82,7 +83,10 @@ func (l *Ledger) checkBudget(tx *types.Transaction) error {
 	if d := l.mustWait(tx); d != nil {
 		return *d
 	}
-	return nil
+	if err := l.checkRepetition(tx); err != nil || !budgeted {
+		return err
+	}
+	return chain.Screen(tx)
 }
 
 func describePart(raw []byte) string { return "transaction " + crypto.Keccak256Hash(raw).Hex() }

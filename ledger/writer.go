@@ -103,7 +103,7 @@ func (l *Ledger) publish(b *executed) {
 	if b.next != nil {
 		l.next.Store(b.next)
 	}
-	news := txpool.Applied{Skipped: b.skipped, Touched: b.touched[min(b.announced, len(b.touched)):]}
+	news := txpool.Applied{Parts: b.parts, Skipped: b.skipped, Touched: b.touched[min(b.announced, len(b.touched)):]}
 	switch {
 	case b.block != nil:
 		if l.showBlock(b); b.imported { // there are no clients yet

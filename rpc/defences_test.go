@@ -38,7 +38,7 @@ func TestClientsShareFilters(t *testing.T) {
 		ids = append(ids, call(t, first, "eth_newBlockFilter"))
 	}
 	code, message, _ := callError(t, first, "eth_newFilter", object{})
-	require.Equal(t, "-32005 too many filters of one client, at most 3; uninstall those that are not polled", fmt.Sprint(code, " ", message))
+	require.Equal(t, "-32005 too many filters of one client, at most 3; uninstall those that are not polled. A large filter counts several times", fmt.Sprint(code, " ", message))
 	call(t, second, "eth_newPendingTransactionFilter")
 	call(t, second, "eth_newFilter", object{})
 	code, message, _ = callError(t, second, "eth_newBlockFilter")

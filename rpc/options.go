@@ -25,7 +25,7 @@ type Options struct {
 	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. Each runs in a process of its own, with twice rpc.trace_memory."`
 
 	MaxFilters       int           `setting:"max_filters" range:"1..1000000" doc:"Filters of all clients (eth_newFilter and similar methods). A filter counts once more for each 4 KiB of its addresses and topics."`
-	MaxClientFilters int           `setting:"max_client_filters" range:"1..1000000" doc:"Filters of one client (IP address)."`
+	MaxClientFilters int           `setting:"max_client_filters" range:"1..1000000" doc:"Filters of one client (IP address), counted in the same way."`
 	CallGas          uint64        `setting:"call_gas" range:"21000..1000000000000" doc:"Gas of one eth_call, eth_estimateGas or eth_simulateV1."`
 	CallTimeout      time.Duration `setting:"call_timeout" range:"10ms..10m" doc:"Time of one eth_call, eth_estimateGas, eth_createAccessList or eth_simulateV1."`
 	LogTimeout       time.Duration `setting:"log_timeout" range:"10ms..10m" doc:"Time of one eth_getLogs. The error for a longer one has a smaller range to try."`

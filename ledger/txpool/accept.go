@@ -65,6 +65,9 @@ func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.T
 		return txpool.ErrAlreadyKnown
 	}
 	e, err := p.newEntry(tx, hash, p.head.Load())
+	if err == nil && p.opts.Refuse != nil {
+		err = p.opts.Refuse(tx)
+	}
 	if err != nil {
 		return err
 	}
@@ -80,7 +83,7 @@ func (p *Pool) submit(ctx context.Context, tx *types.Transaction, arrived time.T
 		}
 		err = p.enterScreened(sub)
 	}
-	if errors.Is(err, errReplaceInFlight) && p.opts.Deferred(tx) {
+	if errors.Is(err, errReplaceInFlight) && p.waitsForGas(tx) {
 		sub.deferred = true
 		err = p.enterScreened(sub)
 	}

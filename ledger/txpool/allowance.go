@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 )
 
@@ -23,6 +24,19 @@ type Allowance interface {
 	OfSender(common.Address) (left, last uint64)
 }
 
+// waitsForGas reports whether no node can append a transaction now, or the pooled one with its nonce. The caller
+// does not hold mu.
+func (p *Pool) waitsForGas(tx *types.Transaction) bool {
+	from, _ := types.Sender(p.signer, tx) // the pool has checked the signature
+	p.mu.Lock()
+	var earlier uint64
+	if s := p.mu.senders[from]; s != nil {
+		earlier = tx.Nonce() - min(tx.Nonce(), s.nonce)
+	}
+	p.mu.Unlock()
+	return p.opts.Deferred(tx, earlier)
+}
+
 // A ration is the part of an Allowance that one batch may use. A nil ration has no bounds.
 type ration struct {
 	Allowance
@@ -35,7 +49,8 @@ type ration struct {
 type senderRation struct{ left, last uint64 }
 
 // headStart is the time for which the pool leaves new gas to atomic commits, after the chain's gas has run out. A
-// commit cannot wait in the pool, and its client would otherwise always come too late.
+// commit cannot wait in the pool, and its client would otherwise always come too late. If the commits have
+// taken all gas since the last head start, the pools go first.
 const headStart = 200 * time.Millisecond
 
 // rationOf returns the ration of the next batch. The appends in flight get one member's share of the gas that
@@ -44,11 +59,13 @@ func (p *Pool) rationOf(a Allowance) *ration {
 	if a == nil {
 		return nil
 	}
-	if p.mu.fullAt != 0 && p.mu.fullAt != a.Timestamp() {
-		p.mu.fullAt, p.mu.resumeAt = 0, p.opts.Now().Add(headStart)
-	}
 	block, left := a.OfChain()
 	r := &ration{Allowance: a, block: block, senders: make(map[*sender]*senderRation), full: min(block, left) == 0}
+	if !r.full && p.mu.fullAt != 0 && p.mu.fullAt != a.Timestamp() {
+		if p.mu.fullAt = 0; p.mu.served {
+			p.mu.served, p.mu.resumeAt = false, p.opts.Now().Add(headStart)
+		}
+	}
 	if !r.full && !p.opts.Now().Before(p.mu.resumeAt) {
 		share := max(min(block, left)/uint64(len(p.mu.roster.Members)+1), 1)
 		r.left = share - min(share, p.mu.expected)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger/batch"
@@ -16,20 +17,22 @@ func (g gasLeft) Timestamp() uint64                           { return g.timesta
 func (g gasLeft) OfChain() (block, left uint64)               { return g.block, g.chain }
 func (g gasLeft) OfSender(common.Address) (left, last uint64) { return g.sender, 0 }
 
-// After the gas of the whole chain has run out, atomic commits get the next gas first.
+// After the gas of the whole chain has run out, atomic commits get the next gas first, unless they have had it all.
 func TestHeadStartOfAtomicCommits(t *testing.T) {
 	const plenty = 1 << 30
 	limits := batch.Limits{Transactions: 10, Bytes: 1 << 20}
 	for name, c := range map[string]struct {
-		first gasLeft
-		waits bool
+		first        gasLeft
+		parts, waits bool
 	}{
-		"the chain's budget":  {gasLeft{1, plenty, 0, plenty}, true},
-		"a full block":        {gasLeft{1, 20_999, plenty, plenty}, true},
-		"the sender's budget": {gasLeft{1, plenty, plenty, 0}, false},
+		"the chain's budget":       {gasLeft{1, plenty, 0, plenty}, false, true},
+		"a full block":             {gasLeft{1, 20_999, plenty, plenty}, false, true},
+		"the sender's budget":      {gasLeft{1, plenty, plenty, 0}, false, false},
+		"commits have had all gas": {gasLeft{1, plenty, 0, plenty}, true, false},
 	} {
 		f, next := newFixture(t, Options{}), gasLeft{2, plenty, plenty, plenty}
 		f.add(newUser(1).transfer(0))
+		f.Applied(Applied{Header: f.head.Load(), Included: []*types.Transaction{newUser(2).transfer(0)}, Parts: c.parts})
 		require.Nil(t, f.take(limits, c.first), name)
 		if c.waits {
 			require.Nil(t, f.take(limits, next), name)

@@ -24,6 +24,8 @@ type Applied struct {
 
 	// Included are the transactions that the entry has added to a block, in order, with cached senders.
 	Included []*types.Transaction
+	// Parts means that they are parts of atomic commits.
+	Parts bool
 	// Skipped are the transactions that were not valid at their turn.
 	Skipped []Skipped
 	// Touched are the accounts that each included transaction has involved (vm.Result.Touched).
@@ -74,7 +76,7 @@ func (p *Pool) apply(a Applied) (gapped []common.Address) {
 	if p.head.Swap(a.Header).Number.Cmp(a.Header.Number) != 0 && p.mu.waiting > 0 {
 		wait.Notify(p.wake) // the next block has a new Allowance
 	}
-	p.mu.open = a.Open
+	p.mu.open, p.mu.served = a.Open, p.mu.served || len(a.Included) > 0 && !a.Parts
 	p.mu.applied++
 	now := p.opts.Now()
 	if p.mu.moved != nil {

@@ -77,9 +77,12 @@ type Options struct {
 	Rewinds bool
 	// Network has the other nodes. nil: there are none.
 	Network Network
-	// Deferred reports whether a transaction would now have to wait for gas. It is not called under a lock
-	// of the pool. nil: none would.
-	Deferred func(*types.Transaction) bool
+	// Deferred reports whether a transaction would now have to wait for gas, after a number of earlier
+	// transactions of its sender. It is not called under a lock of the pool. nil: none would.
+	Deferred func(tx *types.Transaction, earlier uint64) bool
+	// Refuse returns a further reason to refuse a client's valid transaction, or nil. It is not called under a
+	// lock of the pool. It may be nil.
+	Refuse func(*types.Transaction) error
 
 	// Signer recovers the senders. Default: the signer for the chain's rules.
 	Signer types.Signer
@@ -118,7 +121,7 @@ func (o *Options) ensureDefaults() {
 		o.Now = time.Now
 	}
 	if o.Deferred == nil {
-		o.Deferred = func(*types.Transaction) bool { return false }
+		o.Deferred = func(*types.Transaction, uint64) bool { return false }
 	}
 	if o.Fatal == nil {
 		o.Fatal = func(err error) { panic(err) }
@@ -206,6 +209,7 @@ type Pool struct {
 
 		fullAt   uint64    // the Allowance.Timestamp at which the chain's gas has run out, or 0
 		resumeAt time.Time // the end of headStart
+		served   bool      // a block has got a transaction of any node's pool since the last headStart began
 
 		paused  bool   // no transaction is given to the Batcher
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge

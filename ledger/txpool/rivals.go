@@ -57,7 +57,7 @@ func (p *Pool) mayWaitElsewhere(e *entry) bool {
 	p.mu.Lock()
 	known := p.mu.senders[e.from] != nil
 	p.mu.Unlock()
-	return !known && p.opts.Deferred(e.tx)
+	return !known && p.opts.Deferred(e.tx, 0)
 }
 
 // Lost follows Submit, and reports whether the nonce of tx has gone to a rival. The result may also be

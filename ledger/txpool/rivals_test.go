@@ -81,7 +81,7 @@ func TestRivalsAtSeveralNodes(t *testing.T) {
 // While its sender waits for gas, no node appends a transaction, so a higher price replaces it and a member drops it.
 func TestReplaceWhatWaitsForTheBudget(t *testing.T) {
 	spent := false
-	inTown(t, &town{members: 2, opts: Options{Deferred: func(*types.Transaction) bool { return spent }}}, 0, func(t *testing.T, n []*townNode) {
+	inTown(t, &town{members: 2, opts: Options{Deferred: func(*types.Transaction, uint64) bool { return spent }}}, 0, func(t *testing.T, n []*townNode) {
 		u := newUser(1)
 		for _, at := range n {
 			at.state.fund(u, 1e9)
@@ -102,7 +102,7 @@ func TestReplaceWhatWaitsForTheBudget(t *testing.T) {
 // The second client has not read the pending nonce, so only the budget makes its node ask.
 func TestRivalWaitsForTheBudget(t *testing.T) {
 	spent := false
-	inTown(t, &town{members: 2, opts: Options{Deferred: func(*types.Transaction) bool { return spent }}}, 0, func(t *testing.T, n []*townNode) {
+	inTown(t, &town{members: 2, opts: Options{Deferred: func(*types.Transaction, uint64) bool { return spent }}}, 0, func(t *testing.T, n []*townNode) {
 		u := newUser(1)
 		n[0].accepts(u.transfer(0))
 		spent = true

@@ -35,7 +35,7 @@ var (
 func (p *Pool) DropEverywhere(ctx context.Context, hash common.Hash) (bool, error) {
 	p.Sync(ctx, Query{Hashes: []common.Hash{hash}})
 	tx := p.Get(hash)
-	voted, err := p.voteAgainst(hash, tx != nil && p.opts.Deferred(tx))
+	voted, err := p.voteAgainst(hash, tx != nil && p.waitsForGas(tx))
 	if !voted {
 		return false, err
 	}

@@ -147,7 +147,7 @@ func (t *Table) add(id string, r record) error {
 	if err := t.room.Acquire(r.Client, r.places()); errors.Is(err, jsonrpc.ErrLimit) {
 		return jsonrpc.Busyf("too many filters, at most %d", t.opts.Max)
 	} else if err != nil {
-		return ethjson.LimitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxPerClient)
+		return ethjson.LimitExceeded("too many filters of one client, at most %d; uninstall those that are not polled. A large filter counts several times", t.opts.MaxPerClient)
 	}
 	k := &kept{id: id, record: r, used: time.Now()}
 	if r.Kind >= PendingHashes {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
@@ -64,7 +65,7 @@ func TestOpenBlock(t *testing.T) {
 }
 
 // TestRefusedCommitsHaveABudget: a transaction of a refused commit uses no gas, but it cannot fill the log. And
-// nobody can use up a sender's budget with its old transactions.
+// nobody can use up a sender's budget with its old transactions, or take the budgets of keys without rights.
 func TestRefusedCommitsHaveABudget(t *testing.T) {
 	t.Parallel()
 	c := process.NewCluster(t, 1, "--apps", "atomic,kv")
@@ -83,4 +84,6 @@ func TestRefusedCommitsHaveABudget(t *testing.T) {
 	old := sign(keys[1], 0, &common.Address{1}, nil)
 	require.NoError(t, commit("0", old))
 	require.ErrorContains(t, commit("9", old), "ledger: nonce too low")
+	stranger, _ := crypto.GenerateKey()
+	require.ErrorContains(t, commit("9", sign(stranger, 0, &common.Address{1}, large)), "ledger: sender is not permitted")
 }
