@@ -19,7 +19,7 @@ import (
 func BenchmarkPeriod(b *testing.B) {
 	const gas = 2_000_000_000
 	name := func(period string) string { return "period " + period }
-	r := &report{yardstick: name("0s")}
+	r := &report{yardstick: name("0s"), kinds: []string{name("0s"), name("1s")}}
 	rounds := takeTurns(b, []string{"1s", "0s"}, name, func(b *testing.B, period string) {
 		start := func() (*process.Cluster, *load) {
 			c, budget := process.NewCluster(b, 4, "--permissioned=false"), "0"
@@ -62,7 +62,7 @@ func BenchmarkPeriod(b *testing.B) {
 // compacted stops a network, and returns the bytes of one node's ledger after a full compaction.
 func compacted(t testing.TB, c *process.Cluster) int64 {
 	c.Stop()
-	dirs, _ := filepath.Glob(filepath.Join(c.Nodes[0].Home, "data", "apps", "ledger-*", "chaindata"))
+	dirs, _ := filepath.Glob(filepath.Join(c.Nodes[0].Home, "data", "apps", "ledger-*", "state", "chaindata"))
 	require.Len(t, dirs, 1)
 	opts := new(pebble.Options)
 	opts.Levels[0].FilterPolicy = bloom.FilterPolicy(10) // as in the ledger
