@@ -53,18 +53,28 @@ type meters struct {
 	wasted budget.Waste // see chargeWaste
 }
 
-// An allowance is the gas that one block has left. It implements vm.Budget and txpool.Allowance.
+// An allowance is the gas that one block has left.
 type allowance struct {
-	meters      *meters
+	meter       *budget.Meter // meters.used
 	rates       budget.Rates
 	timestamp   uint64 // of the block
 	limit, used uint64 // its gas
 	due, now    uint64 // the log's time from which it may end, and the present one, in milliseconds
 	overruled   bool   // it began before a change of the permissions, and so takes no more transactions
+}
 
-	// The waste of one step, by transaction and by sender. Both are nil in an estimate.
-	wasteOf map[common.Hash]uint64
+// A stepBudget is the vm.Budget of one step of a block. All replicas must reach the same verdicts, so it has no
+// access to the waste that only this node has noted.
+type stepBudget struct {
+	allowance
+	wasteOf map[common.Hash]uint64 // in this step
 	wasteBy map[common.Address]uint64
+}
+
+// An estimate is the txpool.Allowance for an entry that this node appends now.
+type estimate struct {
+	allowance
+	wasted *budget.Waste
 }
 
 func (p Parameters) rates() budget.Rates {
@@ -76,14 +86,14 @@ func (p Parameters) Paced() bool { return p.rates() != budget.Rates{} }
 
 func (p Parameters) budgeted() bool { return p.GasPerSecond > 0 || p.SenderGasPerSecond > 0 }
 
-// allowanceOf returns the allowance for a step of b at a time of the log. The caller holds exec.
-func (l *Ledger) allowanceOf(b *openBlock, now uint64) *allowance {
+// budgetOf returns the budget for a step of b at a time of the log. The caller holds exec.
+func (l *Ledger) budgetOf(b *openBlock, now uint64) *stepBudget {
 	p := l.exec.parameters
-	return &allowance{
-		meters: l.meters.Load(), rates: p.rates(), timestamp: b.header.Time, limit: l.limitsOf(p).GasOf(p.GasLimit), used: b.GasUsed(),
+	a := allowance{
+		meter: &l.meters.Load().used, rates: p.rates(), timestamp: b.header.Time, limit: l.limitsOf(p).GasOf(p.GasLimit), used: b.GasUsed(),
 		due: max(b.due, b.first.UnixMilli), now: now, overruled: uint64(b.first.Epoch) < l.overruled.Load(),
-		wasteOf: make(map[common.Hash]uint64), wasteBy: make(map[common.Address]uint64),
 	}
+	return &stepBudget{a, make(map[common.Hash]uint64), make(map[common.Address]uint64)}
 }
 
 // offer gives the transactions of a draft to the open block, under the budgets.
@@ -91,7 +101,7 @@ func (d *Draft) offer(b *openBlock, txs []*types.Transaction, referee vm.Referee
 	if !d.ledger.exec.parameters.Paced() {
 		return b.Offer(txs, referee, nil)
 	}
-	a := d.ledger.allowanceOf(b, d.Entry().UnixMilli)
+	a := d.ledger.budgetOf(b, d.Entry().UnixMilli)
 	skipped, err := b.Offer(txs, referee, a)
 	if a.rates.Sender > 0 && len(skipped)+len(a.wasteOf) > 0 {
 		d.chargeWaste(a, skipped)
@@ -102,8 +112,8 @@ func (d *Draft) offer(b *openBlock, txs []*types.Transaction, referee vm.Referee
 // chargeWaste charges the senders for the waste of a step. A skipped transaction uses no gas, but it stays in the
 // log of every node, so its bytes count at the price of EIP-7623. Only the node that has appended it charges for
 // it, because a hostile member could append a victim's transaction again and again.
-func (d *Draft) chargeWaste(a *allowance, skipped []vm.Skipped) {
-	waste, index := &a.meters.wasted, 0
+func (d *Draft) chargeWaste(a *stepBudget, skipped []vm.Skipped) {
+	waste, index := &d.ledger.meters.Load().wasted, 0
 	repeats := make(map[common.Address]bool) // of a sender's first skipped transaction, which causes the later skips
 	for _, p := range d.prepared {
 		for i, tx := range p.txs {
@@ -137,7 +147,7 @@ func (l *Ledger) checkRepetition(tx *types.Transaction) error {
 	}
 	if a := l.allowanceNow(); a != nil {
 		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
-		if b := a.meters.wasted.Meter(true).OfSender(a.rates, a.timestamp, sender); b.Left == 0 {
+		if b := a.wasted.Meter(true).OfSender(a.rates, a.timestamp, sender); b.Left == 0 {
 			return deferral{"the transaction was skipped before, and has been repeated too often", time.Duration(b.From-a.timestamp) * time.Second}
 		}
 	}
@@ -145,31 +155,31 @@ func (l *Ledger) checkRepetition(tx *types.Transaction) error {
 }
 
 // admitted is the budget of transactions that have been included once.
-type admitted struct{ *allowance }
+type admitted struct{ *stepBudget }
 
 // Admit implements vm.Budget.
 func (admitted) Admit(common.Address, uint64) error { return nil }
 
 // allowanceNow estimates the allowance for an entry that is ordered now, or returns nil if the chain is not Paced.
-func (l *Ledger) allowanceNow() *allowance {
+func (l *Ledger) allowanceNow() *estimate {
 	p := l.NextParameters()
 	if !p.Paced() {
 		return nil
 	}
-	now := time.Now()
-	a := &allowance{meters: l.meters.Load(), rates: p.rates(), limit: l.limitsOf(p).GasOf(p.GasLimit), now: uint64(now.UnixMilli())}
+	now, meters := time.Now(), l.meters.Load()
+	a := allowance{meter: &meters.used, rates: p.rates(), limit: l.limitsOf(p).GasOf(p.GasLimit), now: uint64(now.UnixMilli())}
 	if v := l.openView(); v != nil {
 		a.timestamp, a.used, a.due = v.header.Time, v.gasUsed, v.due
 		a.overruled = uint64(v.span.First.Epoch) < l.overruled.Load()
 	} else {
 		a.timestamp, a.due = l.NextHeader(l.CurrentHeader(), now).Time, a.now
 	}
-	return a
+	return &estimate{a, &meters.wasted}
 }
 
-// Admit implements vm.Budget.
-func (a *allowance) Admit(sender common.Address, gasLimit uint64) error {
-	chain, own := a.meters.used.OfChain(a.rates, a.timestamp), a.balanceOf(sender)
+// admit returns a deferral if a transaction must wait. own is its sender's balance.
+func (a *allowance) admit(own budget.Balance, gasLimit uint64) error {
+	chain := a.meter.OfChain(a.rates, a.timestamp)
 	var cause string
 	switch {
 	case gasLimit > a.limit: // no block has room for it, as the executor will say
@@ -194,47 +204,50 @@ func (a *allowance) Admit(sender common.Address, gasLimit uint64) error {
 	return deferral{cause, time.Duration(at-min(at, a.now)) * time.Millisecond}
 }
 
+// Admit implements vm.Budget. The sender's waste in this step counts too.
+func (a *stepBudget) Admit(sender common.Address, gasLimit uint64) error {
+	own := a.meter.OfSender(a.rates, a.timestamp, sender)
+	if own.Left > 0 && a.wasteBy[sender] >= own.Left {
+		own.Left, own.From = 0, a.timestamp+max(a.rates.Period, 1)
+	}
+	return a.admit(own, gasLimit)
+}
+
 // Charge implements vm.Budget.
-func (a *allowance) Charge(sender common.Address, gas uint64) {
+func (a *stepBudget) Charge(sender common.Address, gas uint64) {
 	a.used += gas
-	a.meters.used.Charge(sender, a.timestamp, gas)
+	a.meter.Charge(sender, a.timestamp, gas)
 }
 
 // Waste implements vm.Budget.
-func (a *allowance) Waste(tx common.Hash, sender common.Address, gas uint64) {
+func (a *stepBudget) Waste(tx common.Hash, sender common.Address, gas uint64) {
 	a.wasteOf[tx] += gas
 	a.wasteBy[sender] += gas
 }
 
-// balanceOf returns a sender's balance. In a step, the waste of that step counts too, as on all replicas. In an
-// estimate, the recent waste that this node has noted counts.
-func (a *allowance) balanceOf(sender common.Address) budget.Balance {
-	b := a.meters.used.OfSender(a.rates, a.timestamp, sender)
-	if a.wasteBy == nil {
-		w := a.meters.wasted.Meter(false).OfSender(a.rates, a.timestamp, sender)
-		b.Left, b.From = min(b.Left, w.Left), max(b.From, w.From)
-	} else if b.Left > 0 && a.wasteBy[sender] >= b.Left {
-		b.Left, b.From = 0, a.timestamp+max(a.rates.Period, 1)
-	}
+// balanceOf returns a sender's balance. The recent waste that this node has noted counts too.
+func (a *estimate) balanceOf(sender common.Address) budget.Balance {
+	b, w := a.meter.OfSender(a.rates, a.timestamp, sender), a.wasted.Meter(false).OfSender(a.rates, a.timestamp, sender)
+	b.Left, b.From = min(b.Left, w.Left), max(b.From, w.From)
 	return b
 }
 
 // Timestamp implements txpool.Allowance.
-func (a *allowance) Timestamp() uint64 { return a.timestamp }
+func (a *estimate) Timestamp() uint64 { return a.timestamp }
 
 // OfChain implements txpool.Allowance.
-func (a *allowance) OfChain() (block, left uint64) {
+func (a *estimate) OfChain() (block, left uint64) {
 	block = budget.Unlimited
 	if a.overruled {
 		block = 0
 	} else if a.rates.Period > 0 {
 		block = a.limit - min(a.limit, a.used)
 	}
-	return block, a.meters.used.OfChain(a.rates, a.timestamp).Left
+	return block, a.meter.OfChain(a.rates, a.timestamp).Left
 }
 
 // OfSender implements txpool.Allowance.
-func (a *allowance) OfSender(sender common.Address) (left, last uint64) {
+func (a *estimate) OfSender(sender common.Address) (left, last uint64) {
 	b := a.balanceOf(sender)
 	return b.Left, b.Last
 }
@@ -243,7 +256,7 @@ func (a *allowance) OfSender(sender common.Address) (left, last uint64) {
 func (l *Ledger) mustWait(tx *types.Transaction) *deferral {
 	if a := l.allowanceNow(); a != nil {
 		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
-		if d, ok := errors.AsType[deferral](a.Admit(sender, tx.Gas())); ok && d.wait > 0 {
+		if d, ok := errors.AsType[deferral](a.admit(a.balanceOf(sender), tx.Gas())); ok && d.wait > 0 {
 			return &d
 		}
 	}

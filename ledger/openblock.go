@@ -167,7 +167,7 @@ func (l *Ledger) resume() error {
 	included, touched := b.Included()
 	for _, st := range s.Steps {
 		txs := s.Transactions[min(uint64(len(included)), st.Count):st.Count]
-		skipped, err := b.Offer(txs, nil, admitted{l.allowanceOf(b, s.First.UnixMilli)})
+		skipped, err := b.Offer(txs, nil, admitted{l.budgetOf(b, s.First.UnixMilli)})
 		if err != nil {
 			return fmt.Errorf("ledger: resume the open block: %w", err)
 		}
