@@ -83,8 +83,8 @@ type Pool interface {
 	Networked() bool
 	// Sync waits a bounded time for their blocks, and for the waiting transactions that q selects.
 	Sync(ctx context.Context, q txpool.Query)
-	// Current follows Sync, and returns an error if this node stays behind them.
-	Current(ctx context.Context) error
+	// Current is Sync, but returns an error if this node is starting or stays behind them.
+	Current(ctx context.Context, q txpool.Query) error
 	// Reach waits for a block.
 	Reach(ctx context.Context, block uint64) error
 	// DropEverywhere drops a waiting transaction on all nodes, and reports whether there was one.

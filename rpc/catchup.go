@@ -107,13 +107,12 @@ func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 
 func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	need := c.methods()[method]
-	if q, ok := c.query(method, params); ok {
-		c.sync(ctx, q)
-		if q.Senders != nil { // a client would sign with a used nonce
-			if err := c.pool.Current(ctx); err != nil {
-				return nil, err
-			}
+	if q, ok := c.query(method, params); ok && q.Senders != nil { // a client would sign with a used nonce
+		if err := c.pool.Current(ctx, q); err != nil {
+			return nil, err
 		}
+	} else if ok {
+		c.sync(ctx, q)
 	}
 	for i, read := range need.blocks[:min(len(need.blocks), len(params))] {
 		if read != nil {

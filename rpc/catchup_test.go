@@ -29,7 +29,12 @@ type laggingPool struct {
 
 func (p *laggingPool) Networked() bool                        { return true }
 func (p *laggingPool) Sync(_ context.Context, q txpool.Query) { p.bring(q) }
-func (p *laggingPool) Current(context.Context) error          { return p.behind }
+
+func (p *laggingPool) Current(ctx context.Context, q txpool.Query) error {
+	p.Sync(ctx, q)
+	return p.behind
+}
+
 func (p *laggingPool) Reach(_ context.Context, block uint64) error {
 	p.reach(block)
 	return nil

@@ -1,6 +1,7 @@
 package txpool
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -122,10 +123,18 @@ func (p *Pool) ask(ctx context.Context, q question, bound time.Duration, whom fu
 // maxBehind bounds the wait of Current.
 const maxBehind = 5 * time.Second
 
-// Current follows a Sync whose caller must not use an old state, such as for a nonce. It waits for the
-// newest block that an honest member has reported, which takes longer than Sync may after a restart.
-// It returns an error if this node is still behind after five seconds.
-func (p *Pool) Current(ctx context.Context) error {
+// Current is Sync for a caller that must not use an old state, such as for a nonce. It also waits for Run, and for
+// the newest block that an honest member has reported, which takes longer than Sync may after a restart.
+// It returns an error if this node is still starting or behind after five seconds.
+func (p *Pool) Current(ctx context.Context, q Query) error {
+	bounded, cancel := context.WithTimeout(ctx, maxBehind)
+	defer cancel()
+	select {
+	case <-p.running:
+	case <-bounded.Done():
+		return cmp.Or(ctx.Err(), errors.New("this node is starting, and does not know the newest transactions yet"))
+	}
+	p.Sync(ctx, q)
 	heads := make(map[nodeID]uint64)
 	p.mu.Lock()
 	for _, l := range p.mu.links {
@@ -135,9 +144,7 @@ func (p *Pool) Current(ctx context.Context) error {
 	}
 	proven, _ := honest(slices.Sorted(maps.Values(heads)), p.mu.roster.MayLie)
 	p.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, maxBehind)
-	defer cancel()
-	if p.reach(ctx, proven) != nil {
+	if p.reach(bounded, proven) != nil {
 		return fmt.Errorf("this node is catching up: it has block %d, the network has block %d", p.head.Load().Number, proven>>openBits)
 	}
 	return nil
@@ -242,11 +249,16 @@ func (p *Pool) Run(ctx context.Context, quorum func() error) {
 			}
 		}
 	}
+	begin := sync.OnceFunc(func() {
+		p.start()
+		close(p.running)
+	})
+	defer time.AfterFunc(patience, begin).Stop() // a dial may hang
 	connect(&first)
 	running.Go(func() {
 		first.Wait()
 		p.ask(ctx, question{}, patience, func(*link) bool { return true }) // the answers follow the pools
-		p.start()
+		begin()
 	})
 	for range wait.Ticks(ctx, tendInterval) {
 		connect(new(sync.WaitGroup))

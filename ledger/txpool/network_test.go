@@ -99,7 +99,10 @@ func (n *townNode) accept(from ed25519.PublicKey) (net.Conn, error) {
 }
 
 // start starts the node with the journal that kill -9 has left.
-func (n *townNode) start() {
+func (n *townNode) start() { n.open()() }
+
+// open is start up to the call of Run.
+func (n *townNode) open() (run func()) {
 	opts := n.town.opts
 	opts.Network = n
 	f := openFixture(n.town.t, n.state, n.fs, opts)
@@ -107,7 +110,7 @@ func (n *townNode) start() {
 	n.mu.Lock()
 	n.fixture, n.running, n.stop = f, ctx, cancel
 	n.mu.Unlock()
-	n.town.serving.Go(func() { f.Run(ctx, n.town.quorum) })
+	return func() { n.town.serving.Go(func() { f.Run(ctx, n.town.quorum) }) }
 }
 
 func (n *townNode) kill() {
@@ -281,12 +284,28 @@ func TestSyncWaitsForTheBlocksOfOthers(t *testing.T) {
 		lagBy(3*time.Second, u.transfer(1))
 		n[1].Sync(t.Context(), Query{})
 		n[1].wantNonce(u, 1)
-		require.NoError(t, n[1].Current(t.Context()))
+		require.NoError(t, n[1].Current(t.Context(), Query{}))
 		n[1].wantNonce(u, 2)
 
 		n[0].apply(u.transfer(2))
 		n[1].Sync(t.Context(), Query{})
-		require.EqualError(t, n[1].Current(t.Context()), "this node is catching up: it has block 2, the network has block 3")
+		require.EqualError(t, n[1].Current(t.Context(), Query{}), "this node is catching up: it has block 2, the network has block 3")
+	})
+}
+
+// TestStartingNodeGivesNoOldNonce: the ledger calls Run only after it has executed its open block again.
+func TestStartingNodeGivesNoOldNonce(t *testing.T) {
+	inTown(t, &town{members: 2}, 0, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		q := Query{Senders: []common.Address{u.address}}
+		n[1].kill()
+		n[0].accepts(u.transfer(0))
+		run := n[1].open()
+		n[1].Sync(t.Context(), Query{}) // other reads give up their wait
+		require.ErrorContains(t, n[1].Current(t.Context(), q), "this node is starting")
+		time.AfterFunc(3*time.Second, run)
+		require.NoError(t, n[1].Current(t.Context(), q))
+		n[1].wantNonce(u, 1)
 	})
 }
 
@@ -675,7 +694,7 @@ func TestSilentOrBoastingNodeDelaysOneRead(t *testing.T) {
 				n[1].accepts(u.transfer(0))
 				begun := time.Now()
 				n[0].Sync(t.Context(), Query{Senders: []common.Address{u.address}})
-				require.NoError(t, n[0].Current(t.Context()))
+				require.NoError(t, n[0].Current(t.Context(), Query{}))
 				require.Equal(t, want, time.Since(begun))
 				n[0].wantNonce(u, 1)
 			}

@@ -164,6 +164,7 @@ type Pool struct {
 
 	started chan struct{} // closed by start, when the first links exist
 	start   func()
+	running chan struct{} // like started, but only Run closes it, so the ledger has resumed its open block
 
 	head atomic.Pointer[types.Header]
 	wake chan struct{} // tells the Batcher that there may be work for it
@@ -254,13 +255,14 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.mu.unshared = make(map[*sender]struct{})
 	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]bool)
 	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
-	p.started = make(chan struct{})
+	p.started, p.running = make(chan struct{}), make(chan struct{})
 	p.start = sync.OnceFunc(func() { close(p.started) })
 	if p.Networked() {
 		p.setRoster(opts.Network.Roster())
 	} else {
 		p.mu.roster.Member = true
 		p.start()
+		close(p.running)
 	}
 	p.mu.line.which, p.mu.held.which, p.mu.yielding.which = lineList, heldList, yieldList
 	p.mu.expiry.which, p.mu.crowds.which = expiryHeap, crowdHeap
