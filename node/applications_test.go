@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
@@ -43,6 +46,45 @@ func add(t *testing.T, n *node.Node, name string) uint64 {
 	var answer struct{ Value uint64 }
 	require.NoError(t, json.Unmarshal(body, &answer))
 	return answer.Value
+}
+
+// resuming counters need until resumed is closed to attach to the log, as a ledger with an open block.
+type resuming struct {
+	*counter.Counter
+	resumed chan struct{}
+}
+
+func (r resuming) Attach(ctx context.Context, _ apps.LogReader) error {
+	select {
+	case <-r.resumed:
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+func (resuming) Work(context.Context, apps.Log) error { return nil }
+
+func TestNotReadyWhileAttaching(t *testing.T) {
+	opts, resumed := countingOptions(t), make(chan struct{})
+	kind := counter.Kind()
+	kind.Essential, kind.Open = true, func(env apps.Env) (apps.App, error) {
+		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
+		return resuming{c, resumed}, err
+	}
+	opts.Program.Apps = []apps.Kind{kind, ledger.Kind()}
+	n, err := node.Open(t.Context(), opts)
+	require.NoError(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- n.Run(t.Context(), nil) }()
+	t.Cleanup(func() { require.NoError(t, testenv.Receive(t, ended)) })
+
+	testenv.Eventually(t, "the node says why it is not ready", func() bool {
+		err := n.Ready(t.Context(), "")
+		require.Error(t, err)
+		return strings.Contains(err.Error(), "the node is starting")
+	})
+	close(resumed)
+	testenv.Eventually(t, "the node is ready", func() bool { return n.Ready(t.Context(), "") == nil })
 }
 
 // TestSecondApplication: the log is trimmed only below the entries that the counters still need. A
