@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
 	"math"
 	"net"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
 var keeperKey, otherKey = bytes.Repeat([]byte{0}, 32), bytes.Repeat([]byte{1}, 32)
@@ -116,6 +120,27 @@ func TestBadKeeper(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestBatchWaitsOnce: a keeper that hangs delays a batch of polls as long as a single poll.
+func TestBatchWaitsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &wire{serve: func(c net.Conn) { io.Copy(io.Discard, c) }}
+		id, _ := open(t, Options{Self: keeperKey, Network: w}).Install("", Filter{})
+		other := open(t, Options{Self: otherKey, Network: w})
+		server, err := jsonrpc.New(jsonrpc.DefaultOptions())
+		require.NoError(t, err)
+		server.RegisterFunc("eth_poll", func(ctx context.Context, _ []json.RawMessage) (any, error) { return other.Read(ctx, id, 0) })
+
+		const poll = `{"jsonrpc": "2.0", "id": 1, "method": "eth_poll"}`
+		batch := httptest.NewRequest("POST", "http://localhost/", strings.NewReader("["+poll+","+poll+","+poll+"]"))
+		batch.RemoteAddr = "127.0.0.1:1"
+		batch.Header.Set("Content-Type", "application/json")
+		answers, begun := httptest.NewRecorder(), time.Now()
+		server.ServeHTTP(answers, batch)
+		require.Equal(t, 3, strings.Count(answers.Body.String(), ErrAway.Error()), answers.Body.String())
+		require.Equal(t, patience, time.Since(begun))
+	})
 }
 
 func TestFilesThatAreDropped(t *testing.T) {
