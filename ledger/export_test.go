@@ -102,3 +102,6 @@ func (l *Ledger) IdleBlocks() (n uint64) {
 func (l *Ledger) IgnoreHints() {
 	l.hints = keyhint.NewScheme(struct{ types.Signer }{l.executor.Signer()})
 }
+
+// ForgetRecent empties the caches of blocks.
+func (l *Ledger) ForgetRecent() { l.recent.purge() }

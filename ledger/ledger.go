@@ -172,7 +172,7 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		store:    s,
 		blockGas: maxBlockGas,
 		engine:   beacon.New(ethash.NewFaker()),
-		recent:   newRecentBlocks(opts.CacheBytes / 8),
+		recent:   newRecentBlocks(opts.CacheBytes / 16 * 3),
 		moved:    make(chan struct{}, 1),
 	}
 	l.meters.Store(new(meters))

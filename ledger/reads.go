@@ -11,12 +11,14 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/consensus"
+	"github.com/ethereum/go-ethereum/consensus/misc/eip4844"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
@@ -150,7 +152,7 @@ func (l *Ledger) readBlock(hash common.Hash, number uint64) *types.Block {
 	}
 	b := rawdb.ReadBlock(l.store.db, hash, number)
 	if b != nil {
-		l.loadSenders(hash, b)
+		l.cacheSenders(b.Header(), l.readSenders(hash, number, len(b.Transactions())), 0, b.Transactions()...)
 		l.recent.blocks.Add(hash, b)
 	}
 	return b
@@ -183,16 +185,102 @@ func (l *Ledger) Transaction(hash common.Hash) (tx *types.Transaction, blockHash
 	if at == nil {
 		return nil, common.Hash{}, 0, 0, false
 	}
-	block := l.BlockByNumber(*at)
-	if block == nil {
-		return nil, common.Hash{}, 0, 0, false
-	}
-	for i, tx := range block.Transactions() {
-		if tx.Hash() == hash {
-			return tx, block.Hash(), *at, uint64(i), true
+	blockHash = l.canonicalHash(*at)
+	if h := l.readHeader(blockHash, *at); h != nil {
+		if i := l.indexOf(blockHash, h, hash); i >= 0 {
+			tx = l.readTransaction(blockHash, h, uint64(i))
+			return tx, blockHash, *at, uint64(i), tx != nil
 		}
 	}
 	return nil, common.Hash{}, 0, 0, false
+}
+
+// TransactionAt returns the transaction with an index in a block, nil if there is none. It decodes no
+// other transaction.
+func (l *Ledger) TransactionAt(block common.Hash, i uint64) *types.Transaction {
+	h := l.HeaderByHash(block)
+	if h == nil {
+		return nil
+	}
+	return l.readTransaction(block, h, i)
+}
+
+// ReceiptAt returns the receipt with an index in a block, with all derived fields, nil if there is none. It
+// decodes no other receipt.
+func (l *Ledger) ReceiptAt(block common.Hash, i uint64) *types.Receipt {
+	h := l.HeaderByHash(block)
+	if h == nil {
+		return nil
+	}
+	if all, _ := l.recent.receipts.Get(block); i < uint64(len(all)) {
+		return all[i]
+	}
+	at := types.DeriveReceiptContext{
+		BlockHash: block, BlockNumber: h.Number.Uint64(), BlockTime: h.Time, BaseFee: h.BaseFee, Tx: l.readTransaction(block, h, i), TxIndex: uint(i),
+	}
+	if at.Tx == nil {
+		return nil
+	}
+	if h.ExcessBlobGas != nil {
+		at.BlobGasPrice = eip4844.CalcBlobFee(l.config, h)
+	}
+	stored, err := l.recent.storedReceipts.Load(block, func() (*index.StoredReceipts, error) {
+		return index.SplitReceipts(rawdb.ReadReceiptsRLP(l.store.db, block, at.BlockNumber))
+	})
+	if l.unreadable(block, err) {
+		return nil
+	}
+	r, err := stored.Receipt(l.executor.SignerOf(h.Number, h.Time), at)
+	if l.unreadable(block, err) {
+		return nil
+	}
+	return r
+}
+
+// indexOf returns the index of a transaction in a block, or -1.
+func (l *Ledger) indexOf(block common.Hash, h *types.Header, hash common.Hash) int {
+	if b, ok := l.recent.blocks.Get(block); ok {
+		return slices.IndexFunc(b.Transactions(), func(tx *types.Transaction) bool { return tx.Hash() == hash })
+	}
+	if body, ok := l.readBody(block, h); ok {
+		return body.Find(hash)
+	}
+	return -1
+}
+
+func (l *Ledger) readTransaction(block common.Hash, h *types.Header, i uint64) *types.Transaction {
+	if b, ok := l.recent.blocks.Get(block); ok && i < uint64(len(b.Transactions())) {
+		return b.Transactions()[i]
+	}
+	body, ok := l.readBody(block, h)
+	if !ok || i >= uint64(body.Len()) {
+		return nil
+	}
+	tx, err := body.Transaction(int(i))
+	if l.unreadable(block, err) {
+		return nil
+	}
+	l.cacheSenders(h, body.senders, int(i), tx)
+	return tx
+}
+
+func (l *Ledger) readBody(block common.Hash, h *types.Header) (_ storedBody, ok bool) {
+	body, err := l.recent.storedBodies.Load(block, func() (storedBody, error) {
+		b, err := index.SplitBody(rawdb.ReadBodyRLP(l.store.db, block, h.Number.Uint64()))
+		if err != nil {
+			return storedBody{}, err
+		}
+		return storedBody{b, l.readSenders(block, h.Number.Uint64(), b.Len())}, nil
+	})
+	return body, !l.unreadable(block, err)
+}
+
+// unreadable reports whether a read of a block has failed. It logs the error, unless the block was removed meanwhile.
+func (l *Ledger) unreadable(block common.Hash, err error) bool {
+	if err != nil && l.HeaderByHash(block) != nil {
+		l.opts.Logger.Error("ledger cannot read a block", "hash", block, "err", err)
+	}
+	return err != nil
 }
 
 // GenesisAccounts returns the accounts to which the genesis file gives permissions, in ascending order.

@@ -15,14 +15,27 @@ type recentBlocks struct {
 	blocks   *sizedCache[*types.Block]
 	receipts *sizedCache[types.Receipts]
 	headers  *lru.Cache[common.Hash, *types.Header]
+
+	// Single transactions and receipts of the other blocks come from their encodings, which take a quarter of the memory.
+	storedBodies   *sizedCache[storedBody]
+	storedReceipts *sizedCache[*index.StoredReceipts]
+}
+
+// A storedBody has the transactions of a block, and the result of readSenders.
+type storedBody struct {
+	*index.StoredBody
+	senders []byte
 }
 
 // newRecentBlocks returns caches of about so many bytes in all.
 func newRecentBlocks(bytes int) recentBlocks {
 	return recentBlocks{
-		blocks:   newSizedCache(bytes/2, sizeOfBlock),
-		receipts: newSizedCache(bytes/2, sizeOfReceipts),
+		blocks:   newSizedCache(bytes/3, sizeOfBlock),
+		receipts: newSizedCache(bytes/3, sizeOfReceipts),
 		headers:  lru.NewCache[common.Hash, *types.Header](1024),
+
+		storedBodies:   newSizedCache(bytes/6, func(b storedBody) int { return b.Size() + len(b.senders) }),
+		storedReceipts: newSizedCache(bytes/6, (*index.StoredReceipts).Size),
 	}
 }
 
@@ -30,6 +43,8 @@ func (r *recentBlocks) purge() {
 	r.blocks.Purge()
 	r.receipts.Purge()
 	r.headers.Purge()
+	r.storedBodies.Purge()
+	r.storedReceipts.Purge()
 }
 
 // decodedBytes is about the memory of a transaction without its data, or of a receipt without logs.
@@ -82,6 +97,18 @@ func (c *sizedCache[V]) Get(hash common.Hash) (V, bool) {
 	defer c.mu.Unlock()
 	v, ok := c.mu.values.Get(hash)
 	return v.value, ok
+}
+
+// Load returns the value of a block, and calls read if the cache lacks it.
+func (c *sizedCache[V]) Load(hash common.Hash, read func() (V, error)) (V, error) {
+	if value, ok := c.Get(hash); ok {
+		return value, nil
+	}
+	value, err := read()
+	if err == nil {
+		c.Add(hash, value)
+	}
+	return value, err
 }
 
 // Add adds the value of a block, unless the cache has it.

@@ -34,18 +34,25 @@ func writeSenders(w ethdb.KeyValueWriter, signer types.Signer, b *types.Block) e
 	return w.Put(sendersKey(b.NumberU64(), b.Hash()), senders)
 }
 
-// loadSenders caches the stored senders in the transactions of a block.
-func (l *Ledger) loadSenders(hash common.Hash, b *types.Block) {
-	txs := b.Transactions()
-	if len(txs) == 0 {
+// readSenders returns the stored senders of a block with count transactions, or nil.
+func (l *Ledger) readSenders(hash common.Hash, number uint64, count int) []byte {
+	if count == 0 {
+		return nil
+	}
+	senders, _ := l.store.db.Get(sendersKey(number, hash)) // as for rawdb, an unreadable key is missing
+	if len(senders) != count*common.AddressLength {
+		return nil
+	}
+	return senders
+}
+
+// cacheSenders caches the result of readSenders in the transactions of a block from the index first on.
+func (l *Ledger) cacheSenders(h *types.Header, senders []byte, first int, txs ...*types.Transaction) {
+	if senders == nil {
 		return
 	}
-	senders, _ := l.store.db.Get(sendersKey(b.NumberU64(), hash)) // as for rawdb, an unreadable key is missing
-	if len(senders) != len(txs)*common.AddressLength {
-		return
-	}
-	signer := l.executor.SignerOf(b.Number(), b.Time())
+	signer := l.executor.SignerOf(h.Number, h.Time)
 	for i, tx := range txs {
-		vm.CacheSender(signer, tx, common.Address(senders[i*common.AddressLength:]))
+		vm.CacheSender(signer, tx, common.Address(senders[(first+i)*common.AddressLength:]))
 	}
 }

@@ -147,19 +147,43 @@ func (n *node) waiting(hash common.Hash) *types.Transaction {
 
 // GetTransactionByBlockNumberAndIndex returns a transaction by its place.
 func (api *blockAPI) GetTransactionByBlockNumberAndIndex(number gethrpc.BlockNumber, index hexutil.Uint) *ethjson.Transaction {
-	return api.transactionAt(api.blockOrPending(number), uint64(index))
+	return api.placedForm(api.transactionByNumber(number, uint64(index)))
 }
 
 // GetTransactionByBlockHashAndIndex returns a transaction by its place.
 func (api *blockAPI) GetTransactionByBlockHashAndIndex(hash common.Hash, index hexutil.Uint) *ethjson.Transaction {
-	return api.transactionAt(api.backend.BlockByHash(hash), uint64(index))
+	return api.placedForm(api.transactionIn(api.backend.HeaderByHash(hash), uint64(index)))
 }
 
-func (n *node) transactionAt(b *types.Block, index uint64) *ethjson.Transaction {
-	if b == nil || index >= uint64(len(b.Transactions())) {
+// placed is a transaction with its place. tx is nil if the place has none.
+type placed struct {
+	tx    *types.Transaction
+	block *types.Header
+	index uint64
+}
+
+func (n *node) transactionByNumber(bn gethrpc.BlockNumber, index uint64) placed {
+	if bn != gethrpc.PendingBlockNumber {
+		return n.transactionIn(n.backend.HeaderByNumber(n.chain.Number(bn)), index)
+	}
+	if b := n.mode.PendingBlock(); b != nil && index < uint64(len(b.Transactions())) {
+		return placed{b.Transactions()[index], b.Header(), index}
+	}
+	return placed{}
+}
+
+func (n *node) transactionIn(block *types.Header, index uint64) placed {
+	if block == nil {
+		return placed{}
+	}
+	return placed{n.backend.TransactionAt(block.Hash(), index), block, index}
+}
+
+func (n *node) placedForm(p placed) *ethjson.Transaction {
+	if p.tx == nil {
 		return nil
 	}
-	return n.chain.Forms.Transaction(b.Transactions()[index], b.Header(), b.Hash(), index)
+	return n.chain.Forms.Transaction(p.tx, p.block, p.block.Hash(), p.index)
 }
 
 // GetTransactionReceipt returns the receipt of an included transaction. If the transaction is about to
@@ -188,20 +212,20 @@ func (api *blockAPI) GetRawTransactionByHash(hash common.Hash) (hexutil.Bytes, e
 // GetRawTransactionByBlockNumberAndIndex returns the encoding of a transaction by its place, "0x"
 // if there is none.
 func (api *blockAPI) GetRawTransactionByBlockNumberAndIndex(number gethrpc.BlockNumber, index hexutil.Uint) (hexutil.Bytes, error) {
-	return rawTransactionAt(api.blockOrPending(number), uint64(index))
+	return api.transactionByNumber(number, uint64(index)).encode()
 }
 
 // GetRawTransactionByBlockHashAndIndex returns the encoding of a transaction by its place, "0x" if
 // there is none.
 func (api *blockAPI) GetRawTransactionByBlockHashAndIndex(hash common.Hash, index hexutil.Uint) (hexutil.Bytes, error) {
-	return rawTransactionAt(api.backend.BlockByHash(hash), uint64(index))
+	return api.transactionIn(api.backend.HeaderByHash(hash), uint64(index)).encode()
 }
 
-func rawTransactionAt(b *types.Block, index uint64) (hexutil.Bytes, error) {
-	if b == nil || index >= uint64(len(b.Transactions())) {
+func (p placed) encode() (hexutil.Bytes, error) {
+	if p.tx == nil {
 		return nil, nil
 	}
-	return b.Transactions()[index].MarshalBinary()
+	return p.tx.MarshalBinary()
 }
 
 // GetBlockAccessList returns the accesses of a block's transactions to the state (EIP-7928). It is
@@ -237,7 +261,7 @@ func (api *blockAPI) GetTransactionBySenderAndNonce(ctx context.Context, account
 	}
 	for i, tx := range b.Transactions() {
 		if from, err := types.Sender(api.chain.Signer, tx); err == nil && from == account && tx.Nonce() == uint64(nonce) {
-			return api.transactionAt(b, uint64(i)), nil
+			return api.placedForm(placed{tx, b.Header(), uint64(i)}), nil
 		}
 	}
 	return nil, nil

@@ -6,7 +6,8 @@
 //	catalog         contracts, tokens, holders, and sums over blocks    catalog.go, series.go
 //
 // The indexes are keys in the ledger's store, beside the blocks. The ledger adds each block with a
-// [Writer], and answers queries with a [Reader]. Only the catalog is optional.
+// [Writer], and answers queries with a [Reader]. Only the catalog is optional. [StoredBody] and
+// [StoredReceipts] find single transactions and receipts within a block.
 //
 // Invariants:
 //

@@ -178,7 +178,7 @@ func eachLog(receipts []byte, f func(*storedLog, logSpot) error) error {
 	var stored storedLog
 	for at := (logSpot{}); len(rest) > 0; at.transaction++ {
 		var logs []byte
-		if logs, rest, err = splitReceipt(rest); err != nil {
+		if _, logs, rest, err = splitReceipt(rest); err != nil {
 			return err
 		}
 		for ; len(logs) > 0; at.index++ {
@@ -192,18 +192,6 @@ func eachLog(receipts []byte, f func(*storedLog, logSpot) error) error {
 		}
 	}
 	return nil
-}
-
-// splitReceipt returns the logs of the first receipt, and the other receipts.
-func splitReceipt(receipts []byte) (logs, rest []byte, err error) {
-	fields, rest, err := rlp.SplitList(receipts)
-	if err == nil {
-		fields, err = skip(fields, 2)
-	}
-	if err == nil {
-		logs, _, err = rlp.SplitList(fields)
-	}
-	return logs, rest, err
 }
 
 // logMemory allocates many logs at once.
@@ -249,12 +237,9 @@ func setTimes(logs []*types.Log, header []byte) error {
 	return err
 }
 
-// setTxHashes hashes only the transactions of these logs. A body is [[transaction, …], …].
+// setTxHashes hashes only the transactions of these logs.
 func setTxHashes(logs []*types.Log, body []byte) error {
-	txs, _, err := rlp.SplitList(body)
-	if err == nil {
-		txs, _, err = rlp.SplitList(txs)
-	}
+	txs, err := transactionsOf(body)
 	if err != nil {
 		return err
 	}
@@ -265,12 +250,9 @@ func setTxHashes(logs []*types.Log, body []byte) error {
 			if txs, err = skip(txs, l.TxIndex-next); err != nil {
 				return err
 			}
-			kind, tx, rest, err := rlp.Split(txs)
+			tx, rest, err := splitTransaction(txs)
 			if err != nil {
 				return err
-			}
-			if kind == rlp.List { // a legacy transaction has no envelope (EIP-2718)
-				tx = txs[:len(txs)-len(rest)]
 			}
 			hash, txs, next = crypto.Keccak256Hash(tx), rest, l.TxIndex+1
 		}

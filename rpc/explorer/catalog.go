@@ -93,9 +93,10 @@ func (api *catalogAPI) Contracts(ctx context.Context, cursor *hexutil.Bytes, lim
 	list := make([]listedContract, len(places))
 	err = api.chain.Read(ctx, nil, func(st *state.StateDB) {
 		for i, p := range places {
-			b := api.chain.BlockByNumber(p.Block)
+			h := api.chain.HeaderByNumber(p.Block)
+			tx := api.chain.TransactionAt(h.Hash(), uint64(p.Transaction))
 			list[i] = listedContract{
-				p.Contract, api.contractName(st, p.Contract), p.Creator, b.Transactions()[p.Transaction].Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(foreign.Seconds(b.Header())),
+				p.Contract, api.contractName(st, p.Contract), p.Creator, tx.Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(foreign.Seconds(h)),
 			}
 		}
 	})

@@ -214,11 +214,11 @@ func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, fr
 func (api *otsAPI) marshalSearch(found []index.TransactionPlace, first, last bool) *otsSearch {
 	result := &otsSearch{Txs: []*ethjson.Transaction{}, Receipts: []*timeReceipt{}, FirstPage: first, LastPage: last}
 	for _, at := range found {
-		b := api.chain.BlockByNumber(at.Block)
-		tx := b.Transactions()[at.Index]
-		result.Txs = append(result.Txs, api.chain.Forms.Transaction(tx, b.Header(), b.Hash(), uint64(at.Index)))
-		r := api.chain.Forms.Receipt(api.chain.ReceiptsByHash(b.Hash())[at.Index], tx)
-		result.Receipts = append(result.Receipts, &timeReceipt{r, foreign.Seconds(b.Header())})
+		h, i := api.chain.HeaderByNumber(at.Block), uint64(at.Index)
+		hash := h.Hash()
+		tx := api.chain.TransactionAt(hash, i)
+		result.Txs = append(result.Txs, api.chain.Forms.Transaction(tx, h, hash, i))
+		result.Receipts = append(result.Receipts, &timeReceipt{api.chain.Forms.Receipt(api.chain.ReceiptAt(hash, i), tx), foreign.Seconds(h)})
 	}
 	return result
 }

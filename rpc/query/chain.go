@@ -41,6 +41,9 @@ type Ledger interface {
 	ReceiptsByHash(hash common.Hash) types.Receipts
 	// Transaction returns an included transaction and its place.
 	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
+	// TransactionAt and ReceiptAt return one element of a block, or nil, without decoding the others.
+	TransactionAt(block common.Hash, index uint64) *types.Transaction
+	ReceiptAt(block common.Hash, index uint64) *types.Receipt
 	// OpenTransaction returns a transaction that is executed and waits for the end of its block, or nil.
 	OpenTransaction(hash common.Hash) *types.Transaction
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
@@ -135,11 +138,11 @@ func (c *Chain) ReceiptOf(hash common.Hash) *ethjson.Receipt {
 	if !ok {
 		return nil
 	}
-	receipts := c.ReceiptsByHash(blockHash)
-	if index >= uint64(len(receipts)) {
+	r := c.ReceiptAt(blockHash, index)
+	if r == nil {
 		return nil
 	}
-	return c.Forms.Receipt(receipts[index], tx)
+	return c.Forms.Receipt(r, tx)
 }
 
 // CheckBody returns an error for the block of a state dump, if it had transactions. The node has only

@@ -26,7 +26,7 @@ var (
 		"cmd":       8_700,
 		"consensus": 44_500,
 		"contracts": 500,
-		"ledger":    23_300,
+		"ledger":    23_600,
 		"node":      21_500,
 		"rpc":       23_500,
 		"test":      7_100,

@@ -69,7 +69,11 @@ func TestImport(t *testing.T) {
 	require.Equal(t, c.blocks[headBlock-1].Hash(), l.CurrentHeader().Hash())
 	for _, b := range c.blocks {
 		require.Equal(t, b.Hash(), l.HeaderByNumber(b.NumberU64()).Hash())
-		require.Len(t, l.ReceiptsByHash(b.Hash()), len(b.Transactions()))
+		single := types.Receipts{} // first, because they would come from the cache afterwards
+		for i := range b.Transactions() {
+			single = append(single, l.ReceiptAt(b.Hash(), uint64(i)))
+		}
+		require.Equal(t, l.ReceiptsByHash(b.Hash()), single)
 		for i, tx := range b.Transactions() {
 			sender, err := types.Sender(types.LatestSigner(l.ChainConfig()), tx)
 			require.NoError(t, err)

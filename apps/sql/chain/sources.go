@@ -27,6 +27,9 @@ type Ledger interface {
 	BlockByNumber(number uint64) *types.Block
 	ReceiptsByHash(hash common.Hash) types.Receipts
 	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
+	// TransactionAt and ReceiptAt return one element of a block, or nil, without decoding the others.
+	TransactionAt(block common.Hash, index uint64) *types.Transaction
+	ReceiptAt(block common.Hash, index uint64) *types.Receipt
 	// AccountTransactions returns the transactions in the blocks [from, to] that involve an
 	// account, by whole blocks, until it has at least limit. more reports whether others follow.
 	AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []Place, more bool, err error)

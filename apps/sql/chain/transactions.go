@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"fmt"
 	"math/big"
 	"slices"
 
@@ -32,35 +33,69 @@ var transactionsTable = &table{
 		{"gas_price", exact, none}, {"input", hexa, none}, {"selector", hexa, none}, {"type", whole, none},
 	},
 	open: func(f *filter) (rows, error) {
-		return openTransactions(f, txHash, []int{txFrom, txTo}, func(b *types.Block, i int) row {
-			return &transactionRow{f.View, b, b.Transactions()[i], i}
+		return openTransactions(f, txHash, []int{txFrom, txTo}, rowSource[types.Transaction]{
+			one: f.chain.Ledger.TransactionAt,
+			all: func(b *types.Block) []*types.Transaction { return b.Transactions() },
+			row: func(h *types.Header, i int, tx *types.Transaction) row { return &transactionRow{f.View, h, tx, i} },
 		})
 	},
 }
 
+// A rowSource reads a table with one row for each transaction. one and all return nil if they fail.
+type rowSource[T any] struct {
+	one func(block common.Hash, index uint64) *T
+	all func(block *types.Block) []*T
+	row func(block *types.Header, index int, value *T) row
+}
+
+// at returns the rows at some places that an index has named.
+func (s rowSource[T]) at(ledger Ledger, places ...Place) (found []row, err error) {
+	var h *types.Header
+	var hash common.Hash
+	for _, p := range places {
+		if h == nil || h.Number.Uint64() != p.Block {
+			if h = ledger.HeaderByNumber(p.Block); h == nil {
+				return nil, fmt.Errorf("block %d cannot be read", p.Block)
+			}
+			hash = h.Hash()
+		}
+		value := s.one(hash, uint64(p.Index))
+		if value == nil {
+			return nil, fmt.Errorf("transaction %d of block %d cannot be read", p.Index, p.Block)
+		}
+		found = append(found, s.row(h, p.Index, value))
+	}
+	return found, nil
+}
+
 // openTransactions returns a row for each transaction that f selects. The search uses a condition
 // on the column hash, or else on a column in accounts.
-func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.Block, i int) row) (rows, error) {
+func openTransactions[T any](f *filter, hash int, accounts []int, source rowSource[T]) (rows, error) {
 	ledger := f.chain.Ledger
 	if hashes := wanted(f, hash, common.BytesToHash); hashes != nil {
 		number, index, found, err := f.locate(hashes[0])
 		if !found {
 			return noRows{}, err
 		}
-		return &listed{newRow(ledger.BlockByNumber(number), int(index))}, nil
+		page, err := source.at(ledger, Place{Block: number, Index: int(index)})
+		return new(listed(page)), err
 	}
 	for _, column := range accounts {
 		if addresses := wanted(f, column, common.BytesToAddress); addresses != nil {
-			return ofAccount(f, addresses[0], newRow), nil
+			return ofAccount(f, addresses[0], source), nil
 		}
 	}
 	return inBlocks(f, func(number uint64) (all []row, err error) {
 		block := ledger.BlockByNumber(number)
-		if block == nil {
+		if block == nil || len(block.Transactions()) == 0 {
 			return nil, nil
 		}
-		for i := range block.Transactions() {
-			all = append(all, newRow(block, i))
+		h, values := block.Header(), source.all(block)
+		if len(values) != len(block.Transactions()) {
+			return nil, fmt.Errorf("block %d cannot be read", number)
+		}
+		for i, value := range values {
+			all = append(all, source.row(h, i, value))
 		}
 		return all, nil
 	}), nil
@@ -112,7 +147,7 @@ const (
 )
 
 // ofAccount returns the transactions that involve an account.
-func ofAccount(f *filter, account common.Address, newRow func(b *types.Block, i int) row) rows {
+func ofAccount[T any](f *filter, account common.Address, source rowSource[T]) rows {
 	first, last := f.blocks()
 	limit := firstPage
 	return &paged{read: func() (page []row, more bool, err error) {
@@ -124,25 +159,19 @@ func ofAccount(f *filter, account common.Address, newRow func(b *types.Block, i 
 			return nil, false, err
 		}
 		limit = pageSize
-		var block *types.Block
-		for _, p := range places {
-			if block == nil || block.NumberU64() != p.Block {
-				block = f.chain.Ledger.BlockByNumber(p.Block)
-			}
-			page = append(page, newRow(block, p.Index))
-		}
+		page, err = source.at(f.chain.Ledger, places...)
 		if end := int64(places[len(places)-1].Block); f.newestFirst {
 			last = end - 1
 		} else {
 			first = end + 1
 		}
-		return page, more, nil
+		return page, more, err
 	}}
 }
 
 type transactionRow struct {
 	view  *View
-	block *types.Block
+	block *types.Header
 	tx    *types.Transaction
 	index int
 }
@@ -150,13 +179,13 @@ type transactionRow struct {
 func (r *transactionRow) value(column int) any {
 	switch column {
 	case txBlock:
-		return r.block.NumberU64()
+		return r.block.Number.Uint64()
 	case txIndex:
 		return r.index
 	case txHash:
 		return r.tx.Hash()
 	case txMoment:
-		return timeOf(r.block.Time())
+		return timeOf(r.block.Time)
 	case txFrom:
 		return senderOf(r.view, r.block, r.tx)
 	case txTo:
@@ -183,8 +212,8 @@ func (r *transactionRow) value(column int) any {
 	return int(r.tx.Type())
 }
 
-func senderOf(v *View, b *types.Block, tx *types.Transaction) any {
-	signer := types.MakeSigner(v.chain.Ledger.ChainConfig(), b.Number(), b.Time())
+func senderOf(v *View, h *types.Header, tx *types.Transaction) any {
+	signer := types.MakeSigner(v.chain.Ledger.ChainConfig(), h.Number, h.Time)
 	from, err := types.Sender(signer, tx)
 	if err != nil {
 		return err
@@ -193,12 +222,12 @@ func senderOf(v *View, b *types.Block, tx *types.Transaction) any {
 }
 
 // effectivePrice returns what the transaction paid for a unit of gas, in wei.
-func effectivePrice(b *types.Block, tx *types.Transaction) *big.Int {
-	if b.BaseFee() == nil {
+func effectivePrice(h *types.Header, tx *types.Transaction) *big.Int {
+	if h.BaseFee == nil {
 		return tx.GasPrice()
 	}
-	tip, _ := tx.EffectiveGasTip(b.BaseFee()) // an included transaction pays at least the base fee
-	return tip.Add(tip, b.BaseFee())
+	tip, _ := tx.EffectiveGasTip(h.BaseFee) // an included transaction pays at least the base fee
+	return tip.Add(tip, h.BaseFee)
 }
 
 const (
@@ -220,12 +249,10 @@ var receiptsTable = &table{
 		{"gas_used", whole, none}, {"cumulative_gas_used", whole, none}, {"fee", exact, none}, {"contract_address", hexa, none}, {"logs", whole, none},
 	},
 	open: func(f *filter) (rows, error) {
-		var receipts types.Receipts
-		return openTransactions(f, receiptHash, nil, func(b *types.Block, i int) row {
-			if len(receipts) == 0 || receipts[0].BlockHash != b.Hash() {
-				receipts = f.chain.Ledger.ReceiptsByHash(b.Hash())
-			}
-			return receiptRow{receipts[i]}
+		return openTransactions(f, receiptHash, nil, rowSource[types.Receipt]{
+			one: f.chain.Ledger.ReceiptAt,
+			all: func(b *types.Block) []*types.Receipt { return f.chain.Ledger.ReceiptsByHash(b.Hash()) },
+			row: func(_ *types.Header, _ int, r *types.Receipt) row { return receiptRow{r} },
 		})
 	},
 }
