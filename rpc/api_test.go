@@ -23,6 +23,7 @@ import (
 
 	logconsensus "ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 )
@@ -401,6 +402,34 @@ func TestFeeHistory(t *testing.T) {
 	require.Equal(t, "[[1 1 1 1 1] [10 10 20 30 40]]", fmt.Sprint(h.Reward))
 	require.Equal(t, "[7 7 7]", fmt.Sprint(h.BaseFee))
 	require.Equal(t, []float64{21_000. / testGasLimit, 84_000. / testGasLimit}, h.GasUsedRatio)
+}
+
+// countedReads counts the reads of whole blocks' receipts.
+type countedReads struct {
+	*testChain
+	reads int
+}
+
+func (c *countedReads) ReceiptsByHash(hash common.Hash) types.Receipts {
+	c.reads++
+	return c.testChain.ReceiptsByHash(hash)
+}
+
+// TestWalletsReadNoWholeBlocks: the cost of a wallet's regular calls does not grow with the blocks.
+func TestWalletsReadNoWholeBlocks(t *testing.T) {
+	chain := &countedReads{testChain: newChain(t, true)}
+	s := newService(t, chain, chain.Pool(), nil, Options{}, jsonrpc.Options{})
+	chain.mine(alice.transfer(0))
+	require.Contains(t, askService(t, s, "eth_getTransactionReceipt", alice.transfer(0).Hash()), `"status":"0x1"`)
+	require.Zero(t, chain.reads)
+
+	history := func(percentiles ...float64) string {
+		return askService(t, s, "eth_feeHistory", 1, "latest", percentiles)
+	}
+	first := history(50)
+	require.Equal(t, first, history(50))
+	require.Equal(t, 1, chain.reads)
+	require.NotEqual(t, first, history(5, 50))
 }
 
 // TestBaseFeeChanges lowers and raises the base fee like a reconfiguration. Before any block has

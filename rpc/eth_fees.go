@@ -6,6 +6,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	gethmath "github.com/ethereum/go-ethereum/common/math"
 	"github.com/ethereum/go-ethereum/consensus/misc/eip4844"
@@ -21,6 +22,15 @@ const maxPercentiles = 100
 // feeAPI has the eth_ methods about fees. The base fee is a parameter of the ledger that only a
 // reconfiguration changes, so there is nothing to predict. Transactions are included without a tip.
 type feeAPI struct{ *node }
+
+// A block's rewards need all of its transactions and receipts, and wallets ask for the same ones again and again.
+// So the node keeps the results, as go-ethereum does.
+const cachedRewards = 2048
+
+type rewardKey struct {
+	block       common.Hash
+	percentiles string
+}
 
 // GasPrice returns the base fee, which is the lowest possible gas price. A development chain adds its
 // tip.
@@ -138,12 +148,17 @@ func (n *node) addBlock(answer *feeHistory, number uint64, percentiles []float64
 	if len(percentiles) == 0 {
 		return nil
 	}
-	hash := h.Hash()
-	b, receipts := n.backend.BlockByHash(hash), n.backend.ReceiptsByHash(hash)
-	if b == nil || len(b.Transactions()) != len(receipts) {
-		return ethjson.ErrHeaderNotFound
+	key := rewardKey{h.Hash(), fmt.Sprint(percentiles)}
+	tips, ok := n.rewards.Get(key)
+	if !ok {
+		b, receipts := n.backend.BlockByHash(key.block), n.backend.ReceiptsByHash(key.block)
+		if b == nil || len(b.Transactions()) != len(receipts) {
+			return ethjson.ErrHeaderNotFound
+		}
+		tips = rewards(b, receipts, percentiles)
+		n.rewards.Add(key, tips)
 	}
-	answer.Reward = append(answer.Reward, rewards(b, receipts, percentiles))
+	answer.Reward = append(answer.Reward, tips)
 	return nil
 }
 
@@ -161,10 +176,10 @@ func rewards(b *types.Block, receipts types.Receipts, percentiles []float64) []*
 		tip *big.Int
 		gas uint64
 	}
-	all := make([]paid, len(receipts))
+	all, fee := make([]paid, len(receipts)), baseFee(b.Header())
 	for i, tx := range b.Transactions() {
-		tip := ethjson.EffectiveGasPrice(tx, baseFee(b.Header()))
-		all[i] = paid{new(big.Int).Sub(tip, baseFee(b.Header())), receipts[i].GasUsed}
+		tip := ethjson.EffectiveGasPrice(tx, fee)
+		all[i] = paid{new(big.Int).Sub(tip, fee), receipts[i].GasUsed}
 	}
 	slices.SortStableFunc(all, func(a, b paid) int { return a.tip.Cmp(b.tip) })
 	tips := make([]*hexutil.Big, len(percentiles))

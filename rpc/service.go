@@ -6,6 +6,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
@@ -36,6 +37,7 @@ type node struct {
 	chain   *query.Chain
 	hub     *hub
 	filters *filter.Table
+	rewards *lru.Cache[rewardKey, []*hexutil.Big]
 	metrics *metrics
 	started uint64 // head when the service was made, for eth_syncing
 }
@@ -52,6 +54,7 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 		return nil, fmt.Errorf("rpc metrics: %w", err)
 	}
 	n := &node{rpc: server, backend: backend, pool: pool, log: log, opts: opts, mode: opts.Mode, metrics: m, started: backend.CurrentHeader().Number.Uint64()}
+	n.rewards = lru.NewCache[rewardKey, []*hexutil.Big](cachedRewards)
 	if n.mode == nil {
 		n.mode = production{n}
 	}
