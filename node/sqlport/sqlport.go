@@ -145,6 +145,10 @@ type chainLedger struct {
 	contracts *registry.Registry
 }
 
+func (l chainLedger) SignerOf(h *types.Header) types.Signer {
+	return l.Executor().SignerOf(h.Number, h.Time)
+}
+
 // omitted returns the parts of logs that a query does not need.
 func omitted(q chain.LogQuery) (parts index.LogParts) {
 	if !q.Content {

@@ -210,3 +210,21 @@ func TestSeesOwnBlock(t *testing.T) {
 		require.Equal(t, r.BlockNumber.Int64(), value[int64](t, c, "SELECT max(number) FROM chain.blocks"))
 	}
 }
+
+// TestTransactionsOfAnAccount: an impersonated sender has many transactions in one block, and one in the next.
+func TestTransactionsOfAnAccount(t *testing.T) {
+	n, sender := startNode(t, "--auto-impersonate", "--base-fee", "0"), common.Address{0xab}
+	call := func(method string, args ...any) { require.NoError(t, n.Client.Client().Call(nil, method, args...)) }
+	call("evm_setAutomine", false)
+	var nonces []int64
+	for _, count := range []int{300, 1} {
+		call("eth_sendTransaction", map[string]any{"from": n.accounts[1], "to": n.accounts[2], "gas": "0x5208"})
+		for range count {
+			call("eth_sendTransaction", map[string]any{"from": sender, "to": n.accounts[2], "gas": "0x5208"})
+			nonces = append(nonces, int64(len(nonces)))
+		}
+		call("evm_mine")
+	}
+	const query = `SELECT nonce FROM chain.transactions WHERE "from" = $1 ORDER BY block_number, transaction_index`
+	require.Equal(t, nonces, values(t, n.connect(t), query, sender.Hex()))
+}

@@ -11,7 +11,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
@@ -20,7 +19,8 @@ import (
 // Ledger is what the tables of the schemas chain and events read. Its methods may be called
 // concurrently, and see only published blocks.
 type Ledger interface {
-	ChainConfig() *params.ChainConfig
+	// SignerOf returns the signer that recovers the senders in a block, also impersonated ones.
+	SignerOf(block *types.Header) types.Signer
 	CurrentHeader() *types.Header
 	HeaderByNumber(number uint64) *types.Header
 	HeaderByHash(hash common.Hash) *types.Header

@@ -48,22 +48,49 @@ type rowSource[T any] struct {
 	row func(block *types.Header, index int, value *T) row
 }
 
-// at returns the rows at some places that an index has named.
+// inBlock returns all rows of a block.
+func (s rowSource[T]) inBlock(ledger Ledger, number uint64) (all []row, err error) {
+	block := ledger.BlockByNumber(number)
+	if block == nil || len(block.Transactions()) == 0 {
+		return nil, nil
+	}
+	h, values := block.Header(), s.all(block)
+	if len(values) != len(block.Transactions()) {
+		return nil, fmt.Errorf("block %d cannot be read", number)
+	}
+	for i, value := range values {
+		all = append(all, s.row(h, i, value))
+	}
+	return all, nil
+}
+
+// manyRows is the number of rows from which it is cheaper to decode their whole block.
+const manyRows = 256
+
+// at returns the rows at some places that an index has named. The places of a block are adjacent.
 func (s rowSource[T]) at(ledger Ledger, places ...Place) (found []row, err error) {
 	var h *types.Header
 	var hash common.Hash
-	for _, p := range places {
+	var all []row
+	for i, p := range places {
 		if h == nil || h.Number.Uint64() != p.Block {
 			if h = ledger.HeaderByNumber(p.Block); h == nil {
 				return nil, fmt.Errorf("block %d cannot be read", p.Block)
 			}
-			hash = h.Hash()
+			hash, all = h.Hash(), nil
+			if i+manyRows < len(places) && places[i+manyRows].Block == p.Block {
+				if all, err = s.inBlock(ledger, p.Block); err != nil {
+					return nil, err
+				}
+			}
 		}
-		value := s.one(hash, uint64(p.Index))
-		if value == nil {
+		if p.Index < len(all) {
+			found = append(found, all[p.Index])
+		} else if value := s.one(hash, uint64(p.Index)); value != nil {
+			found = append(found, s.row(h, p.Index, value))
+		} else {
 			return nil, fmt.Errorf("transaction %d of block %d cannot be read", p.Index, p.Block)
 		}
-		found = append(found, s.row(h, p.Index, value))
 	}
 	return found, nil
 }
@@ -85,20 +112,7 @@ func openTransactions[T any](f *filter, hash int, accounts []int, source rowSour
 			return ofAccount(f, addresses[0], source), nil
 		}
 	}
-	return inBlocks(f, func(number uint64) (all []row, err error) {
-		block := ledger.BlockByNumber(number)
-		if block == nil || len(block.Transactions()) == 0 {
-			return nil, nil
-		}
-		h, values := block.Header(), source.all(block)
-		if len(values) != len(block.Transactions()) {
-			return nil, fmt.Errorf("block %d cannot be read", number)
-		}
-		for i, value := range values {
-			all = append(all, source.row(h, i, value))
-		}
-		return all, nil
-	}), nil
+	return inBlocks(f, func(number uint64) ([]row, error) { return source.inBlock(ledger, number) }), nil
 }
 
 // locate returns the place of a transaction, if f selects its block. If the snapshot has the transaction in its
@@ -213,8 +227,7 @@ func (r *transactionRow) value(column int) any {
 }
 
 func senderOf(v *View, h *types.Header, tx *types.Transaction) any {
-	signer := types.MakeSigner(v.chain.Ledger.ChainConfig(), h.Number, h.Time)
-	from, err := types.Sender(signer, tx)
+	from, err := types.Sender(v.chain.Ledger.SignerOf(h), tx)
 	if err != nil {
 		return err
 	}
