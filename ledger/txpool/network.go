@@ -132,7 +132,7 @@ func (p *Pool) Current(ctx context.Context, q Query) error {
 	select {
 	case <-p.running:
 	case <-bounded.Done():
-		return cmp.Or(ctx.Err(), errors.New("this node is starting, and does not know the newest transactions yet"))
+		return cmp.Or(ctx.Err(), errors.New("this node is starting, or has had no quorum since its start, so it does not know the newest transactions"))
 	}
 	p.Sync(ctx, q)
 	heads := make(map[nodeID]uint64)
