@@ -36,11 +36,7 @@ func TestCommandLines(t *testing.T) {
 				testenv.ShardOnly(t)
 			}
 			run := func(address string) string {
-				printed := mask(strings.ReplaceAll(command(t, c.program(t, address), c.commands, c.last), address, "ADDRESS"))
-				lines := strings.Split(printed, "\n") // sorted, because another thread prints events
-				slices.Sort(lines)
-				printed = strings.Join(lines, "\n")
-				return printed
+				return sortedLines(strings.ReplaceAll(command(t, c.program(t, address), c.commands, c.last), address, "ADDRESS"))
 			}
 			want := run(zookeeper.Start(t, 1)[0].Address)
 			require.Contains(t, want, "/tests")
@@ -51,6 +47,21 @@ func TestCommandLines(t *testing.T) {
 			}
 		})
 	}
+}
+
+// mainThread matches the lines of cli_mt's main thread. Its other thread prints a line in several
+// pieces, so these may land in the middle of one.
+var mainThread = regexp.MustCompile(`(Creating \[|Error -\d+ for |session Id = |Quitting\.\.\.).*\n`)
+
+// sortedLines returns a program's masked output in a form that does not depend on the turns of its threads.
+func sortedLines(printed string) string {
+	printed = strings.Join(mainThread.FindAllString(printed, -1), "") + mainThread.ReplaceAllString(printed, "")
+	return strings.Join(slices.Sorted(strings.SplitSeq(mask(printed), "\n")), "\n")
+}
+
+func TestSortedLines(t *testing.T) {
+	const event, failure = "Watcher SESSION_EVENT state = CONNECTED_STATE", "Error -101 for /tests/later\n"
+	require.Equal(t, failure+event, strings.TrimSpace(sortedLines(event+failure+"\n")))
 }
 
 // command gives commands to a program, and returns what it prints. The program has to quit only after
