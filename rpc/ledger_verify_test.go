@@ -49,7 +49,7 @@ func TestVerify(t *testing.T) {
 // TestVerifyOnDisk is TestVerify with a ledger on disk.
 func TestVerifyOnDisk(t *testing.T) {
 	testenv.NotShort(t)
-	l := newLongChain(t, Options{})
+	l := newLongChain(t, Options{TraceTimeout: time.Hour}) // at its time limit, the method reports fewer blocks
 	l.grow(t, 150)
 	var v ledgerVerification
 	require.NoError(t, json.Unmarshal(call(t, l.client, "ledger_verify", "earliest", "latest"), &v))
