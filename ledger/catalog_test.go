@@ -134,8 +134,8 @@ func (h *catalogHistory) check(t testing.TB, l *ledger.Ledger) {
 		require.NoError(t, err)
 		require.True(t, ok)
 		require.Equal(t, token, one)
-		h.checkTransfers(t, l, token.Address)
 	}
+	h.checkTransfers(t, l)
 	_, ok, err := l.Token(address(0))
 	require.NoError(t, err)
 	require.False(t, ok)
@@ -143,27 +143,34 @@ func (h *catalogHistory) check(t testing.TB, l *ledger.Ledger) {
 }
 
 // checkTransfers compares the numbers of transfers with a scan of all receipts.
-func (h *catalogHistory) checkTransfers(t testing.TB, l *ledger.Ledger, token common.Address) {
+func (h *catalogHistory) checkTransfers(t testing.TB, l *ledger.Ledger) {
 	t.Helper()
-	var times, want []uint64
-	sum := uint64(0)
+	var times []uint64
+	want, sums := map[common.Address][]uint64{}, map[common.Address]uint64{}
+	sample := func(time uint64) {
+		times = append(times, time)
+		for _, token := range h.tokens {
+			want[token.Address] = append(want[token.Address], sums[token.Address])
+		}
+	}
 	for n := uint64(1); n <= uint64(h.blocks); n++ {
 		b := l.BlockByNumber(n)
 		if len(times) == 0 || times[len(times)-1] != b.Time() {
-			times, want = append(times, b.Time()), append(want, sum)
+			sample(b.Time())
 		}
 		for _, r := range l.ReceiptsByHash(b.Hash()) {
 			for _, one := range r.Logs {
-				if one.Address == token {
-					sum++
-				}
+				sums[one.Address]++
 			}
 		}
 	}
-	got, err := l.Transfers(t.Context(), token, append(times, 1<<62))
-	require.NoError(t, err)
-	require.Equal(t, append(want, sum), got)
-	require.NotZero(t, sum)
+	sample(1 << 62)
+	for _, token := range h.tokens {
+		got, err := l.Transfers(t.Context(), token.Address, times)
+		require.NoError(t, err)
+		require.Equal(t, want[token.Address], got)
+		require.NotZero(t, sums[token.Address])
+	}
 }
 
 // checkSeries compares the series with a scan of all blocks.
