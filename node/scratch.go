@@ -37,3 +37,6 @@ type scratchFile struct{ vfs.File }
 func (scratchFile) Sync() error                         { return nil }
 func (scratchFile) SyncData() error                     { return nil }
 func (scratchFile) SyncTo(int64) (full bool, err error) { return true, nil }
+
+// Fd hides the descriptor, so that the log does not write the file back by itself.
+func (scratchFile) Fd() uintptr { return vfs.InvalidFd }

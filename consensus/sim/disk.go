@@ -72,7 +72,7 @@ type fresh struct {
 
 func (f fresh) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
-	if err == nil && strings.HasSuffix(name, ".log") {
+	if err == nil && strings.Contains(name, ".log") { // also its mirror
 		file = logFile{file, f.d}
 	}
 	return file, err
@@ -237,6 +237,8 @@ func tear(logDir string, synced, all *vfs.MemFS, dice uint64) {
 		case strings.HasSuffix(name, ".log"):
 			logs++
 			which = fmt.Sprintf("log %d", logs)
+		case strings.Contains(name, ".log."): // comes just before its log
+			which = fmt.Sprintf("mirror %d", logs+1)
 		case pebbles(name):
 			continue
 		}
@@ -248,7 +250,7 @@ func tear(logDir string, synced, all *vfs.MemFS, dice uint64) {
 
 // pebbles reports whether a file is one of pebble's, other than a write-ahead log.
 func pebbles(name string) bool {
-	return slices.ContainsFunc([]string{".sst", ".blob", ".dbtmp"}, func(s string) bool { return strings.HasSuffix(name, s) }) ||
+	return slices.ContainsFunc([]string{".sst", ".parity", ".blob", ".dbtmp"}, func(s string) bool { return strings.HasSuffix(name, s) }) ||
 		slices.ContainsFunc([]string{"MANIFEST-", "OPTIONS-", "marker.", "LOCK"}, func(s string) bool { return strings.HasPrefix(name, s) })
 }
 

@@ -12,7 +12,8 @@
 // One pebble instance holds the whole log, except for large payloads. A key is one byte, followed by
 // an eight-byte number for the kinds that have one:
 //
-//	'f'            version = 10 | network id 32 | W 8
+//	'f'            version = 10, or 11 with a fence | network id 32 | W 8
+//	'g'            fence: epoch 8 | recovery count 8 | the engine's bound, 8 for each number
 //	's' epoch      segment
 //	'a' epoch      position: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed
@@ -20,6 +21,7 @@
 //	'j' lsn        payload, if it has at least 1 KiB; the entry then has its hash and the flag 4
 //	'l' lsn        instead of 'j', if the payload has at least 128 KiB: the number of its file 8
 //	'h' number     hold on a file: number 8 | SHA-256 of the content 32 | key of an engine's value
+//	'q' number     parity of a file with a hold (redundant.Parity)
 //	'i' lsn        record key 16 | digest 32
 //	               kept for the last W entries and for all that are not trimmed
 //	't'            lsn 8 | digest 32: the trim point; absent if nothing was trimmed
@@ -38,7 +40,7 @@
 // payloads. Large payloads are apart so that an application that applies the log alone reads only its
 // own. The digests lie with them so that a read can begin anywhere.
 //
-// Beside pebble's files lies one of ours, `synced`. See "The end of the write-ahead log".
+// Beside pebble's files lie their mirrors and parities (package redundant), and the SyncMarker `synced`:
 //
 //	version = 1 | next lsn 8 | digest before it 32 | CRC-32C of these 4
 //
@@ -54,7 +56,7 @@
 //	Trim, DropPayloads, Recover ─► 'l' is deleted
 //	neither is left  the store is synced ─► the file is removed
 //
-// So after any crash, each stored number has its file. Open refuses a log that lacks a file, and
+// So after any crash, each stored number has its file. Open notes a missing file as damage, and
 // removes the files without a stored number. A file belongs to one entry at most.
 //
 // # Log state
@@ -72,18 +74,32 @@
 // The segment list in it is verified from the genesis on, by the administrators' signatures. The digests
 // are as trustworthy as their source: see LogState.Verify.
 //
+// # Damage
+//
+// A disk may change a bit, and lose, tear or misdirect a write. The store finds that when it opens, on
+// each read, and in a scrub (Store.Checks). It has three cures, and takes the first that helps
+// (after Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18):
+//
+//	damage                                  cure                          the node's votes
+//
+//	one place in a file of pebble, or in    mirror or parity, at once     stay
+//	a payload that an engine holds
+//	more, but only entries and payloads     Repair, from other copies     stay
+//	more, and other keys too                Reset, to an empty store      are lost: Fence
+//
+// For the last case, an engine tells the store a bound of its promises (Store.Promise). The bound goes
+// into the mirror with each write, so it is known without pebble. After a Reset, it is the engine's
+// fence: the node helps to elect no leader that lacks something up to the bound.
+//
 // # The end of the write-ahead log
 //
 // After a crash, the last write-ahead log may end in the middle of a batch. That batch was not
-// acknowledged, and is dropped. Synced data that has rotted must not be taken for such a torn
-// write. Pebble tells the two apart by the synced offsets in later chunks, but it looks for them
-// only from the next block of 32 KiB on. So it drops everything after a damaged place in the last
-// block. The store therefore keeps a SyncMarker: a file that says how far the log was
-// synced. It is overwritten after each synced commit and never synced itself. If the log ends
-// before the marker, the error is ErrCorrupt and names the first missing LSN.
+// acknowledged, and is dropped. Pebble would drop a damaged batch near the end in the same way, so the
+// mirror repairs the file before pebble reads it.
 //
-// One gap remains. After a power failure the marker is as old as the kernel's last write-back
-// (half a minute, by Linux's defaults). Rot in the last block goes unnoticed if the data is younger
-// than that. With several members, the others still have the entries. A clean Close leaves no such
-// gap, because it moves everything into tables, whose blocks have checksums.
+// If the file and its mirror have both lost their ends, only a SyncMarker can tell: a file that says how
+// far the log was synced. It is overwritten after each synced commit and never synced itself. If the log
+// ends before the marker, the error is ErrCorrupt and names the first missing LSN. The bound of the
+// promises is then lost too, so Damage reports nothing, and the node needs a new disk. After a power
+// failure, the marker is as old as the kernel's last write-back (half a minute, by Linux's defaults).
 package store

@@ -83,7 +83,7 @@ func (a *EngineArea) Get(k []byte) ([]byte, error) {
 	case errors.Is(err, pebble.ErrNotFound):
 		return nil, nil
 	case err != nil:
-		return nil, openError(err)
+		return nil, a.store.lost(openError(err))
 	case v == nil:
 		return []byte{}, nil
 	}
@@ -97,24 +97,15 @@ func (a *EngineArea) Scan(lo, hi []byte, f func(k, v []byte) error) error {
 		return err
 	}
 	defer a.store.leave()
-	it, err := a.store.db.NewIter(&pebble.IterOptions{LowerBound: a.key(lo), UpperBound: a.key(hi)})
-	if err != nil {
-		return openError(err)
+	var ended error
+	err := a.store.each(a.key(lo), a.key(hi), func(k, v []byte) error {
+		ended = f(k[len(a.prefix):], v)
+		return ended
+	})
+	if ended != nil {
+		return ended
 	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return openError(err)
-		}
-		if err := f(it.Key()[len(a.prefix):], v); err != nil {
-			return err
-		}
-	}
-	if err := it.Error(); err != nil {
-		return openError(err)
-	}
-	return nil
+	return a.store.lost(err)
 }
 
 // Write fills a batch and commits it atomically; with sync, it is durable when Write returns. The
@@ -136,6 +127,9 @@ func (a *EngineArea) Write(sync bool, fill func(*EngineBatch) error) error {
 	if err != nil {
 		return err
 	}
+	if batch.lifts {
+		a.store.fenceLifted()
+	}
 	return batch.committed()
 }
 
@@ -146,6 +140,7 @@ type EngineBatch struct {
 
 	files []payloadFile // see Refer
 	holds []*hold       // on these files
+	lifts bool          // see LiftFence
 }
 
 // Set stores the concatenation of the parts under a key.
@@ -196,21 +191,30 @@ func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err
 	case at.Observed:
 		return false, fmt.Errorf("%w: this node has observed epoch %d, so its engine cannot continue the epoch", consensus.ErrNotMember, seg.Epoch)
 	case entered == member:
+		r.store.Promise(seg)
 		return false, nil
 	case entered != 0:
 		return false, fmt.Errorf("%w: this disk belongs to %s in epoch %d, not to %s", consensus.ErrNotMember, seg.Spec.NameOf(entered), seg.Epoch, seg.Spec.NameOf(member))
+	}
+	fence, err := r.store.Fence(seg)
+	if err != nil {
+		return false, err
 	}
 	switch mayVote, err := r.store.MayVote(seg.Epoch); {
 	case err != nil:
 		return false, err
 	case !mayVote:
 		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and no permission to vote; it may have replaced a lost disk", consensus.ErrNotMember, seg.Epoch)
-	case at.Applied > 0 || at.Next > seg.Base:
+	case at.Applied > 0 || at.Next > seg.Base && fence == nil:
 		return false, fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", consensus.ErrNotMember, seg.Epoch)
 	}
+	r.store.Promise(seg)
 	return true, area.Write(true, func(b *EngineBatch) (err error) {
 		if !keep {
 			err = b.DeleteRange([]byte{0}, []byte{0xff}) // left by an abandoned preparation
+		}
+		if fence == nil { // the promises of earlier segments no longer matter
+			err = errors.Join(err, b.LiftFence())
 		}
 		id := binary.BigEndian.AppendUint64(nil, member)
 		return errors.Join(err, b.Set([]byte{keyMember}, []byte{version}, seg.Identity[:], id), b.Enter())

@@ -19,6 +19,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
+	"ledgerd/consensus/redundant"
 )
 
 // "Payload files" in doc.go has the design and its rules.
@@ -222,26 +223,44 @@ func (b *EngineBatch) Refer(k []byte, r consensus.Record) (reference []byte, err
 	n, bare := s.files.newNumber(), s.hashes.bare(r)
 	h := &hold{reference: append(n.encode(), bare.Dropped[:]...), key: b.area.key(k), record: bare.Key()}
 	b.files, b.holds = append(b.files, payloadFile{n, r.Payload}), append(b.holds, h)
-	return h.reference, h.set(b.b)
+	// No other node is known to have the payload yet, so the file needs a parity of its own.
+	return h.reference, errors.Join(h.set(b.b), b.b.Set(key(keyParity, n), redundant.Parity(r.Payload), nil))
 }
 
 // Resolve returns the payload that a reference from EngineBatch.Refer stands for. ErrCorrupt if its
-// file is missing or damaged. Resolve may be called during a Scan.
+// file is missing, or damaged beyond its parity. Resolve may be called during a Scan.
 func (a *EngineArea) Resolve(reference []byte) ([]byte, error) {
 	if len(reference) != referenceBytes {
 		return nil, fmt.Errorf("%w: reference to a payload of %d bytes", consensus.ErrCorrupt, len(reference))
 	}
-	n := fileNumber(binary.BigEndian.Uint64(reference))
-	switch payload, err := a.store.readFile(n); {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
-	case err != nil:
-		return nil, err
-	case sha256.Sum256(payload) != [sha256.Size]byte(reference[8:]):
-		return nil, fmt.Errorf("%w: the file %s has another hash than its payload", consensus.ErrCorrupt, a.store.payloadPath(n.name()))
-	default:
-		return payload, nil
+	s, n, hash := a.store, fileNumber(binary.BigEndian.Uint64(reference)), [sha256.Size]byte(reference[8:])
+	payload, err := s.readFile(n)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || sha256.Sum256(payload) == hash {
+		return payload, err
 	}
+	parity, _ := s.get(key(keyParity, n)) // the hash decides
+	if payload = redundant.Restore(payload, parity); sha256.Sum256(payload) == hash {
+		s.repaired(payloadDir + "/" + n.name())
+		return payload, s.rewriteFile(n, payload)
+	}
+	err = fmt.Errorf("%w: the file %s is missing, or has another hash than its payload", consensus.ErrCorrupt, s.payloadPath(n.name()))
+	s.files.mu.Lock()
+	defer s.files.mu.Unlock()
+	if h := s.files.mu.holds[n]; h != nil && !h.owned { // Repair mends the file of an entry
+		return nil, s.damaged(place{}, err)
+	}
+	return nil, err
+}
+
+// rewriteFile replaces the content of a damaged or missing file.
+func (s *Store) rewriteFile(n fileNumber, payload []byte) error {
+	s.files.writing.Lock()
+	defer s.files.writing.Unlock()
+	fresh := s.files.newNumber()
+	if err := s.writeFiles([]payloadFile{{fresh, payload}}); err != nil {
+		return err
+	}
+	return errors.Join(s.opts.FS.Rename(s.payloadPath(fresh.name()), s.payloadPath(n.name())), disk.SyncDir(s.opts.FS, s.payloadPath()))
 }
 
 // writeFiles writes the files of the batch, before it is committed, and offers them to Apply.
@@ -319,7 +338,7 @@ func (s *Store) sweep() error {
 	if len(ended) > 0 {
 		err := s.write(false, func(b *pebble.Batch) (err error) {
 			for _, h := range ended {
-				err = errors.Join(err, b.Delete(key(keyHold, h.number()), nil))
+				err = errors.Join(err, b.Delete(key(keyHold, h.number()), nil), b.Delete(key(keyParity, h.number()), nil))
 			}
 			return err
 		})
@@ -391,15 +410,15 @@ func (s *Store) removeFiles(files []fileNumber) error {
 	}
 	var failed error
 	for _, n := range files {
-		if err := s.opts.FS.Remove(s.payloadPath(n.name())); failed == nil {
+		if err := s.opts.FS.Remove(s.payloadPath(n.name())); failed == nil && !errors.Is(err, fs.ErrNotExist) {
 			failed = err
 		}
 	}
 	return failed
 }
 
-// loadFiles reads the holds, and removes the files that nothing refers to. ErrCorrupt if a file is
-// missing.
+// loadFiles reads the holds, and removes the files that nothing refers to. It notes the entries whose
+// files are missing as damaged.
 func (s *Store) loadFiles() error {
 	names, err := s.opts.FS.List(s.payloadPath())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -417,12 +436,9 @@ func (s *Store) loadFiles() error {
 		if len(v) < referenceBytes || binary.BigEndian.Uint64(v) != n {
 			return fmt.Errorf("%w: the hold on payload file %d is damaged", consensus.ErrCorrupt, n)
 		}
-		if !unused[fileNumber(n)] {
-			return fmt.Errorf("%w: the file %s is missing", consensus.ErrCorrupt, s.payloadPath(fileNumber(n).name()))
-		}
+		f.last.Store(max(f.last.Load(), n))
 		v = slices.Clone(v)
 		f.mu.holds[fileNumber(n)] = &hold{reference: v[:referenceBytes], key: v[referenceBytes:]}
-		delete(unused, fileNumber(n))
 		return nil
 	})
 	if err != nil {
@@ -431,8 +447,9 @@ func (s *Store) loadFiles() error {
 	err = s.ownedFiles(0, s.mu.next, func(lsn consensus.LSN, n fileNumber) error {
 		if h := f.mu.holds[n]; h != nil {
 			h.owned = true
-		} else if !unused[n] {
-			return consensus.Corrupt(lsn, "the file %s with its payload is missing", s.payloadPath(n.name()))
+		}
+		if f.last.Store(max(f.last.Load(), uint64(n))); !unused[n] {
+			_ = s.damaged(place{lsn: lsn}, consensus.Corrupt(lsn, "the file %s with its payload is missing", s.payloadPath(n.name())))
 		}
 		delete(unused, n)
 		return nil
@@ -440,6 +457,7 @@ func (s *Store) loadFiles() error {
 	if err != nil {
 		return err
 	}
+	maps.DeleteFunc(unused, func(n fileNumber, _ bool) bool { return f.mu.holds[n] != nil })
 	return s.removeFiles(slices.Collect(maps.Keys(unused)))
 }
 

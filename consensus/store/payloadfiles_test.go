@@ -232,15 +232,16 @@ func TestDamagedPayloadFile(t *testing.T) {
 	require.True(t, rot(t, mem, []string{s.payloadPath(fileNumber(1).name())}, list[0].Record.Payload))
 	_, err := s.Read(t.Context(), 1, 4)
 	requireCorruptAt(1, err)
-	_, err = voted(s, list[0])
-	require.ErrorIs(t, err, consensus.ErrCorrupt)
+	held, err := voted(s, list[0])
+	require.NoError(t, err, "an engine's file has a parity")
+	require.Equal(t, list[0].Record.Payload, held)
 
 	require.NoError(t, mem.Remove(s.payloadPath(fileNumber(2).name())))
 	_, err = s.Read(t.Context(), 2, 4)
 	requireCorruptAt(2, err)
+	s = reopened(t, s, mem)
+	requireCorruptAt(2, s.opts.Damage.Err())
 	require.NoError(t, s.Close())
-	_, err = Open(t.Context(), storeOptions(mem))
-	requireCorruptAt(2, err)
 }
 
 // TestFileGoesDuringRead: a read that loses its file to a drop or a trim reports no corruption.

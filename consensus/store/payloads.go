@@ -234,6 +234,7 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 		s.mu.recent.replace(entries)
 		s.mu.shed = max(s.mu.shed, last)
 	})
+	s.removals.Add(1)
 	if len(entries) > 0 {
 		first := uint64(entries[0].LSN)
 		s.unpurged.Store(min(cmp.Or(s.unpurged.Load(), first), first))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -192,10 +193,17 @@ func (s *Store) read(ctx context.Context, lo, hi consensus.LSN, limit, maxBytes 
 	case cached != nil:
 		return cached, nil
 	}
-	entries, err := s.readStored(ctx, lo, hi, limit, maxBytes, app)
-	// The reader may be a client or another node, and the operator would not hear of the damage.
-	if damage, ok := errors.AsType[*consensus.CorruptError](err); ok && s.damaged.Swap(uint64(damage.LSN)) != uint64(damage.LSN) {
-		s.opts.Logger.Error("the log on this disk is damaged", "lsn", uint64(damage.LSN), "err", err)
+	return s.readDisk(ctx, lo, hi, limit, maxBytes, app)
+}
+
+// readDisk is readStored, and notes the damage that remains.
+func (s *Store) readDisk(ctx context.Context, lo, hi consensus.LSN, limit, maxBytes int, app string) (entries []consensus.Entry, err error) {
+	err = s.again(func() (err error) {
+		entries, err = s.readStored(ctx, lo, hi, limit, maxBytes, app)
+		return err
+	})
+	if damage, ok := errors.AsType[*consensus.CorruptError](err); ok {
+		err = s.damaged(place{lsn: damage.LSN}, err)
 	}
 	return entries, err
 }
@@ -254,7 +262,7 @@ var errGap = errors.New("gap")
 
 // readError adds the LSN at which a read failed.
 func readError(lsn consensus.LSN, err error) error {
-	if pebble.IsCorruptionError(err) {
+	if pebble.IsCorruptionError(err) || errors.Is(err, syscall.EIO) {
 		return &consensus.CorruptError{LSN: lsn, Cause: err}
 	}
 	return fmt.Errorf("read lsn %d: %w", lsn, err)
@@ -375,6 +383,7 @@ func (s *Store) Trim(upTo consensus.LSN) error {
 		s.mu.trimmed = upTo
 		s.mu.recent.trim(upTo)
 	})
+	s.removals.Add(1)
 	if err := s.disown(files); err != nil {
 		return fmt.Errorf("remove the payloads up to lsn %d: %w", upTo, err)
 	}

@@ -23,6 +23,7 @@ import (
 //	from which epoch on the disk may vote        it is true of the disk, whatever log is on it
 //	the names of this disk and of the other      so are these; without them the node could not
 //	members' disks                               tell which disks are new
+//	the bound of its promises, and its fence     so are these
 //	the last epoch's EngineArea, and the         they hold the node's votes and acknowledgements
 //	engine's position, if the engine can         in that epoch. The engine can continue only if it
 //	continue                                     was waiting for entries that the snapshot covers,
@@ -58,6 +59,8 @@ type retainedState struct {
 	area    []pair                    // the engine's area
 	files   []payloadFile             // that the area refers to
 	holds   []*hold                   // on these files
+
+	made, fence promise
 }
 
 type pair struct{ key, value []byte }
@@ -70,6 +73,7 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 	if err := s.continuedBy(state); err != nil {
 		return k, err
 	}
+	k.made, k.fence = s.promises.made, s.fence()
 	if k.mayVote, err = s.mayVoteSince(); err != nil {
 		return k, err
 	}
@@ -102,19 +106,11 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 
 // pairs returns copies of the keys in [lo, hi) with their values.
 func (s *Store) pairs(lo, hi []byte) (all []pair, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return nil, openError(err)
-	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return nil, openError(err)
-		}
-		all = append(all, pair{bytes.Clone(it.Key()), bytes.Clone(v)})
-	}
-	return all, it.Error()
+	err = s.each(lo, hi, func(k, v []byte) error {
+		all = append(all, pair{bytes.Clone(k), bytes.Clone(v)})
+		return nil
+	})
+	return all, err
 }
 
 // continuedBy returns an error if the state does not continue this log, as far as the two can be
@@ -155,7 +151,7 @@ func (k retainedState) set(b *pebble.Batch, state LogState) error {
 	if k.mayVote != 0 {
 		errs = append(errs, b.Set([]byte{keyMayVote}, binary.BigEndian.AppendUint64(nil, uint64(k.mayVote)), nil))
 	}
-	if k.engine {
+	if k.engine || k.fence.compare(state.Segments[len(state.Segments)-1]) == 0 {
 		m := state.position()
 		m.applied = k.applied
 		errs = append(errs, b.Set(key(keyApplied, consensus.Epoch(len(state.Segments))), m.encode(), nil))

@@ -406,7 +406,8 @@ func restoreStore(ctx context.Context, opts Options, state LogState, kept retain
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return fmt.Errorf("restore log store %s: %w", opts.Dir, err)
 	}
-	s := &Store{opts: opts}
+	s := newStore(opts)
+	s.setPromise(kept.made)
 	if err = s.openDB(); err != nil {
 		return fmt.Errorf("restore log store %s: %w", opts.Dir, err)
 	}
@@ -441,7 +442,7 @@ func (s *Store) restore(state LogState, kept retainedState) error {
 		}
 		s.files.writing.Lock()
 		defer s.files.writing.Unlock()
-		return errors.Join(s.writeFiles(kept.files), kept.set(b, state))
+		return errors.Join(s.writeFiles(kept.files), kept.set(b, state), s.setFence(b, kept.fence))
 	})
 	if err != nil {
 		return err
@@ -454,7 +455,7 @@ func (s *Store) setStart(b *pebble.Batch, state LogState) error {
 	point, digest := &wire.Writer{}, state.Digest()
 	point.Uint64(uint64(state.LSN))
 	point.Fixed(digest[:])
-	errs := []error{b.Set([]byte{keyFormat}, s.format(), nil), b.Set([]byte{keyTrim}, point.Buf, nil)}
+	errs := []error{b.Set([]byte{keyFormat}, s.format(storeVersion), nil), b.Set([]byte{keyTrim}, point.Buf, nil)}
 	for i, seg := range state.Segments {
 		m := state.position()
 		if i < len(state.Ends) {

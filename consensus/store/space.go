@@ -137,8 +137,8 @@ func (s *Store) Purge(ctx context.Context, pruned bool) error {
 
 // renewWAL replaces all write-ahead logs by empty files.
 func (s *Store) renewWAL() error {
-	s.noReuse.Store(true)
-	defer s.noReuse.Store(false)
+	s.fs.SetReuse(false)
+	defer s.fs.SetReuse(true)
 	for range walFiles {
 		if err := s.failure(); err != nil { // Flush would wait for ever
 			return err

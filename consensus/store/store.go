@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/internal/wire"
+	"ledgerd/consensus/redundant"
 )
 
 // DefaultWindow is the dedup window of a network whose genesis names none.
@@ -56,6 +57,7 @@ type Options struct {
 	MaxWrite time.Duration
 
 	Logger *slog.Logger // nil: discards
+	Damage *Damage      // gets the damage that the store finds; nil: nobody asks
 
 	// OnFatal is called when a write or an fsync has failed or took longer than MaxWrite. A retry
 	// could succeed without storing the data, because the kernel has already marked the page clean.
@@ -81,6 +83,7 @@ func (o *Options) ensureDefaults() {
 	o.CacheBytes = cmp.Or(o.CacheBytes, 16<<20)
 	o.MaxWrite = cmp.Or(o.MaxWrite, 20*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.Damage = cmp.Or(o.Damage, new(Damage))
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) { os.Exit(fatalExit) }
 	}
@@ -115,9 +118,10 @@ func (o *Options) validate() error {
 // Replica. The Store alone decides which segment is the last on this node.
 //
 // Methods may be called concurrently. Locks are taken in the order life, apply, trim, admission,
-// mu; the locks of files come last.
+// mu; the locks of files and promises come last.
 type Store struct {
 	opts   Options
+	fs     *redundant.FS // below db
 	db     *pebble.DB
 	synced *SyncMarker // written under apply
 
@@ -127,8 +131,13 @@ type Store struct {
 		sync.RWMutex
 		closed bool
 	}
-	failed  atomic.Pointer[error] // set once, by fatal
-	damaged atomic.Uint64         // the LSN of the last damage that a read has logged
+	failed atomic.Pointer[error] // set once, by fatal
+
+	promises struct {
+		sync.Mutex
+		made  promise // see Promise
+		fence promise // see Fence
+	}
 
 	// apply serialises writers of entries, including their fsyncs.
 	apply struct {
@@ -139,7 +148,7 @@ type Store struct {
 	files    payloadFiles
 	weights  weights
 	unpurged atomic.Uint64 // the first LSN whose payload was dropped since Purge, or 0; lowered under trim
-	noReuse  atomic.Bool   // see walFS
+	removals atomic.Uint64 // counts the writes that remove entries or payloads; raised under trim
 
 	signatures signatureCache
 	hashes     hashCache
@@ -185,25 +194,43 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	s := &Store{opts: opts}
-	if err := s.open(); err != nil {
+	s := newStore(opts)
+	err := s.open(false)
+	if errors.Is(err, consensus.ErrCorrupt) {
+		s = newStore(opts)
+		err = s.open(true)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open log store %s: %w", opts.Dir, err)
 	}
 	return s, nil
 }
 
-func (s *Store) open() (err error) {
-	if err := s.openDB(); err != nil {
+func newStore(opts Options) *Store {
+	s := &Store{opts: opts}
+	s.fs = redundant.New(opts.FS, opts.Dir, s.repaired)
+	return s
+}
+
+// open opens the store. thorough is as in recoverFiles.
+func (s *Store) open(thorough bool) (err error) {
+	s.opts.Damage.forget()
+	if err = s.recoverFiles(thorough); err == nil {
+		err = s.openDB()
+	}
+	if thorough && errors.Is(err, consensus.ErrCorrupt) {
+		return s.damaged(place{}, err)
+	} else if err != nil {
 		return err
 	}
 	if s.synced, err = OpenSyncMarker(s.opts.FS, s.opts.FS.PathJoin(s.opts.Dir, syncMarkerName)); err != nil {
 		return errors.Join(err, s.db.Close())
 	}
 	if err = s.load(); err == nil {
-		err = s.loadFiles() // last, so that a damaged log loses no files
+		err = errors.Join(s.loadFiles(), s.fs.Tidy(), s.opts.FS.RemoveAll(s.opts.Dir+resetSuffix)) // last, so that a damaged log loses no files
 	}
 	if err != nil {
-		return errors.Join(openError(err), s.synced.Close(), s.db.Close())
+		return errors.Join(s.lost(openError(err)), s.synced.Close(), s.db.Close())
 	}
 	return nil
 }
@@ -220,7 +247,7 @@ func (s *Store) openDB() (err error) {
 			return err
 		}
 	}
-	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); crdberrors.Is(err, fs.ErrNotExist) {
+	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); crdberrors.IsAny(err, fs.ErrNotExist, pebble.ErrDBNotPristine) {
 		return fmt.Errorf("%w: a file is missing: %w", consensus.ErrCorrupt, err)
 	} else if err != nil {
 		return openError(err)
@@ -233,22 +260,22 @@ func (s *Store) openDB() (err error) {
 // write-ahead log; see "The end of the write-ahead log" in doc.go.
 func (s *Store) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS:                 walFS{s.opts.FS, &s.noReuse},
-		FormatMajorVersion: pebble.FormatTableFormatV6,
-		CacheSize:          32 << 20,
-		MemTableSize:       16 << 20,
-		MaxOpenFiles:       disk.StoreFiles(),
-		Logger:             storeLogger{s},
+		FS:                  s.fs,
+		MaxManifestFileSize: 4 << 20, // each start reads it, with its mirror
+		FormatMajorVersion:  pebble.FormatTableFormatV6,
+		CacheSize:           32 << 20,
+		MemTableSize:        16 << 20,
+		MaxOpenFiles:        disk.StoreFiles(),
+		Logger:              storeLogger{s},
 	}
 	if s.opts.Small {
 		o.CacheSize, o.MemTableSize = 1<<20, 4<<20
 	}
+	o.Experimental.DisableIngestAsFlushable = func() bool { return true } // so that Repair gets the errors
 	// By default pebble ends the process when a read finds corruption. Here the reader gets the
 	// error, and names the LSN.
 	o.EventListener = &pebble.EventListener{
-		DataCorruption: func(info pebble.DataCorruptionInfo) {
-			s.opts.Logger.Error("log store corrupt", "detail", info.String())
-		},
+		DataCorruption: s.tableFailed,
 		// Pebble retries a failed flush or compaction for ever and without a pause, and Close would
 		// wait for it. So a failed write ends the store. Corruption found by a compaction does not:
 		// the reader reports it.
@@ -269,7 +296,8 @@ func openError(err error) error {
 	// Pebble has no sentinel for a lock that this process holds.
 	case held || strings.Contains(err.Error(), "lock held by current process"):
 		return fmt.Errorf("%w: is another ledgerd running on this home? (%v)", consensus.ErrLocked, err)
-	case pebble.IsCorruptionError(err) && !errors.Is(err, consensus.ErrCorrupt):
+	// Nor has it one for a table of the wrong size.
+	case (pebble.IsCorruptionError(err) || strings.Contains(err.Error(), "size mismatch")) && !errors.Is(err, consensus.ErrCorrupt):
 		// The details name the place.
 		return fmt.Errorf("%w: %w (%s)", consensus.ErrCorrupt, err, crdberrors.FlattenDetails(err))
 	}
@@ -343,12 +371,14 @@ const (
 	keyDisk    = 'd' // -> name of the disk, state
 	keyEntry   = 'e' // lsn -> entry
 	keyFormat  = 'f' // -> version, network id, window
+	keyFence   = 'g' // -> promise
 	keyHold    = 'h' // number of a file -> reference to it, key of an engine's value
 	keyRecord  = 'i' // lsn -> record key, digest
 	keyPayload = 'j' // lsn -> payload, if the entry is without
 	keySeen    = 'k' // member -> name of its disk in the first segment
 	keyFile    = 'l' // lsn -> number of the payload's file, instead of keyPayload
 	keyDropped = 'p' // application -> lsn
+	keyParity  = 'q' // number of a file with a hold -> its parity
 	keyPending = 'r' // -> SignedRecovery
 	keySegment = 's' // epoch -> segment
 	keyTrim    = 't' // -> lsn, digest at it
@@ -357,6 +387,7 @@ const (
 	keySealed  = 'z' // epoch -> SegmentEnd
 
 	storeVersion    = 10
+	fencedVersion   = 11 // instead of storeVersion, while the store has a fence
 	keyBytes        = 1 + 8
 	positionVersion = 2
 	recordKeyBytes  = len(consensus.RecordKey{})
@@ -449,7 +480,7 @@ func (s *Store) load() error {
 	if s.mu.data, err = s.findData(head.next); err != nil {
 		return err
 	}
-	if err := errors.Join(s.loadPending(head), s.loadSpace()); err != nil {
+	if err := errors.Join(s.loadPending(head), s.loadSpace(), s.loadFence()); err != nil {
 		return err
 	}
 	window, err := s.loadWindow(head, keyEnd(keyRecord))
@@ -469,7 +500,7 @@ func (s *Store) create() error {
 	seg := consensus.GenesisSegment(s.opts.NetworkID, s.opts.Genesis)
 	err := s.write(true, func(b *pebble.Batch) error {
 		return errors.Join(
-			b.Set([]byte{keyFormat}, s.format(), nil),
+			b.Set([]byte{keyFormat}, s.format(storeVersion), nil),
 			b.Set(key(keySegment, seg.Epoch), seg.Encode(), nil),
 			b.Set(key(keyApplied, seg.Epoch), firstPosition(seg).encode(), nil))
 	})
@@ -482,8 +513,8 @@ func (s *Store) create() error {
 }
 
 // format returns the value of keyFormat.
-func (s *Store) format() []byte {
-	return binary.BigEndian.AppendUint64(append([]byte{storeVersion}, s.opts.NetworkID[:]...), uint64(s.opts.Window))
+func (s *Store) format(version byte) []byte {
+	return binary.BigEndian.AppendUint64(append([]byte{version}, s.opts.NetworkID[:]...), uint64(s.opts.Window))
 }
 
 // loadFormat reports whether the directory holds a log. It fails if the log has another version,
@@ -510,7 +541,7 @@ func (s *Store) loadFormat() (bool, error) {
 	r := &wire.Reader{Rest: v}
 	version, network, window := r.Uint8(), consensus.NetworkID(r.Digest()), r.Uint64()
 	switch {
-	case len(v) > 0 && version != storeVersion:
+	case len(v) > 0 && version != storeVersion && version != fencedVersion:
 		return false, consensus.CheckVersion("the format of the log", uint32(version), storeVersion)
 	case r.End() != nil:
 		return false, fmt.Errorf("%w: format record: %v", consensus.ErrCorrupt, r.Err)
@@ -645,7 +676,7 @@ func (s *Store) checkEnd(head storedPosition, trimmed consensus.LSN) error {
 	if head.next == trimmed+1 {
 		return nil
 	}
-	last, err := s.read(context.Background(), head.next-1, head.next, 1, 0, "")
+	last, err := s.read(context.Background(), head.next-1, head.next, 1, 0, consensus.AppLog) // Repair mends a large payload
 	if err != nil {
 		return err
 	}
@@ -690,12 +721,16 @@ func (s *Store) findLast(before consensus.LSN, match func(e consensus.Entry, apa
 }
 
 // get returns a copy of a value.
-func (s *Store) get(k []byte) ([]byte, error) {
-	v, closer, err := s.db.Get(k)
-	if err != nil {
-		return nil, err
-	}
-	return slices.Clone(v), closer.Close()
+func (s *Store) get(k []byte) (value []byte, err error) {
+	err = s.again(func() error {
+		v, closer, err := s.db.Get(k)
+		if err != nil {
+			return err
+		}
+		value = slices.Clone(v)
+		return closer.Close()
+	})
+	return value, err
 }
 
 // scan calls f for the keys of a kind, from a number on. v is valid only during the call.
@@ -705,28 +740,43 @@ func (s *Store) scan(what byte, from uint64, f func(n uint64, v []byte) error) e
 
 // scanTo is scan up to the key end, exclusive.
 func (s *Store) scanTo(what byte, from uint64, end []byte, f func(n uint64, v []byte) error) error {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: key(what, from), UpperBound: end})
+	return s.each(key(what, from), end, func(k, v []byte) error {
+		n, err := keyNumber(k)
+		if err != nil {
+			return err
+		}
+		return f(n, v)
+	})
+}
+
+// each calls f for the keys in [lo, hi), in order, until f returns an error. k and v are valid only
+// during the call.
+func (s *Store) each(lo, hi []byte, f func(k, v []byte) error) (ended error) {
+	var done []byte // the last key, after which the scan continues once a table is repaired
+	err := s.again(func() error {
+		if done != nil {
+			lo = append(slices.Clone(done), 0)
+		}
+		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+		if err != nil {
+			return err
+		}
+		defer it.Close()
+		for ok := it.First(); ok; ok = it.Next() {
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return err
+			}
+			if done, ended = append(done[:0], it.Key()...), f(it.Key(), v); ended != nil {
+				break
+			}
+		}
+		return it.Error()
+	})
 	if err != nil {
-		return err
-	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		n, err := keyNumber(it.Key())
-		if err != nil {
-			return err
-		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return openError(err)
-		}
-		if err := f(n, v); err != nil {
-			return err
-		}
-	}
-	if err := it.Error(); err != nil {
 		return openError(err)
 	}
-	return nil
+	return ended
 }
 
 // write fills a batch and commits it. After an error the batch may or may not be stored, and the

@@ -144,8 +144,9 @@ func TestStoreForeignDirectory(t *testing.T) {
 // change opens the database of a closed store.
 func change(t *testing.T, fs vfs.FS, f func(*pebble.DB)) {
 	t.Helper()
-	s := &Store{opts: Options{FS: fs, Dir: testDir}}
-	s.opts.ensureDefaults()
+	opts := Options{FS: fs, Dir: testDir}
+	opts.ensureDefaults()
+	s := newStore(opts)
 	db, err := pebble.Open(testDir, s.pebbleOptions())
 	require.NoError(t, err)
 	f(db)
@@ -461,7 +462,8 @@ func rot(t *testing.T, fs vfs.FS, paths []string, what []byte) bool {
 	return false
 }
 
-// TestRotInTable: if a table's block fails its checksum, the error has the LSN at which reading
+// TestRotInTable: if a block fails its checksum in a table without parity, as of version 1.0,
+// the error has the LSN at which reading
 // ended, and the process keeps running.
 func TestRotInTable(t *testing.T) {
 	fs := vfs.NewMem()
@@ -472,6 +474,9 @@ func TestRotInTable(t *testing.T) {
 	apply(t, replicaOf(t, s), items(1, 2000)) // 400 KB, in many blocks
 	require.NoError(t, s.Close())
 	require.True(t, rot(t, fs, files(t, fs, ".sst"), testRecord(1000).Payload[:50]))
+	for _, path := range files(t, fs, ".parity") {
+		require.NoError(t, fs.Remove(path))
+	}
 
 	s, err = Open(context.Background(), opts)
 	require.NoError(t, err)
@@ -490,62 +495,6 @@ func TestRotInTable(t *testing.T) {
 	entries, err := s.Read(context.Background(), 1501, 2001)
 	require.NoError(t, err)
 	require.Len(t, entries, 500)
-	require.NoError(t, s.Close())
-}
-
-// TestRotInWAL: after a crash, rot in the write-ahead log is told from a torn tail as long as
-// something shows that it was synced: a later block of the file, or the sync marker.
-func TestRotInWAL(t *testing.T) {
-	const n = 300 // in several blocks of 32 KiB
-	run := func() (fs *vfs.MemFS, kill, power *vfs.MemFS) {
-		fs = vfs.NewCrashableMem()
-		s := openStore(t, fs)
-		r := replicaOf(t, s)
-		for i := uint64(1); i <= n; i++ {
-			apply(t, r, items(i, i))
-		}
-		kill = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-		power = fs.CrashClone(vfs.CrashCloneCfg{})
-		require.NoError(t, s.Close())
-		return fs, kill, power
-	}
-	refused := func(fs *vfs.MemFS) error {
-		s, err := Open(context.Background(), storeOptions(fs))
-		if s != nil {
-			require.NoError(t, s.Close())
-		}
-		require.ErrorIs(t, err, consensus.ErrCorrupt)
-		return err
-	}
-	damage := func(fs *vfs.MemFS, n uint64) {
-		require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(n).Payload))
-	}
-
-	_, _, power := run()
-	damage(power, 20)
-	require.ErrorContains(t, refused(power), "offset", "where, as well as pebble knows it")
-
-	for _, bad := range []uint64{n - 5, n} { // in the last block, so pebble takes it for torn
-		_, kill, _ := run()
-		damage(kill, bad)
-		var at *consensus.CorruptError
-		require.True(t, errors.As(refused(kill), &at))
-		require.Equal(t, consensus.LSN(bad), at.LSN)
-	}
-
-	// When power fails, the last one may have no marker. It is gone, and nothing else is.
-	_, _, power = run()
-	damage(power, n)
-	s := openStore(t, power)
-	require.Equal(t, consensus.LSN(n), s.Next())
-	require.NoError(t, s.Close())
-
-	// A clean Close leaves nothing that depends on the end of the write-ahead log.
-	clean, _, _ := run()
-	for rot(t, clean, files(t, clean, ".log"), testRecord(n).Payload) {
-	}
-	s = openStore(t, clean)
-	require.Equal(t, consensus.LSN(n+1), s.Next())
 	require.NoError(t, s.Close())
 }
 

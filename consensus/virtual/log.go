@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
@@ -76,6 +77,7 @@ type Options struct {
 	Segments   []consensus.Segment  // see store.Options
 	CacheBytes int64                // see store.Options
 	MaxWrite   time.Duration        // see store.Options
+	Damage     *store.Damage        // see store.Options
 	Logger     *slog.Logger         // nil: discards
 	// Registerer receives the metrics; nil: none. Logs with the same Registerer share their
 	// metrics, unless it is wrapped with labels.
@@ -174,7 +176,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 	v.reports = newReports(v)
 	v.store, err = store.Open(ctx, store.Options{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
-		Checkpoint: opts.Checkpoint, Segments: opts.Segments,
+		Checkpoint: opts.Checkpoint, Segments: opts.Segments, Damage: opts.Damage,
 		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
 		OnTail:   func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
 		OnReport: v.reports.ordered,
@@ -398,6 +400,20 @@ func (v *Log) Trim(ctx context.Context, upTo consensus.LSN) error {
 // engine repeats the entries that a crash has taken. But a stopped node has no engine, so its
 // commands fail while an application is ahead of the copy.
 func (v *Log) Sync() error { return v.store.Sync() }
+
+// Checks is store.Store.Checks.
+func (v *Log) Checks() ([]disk.Check, error) { return v.store.Checks() }
+
+// Repair is store.Store.Repair.
+func (v *Log) Repair(ctx context.Context, sources []store.Source) error {
+	return v.store.Repair(ctx, sources)
+}
+
+// Fenced is store.Store.Fenced for the last segment.
+func (v *Log) Fenced() bool {
+	segments := v.store.Segments()
+	return v.store.Fenced(segments[len(segments)-1])
+}
 
 // DropPayloads drops the payloads of one application up to and including upTo, from this node only.
 // The entries stay, with the hashes of their payloads (Record.Dropped). So this node can still

@@ -54,6 +54,15 @@ func damage(t *testing.T, dir, pattern string) {
 	t.Fatalf("none of %v holds the transaction", files)
 }
 
+// remove removes the files of the log that match a pattern.
+func remove(t *testing.T, home, pattern string) {
+	files, err := filepath.Glob(filepath.Join(logDir(home), pattern))
+	require.NoError(t, err)
+	for _, file := range files {
+		require.NoError(t, os.Remove(file))
+	}
+}
+
 func logDir(home string) string    { return filepath.Join(home, "data", "log") }
 func ledgerDir(home string) string { return filepath.Join(home, "data", "apps", "ledger-1", "state") }
 
@@ -61,12 +70,13 @@ func dev(t *testing.T, home string) *exec.Cmd {
 	return exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0")
 }
 
-// TestDamagedLogTable flips one bit of an old entry in a table of the log. The ledger does not need
+// TestDamagedLogTable flips one bit of an old entry in a table without parity. The ledger does not need
 // this entry any more, so the node runs, but it never returns the entry. A node that must apply the
 // entry ends and names its LSN.
 func TestDamagedLogTable(t *testing.T) {
 	home, c := history(t, func(n *process.Node) { n.Terminate(t) })
 	damage(t, logDir(home), "*.sst")
+	remove(t, home, "*.parity")
 
 	n := process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
@@ -87,11 +97,12 @@ func TestDamagedLogTable(t *testing.T) {
 	require.Regexp(t, `lsn \d+: corrupt`, refusal(t, dev(t, home), exitData), "and again: it does not get better by itself")
 }
 
-// TestDamagedLogWriteAhead flips one bit in the middle of the write-ahead log. This is not the torn
-// end of a crash, so the node ends instead of removing it.
+// TestDamagedLogWriteAhead flips one bit in the middle of the write-ahead log, and of its mirror. This is
+// not the torn end of a crash, so a node without peers ends instead of removing it.
 func TestDamagedLogWriteAhead(t *testing.T) {
 	home, _ := history(t, (*process.Node).Kill)
 	damage(t, logDir(home), "*.log")
+	damage(t, logDir(home), "*.mirror")
 	require.Contains(t, refusal(t, dev(t, home), exitData), "corrupt")
 	require.Contains(t, refusal(t, dev(t, home), exitData), "corrupt", "nothing was cut off by the first try")
 }
@@ -115,7 +126,8 @@ func endOfData(t *testing.T, file string) int64 {
 }
 
 // TestTornLog: after a crash, an unacknowledged write may leave garbage or zeros at the end of the
-// log. The node removes them. If acknowledged entries are missing at the end, the node ends.
+// log. The node removes them. If acknowledged entries are missing at the end, and no mirror has them,
+// the node ends.
 func TestTornLog(t *testing.T) {
 	home := newHome(t)
 	n := process.Dev(t, process.Binary(t), home)
@@ -142,6 +154,7 @@ func TestTornLog(t *testing.T) {
 	n.Kill()
 	backup := filepath.Join(t.TempDir(), "log")
 	require.NoError(t, os.CopyFS(backup, os.DirFS(logDir(home))))
+	remove(t, home, "*.mirror")
 	file := newestLog(t, home)
 	require.NoError(t, os.Truncate(file, endOfData(t, file)-20))
 	require.Regexp(t, `lsn \d+: corrupt: the log was synced up to lsn`, refusal(t, dev(t, home), exitData))

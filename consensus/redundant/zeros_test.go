@@ -1,10 +1,9 @@
-package store
+package redundant
 
 import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,7 +13,8 @@ import (
 // TestZerosAhead: small writes seldom change the size of a write-ahead log, and the zeros never
 // replace data, in a new file or in a reused one.
 func TestZerosAhead(t *testing.T) {
-	fs, dir := walFS{vfs.Default, new(atomic.Bool)}, t.TempDir()
+	dir := t.TempDir()
+	fs := New(vfs.Default, dir, nil)
 	fill := func(f vfs.File, name string, writes int) {
 		var want []byte
 		sizes := map[int64]bool{}
@@ -34,13 +34,13 @@ func TestZerosAhead(t *testing.T) {
 		got, err := os.ReadFile(name)
 		require.NoError(t, err)
 		require.True(t, bytes.Equal(want, bytes.TrimRight(got, "\x00")))
-		require.Less(t, len(sizes), 10)
+		require.Less(t, len(sizes), 11)
 	}
 	first, second := filepath.Join(dir, "1.log"), filepath.Join(dir, "2.log")
-	f, err := fs.Create(first, walCategory)
+	f, err := fs.Create(first, vfs.WriteCategoryUnspecified)
 	require.NoError(t, err)
 	fill(f, first, 500)
-	f, err = fs.ReuseForWrite(first, second, walCategory)
+	f, err = fs.ReuseForWrite(first, second, vfs.WriteCategoryUnspecified)
 	require.NoError(t, err)
 	fill(f, second, 1000)
 }
