@@ -39,6 +39,7 @@ type app struct {
 	logger         *slog.Logger
 	committed      func(block, []store.Verdict) // called after each applied block
 	offences       *offences
+	signer         *signer
 	byzantineHooks byzantineHooks // nil: this member is honest
 
 	decided struct { // between FinalizeBlock and Commit
@@ -254,6 +255,9 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 		if err != nil {
 			return nil, a.fail(err)
 		}
+	}
+	if err := a.signer.applied(d.height); err != nil {
+		return nil, a.fail(err)
 	}
 	a.committed(d.block, verdicts)
 	if err := a.wal.committed(d.height, d.size); err != nil {

@@ -166,6 +166,9 @@ func (e *Engine) admit(store *store.Store, seg consensus.Segment, replica *store
 	defer e.mu.Unlock()
 	prepared = e.take(seg)
 	self, err := e.memberOf(seg)
+	if at := replica.Position(); err == nil && at.Applied == 0 && at.Next > seg.Base {
+		err = fmt.Errorf("%w: this node's log comes from a snapshot, and CometBFT needs all blocks of epoch %d", consensus.ErrNotMember, seg.Epoch)
+	}
 	if err == nil {
 		fresh, err = replica.Enter(self.ID, storageVersion, prepared != nil)
 	}

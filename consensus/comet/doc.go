@@ -58,7 +58,8 @@
 //
 //  1. A member signs nothing that contradicts its earlier signatures, across restarts too: each
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has
-//     its own signer state.
+//     its own signer state. The signer also keeps the lock, in case CometBFT's write-ahead log is damaged.
+//     A member whose store was lost (store.Reset) signs nothing up to the height of its last signature.
 //  2. A node takes part in an epoch only if its store holds the epoch's identity. The identity is
 //     written once, while the disk may vote (store.Store.AllowVoting).
 //  3. The segment's position never leads CometBFT's block store, and is at most one block behind it.
@@ -114,6 +115,7 @@
 //
 //	'm'          version = 1 | identity 32 | member 8       see store.Replica.Enter
 //	'v'          version = 1 | height 8 | round 4 | step 1 | signature 64 | the signed message
+//	'k'          height 8 | round 4 | hash of the block     the lock: the last precommit for a block
 //	'n' lsn      height 8       the log's next LSN after the block at that height
 //	'o'          version = 1 | pieces of evidence 8 | height of the last block with evidence 8
 //	             | description of the last piece, to the end

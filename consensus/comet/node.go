@@ -66,6 +66,7 @@ type node struct {
 
 // Keys in the engine's area.
 const (
+	keyLock     = 'k'
 	keySigned   = 'v'
 	keyHeight   = 'n'
 	keyBlocks   = 'b'
@@ -190,6 +191,11 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
 		return err
 	}
+	signer, err := openSigner(l.store, l.seg, l.opts.ConsensusKey)
+	if err != nil {
+		return err
+	}
+	n.app.signer = signer
 	evidenceDB := database{n.area, keyEvidence, false, n.stopped}
 	beforeReplay, err := evidence.NewPool(evidenceDB, n.states, n.blocks)
 	if err != nil {
@@ -219,10 +225,6 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	n.consensus = cs.NewState(conf.Consensus, state.Copy(), exec, n.blocks, n.pool, n.evidence)
 	n.consensus.SetTimeoutTicker(capTimeouts(cs.NewTimeoutTicker(), conf.longest))
 	n.consensus.SetLogger(log)
-	signer, err := openSigner(n.area, l.opts.ConsensusKey)
-	if err != nil {
-		return err
-	}
 	// If CometBFT's log is lost or damaged, the member may have signed a vote that is not in the
 	// log. It can sign no other vote for that round. If many members are in this state, the round
 	// ends only if they send the lost votes. The queue for these messages is long, so the goroutine

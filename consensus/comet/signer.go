@@ -28,6 +28,8 @@ var errConflict = errors.New("conflicts with an earlier signature of this valida
 // before it is returned, so a restart cannot make the member sign two things for one place. The
 // places only move forward: by height, round, and step of the round.
 type signer struct {
+	log  *store.Store
+	seg  consensus.Segment
 	area *store.EngineArea
 	key  cmted25519.PrivKey
 	// repeat is called with this member's last vote if the vote keeps it from signing another one
@@ -38,6 +40,11 @@ type signer struct {
 	mu     struct {
 		sync.Mutex
 		last signed
+		// fence is the last height at which the member may have signed before its store was lost; -1: it
+		// has applied that height again, or has lost nothing.
+		fence int64
+		// lock is the value of keyLock, until CometBFT shows that it has the lock too; then nil.
+		lock []byte
 	}
 }
 
@@ -65,10 +72,15 @@ const (
 )
 
 // openSigner continues after the last signature that the epoch's area holds.
-func openSigner(area *store.EngineArea, key ed25519.PrivateKey) (*signer, error) {
-	s := &signer{area: area, key: cmted25519.PrivKey(key)}
-	v, err := area.Get([]byte{keySigned})
-	if err != nil || v == nil {
+func openSigner(log *store.Store, seg consensus.Segment, key ed25519.PrivateKey) (*signer, error) {
+	s := &signer{log: log, seg: seg, area: log.EngineArea(seg.Epoch), key: cmted25519.PrivKey(key)}
+	fence, err1 := log.Fence(seg)
+	lock, err2 := s.area.Get([]byte{keyLock})
+	v, err3 := s.area.Get([]byte{keySigned})
+	if s.mu.lock, s.mu.fence = lock, -1; fence != nil {
+		s.mu.fence = int64(fence[0])
+	}
+	if err := errors.Join(err1, err2, err3); err != nil || v == nil {
 		return s, err
 	}
 	if len(v) > 0 && v[0] != signedVersion {
@@ -81,7 +93,32 @@ func openSigner(area *store.EngineArea, key ed25519.PrivateKey) (*signer, error)
 		height: int64(binary.BigEndian.Uint64(v[1:])), round: int32(binary.BigEndian.Uint32(v[9:])), step: int8(v[13]),
 		signature: v[14:signedHeaderBytes], message: v[signedHeaderBytes:],
 	}
+	log.Promise(seg, uint64(s.mu.last.height))
 	return s, nil
+}
+
+// applied lifts the fence once the member has the block of the fence's height.
+func (s *signer) applied(height int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.fence < 0 || height < s.mu.fence {
+		return nil
+	}
+	s.mu.fence = -1
+	return s.area.Write(false, (*store.EngineBatch).LiftFence)
+}
+
+// keepsLock reports whether a vote for a block keeps the promise of the member's last precommit before the
+// start. block has the form of keyLock. CometBFT restores that lock from its own write-ahead log, and then
+// asks for the precommit again. If damage has cut that log, it would prevote for any block. A precommit
+// is always allowed, because it rests on a quorum of prevotes.
+func (s *signer) keepsLock(step int8, block []byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if step == stepPrecommit && bytes.Equal(s.mu.lock, block) {
+		s.mu.lock = nil
+	}
+	return step == stepPrecommit || !bytes.HasPrefix(s.mu.lock, block[:8]) || bytes.Equal(s.mu.lock[12:], block[12:])
 }
 
 // GetPubKey implements types.PrivValidator.
@@ -93,7 +130,14 @@ func (s *signer) SignVote(chainID string, vote *cmtproto.Vote) error {
 	if vote.Type == cmtproto.PrecommitType {
 		step = stepPrecommit
 	}
-	err := s.sign(vote.Height, vote.Round, step, types.VoteSignBytes(chainID, vote), new(cmtproto.CanonicalVote), new(cmtproto.CanonicalVote),
+	var block []byte
+	if len(vote.BlockID.Hash) > 0 {
+		block = append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(vote.Height)), uint32(vote.Round)), vote.BlockID.Hash...)
+		if !s.keepsLock(step, block) {
+			return fmt.Errorf("height %d, round %d: the prevote %w", vote.Height, vote.Round, errConflict)
+		}
+	}
+	err := s.sign(vote.Height, vote.Round, step, block, types.VoteSignBytes(chainID, vote), new(cmtproto.CanonicalVote), new(cmtproto.CanonicalVote),
 		&vote.Signature, &vote.Timestamp)
 	if errors.Is(err, errConflict) && s.repeat != nil {
 		if last := s.lastVote(vote.Height); last != nil {
@@ -127,18 +171,21 @@ func (s *signer) lastVote(height int64) *types.Vote {
 
 // SignProposal implements types.PrivValidator.
 func (s *signer) SignProposal(chainID string, p *cmtproto.Proposal) error {
-	return s.sign(p.Height, p.Round, stepPropose, types.ProposalSignBytes(chainID, p), new(cmtproto.CanonicalProposal), new(cmtproto.CanonicalProposal),
+	return s.sign(p.Height, p.Round, stepPropose, nil, types.ProposalSignBytes(chainID, p), new(cmtproto.CanonicalProposal), new(cmtproto.CanonicalProposal),
 		&p.Signature, &p.Timestamp)
 }
 
 // sign signs a message. is and was are two empty messages of its type, to decode into. If the last
 // signature is for the same place, and the messages differ only in their time, sign returns the
-// earlier signature and time: the node crashed between signing and sending.
-func (s *signer) sign(height int64, round int32, step int8, message []byte, is, was proto.Message, signature *[]byte, at *time.Time) error {
+// earlier signature and time: the node crashed between signing and sending. block is as in
+// keepsLock, or nil.
+func (s *signer) sign(height int64, round int32, step int8, block, message []byte, is, was proto.Message, signature *[]byte, at *time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.mu.last
 	switch order := cmpPlace(last, height, round, step); {
+	case height <= s.mu.fence:
+		return fmt.Errorf("height %d: it may be that this %w, which was lost with the log", height, errConflict)
 	case order > 0:
 		return fmt.Errorf("height %d, round %d, step %d: %w at height %d, round %d, step %d", height, round, step, errConflict, last.height, last.round, last.step)
 	case order == 0:
@@ -154,7 +201,7 @@ func (s *signer) sign(height int64, round int32, step int8, message []byte, is, 
 		return err
 	}
 	next := signed{height: height, round: round, step: step, signature: sig, message: message}
-	if err := s.store(next); err != nil {
+	if err := s.store(next, block); err != nil {
 		return err
 	}
 	s.mu.last, *signature = next, bytes.Clone(sig)
@@ -170,12 +217,18 @@ func cmpPlace(last signed, height int64, round int32, step int8) int {
 	return 0
 }
 
-func (s *signer) store(n signed) error {
+func (s *signer) store(n signed, block []byte) error {
 	b := append(make([]byte, 0, signedHeaderBytes+len(n.message)), signedVersion)
 	b = binary.BigEndian.AppendUint64(b, uint64(n.height))
 	b = binary.BigEndian.AppendUint32(b, uint32(n.round))
 	b = append(append(b, byte(n.step)), n.signature...)
-	return s.area.Write(true, func(batch *store.EngineBatch) error { return batch.Set([]byte{keySigned}, append(b, n.message...)) })
+	s.log.Promise(s.seg, uint64(n.height))
+	return s.area.Write(true, func(batch *store.EngineBatch) (err error) {
+		if n.step == stepPrecommit && block != nil {
+			s.mu.lock, err = nil, batch.Set([]byte{keyLock}, block)
+		}
+		return errors.Join(err, batch.Set([]byte{keySigned}, b, n.message))
+	})
 }
 
 // sameButTime decodes two messages. If they differ only in their time, it returns the first one's

@@ -43,7 +43,7 @@ func TestSigner(t *testing.T) {
 	k := key("votes")
 	disk := vfs.NewCrashableMem()
 	store := newStore(t, disk, consensus.Spec{Engine: Name})
-	s, err := openSigner(store.EngineArea(1), k)
+	s, err := openSigner(store, consensus.Segment{Epoch: 1}, k)
 	require.NoError(t, err)
 	sign := func(v *cmtproto.Vote) error { return s.SignVote("chain", v) }
 	good := func(v *cmtproto.Vote) *cmtproto.Vote {
@@ -78,7 +78,7 @@ func TestSigner(t *testing.T) {
 		disk = disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: rand.New(rand.NewPCG(1, 1))})
 		require.NoError(t, store.Close())
 		store = newStore(t, disk, consensus.Spec{Engine: Name})
-		s, err = openSigner(store.EngineArea(1), k)
+		s, err = openSigner(store, consensus.Segment{Epoch: 1}, k)
 		require.NoError(t, err)
 		require.ErrorIs(t, sign(vote(prevote, base, 3, 7, 12)), errConflict)
 		require.Equal(t, last.Signature, good(vote(prevote, base, 3, 0, 99)).Signature)
@@ -86,19 +86,55 @@ func TestSigner(t *testing.T) {
 		require.ErrorIs(t, sign(vote(precommit, base-1, 9, 1, 12)), errConflict)
 	}
 	// Another epoch is another chain: its heights begin at 1.
-	other, err := openSigner(store.EngineArea(2), k)
+	other, err := openSigner(store, consensus.Segment{Epoch: 2}, k)
 	require.NoError(t, err)
 	require.NoError(t, other.SignVote("chain 2", vote(prevote, 1, 0, 1, 1)))
 	require.NoError(t, store.Close())
 }
 
 // TestSignerCorrupt: a malformed last signature is an error, not a missing one.
+// TestSignerAfterDamage: a signer keeps its lock if CometBFT's write-ahead log has lost it, and signs nothing
+// at its last height if the store was lost.
+func TestSignerAfterDamage(t *testing.T) {
+	const prevote, precommit = cmtproto.PrevoteType, cmtproto.PrecommitType
+	disk := vfs.NewMem()
+	st := newStore(t, disk, consensus.Spec{Engine: Name})
+	var s *signer
+	restart := func() {
+		var err error
+		s, err = openSigner(st, st.Segments()[0], key("votes"))
+		require.NoError(t, err)
+	}
+	sign := func(kind cmtproto.SignedMsgType, height int64, round int32, block byte) error {
+		return s.SignVote("chain", vote(kind, height, round, block, 1))
+	}
+	restart()
+	require.NoError(t, sign(precommit, 5, 0, 1))
+	restart()
+	require.ErrorIs(t, sign(prevote, 5, 1, 2), errConflict)
+	require.NoError(t, sign(prevote, 5, 1, 1))
+	require.NoError(t, sign(prevote, 5, 2, 0))
+	require.ErrorIs(t, sign(precommit, 5, 0, 1), errConflict, "a replay")
+	require.NoError(t, sign(prevote, 5, 3, 2), "CometBFT has the lock, so it has had a reason to give it up")
+
+	require.NoError(t, st.Close())
+	require.NoError(t, store.Reset(t.Context(), st.Options(), nil))
+	st = newStore(t, disk, consensus.Spec{Engine: Name})
+	restart()
+	require.NoError(t, s.applied(4))
+	require.ErrorIs(t, sign(prevote, 5, 9, 2), errConflict)
+	require.NoError(t, s.applied(5))
+	require.False(t, st.Fenced(st.Segments()[0]))
+	require.NoError(t, sign(prevote, 6, 0, 2))
+	require.NoError(t, st.Close())
+}
+
 func TestSignerCorrupt(t *testing.T) {
 	st := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
 	area := st.EngineArea(1)
 	for v, want := range map[string]error{"": consensus.ErrCorrupt, "\x01\x02\x03": consensus.ErrCorrupt, "\x02": consensus.ErrVersion} {
 		require.NoError(t, area.Write(true, func(b *store.EngineBatch) error { return b.Set([]byte{keySigned}, []byte(v)) }))
-		_, err := openSigner(area, key("votes"))
+		_, err := openSigner(st, consensus.Segment{Epoch: 1}, key("votes"))
 		require.ErrorIs(t, err, want)
 	}
 	require.NoError(t, st.Close())
@@ -118,7 +154,7 @@ func TestLostVotes(t *testing.T) {
 	c.Stop(1, 2, 3, 4)
 	for _, id := range c.IDs() {
 		c.Create(id)
-		s, err := openSigner(c.Store(id).EngineArea(1), votesKey(id))
+		s, err := openSigner(c.Store(id), consensus.Segment{Epoch: 1}, votesKey(id))
 		require.NoError(t, err)
 		replica, err := c.Store(id).Replica(1)
 		require.NoError(t, err)

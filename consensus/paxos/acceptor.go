@@ -11,6 +11,7 @@ type acceptor struct {
 	promised ballot // requests below it are rejected; may be ahead of the disk
 	dropped  uint64 // all slots up to here are chosen, and their votes may be deleted
 	synced   uint64 // dropped, as of the last fsync
+	lost     uint64 // the votes up to this slot were lost with the store (invariant 3)
 
 	pending batch
 	writing *batch // nil: no write is in progress
@@ -24,6 +25,7 @@ type batch struct {
 	bytes    int    // of their values
 	prepares []prepare
 	sync     bool
+	lifts    bool // ends the store's fence
 }
 
 // prepare queues the answer to a prepare whose ballot is promised.
@@ -70,6 +72,9 @@ func (a *acceptor) written(page pageReader) (answers []envelope, err error) {
 		if m.ballot.below(a.promised) {
 			answers = append(answers, envelope{m.ballot.member, &reject{a.promised}})
 			continue
+		}
+		if max(m.from, a.dropped+1) <= a.lost {
+			continue // a slot with a lost vote would look empty
 		}
 		// All votes of lower ballots came before the prepare, so they are on the disk by now.
 		answer := &promise{ballot: m.ballot, from: m.from, dropped: a.dropped}

@@ -230,8 +230,12 @@ func missingBefore(st *store.Store, seg consensus.Segment) (before consensus.LSN
 		return 0, false, err
 	}
 	already, err := slotUnknown(area, at)
-	if anchor := slotEndOf(at); err == nil && !already {
-		err = area.Write(true, func(to *store.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
+	if err == nil && !already {
+		err = setAnchor(area, slotEndOf(at))
 	}
 	return math.MaxUint64, err == nil, err
+}
+
+func setAnchor(area *store.EngineArea, anchor slotEnd) error {
+	return area.Write(true, func(to *store.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
 }

@@ -39,7 +39,7 @@
 // # Files
 //
 //	safety     protocol.go    the step function: it passes each message to one of the three roles
-//	           acceptor.go, proposer.go, learner.go
+//	           acceptor.go, proposer.go, learner.go, fence.go
 //	progress   driver.go      frames, writes and ticks around the step function
 //	           election.go    when a member campaigns
 //	           lead.go        to which acceptors a leader sends, and when it sends again
@@ -56,7 +56,8 @@
 //  2. A dropped slot never looks empty. An acceptor reports up to where it has dropped slots, and
 //     a proposer proposes nothing for them.
 //  3. An acceptor never forgets. A member votes only with a disk that may vote
-//     (store.Replica.Enter). A log server's key lies on the disk with its votes.
+//     (store.Replica.Enter). A log server's key lies on the disk with its votes. After damage, an
+//     acceptor reports on no slot for which it may have lost a vote (fence.go).
 //  4. No ballot is used twice. A ballot contains a random number of its process, because the
 //     acceptors that elect a restarted member may never have heard of its earlier ballot.
 //  5. A promise or an acceptance leaves an acceptor only after an fsync.

@@ -24,6 +24,7 @@ type driver struct {
 	store      *store.Store
 	disk       *storage
 	writeBegun uint64 // tick of the write in progress
+	fenced     bool   // see fence.go
 
 	position store.Position // of the log; zero on a log server
 	applying bool
@@ -51,7 +52,13 @@ func NewDriver(store *store.Store, replica *store.Replica, opts leader.Options, 
 	d.warning = backupWarning(store.Segments())
 	d.advance(replica.Position(), nil)
 	d.catchUp.unindexed, d.catchUp.keep = indexBytes, keepFrom(seg)
-	d.catchUp.slotUnknown, err = slotUnknown(d.disk.EngineArea, d.position)
+	d.promise(nil)
+	if d.position.Applied == 0 && d.position.Next > seg.Base { // a fenced member has begun with a snapshot
+		err = setAnchor(d.disk.EngineArea, slotEnd{0, seg.Base})
+	}
+	if err == nil {
+		d.catchUp.slotUnknown, err = slotUnknown(d.disk.EngineArea, d.position)
+	}
 	if err == nil && seg.Recovery == 0 { // a repeated recovery needs the votes of the dead segment
 		err = leader.Forget(store, seg, storageVersion)
 	}
@@ -72,12 +79,19 @@ func NewServerDriver(store *store.Store, area consensus.Epoch, seg consensus.Seg
 	if err != nil {
 		return nil, err
 	}
+	if d.disk.head.write > 0 { // otherwise the segment may never begin
+		d.promise(nil)
+	}
 	return d, nil
 }
 
 func newDriver(store *store.Store, area consensus.Epoch, seg consensus.Segment, replica *store.Replica, opts leader.Options, nonce uint64) (*driver, error) {
 	opts.EnsureDefaults()
 	preferred, err := preferred(seg.Spec)
+	if err != nil {
+		return nil, err
+	}
+	fence, err := store.Fence(seg)
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +108,7 @@ func newDriver(store *store.Store, area consensus.Epoch, seg consensus.Segment, 
 		acceptor: acceptor{promised: disk.head.promised, dropped: disk.head.dropped},
 	}
 	d.peers = slices.Insert(slices.Clone(d.node.Peers), d.self, nil)
+	d.obey(fence)
 	d.election.ballot = d.acceptor.promised
 	return d, nil
 }
@@ -237,11 +252,15 @@ func (d *driver) serveClients() {
 func (d *driver) nextWrite(beat bool) *leader.Write {
 	a := &d.acceptor
 	sync := beat && d.isMember(d.self) && len(d.spec.Servers) > 0 && a.synced < a.dropped
-	if a.writing != nil || !a.pending.asked() && !sync && !(beat && d.disk.unswept(a.dropped)) {
+	lifts := d.fenced && a.dropped >= a.lost
+	if sync = sync || lifts; a.writing != nil || !a.pending.asked() && !sync && !(beat && d.disk.unswept(a.dropped)) {
 		return nil
 	}
 	d.writeBegun = d.node.Ticks
-	return d.disk.begin(a.beginWrite(sync))
+	b := a.beginWrite(sync)
+	b.lifts, d.fenced = lifts, d.fenced && !lifts
+	d.promise(b.votes)
+	return d.disk.begin(b)
 }
 
 // hangs reports whether a write has been in progress for more than so many election timeouts.

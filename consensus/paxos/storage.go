@@ -129,6 +129,9 @@ func (s *storage) begin(b *batch) *leader.Write {
 		if !lazy {
 			err = s.sweep(to)
 		}
+		if b.lifts {
+			err = errors.Join(err, to.LiftFence())
+		}
 		return errors.Join(err, s.store(to, b.votes), to.Set([]byte{keyHead}, encode(nil, &s.next)))
 	})
 	w.Sync = b.sync

@@ -35,6 +35,8 @@
 //     votes and acknowledges according to its raft log, but does not campaign.
 //  9. A consistent read waits for the commit index of a leader that has committed in its term. A
 //     quorum was still in that term after the read had begun (reads.go).
+//  10. A member whose store was lost votes only for a candidate whose log is as up to date as its own
+//     was, and does not campaign, until it has such a log again (fence.go).
 //
 // # Entries and messages
 //

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -104,7 +105,7 @@ func TestDamagedVote(t *testing.T) {
 		var files []string
 		for len(files) == 0 { // the member proposes only while it takes itself for the leader
 			r := c.Record()
-			r.Payload = make([]byte, store.FilePayloadBytes)
+			r.Payload = []byte(strings.Repeat("odd", store.FilePayloadBytes)) // the parity would restore zeros
 			_, err := c.Try(old, r, 100*time.Millisecond)
 			require.Error(c, err)
 			if files, _ = disk.List("log/payloads"); len(files) == 0 {
@@ -124,6 +125,31 @@ func TestDamagedVote(t *testing.T) {
 		require.ErrorIs(c, c.Loglet(old).Stopped(), consensus.ErrCorrupt)
 		c.Start(others[1])
 		c.Append(others[0], 1)
+	})
+}
+
+// TestFence: a member whose store was lost elects no lagging member, but one that has its entries
+// (invariant 10). Afterwards it can lead.
+func TestFence(t *testing.T) {
+	inBubble(t, 3, nil, func(c *cluster) {
+		witness := c.leader()
+		victim, lagging := c.Others(witness)[0], c.Others(witness)[1]
+		c.Stop(lagging)
+		c.Append(witness, 5)
+		opts, tail := c.Store(victim).Options(), c.tail(witness)
+		c.Stop(victim, witness)
+		require.NoError(c, store.Reset(context.Background(), opts, nil))
+
+		c.Start(victim, lagging)
+		_, err := c.Try(lagging, c.Record(), time.Minute)
+		require.Error(c, err)
+		c.Stop(lagging)
+		c.Start(witness)
+		c.Append(victim, 1)
+		c.Stop(witness)
+		c.Start(lagging)
+		c.Append(lagging, 1)
+		require.Equal(c, tail+2, c.tail(lagging))
 	})
 }
 

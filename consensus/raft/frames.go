@@ -33,7 +33,9 @@ func (d *driver) message(from *leader.Peer, body []byte) error {
 	}
 	d.finishSnapshots()
 	switch {
-	case !d.heeds(d.peers[from.ID], m):
+	case !d.heeds(d.peers[from.ID], m), d.fenced(m):
+	case m.GetType() == raftpb.MsgSnapStatus:
+		d.place(from.ID)
 	case m.GetType() == raftpb.MsgSnap:
 		return d.snapshot(from.ID, m)
 	case m.GetType() == raftpb.MsgReadIndex:

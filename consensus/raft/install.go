@@ -58,6 +58,9 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	term, err := d.log.Term(meta.GetIndex())
 	known := err == nil && term == meta.GetTerm()
 	in := &incoming{pendingSnapshot: pendingSnapshot{entryID{meta.GetIndex(), meta.GetTerm()}, at, p.Next}, from: from, message: m}
+	if d.log.unplaced() {
+		in.since = d.seg.Base // as if its entries had been fetched
+	}
 	switch {
 	case d.rebase != nil:
 	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || known:

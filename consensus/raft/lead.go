@@ -88,9 +88,9 @@ const maxSkipped = 3
 // lag, or only this node's raft log may have certain entries. The node then leads until it can hand
 // over, which first brings the next leader up to date. A node whose disk hangs never campaigns,
 // because it could not store its own vote. Nor does a node that is installing a snapshot, because a
-// quorum without it has the entries that it lacks.
+// quorum without it has the entries that it lacks. Nor does a node with a fence.
 func (d *driver) fit() bool {
-	if d.install != nil || d.hangs() {
+	if d.install != nil || d.hangs() || d.log.fence != nil || d.log.unplaced() {
 		return false
 	}
 	if len(d.voters) == 1 || !d.lags() || d.refused >= maxSkipped {

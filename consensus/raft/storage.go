@@ -80,6 +80,7 @@ type storage struct {
 	maxBytes  int              // of the cache
 	pending   *pendingSnapshot // being installed
 	position  store.Position
+	fence     *entryID // the last entry before the store was lost, until the log has reached it again; or nil
 }
 
 // pendingSnapshot is a snapshot that is being installed: some of its entries are missing here.
@@ -100,6 +101,9 @@ func openStorage(store *store.Store, replica *store.Replica, self uint64, cacheB
 		s.members = append(s.members, m.ID)
 	}
 	slices.Sort(s.members)
+	if len(s.members) == 1 && store.Fenced(seg) {
+		return nil, fmt.Errorf("%w: the only member has lost its log", consensus.ErrNotMember)
+	}
 	if _, err := replica.Enter(self, storageVersion, false); err != nil {
 		return nil, err
 	}
@@ -107,7 +111,10 @@ func openStorage(store *store.Store, replica *store.Replica, self uint64, cacheB
 	if s.disk, err = leader.OpenDisk(store, Name, seg.Epoch, seg.Identity); err != nil {
 		return nil, err
 	}
-	if err := s.load(); err != nil {
+	if err = s.load(); err == nil {
+		err = s.loadFence()
+	}
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("load raft log: %w", err), s.close())
 	}
 	if err := leader.Forget(store, seg, storageVersion); err != nil {
@@ -331,11 +338,13 @@ type write struct {
 	pending   *pendingSnapshot // begins to be installed
 	installed bool             // the pending snapshot is installed
 	rebased   entryID          // the raft log begins anew after it; zero: it goes on
+	lifts     bool             // the raft log reaches the fence
 	responses []*raftpb.Message
 }
 
 // begin returns the action that stores a write.
 func (s *storage) begin(w *write) *leader.Write {
+	w.lifts = s.promise(w)
 	w.Write = s.disk.NewWrite(w.fill)
 	w.Sync = w.sync
 	for _, e := range w.entries {
@@ -349,6 +358,9 @@ func (w *write) fill(b *store.EngineBatch) error {
 	add := func(err error) { errs = append(errs, err) }
 	if w.rebased != (entryID{}) {
 		add(b.DeleteRange([]byte{keyLog}, slotEnd))
+	}
+	if w.lifts {
+		add(b.LiftFence())
 	}
 	if w.installed {
 		add(b.Delete([]byte{keyPending}))
@@ -382,6 +394,9 @@ func (s *storage) written(w *write) {
 	s.hard, s.writes = w.hard, w.Number
 	if r := w.rebased; r != (entryID{}) {
 		s.last, s.runs, s.cache, s.bytes = r.index, nil, nil, 0
+	}
+	if w.lifts {
+		s.fence = nil
 	}
 	if w.installed {
 		s.pending = nil
@@ -627,7 +642,7 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	p := s.position
 	// A snapshot stands for the SegmentStart, too. While one is pending, the log is ahead of the raft
 	// index.
-	if !p.Started || s.pending != nil {
+	if !p.Started || s.pending != nil || s.unplaced() {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	term, err := s.Term(p.Applied)

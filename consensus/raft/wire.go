@@ -44,7 +44,7 @@ func validRaft(m *raftpb.Message) error {
 	switch t := m.GetType(); t {
 	case raftpb.MsgApp, raftpb.MsgSnap:
 	case raftpb.MsgAppResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp,
-		raftpb.MsgTimeoutNow, raftpb.MsgReadIndex, raftpb.MsgReadIndexResp:
+		raftpb.MsgTimeoutNow, raftpb.MsgReadIndex, raftpb.MsgReadIndexResp, raftpb.MsgSnapStatus:
 		if m.Snapshot != nil {
 			return fmt.Errorf("%w: %v with a snapshot", consensus.ErrInvalid, t)
 		}

@@ -322,6 +322,13 @@ var table = []mutant{
 		test: "TestDriver",
 	},
 	{
+		id: "raft-10", bug: "a member whose store was lost votes for a shorter log than it had",
+		file: "consensus/raft/fence.go",
+		old:  `len(d.voters) > 2`,
+		new:  `len(d.voters) > 3`,
+		test: "TestFence",
+	},
+	{
 		id: "raft-9b", bug: "a new leader answers a follower's read with the commit index of an earlier term",
 		file: "consensus/raft/reads.go",
 		old:  `raft.StateLeader || !d.committedInTerm()`,
@@ -359,8 +366,8 @@ var table = []mutant{
 	{
 		id: "raft-8", bug: "a node campaigns while it installs a snapshot",
 		file: "consensus/raft/lead.go",
-		old:  `if d.install != nil || d.hangs() {`,
-		new:  `if d.hangs() {`,
+		old:  `if d.install != nil || d.hangs() ||`,
+		new:  `if d.hangs() ||`,
 		test: "TestInstallUnserved",
 	},
 	{
