@@ -358,6 +358,9 @@ func (c *checker) voters(seg consensus.Segment, without *node) consensus.MemberS
 // member may take part with a new disk, which counts when it has all that the lost one may have had.
 func (c *checker) keepsDisk(seg consensus.Segment, m consensus.Member) bool {
 	n := c.w.operator.node(m)
+	if n.reset >= seg.Epoch {
+		return false
+	}
 	if n.server {
 		return m.NodeKey.Equal(n.public())
 	}

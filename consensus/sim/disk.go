@@ -237,8 +237,9 @@ func tear(logDir string, synced, all *vfs.MemFS, dice uint64) {
 		case strings.HasSuffix(name, ".log"):
 			logs++
 			which = fmt.Sprintf("log %d", logs)
-		case strings.Contains(name, ".log."): // comes just before its log
-			which = fmt.Sprintf("mirror %d", logs+1)
+		case strings.Contains(name, ".log.") && dice%4 == 0: // all or nothing, because pebble's goroutines cut the frames
+			rewrite(synced, logDir, path, content(all, path))
+			continue
 		case pebbles(name):
 			continue
 		}
@@ -250,7 +251,7 @@ func tear(logDir string, synced, all *vfs.MemFS, dice uint64) {
 
 // pebbles reports whether a file is one of pebble's, other than a write-ahead log.
 func pebbles(name string) bool {
-	return slices.ContainsFunc([]string{".sst", ".parity", ".blob", ".dbtmp"}, func(s string) bool { return strings.HasSuffix(name, s) }) ||
+	return slices.ContainsFunc([]string{".sst", ".parity", ".mirror", ".blob", ".dbtmp"}, func(s string) bool { return strings.HasSuffix(name, s) }) ||
 		slices.ContainsFunc([]string{"MANIFEST-", "OPTIONS-", "marker.", "LOCK"}, func(s string) bool { return strings.HasPrefix(name, s) })
 }
 

@@ -45,7 +45,7 @@
 //
 // Not simulated: package peer (connections, identities, rights, relays), package local, the admission
 // to the first segment, how a log server verifies and stores the segment list, the transfer and
-// confirmation of snapshots, synced data that rots, and the drivers for real backing stores. CometBFT
+// confirmation of snapshots, the repair of single entries, and the drivers for real backing stores. CometBFT
 // is not a step function. It has a simulation of its own, with all its goroutines:
 // TestByzantineBubble of package comet.
 //
@@ -55,6 +55,10 @@
 //	            some blocks (the power failed); also in the middle of a write
 //	wipe        the disk is lost. The node joins again with an empty log or by a snapshot. A log
 //	            server returns with another key.
+//	damage      after a crash, one place in a file of one node or of all is bad: a changed bit, or a
+//	            lost, torn or misdirected write
+//	ruin        a store is damaged beyond repair, and is reset. Often another node has lagged, and all
+//	            nodes but these two are down for a while.
 //	hang        writes take no effect for up to a minute. After 8 s the watchdog ends the process.
 //	fsync       fails. The process must acknowledge nothing more; it ends, and starts again.
 //	full disk   the same, and each start fails until there is room

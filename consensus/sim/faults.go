@@ -36,12 +36,14 @@ const (
 	TwoWinners    // the backing store acknowledges a put whose position is taken
 	IgnoreHost    // a recovery does not read the backing store's further frames
 	WrongHostTime // the backing store's clock is an hour ahead
+
+	VoteDespiteDamage // a node whose store was reset ignores its fence
 )
 
 func (f Fault) String() string {
 	return [...]string{"none", "skip sync", "ack early", "accept sealed", "lose reappend", "apply twice", "wrong base", "wiped votes", "stale tail", "rot", "base unchecked",
 		"trust failed sync", "trim unsaved", "wrong snapshot",
-		"no reports", "recover shortest", "wrong time", "stay ahead", "two winners", "ignore host", "wrong host time"}[f]
+		"no reports", "recover shortest", "wrong time", "stay ahead", "two winners", "ignore host", "wrong host time", "vote despite the damage"}[f]
 }
 
 // answered plants faults in the reaction to a loglet's answer to an append.

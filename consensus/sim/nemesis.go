@@ -34,6 +34,7 @@ type mix struct {
 	full                             time.Duration // until a full disk has room; 0: none is full
 	crash, cut, clock, wipe, hang    time.Duration // between two faults, mean; 0: never
 	reconfigure, forge, trim         time.Duration
+	damage, ruin                     time.Duration
 	stray, disaster                  time.Duration
 	byzantine                        int // index of the node with false reports; -1: none
 	minDown, maxDown, minCut, maxCut time.Duration
@@ -109,7 +110,12 @@ func newMix(w *world) mix {
 			m.reconfigure *= 5
 		}
 	}
+	m.damage, m.ruin = sometimes(0.5, 3*time.Second), sometimes(0.5, 2*time.Second)
+	if w.opts.Plant == VoteDespiteDamage { // it shows only if the damaged member and a lagging one elect
+		m.nodes, m.members, m.servers, m.reconfigure, m.disaster, m.wipe, m.ruin = 3, 3, 0, 0, 0, 0, time.Second
+	}
 	if w.opts.rot() {
+		m.ruin = 0
 		m.nodes, m.members, m.wipe, m.disaster, m.stray, m.reconfigure = 5, 3, 0, 0, 0, time.Second
 	}
 	if w.opts.Plant == TrustFailedSync { // it shows only if the forgotten write was needed
@@ -153,6 +159,8 @@ func (w *world) trouble() {
 			w.restart(n)
 		}
 	})
+	w.repeat(w.mix.damage, w.damage)
+	w.repeat(w.mix.ruin, w.ruin)
 	w.repeat(w.mix.reconfigure, w.operator.reconfigure)
 	w.repeat(w.mix.forge, w.operator.forge)
 	w.repeat(w.mix.stray, w.stray)

@@ -34,6 +34,7 @@ type node struct {
 	disk    *disk
 	wipes   int             // number of disks that it has lost
 	fresh   bool            // the disk is empty since a wipe
+	reset   consensus.Epoch // in which it has lost promises that it has not got back yet; 0: none
 	durable consensus.Epoch // length of the segment list that no crash can undo
 	up      bool
 	life    int             // grows with each start and each stop
@@ -215,6 +216,9 @@ func (n *node) storeOptions() store.Options {
 }
 
 func (n *node) start() {
+	if n.reset != 0 {
+		n.every(nodeTick, n.watchFence)
+	}
 	if n.server {
 		n.startServer()
 		return
@@ -296,7 +300,7 @@ func (n *node) destroy() {
 
 // loseDisk gives a node that is down an empty disk.
 func (n *node) loseDisk() {
-	n.disk, n.durable, n.rotten = emptyDisk(), 0, 0
+	n.disk, n.durable, n.rotten, n.reset = emptyDisk(), 0, 0, 0
 	n.missed, n.slotUnknown, n.synced, n.owed = false, false, 0, n.w.check.tail()
 	if n.wipes++; n.server { // its key lies on its disk
 		n.key, n.duties = keyOf(n.index, n.wipes), nil

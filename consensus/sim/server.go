@@ -50,7 +50,7 @@ func (n *node) duty(seg consensus.Segment) *duty {
 
 // takeOn begins to serve a segment, if the segment names the server's present key.
 func (n *node) takeOn(seg consensus.Segment) bool {
-	if seg.Spec.Place(n.public()) < 0 {
+	if _, lost := n.store.Fence(seg); lost != nil || seg.Spec.Place(n.public()) < 0 {
 		return false
 	}
 	if n.duty(seg) == nil {

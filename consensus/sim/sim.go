@@ -40,6 +40,9 @@ type Stats struct {
 	FailedSyncs int // each of which ended a process
 	FullDisks   int // among these
 	FullStarts  int // of a process on a full disk
+	Damaged     int // places in files
+	Resets      int // of stores that were damaged beyond repair
+	Lifted      int // among these: the node has voted again in the same segment
 	Trims       int
 	Joins       int // by a snapshot, on an empty disk
 	Rejoins     int // by a snapshot, of lagging nodes
@@ -81,6 +84,9 @@ func (s *Stats) Add(o Stats) {
 	s.Crashes += o.Crashes
 	s.Torn += o.Torn
 	s.Stopped += o.Stopped
+	s.Damaged += o.Damaged
+	s.Resets += o.Resets
+	s.Lifted += o.Lifted
 	s.Wipes += o.Wipes
 	s.Switches += o.Switches
 	s.Attempts += o.Attempts

@@ -45,6 +45,7 @@ func TestSeeds(t *testing.T) {
 			"failed fsyncs": all.FailedSyncs, "full disks": all.FullDisks, "starts on a full disk": all.FullStarts,
 			"small dedup windows": all.SmallWindow, "lost quorums": all.Disasters, "recovered nodes": all.Recovered, "salvaged logs": all.Salvaged,
 			"reports": all.Reports, "false reports": all.Lies, "diverged applications": all.Strays,
+			"damaged places": all.Damaged, "stores that were reset": all.Resets, "lifted fences": all.Lifted,
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
 			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
 			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
@@ -70,7 +71,7 @@ func TestPlanted(t *testing.T) {
 	testenv.Shard(t, "log")
 	voting := []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongStart, sim.WipedVotes, sim.StaleTail, sim.StartUnchecked,
-		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoReports, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
+		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoReports, sim.RecoverShortest, sim.WrongTime, sim.StayAhead, sim.VoteDespiteDamage,
 	}
 	// Hosted members do not vote, and they follow the backing store's clock.
 	hosted := []sim.Fault{sim.SkipSync, sim.AckEarly, sim.StaleTail, sim.TwoWinners, sim.IgnoreHost, sim.WrongHostTime}
