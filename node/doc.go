@@ -9,6 +9,7 @@
 //	supervisor  starts, stops, repairs, skips and upgrades applications
 //	statesync   makes, fetches, proves and installs snapshots
 //	retention   trims the log, drops payloads, runs the backup
+//	scrub       reads all stored data again, to find damage
 //	offline     recovers, restores and verifies a stopped node, through a [Locked] or a [Stopped]
 //
 // # Order

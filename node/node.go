@@ -24,12 +24,14 @@ import (
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
 	"ledgerd/node/retention"
+	"ledgerd/node/scrub"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
 	"ledgerd/node/statesync"
@@ -68,6 +70,9 @@ type Options struct {
 	Fatal func(error)
 	// Logger receives the node's messages; nil discards them.
 	Logger *slog.Logger
+
+	damage *store.Damage // of the log; Serve keeps it from one Open to the next
+	reset  bool          // Open replaces the damaged log
 }
 
 func (o Options) checkWithout() error {
@@ -100,6 +105,7 @@ type Node struct {
 	archive atomic.Pointer[retention.Archive]
 	syncer  *statesync.Syncer // nil if there is no home
 	keeper  *retention.Keeper // nil if there is no home
+	scrub   *scrub.Scrubber   // nil if there is no home
 	access  *accessFollower
 	budget  *port.Memory            // of the ports' requests
 	ports   map[string]*listen.Port // the open ports for clients, by section
@@ -121,15 +127,18 @@ type Node struct {
 	}
 }
 
-// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, an apply.Rollback or a
-// rotation of its keys. It calls opened once before the node serves, and started once when the node
+// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, an apply.Rollback, a
+// rotation of its keys, or damage to its log that it can repair. It calls opened once before the node serves, and started once when the node
 // has caught up. Both may be nil. Errors: as of Open and Run.
 func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)) error {
+	opts.damage = new(store.Damage)
+	var cures cures
 	for {
 		n, err := Open(ctx, opts)
+		opts.reset = false
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return nil
-		} else if errors.Is(err, errNewKeys) {
+		} else if errors.Is(err, errNewKeys) || cures.help(&opts, err) {
 			opts.Rejoin = nil
 			continue
 		} else if err != nil {
@@ -150,7 +159,7 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 			n.opts.Logger.Info("stopped")
 		}
 		opts.Rejoin = nil
-		if _, back := errors.AsType[*apply.Rollback](err); !back && !errors.Is(err, errNewKeys) && !errors.As(err, &opts.Rejoin) {
+		if _, back := errors.AsType[*apply.Rollback](err); !back && !errors.Is(err, errNewKeys) && !errors.As(err, &opts.Rejoin) && !cures.help(&opts, err) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -216,7 +225,7 @@ func (n *Node) open(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, step := range []func(context.Context) error{n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
+	for _, step := range []func(context.Context) error{n.openSnapshots, n.openScrub, n.openGuard, n.openPorts, n.openServer, n.openServices} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -226,6 +235,7 @@ func (n *Node) open(ctx context.Context) error {
 
 func newNode(opts Options) *Node {
 	opts.Logger, opts.Version = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)), cmp.Or(opts.Version, "dev")
+	opts.damage = cmp.Or(opts.damage, new(store.Damage))
 	if opts.Fatal == nil {
 		opts.Fatal = func(err error) { panic(err) }
 	}
@@ -254,7 +264,7 @@ func (n *Node) place() error {
 			return err
 		}
 		n.onClose(lock.Close)
-		if err := snapshot.CleanUp(h.DataDir()); err != nil {
+		if err := errors.Join(snapshot.CleanUp(h.DataDir()), store.FinishReset(n.opts.StoreOptions())); err != nil {
 			return err
 		}
 		if err := h.Protect(); err != nil {
@@ -293,6 +303,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		MaxWrite:     n.opts.Config.Log.MaxWrite,
 		Reserve:      n.opts.Config.Log.Reserve,
 		Essential:    n.essentialNames(),
+		Damage:       n.opts.damage,
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",
@@ -380,6 +391,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { return n.watchVitals(below) })
 	if n.opts.Home != "" {
 		parts.Go(func() error { return n.keeper.Run(below) })
+		parts.Go(func() error { n.watchDamage(below); return nil })
 		parts.Go(func() error { return n.keeper.TidyHosted(below) })
 		parts.Go(func() error {
 			n.syncer.Run(below, n.rejoinFailed, func(r *statesync.Rejoin) { n.fail(r) })
@@ -502,13 +514,17 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if app != "" {
 		space = n.log.SpaceFor(app)
 	}
-	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready()); err != nil {
+	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready(), n.damaged()); err != nil {
 		return err
 	}
-	if err := n.apps.Dispatcher().Quorum(); err != nil || n.apps.Checked() {
+	if err := n.apps.Dispatcher().Quorum(); err != nil {
 		return err
+	} else if !n.apps.Checked() {
+		return errors.New("the node is starting, and has not yet compared its state with the log")
+	} else if n.syncer == nil {
+		return nil
 	}
-	return errors.New("the node is starting, and has not yet compared its state with the log")
+	return n.syncer.History(ctx)
 }
 
 // onClose adds a function that Close calls, in reverse order.

@@ -27,6 +27,11 @@ func (n *Node) installer() *statesync.Installer {
 // node's data from a snapshot if the node rejoins or joins.
 func (n *Node) install(ctx context.Context) (err error) {
 	in := n.installer()
+	if n.opts.reset {
+		if err := in.ResetLog(ctx, n.opts.damage); err != nil {
+			return err
+		}
+	}
 	if n.learnt, n.checkpoint, err = in.LearnSegments(ctx); err != nil {
 		return err
 	}

@@ -49,6 +49,7 @@ type Node struct {
 	Name        string        `setting:"name" doc:"Name of this node in its messages and metrics."`
 	Memory      int64         `setting:"memory,bytes" doc:"Memory budget of the process, including the caches of applications. Near it, the node collects garbage more often. If its live data needs more, it exceeds the budget and warns. The environment variable GOMEMLIMIT overrides it."`
 	GCPercent   int           `setting:"gc_percent" reload:"yes" range:"10..10000" doc:"Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."`
+	ScrubRate   int64         `setting:"scrub_rate,bytes" reload:"yes" doc:"Bytes a second at which the node reads its stored data again, to find and repair damage early. The default covers 150 GB in a week. \"0B\" stops the scrub."`
 	StopTimeout time.Duration `setting:"stop_timeout" range:"1s..1h" doc:"Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."`
 	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."`
 }
@@ -205,7 +206,7 @@ func CheckBackupURL(url string) error {
 // Default returns the settings for an empty config.toml, without applications and services.
 func Default() *Config {
 	c := &Config{
-		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: "full"},
+		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, ScrubRate: 256 << 10, StopTimeout: 30 * time.Second, Join: "full"},
 		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions(), Explorer: true},
 		Metrics:  newPort("127.0.0.1:9545", 64, 16),
 		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},

@@ -65,6 +65,9 @@ func (h Home) IsServer() bool {
 // DataDir is the directory that a restore replaces.
 func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
 
+// ScrubFile returns the file with the progress of the scrub.
+func (h Home) ScrubFile() string { return filepath.Join(h.LogDir(), "scrub") }
+
 // LogDir is the store of the log.
 func (h Home) LogDir() string { return filepath.Join(h.DataDir(), "log") }
 

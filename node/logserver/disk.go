@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/consensus"
@@ -81,11 +82,31 @@ func createDisk(ctx context.Context, opts store.Options, owner ed25519.PublicKey
 	return errors.Join(err, d.close())
 }
 
+// resetDisk replaces a damaged store by an empty one for the same key (invariant 1). It returns the damage
+// if the store no longer knows how far its votes went, or if the members cannot replace them.
+func resetDisk(ctx context.Context, opts node.Options, damage *store.Damage) error {
+	key, err := home.ReadKey(opts.Home.ServerKey())
+	if err != nil {
+		return err
+	}
+	to, cause := storeOptions(opts.Home, opts.Genesis), damage.Err()
+	to.Damage = damage
+	return store.Reset(ctx, to, func(fresh *store.Store, bounded bool) error {
+		if !bounded {
+			return cause
+		}
+		opts.Logger.Error("the store is damaged beyond repair; beginning with an empty one", "err", cause, "kept", to.Dir+store.DamagedSuffix)
+		return errors.Join(home.WriteFile(markerPath(fresh.Options().Dir), nil, 0o644), fresh.EngineArea(0).Write(true, func(b *store.EngineBatch) error {
+			return b.Set([]byte{keyOwner}, []byte{diskVersion}, key.Public().(ed25519.PublicKey))
+		}))
+	})
+}
+
 // openDisk opens the store in a server's home, and returns it with the server's key. ErrNotMember if
 // the two do not belong together, ErrCorrupt if the store has lost writes.
-func openDisk(ctx context.Context, opts node.Options, synced func(time.Duration)) (*serverStore, ed25519.PrivateKey, error) {
+func openDisk(ctx context.Context, opts node.Options, damage *store.Damage, synced func(time.Duration)) (*serverStore, ed25519.PrivateKey, error) {
 	h := opts.Home
-	if err := complete(h); err != nil {
+	if err := errors.Join(store.FinishReset(storeOptions(h, opts.Genesis)), complete(h)); err != nil {
 		return nil, nil, err
 	}
 	key, err := home.ReadKey(h.ServerKey())
@@ -94,7 +115,7 @@ func openDisk(ctx context.Context, opts node.Options, synced func(time.Duration)
 	}
 	store := storeOptions(h, opts.Genesis)
 	store.MaxWrite, store.OnFatal, store.Logger = opts.Config.Log.MaxWrite, opts.Fatal, opts.Logger.With("part", "log")
-	store.OnSync = synced
+	store.OnSync, store.Damage = synced, damage
 	d, err := newDisk(ctx, store)
 	if err != nil {
 		return nil, nil, err
@@ -113,8 +134,8 @@ func complete(h home.Home) error {
 		}
 	}
 	files, err := os.ReadDir(h.LogDir())
-	if err == nil && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".log" }) {
-		err = incomplete{fmt.Errorf("the write-ahead log in %s is missing", h.LogDir())}
+	if err == nil && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.Contains(f.Name(), ".log") }) {
+		err = incomplete{fmt.Errorf("the write-ahead log in %s is missing, and so is its mirror", h.LogDir())}
 	}
 	return err
 }
@@ -238,9 +259,11 @@ func (d *serverStore) remove(seg consensus.Segment, erase func() error) error {
 	return d.write(func(b *store.EngineBatch) error { return b.Delete(partKey(keyPart, seg)) })
 }
 
+// removed reports whether the votes of a segment are gone for good.
 func (d *serverStore) removed(seg consensus.Segment) (bool, error) {
+	_, lost := d.store.Fence(seg)
 	v, err := d.own.Get(partKey(keyRemoved, seg))
-	return v != nil, err
+	return v != nil || lost != nil, err
 }
 
 func (d *serverStore) close() error { return errors.Join(d.synced.Close(), d.store.Close()) }

@@ -16,6 +16,7 @@
 //
 //  1. A key votes with one store only. The store holds the public key, and is made before the key
 //     gets the name server.key. A server whose store is missing, empty or incomplete does not start.
+//     Only store.Reset may replace the store, because the new one has a fence.
 //  2. Each segment in its history is authorised by the administrators of the segment before it. A
 //     recovery never replaces a segment that the server knows to be final: see "Recoveries of
 //     finished segments" in package consensus.

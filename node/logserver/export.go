@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/store"
 	"ledgerd/node"
 	"ledgerd/node/recovery"
 )
@@ -17,7 +18,7 @@ import (
 // Export writes the slots of a stopped server for a recovery (recovery.Source.WriteFile). Options
 // and errors: as of Serve.
 func Export(ctx context.Context, opts node.Options, to io.Writer) error {
-	return with(ctx, opts, func(s *Server) error { return s.source().WriteFile(to) })
+	return with(ctx, opts, new(store.Damage), func(s *Server) error { return s.source().WriteFile(to) })
 }
 
 // serveTunnel lets a node that may read the log read the slots.
@@ -45,6 +46,9 @@ func (s *Server) source() recovery.Source {
 		p, has := st.part(identity)
 		if !has {
 			return fmt.Errorf("%w: this server has no segment with the identity %v", consensus.ErrInvalid, identity)
+		}
+		if s.disk.store.Fenced(p.seg) {
+			return fmt.Errorf("%w: this server has lost slots of epoch %d by damage", consensus.ErrInvalid, p.seg.Epoch)
 		}
 		kind, err := s.engine(p.seg)
 		if err != nil {

@@ -3,12 +3,14 @@ package logserver
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/store"
 )
 
 // A part is the server's role in one segment.
@@ -141,9 +143,14 @@ func (s *Server) membersHold(ctx context.Context, last consensus.Segment) bool {
 // reclaimBytes is the least amount of dropped slots for which the store is compacted.
 const reclaimBytes = 8 << 20
 
-// reclaim frees the disk space of dropped slots. Pebble would keep it until new writes come, and a
+// reclaim frees the disk space of a damaged store, and of dropped slots. Pebble would keep these until new writes come, and a
 // server gets none while the members are up.
 func (s *Server) reclaim(ctx context.Context) error {
+	if !s.disk.store.Fenced(s.now().last()) {
+		if err := os.RemoveAll(s.opts.Home.LogDir() + store.DamagedSuffix); err != nil {
+			return err
+		}
+	}
 	held := s.now().held().Bytes
 	if s.peak = max(s.peak, held); s.peak-held < max(reclaimBytes, held) {
 		return nil

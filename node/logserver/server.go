@@ -19,9 +19,11 @@ import (
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node"
+	"ledgerd/node/scrub"
 	"ledgerd/rpc/listen"
 )
 
@@ -99,8 +101,24 @@ func (st *state) held() (sum engine.ServerStatus) {
 // Errors: consensus.ErrNotMember if the data directory is lost or incomplete, consensus.ErrCorrupt if it
 // is damaged, and as of node.Open.
 func Serve(ctx context.Context, opts node.Options, started func(*Server)) error {
-	return with(ctx, opts, func(s *Server) error {
-		if err := s.listen(ctx); err != nil {
+	damage := new(store.Damage)
+	err := serve(ctx, opts, damage, started)
+	if !errors.Is(err, consensus.ErrCorrupt) || !damage.NeedsReset() {
+		return err
+	}
+	return serve(ctx, opts, damage, started) // resets the store; after more damage, the disk needs the operator
+}
+
+func serve(ctx context.Context, opts node.Options, damage *store.Damage, started func(*Server)) error {
+	return with(ctx, opts, damage, func(s *Server) error {
+		scrubber, err := scrub.New(scrub.Options{
+			Stores: func() map[string]scrub.Store { return map[string]scrub.Store{"log": s.disk.store.Checks} },
+			Rate:   func() int64 { return opts.Config.Now().Node.ScrubRate }, File: opts.Home.ScrubFile(), Log: damage, Logger: s.logger, Registerer: s.registry,
+		})
+		if err == nil {
+			err = s.listen(ctx)
+		}
+		if err != nil {
 			return err
 		}
 		opts.Config.OnReload(func() {
@@ -112,6 +130,7 @@ func Serve(ctx context.Context, opts node.Options, started func(*Server)) error 
 		started(s)
 		g, running := errgroup.WithContext(ctx)
 		g.Go(func() error { return s.watch(running) })
+		g.Go(func() error { scrubber.Run(running); return nil })
 		if s.operator != nil {
 			g.Go(func() error { return node.ServeOperator(running, s.operator, s.registry, s.registry.Gather, s.ready) })
 		}
@@ -122,11 +141,12 @@ func Serve(ctx context.Context, opts node.Options, started func(*Server)) error 
 	})
 }
 
-// with opens a server without its listeners, calls use, and closes the server.
-func with(ctx context.Context, opts node.Options, use func(*Server) error) error {
+// with opens a server without its listeners, calls use, and closes the server. If damage is already known,
+// it resets the store first.
+func with(ctx context.Context, opts node.Options, damage *store.Damage, use func(*Server) error) error {
 	s := &Server{opts: opts, logger: opts.Logger, registry: node.NewRegistry(opts), directory: peer.NewDirectory(), wake: make(chan struct{}, 1)}
 	err := disk.Guarded(func() error {
-		if err := s.open(ctx); err != nil {
+		if err := s.open(ctx, damage); err != nil {
 			return err
 		}
 		return use(s)
@@ -144,7 +164,7 @@ func with(ctx context.Context, opts node.Options, use func(*Server) error) error
 }
 
 // open opens the home and the parts, which stay offline.
-func (s *Server) open(ctx context.Context) error {
+func (s *Server) open(ctx context.Context, damage *store.Damage) error {
 	lock, err := s.opts.Home.Open()
 	if err != nil {
 		return err
@@ -153,7 +173,12 @@ func (s *Server) open(ctx context.Context) error {
 	if err := s.opts.Home.Protect(); err != nil {
 		s.opts.Logger.Warn("cannot close a directory of the home to other users", "err", err)
 	}
-	if s.disk, s.key, err = openDisk(ctx, s.opts, virtual.SyncTimes(metric.NewSet(s.registry, "log"))); err != nil {
+	if damage.NeedsReset() {
+		if err := resetDisk(ctx, s.opts, damage); err != nil {
+			return err
+		}
+	}
+	if s.disk, s.key, err = openDisk(ctx, s.opts, damage, virtual.SyncTimes(metric.NewSet(s.registry, "log"))); err != nil {
 		return err
 	}
 	s.closers = append(s.closers, s.disk.close)
@@ -299,7 +324,10 @@ func (s *Server) watch(ctx context.Context) error {
 }
 
 // stopped returns the error of a part that has stopped by itself, or whose slots are damaged.
-func (s *Server) stopped(context.Context) error {
+func (s *Server) stopped(ctx context.Context) error {
+	if err := s.disk.store.Repair(ctx, nil); err != nil { // succeeds if the damaged table is no longer in use
+		return err
+	}
 	if err := s.damaged.Load(); err != nil {
 		return *err
 	}
@@ -321,6 +349,8 @@ func (s *Server) notice() string {
 	_, has := st.part(last.Identity)
 	unread := slices.IndexFunc(st.parts, func(p part) bool { return s.unread(st, p) })
 	switch needed := slices.ContainsFunc(st.parts, func(p part) bool { return st.over(p.seg) }); {
+	case has && s.disk.store.Fenced(last):
+		return name + " has lost its slots by damage, and counts again when enough members hold them"
 	case has:
 		return ""
 	case unread >= 0:
@@ -349,7 +379,7 @@ func (s *Server) ready(_ context.Context, app string) error {
 	switch p, has := st.part(st.last().Identity); {
 	case app != "":
 		return errors.New("a log server has no applications")
-	case !has:
+	case !has, s.disk.store.Fenced(p.seg):
 		return errors.New(s.notice())
 	case p.Status().Leader == 0:
 		return fmt.Errorf("no leader of epoch %d is heard", p.seg.Epoch)

@@ -14,6 +14,7 @@ import (
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/paxos"
+	"ledgerd/consensus/store"
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
@@ -55,7 +56,7 @@ func newHome(t *testing.T) node.Options {
 
 // run calls use with a server that listens, but asks nobody by itself.
 func run(t *testing.T, opts node.Options, use func(*Server)) {
-	require.NoError(t, with(t.Context(), opts, func(s *Server) error {
+	require.NoError(t, with(t.Context(), opts, new(store.Damage), func(s *Server) error {
 		require.NoError(t, s.listen(t.Context()))
 		use(s)
 		return nil

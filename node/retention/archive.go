@@ -180,6 +180,16 @@ func (a *Archive) DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Di
 	return entries[0].Digest, nil
 }
 
+// Source returns the backup as a source for repairs of the log; nil if there is none.
+func (a *Archive) Source() store.Source {
+	if a.backup == nil {
+		return nil
+	}
+	return func(ctx context.Context, from, _ consensus.LSN) ([]consensus.Entry, error) {
+		return a.backup.Read(ctx, from)
+	}
+}
+
 // FromGenesis returns the archive for a replay, to which nothing seems trimmed. The replay fails at the
 // first entry that the archive lacks.
 func (a *Archive) FromGenesis() apply.SharedLog { return fromGenesis{a} }

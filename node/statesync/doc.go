@@ -10,6 +10,8 @@
 //	an application has failed              Syncer.VerifyOwn, FetchApp        repair.go
 //	the operator has a file                Installer.Prove, Restore          installer.go
 //	an application may have diverged       Syncer.Run                        attest.go
+//	the log may have diverged              Syncer.History, WatchHistory      history.go
+//	the log is damaged                     Syncer.RepairLog, then ResetLog   damage.go
 //
 // They share one fetcher (fetch.go), and one way to ask the members for attestations (proof.go). An
 // attestation is a member's signature of a state hash at an LSN (snapshot.Attestation).

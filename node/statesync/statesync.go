@@ -53,6 +53,7 @@ type Syncer struct {
 	stopped bool // the node runs only for Make
 	kept    *snapshot.Manager
 	repairs map[string]*fetcher // by application; the map never changes
+	history history
 }
 
 // Open opens the directory of a home's snapshots, and serves them to the other nodes until Close.
@@ -88,6 +89,7 @@ func (s *Syncer) Run(ctx context.Context, failed bool, rejoin func(*Rejoin)) {
 	var auditing sync.WaitGroup
 	defer auditing.Wait()
 	auditing.Go(func() { s.audit(ctx) })
+	auditing.Go(func() { s.removeDamaged(ctx) })
 	if r := s.watchBehind(ctx, failed); r != nil {
 		rejoin(r)
 	}

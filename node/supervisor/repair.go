@@ -14,6 +14,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
@@ -225,4 +226,23 @@ func (r *repairer) restore(ctx context.Context, file *snapshot.File, dir string)
 		err = file.RestoreApp(ctx, r.kind, app, func(uint64, uint64) {})
 	}
 	return errors.Join(err, app.Close())
+}
+
+// A patientLog lets the applications wait at a damaged entry until the node has repaired it.
+type patientLog struct {
+	*virtual.Log
+	repairable func() bool
+}
+
+// FollowApp implements apply.SharedLog.
+func (l patientLog) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	for {
+		entries, err := l.Log.FollowApp(ctx, app, from, limit)
+		if _, damaged := errors.AsType[*consensus.CorruptError](err); !damaged || !l.repairable() {
+			return entries, err
+		}
+		if err := wait.Sleep(ctx, time.Second); err != nil {
+			return nil, err
+		}
+	}
 }

@@ -51,6 +51,8 @@ type Options struct {
 	Env func(app string) apps.Env
 	// Ordering is apply.Options.Ordering.
 	Ordering func(app string) bool
+	// Repairable reports whether the node may get a damaged entry of its log from another copy.
+	Repairable func() bool
 	// Fail stops the node with an error, and must not block. Fatal ends the process after a storage failure.
 	Fail, Fatal func(error)
 
@@ -178,7 +180,7 @@ func (s *Supervisor) Open() (err error) {
 	if err := s.openVotes(); err != nil {
 		return err
 	}
-	s.dispatcher, err = apply.NewDispatcher(s.log, apply.Options{
+	s.dispatcher, err = apply.NewDispatcher(patientLog{s.log, s.opts.Repairable}, apply.Options{
 		Ordering: s.opts.Ordering, Votes: s.votes, Kept: s.keptState, Logger: s.opts.Logger.With("part", "host"), Registerer: s.opts.Registerer,
 	})
 	return err

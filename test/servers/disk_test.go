@@ -63,29 +63,16 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 			}
 		}
 	}
-	rot := func(pattern, near string) func() {
-		return func() {
-			path := slices.Max(glob(pattern))
-			content, err := os.ReadFile(path)
-			require.NoError(t, err)
-			at := strings.LastIndex(string(content), near)
-			require.Positive(t, at)
-			content[at] ^= 1
-			require.NoError(t, os.WriteFile(path, content, 0o600))
-		}
-	}
 	for name, damage := range map[string]func(){
-		"the directory is gone":         remove(""),
-		"the directory is empty":        remove("*"),
-		"the key is gone":               remove("server.key"),
-		"the store is gone":             remove("log"),
-		"the store is empty":            remove("log/*"),
-		"the tables are gone":           remove("log/*.sst"),
-		"the manifest is gone":          remove("log/MANIFEST-*", "log/marker.manifest.*"),
-		"the write-ahead log is gone":   remove("log/*.log"),
-		"and the markers too":           remove("log/*.log", "log/synced*"),
-		"and the engine's marker too":   remove("log/*.log", "log/synced-paxos-*"),
-		"the last vote has rotted away": rot("log/*.log", "key-"),
+		"the directory is gone":               remove(""),
+		"the directory is empty":              remove("*"),
+		"the key is gone":                     remove("server.key"),
+		"the store is gone":                   remove("log"),
+		"the store is empty":                  remove("log/*"),
+		"the write-ahead log is gone":         remove("log/*.log*"),
+		"and the markers too":                 remove("log/*.log*", "log/synced*"),
+		"and the engine's marker too":         remove("log/*.log*", "log/synced-paxos-*"),
+		"the tables and the mirrors are gone": remove("log/*.sst*", "log/*.mirror"),
 		"another key": func() {
 			remove("server.key")()
 			n.Must("keys", "new", filepath.Join(data, "server.key"))
@@ -116,9 +103,9 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 	n.onlyCopy()
 }
 
-// TestRottenTableEndsTheServer changes a byte of a stored slot, which the server reads only when a
-// new leader asks for it.
-func TestRottenTableEndsTheServer(t *testing.T) {
+// TestRottenTableOfAServer changes a byte of a stored slot, which the server reads only when a
+// new leader asks for it. The parity repairs it.
+func TestRottenTableOfAServer(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) {})
 	n.write(0, 100, 10_000)
@@ -131,12 +118,8 @@ func TestRottenTableEndsTheServer(t *testing.T) {
 	content[len(content)/2] ^= 1
 	require.NoError(t, os.WriteFile(slices.Max(tables), content, 0o600))
 
-	server.Start()
-	n.Nodes[1].Launch()
-	require.Equal(t, int(cli.ExitData), server.Wait(t, testenv.Timeout), server.Stderr())
-	require.Contains(t, server.Stderr(), "log server server0 must not vote")
-	n.Nodes[0].Start()
-	n.verify(0)
+	n.onlyCopy()
+	require.Contains(t, server.Stderr(), "repaired damage")
 }
 
 // TestFullDiskEndsTheServer: the server acknowledges nothing that it has not stored.
