@@ -111,6 +111,10 @@ var shards = []part{
 		folders: words("test/access test/badinput test/faults test/ports test/repair"), before: words("etcd-programs"),
 	},
 	{
+		name: "disks", about: "whole nodes under power cuts and damaged files, with each engine",
+		folders: words("test/disks"),
+	},
+	{
 		name: "operations", about: "the guides: first network, backup, monitoring, upgrades, and the moves of Kubernetes and Vault",
 		folders: words("node/backup test/backup test/kept test/monitoring test/movein test/setup"), before: words("etcd-programs client-programs"),
 	},
