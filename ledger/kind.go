@@ -53,6 +53,7 @@ var _ interface {
 	apps.Finisher
 	apps.PeerServer
 	apply.Blockchain
+	apply.Imported
 	apply.RegistrySource
 } = (*app)(nil)
 
@@ -96,9 +97,12 @@ func heartbeatTurn(env apps.Env, block uint64) (others int, ok bool) {
 	return (self + len(members) - int(block%uint64(len(members)))) % len(members), self >= 0
 }
 
+// MissingImport implements apply.Imported.
+func (a *app) MissingImport() error { return a.checkPrefix(a.CurrentHeader()) }
+
 // Attach implements apps.Worker. It checks that the ledger was made from log.
 func (a *app) Attach(ctx context.Context, log apps.LogReader) error {
-	if err := a.checkPrefix(a.CurrentHeader()); err != nil {
+	if err := a.MissingImport(); err != nil {
 		return err
 	}
 	err := a.compare(ctx, log)

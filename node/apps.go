@@ -32,7 +32,7 @@ func (n *Node) newSupervisor() {
 }
 
 // openApps opens the applications of the last segment, and their tunnels.
-func (n *Node) openApps() error {
+func (n *Node) openApps(ctx context.Context) error {
 	n.onClose(n.apps.Close)
 	if err := n.apps.Open(); err != nil {
 		return err
@@ -40,6 +40,9 @@ func (n *Node) openApps() error {
 	if n.peers != nil {
 		n.peers.Node.ServeTunnels(n.serveTunnel)
 		n.onClose(func() error { n.peers.Node.ServeTunnels(nil); return nil })
+	}
+	if err := n.apps.RepairEssential(ctx, func() error { return n.openSnapshots(ctx) }); err != nil {
+		return err
 	}
 	n.apps.Reconcile()
 	select {

@@ -1,14 +1,18 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/node/scrub"
+	"ledgerd/node/supervisor"
 )
 
 // This file connects the parts that find and repair damage to the node's files.
@@ -28,6 +32,8 @@ func (c *cures) help(opts *Options, err error) bool {
 		return false
 	}
 	switch repairs := opts.damage.Repairs(); {
+	case errors.Is(err, supervisor.ErrReopen):
+		cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)).Error("an application is damaged", "err", err)
 	case opts.damage.NeedsReset() && time.Since(c.reset) > cureEvery:
 		c.reset, opts.reset = time.Now(), true
 	case opts.damage.Err() == nil && repairs > c.repairs && time.Since(c.reopened) > cureEvery:
@@ -49,8 +55,11 @@ func (n *Node) openScrub(context.Context) (err error) {
 }
 
 // stores returns what the scrub reads.
-func (n *Node) stores() map[string]scrub.Store {
-	return map[string]scrub.Store{"log": n.log.Checks}
+func (n *Node) stores(ctx context.Context) map[string]scrub.Store {
+	return map[string]scrub.Store{
+		"apps": n.apps.Checks, "log": n.log.Checks,
+		"snapshots": func() ([]disk.Check, error) { return n.syncer.Snapshots().Checks(ctx), nil },
+	}
 }
 
 // watchDamage scrubs, repairs the log and compares it with the members', until ctx ends.

@@ -335,7 +335,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		n.peers.Node.Serve(archive.ForPeers(n.health))
 		n.onClose(func() error { n.peers.Node.Serve(nil); return nil })
 	}
-	return n.openApps()
+	return n.openApps(ctx)
 }
 
 // advise adds the command that helps a node with entries outside of the recovered log.

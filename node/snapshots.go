@@ -45,7 +45,7 @@ func (n *Node) install(ctx context.Context) (err error) {
 
 // openSnapshots opens the parts that need the snapshots of a home.
 func (n *Node) openSnapshots(context.Context) (err error) {
-	if n.opts.Home == "" {
+	if n.opts.Home == "" || n.syncer != nil { // a repair opens them early
 		return nil
 	}
 	if n.syncer, err = statesync.Open(n.log, n.apps, n.syncOptions()); err != nil {

@@ -57,6 +57,24 @@ func (s *Store) Capture(context.Context) (apps.Snapshot, error) {
 	return s.db.Snapshot().(snapshot), nil
 }
 
+// Checks implements apply.Scrubber. It reads the whole file at once, and waits afterwards, because an open
+// transaction would keep bbolt from reusing pages.
+func (s *Store) Checks() []disk.Check {
+	return []disk.Check{{Name: fileName, Run: func(pace disk.Pace) error {
+		s.reading.RLock() // against Close
+		captured, err := s.Capture(context.Background())
+		if s.reading.RUnlock(); err != nil {
+			return err
+		}
+		size := 0
+		err = captured.(snapshot).scan(func(_, key, stored []byte) error { size += len(key) + len(stored) + versionOverhead; return nil })
+		if captured.Release(); err != nil {
+			return err
+		}
+		return pace(size)
+	}}}
+}
+
 // scan is the function scan. Damage fails the store.
 func (s snapshot) scan(visit func(bucket, key, stored []byte) error) error {
 	err := s.db.health.err()

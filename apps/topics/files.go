@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // indexBytes is the distance between two boundaries of an index.
@@ -93,3 +94,6 @@ func (f files) boundaries(e extent) ([]batchBoundary, error) {
 	}
 	return index.boundaries[:sort.Search(len(index.boundaries), func(i int) bool { return index.boundaries[i].position >= e.size })], nil
 }
+
+// Checks implements apply.Scrubber.
+func (s *Store) Checks() []disk.Check { return s.FileChecks(s.mu.RLocker()) }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -65,6 +66,13 @@ func ReadTable(fs vfs.FS, path string, pace Pace, read func(*sstable.Reader) err
 		return cmp.Or(paced.ended, fmt.Errorf("%w: %s: %w", consensus.ErrCorrupt, path, err))
 	}
 	return nil
+}
+
+// TableIsComplete reports whether pebble has finished a table: the file has its footer, or has not changed
+// for so long that the footer must be damaged.
+func TableIsComplete(fs vfs.FS, path string) bool {
+	info, err := fs.Stat(path)
+	return err == nil && (time.Since(info.ModTime()) > time.Hour || ReadTable(fs, path, Unpaced, func(*sstable.Reader) error { return nil }) == nil)
 }
 
 type pacedFile struct {

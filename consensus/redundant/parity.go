@@ -264,6 +264,19 @@ func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage erro
 	}
 }
 
+// Adopt is Repair for a complete table of a pebble instance on another file system. The table gets its parity
+// here. Nothing removes that with the table, so it is used only after pebble's own checksums have failed.
+func (f *FS) Adopt(name string, pace disk.Pace) error {
+	err := disk.CheckTable(f.FS, f.path(name), pace)
+	if err == nil && !f.exists(name+paritySuffix) {
+		return f.Protect(name, disk.Unpaced) // from the kernel's cache
+	} else if !errors.Is(err, consensus.ErrCorrupt) || !f.exists(name) {
+		return err
+	}
+	_, err = f.repairTable(name, disk.Unpaced)
+	return cmp.Or(err, disk.CheckTable(f.FS, f.path(name), disk.Unpaced))
+}
+
 // Protect writes the parity of a table as it is now.
 func (f *FS) Protect(name string, pace disk.Pace) error {
 	table, err := f.Open(f.path(name))
@@ -285,7 +298,7 @@ func (f *FS) Protect(name string, pace disk.Pace) error {
 }
 
 // Tidy removes the parities and mirrors of files that are gone, which a crash or version 1.0 leaves.
-// Pebble has just been opened, so it has all files that it needs.
+// Pebble is open, so it has all files that it needs.
 func (f *FS) Tidy() error {
 	f.removal.Lock()
 	defer f.removal.Unlock()

@@ -112,8 +112,10 @@ func Serve(ctx context.Context, opts node.Options, started func(*Server)) error 
 func serve(ctx context.Context, opts node.Options, damage *store.Damage, started func(*Server)) error {
 	return with(ctx, opts, damage, func(s *Server) error {
 		scrubber, err := scrub.New(scrub.Options{
-			Stores: func() map[string]scrub.Store { return map[string]scrub.Store{"log": s.disk.store.Checks} },
-			Rate:   func() int64 { return opts.Config.Now().Node.ScrubRate }, File: opts.Home.ScrubFile(), Log: damage, Logger: s.logger, Registerer: s.registry,
+			Stores: func(context.Context) map[string]scrub.Store {
+				return map[string]scrub.Store{"log": s.disk.store.Checks}
+			},
+			Rate: func() int64 { return opts.Config.Now().Node.ScrubRate }, File: opts.Home.ScrubFile(), Log: damage, Logger: s.logger, Registerer: s.registry,
 		})
 		if err == nil {
 			err = s.listen(ctx)

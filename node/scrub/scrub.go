@@ -36,10 +36,10 @@ type Store func() ([]disk.Check, error)
 
 // Options of New. All are required.
 type Options struct {
-	Stores func() map[string]Store // by name; called for each pass
-	Rate   func() int64            // bytes a second; 0: the scrub waits
-	File   string                  // keeps the progress
-	Log    *store.Damage           // for the metrics
+	Stores func(context.Context) map[string]Store // by name; called for each pass
+	Rate   func() int64                           // bytes a second; 0: the scrub waits
+	File   string                                 // keeps the progress
+	Log    *store.Damage                          // for the metrics
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -85,7 +85,7 @@ func New(opts Options) (*Scrubber, error) {
 // Run scrubs until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
 	for pause := firstPause; wait.Sleep(ctx, pause) == nil; pause = passPause {
-		stores, pace := s.opts.Stores(), s.pace(ctx)
+		stores, pace := s.opts.Stores(ctx), s.pace(ctx)
 		for _, name := range slices.Sorted(maps.Keys(stores)) {
 			if name >= s.at.Store && pace(0) == nil {
 				s.scrub(ctx, name, stores[name], pace)

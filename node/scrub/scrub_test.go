@@ -26,7 +26,7 @@ func run(t *testing.T, file string, rate int64, d time.Duration, files int, read
 		checks = append(checks, disk.Check{Name: fmt.Sprint(i), Run: func(p disk.Pace) error { return read(i, p) }})
 	}
 	s, err := New(Options{
-		Stores: func() map[string]Store {
+		Stores: func(context.Context) map[string]Store {
 			return map[string]Store{"a": func() ([]disk.Check, error) { return checks, nil }}
 		},
 		Rate: func() int64 { return rate }, File: file, Log: new(store.Damage), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),

@@ -3,8 +3,10 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -14,7 +16,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/node/home"
 )
@@ -141,6 +146,43 @@ func (m *Manager) Open(ctx context.Context, i Info) (*File, error) {
 		m.Discard(i)
 	}
 	return file, err
+}
+
+// Checks returns the steps that read the snapshots again. A damaged one is removed, and the applications
+// make a new one.
+func (m *Manager) Checks(ctx context.Context) (checks []disk.Check) {
+	files, _ := os.ReadDir(m.dir) // also has the files that are too damaged for the list
+	for _, f := range files {
+		if i, ok := parseName(f.Name()); ok {
+			checks = append(checks, disk.Check{Name: f.Name(), Run: func(pace disk.Pace) error { return m.check(ctx, i, pace) }})
+		}
+	}
+	return checks
+}
+
+func (m *Manager) check(ctx context.Context, i Info, pace disk.Pace) error {
+	disk.Uncache(vfs.Default, m.Path(i))
+	file, err := os.Open(m.Path(i))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer file.Close()
+	sum := sha256.New()
+	kept := disk.Pace(func(bytes int) error { // a deleted file must not keep its space for days
+		_, err := os.Stat(m.Path(i))
+		return cmp.Or(err, pace(bytes))
+	})
+	if _, err := io.Copy(sum, kept.Reader(file)); err != nil && !disk.Failed(err) || consensus.Digest(sum.Sum(nil)) == i.SHA256 {
+		return ignoreMissing(err)
+	}
+	for _, listed := range m.List() {
+		if listed.SHA256 == i.SHA256 {
+			i = listed
+		}
+	}
+	m.Discard(i)
+	_, err = m.Make(ctx, strings.FieldsFunc(i.Apps, func(r rune) bool { return r == ',' })...)
+	return errors.Join(fmt.Errorf("%w: %s had another hash than its name says, and was removed", consensus.ErrCorrupt, m.Path(i)), err)
 }
 
 // Adopt keeps a verified snapshot of another node like one of this node.

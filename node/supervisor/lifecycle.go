@@ -137,7 +137,7 @@ func (s *Supervisor) start(segments []consensus.Segment, name string) {
 		f.err = fmt.Errorf("application %s does not run: %w", name, err)
 	}
 	if s.set(name, nil, &f); unsupported == nil && (r.Kind.Essential || errors.Is(err, consensus.ErrVersion)) {
-		s.opts.Fail(f.err)
+		s.opts.Fail(s.states.unopenable(name, r.dir, f.err))
 	} else {
 		s.opts.Logger.Error("application does not run", "app", name, "err", err)
 	}
@@ -262,7 +262,9 @@ func (s *Supervisor) watchEssential(ctx context.Context, r Instance) error {
 		return nil
 	}
 	back, ok := errors.AsType[*apply.Rollback](r.Applier.Err())
-	if !ok {
+	if _, inLog := errors.AsType[*consensus.CorruptError](r.Applier.Err()); !ok && !inLog && errors.Is(r.Applier.Err(), consensus.ErrCorrupt) {
+		return s.states.markDamaged(r.dir, r.Applier.Err())
+	} else if !ok {
 		return r.Applier.Err()
 	}
 	s.opts.Logger.Warn("the application returns to the end of the recovered log", "app", r.Kind.Name, "lsn", uint64(back.LSN))

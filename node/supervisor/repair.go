@@ -207,8 +207,10 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 	}
 	r.used[source] = time.Now()
 	s.opts.Logger.Warn("application restored; it replays the log", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
-	s.start(segments, name)
-	s.setPace()
+	if !r.kind.Essential { // Reconcile follows RepairEssential
+		s.start(segments, name)
+		s.setPace()
+	}
 	return nil
 }
 

@@ -58,9 +58,12 @@ func (st *States) env(kind apps.Kind, dir string, metrics prometheus.Registerer,
 	env.FS, env.Dir, env.Settings = st.opts.FS, filepath.Join(dir, "state"), st.opts.Config.Settings(kind.Name)
 	env.Registry, env.Metrics, env.Logger = st.registry, metrics, st.opts.Logger.With("part", kind.Name)
 	env.Fatal = func(err error) {
-		if errors.Is(err, consensus.ErrCorrupt) && !kind.Essential {
+		switch corrupt := errors.Is(err, consensus.ErrCorrupt); {
+		case corrupt && !kind.Essential:
 			damaged(err)
-		} else {
+		case corrupt && filepath.Dir(dir) == st.opts.Dir && filepath.Ext(dir) == "": // not a state in the making
+			st.opts.Fatal(st.markDamaged(dir, err))
+		default:
 			st.opts.Fatal(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,24 +26,21 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
+	"ledgerd/testnet"
 )
 
 // TestFlippedBits changes one bit in each file of a home, one file at a time. The node must never give
-// a wrong answer or panic. After damage in a non-essential application, it must repair that by
-// itself. After other damage it may end, with the exit code for that. The normal tier takes only the
+// a wrong answer or panic. It must repair damage to its data and snapshots by
+// itself. After damage to its local files it may end, with the exit code for that. The normal tier takes only the
 // largest file of each application. LEDGERD_SEED chooses the bits, and the pattern LEDGERD_FILES the files.
 func TestFlippedBits(t *testing.T) {
 	const keys = 200
 	n := newNetwork(t, process.Binary(t), 1, nil, "--apps", "kv,counter,zookeeper")
 	value := func(i int) string { return strings.Repeat(fmt.Sprint(i, " "), 30) }
 	var transfers []*types.Transaction
-	key, signer := n.Keys(t)[0], types.LatestSignerForChainID(big.NewInt(process.ChainID))
 	for i := range keys {
 		if i%10 == 0 {
-			tx := types.MustSignNewTx(key, signer, &types.DynamicFeeTx{Nonce: uint64(i / 10), Gas: params.TxGas, To: &common.Address{1}, Value: big.NewInt(1)})
-			_, err := n.Nodes[0].Client.SendTransactionSync(t.Context(), tx, nil)
-			require.NoError(t, err)
-			transfers = append(transfers, tx)
+			transfers = append(transfers, n.transfer(i/10))
 		}
 		n.put(0, fmt.Sprint("key", i), value(i))
 		require.NoError(t, n.add(0, fmt.Sprint("name", i)))
@@ -79,10 +77,7 @@ func TestFlippedBits(t *testing.T) {
 		}
 		require.NoError(t, err, name)
 		running := n.Nodes[0].Node
-		if checkLedger(t, running, transfers) != nil {
-			requireRefusal(t, name, running.Wait(t, testenv.Timeout), running.Stderr())
-			continue
-		}
+		testenv.Retry(t, "the ledger after damage in "+name, func() error { return checkLedger(t, running, transfers) })
 		for i := range keys {
 			n.awaitKey(0, fmt.Sprint("key", i), value(i))
 			n.awaitCounter(0, fmt.Sprint("name", i), 1)
@@ -90,6 +85,99 @@ func TestFlippedBits(t *testing.T) {
 		testenv.Retry(t, "ZooKeeper after damage in "+name, func() error { return n.ready(0, "zookeeper") })
 		t.Logf("byte %d: right answers; repaired: %t", at, strings.Contains(running.Stderr(), "application restored"))
 		running.Terminate(t)
+	}
+}
+
+// transfer sends one wei, and waits for the receipt.
+func (n *network) transfer(nonce int) *types.Transaction {
+	signer := types.LatestSignerForChainID(big.NewInt(process.ChainID))
+	tx := types.MustSignNewTx(n.Keys(n.t)[0], signer, &types.DynamicFeeTx{Nonce: uint64(nonce), Gas: params.TxGas, To: &common.Address{1}, Value: big.NewInt(1)})
+	_, err := n.Nodes[0].Client.SendTransactionSync(n.t.Context(), tx, nil)
+	require.NoError(n.t, err)
+	return tx
+}
+
+// files returns the files in the first node's home that match a pattern.
+func (n *network) files(pattern string) []string {
+	paths, err := filepath.Glob(filepath.Join(n.Nodes[0].Home, pattern))
+	require.NoError(n.t, err)
+	return paths
+}
+
+// flip changes a bit in each file that matches, also under a running node: in a text, or else near the start.
+func (n *network) flip(pattern, text string) {
+	require.NotEmpty(n.t, n.files(pattern), pattern)
+	for _, path := range n.files(pattern) {
+		content, err := os.ReadFile(path)
+		require.NoError(n.t, err)
+		file, err := os.OpenFile(path, os.O_WRONLY, 0)
+		require.NoError(n.t, err)
+		for _, at := range regexp.MustCompile(cmp.Or(text, "^")).FindAllIndex(content, -1) {
+			_, err = file.WriteAt([]byte{content[at[0]+5] ^ 1}, int64(at[0]+5))
+			require.NoError(n.t, err)
+		}
+		require.NoError(n.t, file.Close())
+	}
+}
+
+// TestScrub: a node finds and repairs damage in files that nobody reads.
+func TestScrub(t *testing.T) {
+	testenv.NotShort(t)
+	n := newNetwork(t, process.Binary(t), 1, nil, "--chain=false", "--apps", "kv,counter,topics")
+	node := n.Nodes[0]
+	n.put(0, "key", "an old value")
+	_, err := n.call(0, testnet.PortApps, "POST", "/topics/notes", "an old message")
+	require.NoError(t, errors.Join(err, n.add(0, "name")))
+	n.rpc(0, nil, "log_snapshot")
+	node.Terminate(t)
+	node.Start()
+	n.flip("data/apps/kv-1/state/db", "an old value")
+	n.flip("data/apps/topics-1/state.files/*", "an old message")
+	n.flip("data/apps/counter-1/state/*.sst", "")
+	for _, app := range []string{"kv", "topics", "counter"} {
+		node.AwaitMessage(t, `it replays the log" app=`+app)
+	}
+	n.awaitKey(0, "key", "an old value")
+	n.awaitCounter(0, "name", 1)
+
+	testenv.Eventually(t, "the end of the pass", func() bool {
+		progress, _ := os.ReadFile(filepath.Join(node.Home, "data", "log", "scrub"))
+		return strings.Contains(string(progress), `"Store":""`)
+	})
+	node.Terminate(t)
+	n.flip("snapshots/*.snapshot", "")
+	node.Start()
+	node.AwaitMessage(t, "another hash than its name says")
+	require.Len(t, n.files("snapshots/*.snapshot"), 1, "a new one")
+}
+
+// TestLedgerRepairsItself: a damaged table of the ledger comes back from its parity, or else the ledger
+// from the log, with all earlier states.
+func TestLedgerRepairsItself(t *testing.T) {
+	testenv.NotShort(t)
+	const tables = "data/apps/ledger-1/state/*/*.sst"
+	for parity, message := range map[bool]string{true: "repaired damage to an application", false: "application restored"} {
+		t.Run(message, func(t *testing.T) {
+			n := newNetwork(t, process.Binary(t), 1, nil)
+			node, transfers := n.Nodes[0], []*types.Transaction{n.transfer(0), n.transfer(1)}
+			n.rpc(0, nil, "log_snapshot")
+			node.Terminate(t)
+			node.Start() // pebble turns its write-ahead log into a table
+			testenv.Eventually(t, "the scrub", func() bool {
+				return len(n.files(tables+".parity")) >= len(n.files(tables)) && len(n.files("data/log/scrub")) > 0
+			})
+			node.Kill()
+			for _, path := range n.files(tables + ".parity") {
+				if !parity {
+					require.NoError(t, os.Remove(path))
+				}
+			}
+			n.flip(tables, "")
+			node.Start()
+			testenv.Retry(t, "the ledger", func() error { return checkLedger(t, node.Node, transfers) })
+			node.AwaitMessage(t, message)
+			require.Equal(t, parity, !strings.Contains(node.Stderr(), "application restored"))
+		})
 	}
 }
 
@@ -117,9 +205,9 @@ func checkLedger(t *testing.T, node *process.Node, transfers []*types.Transactio
 	return nil
 }
 
-// repairable reports whether a file belongs to a non-essential application or is a snapshot.
+// repairable reports whether a file belongs to the log or an application, or is a snapshot.
 func repairable(name string) bool {
-	return strings.HasPrefix(name, "data/apps/") && !strings.HasPrefix(name, "data/apps/ledger") || strings.HasPrefix(name, "snapshots/")
+	return strings.HasPrefix(name, "data/") || strings.HasPrefix(name, "snapshots/")
 }
 
 // filesToDamage returns the files below data and snapshots that are not empty.

@@ -6,6 +6,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // A Prefetcher is an App that can prepare for entries before their turn (recover signatures, warm
@@ -84,4 +85,17 @@ type RegistrySource interface {
 type Published interface {
 	// AwaitPublished returns after that time, or when ctx ends.
 	AwaitPublished(ctx context.Context)
+}
+
+// A Scrubber is an App with other files than tables of pebble, which the node checks by itself. The node
+// runs the steps in the background, beside Apply and perhaps beside Close. After a consensus.ErrCorrupt,
+// it rebuilds the application.
+type Scrubber interface {
+	Checks() []disk.Check
+}
+
+// Imported is an essential App whose state may begin with data that the log lacks.
+type Imported interface {
+	// MissingImport returns an error if this state lacks these data, so that a replay cannot begin with it.
+	MissingImport() error
 }

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -166,6 +167,23 @@ func (d *DB) ReadFile(file *File, from, to int64) ([]byte, error) {
 func (d *DB) LoadFile(e Extent) ([]byte, error) {
 	data, err := d.files.load(e)
 	return data, d.report(err)
+}
+
+// FileChecks implements apply.Scrubber for a state with files. The image does not change under state.
+func (d *DB) FileChecks(state sync.Locker) (checks []disk.Check) {
+	state.Lock()
+	defer state.Unlock()
+	for _, e := range d.files.image.Files() {
+		checks = append(checks, disk.Check{Name: fmt.Sprintf("file %012d", e.File.ID), Run: func(pace disk.Pace) error {
+			disk.Uncache(d.files.fs, d.files.path(e.File.ID))
+			// Without a pin, so that a long scrub keeps no deleted file.
+			if _, err := d.files.load(e); err != nil && e.File.readers.Load() >= 0 && !d.files.closed.Load() {
+				return err
+			}
+			return pace(int(e.Size))
+		}})
+	}
+	return checks
 }
 
 // Damaged returns a consensus.ErrCorrupt for a file. Options.Fatal also gets the error, so the node

@@ -94,6 +94,7 @@ func (c Console) chain() Chain {
 // Main runs the command line of this process, and ends the process with its exit code.
 func Main(p node.Program, extensions ...Extension) {
 	runtime.MemProfileRate = 0 // a dependency links the heap profiler, whose samples nobody reads
+	reapChildren()
 	ctx, stop := signals(context.Background())
 	code := Console{p, extensions, os.Stdout, os.Stderr, os.Getenv}.Run(ctx, os.Args[1:])
 	stop()

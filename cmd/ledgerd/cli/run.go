@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/config"
+	"ledgerd/node/supervisor"
 )
 
 // Serve runs a node of the program until ctx ends. It calls opened after the node has opened and
@@ -109,14 +110,45 @@ func NewLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 // die ends the process after a storage failure, or after damage in an essential application. It skips
 // deferred functions, because nothing can be closed cleanly, and nothing more may be acknowledged.
 func (c Console) die(logger *slog.Logger) func(error) {
+	var first sync.Mutex // a second failure must not end the process before its restart
 	return func(err error) {
+		first.Lock()
 		code, message := ExitStorage, "storage failed; the process ends, because it cannot make further appends durable"
 		if errors.Is(err, consensus.ErrCorrupt) && !errors.Is(err, consensus.ErrFailed) {
 			code, message = ExitData, "a store is damaged; the process ends, because it could give wrong answers"
 		}
 		time.AfterFunc(time.Second, func() { os.Exit(int(code)) }) // the messages may go to the disk that has failed
 		logger.Error(message, "err", err)
+		if errors.Is(err, supervisor.ErrReopen) {
+			logger.Error("cannot restart; the next start repairs the store", "err", restart())
+		}
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.Program.Name, err)
 		os.Exit(int(code))
+	}
+}
+
+// restartedVariable tells a process that it has replaced itself. Names with LEDGERD_ are settings.
+const restartedVariable = "RESTARTED_FOR_REPAIR"
+
+// restart replaces the process by a new run of the same command. For the data, that is a crash and a
+// start. It returns only if it fails.
+func restart() error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	return syscall.Exec(program, os.Args, append(os.Environ(), restartedVariable+"=1"))
+}
+
+// reapChildren waits for the children from before a restart, which end with their pipes. PostgreSQL would
+// take a zombie for a server that still runs.
+func reapChildren() {
+	if os.Getenv(restartedVariable) == "" {
+		return
+	}
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if _, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil); errors.Is(err, syscall.ECHILD) {
+			return
+		}
 	}
 }
