@@ -30,4 +30,11 @@ type BackupHealth struct {
 	LSN       LSN    // the last one in the backup
 	UnixMilli uint64 // when the backup was last known to be complete; 0: never
 	Failing   bool   // the last attempt has failed
+
+	// Proven is the newest position for which the node has read back and verified a snapshot and all
+	// entries since; 0: none.
+	Proven          LSN
+	ProvenUnixMilli uint64 // the time of that entry
+	Damaged         uint64 // bad objects and gaps that the node has found, and has not repaired
+	Checks          bool   // false for a node of 1.0, which reports none of these three
 }

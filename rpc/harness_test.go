@@ -374,7 +374,7 @@ func (l fakeLog) Progress() logapi.Progress {
 	return logapi.Progress{Epoch: 2, Engine: "raft", Tail: 9, Members: []logapi.MemberProgress{
 		{Member: logconsensus.Member{ID: 1, Name: "bank-a"}, Self: true, Reachable: true, Leads: true, Tail: 9, Applied: 8, Version: "v1", Health: logconsensus.Health{
 			Apps:     []logconsensus.AppHealth{{Name: "kv", Applied: 7, Commands: 25, Bytes: 16, Quota: 32, Problem: "disk gone"}},
-			DiskFree: 1, DiskSize: 2, Backup: &logconsensus.BackupHealth{LSN: 6, UnixMilli: 1000},
+			DiskFree: 1, DiskSize: 2, Backup: &logconsensus.BackupHealth{LSN: 6, UnixMilli: 1000, Proven: 5, ProvenUnixMilli: 900, Damaged: 1, Checks: true},
 		}},
 		{Member: logconsensus.Member{ID: 2, Name: "bank-b"}, Tail: 7, Applied: 4, Problem: "does not answer"},
 		{Member: logconsensus.Member{ID: 3, Name: "bank-c"}, Problem: "does not answer"},

@@ -16,7 +16,10 @@ func encodeHealth(h consensus.Health) *peerpb.Health {
 		})
 	}
 	if b := h.Backup; b != nil {
-		out.Backup = &peerpb.BackupHealth{Lsn: uint64(b.LSN), UnixMilli: b.UnixMilli, Failing: b.Failing}
+		out.Backup = &peerpb.BackupHealth{
+			Lsn: uint64(b.LSN), UnixMilli: b.UnixMilli, Failing: b.Failing,
+			Proven: uint64(b.Proven), ProvenUnixMilli: b.ProvenUnixMilli, Damaged: b.Damaged, Checks: b.Checks,
+		}
 	}
 	return out
 }
@@ -32,7 +35,10 @@ func decodeHealth(in *peerpb.Health) consensus.Health {
 		})
 	}
 	if b := in.GetBackup(); b != nil {
-		h.Backup = &consensus.BackupHealth{LSN: consensus.LSN(b.GetLsn()), UnixMilli: b.GetUnixMilli(), Failing: b.GetFailing()}
+		h.Backup = &consensus.BackupHealth{
+			LSN: consensus.LSN(b.GetLsn()), UnixMilli: b.GetUnixMilli(), Failing: b.GetFailing(),
+			Proven: consensus.LSN(b.GetProven()), ProvenUnixMilli: b.GetProvenUnixMilli(), Damaged: b.GetDamaged(), Checks: b.GetChecks(),
+		}
 	}
 	return h
 }

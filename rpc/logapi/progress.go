@@ -94,6 +94,16 @@ type BackupHealth struct {
 	LSN            Quantity `json:"lsn"`            // the last one in the backup
 	MilliTimestamp Quantity `json:"milliTimestamp"` // when it was last complete; 0x0: never
 	Failing        bool     `json:"failing"`        // the last attempt has failed
+
+	Proven *BackupProof `json:"proven,omitempty"` // absent for a node of 1.0
+}
+
+// BackupProof is the newest position that is proven restorable: the member has read back and verified a
+// snapshot and all entries since. It falls when the member finds damage, and rises after the repair.
+type BackupProof struct {
+	LSN            Quantity `json:"lsn"`            // 0x0: none
+	MilliTimestamp Quantity `json:"milliTimestamp"` // of that entry, so it is old on an idle log
+	Damaged        Quantity `json:"damaged"`        // bad objects and gaps that are not repaired
 }
 
 // Progress returns the positions and the health of the members of the last segment. The answer has
@@ -123,7 +133,10 @@ func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 		Version: jsonrpc.Shorten(m.Version, maxName), DiskFree: Quantity(h.DiskFree), DiskSize: Quantity(h.DiskSize),
 	}
 	if b := h.Backup; b != nil {
-		form.Backup = &BackupHealth{Quantity(b.LSN), Quantity(b.UnixMilli), b.Failing}
+		form.Backup = &BackupHealth{LSN: Quantity(b.LSN), MilliTimestamp: Quantity(b.UnixMilli), Failing: b.Failing}
+		if b.Checks {
+			form.Backup.Proven = &BackupProof{Quantity(b.Proven), Quantity(b.ProvenUnixMilli), Quantity(b.Damaged)}
+		}
 	}
 	for _, a := range h.Apps {
 		if a.Problem != "" && api.server.Enforced() && !api.maySummarize(ctx, a.Name) {

@@ -1212,12 +1212,16 @@ func (x *AppHealth) GetProblem() string {
 }
 
 type BackupHealth struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lsn           uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
-	UnixMilli     uint64                 `protobuf:"fixed64,2,opt,name=unix_milli,json=unixMilli,proto3" json:"unix_milli,omitempty"`
-	Failing       bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Lsn             uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
+	UnixMilli       uint64                 `protobuf:"fixed64,2,opt,name=unix_milli,json=unixMilli,proto3" json:"unix_milli,omitempty"`
+	Failing         bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"`
+	Proven          uint64                 `protobuf:"fixed64,4,opt,name=proven,proto3" json:"proven,omitempty"`
+	ProvenUnixMilli uint64                 `protobuf:"fixed64,5,opt,name=proven_unix_milli,json=provenUnixMilli,proto3" json:"proven_unix_milli,omitempty"`
+	Damaged         uint64                 `protobuf:"varint,6,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Checks          bool                   `protobuf:"varint,7,opt,name=checks,proto3" json:"checks,omitempty"` // the node reports the fields 4 to 6
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *BackupHealth) Reset() {
@@ -1267,6 +1271,34 @@ func (x *BackupHealth) GetUnixMilli() uint64 {
 func (x *BackupHealth) GetFailing() bool {
 	if x != nil {
 		return x.Failing
+	}
+	return false
+}
+
+func (x *BackupHealth) GetProven() uint64 {
+	if x != nil {
+		return x.Proven
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetProvenUnixMilli() uint64 {
+	if x != nil {
+		return x.ProvenUnixMilli
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetDamaged() uint64 {
+	if x != nil {
+		return x.Damaged
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetChecks() bool {
+	if x != nil {
+		return x.Checks
 	}
 	return false
 }
@@ -2555,12 +2587,16 @@ const file_peer_proto_rawDesc = "" +
 	"\bcommands\x18\x03 \x01(\x04R\bcommands\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"Y\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xcf\x01\n" +
 	"\fBackupHealth\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x1d\n" +
 	"\n" +
 	"unix_milli\x18\x02 \x01(\x06R\tunixMilli\x12\x18\n" +
-	"\afailing\x18\x03 \x01(\bR\afailing\"C\n" +
+	"\afailing\x18\x03 \x01(\bR\afailing\x12\x16\n" +
+	"\x06proven\x18\x04 \x01(\x06R\x06proven\x12*\n" +
+	"\x11proven_unix_milli\x18\x05 \x01(\x06R\x0fprovenUnixMilli\x12\x18\n" +
+	"\adamaged\x18\x06 \x01(\x04R\adamaged\x12\x16\n" +
+	"\x06checks\x18\a \x01(\bR\x06checks\"C\n" +
 	"\aCutLink\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x06R\x02to\x12\x14\n" +
