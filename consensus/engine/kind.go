@@ -118,6 +118,9 @@ type Env struct {
 type Login struct {
 	User, Password string      // "": none; for a bucket, the access key and the secret key
 	TLS            *tls.Config // nil: none, unless the address asks for it
+	// Credentials replaces User and Password for a bucket. It names a source of keys that may be
+	// temporary: "environment", "profile" or "role" (docs/hosts.md).
+	Credentials string
 }
 
 // Unapplied is what a stopped member's engine has promised but not applied. It may be committed.

@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/hosted/s3"
 )
 
 // hostTable is the name of the tables with the credentials for a backing store of the log.
@@ -21,12 +22,14 @@ const hostExample = `
 # Credentials for a system that keeps the log (engines zookeeper, postgres and bucket) or the backup.
 # Write one table for each. The node uses a table only if its address equals backup.url or the engine's
 # parameter "address". For a bucket, user and password are the access key and the secret key.
+# For temporary keys of a bucket, set credentials to "role", "profile" or "environment" instead.
 # password_file replaces password. ca, cert and key are PEM files, and imply tls. SIGHUP reloads the tables.
 # [[host]]
 # address = "db.example.org:5432/ledgerd"
 # user = "ledgerd"
 # password = ""
 # password_file = ""
+# credentials = ""
 # tls = false
 # ca = ""
 # cert = ""
@@ -37,6 +40,7 @@ const hostExample = `
 type host struct {
 	address, user, password     string
 	passwordFile, ca, cert, key string
+	credentials                 string
 	tls                         bool
 }
 
@@ -52,7 +56,7 @@ func (c *Config) parseHosts(value any, bad func(name, reason string)) {
 		var h host
 		texts := map[string]*string{
 			"address": &h.address, "user": &h.user, "password": &h.password, "password_file": &h.passwordFile,
-			"ca": &h.ca, "cert": &h.cert, "key": &h.key,
+			"ca": &h.ca, "cert": &h.cert, "key": &h.key, "credentials": &h.credentials,
 		}
 		for _, key := range slices.Sorted(maps.Keys(table)) {
 			switch field := texts[key]; {
@@ -68,7 +72,11 @@ func (c *Config) parseHosts(value any, bad func(name, reason string)) {
 				}
 			}
 		}
-		switch {
+		switch err := s3.CheckCredentials(h.credentials); {
+		case err != nil:
+			bad("credentials", err.Error())
+		case h.credentials != "" && (h.user != "" || s3.CheckAddress(h.address) != nil):
+			bad("credentials", "it is only for a bucket, and replaces user and password")
 		case h.address == "" || strings.ContainsAny(h.address, "@?= "):
 			bad("address", `want the engine's parameter "address", without user, password or options`)
 		case slices.ContainsFunc(c.hosts, func(other host) bool { return other.address == h.address }):
@@ -127,7 +135,7 @@ func (c *Config) Login(address string) (engine.Login, error) {
 }
 
 func (h host) login() (engine.Login, error) {
-	login := engine.Login{User: h.user, Password: h.password}
+	login := engine.Login{User: h.user, Password: h.password, Credentials: h.credentials}
 	if h.passwordFile != "" {
 		text, err := os.ReadFile(h.passwordFile)
 		if err != nil {

@@ -43,18 +43,19 @@ key. Keep a copy elsewhere, because no restore works without it.`,
 }
 
 // placeFlags say where a backup is. They override the settings of a home.
-type placeFlags struct{ dir, url, key, network string }
+type placeFlags struct{ dir, url, key, network, credentials string }
 
 func (f *placeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.url, "from", "", "`URL` of the backup: a directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]; default: backup.url of the home")
 	flags.StringVar(&f.key, "backup-key", "", "`FILE` with the key of an encrypted backup; default: backup.key of the home")
+	flags.StringVar(&f.credentials, "credentials", "", "`SOURCE` of a bucket's keys, in place of the home's: environment, profile or role")
 	flags.StringVar(&f.network, "network", "", "beginning of the network's `ID`, if there is no home and the place has several networks")
 }
 
 // placeHelp describes the credentials of placeFlags.
-const placeHelp = `The credentials of a bucket come from the home's [[host]], or else from the variables AWS_ACCESS_KEY_ID and
-AWS_SECRET_ACCESS_KEY. Without a home, AWS_REGION is the bucket's region.`
+const placeHelp = `The credentials of a bucket come from --credentials, from the home's [[host]], or else from the variables AWS_ACCESS_KEY_ID,
+AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. Without a home, AWS_REGION is the bucket's region.`
 
 // find opens the backup of a home. If opts has no home, it opens the backup that the flags name.
 func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *backup.Backup, err error) {
@@ -76,8 +77,12 @@ func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *
 	ofHome := place.Login
 	place.Login = func(address string) (engine.Login, error) {
 		login, err := ofHome(address)
-		if user := c.Getenv("AWS_ACCESS_KEY_ID"); user != "" && login.User == "" && (err == nil || errors.Is(err, consensus.ErrNoLogin)) {
-			login.User, login.Password, err = user, c.Getenv("AWS_SECRET_ACCESS_KEY"), nil
+		source := f.credentials
+		if source+login.User+login.Credentials == "" && c.Getenv("AWS_ACCESS_KEY_ID") != "" {
+			source = "environment"
+		}
+		if source != "" && (err == nil || errors.Is(err, consensus.ErrNoLogin)) {
+			login.Credentials, err = source, nil
 		}
 		return login, err
 	}

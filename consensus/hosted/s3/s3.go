@@ -1,6 +1,6 @@
 // Package s3 is a client for one bucket of S3 or of a compatible store. The engine bucket and the backup
 // share it. It uses path-style addresses and signature version 4, follows no redirect, and repeats no
-// write.
+// write. It obeys the variables HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 package s3
 
 import (
@@ -20,7 +20,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/signer"
+	"golang.org/x/net/http/httpproxy"
 
 	"ledgerd/consensus/engine"
 )
@@ -48,7 +50,9 @@ func CheckAddress(address string) error {
 type Client struct {
 	bucket, prefix string // a URL; "" or a path that ends with a slash
 	region         string
-	login          engine.Login
+	source         string // engine.Login.Credentials
+	credentials    *credentials.Credentials
+	issuer         *http.Client
 	maxBytes       int64
 	transport      *http.Transport
 	alive          context.Context // ends with Close
@@ -64,8 +68,12 @@ func New(address, region string, login engine.Login, maxBytes int64) (*Client, e
 		return nil, errors.New("the login has TLS, but the address does not begin with https")
 	}
 	parts := strings.SplitN(address+"/", "/", 5) // scheme, "", host, bucket, prefix
-	c := &Client{bucket: strings.Join(parts[:4], "/"), prefix: parts[4], region: cmp.Or(region, "us-east-1"), login: login, maxBytes: maxBytes}
-	c.transport = &http.Transport{TLSClientConfig: login.TLS.Clone(), MaxIdleConnsPerHost: 10, IdleConnTimeout: 15 * time.Second, DisableCompression: true}
+	c := &Client{bucket: strings.Join(parts[:4], "/"), prefix: parts[4], region: cmp.Or(region, "us-east-1"), source: login.Credentials, issuer: issuerClient(), maxBytes: maxBytes}
+	var err error
+	if c.credentials, err = credentialsOf(login, c.region); err != nil {
+		return nil, fmt.Errorf("credentials: %w", err)
+	}
+	c.transport = &http.Transport{Proxy: proxyOf(httpproxy.FromEnvironment()), TLSClientConfig: login.TLS.Clone(), MaxIdleConnsPerHost: 10, IdleConnTimeout: 15 * time.Second, DisableCompression: true}
 	c.alive, c.end = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -85,11 +93,19 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, hea
 	if err = cmp.Or(err, c.alive.Err()); err != nil {
 		return nil, nil, err
 	}
+	keys, err := c.keys(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if method == http.MethodPut || method == http.MethodPost { // Object Lock and deletions require it
+		sum := md5.Sum(body)
+		request.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
 	request.Header.Set("X-Amz-Content-Sha256", fmt.Sprintf("%x", sha256.Sum256(body)))
 	for i := 0; i < len(header); i += 2 {
 		request.Header.Set(header[i], header[i+1])
 	}
-	answer, err := c.transport.RoundTrip(signer.SignV4(*request, c.login.User, c.login.Password, "", c.region))
+	answer, err := c.transport.RoundTrip(signer.SignV4(*request, keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken, c.region))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -103,6 +119,7 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, hea
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		err = ErrConflict
 	case http.StatusForbidden:
+		c.credentials.Expire() // the issuer may have revoked them
 		err = fmt.Errorf("wrong access key or secret key, or the key lacks a right: %w", err)
 	case http.StatusNotFound:
 		if err = ErrNoObject; refusal.Code == "NoSuchBucket" {
@@ -153,8 +170,7 @@ func (c *Client) Delete(ctx context.Context, keys []string) error {
 		request = fmt.Appendf(request, "<Object><Key>%s%s</Key></Object>", c.prefix, key)
 	}
 	request = append(request, "</Delete>"...)
-	sum := md5.Sum(request)
-	body, _, err := c.send(ctx, http.MethodPost, "?delete=", request, "Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	body, _, err := c.send(ctx, http.MethodPost, "?delete=", request)
 	var result struct{ Error struct{ Key, Code string } }
 	if err = cmp.Or(err, xml.Unmarshal(body, &result)); err == nil && result.Error.Code != "" {
 		return fmt.Errorf("delete %.200q: %.40q", result.Error.Key, result.Error.Code)
