@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"filippo.io/age"
 
@@ -70,6 +72,10 @@ func readKey(path string) (*age.HybridIdentity, error) {
 
 // A Backup is the part of a place that belongs to one network. Its methods may be called concurrently.
 type Backup struct {
+	// Skipped, unless nil, gets the error of each bad object for which a reader has tried another one. Set it
+	// before the first call.
+	Skipped func(error)
+
 	url      string
 	store    store
 	identity *age.HybridIdentity // nil: no encryption
@@ -115,12 +121,15 @@ const networksDir = "networks"
 
 func (b *Backup) find(ctx context.Context, id string) error {
 	objects, err := b.store.list(ctx, networksDir)
+	if err == nil && len(objects) == 0 {
+		objects, err = b.store.list(ctx, copyName(networksDir, 1))
+	}
 	if err != nil {
 		return b.failed("list", networksDir, err)
 	}
 	var all, found []string
 	for _, o := range objects {
-		name := strings.TrimPrefix(o.Key, networksDir+"/")
+		name := path.Base(o.Key)
 		if len(name) != 2*len(consensus.NetworkID{}) { // such as .DS_Store
 			continue
 		}
@@ -135,7 +144,7 @@ func (b *Backup) find(ctx context.Context, id string) error {
 		return fmt.Errorf("%w: want exactly one network that begins with %q, and %s has %.70q", consensus.ErrWrongNetwork, id, b.url, all)
 	}
 	name := networksDir + "/" + found[0]
-	text, _, err := b.get(ctx, name)
+	text, err := b.get(ctx, name, anyWriter)
 	if err != nil {
 		return err
 	}
@@ -157,9 +166,26 @@ func (b *Backup) failed(verb, name string, err error) error {
 	return fmt.Errorf("%s %s/%s: %w", verb, b.url, name, err)
 }
 
+// A damage is an ErrBad or an ErrKey that is the fault of one object. A changed bit in the header of age
+// looks like another key.
+type damage struct {
+	error
+	name string // of the object, or a snapshotName
+}
+
+func (d damage) Unwrap() error { return d.error }
+
+func damaged(err error) bool { return errors.As(err, new(damage)) }
+
+func (b *Backup) skip(err error) {
+	if b.Skipped != nil {
+		b.Skipped(err)
+	}
+}
+
 // bad returns an ErrBad about an object.
 func (b *Backup) bad(name, format string, args ...any) error {
-	return fmt.Errorf("%w: %s/%s "+format, append([]any{ErrBad, b.url, name}, args...)...)
+	return damage{fmt.Errorf("%w: %s/%s "+format, append([]any{ErrBad, b.url, name}, args...)...), name}
 }
 
 const (
@@ -176,8 +202,22 @@ func signedMessage(name string, content []byte) []byte {
 	return slices.Concat([]byte("ledgerd/backup/1\x00"), sum[:], []byte(name))
 }
 
-// put signs, encrypts and stores an object.
+// An object has up to maxCopies copies. Number 0 has the object's own name.
+const copiesDir, maxCopies = "copies", 4
+
+func copyName(name string, n int) string {
+	if n == 0 {
+		return name
+	}
+	return fmt.Sprintf("%s/%d/%s", copiesDir, n, name)
+}
+
+// put signs, encrypts and stores an object, unless it exists.
 func (b *Backup) put(ctx context.Context, key ed25519.PrivateKey, name string, content []byte) error {
+	return b.putCopy(ctx, key, name, 0, content, false)
+}
+
+func (b *Backup) putCopy(ctx context.Context, key ed25519.PrivateKey, name string, n int, content []byte, replace bool) error {
 	data := slices.Concat([]byte(magic), key.Public().(ed25519.PublicKey), ed25519.Sign(key, signedMessage(name, content)), content)
 	if b.identity != nil {
 		sealed := bytes.NewBuffer(make([]byte, 0, len(data)+len(data)>>10+512))
@@ -191,36 +231,56 @@ func (b *Backup) put(ctx context.Context, key ed25519.PrivateKey, name string, c
 		}
 		data = sealed.Bytes()
 	}
-	if err := b.store.put(ctx, name, data); err != nil {
-		return b.failed("write", name, err)
+	if err := b.store.put(ctx, copyName(name, n), data, replace); err != nil {
+		return b.failed("write", copyName(name, n), err)
 	}
 	return nil
 }
 
-// get returns the content of an object, and the key that has signed it. A missing object is both an
-// ErrBad and an s3.ErrNoObject.
-func (b *Backup) get(ctx context.Context, name string) (content []byte, signer ed25519.PublicKey, err error) {
-	data, err := b.store.get(ctx, name)
-	if errors.Is(err, s3.ErrNoObject) {
-		return nil, nil, b.bad(name, "is missing: %w", err)
-	} else if err != nil {
-		return nil, nil, b.failed("read", name, err)
+// A check judges an object whose signature matches.
+type check func(name string, content []byte, signer ed25519.PublicKey) error
+
+func anyWriter(string, []byte, ed25519.PublicKey) error { return nil }
+
+// get returns the content of the first sound copy of an object. A missing object is both a damage and an
+// s3.ErrNoObject.
+func (b *Backup) get(ctx context.Context, name string, check check) ([]byte, error) {
+	content, err := b.getCopy(ctx, name, 0, check)
+	for n := 1; n < maxCopies && damaged(err); n++ {
+		other, failed := b.getCopy(ctx, name, n, check)
+		if errors.Is(failed, s3.ErrNoObject) {
+			break
+		}
+		content, err = other, failed
+	}
+	return content, err
+}
+
+func (b *Backup) getCopy(ctx context.Context, name string, n int, check check) ([]byte, error) {
+	data, err := b.store.get(ctx, copyName(name, n))
+	switch {
+	case errors.Is(err, s3.ErrNoObject):
+		return nil, b.bad(name, "is missing: %w", err)
+	case errors.Is(err, syscall.EIO): // a bad sector, or a checksum of the file system
+		return nil, b.bad(name, "is damaged: %v", err)
+	case err != nil:
+		return nil, b.failed("read", copyName(name, n), err)
 	}
 	if data, err = b.decrypt(name, data); err != nil {
-		return nil, nil, err
+		return nil, damage{err, name}
 	}
 	var version uint32
 	if _, err := fmt.Sscanf(string(data[:min(len(data), 32)]), magicPrefix+"%d\n", &version); err != nil || len(data) < headerBytes {
-		return nil, nil, b.bad(name, "is damaged, or no object of a backup")
+		return nil, b.bad(name, "is damaged, or no object of a backup")
 	}
-	if err := consensus.CheckVersion("the backup's object "+name, version, format); err != nil {
-		return nil, nil, err
+	signer, content := data[len(magic):][:ed25519.PublicKeySize], data[headerBytes:]
+	signed := ed25519.Verify(signer, signedMessage(name, content), data[headerBytes-ed25519.SignatureSize:headerBytes])
+	if err := consensus.CheckVersion("the backup's object "+name, version, format); err != nil && !signed { // the signed message has the version too
+		return nil, err
+	} else if err != nil || !signed {
+		return nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
 	}
-	signer, content = data[len(magic):][:ed25519.PublicKeySize], data[headerBytes:]
-	if !ed25519.Verify(signer, signedMessage(name, content), data[headerBytes-ed25519.SignatureSize:headerBytes]) {
-		return nil, nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
-	}
-	return content, signer, nil
+	return content, check(name, content, signer)
 }
 
 func (b *Backup) decrypt(name string, data []byte) ([]byte, error) {

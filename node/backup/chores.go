@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"fmt"
 	"io"
 	"math"
@@ -12,7 +14,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// This file has the chores of a Writer: snapshots, merging and the retention.
+// This file has the chores of a Writer: snapshots and merging. The last chore is in retention.go.
 
 const (
 	// mergeEvery is the number of new chunks after which the writer merges and deletes.
@@ -24,7 +26,12 @@ const (
 // doChores does the chores that are due. It asks the place nothing if none is.
 func (w *Writer) doChores(ctx context.Context) error {
 	t, written := w.listed.Load(), w.unlisted.Load()
-	if t == nil || written < mergeEvery && !w.snapshotDue(t) && len(t.listing.ignored) == 0 {
+	if t == nil {
+		return nil
+	}
+	mergeDue := func() bool { return written >= mergeEvery && !w.addOnly() }
+	if _, due := w.unverified(t); !due && !mergeDue() && !w.snapshotDue(t) && len(t.listing.ignored) <= w.ignored {
+		w.ignored = len(t.listing.ignored)
 		return nil
 	}
 	t, err := w.refresh(ctx) // another node may have done the work
@@ -36,22 +43,31 @@ func (w *Writer) doChores(ctx context.Context) error {
 	if w.snapshotDue(t) {
 		failed = w.putSnapshot(ctx)
 	}
-	if written >= mergeEvery {
+	if s, due := w.unverified(t); due {
+		failed = cmp.Or(w.verifySnapshot(ctx, t.listing, s), failed)
+	}
+	if mergeDue() {
 		if err := w.merge(ctx, t); err != nil {
 			return cmp.Or(failed, err)
 		}
 		w.unlisted.Add(-written)
 	}
 	if t, err = w.refresh(ctx); err == nil {
-		err = cmp.Or(w.prune(ctx, t), t.listing.problem())
+		w.ignored, err = len(t.listing.ignored), w.prune(ctx, t)
 	}
 	return cmp.Or(failed, err)
 }
 
-// newestFrom returns the newest snapshot with all its parts that needs no entry before an LSN.
+// unverified returns the newest snapshot, unless this node has verified it. Another node has written it.
+func (w *Writer) unverified(t *Timeline) (saved, bool) {
+	s, found := t.newestFrom(0)
+	return s, found && !w.verified(s)
+}
+
+// newestFrom returns the newest snapshot that needs no entry before an LSN.
 func (t *Timeline) newestFrom(lsn consensus.LSN) (saved, bool) {
 	for _, s := range slices.Backward(t.usable(t.Segments())) {
-		if s.LSN+1 >= lsn && len(t.listing.snapshots[s]) == s.parts {
+		if s.LSN+1 >= lsn {
 			return s, true
 		}
 	}
@@ -61,7 +77,7 @@ func (t *Timeline) newestFrom(lsn consensus.LSN) (saved, bool) {
 // snapshotDue reports whether a restore to the end lacks a snapshot, or would replay too much of the log.
 func (w *Writer) snapshotDue(t *Timeline) bool {
 	w.mu.Lock()
-	copied, whole := w.mu.copied, w.mu.whole
+	copied, whole := w.mu.cursor.last, w.mu.cursor.whole
 	w.mu.Unlock()
 	if copied.LSN == 0 {
 		return false
@@ -98,10 +114,17 @@ func (w *Writer) putSnapshot(ctx context.Context) error {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		if err := w.put(ctx, w.backup.name(s.dir, s.leaf(part)), content); err != nil {
+		same := func(name string, stored []byte, key ed25519.PublicKey) error {
+			if !bytes.Equal(stored, content) {
+				return w.backup.bad(name, "is not the part of its name")
+			}
+			return w.backup.signed(w.listed.Load().listing, s.dir)(name, stored, key)
+		}
+		if err := w.put(ctx, w.backup.name(s.dir, s.leaf(part)), content, same); err != nil {
 			return err
 		}
 	}
+	w.learnSound(w.backup.snapshotName(s))
 	w.opts.Logger.Info("snapshot in the backup", "lsn", uint64(s.LSN), "bytes", f.Size)
 	return nil
 }
@@ -122,7 +145,7 @@ func (w *Writer) merge(ctx context.Context, t *Timeline) error {
 			n++
 		}
 		if n > 1 {
-			if err := w.mergeChunks(ctx, t, rest[:n]); err != nil {
+			if err := w.mergeChunks(ctx, t, rest[:n]); err != nil && !w.notice(err) {
 				return err
 			}
 		}
@@ -156,70 +179,13 @@ func (w *Writer) mergeChunks(ctx context.Context, t *Timeline, chunks []chunk) e
 			names = append(names, w.backup.name(c.dir, c.leaf()))
 		}
 	}
-	return w.remove(ctx, names)
+	return w.backup.remove(ctx, names)
 }
 
 // abandoned returns an error if a node has run on a later timeline.
 func (t *Timeline) abandoned() error {
 	if tips := t.backup.tips(t.listing); tips[len(tips)-1].timeline() > t.tip.timeline() {
 		return fmt.Errorf("%s has the later timeline %d, so a restore or a recovery has abandoned this node's log; docs/backup.md says how to undo a trial", t.backup.url, tips[len(tips)-1].timeline())
-	}
-	return nil
-}
-
-// prune deletes all chunks and snapshots before the newest snapshot that is older than the retention
-// (invariant 6). Abandoned timelines go in the same way.
-func (w *Writer) prune(ctx context.Context, t *Timeline) error {
-	b := w.backup
-	if t.abandoned() != nil {
-		return nil // the later timeline may need any of the objects
-	}
-	w.mu.Lock()
-	now := w.mu.copied.UnixMilli
-	w.mu.Unlock()
-	var base saved
-	for _, s := range t.usable(t.Segments()) {
-		if retain := uint64(w.opts.Retain.Milliseconds()); retain > 0 && s.UnixMilli+retain <= now && len(t.listing.snapshots[s]) == s.parts {
-			base = s
-		}
-	}
-	// In this order, an interruption leaves no snapshot that seems complete and lacks a part or an entry.
-	var lastParts, rest []string
-	for s, parts := range t.listing.snapshots {
-		for _, part := range parts {
-			if name := b.name(s.dir, s.leaf(part)); s.UnixMilli < base.UnixMilli && part == s.parts {
-				lastParts = append(lastParts, name)
-			} else if s.UnixMilli < base.UnixMilli {
-				rest = append(rest, name)
-			}
-		}
-	}
-	for _, c := range t.listing.chunks {
-		if c.last.UnixMilli < base.UnixMilli {
-			rest = append(rest, b.name(c.dir, c.leaf()))
-		}
-	}
-	if len(lastParts)+len(rest) == 0 {
-		return nil
-	}
-	if err := w.verifySnapshot(ctx, t.listing, base); err != nil {
-		_, _ = w.refresh(ctx) // it ignores a bad snapshot; the next chores report any failure
-		return err
-	}
-	if err := w.remove(ctx, lastParts); err != nil {
-		return err
-	}
-	if err := w.remove(ctx, rest); err != nil {
-		return err
-	}
-	_, err := w.refresh(ctx)
-	return err
-}
-
-func (w *Writer) remove(ctx context.Context, names []string) error {
-	slices.Sort(names) // the oldest entries of a segment first
-	if err := w.backup.store.remove(ctx, names); err != nil {
-		return fmt.Errorf("delete in %s: %w", w.backup.url, err)
 	}
 	return nil
 }

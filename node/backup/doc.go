@@ -16,6 +16,10 @@
 //	NETWORK/SEGMENT/entries-FIRST-LAST-TIME-DIGEST               a chunk
 //	NETWORK/SEGMENT/partial-FIRST-LAST-TIME-DIGEST               a chunk that lacks a payload
 //	NETWORK/SEGMENT/snapshot-LSN-TIME-DIGEST-SHA256-PART-PARTS   a part of a snapshot file
+//	retention/NETWORK/NANOSECONDS-KEEP-ADDONLY                   empty: a Retention
+//	copies/N/NAME                                                read if NAME and its lower copies are bad
+//
+// Nodes of 1.0 do not see the last two kinds. The genesis and each segment always have a copy.
 //
 // SEGMENT is the epoch and the beginning of its consensus.Checkpoint. TIME, in milliseconds, and DIGEST
 // belong to the last entry. A chunk has the digest before its first entry, and then each entry after
@@ -28,19 +32,23 @@
 //
 // # Invariants
 //
-//  1. No object is ever changed, and its name determines its content. So several nodes may write to one
-//     place, and no timeline replaces another.
+//  1. No sound object is ever changed, and its name determines its content. So several nodes may write to
+//     one place, and no timeline replaces another. A Writer replaces a bad object. Under Retention.addOnly
+//     it adds a copy instead, and deletes nothing.
 //  2. A reader uses a segment only if its predecessor's administrators have signed it. It uses a chunk or
 //     a snapshot only if a member or an observer of its segment, or of a later one, has signed the object
-//     under this name. It refuses a chunk that another chunk's name contradicts. In a network without
+//     under this name. It refuses a chunk that another sound chunk contradicts. In a network without
 //     node keys, any key may sign.
 //  3. A chunk has whole groups of one segment, except that it may begin at a trim point. Chunks may
 //     overlap.
 //  4. A Writer continues a chunk only if the chunk's last digest is in the node's log.
 //  5. A snapshot has all applications of its segment, and exists once its last part does.
-//  6. A Writer deletes a chunk only after it has stored a larger one with the same entries, or if the
-//     chunk is older than a snapshot that is older than the retention. The log's time decides, so neither
-//     a wrong clock nor an idle log deletes anything. The Writer downloads and verifies that snapshot first.
+//  6. A Writer deletes a chunk only after it has read back a larger one with the same entries, or if the
+//     chunk is older than the oldest snapshot that the place's retention needs. The Writer downloads and
+//     verifies that snapshot first. An idle log deletes nothing, and a jump of the clocks counts at most
+//     as the time between two snapshots. A bad snapshot is deleted once it lies between two sound ones.
 //  7. A Writer reads the last chunk and the last part of each snapshot before it believes their names. It
-//     reports a bad one, and works as if the object were missing.
+//     reports a bad object, and works as if the object were missing.
+//  8. A position is proven if this node has read a whole snapshot and chunks with all entries since from
+//     the place, if the last reading of each was sound, and if no listing since has lacked one of them.
 package backup

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -49,6 +50,15 @@ func (s *segment) timeline() (count uint64) {
 func dirOf(segments []consensus.Segment) string {
 	c := consensus.CheckpointOf(segments)
 	return fmt.Sprintf("%d-%x", c.Epoch, c.Digest[:16])
+}
+
+// epochOf returns the epoch in a result of dirOf, and 0 for any other text.
+func epochOf(dir string) (epoch int) {
+	var digest []byte
+	if _, _ = fmt.Sscanf(dir, "%d-%x", &epoch, &digest); dir != fmt.Sprintf("%d-%x", epoch, digest) {
+		return 0
+	}
+	return epoch
 }
 
 // next returns the segment after a verified end.
@@ -121,30 +131,39 @@ func (s saved) leaf(part int) string {
 	return fmt.Sprintf("snapshot-%s-%v-%d-%d", s.Position.leaf(), s.sum, part, s.parts)
 }
 
+// snapshotName returns a pattern for the names of all parts.
+func (b *Backup) snapshotName(s saved) string {
+	return b.name(s.dir, fmt.Sprintf("snapshot-%s-%v-*-%d", s.Position.leaf(), s.sum, s.parts))
+}
+
 // A signer is a node key that may sign the objects of a segment (invariant 2).
 type signer struct{ dir, key string }
 
 // A listing has the objects of a backup at one moment. It is not changed once a Writer has shared it.
 type listing struct {
+	at        time.Time           // its beginning
 	segments  map[string]*segment // by dir
 	signers   map[signer]bool
 	chunks    []chunk
-	snapshots map[saved][]int  // with the numbers of their parts, from 1
-	others    map[string]bool  // the names of the segments' other objects
-	foreign   []error          // for names that no writer makes
-	broken    []error          // for segments that have objects, and cannot be verified
-	ignored   map[string]error // by name: the bad objects that a Writer has taken out of chunks and snapshots
+	snapshots map[saved][]int // with the numbers of their parts, from 1
+	others    map[string]bool // the names of the segments' other objects
+	foreign   []error         // for names that no writer makes
+	broken    []error         // for segments that have objects, and cannot be verified
+	ignored   map[string]bool // by name: the chunks and snapshots that a Writer knows to be bad; no Timeline has them
 }
+
+// pause returns the time after which a new listing costs one request in ten seconds on average.
+func (l *listing) pause() time.Duration { return time.Duration(len(l.chunks)) * 10 * time.Millisecond }
 
 // list reads the names of all objects, and the segments.
 func (b *Backup) list(ctx context.Context) (*listing, error) {
-	root := b.genesis.ID.String()
+	root, at := b.genesis.ID.String(), time.Now()
 	objects, err := b.store.list(ctx, root)
 	if err != nil {
 		return nil, b.failed("list", root, err)
 	}
 	first := b.first()
-	l := &listing{segments: map[string]*segment{first.dir: first}, signers: map[signer]bool{}, snapshots: map[saved][]int{}, others: map[string]bool{}, ignored: map[string]error{}}
+	l := &listing{at: at, segments: map[string]*segment{first.dir: first}, signers: map[signer]bool{}, snapshots: map[saved][]int{}, others: map[string]bool{}, ignored: map[string]bool{}}
 	dirs := make(map[string]bool)
 	for _, o := range objects {
 		dir, leaf, _ := strings.Cut(strings.TrimPrefix(o.Key, root+"/"), "/")
@@ -154,8 +173,7 @@ func (b *Backup) list(ctx context.Context) (*listing, error) {
 			l.foreign = append(l.foreign, b.bad(o.Key, "is foreign: no node writes such a name"))
 		}
 	}
-	byEpoch := func(x, y string) int { return cmp.Or(cmp.Compare(len(x), len(y)), cmp.Compare(x, y)) }
-	for _, dir := range slices.SortedFunc(maps.Keys(dirs), byEpoch) {
+	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
 		if err := b.load(ctx, l, dir); errors.Is(err, ErrBad) || errors.Is(err, ErrKey) {
 			l.broken = append(l.broken, err)
 		} else if err != nil {
@@ -200,7 +218,7 @@ func (l *listing) add(name, dir, leaf string, size int64) bool {
 	return false
 }
 
-// load adds a segment to a listing, which has the segments of the earlier epochs (invariant 2).
+// load adds a segment and its predecessors to a listing (invariant 2).
 func (b *Backup) load(ctx context.Context, l *listing, dir string) error {
 	if l.segments[dir] != nil {
 		return nil
@@ -211,13 +229,18 @@ func (b *Backup) load(ctx context.Context, l *listing, dir string) error {
 	}
 	if s, ok := b.known.Load(dir); ok && l.others[name] {
 		l.segments[dir] = s.(*segment)
-		return nil
+		return b.load(ctx, l, l.segments[dir].parent.dir)
 	}
-	content, _, err := b.get(ctx, name)
+	content, err := b.get(ctx, name, anyWriter)
 	if err != nil {
 		return err
 	}
 	before, raw, _ := bytes.Cut(content, []byte("\n"))
+	if epoch := epochOf(string(before)); epoch > 0 && epoch == epochOf(dir)-1 {
+		if err := b.load(ctx, l, string(before)); err != nil {
+			return err
+		}
+	}
 	parent := l.segments[string(before)]
 	if parent == nil {
 		return b.bad(name, "continues the segment %.64q, which is missing", before)
@@ -236,7 +259,7 @@ func (b *Backup) load(ctx context.Context, l *listing, dir string) error {
 		return b.bad(name, "is foreign: it begins the segment %s", s.dir)
 	}
 	b.known.Store(dir, s)
-	l.segments[dir] = s
+	l.segments[dir], l.others[name] = s, true
 	return nil
 }
 
@@ -252,14 +275,14 @@ func (b *Backup) tips(l *listing) []*segment {
 	return slices.SortedFunc(maps.Values(tips), func(x, y *segment) int { return cmp.Compare(x.timeline(), y.timeline()) })
 }
 
-// getSigned returns the content of a chunk or of a snapshot's part (invariant 2).
-func (b *Backup) getSigned(ctx context.Context, l *listing, dir, leaf string) ([]byte, error) {
-	name := b.name(dir, leaf)
-	content, key, err := b.get(ctx, name)
-	if err == nil && !b.maySign(l, dir, key) {
-		return nil, b.bad(name, "is foreign: its writer %x is neither a member nor an observer", []byte(key))
+// signed returns the check of the writer of a chunk or of a snapshot's part (invariant 2).
+func (b *Backup) signed(l *listing, dir string) check {
+	return func(name string, _ []byte, key ed25519.PublicKey) error {
+		if !b.maySign(l, dir, key) {
+			return b.bad(name, "is foreign: its writer %x is neither a member nor an observer", []byte(key))
+		}
+		return nil
 	}
-	return content, err
 }
 
 func (b *Backup) maySign(l *listing, dir string, key ed25519.PublicKey) bool {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math"
 	"os"
 	"slices"
 	"strings"
@@ -27,8 +26,8 @@ type Point struct {
 	Segments []consensus.Segment
 	Ends     []consensus.SegmentEnd
 
-	timeline *Timeline
-	snapshot saved
+	timeline  *Timeline
+	snapshots []saved // from which the chunks lead to the position, newest first; at least one
 }
 
 // Time returns the time of the position, in RFC 3339 with milliseconds.
@@ -37,17 +36,17 @@ func (p Position) Time() string {
 }
 
 // Last returns the newest point. Errors: ErrRange without a snapshot, ErrBad, ErrKey.
-func (t *Timeline) Last(ctx context.Context) (Point, error) { return t.atMilli(ctx, math.MaxUint64) }
+func (t *Timeline) Last(ctx context.Context) (Point, error) { return t.AtLSN(ctx, t.end().LSN) }
 
 // AtTime returns the last point at or before a time of the log. Errors: as of Last, and ErrRange for a
-// time before the first snapshot.
+// time before the first snapshot or after the last entry, because the log may have had later entries.
 func (t *Timeline) AtTime(ctx context.Context, at time.Time) (Point, error) {
-	return t.atMilli(ctx, uint64(max(at.UnixMilli(), 0)))
-}
-
-func (t *Timeline) atMilli(ctx context.Context, unixMilli uint64) (Point, error) {
+	unixMilli, end := uint64(max(at.UnixMilli(), 0)), t.end()
+	what := Position{UnixMilli: unixMilli}.Time()
 	if len(t.snapshots) == 0 || t.snapshots[0].UnixMilli > unixMilli {
-		return Point{}, t.tooEarly(Position{UnixMilli: unixMilli}.Time())
+		return Point{}, t.tooEarly(what)
+	} else if unixMilli > end.UnixMilli {
+		return Point{}, t.tooLate(what)
 	}
 	var lsn consensus.LSN // of the last snapshot before the time; the entries after it may have a gap
 	for _, s := range t.snapshots {
@@ -55,14 +54,14 @@ func (t *Timeline) atMilli(ctx context.Context, unixMilli uint64) (Point, error)
 			lsn = s.LSN
 		}
 	}
-	for c, found := t.chunkFrom(lsn + 1); found; c, found = t.chunkFrom(lsn + 1) {
-		if c.end.UnixMilli <= unixMilli {
+	for lsn < end.LSN {
+		if c, found := t.chunkFrom(lsn + 1); found && c.end.UnixMilli <= unixMilli {
 			lsn = c.end.LSN
 			continue
 		}
 		r, _, err := t.read(ctx, lsn+1)
 		if err != nil {
-			return Point{}, err
+			return Point{}, stopsAt(lsn, err)
 		}
 		for _, e := range r.entries {
 			if e.UnixMilli <= unixMilli {
@@ -82,6 +81,18 @@ func (t *Timeline) tooEarly(what string) error {
 	return fmt.Errorf("%s is %w: it needs an earlier snapshot, and the first one is at lsn %d, %s", what, ErrRange, first.LSN, first.Time())
 }
 
+func (t *Timeline) tooLate(what string) error {
+	return fmt.Errorf("%s is %w, which ends at lsn %d, %s", what, ErrRange, t.end().LSN, t.end().Time())
+}
+
+// stopsAt adds advice to an error about the objects after an LSN.
+func stopsAt(lsn consensus.LSN, err error) error {
+	if errors.Is(err, ErrBad) || damaged(err) {
+		return fmt.Errorf("%w; to give up the later entries, restore with --until %d", err, lsn)
+	}
+	return err
+}
+
 // AtLSN returns the last point at or before an LSN. Errors: as of AtTime, and ErrRange for an LSN after
 // the end of the backup.
 func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) {
@@ -89,8 +100,8 @@ func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) 
 	if len(t.snapshots) == 0 || lsn < t.snapshots[0].LSN {
 		return Point{}, t.tooEarly(what)
 	}
-	if last := max(t.lastChunk().LSN, t.snapshots[len(t.snapshots)-1].LSN); lsn > last {
-		return Point{}, fmt.Errorf("%s is %w, which ends at lsn %d", what, ErrRange, last)
+	if lsn > t.end().LSN {
+		return Point{}, t.tooLate(what)
 	}
 	at, err := t.groupEnd(ctx, lsn)
 	if err != nil {
@@ -100,12 +111,17 @@ func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) 
 	for _, s := range t.path[1:len(p.Segments)] {
 		p.Ends = append(p.Ends, s.begin)
 	}
-	for _, s := range t.usable(p.Segments) {
-		if s.LSN <= at.LSN {
-			p.snapshot = s
+	for _, s := range slices.Backward(t.usable(p.Segments)) {
+		if s.LSN > at.LSN {
+			continue
+		}
+		if reach := t.reach(s.LSN); reach >= at.LSN {
+			p.snapshots = append(p.snapshots, s)
+		} else if p.snapshots == nil {
+			return Point{}, stopsAt(reach, t.missing(reach+1))
 		}
 	}
-	if p.snapshot.parts == 0 {
+	if p.snapshots == nil {
 		return Point{}, fmt.Errorf("%s is %w: each earlier snapshot has an entry that was skipped since", what, ErrRange)
 	}
 	return p, nil
@@ -120,6 +136,9 @@ func (t *Timeline) groupEnd(ctx context.Context, lsn consensus.LSN) (Position, e
 		if !r.has(lsn) {
 			var err error
 			if r, _, err = t.read(ctx, lsn); err != nil {
+				if c, found := t.chunkFrom(lsn); found && c.first <= lsn {
+					err = stopsAt(max(c.first-1, t.snapshots[0].LSN), err)
+				}
 				return Position{}, err
 			}
 		}
@@ -177,11 +196,12 @@ func (p Point) after(r consensus.SignedRecovery) *segment {
 	return p.timeline.path[len(p.Segments)-1].next(consensus.SegmentEnd{Recovery: &r})
 }
 
-// Published reports whether Publish has stored a recovery of the point, and whether it has done so for a
-// node key.
-func (p Point) Published(r consensus.SignedRecovery, key ed25519.PublicKey) (recovery, voter bool) {
+// Published reports whether Publish has stored a recovery of the point, whether it has done so for a
+// node key, and whether a node has run the recovery's segment.
+func (p Point) Published(r consensus.SignedRecovery, key ed25519.PublicKey) (recovery, voter, begun bool) {
 	t, dir := p.timeline, p.after(r).dir
-	return t.listing.segments[dir] != nil, t.listing.others[t.backup.name(dir, leafVoter(key))]
+	has := func(leaf string) bool { return t.listing.others[t.backup.name(dir, leaf)] }
+	return has(leafRecovery), has(leafVoter(key)), has(leafSegment)
 }
 
 // Publish stores a valid recovery of the point for the other members, and notes that the node with a key
@@ -216,22 +236,37 @@ func (p Point) Grows(ctx context.Context) (bool, error) {
 // growthWait is twice the default interval of a writer.
 const growthWait = 2 * time.Second
 
-// Snapshot writes the point's snapshot to a file, which it replaces, and verifies it as far as that is
-// possible without the applications. The caller closes and removes the file. It calls progress with the
-// number of parts. Errors: ErrBad, ErrKey, consensus.ErrVersion, and the disk's.
-func (p Point) Snapshot(ctx context.Context, path string, progress func(done, total uint64)) (*snapshot.File, error) {
-	return p.timeline.backup.download(ctx, p.timeline.listing, p.snapshot, path, progress)
+// Snapshot writes the newest sound snapshot of the point to a file, which it replaces, and verifies it as
+// far as that is possible without the applications. The caller closes and removes the file, and calls
+// Entries on the returned point. Snapshot calls progress with the number of parts.
+// Errors: ErrBad, ErrKey, consensus.ErrVersion, and the disk's.
+func (p Point) Snapshot(ctx context.Context, path string, progress func(done, total uint64)) (*snapshot.File, Point, error) {
+	for b := p.timeline.backup; ; p.snapshots = p.snapshots[1:] {
+		f, err := b.download(ctx, p.timeline.listing, p.snapshots[0], path, progress)
+		if !damaged(err) || len(p.snapshots) == 1 {
+			return f, p, err
+		}
+		b.skip(fmt.Errorf("%w; using the older snapshot at lsn %d", err, p.snapshots[1].LSN))
+	}
 }
 
 // Entries calls visit with the entries from the point's snapshot up to the point, with all payloads. The
 // entries of one call are whole groups of one segment. Errors: ErrBad, ErrKey, and visit's.
 func (p Point) Entries(ctx context.Context, visit func([]consensus.Entry) error) error {
-	return p.timeline.walk(ctx, p.snapshot.Position, p.LSN, func(entries []consensus.Entry) error {
+	at := p.snapshots[0].Position
+	err := p.timeline.walk(ctx, at, p.LSN, func(entries []consensus.Entry) error {
 		if i := slices.IndexFunc(entries, func(e consensus.Entry) bool { return e.Record.Dropped != nil }); i >= 0 {
 			return p.timeline.lacksPayload(entries[i].LSN)
+		} else if err := visit(entries); err != nil {
+			return err
 		}
-		return visit(entries)
+		at = positionOf(entries[len(entries)-1])
+		return nil
 	})
+	if err == nil && at.Digest != p.Digest { // the name of a bad snapshot has stated the position
+		return p.timeline.forked(p.LSN)
+	}
+	return stopsAt(at.LSN, err)
 }
 
 func (b *Backup) download(ctx context.Context, l *listing, s saved, path string, progress func(done, total uint64)) (*snapshot.File, error) {
@@ -242,9 +277,11 @@ func (b *Backup) download(ctx context.Context, l *listing, s saved, path string,
 	if err := errors.Join(b.copyParts(ctx, l, s, out, progress), out.Sync(), out.Close()); err != nil {
 		return nil, err
 	}
-	name := b.name(s.dir, s.leaf(s.parts))
+	name := b.snapshotName(s)
 	f, err := snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
-	if err != nil {
+	if errors.Is(err, snapshot.ErrBad) {
+		return nil, b.bad(name, "is damaged: %v", err)
+	} else if err != nil {
 		return nil, b.failed("read", name, err)
 	}
 	if err = errors.New("it is not the snapshot of its name"); savedOf(f) == s {
@@ -258,7 +295,7 @@ func (b *Backup) download(ctx context.Context, l *listing, s saved, path string,
 
 func (b *Backup) copyParts(ctx context.Context, l *listing, s saved, to io.Writer, progress func(done, total uint64)) error {
 	for part := 1; part <= s.parts; part++ {
-		content, err := b.getSigned(ctx, l, s.dir, s.leaf(part))
+		content, err := b.get(ctx, b.name(s.dir, s.leaf(part)), b.signed(l, s.dir))
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}

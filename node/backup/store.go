@@ -23,8 +23,8 @@ import (
 
 // A store keeps objects. Its methods may be called concurrently.
 type store interface {
-	// put stores an object durably, unless the name exists.
-	put(ctx context.Context, name string, data []byte) error
+	// put stores an object durably and atomically. Without replace, it leaves an existing object as it is.
+	put(ctx context.Context, name string, data []byte, replace bool) error
 	// get returns at most maxObjectBytes+1 of an object, or s3.ErrNoObject.
 	get(ctx context.Context, name string) ([]byte, error)
 	// list returns all objects below a name, in any order.
@@ -52,12 +52,14 @@ func (f directory) check() error {
 	return nil
 }
 
-func (f directory) put(_ context.Context, name string, data []byte) error {
-	if _, err := os.Stat(f.path(name)); err == nil {
+func (f directory) put(_ context.Context, name string, data []byte, replace bool) error {
+	if _, err := os.Stat(f.path(name)); err == nil && !replace {
 		return nil
 	}
 	needs := f
-	if network, _, _ := strings.Cut(name, "/"); network != networksDir {
+	if network, _, _ := strings.Cut(name, "/"); network == copiesDir || network == retentionDir {
+		needs = directory(f.path(networksDir))
+	} else if network != networksDir {
 		needs = directory(f.path(networksDir + "/" + network))
 	}
 	if err := needs.check(); err != nil {
@@ -103,7 +105,9 @@ func (f directory) list(ctx context.Context, dir string) (all []s3.Object, err e
 	for _, file := range files {
 		name := dir + "/" + file.Name()
 		switch info, err := file.Info(); {
-		case errors.Is(err, fs.ErrNotExist), strings.Contains(name, ".new-"): // deleted meanwhile; of home.WriteFile
+		case strings.Contains(name, ".new-"): // of home.WriteFile
+		case errors.Is(err, fs.ErrNotExist): // merged meanwhile; a reader that misses it lists again
+			all = append(all, s3.Object{Key: name})
 		case err != nil:
 			return nil, err
 		case info.IsDir():
@@ -171,9 +175,13 @@ func (b *bucket) client() (*s3.Client, error) {
 	return b.mu.client, err
 }
 
-func (b *bucket) put(ctx context.Context, name string, data []byte) error {
+func (b *bucket) put(ctx context.Context, name string, data []byte, replace bool) error {
+	condition := []string{"If-None-Match", "*"}
+	if replace {
+		condition = nil
+	}
 	return b.use(ctx, requestTimeout, func(ctx context.Context, c *s3.Client) error {
-		_, _, err := c.Do(ctx, http.MethodPut, name, data, "If-None-Match", "*")
+		_, _, err := c.Do(ctx, http.MethodPut, name, data, condition...)
 		if errors.Is(err, s3.ErrConflict) { // the other write may have failed
 			_, _, err = c.Do(ctx, http.MethodHead, name, nil)
 		}

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ type Timeline struct {
 	tip     *segment
 	path    []*segment
 
+	chunks []chunk // by their first LSN
 	// whole and partial have the chunks that no other chunk of their kind contains, in ascending order.
 	whole, partial []chunk
 	snapshots      []saved // with their last part, in ascending order
@@ -83,20 +85,19 @@ func (b *Backup) timeline(l *listing, tip *segment) *Timeline {
 		ends[t.path[i].dir] = &Position{s.Base - 1, s.BaseUnixMilli, s.BaseDigest}
 	}
 	ends[tip.dir] = nil
-	var chunks []chunk
 	for _, c := range l.chunks {
 		end, on := ends[c.dir]
 		if end != nil && end.LSN < c.last.LSN {
 			c.end = *end
 		}
-		if on && c.first <= c.end.LSN {
-			chunks = append(chunks, c)
+		if on && c.first <= c.end.LSN && (len(l.ignored) == 0 || !l.ignored[b.name(c.dir, c.leaf())]) {
+			t.chunks = append(t.chunks, c)
 		}
 	}
-	slices.SortFunc(chunks, func(x, y chunk) int {
+	slices.SortFunc(t.chunks, func(x, y chunk) int {
 		return cmp.Or(cmp.Compare(x.first, y.first), cmp.Compare(y.last.LSN, x.last.LSN))
 	})
-	for _, c := range chunks {
+	for _, c := range t.chunks {
 		if c.end == c.last {
 			t.ending[c.last.LSN] = append(t.ending[c.last.LSN], c)
 		}
@@ -109,7 +110,7 @@ func (b *Backup) timeline(l *listing, tip *segment) *Timeline {
 		}
 	}
 	for s, parts := range l.snapshots {
-		if end, on := ends[s.dir]; on && (end == nil || s.LSN <= end.LSN) && slices.Contains(parts, s.parts) {
+		if end, on := ends[s.dir]; on && (end == nil || s.LSN <= end.LSN) && slices.Contains(parts, s.parts) && !l.ignored[b.snapshotName(s)] {
 			t.snapshots = append(t.snapshots, s)
 		}
 	}
@@ -156,6 +157,22 @@ func (t *Timeline) lastChunk() (last Position) {
 		}
 	}
 	return last
+}
+
+// end returns the newest position that a chunk or a snapshot has, or zero.
+func (t *Timeline) end() Position {
+	if n := len(t.snapshots); n > 0 && t.snapshots[n-1].LSN > t.lastChunk().LSN {
+		return t.snapshots[n-1].Position
+	}
+	return t.lastChunk()
+}
+
+// reach returns the end of the chunks that continue an LSN without a gap, by their names.
+func (t *Timeline) reach(lsn consensus.LSN) consensus.LSN {
+	for c, found := t.chunkFrom(lsn + 1); found && c.first <= lsn+1 && c.end.LSN > lsn; c, found = t.chunkFrom(lsn + 1) {
+		lsn = c.end.LSN
+	}
+	return lsn
 }
 
 // usable returns the snapshots from which the applications can continue in the last of the segments.
@@ -234,32 +251,38 @@ func decodeRun(c chunk, content []byte) (r run, err error) {
 	return r, nil
 }
 
-func (b *Backup) readChunk(ctx context.Context, l *listing, c chunk) (run, error) {
-	name := b.name(c.dir, c.leaf())
-	content, err := b.getSigned(ctx, l, c.dir, c.leaf())
-	if err != nil {
-		return run{}, err
+// decodes returns the check of a chunk, which leaves the entries in r.
+func (b *Backup) decodes(l *listing, c chunk, r *run) check {
+	return func(name string, content []byte, key ed25519.PublicKey) (err error) {
+		if err := b.signed(l, c.dir)(name, content, key); err != nil {
+			return err
+		}
+		if *r, err = decodeRun(c, content); errors.Is(err, consensus.ErrVersion) {
+			return b.failed("read", name, err)
+		} else if err != nil {
+			return b.bad(name, "is damaged: %v", err)
+		}
+		return nil
 	}
-	r, err := decodeRun(c, content)
-	if errors.Is(err, consensus.ErrVersion) {
-		return r, b.failed("read", name, err)
-	} else if err != nil {
-		return r, b.bad(name, "is damaged: %v", err)
+}
+
+func (b *Backup) readChunk(ctx context.Context, l *listing, c chunk) (r run, err error) {
+	if _, err := b.get(ctx, b.name(c.dir, c.leaf()), b.decodes(l, c, &r)); err != nil {
+		return run{}, err
 	}
 	return r.upTo(c.end.LSN), nil
 }
 
-// read returns the entries of a chunk with an LSN. If a writer has merged the chunk since the listing,
-// read lists the objects again. now is the timeline for the next call.
+// read returns the entries of a sound chunk with an LSN. If the chunk is missing, read lists the objects
+// again, because a writer may have merged it. now is the timeline for the next call.
 func (t *Timeline) read(ctx context.Context, lsn consensus.LSN) (r run, now *Timeline, err error) {
-	for again := true; ; again = false {
-		c, found := t.chunkFrom(lsn)
-		if !found || c.first > lsn {
-			return r, t, t.missing(lsn)
+	for listings := 2; ; listings-- {
+		if c, found := t.chunkFrom(lsn); !found || c.first > lsn {
+			err = t.missing(lsn)
+		} else if r, err = t.readAround(ctx, c, lsn); !errors.Is(err, s3.ErrNoObject) {
+			return r, t, err
 		}
-		if r, err = t.backup.readChunk(ctx, t.listing, c); err == nil {
-			return r, t, t.contradicted(c, r)
-		} else if !again || !errors.Is(err, s3.ErrNoObject) {
+		if listings == 0 {
 			return r, t, err
 		}
 		if now, err = t.refreshed(ctx); err != nil {
@@ -269,13 +292,35 @@ func (t *Timeline) read(ctx context.Context, lsn consensus.LSN) (r run, now *Tim
 	}
 }
 
-// contradicted returns an error if another chunk states another digest for an entry of a chunk.
-func (t *Timeline) contradicted(c chunk, r run) error {
+// readAround reads a chunk. If it is bad, readAround tries the other chunks with an LSN.
+func (t *Timeline) readAround(ctx context.Context, best chunk, lsn consensus.LSN) (run, error) {
+	c := best
+	r, err := t.backup.readChunk(ctx, t.listing, c)
+	for i := 0; i < len(t.chunks) && damaged(err) && !errors.Is(err, s3.ErrNoObject); i++ {
+		if c = t.chunks[i]; c != best && c.first <= lsn && lsn <= c.end.LSN && (best.partial || !c.partial) {
+			t.backup.skip(err)
+			r, err = t.backup.readChunk(ctx, t.listing, c)
+		}
+	}
+	if err != nil {
+		return r, err
+	}
+	return r, t.contradicted(ctx, c, r)
+}
+
+// contradicted returns an error if another sound chunk states another digest for an entry of a chunk.
+func (t *Timeline) contradicted(ctx context.Context, c chunk, r run) error {
+	b := t.backup
 	for _, e := range r.entries {
 		for _, other := range t.ending[e.LSN] {
-			if other.last.Digest != e.Digest {
-				return t.backup.bad(t.backup.name(c.dir, c.leaf()), "and %s differ in the digest of lsn %d, so one of them is foreign", other.leaf(), e.LSN)
+			if other.last.Digest == e.Digest {
+				continue
 			}
+			_, err := b.readChunk(ctx, t.listing, other)
+			if !damaged(err) {
+				return cmp.Or(err, fmt.Errorf("%w: %s/%s and %s differ in the digest of lsn %d, so one of them is foreign", ErrBad, b.url, b.name(c.dir, c.leaf()), other.leaf(), e.LSN))
+			}
+			b.skip(err)
 		}
 	}
 	return nil

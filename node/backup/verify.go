@@ -34,8 +34,9 @@ type Span struct {
 // Verify reads all objects. It checks the signatures of their writers, of the administrators, of the
 // records' authors, and of the states in the snapshots. It checks that the digests of each timeline form
 // a log without gaps. It needs space for one snapshot in the temporary directory. The error means that
-// Verify could not finish.
+// Verify could not finish. An object that the retention deletes meanwhile is no problem.
 func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
+	b = &Backup{url: b.url, store: b.store, identity: b.identity, genesis: b.genesis} // for a Skipped of its own
 	l, err := b.list(ctx)
 	if err != nil {
 		return Report{}, err
@@ -47,6 +48,7 @@ func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) 
 	defer os.RemoveAll(dir) //nolint:errcheck // the system empties its temporary directory
 	v := verifier{backup: b, listing: l, read: make(map[chunk]bool), Report: Report{Network: b.genesis.ID, Problems: slices.Concat(l.foreign, l.broken)}}
 	v.progress = func() { progress(uint64(len(v.read)+v.Snapshots), uint64(len(l.chunks)+len(l.snapshots))) }
+	b.Skipped = func(err error) { _ = v.note(err) }
 	tips := b.tips(l)
 	for _, tip := range tips {
 		if err := v.timeline(ctx, b.timeline(l, tip), tip == tips[len(tips)-1]); err != nil {
@@ -96,11 +98,8 @@ func (v *verifier) timeline(ctx context.Context, t *Timeline, newest bool) error
 		}
 		return nil
 	}
-	first, last := t.snapshots[0].Position, t.snapshots[len(t.snapshots)-1].Position
-	if end := t.lastChunk(); end.LSN > last.LSN {
-		last = end
-	}
-	v.Timelines = append(v.Timelines, Span{t.tip.timeline(), first, last})
+	first := t.snapshots[0].Position
+	v.Timelines = append(v.Timelines, Span{t.tip.timeline(), first, t.end()})
 	digests := make(map[consensus.LSN]consensus.Digest) // that other objects state
 	for _, s := range t.path {
 		digests[s.Base-1] = s.BaseDigest
@@ -112,20 +111,27 @@ func (v *verifier) timeline(ctx context.Context, t *Timeline, newest bool) error
 	if c, found := t.chunkFrom(1); found {
 		next = min(next, c.first)
 	}
-	for c, found := t.chunkFrom(next); found; c, found = t.chunkFrom(next) {
-		var gap error
-		if c.first > next {
-			gap, next = t.missing(next), c.first
-		}
-		v.visit(c)
+	for last := t.lastChunk().LSN; 0 < next && next <= last; {
 		r, now, err := t.read(ctx, next)
-		if t = now; err == nil {
-			c.end, err = positionOf(r.last()), v.entries(t, r.from(next), digests, first.LSN)
+		t = now
+		c, found := t.chunkFrom(next)
+		if !found {
+			c.first = last + 1
 		}
-		if err := cmp.Or(v.note(gap), v.note(err), ctx.Err()); err != nil {
+		if c.first > next {
+			c.end.LSN = c.first - 1
+		} else if v.visit(c); err == nil {
+			c.end, err = positionOf(r.last()), v.entries(t, r.from(next), digests, first.LSN)
+			digests[c.end.LSN] = c.end.Digest
+		}
+		gone := c.first > next && errors.Is(err, ErrBad) || errors.Is(err, s3.ErrNoObject)
+		if gone && (len(t.snapshots) == 0 && !newest || len(t.snapshots) > 0 && c.end.LSN <= t.snapshots[0].LSN) {
+			err = nil // no restore needs the entries any more
+		}
+		if err := cmp.Or(v.note(err), ctx.Err()); err != nil {
 			return err
 		}
-		digests[c.end.LSN], next = c.end.Digest, c.end.LSN+1
+		next = c.end.LSN + 1
 	}
 	return nil
 }
@@ -172,6 +178,12 @@ func (v *verifier) snapshots(ctx context.Context, path string) error {
 		f, err := v.backup.download(ctx, v.listing, s, path, func(uint64, uint64) {})
 		if err == nil {
 			err = f.Close()
+		} else if errors.Is(err, s3.ErrNoObject) {
+			if now, err := v.backup.list(ctx); err != nil {
+				return err
+			} else if !slices.Contains(now.snapshots[s], s.parts) && v.replaced(now, s) { // the last part is deleted first
+				continue
+			}
 		}
 		if err := v.note(err); err != nil {
 			return err
@@ -180,4 +192,10 @@ func (v *verifier) snapshots(ctx context.Context, path string) error {
 		v.progress()
 	}
 	return nil
+}
+
+// replaced reports whether a listing has a snapshot that is no older than a deleted one.
+func (v *verifier) replaced(l *listing, gone saved) bool {
+	tips := v.backup.tips(l)
+	return slices.ContainsFunc(v.backup.timeline(l, tips[len(tips)-1]).snapshots, func(s saved) bool { return s.UnixMilli >= gone.UnixMilli })
 }

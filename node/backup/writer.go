@@ -31,34 +31,41 @@ type Log interface {
 	Ordering() error
 }
 
-// WriterOptions of NewWriter. Only Logger and Registerer may be zero, and Retain.
+// WriterOptions of NewWriter. Only Retention, ScrubBytes, Logger and Registerer may be zero.
 type WriterOptions struct {
 	Key ed25519.PrivateKey // the node key, which signs the objects
 	// Snapshot returns a new snapshot that is Complete. The Writer closes it.
 	Snapshot func(context.Context) (*snapshot.File, error)
-	Scratch  string // the name of a file in which the Writer verifies a snapshot of the backup
+	Dir      string // for a snapshot that the Writer verifies, and for the results of its checks
 
 	Interval      time.Duration // between two chunks
 	SnapshotEvery time.Duration // of the log's time
-	Retain        time.Duration // of the log's time, for which a restore stays possible; 0: for ever
+	Retention     Retention     // the place may have a longer one
+	ScrubBytes    int64         // of old objects that the Writer may read again in a ScrubPeriod
+	ScrubPeriod   time.Duration // after which the Writer reads a sound object again
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
 
-// A Writer keeps a backup up to date. One goroutine copies the entries, and another one does the slow
-// chores (chores.go). The methods may be called concurrently.
+// A Writer keeps a backup up to date. One goroutine copies the entries, one does the slow chores
+// (chores.go), and one reads objects again (scrub.go). The methods may be called concurrently.
 type Writer struct {
 	backup *Backup
 	log    Log
 	opts   WriterOptions
 	errors prometheus.Counter
 
-	listed   atomic.Pointer[Timeline] // of the node's segments; nil before the first listing
-	listing  sync.Mutex               // held during a listing
-	unlisted atomic.Int64             // chunks written since the last chores
+	listed    atomic.Pointer[Timeline]  // of the node's segments; nil before the first listing
+	listing   sync.Mutex                // held during a listing
+	unlisted  atomic.Int64              // chunks written since the last chores
+	outdated  atomic.Bool               // an object has gone, or has become bad or sound, since the listing
+	retention atomic.Pointer[Retention] // of the place
+	mendedAt  time.Time                 // of the genesis and the segments; guarded by listing
 
-	cursor cursor // of the goroutine that copies
+	cursor  cursor // of the goroutine that copies
+	base    saved  // of the chores: the last snapshot that prune has verified
+	ignored int    // of the chores: the number of bad objects at their last run
 
 	reading struct { // see Read
 		sync.Mutex
@@ -68,14 +75,15 @@ type Writer struct {
 	}
 	mu struct {
 		sync.Mutex
-		copied       Position             // the end of the copied entries
-		whole        consensus.LSN        // from here up to copied, the backup has all entries with their payloads; 0: unknown
-		safe         consensus.LSN        // see Status
-		complete     time.Time            // see Status
-		problems     [2]error             // of the two goroutines
-		readFailedAt time.Time            // of the last Read that the place has not served
-		listedAt     time.Time            // of the last listing
-		known        map[string]knowledge // by the object's name
+		cursor       cursor        // as published
+		safe         consensus.LSN // up to here the backup can restore the log, by the names of its objects
+		proven       Position      // invariant 8
+		lost         bool          // the last listing was empty
+		complete     time.Time     // when the backup last had the whole log of a node with a quorum
+		problems     [3]error      // of the goroutines
+		readFailedAt time.Time     // of the last Read that the place has not served
+		known        map[objectID]knowledge
+		unsaved      bool // known has changed
 	}
 }
 
@@ -83,34 +91,46 @@ type Writer struct {
 type cursor struct {
 	timeline  *Timeline
 	last      Position      // before the next entry
-	whole     consensus.LSN // as in Writer
+	whole     consensus.LSN // from here up to last, the backup has all entries with their payloads; 0: unknown
+	own       consensus.LSN // from here up to last, this writer has added the entries since the listing
 	abandoned error         // of the timeline
 }
 
-// NewWriter returns a writer of a node's log. Nothing happens until Run.
+// NewWriter returns a writer of a node's log, and sets b.Skipped. Nothing happens until Run.
 func NewWriter(b *Backup, log Log, opts WriterOptions) (*Writer, error) {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	w, set := &Writer{backup: b, log: log, opts: opts}, metric.NewSet(opts.Registerer, "backup")
-	w.mu.known = make(map[string]knowledge)
-	w.errors = set.Counter("errors_total", "Failed attempts to update the backup.")
-	set.GaugeFunc("lsn", "Last LSN in the backup. The node trims no later entry, and drops no later payload.", func() float64 {
-		lsn, _, _ := w.Status()
-		return float64(lsn)
-	})
+	w.loadKnowledge()
+	w.retention.Store(&opts.Retention)
+	b.Skipped = func(err error) { w.notice(err) }
+	w.errors = set.Counter("errors_total", "Failed attempts to update the backup, and bad objects that the node has found in it.")
+	set.GaugeFunc("lsn", "Last LSN in the backup. The node trims no later entry, and drops no later payload.", func() float64 { return float64(w.Health().LSN) })
 	set.GaugeFunc("last_success_timestamp_seconds", "Last time at which the backup was known to be complete, also on an idle log; 0 before that.", func() float64 {
-		_, at, _ := w.Status()
-		return float64(max(at.UnixMilli(), 0)) / 1000
+		return float64(w.Health().UnixMilli) / 1000
+	})
+	set.GaugeFunc("proven_lsn", "Newest LSN that is proven restorable: the node has read back and verified a snapshot and all entries since; 0 for none.", func() float64 {
+		return float64(w.Health().Proven)
+	})
+	set.GaugeFunc("damaged_objects", "Bad chunks and snapshots in the backup that the node has not repaired. It is at least 1 while entries are missing.", func() float64 {
+		return float64(w.Health().Damaged)
 	})
 	return w, set.Err()
 }
 
-// Status returns the LSN up to which the backup can restore the log, and the last time at which it had
-// the whole log of a node with a quorum. Both are zero until that is known. err is the reason why the
-// last attempt has failed, or nil. Status does not block.
-func (w *Writer) Status() (lsn consensus.LSN, complete time.Time, err error) {
+// Health returns the state of the backup. Its numbers are zero until they are known. It does not block.
+func (w *Writer) Health() consensus.BackupHealth {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.safe, w.mu.complete, cmp.Or(w.mu.problems[:]...)
+	h := consensus.BackupHealth{LSN: w.mu.safe, UnixMilli: uint64(max(w.mu.complete.UnixMilli(), 0)), Failing: cmp.Or(w.mu.problems[:]...) != nil, Checks: true}
+	if !w.mu.lost {
+		h.Proven, h.ProvenUnixMilli = w.mu.proven.LSN, w.mu.proven.UnixMilli
+	}
+	if t := w.listed.Load(); t != nil {
+		if h.Damaged = uint64(len(t.listing.ignored)); len(t.snapshots) > 0 && w.mu.cursor.whole > t.snapshots[0].LSN+1 {
+			h.Damaged = max(h.Damaged, 1)
+		}
+	}
+	return h
 }
 
 const (
@@ -120,16 +140,18 @@ const (
 	maxCopyPause, maxChorePause = 5 * time.Second, time.Minute
 	// unreadableFor is the time for which First offers no entries after a failed read.
 	unreadableFor = time.Minute
-	// listEvery bounds the time for which a writer misses that objects were deleted.
+	// listEvery bounds the time for which a writer misses that objects were deleted, up to 60,000 chunks.
 	listEvery = 10 * time.Minute
 )
 
 // Run updates the backup until ctx ends, and then copies the last entries. It tries again after each
-// failure, which Status reports.
+// failure, which Health reports.
 func (w *Writer) Run(ctx context.Context) {
 	var chores sync.WaitGroup
-	chores.Go(func() { w.repeat(ctx, 1, maxChorePause, w.doChores) })
-	w.repeat(ctx, 0, maxCopyPause, w.copyEntries)
+	chores.Go(func() { w.repeat(ctx, 1, w.opts.Interval, maxChorePause, w.doChores) })
+	chores.Go(func() { w.repeat(ctx, 2, min(w.opts.Interval, time.Second), maxChorePause, newScrubber(w).step) })
+	defer w.saveKnowledge()
+	w.repeat(ctx, 0, w.opts.Interval, maxCopyPause, w.copyEntries)
 	chores.Wait()
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastCopyTimeout)
 	defer cancel()
@@ -142,9 +164,9 @@ func (w *Writer) Run(ctx context.Context) {
 const remindEvery = 10 * time.Minute
 
 // repeat calls step at each interval until ctx ends. loop is its index in the problems.
-func (w *Writer) repeat(ctx context.Context, loop int, maxPause time.Duration, step func(context.Context) error) {
+func (w *Writer) repeat(ctx context.Context, loop int, interval, maxPause time.Duration, step func(context.Context) error) {
 	var told time.Time
-	for pause := w.opts.Interval; ; {
+	for pause := interval; ; {
 		begun := time.Now()
 		err := step(ctx)
 		if ctx.Err() != nil {
@@ -155,37 +177,49 @@ func (w *Writer) repeat(ctx context.Context, loop int, maxPause time.Duration, s
 		w.mu.problems[loop] = err
 		w.mu.Unlock()
 		if err == nil {
-			if pause = w.opts.Interval; failed {
+			if pause = interval; failed {
 				w.opts.Logger.Info("the backup works again", "lsn", uint64(safe))
 			}
 			_ = wait.Sleep(ctx, pause-time.Since(begun)) // the next step notices the end
 			continue
 		}
+		w.notice(err)
 		if w.errors.Inc(); !failed || time.Since(told) > remindEvery {
 			told = time.Now()
 			w.opts.Logger.Error("the backup fails; the node keeps the entries and payloads after this lsn, and while the lsn stands still, its disk fills", "lsn", uint64(safe), "err", err)
 		}
-		wait.Backoff(ctx, nil, &pause, max(maxPause, w.opts.Interval))
+		wait.Backoff(ctx, nil, &pause, max(maxPause, interval))
 	}
 }
 
 // refresh lists the backup, and stores the genesis and the node's segments unless the backup has them.
-func (w *Writer) refresh(ctx context.Context) (*Timeline, error) {
+func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	w.listing.Lock()
 	defer w.listing.Unlock()
+	w.outdated.Store(false)
+	defer func() { w.outdated.CompareAndSwap(false, err != nil) }()
 	w.mu.Lock()
-	b, copied := w.backup, w.mu.copied.LSN
+	b, copied := w.backup, w.mu.cursor.last.LSN
 	w.mu.Unlock()
 	l, err := b.list(ctx)
 	if err != nil {
 		return nil, err
-	} else if copied > 0 && len(l.chunks)+len(l.snapshots) == 0 {
+	}
+	lost := copied > 0 && len(l.chunks)+len(l.snapshots) == 0
+	w.mu.Lock()
+	w.mu.lost = lost
+	w.mu.Unlock()
+	if lost {
 		return nil, fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", b.url)
 	}
-	if err := w.putGenesis(ctx); err != nil {
+	reread := time.Since(w.mendedAt) > w.opts.ScrubPeriod
+	if err := w.joinPlace(ctx, reread); err != nil {
 		return nil, err
 	}
-	tip, added, err := w.putSegments(ctx, l)
+	tip, added, err := w.putSegments(ctx, l, reread)
+	if reread && err == nil {
+		w.mendedAt = time.Now()
+	}
 	if added && err == nil {
 		l, err = b.list(ctx)
 	}
@@ -202,27 +236,37 @@ func (w *Writer) refresh(ctx context.Context) (*Timeline, error) {
 		return nil, err
 	}
 	w.listed.Store(t)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.mu.listedAt = time.Now()
 	return t, nil
 }
 
-// putGenesis reads the genesis back, so that nothing is written with a wrong key.
-func (w *Writer) putGenesis(ctx context.Context) error {
+// vitalCopies is the number of copies of the genesis and of each segment, which no restore can go around.
+const vitalCopies = 2
+
+// joinPlace stores the genesis and the retention. It reads the genesis first, so that nothing else is
+// written with a wrong key.
+func (w *Writer) joinPlace(ctx context.Context, reread bool) error {
 	b := w.backup
 	name := networksDir + "/" + b.genesis.ID.String()
-	_, _, err := b.get(ctx, name)
-	if errors.Is(err, s3.ErrNoObject) {
-		if err = b.put(ctx, w.opts.Key, name, b.genesis.Text); err == nil {
-			_, _, err = b.get(ctx, name)
+	_, err := b.getCopy(ctx, name, 0, anyWriter)
+	if damaged(err) {
+		if _, err = b.get(ctx, name, anyWriter); err == nil || errors.Is(err, s3.ErrNoObject) {
+			if err = b.put(ctx, w.opts.Key, name, b.genesis.Text); err == nil {
+				_, err = b.get(ctx, name, anyWriter)
+			}
 		}
+		reread = true
 	}
-	return err
+	if err == nil {
+		err = w.joinRetention(ctx)
+	}
+	if err != nil || !reread {
+		return err
+	}
+	return w.mend(ctx, name, b.genesis.Text, vitalCopies, anyWriter)
 }
 
-// putSegments returns the node's last segment, and whether it has added an object.
-func (w *Writer) putSegments(ctx context.Context, l *listing) (tip *segment, added bool, err error) {
+// putSegments returns the node's last segment, and whether it has added one. reread checks all of them.
+func (w *Writer) putSegments(ctx context.Context, l *listing, reread bool) (tip *segment, added bool, err error) {
 	tip = w.backup.first()
 	if before := w.listed.Load(); before != nil {
 		tip = before.tip
@@ -235,11 +279,12 @@ func (w *Writer) putSegments(ctx context.Context, l *listing) (tip *segment, add
 		tip = tip.next(end)
 	}
 	for _, s := range tip.path()[1:] {
-		if name := w.backup.name(s.dir, leafSegment); !l.others[name] {
-			if err := w.backup.put(ctx, w.opts.Key, name, s.content()); err != nil {
+		name := w.backup.name(s.dir, leafSegment)
+		if lacks := !l.others[name] || l.segments[s.dir] == nil; lacks || reread {
+			if err := w.mend(ctx, name, s.content(), vitalCopies, anyWriter); err != nil {
 				return nil, false, err
 			}
-			added = true
+			added = added || lacks
 		}
 	}
 	return tip, added, nil
@@ -253,9 +298,9 @@ func (w *Writer) copyEntries(ctx context.Context) error {
 		return err
 	}
 	w.mu.Lock()
-	t, stale := w.listed.Load(), w.mu.problems[0] != nil || time.Since(w.mu.listedAt) > listEvery
+	t, failed := w.listed.Load(), w.mu.problems[0] != nil
 	w.mu.Unlock()
-	if stale || len(t.path) < len(w.log.Segments()) {
+	if t == nil || failed || time.Since(t.listing.at) > max(listEvery, t.listing.pause()) || len(t.path) < len(w.log.Segments()) {
 		if t, err = w.refresh(ctx); err != nil {
 			return err
 		}
@@ -290,7 +335,7 @@ func (w *Writer) passListed(ctx context.Context) (ahead bool, err error) {
 			if at.last = next.end; next.partial {
 				at.whole = next.end.LSN + 1
 			}
-		case found && (next.first <= trimmed+1 || at.last.LSN == 0 && at.timeline.begun(next)):
+		case found && (next.first <= trimmed+1 || (at.last.LSN == 0 || w.addOnly()) && at.timeline.begun(next)):
 			skipTo(next.first)
 		case at.last.LSN < trimmed:
 			skipTo(trimmed + 1)
@@ -309,6 +354,9 @@ func (w *Writer) passListed(ctx context.Context) (ahead bool, err error) {
 			return false, err
 		}
 	}
+	if at.last != w.cursor.last {
+		at.own = at.last.LSN + 1
+	}
 	w.cursor = at
 	return false, nil
 }
@@ -322,7 +370,7 @@ func (w *Writer) mayExist(ctx context.Context, lsn consensus.LSN) bool {
 }
 
 // begun reports whether the first chunk is the beginning of the backup, because it continues a snapshot.
-// The retention has deleted the earlier entries.
+// The retention has deleted the earlier entries, or a bucket's own rule, which does so in any order.
 func (t *Timeline) begun(first chunk) bool {
 	return len(t.snapshots) > 0 && first.first <= t.snapshots[0].LSN+1
 }
@@ -330,26 +378,34 @@ func (t *Timeline) begun(first chunk) bool {
 // chunkBytes is the size from which a chunk ends with the next group.
 const chunkBytes = 4 << 20
 
-// copyChunk copies the next entries of one segment, before the tail. So the backup has the segment that a
-// copied Seal begins.
-func (w *Writer) copyChunk(ctx context.Context, tail consensus.LSN) (err error) {
-	c := &w.cursor
-	var r run
-	if r.before, err = w.log.DigestAt(ctx, c.last.LSN); err != nil {
-		return err
+// readLog returns entries of one segment from an LSN on, before a tail. It ends with a group once it has
+// enough bytes.
+func (w *Writer) readLog(ctx context.Context, from, tail consensus.LSN, enough int) (r run, err error) {
+	if r.before, err = w.log.DigestAt(ctx, from-1); err != nil {
+		return r, err
 	}
-	for next, size := c.last.LSN+1, 0; size == 0 || r.last().More || next < tail && size < chunkBytes; next = r.last().LSN + 1 {
+	for next, size := from, 0; size == 0 || r.last().More || next < tail && size < enough; next = r.last().LSN + 1 {
 		entries, err := w.log.Follow(ctx, next, 0)
 		if err != nil {
-			return err
+			return r, err
 		}
 		for _, e := range entries {
 			if size > 0 && e.Epoch != r.last().Epoch || e.LSN >= tail {
-				size = chunkBytes
-				break
+				return r, nil
 			}
 			r.entries, size = append(r.entries, e), size+consensus.EntryHeaderBytes+e.Record.Size()
 		}
+	}
+	return r, nil
+}
+
+// copyChunk copies the next entries of one segment, before the tail. So the backup has the segment that a
+// copied Seal begins.
+func (w *Writer) copyChunk(ctx context.Context, tail consensus.LSN) error {
+	c := &w.cursor
+	r, err := w.readLog(ctx, c.last.LSN+1, tail, chunkBytes)
+	if err != nil {
+		return err
 	}
 	made, err := w.putRun(ctx, c.timeline.path[r.last().Epoch-1].dir, r)
 	if err != nil {
@@ -358,31 +414,61 @@ func (w *Writer) copyChunk(ctx context.Context, tail consensus.LSN) (err error) 
 	if c.last = made.last; made.partial {
 		c.whole = made.last.LSN + 1
 	}
-	w.unlisted.Add(1)
+	if w.unlisted.Add(1); made.first <= c.timeline.lastChunk().LSN { // it has filled a gap
+		w.outdated.Store(true)
+	}
 	return nil
 }
 
 func (w *Writer) putRun(ctx context.Context, dir string, r run) (chunk, error) {
 	c, content := r.encode(dir)
-	return c, w.put(ctx, w.backup.name(dir, c.leaf()), content)
+	return c, w.put(ctx, w.backup.name(dir, c.leaf()), content, w.backup.decodes(w.listed.Load().listing, c, new(run)))
 }
 
-// put stores a chunk or a part of a snapshot. It fails if a bad object has the name.
-func (w *Writer) put(ctx context.Context, name string, content []byte) error {
-	if l := w.listed.Load().listing; l.ignored[name] != nil {
-		return l.problem()
+// put stores a chunk or a part of a snapshot, and reads it back.
+func (w *Writer) put(ctx context.Context, name string, content []byte, check check) error {
+	if err := w.backup.put(ctx, w.opts.Key, name, content); err != nil {
+		return err
+	} else if err := w.mend(ctx, name, content, 1, check); err != nil {
+		return err
 	}
-	return w.backup.put(ctx, w.opts.Key, name, content)
+	w.learnSound(name)
+	return nil
 }
 
-// publish shows the cursor to Status and to the chores. complete means that it had the network's whole
+// mend returns nil once it has read a number of sound copies of an object. It replaces a bad copy, or adds
+// the next one in a place that only adds objects (invariant 1).
+func (w *Writer) mend(ctx context.Context, name string, content []byte, copies int, check check) (bad error) {
+	for n := range maxCopies {
+		_, err := w.backup.getCopy(ctx, name, n, check)
+		if missing := errors.Is(err, s3.ErrNoObject); missing || damaged(err) && !w.addOnly() {
+			if !missing {
+				w.opts.Logger.Warn("replacing an object of the backup", "copy", n, "err", err)
+			}
+			if err := w.backup.putCopy(ctx, w.opts.Key, name, n, content, !missing); err != nil {
+				return err
+			}
+			if _, err = w.backup.getCopy(ctx, name, n, check); err != nil {
+				return err
+			}
+		}
+		if damaged(err) {
+			bad = err
+		} else if copies--; err != nil || copies == 0 {
+			return err
+		}
+	}
+	return bad
+}
+
+// publish shows the cursor to Health and to the other goroutines. complete means that it had the network's whole
 // log at a time.
 func (w *Writer) publish(complete bool, at time.Time) {
 	c := w.cursor
 	_, restorable := c.timeline.newestFrom(c.whole)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.mu.copied, w.mu.whole = c.last, c.whole; restorable {
+	if w.mu.cursor = c; restorable {
 		w.mu.safe = c.last.LSN
 	}
 	if complete && (restorable || c.last.LSN == 0) {
@@ -398,7 +484,7 @@ func (w *Writer) First() consensus.LSN {
 	if w.mu.problems[0] != nil || time.Since(w.mu.readFailedAt) < unreadableFor {
 		return 0
 	}
-	return w.mu.whole
+	return w.mu.cursor.whole
 }
 
 // Connect lists the backup for Read, on a node that does not call Run. It writes nothing.
@@ -413,7 +499,7 @@ func (w *Writer) Connect(ctx context.Context) error {
 }
 
 // Read returns at least one entry from an LSN on, up to the end of a group, as the backup has them. The
-// caller must not change them. Calls take turns, and each reads at most one object, apart from a
+// caller must not change them. Calls take turns, and each reads at most one sound object, apart from a
 // listing. Errors: consensus.ErrTrimmed if the backup lacks the entry; ErrBad, ErrKey.
 func (w *Writer) Read(ctx context.Context, from consensus.LSN) ([]consensus.Entry, error) {
 	w.reading.Lock()
@@ -438,6 +524,7 @@ func (w *Writer) Read(ctx context.Context, from consensus.LSN) ([]consensus.Entr
 // failedToRead notes the error of a read, unless the caller has left.
 func (w *Writer) failedToRead(ctx context.Context, err error) error {
 	if ctx.Err() == nil {
+		w.notice(err)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if w.errors.Inc(); time.Since(w.mu.readFailedAt) > unreadableFor {
@@ -451,7 +538,7 @@ func (w *Writer) failedToRead(ctx context.Context, err error) error {
 // listingWith returns a timeline that has a chunk with an LSN.
 func (w *Writer) listingWith(ctx context.Context, lsn consensus.LSN) (t *Timeline, err error) {
 	w.mu.Lock()
-	copied := w.mu.copied.LSN
+	copied := w.mu.cursor.last.LSN
 	w.mu.Unlock()
 	if t = w.listed.Load(); t != nil && t.lastChunk().LSN < lsn && lsn <= copied {
 		if t, err = w.refresh(ctx); err != nil {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/kit/apply"
@@ -33,6 +35,12 @@ type memory struct {
 	objects  map[string][]byte
 	requests int
 	away     bool
+
+	full, forgets bool   // it refuses each write; it acknowledges each write, and stores nothing
+	locked        bool   // it refuses to delete and to replace
+	denied        string // the name of an object that it does not serve
+	refused       int
+	beforeGet     func(name string)
 }
 
 var errAway = errors.New("the place is away")
@@ -54,16 +62,32 @@ func (m *memory) request(f func()) (err error) {
 	return err
 }
 
-func (m *memory) put(_ context.Context, name string, data []byte) error {
-	return m.request(func() {
-		if m.objects[name] == nil {
+func (m *memory) put(_ context.Context, name string, data []byte, replace bool) error {
+	return m.change(replace, func() {
+		if (m.objects[name] == nil || replace) && !m.forgets {
 			m.objects[name] = data
 		}
 	})
 }
 
+func (m *memory) change(destroys bool, f func()) (refusal error) {
+	err := m.request(func() {
+		if m.full || m.locked && destroys {
+			m.refused, refusal = m.refused+1, errors.New("refused")
+			return
+		}
+		f()
+	})
+	return cmp.Or(err, refusal)
+}
+
 func (m *memory) get(_ context.Context, name string) (data []byte, err error) {
-	if err = m.request(func() { data = m.objects[name] }); err == nil && data == nil {
+	if m.beforeGet != nil {
+		m.beforeGet(name)
+	}
+	if err = m.request(func() { data = m.objects[name] }); name == m.denied {
+		return nil, errors.New("denied")
+	} else if err == nil && data == nil {
 		err = s3.ErrNoObject
 	}
 	return data, err
@@ -81,7 +105,7 @@ func (m *memory) list(_ context.Context, dir string) (all []s3.Object, err error
 }
 
 func (m *memory) remove(_ context.Context, names []string) error {
-	return m.request(func() {
+	return m.change(true, func() {
 		for _, name := range names {
 			delete(m.objects, name)
 		}
@@ -102,6 +126,9 @@ type world struct {
 	genesis *network.Genesis
 	log     *virtual.Log
 	records atomic.Uint64
+
+	identity *age.HybridIdentity
+	trimmed  consensus.LSN // as the next writer sees the log
 }
 
 func inWorld(t *testing.T, test func(*testing.T, *world)) {
@@ -125,10 +152,20 @@ func (w *world) newLog() {
 	w.log = log
 }
 
-func (w *world) backup() *Backup { return &Backup{url: "place", store: w.memory, genesis: w.genesis} }
+func (w *world) backup() *Backup {
+	return &Backup{url: "place", store: w.memory, genesis: w.genesis, identity: w.identity}
+}
+
+// status is Health with the reason of a failure.
+func (w *Writer) status() (lsn consensus.LSN, complete time.Time, err error) {
+	h := w.Health()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return h.LSN, time.UnixMilli(int64(h.UnixMilli)), cmp.Or(w.mu.problems[:]...)
+}
 
 // writer runs a writer of the current log, which makes a snapshot each 5 minutes.
-func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
+func (w *world) writer(retain time.Duration, changes ...func(*WriterOptions)) (_ *Writer, stop func()) {
 	log, dir := w.log, w.t.TempDir()
 	source := snapshot.Source{Log: log, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []apply.Part, error) {
 		tail, err := log.Tail(ctx, consensus.Fast)
@@ -137,8 +174,8 @@ func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
 	_, key, err := ed25519.GenerateKey(nil)
 	require.NoError(w.t, err)
 	made := 0
-	writer, err := NewWriter(w.backup(), log, WriterOptions{
-		Key: key, Interval: time.Second, SnapshotEvery: 5 * time.Minute, Retain: retain, Scratch: filepath.Join(dir, "scratch"),
+	opts := WriterOptions{
+		Key: key, Interval: time.Second, SnapshotEvery: 5 * time.Minute, Retention: Retention{retain: retain}, Dir: dir, ScrubBytes: 16 << 30, ScrubPeriod: 2 * time.Hour,
 		Snapshot: func(ctx context.Context) (*snapshot.File, error) {
 			made++
 			path := filepath.Join(dir, fmt.Sprint(made))
@@ -147,7 +184,11 @@ func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
 			}
 			return snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
 		},
-	})
+	}
+	for _, change := range changes {
+		change(&opts)
+	}
+	writer, err := NewWriter(w.backup(), trimmedLog{log, w.trimmed}, opts)
 	require.NoError(w.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -192,7 +233,7 @@ func TestAwayForAnHour(t *testing.T) {
 		w.with(func() { w.away, w.requests = true, 0 })
 		last := w.write(time.Hour, 10*time.Second)
 
-		lsn, complete, err := writer.Status()
+		lsn, complete, err := writer.status()
 		require.ErrorIs(t, err, errAway)
 		require.Equal(t, before, lsn, "the node would trim entries that the backup lacks")
 		require.WithinDuration(t, begun, complete, time.Second)
@@ -201,7 +242,7 @@ func TestAwayForAnHour(t *testing.T) {
 
 		w.with(func() { w.away = false })
 		time.Sleep(maxChorePause + 2*maxCopyPause)
-		lsn, complete, err = writer.Status()
+		lsn, complete, err = writer.status()
 		require.NoError(t, err)
 		require.Equal(t, last, lsn)
 		require.WithinDuration(t, time.Now(), complete, time.Second)
@@ -218,8 +259,8 @@ func TestIdleLogCostsLittle(t *testing.T) {
 		_, before := w.counts()
 		time.Sleep(time.Hour)
 		_, after := w.counts()
-		require.LessOrEqual(t, after-before, 2*int(time.Hour/listEvery)+2)
-		_, complete, _ := writer.Status()
+		require.LessOrEqual(t, after-before, 3*int(time.Hour/listEvery)+2)
+		_, complete, _ := writer.status()
 		require.WithinDuration(t, time.Now(), complete, time.Second)
 		w.sound()
 	})
@@ -235,7 +276,7 @@ func TestBounded(t *testing.T) {
 		last := w.write(20*time.Minute, 700*time.Millisecond)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		lsn, _, err := first.Status()
+		lsn, _, err := first.status()
 		require.NoError(t, err)
 		require.Equal(t, last, lsn)
 		objects, _ := w.counts()
@@ -301,7 +342,7 @@ func TestAnotherHistory(t *testing.T) {
 		w.newLog()
 		writer, _ := w.writer(time.Second)
 		w.write(time.Hour, time.Minute)
-		lsn, _, err := writer.Status()
+		lsn, _, err := writer.status()
 		require.ErrorContains(t, err, "another history")
 		require.Zero(t, lsn)
 		after, _ := w.counts()
@@ -335,15 +376,16 @@ func TestWriterNoticesDeletions(t *testing.T) {
 		var all map[string][]byte
 		w.with(func() { all, w.objects = w.objects, map[string][]byte{} })
 		time.Sleep(2 * listEvery)
-		_, complete, err := writer.Status()
+		_, complete, err := writer.status()
 		require.ErrorContains(t, err, "has lost the backup")
+		require.Zero(t, writer.Health().Proven)
 		require.GreaterOrEqual(t, time.Since(complete), listEvery)
 
 		lost := timeline.whole[3]
 		delete(all, timeline.backup.name(lost.dir, lost.leaf()))
 		w.with(func() { w.objects = all })
 		time.Sleep(time.Minute)
-		_, _, err = writer.Status()
+		_, _, err = writer.status()
 		require.NoError(t, err)
 		w.sound()
 	})
@@ -351,9 +393,9 @@ func TestWriterNoticesDeletions(t *testing.T) {
 
 func TestDirectoryThatIsNotMounted(t *testing.T) {
 	f, ctx := directory(t.TempDir()), t.Context()
-	require.ErrorContains(t, f.put(ctx, "id/segment/chunk", nil), "mount")
-	require.NoError(t, f.put(ctx, networksDir+"/id", nil))
-	require.NoError(t, f.put(ctx, "id/segment/chunk", nil))
+	require.ErrorContains(t, f.put(ctx, "id/segment/chunk", nil, false), "mount")
+	require.NoError(t, f.put(ctx, networksDir+"/id", nil, false))
+	require.NoError(t, f.put(ctx, "id/segment/chunk", nil, false))
 }
 
 // TestFalseNames: an object without a signature neither stops the writer nor makes it delete too much.
@@ -377,15 +419,16 @@ func TestFalseNames(t *testing.T) {
 				timeline, _ := w.sound()
 				planted := timeline.backup.name(timeline.tip.dir, leaf(timeline.lastChunk()))
 				w.with(func() { w.objects[planted] = []byte{} })
+				w.write(listEvery, time.Minute)
+				require.EqualValues(t, 1, writer.Health().Damaged)
 				last := w.write(time.Hour, time.Minute)
-				lsn, _, err := writer.Status()
-				require.ErrorContains(t, err, planted)
+				lsn, _, err := writer.status()
+				require.NoError(t, err)
 				require.Equal(t, last, lsn)
 
 				require.NoError(t, w.remove(t.Context(), []string{planted}))
-				time.Sleep(2 * maxChorePause)
-				_, _, err = writer.Status()
-				require.NoError(t, err)
+				time.Sleep(2 * listEvery)
+				w.proves(writer, last, 0)
 				timeline, span := w.sound()
 				require.GreaterOrEqual(t, span.To.UnixMilli-span.From.UnixMilli, uint64(retain.Milliseconds()))
 				require.Greater(t, len(timeline.snapshots), 5)
@@ -403,9 +446,6 @@ func TestOnlyASoundSnapshotReplacesOlderOnes(t *testing.T) {
 		lie := timeline.backup.name(timeline.tip.dir, saved{Position: timeline.lastChunk(), parts: 1}.leaf(1))
 		require.NoError(t, timeline.backup.put(t.Context(), writer.opts.Key, lie, []byte("junk")))
 		w.write(26*time.Minute, time.Minute)
-		_, _, err := writer.Status()
-		require.ErrorContains(t, err, lie)
-		require.NoError(t, w.remove(t.Context(), []string{lie}))
 		_, after := w.sound()
 		require.Equal(t, before.From, after.From)
 	})
@@ -437,6 +477,10 @@ func TestContradiction(t *testing.T) {
 		require.NoError(t, err)
 		_, err = timeline.Last(t.Context())
 		require.ErrorContains(t, err, "differ in the digest")
+
+		writer, _ = w.writer(0)
+		time.Sleep(time.Minute)
+		require.Equal(t, span.From.LSN, writer.Health().Proven)
 	})
 }
 

@@ -183,9 +183,12 @@ type Backup struct {
 	URL           string        `setting:"url" doc:"Absolute path of an existing directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX] of S3; \"\" for no backup. A [[host]] with this address has the bucket's credentials. Several nodes may use one place."`
 	Key           string        `setting:"key,file" doc:"File of 'ledgerd backup key' that encrypts the backup; \"\" for no encryption. Keep a copy elsewhere, because no restore works without it."`
 	Region        string        `setting:"region" doc:"Region of the bucket."`
-	Interval      time.Duration `setting:"interval" range:"10ms..1h" doc:"Time between two copies of the new entries. A restore may lack the writes of this time. Each copy costs one request, unless the log is idle."`
+	Interval      time.Duration `setting:"interval" range:"10ms..1h" doc:"Time between two copies of the new entries. A restore may lack the writes of this time. Each copy costs two requests, unless the log is idle."`
 	SnapshotEvery time.Duration `setting:"snapshot_every" range:"1s..876000h" doc:"Time between two snapshots for the backup, by the log's clock. After 1 GiB of entries, or twice the size of the snapshot if that is more, the next one comes earlier."`
-	Retain        time.Duration `setting:"retain" range:"0s..876000h" doc:"How far back a restore can go, by the log's clock. The node deletes the objects that only earlier positions need. \"0s\" keeps everything."`
+	Retain        time.Duration `setting:"retain" range:"0s..876000h" doc:"How far back a restore can go, by the log's clock. The node deletes the objects that only earlier positions need. \"0s\" keeps everything. The place remembers the longest retain, the highest keep and any add_only of its writers, and only 'ledgerd backup retention --set' lowers them."`
+	Keep          int           `setting:"keep" range:"1..100000" doc:"Least number of snapshots that stay in the backup, with all entries since, however old they are."`
+	AddOnly       bool          `setting:"add_only" doc:"Never delete or replace an object, for a locked bucket. Small objects are not merged, and retain and keep have no effect."`
+	ScrubPerDay   int64         `setting:"scrub_per_day,bytes" doc:"Most bytes of old objects that the node reads again in a day, to find damage. It reads a sound object at most once a day. With \"0B\", it only reads back new objects."`
 }
 
 // CheckSettings reports a malformed URL.
@@ -212,7 +215,7 @@ func Default() *Config {
 		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},
 		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
-		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour},
+		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour, Keep: 2, ScrubPerDay: 16 << 30},
 		added:    make(map[string]any),
 	}
 	c.ports = map[string]*Port{"rpc": &c.RPC.Port, "metrics": &c.Metrics, "apps": &c.Apps.Port}

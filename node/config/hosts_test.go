@@ -40,6 +40,8 @@ func TestBadHostsHideThePassword(t *testing.T) {
 		"[[host]]\naddress = 'a'\npasword = 'hunter2'":        "did you mean password?",
 		"[[host]]\naddress = 'a'\npassword = ['hunter2']":     "want a string",
 		"[[host]]\naddress = 'a'\npassword = 'hunter2'":       "needs a user",
+		"[[host]]\ncredentials = 'hunter2'":                   `or "role"`,
+		"[[host]]\naddress = 'a'\ncredentials = 'role'":       "only for a bucket",
 		"[[host]]\naddress = 'a'\ncert = 'c'":                 "both cert and key",
 		"[[host]]\naddress = 'a'\n[[host]]\naddress = 'a'\n#": "host[2].address",
 	} {

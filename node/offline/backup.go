@@ -29,6 +29,9 @@ import (
 type RestoreOptions struct {
 	// Recovery begins the next segment after the point, in which this node may vote.
 	Recovery *consensus.SignedRecovery
+	// Unpublished is called if the backup does not accept the Recovery, before the data count. The caller
+	// must bring the Recovery to the other members. An error ends the restore. Required with Recovery.
+	Unpublished func(why error) error
 	// Copy makes a node to look at, which accepts no writes and cannot reach its network.
 	Copy bool
 	// Progress is called with the current step and its progress.
@@ -43,10 +46,10 @@ type AppState struct {
 }
 
 // RestoreBackup makes the data of a home from a point of a backup, and applies the log to its end. It
-// stores a recovery in the backup, for the other members. The home gets all of the log or nothing, and the
-// backup changes only after all objects have been verified.
+// needs only to read the backup. Where it may write, it leaves a recovery there for the other members, after
+// all objects have been verified. The home gets all of the log or nothing.
 //
-// Errors: home.ErrExists if the home has applied an entry, or if this node key has used the recovery before;
+// Errors: home.ErrExists if the home has applied an entry, or if this node key may have used the recovery before;
 // consensus.ErrInvalid if the recovery is not authorised, or if a node of the network still runs;
 // consensus.ErrVersion if the program lacks the rules of the point; as of backup.Point,
 // snapshot.File.Restore and home.Home.Open.
@@ -73,9 +76,6 @@ func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOption
 		}
 	}
 	target := h.Installer().Target()
-	target.MakeLog = func(ctx context.Context, store store.Options, state store.LogState) error {
-		return makeLog(ctx, store, state, p, how)
-	}
 	finish, err := h.beginRestore(ctx, p, how)
 	if err != nil {
 		return err
@@ -93,11 +93,14 @@ func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOption
 	}
 	path := filepath.Join(snapshots, "restoring")
 	defer func() { err = errors.Join(err, snapshot.Remove(path)) }()
-	f, err := p.Snapshot(ctx, path, func(done, total uint64) { how.Progress("fetching the snapshot", done, total) })
+	f, p, err := p.Snapshot(ctx, path, func(done, total uint64) { how.Progress("fetching the snapshot", done, total) })
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	target.MakeLog = func(ctx context.Context, store store.Options, state store.LogState) error {
+		return makeLog(ctx, store, state, p, how)
+	}
 	if _, err := f.Restore(ctx, target, func(done, total uint64) { how.Progress("restoring the snapshot", done, total) }); err != nil {
 		return err
 	}
@@ -122,13 +125,15 @@ func (h *lockedHome) beginRestore(ctx context.Context, p backup.Point, how Resto
 	if err := (consensus.SegmentEnd{Recovery: r}).Verify(p.Segments[len(p.Segments)-1]); err != nil {
 		return nil, err
 	}
-	published, voter := p.Published(*r, key.Public().(ed25519.PublicKey))
-	if voter {
-		return nil, fmt.Errorf("this node key has used the recovery with another disk, which may have voted: the network %w; "+
-			"restore it with --follow, and admit it with `ledgerd log reconfigure --replace`, or make a new recovery", home.ErrExists)
+	published, voter, begun := p.Published(*r, key.Public().(ed25519.PublicKey))
+	mayHaveVoted := fmt.Errorf("this node key may have voted after the recovery, with another disk: the network %w; "+
+		"restore it with --follow, and admit it with `ledgerd log reconfigure --replace`, or make a new recovery", home.ErrExists)
+	if voter || begun && !published { // in the second case, the restores have left no notes
+		return nil, mayHaveVoted
 	}
+	segments := append(slices.Clip(p.Segments), r.Segment())
 	if !published {
-		if err := h.refuseRunning(ctx, append(slices.Clip(p.Segments), r.Segment())); err != nil {
+		if err := h.refuseRunning(ctx, segments); err != nil {
 			return nil, err
 		}
 		if grows, err := p.Grows(ctx); err != nil {
@@ -143,7 +148,17 @@ func (h *lockedHome) beginRestore(ctx context.Context, p backup.Point, how Resto
 				return err
 			}
 		}
-		return p.Publish(ctx, *r, key)
+		why := p.Publish(ctx, *r, key)
+		if why == nil || ctx.Err() != nil {
+			return why
+		}
+		// An earlier restore of this member may have failed to leave its note too. So nobody may have voted yet.
+		if begun {
+			return fmt.Errorf("%w (%v)", mayHaveVoted, why)
+		} else if err := h.refuseRunning(ctx, segments); err != nil {
+			return err
+		}
+		return how.Unpublished(why)
 	}, nil
 }
 

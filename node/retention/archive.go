@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -59,9 +59,9 @@ func OpenArchive(log *virtual.Log, opts ArchiveOptions) (*Archive, error) {
 		return nil, err
 	}
 	a.backup, err = backup.NewWriter(a.place, log, backup.WriterOptions{
-		Key: key, Scratch: filepath.Join(opts.Home.SnapshotsDir(), "from-backup"),
+		Key: key, Dir: opts.Home.SnapshotsDir(),
 		Snapshot: func(ctx context.Context) (*snapshot.File, error) { return a.snapshot(ctx) },
-		Interval: c.Interval, SnapshotEvery: c.SnapshotEvery, Retain: c.Retain,
+		Interval: c.Interval, SnapshotEvery: c.SnapshotEvery, Retention: backup.RetentionOf(c), ScrubBytes: c.ScrubPerDay, ScrubPeriod: 24 * time.Hour,
 		Logger: opts.Logger.With("part", "backup"), Registerer: opts.Registerer,
 	})
 	if err != nil {
@@ -94,10 +94,11 @@ func (a *Archive) Connect(ctx context.Context) error {
 	return nil
 }
 
-// BackedUp returns the last LSN that the backup can restore, or 0. It does not block.
+// BackedUp returns the last LSN that the backup is proven to restore, or 0. It does not block.
 func (a *Archive) BackedUp() (lsn consensus.LSN) {
 	if a.backup != nil {
-		lsn, _, _ = a.backup.Status()
+		h := a.backup.Health()
+		lsn = min(h.LSN, h.Proven)
 	}
 	return lsn
 }
@@ -107,8 +108,7 @@ func (a *Archive) BackupHealth() *consensus.BackupHealth {
 	if a.backup == nil {
 		return nil
 	}
-	lsn, at, err := a.backup.Status()
-	return &consensus.BackupHealth{LSN: lsn, UnixMilli: uint64(max(0, at.UnixMilli())), Failing: err != nil}
+	return new(a.backup.Health())
 }
 
 // Read is virtual.Log.Read, but may return only the first entries if it has added payloads.

@@ -4,6 +4,8 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -86,7 +88,7 @@ func TestBadInputs(t *testing.T) {
 			})
 		}, 65, "neither a member nor an observer"},
 		"later version": {func(t *testing.T, p string) {
-			change(t, chunk(p), func(data []byte) []byte { data[15]++; return data })
+			change(t, chunk(p), func(data []byte) []byte { data[15]++; return flip(data) })
 		}, 81, "version 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -104,6 +106,7 @@ func TestBadInputs(t *testing.T) {
 	restore := []string{"restore", "--home", home, "--key", "admin.key"}
 	n.fails(2, "needs an earlier snapshot, and the first one is at lsn", append(restore, "--until", "2001-01-01T00:00:00Z")...)
 	n.fails(2, "which ends at lsn", append(restore, "--until", "1000000")...)
+	n.fails(2, "which ends at lsn", append(restore, "--until", "2999-01-01T00:00:00Z")...)
 	n.fails(2, "signature|administrator", "restore", "--home", home, "--key", "node0/node.key")
 	other := newNetwork(t, 1)
 	other.fails(78, "want exactly one network", "restore", "--home", "node0", "--key", "admin.key", "--from", n.place)
@@ -115,4 +118,71 @@ func TestBadInputs(t *testing.T) {
 	require.Len(t, keysOf(t, n.Nodes[0].Node), 4)
 	n.loseDisks()
 	n.Must("snapshot", "restore", "--home", home, "node.snapshot")
+}
+
+// TestReadOnlyRestore: two members come back from a bucket that they may only read, and in which the
+// genesis and the beginning of a segment are damaged. Afterwards, a node repairs both.
+func TestReadOnlyRestore(t *testing.T) {
+	testenv.Shard(t, "operations")
+	n := newNetwork(t, 2)
+	n.backUp(0)
+	n.Start()
+	n.put(0, "first", 1)
+	n.backedUp(0)
+	n.Reconfigure("--apps", "+counter")
+	n.put(0, "second", 1)
+	n.backedUp(0)
+	n.loseDisks()
+	var vital []string
+	for path := range tree(t, n.place) {
+		if !strings.Contains(path, "/copies/") && (strings.Contains(path, "/networks/") || strings.HasSuffix(path, "/segment")) {
+			vital = append(vital, path)
+		}
+	}
+	require.Len(t, vital, 2)
+	sound := tree(t, n.place)
+	for _, path := range vital {
+		change(t, path, flip)
+	}
+
+	from := readOnlyBucket(t, n.place)
+	first := n.restore("--home", "node0", "--from", from, "--key", "admin.key")
+	require.Equal(t, first.Apps, n.restore("--home", "node1", "--from", from, "--recovery", first.Recovery).Apps)
+	n.Start()
+	n.put(1, "third", 1)
+	require.Equal(t, []string{"first", "second", "third"}, keysOf(t, n.Nodes[0].Node))
+	last := n.backedUp(0)
+	testenv.Eventually(t, "the end is proven", func() bool { return n.Nodes[0].Metric("ledgerd_backup_proven_lsn") >= float64(last) })
+	n.loseDisks()
+	require.Subset(t, tree(t, n.place), sound)
+	for _, from := range []string{from, n.place} {
+		n.fails(73, "may have voted", "restore", "--home", "node1", "--from", from, "--recovery", first.Recovery)
+	}
+
+	n.set(0, fmt.Sprintf("[backup]\nurl = %q\nretain = '1h'", n.place))
+	steps := commands(t, "backup retention")
+	require.Contains(t, n.Must(steps[0]...), "retain = 168h")
+	require.Contains(t, n.Must(steps[1]...), "retain = 1h")
+}
+
+// readOnlyBucket serves a directory as a bucket that refuses each write, and returns its URL.
+func readOnlyBucket(t *testing.T, dir string) string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		} else if key, ok := strings.CutPrefix(r.URL.Path, "/bucket/"); ok {
+			http.ServeFileFS(w, r, os.DirFS(dir), key)
+			return
+		}
+		fmt.Fprint(w, "<ListBucketResult>")
+		for path := range tree(t, dir) {
+			if key := strings.TrimPrefix(path, dir+"/"); strings.HasPrefix(key, r.FormValue("prefix")) {
+				fmt.Fprintf(w, "<Contents><Key>%s</Key></Contents>", key)
+			}
+		}
+		fmt.Fprint(w, "</ListBucketResult>")
+	}))
+	t.Cleanup(server.Close)
+	return server.URL + "/bucket"
 }

@@ -22,12 +22,12 @@ import (
 func (c Console) backup() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "backup",
-		Short: "Verify a backup, or make its key",
+		Short: "Verify a backup, make its key, or set its retention",
 		Long: `A node with backup.url in its config.toml copies its log and snapshots continuously to a directory or a bucket of S3.
 ` + "`ledgerd restore`" + ` brings back any position of it. docs/backup.md is the guide.`,
 		Example: `  ledgerd backup key ./node/backup.key
   ledgerd backup verify --home ./node`,
-	}, c.backupKey(), c.backupVerify())
+	}, c.backupKey(), c.backupRetention(), c.backupVerify())
 }
 
 func (c Console) backupKey() *cobra.Command {
@@ -40,6 +40,51 @@ key. Keep a copy elsewhere, because no restore works without it.`,
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(_ *cobra.Command, args []string) error { return backup.NewKey(args[0]) },
 	}
+}
+
+func (c Console) backupRetention() *cobra.Command {
+	var f placeFlags
+	var set bool
+	cmd := &cobra.Command{
+		Use:   "retention --home DIR",
+		Short: "Show or shorten what a backup keeps",
+		Long: `Prints the retention that is stored in the backup. Each node that writes the backup raises it to its own settings
+backup.retain, backup.keep and backup.add_only, and no node lowers it. To lower it, change the settings of all these nodes,
+restart them, and run the command with --set. The nodes then delete the objects that the new retention does not need.`,
+		Example: "  ledgerd backup retention --home ./node --set",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return c.runBackupRetention(cmd.Context(), f, set) },
+	}
+	cmd.Flags().BoolVar(&set, "set", false, "replace the backup's retention by the settings of the home")
+	homeFlag(cmd, &f.dir)
+	return cmd
+}
+
+func (c Console) runBackupRetention(ctx context.Context, f placeFlags, set bool) error {
+	opts, err := c.LoadHome(home.Home(f.dir))
+	if err != nil {
+		return err
+	} else if opts.Config.Backup.URL == "" {
+		return Usagef("the home has no backup.url")
+	}
+	b, err := f.find(ctx, c, opts)
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	if set {
+		if key, err := home.ReadKey(opts.Home.NodeKey()); err != nil {
+			return err
+		} else if err := b.SetRetention(ctx, key, backup.RetentionOf(opts.Config.Backup)); err != nil {
+			return err
+		}
+	}
+	r, names, err := b.Retention(ctx)
+	if names != nil {
+		fmt.Fprintln(c.Stdout, r)
+	} else if err == nil {
+		fmt.Fprintln(c.Stdout, "none is stored, so each node follows its own settings")
+	}
+	return err
 }
 
 // placeFlags say where a backup is. They override the settings of a home.

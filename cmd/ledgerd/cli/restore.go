@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,9 +39,11 @@ func (c Console) restore() *cobra.Command {
 		Short: "Restore a network, a node or a copy from a backup",
 		Long: `Fills a home without data from a backup, and prints the state hash of each application. All applications stand at one
 position: the last end of a group at or before --until. The command verifies all that it reads, and overwrites nothing.
+It goes around a damaged object if other objects have the same data, and refuses a position that it cannot reach.
 
 To restore the whole network, stop all nodes. Run the command with --key at one member. It signs a recovery that abandons
-the later entries, and stores it in the backup. Run it with the printed --recovery at each other member, and start them all.
+the later entries, and stores it in the backup, or in a file of the home if the backup is read-only. Run it with the
+printed --recovery at each other member. Then start them all.
 If the administrators sign elsewhere, write the recovery with --out, sign it with ` + "`ledgerd keys sign`" + `, and pass --request
 and --sig in place of --key. The signers are the administrators at the restored position. The next segment has the
 newest members, engine and administrators of the backup, unless the flags change them.
@@ -69,7 +72,7 @@ or the backup; its home need not exist.
 	flags.StringVar(&next.out, "out", "", "restore nothing, and write the recovery to this `FILE`; administrators sign it")
 	flags.StringVar(&next.file, "request", "", "`FILE` with the recovery of --out")
 	flags.StringArrayVar(&next.signatures, "sig", nil, "`FILE` with a signature over --request; may be repeated")
-	flags.StringVar(&f.recovery, "recovery", "", "`ID` of the recovery, as the restore of the first member has printed it")
+	flags.StringVar(&f.recovery, "recovery", "", "`ID` or file of the recovery, as the restore of the first member has printed it")
 	flags.BoolVar(&f.follow, "follow", false, "begin no segment: the node follows its network, or waits for \"ledgerd log recover\"")
 	flags.BoolVar(&f.copy, "copy", false, "make a copy to look at")
 	flags.StringVar(&next.engine, "engine", "", "engine of the next segment")
@@ -109,7 +112,7 @@ func (f restoreFlags) check(cmd *cobra.Command) error {
 // restored is the result of `ledgerd restore`.
 type restored struct {
 	backup.Position
-	Recovery string             `json:"recovery,omitempty"` // the ID for --recovery
+	Recovery string             `json:"recovery,omitempty"` // the ID or the file for --recovery
 	File     string             `json:"file,omitempty"`     // of --out
 	Apps     []offline.AppState `json:"apps,omitempty"`
 
@@ -132,6 +135,7 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 		return err
 	}
 	defer b.Close()
+	b.Skipped = func(err error) { fmt.Fprintf(c.Stderr, "going around a bad object: %s\n", printable(err.Error())) }
 	p, asked, err := f.plan(ctx, b)
 	if err != nil {
 		return err
@@ -162,10 +166,18 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 // recoveryIDDigits is the length of an ID for --recovery.
 const recoveryIDDigits = 16
 
+// recoverySuffix ends the name of a file for --recovery, which has an encoded consensus.SegmentEnd.
+const recoverySuffix = ".recovery"
+
 func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, how offline.RestoreOptions, r *restored) (err error) {
 	if how.Recovery != nil {
 		r.Recovery = how.Recovery.Hash().String()[:recoveryIDDigits]
 		fmt.Fprintf(c.Stderr, "the ID of the recovery is %s\n", r.Recovery) // the replay may fail after it is stored
+		how.Unpublished = func(why error) error {
+			r.Recovery = opts.Home.File(r.Recovery + recoverySuffix)
+			fmt.Fprintf(c.Stderr, "the backup does not accept the recovery: %v\ncopy %s to any other member, and restore all members before you start one\n", why, r.Recovery)
+			return home.WriteFile(r.Recovery, consensus.SegmentEnd{Recovery: how.Recovery}.Encode(), 0o644)
+		}
 	}
 	bar := NewProgress(c.Stderr, "")
 	defer bar.End()
@@ -197,6 +209,15 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 	r = new(consensus.SignedRecovery)
 	var asked request.AskedRecovery
 	switch next := f.reconfigure; {
+	case strings.HasSuffix(f.recovery, recoverySuffix):
+		end, err := readAs("recovery", f.recovery, consensus.DecodeSegmentEnd)
+		if err != nil {
+			return p, nil, err
+		} else if end.Recovery == nil {
+			return p, nil, Usagef("--recovery: %s has no recovery", f.recovery)
+		}
+		p, err = b.Before(ctx, end.Recovery.Recovery)
+		return p, end.Recovery, err
 	case f.recovery != "":
 		if len(f.recovery) < recoveryIDDigits {
 			return p, nil, Usagef("--recovery %q: want the %d digits that the first restore has printed", f.recovery, recoveryIDDigits)
