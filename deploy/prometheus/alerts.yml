@@ -94,8 +94,30 @@ groups:
         annotations:
           summary: "A part of the backup of {{ $labels.instance }} keeps failing."
           action: >-
-            The node's log has the error. If it names a bad object, delete that object. Without snapshots, the backup
-            deletes nothing, and a restore takes ever longer.
+            The node's log has the error. If the place forbids deletions, set backup.add_only. Without snapshots, the
+            backup deletes nothing, and a restore takes ever longer.
+
+      - alert: LedgerdBackupUnproven
+        expr: >-
+          ledgerd_backup_proven_lsn < ledgerd_backup_lsn
+          and ledgerd_backup_proven_lsn < ledgerd_backup_lsn offset 1m
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} is proven restorable only to an old position."
+          action: >-
+            A restore may lose the later writes. The node's log names any bad object. The node repairs the backup by itself
+            if it can write to the place and make a snapshot. After an upgrade, it must first read the newest snapshot.
+
+      - alert: LedgerdBackupDamaged
+        expr: ledgerd_backup_damaged_objects > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has damage that the node cannot repair."
+          action: >-
+            Some older positions may be lost. `ledgerd backup verify` names the objects. Check the storage, and put the
+            objects back if you have a copy. Otherwise the alert ends when the retention has passed them.
 
       - alert: LedgerdOutboxBlocked
         expr: ledgerd_postgres_blocked_outboxes > 0

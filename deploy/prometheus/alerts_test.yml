@@ -102,6 +102,28 @@ tests:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
       - {expr: *firing, eval_time: 31m, exp_samples: [{labels: '{alertname="LedgerdBackupFails", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdBackupUnproven: against a busy log, and an idle one"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_backup_lsn{job="ledgerd", instance="a"}', values: 100x20}
+      - {series: 'ledgerd_backup_proven_lsn{job="ledgerd", instance="a"}', values: 100 100 40x18}
+      - {series: 'ledgerd_backup_lsn{job="ledgerd", instance="b"}', values: 100+100x20}
+      - {series: 'ledgerd_backup_proven_lsn{job="ledgerd", instance="b"}', values: 90+100x20}
+      - {series: 'ledgerd_backup_lsn{job="ledgerd", instance="c"}', values: 100x20}
+      - {series: 'ledgerd_backup_proven_lsn{job="ledgerd", instance="c"}', values: 100x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+      - {expr: *firing, eval_time: 17m, exp_samples: [{labels: '{alertname="LedgerdBackupUnproven", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdBackupDamaged: against damage that is repaired"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_backup_damaged_objects{job="ledgerd", instance="a"}', values: 1x16}
+      - {series: 'ledgerd_backup_damaged_objects{job="ledgerd", instance="b"}', values: 1 1 0x14}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="LedgerdBackupDamaged", job="ledgerd", instance="a"}', value: 1}]}
+
   - name: "LedgerdOutboxBlocked: against a short wait"
     interval: 1m
     input_series:

@@ -28,8 +28,9 @@ func askStatus(c logapi.Client, ctx context.Context) (s networkStatus, err error
 	return s, err
 }
 
-// printHealth prints what is wrong on any member.
+// printHealth prints what the backups can restore, and what is wrong on any member.
 func printHealth(w io.Writer, p logapi.Positions) {
+	fmt.Fprintf(w, "restorable\t%s\n", restorable(p))
 	if len(p.Versions) > 1 {
 		fmt.Fprintf(w, "versions\tmixed: %s\n", printable(strings.Join(p.Versions, ", ")))
 	}
@@ -120,6 +121,20 @@ func printMembers(w io.Writer, s networkStatus) {
 	t.Flush()
 }
 
+// restorable describes the newest position that any member has proven restorable.
+func restorable(p logapi.Positions) string {
+	text, newest := "nothing is proven, because no member reports a backup", logapi.Quantity(0)
+	for _, m := range p.Members {
+		if b := m.Backup; b != nil && b.Proven != nil && b.Proven.LSN > newest {
+			at := time.UnixMilli(int64(b.Proven.MilliTimestamp)).UTC().Format(time.RFC3339)
+			text, newest = fmt.Sprintf("to lsn %d, %s, proven by %s", b.Proven.LSN, at, m.Name), b.Proven.LSN
+		} else if b != nil && newest == 0 {
+			text = "nothing is proven, because no member has verified its backup"
+		}
+	}
+	return text
+}
+
 func backupAge(b *logapi.BackupHealth) string {
 	if b == nil {
 		return "-"
@@ -127,6 +142,9 @@ func backupAge(b *logapi.BackupHealth) string {
 	age := "never"
 	if b.MilliTimestamp > 0 {
 		age = max(time.Since(time.UnixMilli(int64(b.MilliTimestamp))), 0).Round(time.Second).String() + " ago"
+	}
+	if b.Proven != nil && b.Proven.Damaged > 0 {
+		age += ", damaged"
 	}
 	if b.Failing {
 		age += ", failing"

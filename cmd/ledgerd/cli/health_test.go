@@ -25,7 +25,8 @@ func TestHealthOfMembers(t *testing.T) {
 	printHealth(&out, s.Progress)
 	printApps(&out, s.Progress)
 	printMembers(&out, s)
-	require.Equal(t, `versions	mixed: v1, v2
+	require.Equal(t, `restorable	nothing is proven, because no member has verified its backup
+versions	mixed: v1, v2
 stopped	kv on b: "corrupt\x1b[2J"
 
 APPLICATION  COMMANDS/S  SIZE    RUNS ON
