@@ -49,6 +49,9 @@ type Kind struct {
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
+	// Urgency says whether a command passes on an almost full disk. Any node may have written the
+	// command. The node bounds the bytes that pass. nil: all commands are consensus.Ordinary.
+	Urgency func(command []byte) consensus.Urgency
 	// Outcome says in a few words how a command has ended, given its result. A dry run of new Rules
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.

@@ -31,8 +31,8 @@ func Kind() apps.Kind {
 		Name: App, Rules: rules, OldestRules: oldestRules, Format: format, Unbatched: true, Essential: true, Local: true,
 		TightClockRules: 7, // for the block period
 		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
-		Parts: &apps.PartKind{Make: makePart, Describe: describePart},
-		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
+		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency,
+		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
 			o := &Options{Catalog: true, ProofWindow: 5 * time.Minute, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
 			o.ensureDefaults()

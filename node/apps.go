@@ -31,6 +31,12 @@ func (n *Node) newSupervisor() {
 	})
 }
 
+// urgency implements virtual.Options.Urgency. Ticks and atomic commits have no Kind, and are ordinary.
+func (n *Node) urgency(r consensus.Record) consensus.Urgency {
+	kind, _ := n.catalog.App(r.App)
+	return apply.UrgencyOf(kind, r.Payload)
+}
+
 // openApps opens the applications of the last segment, and their tunnels.
 func (n *Node) openApps(ctx context.Context) error {
 	n.onClose(n.apps.Close)

@@ -304,6 +304,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Reserve:      n.opts.Config.Log.Reserve,
 		Essential:    n.essentialNames(),
 		Damage:       n.opts.damage,
+		Urgency:      n.urgency,
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"ledgerd/apps/kit/importer"
+	"ledgerd/consensus"
 )
 
 // Outcome implements apps.Kind.Outcome.
@@ -31,6 +32,26 @@ func Outcome(result any) string {
 		return fmt.Sprint("a lease of ", answer.TTL, " s")
 	}
 	return "done"
+}
+
+// Urgency implements apps.Kind.Urgency. Renewals pass because deletions advance the clock of the leases.
+func Urgency(command []byte) consensus.Urgency {
+	var r etcdserverpb.InternalRaftRequest
+	if importer.IsCommand(command) || proto.Unmarshal(command, &r) != nil {
+		return consensus.Ordinary
+	}
+	puts := false
+	eachPut(&r, func(*etcdserverpb.PutRequest) { puts = true })
+	switch {
+	case puts:
+	case r.DeleteRange != nil, r.Txn != nil, r.Compaction != nil, r.LeaseRevoke != nil, r.Authenticate != nil,
+		r.AuthUserDelete != nil, r.AuthUserRevokeRole != nil, r.AuthRoleDelete != nil, r.AuthRoleRevokePermission != nil:
+		return consensus.Cure
+	case r.LeaseCheckpoint != nil, r.Alarm != nil, r.AuthUserChangePassword != nil,
+		r.AuthUserList != nil, r.AuthUserGet != nil, r.AuthRoleList != nil, r.AuthRoleGet != nil:
+		return consensus.Upkeep
+	}
+	return consensus.Ordinary
 }
 
 // Describe returns a line for people about a command. It shows keys but neither values nor

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/apps"
+	"ledgerd/consensus"
 )
 
 // An Op is an atomic change of the state, such as a *Produce (invariant 2). A command in the log is
@@ -146,6 +147,26 @@ func Describe(command []byte) string {
 		line += fmt.Sprintf(", and %d more", len(ops)-1)
 	}
 	return line
+}
+
+// Urgency implements apps.Kind.Urgency. The empty command deletes what has expired, and Configure can
+// shorten the retention.
+func Urgency(command []byte) consensus.Urgency {
+	_, ops, _, err := decodeCommand(command)
+	if err != nil {
+		return consensus.Ordinary
+	}
+	urgency := consensus.Cure
+	for _, op := range ops {
+		switch op.(type) {
+		case *DeleteTopic, *DeleteRecords, *DeleteGroup, *DeleteOffsets, *Leave, *Configure:
+		case *renew, *EndTransaction:
+			urgency = consensus.Upkeep
+		default:
+			return consensus.Ordinary
+		}
+	}
+	return urgency
 }
 
 // A refusal is a Kafka error with a custom message.

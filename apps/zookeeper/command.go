@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus"
 )
 
 // The commands in the log. Their fields are encoded as in ZooKeeper's protocol.
@@ -201,6 +202,45 @@ func Describe(command []byte) string {
 		return line
 	}
 	return "invalid command"
+}
+
+// Urgency implements apps.Kind.Urgency. A deletion needs a session that stays alive. A reconnection is
+// only upkeep, because each refused write causes one.
+func Urgency(command []byte) consensus.Urgency {
+	if len(command) == 0 {
+		return consensus.Ordinary
+	}
+	switch r := jute.NewReader(command[1:]); command[0] {
+	case commandOpen, commandRenew:
+		return consensus.Cure
+	case commandAttach:
+		return consensus.Upkeep
+	case commandRequest:
+		_, _, _ = r.Long(), r.Long(), readIDs(r)
+		urgency := consensus.Cure
+		for range r.Count(8) {
+			urgency = min(urgency, requestUrgency(jute.Op(r.Int()), r.Buffer()))
+		}
+		if r.Err() == nil {
+			return urgency
+		}
+	}
+	return consensus.Ordinary
+}
+
+func requestUrgency(op jute.Op, record []byte) consensus.Urgency {
+	switch op {
+	case jute.OpDelete, jute.OpSetACL, jute.OpCloseSession:
+		return consensus.Cure
+	case jute.OpError: // stands for a refused request
+		return consensus.Upkeep
+	case jute.OpMulti:
+		parts, err := jute.NewReader(record).Changes()
+		if err == nil && !slices.ContainsFunc(parts, func(c jute.Change) bool { return c.Op != jute.OpDelete && c.Op != jute.OpCheck }) {
+			return consensus.Cure
+		}
+	}
+	return consensus.Ordinary
 }
 
 var verbs = map[jute.Op]string{

@@ -72,6 +72,9 @@ type Options struct {
 	Reserve   int64
 	Essential []string
 	FreeSpace func() (uint64, error)
+	// Urgency is asked about each record that the reserve would refuse. The record may come from any
+	// node. nil: all records are ordinary.
+	Urgency func(consensus.Record) consensus.Urgency
 
 	Checkpoint consensus.Checkpoint // see store.Options
 	Segments   []consensus.Segment  // see store.Options
@@ -293,7 +296,7 @@ func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, er
 	if err := r.Validate(); err != nil {
 		return 0, err
 	}
-	if err := v.SpaceFor(r.App); err != nil {
+	if err := v.reserve.excuse(r, v.SpaceFor(r.App)); err != nil {
 		return 0, err
 	}
 	accepts := r.Forwarded() && r.Author == 0 // this node answers for r wherever it is a member

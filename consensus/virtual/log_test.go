@@ -388,3 +388,44 @@ func TestSharesOfTheDisk(t *testing.T) {
 		refuses(100)
 	})
 }
+
+// TestUrgentRecords runs in fake time. Urgent records pass on a full disk, but a flood of them neither
+// fills the disk nor blocks more urgent records or another application.
+func TestUrgentRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib, cost = 1 << 20, 16 << 10
+		var free atomic.Uint64
+		free.Store(8 * mib)
+		v := open(t, func(o *virtual.Options) {
+			o.Reserve, o.FreeSpace = 16*mib, func() (uint64, error) { return free.Load(), nil }
+			o.Urgency = func(r consensus.Record) consensus.Urgency { return consensus.Urgency(r.Payload[0]) }
+		})
+		var seq uint64
+		flood := func(app string, urgency consensus.Urgency) (passed int) {
+			for ; passed < 100; passed++ {
+				seq++
+				r := newRecord(seq)
+				r.App, r.Payload = app, slices.Repeat([]byte{byte(urgency)}, (cost-1024)/3)
+				if _, err := v.Append(t.Context(), r); err != nil {
+					require.ErrorIs(t, err, consensus.ErrNoSpace)
+					break
+				}
+			}
+			return passed
+		}
+		synctest.Wait()
+		require.Zero(t, flood("kv", consensus.Ordinary))
+		require.Equal(t, 4, flood("kv", consensus.Upkeep))
+		require.Equal(t, 4, flood("kv", consensus.Cure))
+		time.Sleep(20 * time.Minute)
+		require.Equal(t, 8, flood("kv", consensus.Cure))
+
+		free.Store(2 * mib)
+		for range 3 {
+			time.Sleep(2 * time.Second)
+			require.Zero(t, flood("kv", consensus.Cure), "no refill below a quarter of the reserve")
+			time.Sleep(20 * time.Minute)
+		}
+		require.Equal(t, 2, flood("access", consensus.Cure))
+	})
+}

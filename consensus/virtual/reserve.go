@@ -8,10 +8,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/time/rate"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
@@ -29,12 +31,18 @@ import (
 //
 // The node still serves reads, orders the records that other nodes accept, and accepts the log's own
 // records, such as a Seal that brings in members with larger disks.
+//
+// In each stage, the node also accepts urgent records (consensus.Urgency), such as deletions. They need
+// space too, so each application pays for them from a token bucket of its own. A flood of deletions thus
+// neither fills the disk nor blocks a revocation in another application.
 type reserve struct {
 	min       uint64                 // bytes; 0: nothing is checked
 	free      func() (uint64, error) // of the log's disk
 	essential []string
 	store     *store.Store
 	refused   atomic.Pointer[refusals]
+	urgency   func(consensus.Record) consensus.Urgency
+	buckets   sync.Map // a *rate.Limiter in bytes of the disk, for each application with an urgent record
 
 	// Only check uses these.
 	stage int           // 0: there is enough space
@@ -46,6 +54,7 @@ type refusals struct {
 	all    error
 	others error // of the applications that are not essential
 	apps   map[string]error
+	free   uint64 // bytes
 }
 
 const (
@@ -53,10 +62,17 @@ const (
 	// diskPerPayload is the disk space for a byte of payload: in the log, in the engine's copy, and in
 	// the application's state.
 	diskPerPayload = 3
+	// diskPerRecord is the disk space in bytes for an entry beside its payload.
+	diskPerRecord = 1 << 10
+
+	// A bucket holds one of bucketParts of the reserve, or of the free space if that is less. It fills
+	// within refillTime, but only while one of refillParts of the reserve is free.
+	bucketParts, refillParts = 64, 4
+	refillTime               = 15 * time.Minute
 )
 
 func newReserve(o Options, s *store.Store) *reserve {
-	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace, essential: o.Essential, store: s}
+	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace, essential: o.Essential, store: s, urgency: o.Urgency}
 	if r.free == nil {
 		r.free = func() (uint64, error) {
 			usage, err := s.Options().FS.GetDiskUsage(s.Options().Dir)
@@ -80,7 +96,7 @@ func (r *reserve) check(free uint64) *refusals {
 		r.since = r.store.Next() - 1
 	}
 	r.stage = stage
-	now := new(refusals)
+	now := &refusals{free: free}
 	if stage >= 1 {
 		now.apps = r.overLimit(free)
 	}
@@ -105,6 +121,31 @@ func (r *reserve) overLimit(free uint64) map[string]error {
 		}
 	}
 	return over
+}
+
+// excuse returns nil if a refused record is urgent and its application's bucket has paid for it.
+// Otherwise the error wraps refusal.
+func (r *reserve) excuse(record consensus.Record, refusal error) error {
+	if refusal == nil || r.urgency == nil {
+		return refusal
+	}
+	urgency := r.urgency(record)
+	if urgency == consensus.Ordinary {
+		return refusal
+	}
+	free := r.refused.Load().free
+	size, refill := int(min(free, r.min)/bucketParts), rate.Limit(0)
+	if free >= r.min/refillParts {
+		refill = rate.Limit(float64(size) / refillTime.Seconds())
+	}
+	found, _ := r.buckets.LoadOrStore(record.App, rate.NewLimiter(refill, size))
+	bucket, cost := found.(*rate.Limiter), diskPerRecord+diskPerPayload*len(record.Payload)
+	bucket.SetBurst(size)
+	bucket.SetLimit(refill)
+	if urgency == consensus.Upkeep && int(bucket.Tokens())-cost < size/2 || !bucket.AllowN(time.Now(), cost) {
+		return fmt.Errorf("%w, and %s has used its room for deletions and revocations", refusal, record.App)
+	}
+	return nil
 }
 
 func (r *reserve) isEssential(app string) bool { return slices.Contains(r.essential, app) }
@@ -153,7 +194,7 @@ func (v *Log) watchReserve(ctx context.Context) {
 // otherwise nil.
 func (v *Log) Space() error { return v.reserve.refused.Load().all }
 
-// SpaceFor is Space for the records of one application.
+// SpaceFor is Space for the ordinary records of one application.
 func (v *Log) SpaceFor(app string) error {
 	switch r := v.reserve.refused.Load(); {
 	case app == consensus.AppLog:

@@ -3,6 +3,7 @@ package txpool
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/consensus"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/keyhint"
 )
@@ -62,9 +64,21 @@ const longBacklog = 64
 // A batch with all senders would be the only one in flight, so ordering, execution and writing
 // could not overlap. If several batches are waiting, take therefore leaves about half of the
 // senders with a long backlog for the next batch.
+//
+// After a full disk has refused a batch, revocations get a batch of their own, which the log accepts.
 func (p *Pool) take(limits batch.Limits, allowance Allowance) *taken {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.mu.noSpace {
+		if t := p.takeIf(limits, allowance, isRevocation); t != nil {
+			return t
+		}
+	}
+	return p.takeIf(limits, allowance, func(*types.Transaction) bool { return true })
+}
+
+// takeIf is take for the wanted transactions. The caller holds mu.
+func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*types.Transaction) bool) *taken {
 	var (
 		head   = p.head.Load()
 		t      = new(taken)
@@ -75,6 +89,9 @@ func (p *Pool) take(limits batch.Limits, allowance Allowance) *taken {
 	)
 	defer p.noteFull(ration)
 	add := func(s *sender, e *entry) bool {
+		if !wanted(e.tx) {
+			return false
+		}
 		expected, granted := ration.grant(s, e)
 		if !granted {
 			return false
@@ -132,6 +149,7 @@ func (p *Pool) release(t *taken, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.expected -= t.expected
+	p.mu.noSpace = errors.Is(err, consensus.ErrNoSpace)
 	if err != nil {
 		slices.Reverse(t.senders)
 	}

@@ -82,7 +82,7 @@
 //  6. Work under the lock is proportional to the operation: a transaction, a batch, the
 //     transactions of a block, or the queued transactions of one expiring sender, but never the
 //     whole pool. The exceptions are Content, Inspect, a new link, a question for all transactions
-//     and a rewrite of the journal. Also, take visits every sender with a long backlog, and
+//     and a rewrite of the journal. Also, take visits every sender with a long backlog (all on a full disk), and
 //     takeOver every sender that has waited a second for another node.
 //  7. Each other node has its own room for copies. So its flood displaces and blocks neither own
 //     transactions nor the copies of a third node.

@@ -213,6 +213,7 @@ type Pool struct {
 		served   bool      // a block has got a transaction of any node's pool since the last headStart began
 
 		paused  bool   // no transaction is given to the Batcher
+		noSpace bool   // a full disk has refused the last batch
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge
 		wakeAt  int    // the number of waiting transactions that wakes the Batcher; never 0
 	}

@@ -22,7 +22,7 @@ import (
 
 // Kind declares the application.
 func Kind() apps.Kind {
-	kind := apps.Kind{Name: access.App, Rules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
+	kind := apps.Kind{Name: access.App, Rules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe, Urgency: urgency}
 	kind.Open = func(env apps.Env) (apps.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
@@ -85,6 +85,17 @@ func describe(command []byte) string {
 		return "malformed change"
 	}
 	return fmt.Sprintf("%.16q of the client %.80q by %.80q", c.Op, c.Name, c.By)
+}
+
+// urgency lets every change pass, because the operator may need a new client that deletes data.
+func urgency(command []byte) consensus.Urgency {
+	var c access.Change
+	if len(command) > maxCommandBytes || json.Unmarshal(command, &c) != nil {
+		return consensus.Ordinary
+	} else if c.Op == access.Revoke {
+		return consensus.Cure
+	}
+	return consensus.Upkeep
 }
 
 // A machine implements memstate.Machine.

@@ -158,7 +158,7 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // A spacedPool refuses transactions while the disk is almost full, because the log would not accept
-// them.
+// them. Revocations pass.
 type spacedPool struct {
 	*txpool.Pool
 	log *virtual.Log
@@ -166,7 +166,7 @@ type spacedPool struct {
 
 // Submit implements rpc.Pool.
 func (p spacedPool) Submit(ctx context.Context, tx *types.Transaction, arrived time.Time) error {
-	if err := p.log.Space(); err != nil {
+	if err := p.log.Space(); err != nil && !p.Revokes(tx) {
 		return err
 	}
 	return p.Pool.Submit(ctx, tx, arrived)

@@ -46,8 +46,9 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
 	Unbatched bool
-	// Essential, Resources and Parts are as in Kind.
+	// Essential, Urgency, Resources and Parts are as in Kind.
 	Essential bool
+	Urgency   func(command []byte) consensus.Urgency
 	Resources []string
 	Parts     *apps.PartKind
 	// Segments has the segments whose skips the state follows; nil: all that the log has now. A state may go
@@ -669,5 +670,5 @@ func (p *Applier) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 
 // OptionsOf returns the options with which a Dispatcher runs an application.
 func OptionsOf(k apps.Kind) AppOptions {
-	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
+	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Urgency: k.Urgency, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
 }

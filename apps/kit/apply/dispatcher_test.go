@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -282,6 +283,39 @@ func TestProposeReturnsTheLogsError(t *testing.T) {
 		_, err = p.Propose(testenv.Context(t), make([]byte, apps.MaxCommandBytes+1))
 		require.ErrorIs(t, err, consensus.ErrTooLarge)
 	}
+}
+
+// A fullLog accepts only cures, once it is open. The first byte of a command is its urgency.
+type fullLog struct {
+	*apptest.Log
+	open chan struct{}
+}
+
+func firstByte(command []byte) consensus.Urgency { return consensus.Urgency(command[0]) }
+
+func (l fullLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	if <-l.open; apply.UrgencyOf(apps.Kind{Urgency: firstByte}, r.Payload) != consensus.Cure {
+		return 0, consensus.ErrNoSpace
+	}
+	return l.Log.Append(ctx, r)
+}
+
+func TestCuresLeaveARefusedRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := fullLog{newLog(), make(chan struct{})}
+		p, err := newHost(t, log, apply.Options{}).Add("x", new(recorder), apply.AppOptions{Urgency: firstByte})
+		require.NoError(t, err)
+		var proposing sync.WaitGroup
+		for i := range 12 {
+			proposing.Go(func() {
+				_, err := p.Propose(t.Context(), []byte{byte(i % 3)})
+				assert.ErrorIs(t, err, []error{consensus.ErrNoSpace, consensus.ErrNoSpace, nil}[i%3])
+			})
+		}
+		synctest.Wait()
+		close(log.open)
+		proposing.Wait()
+	})
 }
 
 // brokenLog can be read up to its end, and fails there.

@@ -68,6 +68,41 @@ func (p *Applier) Size() (bytes int64, sized bool) {
 // Quota implements apps.Log.
 func (p *Applier) Quota() int64 { return p.newest.Load().quota }
 
+// UrgencyOf returns the lowest urgency of the commands in the payload of an application's record. A
+// malformed payload is consensus.Ordinary.
+func UrgencyOf(k apps.Kind, payload []byte) consensus.Urgency {
+	if k.Unbatched {
+		return leastUrgency(k.Urgency, payload)
+	}
+	commands, _, _ := decodeRecord(payload) // none after an error
+	return leastUrgency(k.Urgency, commands...)
+}
+
+func leastUrgency(of func([]byte) consensus.Urgency, commands ...[]byte) consensus.Urgency {
+	if of == nil || len(commands) == 0 {
+		return consensus.Ordinary
+	}
+	least := consensus.Cure
+	for i := 0; i < len(commands) && least > consensus.Ordinary; i++ {
+		least = min(least, of(commands[i]))
+	}
+	return least
+}
+
+// shed refuses the least urgent commands of a record that a full disk has refused, and returns the others.
+// Otherwise a deletion would fail whenever it shares a record with a write.
+func (q *proposer) shed(group []*proposal, payloads [][]byte, refusal error) (again []*proposal) {
+	least := leastUrgency(q.applier.opts.Urgency, payloads...)
+	for i, one := range group {
+		if leastUrgency(q.applier.opts.Urgency, one.payload) > least {
+			again = append(again, one)
+		} else {
+			fail(group[i:i+1], refusal)
+		}
+	}
+	return again
+}
+
 const (
 	burst       = time.Second     // an idle application may send the bytes of this time at once
 	maxThrottle = 5 * time.Second // a command that would wait longer gets ErrBusy

@@ -82,15 +82,17 @@ func (q *proposer) admit(ctx context.Context, size int) (answered func(), err er
 }
 
 // sendRecord sends commands in one record, and answers the callers of those that were applied. It
-// returns the others: the postponed ones, or all if the record was made for a segment without authors
-// and is void in the segment that ordered it.
+// returns the others: the postponed ones, the urgent ones on a full disk, or all if the record was made
+// for a segment without authors and is void in the segment that ordered it.
 func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*proposal, err error) {
 	payloads := make([][]byte, len(group))
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
 	s, err := q.append(ctx, encodeCommands(payloads, q.applier.timer.fresh()), payloads)
-	if err != nil {
+	if errors.Is(err, consensus.ErrNoSpace) && !errors.Is(err, consensus.ErrUnknownFate) {
+		return q.shed(group, payloads, err), nil
+	} else if err != nil {
 		return nil, err
 	}
 	for i, one := range group {

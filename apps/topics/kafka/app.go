@@ -46,6 +46,7 @@ func Kind(sources string) apps.Kind {
 		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:      topicshttp.Path,
 		Outcome:   topics.Outcome,
+		Urgency:   topics.Urgency,
 		Parts:     &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
 		Port:      &apps.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
 		Open: func(env apps.Env) (apps.App, error) {

@@ -40,6 +40,7 @@ func Kind() apps.Kind {
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:   zookeeper.Import(),
 		Outcome:  zookeeper.Outcome,
+		Urgency:  zookeeper.Urgency,
 		Parts:    &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
