@@ -25,6 +25,16 @@ const allMembers = "*"
 // command has no effect.
 var ErrNotWriter = errors.New("the node only reads")
 
+// ErrFormerWriter is the ErrNotWriter of a node that could write in an earlier segment. Its clients have
+// made no mistake, so they must get their protocol's answer for "ask another node", and no final error.
+var ErrFormerWriter = fmt.Errorf("%w now", ErrNotWriter)
+
+// FormerMember reports whether a node is a member in one of the segments, but not in the last one.
+func FormerMember(segments []consensus.Segment, node ed25519.PublicKey) bool {
+	in := func(s consensus.Segment) bool { _, member := s.Spec.Member(node); return member }
+	return len(node) > 0 && !in(segments[len(segments)-1]) && slices.ContainsFunc(segments, in)
+}
+
 // A RoleHolder is an App that gives a role to one of its writers. A member that the administrators have
 // removed from the writers may still give up that role.
 type RoleHolder interface {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"net"
 
 	"ledgerd/apps"
@@ -88,6 +89,15 @@ func (n *Node) segments() []consensus.Segment {
 		return n.opts.FirstSegments()
 	}
 	return n.log.Segments()
+}
+
+// removed returns an error if this node has been a member, and the last segment does not name it.
+func (n *Node) removed() error {
+	segments, key := n.segments(), n.access.key
+	if _, observes := segments[len(segments)-1].Spec.Observer(key); observes || n.isCopy || !apps.FormerMember(segments, key) {
+		return nil
+	}
+	return errors.New("this node was removed from the network; stop it, or admit it with `log reconfigure --add-observer`")
 }
 
 // serveTunnel implements peer.TunnelServer. A tunnel ends with its application.

@@ -111,6 +111,11 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 		}
 		return nil
 	})
+	for name, port := range n.ports {
+		if name != "rpc" && name != "metrics" { // new clients must not wait at a port that nobody serves
+			g.Go(func() error { <-ctx.Done(); port.Unlisten(); return nil })
+		}
+	}
 	if port := n.ports["metrics"]; port != nil {
 		g.Go(func() error { return ServeOperator(ctx, port, n.registry, n.gather, n.ready) })
 	}

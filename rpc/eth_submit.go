@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
+	"ledgerd/ledger/txpool"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -72,7 +73,7 @@ func (n *node) add(ctx context.Context, tx *types.Transaction) error {
 		return gethpool.ErrAlreadyKnown // "nonce too low" without a receipt would mean that it was replaced
 	}
 	switch {
-	case errors.Is(err, consensus.ErrNoSpace):
+	case errors.Is(err, consensus.ErrNoSpace), errors.Is(err, txpool.ErrNoMember): // another node may accept it
 		return jsonrpc.Busyf("%v", err)
 	case errors.Is(err, core.ErrGasLimitTooHigh):
 		return fmt.Errorf("%w; `ledgerd log reconfigure --max-tx-gas` raises the cap", err)

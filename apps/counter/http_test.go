@@ -144,6 +144,7 @@ func (l refusingLog) Append(context.Context, consensus.Record) (consensus.LSN, e
 func TestLogRefuses(t *testing.T) {
 	for err, want := range map[error]int{
 		apps.ErrBusy:             429,
+		apps.ErrFormerWriter:     503,
 		consensus.ErrNoSpace:     503,
 		consensus.ErrRefused:     503,
 		consensus.ErrUnknownFate: 504,

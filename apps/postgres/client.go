@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
@@ -88,6 +89,9 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	case physical || !plain && !logical: // replication=database can stream WAL too
 		refuse(client, "0A000", "physical replication is not supported; add a node to the network, or use `ledgerd snapshot`")
 		return
+	case who == nil && !standby && a.lostLogin(client):
+		refuse(client, errFormerWriter.code, errFormerWriter.text)
+		return
 	case who != nil && client.Hold() != nil:
 		refuse(client, "53300", tooMany)
 		return
@@ -111,6 +115,16 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 		_, _ = l.Write(first) // relay notices a failure
 	}
 	l.relay(ctx, client)
+}
+
+// errFormerWriter has the code after which libpq tries its next host.
+var errFormerWriter = &refusal{"57P03", "this node can no longer log clients in for the writer; connect to a member"}
+
+// lostLogin reports whether this node is a former member that may have admitted the client without a
+// password. The writer would ask for one, and no library tries another host after a failed login.
+func (a *App) lostLogin(client port.Conn) bool {
+	certified := client.TLS() != nil && len(client.TLS().PeerCertificates) > 0
+	return (certified || !a.enforced()) && apps.FormerMember(a.env.Segments(), a.env.NodeKey)
 }
 
 const tooMany = "sorry, too many clients already"
@@ -184,6 +198,8 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 		return e.open(ctx, r)
 	} else if standby {
 		return link{}, errors.New("this node's standby does not run")
+	} else if r.Login != byWriter && !a.mayWrite() { // since the login
+		return link{}, errFormerWriter
 	}
 	ctx, cancel := wait.Until(ctx, ended)
 	defer cancel()

@@ -146,6 +146,7 @@ var states = []struct {
 	class error
 	code  string
 }{
+	{apps.ErrFormerWriter, "40001"},
 	{apps.ErrConflict, "40001"}, {access.ErrDenied, "42501"}, {access.ErrLogin, "42501"}, {apps.ErrNotWriter, "42501"},
 	{apps.ErrExists, "23505"}, {apps.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {apps.ErrBusy, "53000"},
 	{apps.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {apps.ErrStopped, "57P03"},

@@ -149,7 +149,7 @@ func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error)
 			return results, nil
 		case err == nil:
 			return nil, out.Result.(error)
-		case errors.Is(err, apps.ErrNotWriter):
+		case errors.Is(err, apps.ErrNotWriter) && !errors.Is(err, apps.ErrFormerWriter):
 			return nil, denial{kerr.ClusterAuthorizationFailed, err}
 		case errors.Is(err, consensus.ErrTooLarge):
 			return nil, Refuse(kerr.MessageTooLarge, "the request is too large for the log")

@@ -179,7 +179,7 @@ func (p *Pool) insert(e *entry, r *reading, decide decision) error {
 func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 	e, old := sub.entry, s.pooled(sub.nonce)
 	if !sub.arrived.IsZero() && !p.mayAppend() {
-		return errNoMember
+		return ErrNoMember
 	}
 	refusal := e.admit(s.account, &s.cost, old)
 	if refusal != nil && !read {

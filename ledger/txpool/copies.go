@@ -20,7 +20,7 @@ import (
 
 const (
 	// A sender's next transaction is left to the node that has promised it: for absentWait if that
-	// node has no link, and otherwise for presentWait. The latter is long, because a busy node may
+	// node has no link or may not append, and otherwise for presentWait. The latter is long, because a busy node may
 	// need seconds, and duplicates would add to the load.
 	absentWait  = time.Second
 	presentWait = 15 * time.Second
@@ -234,7 +234,7 @@ func (p *Pool) yields(s *sender, executable bool) bool {
 func (p *Pool) takeOver(now time.Time) {
 	for s := p.mu.yielding.front; s != nil && now.Sub(s.yielded) >= absentWait; {
 		next, from := p.mu.yielding.next(s), s.list[0].room
-		present := from.relayed || p.linked(from.node)
+		present := from.relayed || slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == from.node && l.gives })
 		if !present || now.Sub(s.yielded) >= presentWait {
 			s.overdue = true
 			p.refresh(s)

@@ -52,7 +52,7 @@
 //	at once        it follows a gap, fills one or replaces another, or its sender has copies here
 //	               or is contested (rivals.go)
 //	on a question  a client of another node asks for its sender, its hash or the whole pool (Sync)
-//	in an outage   the node reaches no quorum
+//	in an outage   the node reaches no quorum, or may no longer append
 //
 // The node that owns a sender's first transaction appends all executable ones, copies included. So
 // nonces that arrive at different nodes share a batch, and only one node appends it. If that node

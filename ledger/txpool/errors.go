@@ -21,8 +21,8 @@ var (
 	// undone. The error wraps txpool.ErrReplaceUnderpriced, whose text libraries know. A higher
 	// price does not help, but waiting does.
 	errReplaceInFlight = fmt.Errorf("%w: the pooled transaction is being ordered", txpool.ErrReplaceUnderpriced)
-	// errNoMember: this node is an observer, and could not keep a promise.
-	errNoMember = errors.New("this node is no member, and reaches no member that takes its transactions")
+	// ErrNoMember: this node is an observer, and could not keep a promise.
+	ErrNoMember = errors.New("this node is no member, and reaches no member that takes its transactions")
 	// errClosed: the pool has been closed.
 	errClosed = errors.New("txpool is closed")
 
@@ -68,7 +68,7 @@ func label(err error) string {
 		{errRemoved, "removed"},
 		{errExpired, "expired"},
 		{errClosed, "closed"},
-		{errNoMember, "no_member"},
+		{ErrNoMember, "no_member"},
 		{errNoRoom, "no_room"},
 		{errOutranked, "outranked"},
 		{errAhead, "stamp_ahead"},

@@ -283,7 +283,7 @@ func (l *link) take(m message) error {
 			p.tally(l.node, v)
 		}
 	}
-	gives := l.gives
+	gives := l.gives || time.Since(p.mu.givers[l.node]) < partingTime
 	p.mu.Unlock()
 	for _, c := range m.Copies {
 		if !gives || l.running.Err() != nil {

@@ -45,6 +45,9 @@ const (
 	// tendInterval is the time between two dials to a missing member, and between two looks at the
 	// clock.
 	tendInterval = 250 * time.Millisecond
+	// partingTime is how long a node that has lost the right to append may still hand over the
+	// transactions that it has promised.
+	partingTime = 30 * time.Second
 )
 
 // A Query selects waiting transactions of other nodes. The zero Query selects none.
@@ -289,7 +292,7 @@ func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 			l.end(errors.New("no answer"))
 		}
 	}
-	p.shareFor(Query{All: stalled})
+	p.shareFor(Query{All: stalled || !p.mayAppend()})
 	p.takeOver(p.opts.Now())
 	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool { return p.linked(nodeID(key)) })
 }
@@ -307,7 +310,7 @@ func (p *Pool) grant(l *link, gives bool) {
 		wait.Notify(l.wake)
 	}
 	if l.member, l.gives = p.mu.roster.has(l.node), gives; gives {
-		p.mu.givers[l.node] = true
+		p.mu.givers[l.node] = time.Now()
 	}
 }
 

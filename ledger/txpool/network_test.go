@@ -205,6 +205,22 @@ func settle() {
 	synctest.Wait()
 }
 
+func TestRemovedNodeHandsOver(t *testing.T) {
+	w := &town{members: 1}
+	inTown(t, w, 1, func(t *testing.T, n []*townNode) {
+		n[1].accepts(newUser(1).transfers(0, 2)...)
+		w.closed.Store(true)
+		time.Sleep(absentWait + 4*tendInterval)
+		n[0].wantStats(2, 0)
+		w.order(n[0].takeAll().txs...)
+
+		time.Sleep(partingTime)
+		n[1].add(newUser(2).transfer(0))
+		settle()
+		n[0].wantStats(0, 0)
+	})
+}
+
 func TestPlainTransactionsAreNotSent(t *testing.T) {
 	w := &town{members: 3}
 	inTown(t, w, 1, func(t *testing.T, n []*townNode) {
@@ -530,12 +546,12 @@ func TestObserverPromisesOnlyWhatAMemberTakes(t *testing.T) {
 		u := newUser(1)
 		w.closed.Store(true)
 		settle()
-		require.ErrorIs(t, n[1].send(u.transfer(0)), errNoMember)
+		require.ErrorIs(t, n[1].send(u.transfer(0)), ErrNoMember)
 		w.closed.Store(false)
 		settle()
 		n[1].accepts(u.transfer(0))
 		n[0].kill()
-		require.ErrorIs(t, n[1].send(u.transfer(1)), errNoMember)
+		require.ErrorIs(t, n[1].send(u.transfer(1)), ErrNoMember)
 	})
 }
 

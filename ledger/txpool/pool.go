@@ -194,7 +194,7 @@ type Pool struct {
 		roster Roster
 		links  []*link
 		rooms  map[source]*room                              // of other nodes
-		givers map[nodeID]bool                               // the nodes that had a link and the right to append
+		givers map[nodeID]time.Time                          // when each node last had a link and the right to append
 		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
 
 		questions lru.BasicLRU[common.Address, questions]
@@ -254,7 +254,7 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.mu.dropped = lru.NewBasicLRU[common.Hash, error](opts.DropHistory)
 	p.mu.questions = lru.NewBasicLRU[common.Address, questions](maxContested)
 	p.mu.unshared = make(map[*sender]struct{})
-	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]bool)
+	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]time.Time)
 	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
 	p.started, p.running = make(chan struct{}), make(chan struct{})
 	p.start = sync.OnceFunc(func() { close(p.started) })

@@ -216,12 +216,17 @@ func (p *Port) Refuse(ctx context.Context) {
 // drainTime bounds Drain, and drainPoll is the time between its looks at the connections.
 const drainTime, drainPoll = 500 * time.Millisecond, 2 * time.Millisecond
 
-// Drain prepares the end of ServeWeb. The system refuses new connections from now on, so a proxy
-// sends their requests to another node. Drain returns once the accepted connections have delivered a
-// request, because net/http would close them without an answer.
-func (p *Port) Drain() {
+// Unlisten makes the system refuse new connections, so that clients and proxies turn to another node.
+// The open connections stay.
+func (p *Port) Unlisten() {
 	p.draining.Store(true)
 	_ = p.unlisten() // Close returns the error
+}
+
+// Drain prepares the end of ServeWeb. It calls Unlisten, and returns once the accepted connections have
+// delivered a request, because net/http would close them without an answer.
+func (p *Port) Drain() {
+	p.Unlisten()
 	for deadline := time.Now().Add(drainTime); time.Now().Before(deadline); {
 		if time.Sleep(drainPoll); !p.hasFresh() {
 			return

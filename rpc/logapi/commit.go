@@ -90,6 +90,7 @@ var refusalClasses = []struct {
 	causes []error
 }{
 	{"conflict", jsonrpc.CodeDefault, []error{apps.ErrConflict}},
+	{"busy", jsonrpc.CodeLimitExceeded, []error{apps.ErrFormerWriter}},
 	{"denied", jsonrpc.CodeUnauthorized, []error{access.ErrDenied, access.ErrLogin, apps.ErrNotWriter}},
 	{"exists", jsonrpc.CodeDefault, []error{apps.ErrExists}},
 	{"quota", jsonrpc.CodeLimitExceeded, []error{apps.ErrQuota, consensus.ErrNoSpace}},

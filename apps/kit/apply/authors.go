@@ -2,6 +2,8 @@ package apply
 
 import (
 	"cmp"
+	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"math"
@@ -59,5 +61,35 @@ func (p *Applier) mayPropose(r *consensus.Record, commands [][]byte) error {
 	if check(p.newest.Load().writers) == nil {
 		return nil
 	}
-	return check(p.limitsIn(math.MaxUint64).writers) // the applier may not have read the last Seal
+	w := p.limitsIn(math.MaxUint64).writers // the applier may not have read the last Seal
+	err, self := check(w), r.Origin
+	if m, signed := w.Spec.MemberByID(r.Author); signed && !r.Forwarded() {
+		self = m.NodeKey
+	}
+	if err != nil && p.wasWriter(self) {
+		return apps.Classify(apps.ErrFormerWriter, err)
+	}
+	return err
+}
+
+// wasWriter reports whether a node could write in an earlier segment. An observer gets that right only
+// in a segment that sets a parameter.
+func (p *Applier) wasWriter(node ed25519.PublicKey) bool {
+	segments := p.dispatcher.log.Segments()
+	for i, s := range segments[:len(segments)-1] {
+		if _, member := s.Spec.Member(node); (member || len(s.Spec.Apps[p.name]) > 0) && apps.MayWrite(segments[:i+1], p.name, node) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// append appends a record that has passed mayPropose. If the members refuse it, they have learnt of
+// this node's removal first.
+func (h *Dispatcher) append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	lsn, err := h.log.Append(ctx, r)
+	if r.Forwarded() && errors.Is(err, consensus.ErrRefused) && !errors.Is(err, consensus.ErrUnknownFate) {
+		err = apps.Classify(apps.ErrFormerWriter, err)
+	}
+	return lsn, err
 }

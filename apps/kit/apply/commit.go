@@ -239,7 +239,7 @@ func (c *committer) append(ctx context.Context, appliers []*Applier, group []*pr
 		awaited = append(awaited, p.proposer.expect(r))
 		defer p.proposer.forget(id)
 	}
-	if lsn, err = c.dispatcher.log.Append(ctx, r); err != nil {
+	if lsn, err = c.dispatcher.append(ctx, r); err != nil {
 		return 0, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, resultPatience)

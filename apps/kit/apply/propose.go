@@ -145,7 +145,7 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]
 	}
 	s := q.expect(r)
 	defer q.forget(id)
-	if _, err := p.dispatcher.log.Append(ctx, r); err != nil {
+	if _, err := p.dispatcher.append(ctx, r); err != nil {
 		return nil, err
 	}
 	if err := q.await(ctx, s); err != nil { // in the log, but not applied here

@@ -74,6 +74,8 @@ func Unavailable(w http.ResponseWriter, err error) {
 	case errors.Is(err, consensus.ErrTooLarge):
 		Fail(w, http.StatusRequestEntityTooLarge, "the command is too large for the log")
 		return
+	case errors.Is(err, apps.ErrFormerWriter):
+		text = "this node no longer writes; nothing has changed, ask another node"
 	case errors.Is(err, apps.ErrNotWriter):
 		Fail(w, http.StatusForbidden, err.Error())
 		return

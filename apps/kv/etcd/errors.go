@@ -113,8 +113,12 @@ type observerError struct{ error }
 
 func (e observerError) Unwrap() error { return e.error }
 
-// GRPCStatus is called by gRPC.
+// GRPCStatus is called by gRPC. After a learner's exact text, etcd's client repeats even a write at its
+// next endpoint.
 func (e observerError) GRPCStatus() *status.Status {
+	if errors.Is(e, apps.ErrFormerWriter) {
+		return status.Convert(rpctypes.ErrGRPCNotSupportedForLearner)
+	}
 	return status.New(codes.FailedPrecondition, "ledgerd: "+e.Error())
 }
 

@@ -35,6 +35,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kit/port"
+	"ledgerd/consensus/wait"
 )
 
 const (
@@ -51,6 +52,8 @@ const (
 	workers = 128
 	// stopGrace is the time that handlers have at a stop to remove their callers from locks.
 	stopGrace = time.Second
+	// drainTime is the time that calls in progress have at a stop.
+	drainTime = 3 * time.Second
 )
 
 // serve serves gRPC and HTTP until ctx ends. The caller may close the store afterwards.
@@ -76,11 +79,22 @@ func (s *server) serve(ctx context.Context) error {
 	}
 	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, IdleTimeout: 5 * time.Minute}
 	running, ctx := errgroup.WithContext(ctx)
-	running.Go(func() error { return s.port.ServeWeb(ctx, web, rpc.Serve) })
+	s.streaming = ctx
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	running.Go(func() error { return s.port.ServeWeb(connected, web, rpc.Serve) })
 	running.Go(func() error { _ = rpc.Serve(inner); return nil }) // only Stop ends it
 	running.Go(func() error { s.announce(ctx); return nil })
 	running.Go(func() error { s.keepLooking(ctx); return nil })
 	<-ctx.Done()
+	draining, drained := wait.Until(connected, s.log.Done())
+	running.Go(func() error { // clients send new calls elsewhere, but would not repeat an interrupted write
+		defer drained()
+		rpc.GracefulStop()
+		_ = web.Shutdown(draining) // disconnect closes the rest
+		return nil
+	})
+	_ = wait.Sleep(draining, drainTime)
+	disconnect()
 	defer time.AfterFunc(stopGrace, func() { close(s.overdue) }).Stop()
 	return s.unlessFailed(func() error {
 		rpc.Stop()

@@ -7,7 +7,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps"
@@ -31,21 +33,34 @@ func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next
 			return nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
 	}
-	return next(ctx, r)
+	resp, err := next(ctx, r)
+	if err != nil && errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) { // the deputy of a lock has dropped the code
+		err = rpctypes.ErrGRPCNotSupportedForLearner
+	}
+	return resp, err
 }
 
+// streams ends a stream that this node cannot serve any more with the code Unavailable, after which
+// clients resume their watches and keep-alives at another node.
 func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if !needsLeader(stream.Context()) {
-		return next(service, stream)
-	}
-	ctx, cancel := s.log.WhileQuorum(stream.Context())
+	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
+	defer context.AfterFunc(s.streaming, cancel)()
+	if needsLeader(ctx) {
+		ctx, cancel = s.log.WhileQuorum(ctx)
+		defer cancel()
+	}
 	err := ctx.Err()
 	if err == nil {
 		err = next(service, bounded{stream, ctx})
 	}
-	if errors.Is(context.Cause(ctx), apps.ErrNoQuorum) {
+	switch {
+	case errors.Is(context.Cause(ctx), apps.ErrNoQuorum):
 		return rpctypes.ErrGRPCNoLeader
+	case err != nil && s.streaming.Err() != nil:
+		return status.Error(codes.Unavailable, "ledgerd: the node is stopping") // KeepAliveOnce gives up after ErrGRPCStopped
+	case errors.Is(err, apps.ErrFormerWriter):
+		return status.Error(codes.Unavailable, "ledgerd: "+err.Error())
 	}
 	return err
 }

@@ -42,7 +42,9 @@ type server struct {
 	info     atomic.Pointer[clusterInfo]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
 	localKey []byte         // signs the tokens of an observer
-	overdue  chan struct{}  // closed stopGrace after the stop has begun
+	overdue  chan struct{}  // closed stopGrace after the connections
+
+	streaming context.Context // ends when the stop begins
 
 	// For the metrics:
 	lastLeader      atomic.Uint64

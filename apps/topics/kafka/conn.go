@@ -222,6 +222,9 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 
 // code returns Kafka's code for an error, or 0 for nil. Any other error fails the request.
 func (r *request) code(err error) int16 {
+	if errors.Is(err, apps.ErrFormerWriter) {
+		err = cmp.Or(r.elsewhere(), err)
+	}
 	if known, ok := errors.AsType[*kerr.Error](err); ok {
 		r.outcome = max(r.outcome, metric.Refused)
 		if errors.Is(err, consensus.ErrNoSpace) || known == kerr.KafkaStorageError || known == kerr.UnknownServerError {
@@ -236,6 +239,26 @@ func (r *request) code(err error) int16 {
 		return kerr.RequestTimedOut.Code
 	}
 	return 0
+}
+
+// elsewhere returns the error after which clients look up the broker for this request again. It is nil
+// for a request that any broker takes, which clients repeat after a closed connection.
+func (r *request) elsewhere() error {
+	switch kmsg.Key(r.key) {
+	case kmsg.Produce, kmsg.DeleteRecords:
+		return kerr.NotLeaderForPartition
+	case kmsg.CreateTopics, kmsg.DeleteTopics, kmsg.CreatePartitions:
+		return kerr.NotController
+	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.OffsetCommit, kmsg.OffsetDelete, kmsg.DeleteGroups,
+		kmsg.AddPartitionsToTxn, kmsg.AddOffsetsToTxn, kmsg.TxnOffsetCommit, kmsg.EndTxn:
+		return kerr.NotCoordinator
+	case kmsg.Metadata: // has tried to create a topic
+		return kerr.LeaderNotAvailable
+	}
+	if in, ok := r.body.(*kmsg.InitProducerIDRequest); ok && in.TransactionalID != nil {
+		return kerr.NotCoordinator
+	}
+	return nil
 }
 
 // observe counts the request. Three kinds wait for messages or for other members of a group.

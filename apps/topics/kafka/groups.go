@@ -114,6 +114,9 @@ func (r *request) syncGroup(ctx context.Context, in *kmsg.SyncGroupRequest, out 
 
 func (r *request) heartbeat(ctx context.Context, in *kmsg.HeartbeatRequest, out *kmsg.HeartbeatResponse) {
 	err := r.checkGroup(in.Group, access.Read)
+	if err == nil && !r.conn.writes() { // the log would not learn of the heartbeat
+		err = r.elsewhere()
+	}
 	if err == nil {
 		err = r.ViewGroup(ctx, in.Group, func(g *topics.Group) error {
 			m, err := g.Current(topics.Caller{Member: in.MemberID, Instance: text(in.InstanceID), Generation: in.Generation})

@@ -22,6 +22,7 @@ type hello struct {
 	session  int64 // 0: a new one
 	password []byte
 	readOnly bool // the client is new enough to have this field
+	reader   bool // its value: the client accepts a server that only reads
 }
 
 func readHello(frame []byte) (h hello, err error) {
@@ -30,7 +31,7 @@ func readHello(frame []byte) (h hello, err error) {
 	h = hello{zxid: r.Long(), timeout: time.Duration(r.Int()) * time.Millisecond, session: r.Long(), password: r.Buffer()}
 	h.password = slices.Clone(h.password[:min(len(h.password), passwordBytes+1)]) // it outlives the frame
 	if len(r.Rest()) > 0 {
-		_, h.readOnly = r.Bool(), true
+		h.reader, h.readOnly = r.Bool(), true
 	}
 	return h, r.Err()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"ledgerd/apps"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -14,9 +15,18 @@ import (
 // end with a time and a counter.
 const localMark, localMask = 0xfffffe, 0xffffff
 
+// onlyReads reports whether the last segment does not let this node write.
+func (s *server) onlyReads() bool {
+	return s.spec().HasAuthors() && apps.MayWrite(s.site.Segments(), zookeeper.App, s.site.NodeKey) != nil
+}
+
 // beginLocally gives the client a local session, after the log has refused an observer's command.
+// Clients that write still have a former member in their lists, so it admits only declared readers.
 func (c *conn) beginLocally(ctx context.Context, h hello) error {
 	c.Store.Disconnect(c.session, c.id, c)
+	if !h.reader && !c.site.Copy && apps.FormerMember(c.site.Segments(), c.site.NodeKey) {
+		return apps.ErrFormerWriter // the client tries its next node
+	}
 	if _, err := c.log.Sync(ctx); err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 )
@@ -22,7 +21,7 @@ func (c *conn) beginOrPromise(ctx context.Context) (err error) {
 		return c.begin(ctx)
 	}
 	level, patience := access.Read, loginTime
-	if c.spec().HasAuthors() && apps.MayWrite(c.site.Segments(), zookeeper.App, c.site.NodeKey) != nil {
+	if c.onlyReads() {
 		err = c.begin(ctx) // locally
 	} else if c.hello.session != 0 {
 		level, err = c.findSession(ctx)

@@ -121,13 +121,14 @@ func (s *server) confirm(until time.Duration) {
 }
 
 // dropUnconfirmed ends the connections of clients whose sessions may have expired, because this
-// node has not reached the log for long. Their locks may have other owners.
+// node has not reached the log for long. Their locks may have other owners. A node that may no
+// longer write does so at once, so that its clients have time to move their sessions.
 func (s *server) dropUnconfirmed() {
-	since := s.clock() - time.Duration(s.confirmed.Load())
+	since, onlyReads := s.clock()-time.Duration(s.confirmed.Load()), s.onlyReads()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.mu.conns {
-		if c.attached && since > c.timeout*2/3 {
+		if c.attached && (onlyReads || since > c.timeout*2/3) {
 			c.Close()
 		}
 	}
