@@ -49,6 +49,7 @@ type feed struct {
 	heard    atomic.Pointer[time.Time] // the time of that report
 	awaited  atomic.Bool               // the standby is about to be promoted
 	trimmed  atomic.Bool               // the standby needs WAL that the store lacks
+	follows  atomic.Bool               // the standby has caught up or advanced within stallNotice
 }
 
 // alive reports whether the standby has just reported.

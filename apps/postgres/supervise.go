@@ -27,6 +27,8 @@ const (
 	// stallTimeout is how long a standby may lag without progress before it is restarted. It doubles
 	// with each failure in a row, because a single record can take long.
 	stallTimeout = 15 * time.Second
+	// stallNotice is how long it may do so before the node reports that it cannot take over.
+	stallNotice = 3 * time.Second
 	// replaceAfter is the number of failures in a row after which the data directory is replaced. It
 	// doubles with each replacement that has not helped.
 	replaceAfter = 3
@@ -90,6 +92,29 @@ func (a *App) Trouble() error {
 	return nil
 }
 
+// Unready implements apply.Standby.
+func (a *App) Unready() error {
+	switch e := a.endpoint.Load(); {
+	case e == nil && a.needed():
+		return errors.New("the server is starting, or its data directory is being repaired")
+	case e == nil || e.writer != nil:
+		return nil
+	case !e.feed.alive() || !e.feed.follows.Load():
+		return errors.New("the standby does not replay the log, so it cannot take over")
+	case e.feed.lag() > maxLag:
+		return fmt.Errorf("the standby must replay %d MiB before it can take over", e.feed.lag()>>20)
+	}
+	return nil
+}
+
+// needed reports whether the server should run. A node without members begins with the first client,
+// because most users of `dev` want only the segment list.
+func (a *App) needed() bool {
+	now := a.status()
+	spec, _ := a.rules()
+	return now.exists() || a.wanted.Load() || spec.HasAuthors()
+}
+
 func (a *App) finished() bool {
 	select {
 	case <-a.finishing:
@@ -139,14 +164,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	defer cancel()
 	preparing, stop := a.watch(ctx, func() error { return nil })
 	defer stop()
-	// A node without members begins with the first client, because most users of `dev` want only
-	// the segment list.
-	err = until(preparing, poll/4, func() bool {
-		now := a.status()
-		spec, _ := a.rules()
-		return now.exists() || a.wanted.Load() || spec.HasAuthors()
-	})
-	if err != nil {
+	if err := until(preparing, poll/4, a.needed); err != nil {
 		return err
 	}
 	_, temporary := a.env.FS.(*vfs.MemFS)
@@ -259,6 +277,9 @@ func (t *attempt) standbyCheck() func() error {
 		}
 		caughtUp := t.feed.lag() == 0 && t.feed.alive()
 		t.worked.CompareAndSwap(false, caughtUp)
+		if advanced := caughtUp || replayed != 0 && t.feed.replayed.Load() > replayed; advanced || stalled > stallNotice {
+			t.feed.follows.Store(advanced)
+		}
 		if stalled += poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, stalled = t.feed.replayed.Load(), 0
 		}

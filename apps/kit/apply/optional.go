@@ -32,6 +32,13 @@ type ExternalServer interface {
 	Trouble() error
 }
 
+// A Standby is an App that one node serves at a time. Unready returns why this node neither serves it
+// nor could take over at once, or nil, and does not block. The node then does not count for the failures
+// that the application survives. It stays ready for clients.
+type Standby interface {
+	Unready() error
+}
+
 // A SnapshotPreparer is an App whose snapshot needs slow work before Capture, such as a copy of
 // another program's files. The dispatcher calls PrepareSnapshot while Apply goes on, then Capture,
 // and then release, also if it has not called Capture. It prepares one snapshot at a time.
