@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/safety"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -62,6 +64,31 @@ func (n *Node) watchVitals(ctx context.Context) error {
 	return nil
 }
 
+// status returns what this node tells the others: the log's status with its Health, with the reason
+// why its vote does not count as the Notice, and with all its warnings.
+func (n *Node) status() consensus.Status {
+	s := n.log.Status()
+	s.Health = n.health()
+	s.Notice = safety.Abstains(s)
+	warnings := n.warnings(s)
+	if w := n.logTime.Warning(); w != "" {
+		warnings = slices.Insert(warnings, 0, w)
+	}
+	s.Loglet.Warning = strings.Join(warnings, "; ")
+	return s
+}
+
+// warnings returns the troubles of this node that cost no vote, and have no metric of their own.
+func (n *Node) warnings(s consensus.Status) (all []string) {
+	if n.vitals.Load() != nil && n.keeper != nil { // Run has begun
+		all = n.keeper.Warnings()
+	}
+	if s.Loglet.Warning != "" {
+		all = append(all, s.Loglet.Warning)
+	}
+	return all
+}
+
 // health returns the state of this node. It is zero before Run. It does not block.
 func (n *Node) health() (h consensus.Health) {
 	v := n.vitals.Load()
@@ -71,7 +98,10 @@ func (n *Node) health() (h consensus.Health) {
 	h.DiskFree, h.DiskSize = v.disk.AvailBytes, v.disk.TotalBytes
 	for _, s := range n.apps.Summaries() {
 		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name]}
-		if _, p := n.App(s.Name); p != nil {
+		if a, p := n.App(s.Name); p != nil {
+			if standby, ok := a.(apply.Standby); ok && s.Err == nil {
+				s.Err = standby.Unready()
+			}
 			if size, sized := p.Size(); sized {
 				app.Bytes, app.Quota = uint64(size), uint64(p.Quota())
 			}
@@ -102,11 +132,23 @@ var (
 	descMemberUp = prometheus.NewDesc("ledgerd_member_up", "1 if a member or log server of the last segment answers this node.", []string{"member"}, nil)
 	descLag      = prometheus.NewDesc("ledgerd_member_lag_entries", "Entries that an answering member has not applied.", []string{"member"}, nil)
 	descVersions = prometheus.NewDesc("ledgerd_member_versions", "Number of different versions among the members and log servers that answer.", nil, nil)
+
+	descSpare      = prometheus.NewDesc("ledgerd_spare_failures", "How many more members or log servers may fail now without an outage of the log; -1 during an outage.", nil, nil)
+	descPlanned    = prometheus.NewDesc("ledgerd_spare_failures_planned", "The value of ledgerd_spare_failures while all nodes are well.", nil, nil)
+	descAppSpare   = prometheus.NewDesc("ledgerd_app_spare_failures", "How many more members or log servers may fail now without an outage of the application; -1 during an outage.", []string{"app"}, nil)
+	descAppPlanned = prometheus.NewDesc("ledgerd_app_spare_failures_planned", "The value of ledgerd_app_spare_failures while all nodes are well.", []string{"app"}, nil)
+	descUnready    = prometheus.NewDesc("ledgerd_app_unready_members", "Members that count and may write, but could not serve the application by themselves.", []string{"app"}, nil)
+	descCounts     = prometheus.NewDesc("ledgerd_member_counts", "1 if the network can count on the vote of a member or log server now.", []string{"member"}, nil)
+	descLogTime    = prometheus.NewDesc("ledgerd_log_time_ahead_seconds", "By how much the log's time is at least ahead of this node's clock; negative: at least behind. An idle log is not behind.", nil, nil)
+	descWarnings   = prometheus.NewDesc("ledgerd_warnings", "Warnings of this node's engine, and tasks that cannot free disk space.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (healthMetrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descQuorum, descRunning, descFiles, descMemberUp, descLag, descVersions} {
+	for _, d := range []*prometheus.Desc{
+		descQuorum, descRunning, descFiles, descMemberUp, descLag, descVersions,
+		descSpare, descPlanned, descAppSpare, descAppPlanned, descUnready, descCounts, descLogTime, descWarnings,
+	} {
 		to <- d
 	}
 }
@@ -127,13 +169,22 @@ func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 	p := m.log.Progress()
 	for _, member := range p.Members {
-		set(descMemberUp, metric.Bool(member.Reachable), member.String())
 		if member.Reachable {
 			set(descLag, float64(p.Lag(member)), member.String())
 		}
 	}
-	for _, server := range p.Servers {
-		set(descMemberUp, metric.Bool(server.Reachable), server.String())
+	for _, node := range slices.Concat(p.Members, p.Servers) {
+		set(descMemberUp, metric.Bool(node.Reachable), node.String())
+		set(descCounts, metric.Bool(node.Uncounted == ""), node.String())
 	}
+	set(descSpare, float64(p.Safety.Now))
+	set(descPlanned, float64(p.Safety.Planned))
+	for _, app := range p.Safety.Apps {
+		set(descAppSpare, float64(app.Now), app.Name)
+		set(descAppPlanned, float64(app.Planned), app.Name)
+		set(descUnready, float64(len(app.Unready)), app.Name)
+	}
+	set(descLogTime, m.node.logTime.Ahead().Seconds())
+	set(descWarnings, float64(len(m.node.warnings(m.node.log.Status()))))
 	set(descVersions, float64(len(p.Versions())))
 }

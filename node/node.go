@@ -31,6 +31,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
 	"ledgerd/node/retention"
+	"ledgerd/node/safety"
 	"ledgerd/node/scrub"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
@@ -118,7 +119,8 @@ type Node struct {
 	learnt       []consensus.Segment  // a node without data must follow them; nil: any
 	rejoinFailed bool                 // the last snapshot could not replace the data
 
-	vitals atomic.Pointer[vitals] // nil before Run
+	vitals  atomic.Pointer[vitals] // nil before Run
+	logTime safety.LogTime
 
 	// rotation serialises the moves of the key files.
 	rotation struct {
@@ -333,7 +335,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	n.archive.Store(archive)
 	n.apps.Attach(n.log, archive.FromGenesis())
 	if n.peers != nil { // from here on, the other nodes read the log, append to it, and propose segments
-		n.peers.Node.Serve(archive.ForPeers(n.health))
+		n.peers.Node.Serve(archive.ForPeers(n.status))
 		n.onClose(func() error { n.peers.Node.Serve(nil); return nil })
 	}
 	return n.openApps(ctx)
@@ -390,6 +392,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { return n.access.follow(below) })
 	parts.Go(func() error { return n.watchRotation(below) })
 	parts.Go(func() error { return n.watchVitals(below) })
+	parts.Go(func() error { n.logTime.Watch(below, n.log); return nil })
 	if n.opts.Home != "" {
 		parts.Go(func() error { return n.keeper.Run(below) })
 		parts.Go(func() error { n.watchDamage(below); return nil })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
@@ -52,6 +53,7 @@ func NewRegistry(opts Options) *prometheus.Registry {
 	info.Set(1)
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), info)
 	metric.NewSet(r, "memory").Gauge("budget_bytes", "The setting node.memory.").Set(float64(opts.Config.Node.Memory))
+	metric.NewSet(r, "clock").GaugeFunc("timestamp_seconds", "This machine's wall clock, in Unix time.", func() float64 { return float64(time.Now().Unix()) })
 	if opts.Home != "" {
 		r.MustRegister(diskMetrics{opts.Home.LogDir(), opts.Config.Log.Reserve})
 	}

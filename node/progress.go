@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"ledgerd/consensus"
+	"ledgerd/node/safety"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
 
@@ -22,7 +24,7 @@ const progressAge = time.Second
 // follower of Raft only hears from its leader, and an observer from one member.
 type progress struct {
 	name   string                  // of this node, if the network has no members
-	health func() consensus.Health // of this node
+	status func() consensus.Status // of this node, with its Health
 	group  singleflight.Group
 	last   atomic.Pointer[progressAt]
 }
@@ -53,23 +55,43 @@ func (l sharedLog) Progress() logapi.Progress {
 // askProgress asks the members and log servers of the last segment. A member that does not answer
 // keeps its position from before.
 func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
-	here := l.Log.Status()
-	segments := l.Segments()
+	segments, here := l.Segments(), l.progress.status()
 	last := segments[len(segments)-1]
-	members := last.Spec.Members
-	if len(members) == 0 {
-		members = []consensus.Member{{Name: l.progress.name}} // a node without peers
+	if l.peers != nil {
+		here.Cuts = l.peers.Node.Cuts(last)
 	}
-	p := logapi.Progress{Epoch: last.Epoch, Engine: last.Spec.Engine, Tail: here.Tail, Members: make([]logapi.MemberProgress, len(members))}
+	nodes := last.Spec.Nodes()
+	if len(nodes) == 0 {
+		nodes = []consensus.Member{{Name: l.progress.name}} // a node without peers
+	}
+	answers := make([]*consensus.Status, len(nodes))
 	var asking sync.WaitGroup
-	for i, m := range members {
-		asking.Go(func() { p.Members[i] = l.progressOf(m, here) })
-	}
-	p.Servers = make([]logapi.MemberProgress, len(last.Spec.Servers))
-	for i, m := range last.Spec.Servers {
-		asking.Go(func() { p.Servers[i] = l.progressOf(m, here) })
+	for place, m := range nodes {
+		asking.Go(func() {
+			if l.isSelf(m) {
+				answers[place] = &here
+			} else if s, err := l.statusOf(context.Background(), m, memberTimeout); err == nil {
+				answers[place] = &s
+			}
+		})
 	}
 	asking.Wait()
+	network := safety.Assess(segments, answers)
+	p := logapi.Progress{Epoch: last.Epoch, Engine: last.Spec.Engine, Tail: max(here.Tail, network.Tail), Safety: network.Safety()}
+	warn := func(node string, s *consensus.Status) {
+		if s != nil && s.Loglet.Warning != "" {
+			p.Safety.Warnings = append(p.Safety.Warnings, logapi.Warning{Node: node, Text: jsonrpc.Shorten(s.Loglet.Warning, maxReason)})
+		}
+	}
+	if !slices.Contains(answers, &here) {
+		warn("this observer", &here)
+	}
+	all, members := make([]logapi.MemberProgress, len(nodes)), len(nodes)-len(last.Spec.Servers)
+	for place, m := range nodes {
+		all[place] = l.progressOf(m, answers[place], network.Uncounted[place])
+		warn(m.String(), answers[place])
+	}
+	p.Members, p.Servers = all[:members], all[members:]
 	for i := range p.Members {
 		m := &p.Members[i]
 		m.Health.Apps = appsOf(last.Spec, m.Health.Apps)
@@ -78,22 +100,22 @@ func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 				m.Applied, m.Tail = old.Applied, old.Tail
 			}
 		}
+		if last.Spec.MaxByzantine() == 0 { // also the last known tail is true
+			p.Tail = max(p.Tail, m.Tail)
+		}
 	}
-	p.Tail = max(p.Tail, credibleTail(last.Spec, p.Members))
 	return p
 }
 
-// credibleTail returns the largest tail that an honest member must have reached.
-func credibleTail(spec consensus.Spec, members []logapi.MemberProgress) consensus.LSN {
-	var tails []consensus.LSN
-	for _, m := range members {
-		tails = append(tails, m.Tail)
+// Members implements logapi.Reconfigurer.
+func (l sharedLog) Members(ctx context.Context) []logapi.MemberStatus {
+	members, p := l.reconfigurations.Members(ctx), l.Progress()
+	for _, at := range slices.Concat(p.Members, p.Servers) {
+		if i := slices.IndexFunc(members, func(m logapi.MemberStatus) bool { return m.InSegment && m.ID == at.ID }); i >= 0 {
+			members[i].Uncounted = at.Uncounted
+		}
 	}
-	slices.Sort(tails)
-	if spec.Faults == consensus.ByzantineFaults {
-		tails = tails[:len(tails)-spec.MaxByzantine()]
-	}
-	return tails[len(tails)-1]
+	return members
 }
 
 // appsOf returns the first report on each application of a segment. A Byzantine member may send others.
@@ -106,16 +128,12 @@ func appsOf(spec consensus.Spec, reports []consensus.AppHealth) (apps []consensu
 	return apps
 }
 
-func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.MemberProgress {
-	at := logapi.MemberProgress{Member: m}
-	s, err := l.statusOf(context.Background(), m, memberTimeout)
-	switch {
-	case err != nil:
+// progressOf describes a node by its answer, which may be nil.
+func (l sharedLog) progressOf(m consensus.Member, s *consensus.Status, uncounted string) logapi.MemberProgress {
+	at := logapi.MemberProgress{Member: m, Self: l.isSelf(m), Uncounted: jsonrpc.Shorten(uncounted, maxReason)}
+	if s == nil {
 		at.Problem = "does not answer"
 		return at
-	case l.isSelf(m):
-		s, at.Self = here, true
-		s.Health = l.progress.health()
 	}
 	at.Reachable, at.Leads, at.Applied, at.Tail = true, s.Loglet.Leads, s.Applied, s.Tail
 	at.Problem, at.Version, at.Health = cmp.Or(s.Problem, s.Loglet.Problem, s.Health.Refuses), s.Version, s.Health

@@ -45,7 +45,7 @@ func (n *Node) openServer(context.Context) (err error) {
 		logOpts.Snapshots = madeSnapshots{n.syncer.Snapshots()}
 	}
 	statuses := func() []logapi.AppStatus { return n.apps.Statuses(n.Guard().Enforced()) }
-	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
+	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, status: n.status}}
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)

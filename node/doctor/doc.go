@@ -2,5 +2,5 @@
 //
 // The checks run beside a running node, or in place of a stopped one. They use the node's key to ask
 // the members for their time, and to be dialled by them (node.Probe). They change no setting, key or
-// entry.
+// entry. MayStop asks the members in the same way whether they can do without the node.
 package doctor

@@ -61,12 +61,19 @@ type exam struct {
 	self    consensus.Member // zero if spec does not name the node
 }
 
-// Ask asks a running node for its segments and its status.
-type Ask func(context.Context) ([]consensus.Segment, logapi.Status, error)
+// Ask asks a running node.
+type Ask func(context.Context) (Answer, error)
+
+// An Answer is what a running node says of itself and of its network.
+type Answer struct {
+	Segments []consensus.Segment
+	Status   logapi.Status
+	Progress logapi.Positions
+}
 
 // Examine runs all checks. opts needs Program, Home, Genesis and Config. invalid is the error of
-// loading the settings and the node key; with one, only the files are checked. ask returns the segments
-// and the status of the node if it runs.
+// loading the settings and the node key; with one, only the files are checked. ask is called if the
+// node runs.
 func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
 	e.checkKeys()
@@ -102,7 +109,11 @@ func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 			e.add(fine, "node", "", "runs without rpc.listen")
 			return e.FirstSegments()
 		}
-		segments, e.status, err = ask(ctx)
+		var answer Answer
+		if answer, err = ask(ctx); err == nil {
+			e.checkSafety(answer.Progress)
+		}
+		segments, e.status = answer.Segments, answer.Status
 		if e.status.NoQuorum != "" {
 			e.add(problem, "quorum", "start the missing members; see docs/recovery.md if they are lost", "%s", e.status.NoQuorum)
 		}

@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/safety"
 )
 
 // service answers the calls of other nodes. It implements peer.Log.
@@ -39,7 +40,7 @@ func (s service) Status() consensus.Status {
 	st := s.now()
 	last, held := st.last(), st.held()
 	status := consensus.Status{
-		NetworkID: last.Network, Version: s.opts.Version, Epoch: last.Epoch, Base: last.Base, Engine: last.Spec.Engine, Role: "log server", Notice: s.notice(),
+		NetworkID: last.Network, Version: s.opts.Version, Epoch: last.Epoch, Base: last.Base, Engine: last.Spec.Engine, Role: safety.ServerRole, Notice: s.notice(),
 		Loglet: consensus.LogletStatus{
 			Engine: last.Spec.Engine, Epoch: last.Epoch,
 			Detail: map[string]string{"slots": strconv.FormatUint(held.Slots, 10), "bytes": strconv.FormatUint(held.Bytes, 10)},
@@ -51,6 +52,9 @@ func (s service) Status() consensus.Status {
 	for _, seg := range st.prepared() {
 		status.Prepared = append(status.Prepared, seg.Identity)
 	}
+	own := status // another log server does not get the Health
+	own.Health = s.Health()
+	status.Notice = safety.Abstains(own)
 	return status
 }
 

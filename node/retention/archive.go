@@ -199,16 +199,16 @@ type fromGenesis struct{ *Archive }
 // Trimmed implements apply.SharedLog.
 func (fromGenesis) Trimmed() consensus.LSN { return 0 }
 
-// ForPeers returns the archive as the other nodes see it. They get the result of health with its status.
-func (a *Archive) ForPeers(health func() consensus.Health) peer.Log { return servedLog{a, health} }
+// ForPeers returns the archive as the other nodes see it. status returns the node's status with its Health.
+func (a *Archive) ForPeers(status func() consensus.Status) peer.Log { return servedLog{a, status} }
 
 type servedLog struct {
 	*Archive
-	health func() consensus.Health
+	status func() consensus.Status
 }
 
 // Health is an optional method of peer.Log.
-func (l servedLog) Health() consensus.Health { return l.health() }
+func (l servedLog) Health() consensus.Health { return l.status().Health }
 
 // Follow reports an entry that the backup fails to serve as trimmed, so that the other node fetches a snapshot.
 func (l servedLog) Follow(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
@@ -222,7 +222,8 @@ func (l servedLog) Follow(ctx context.Context, from consensus.LSN, limit int) ([
 // Status counts the entries in a working backup as not trimmed, so that a node that is behind reads them.
 // Where members may be Byzantine, such a node needs a snapshot, because the backup has no proofs of the engine.
 func (l servedLog) Status() consensus.Status {
-	s := l.Log.Status()
+	s := l.status()
+	s.Health = consensus.Health{} // not every caller may see it
 	needsProofs := func(seg consensus.Segment) bool { return seg.Spec.Faults == consensus.ByzantineFaults }
 	if l.backup == nil || s.Trimmed == 0 || slices.ContainsFunc(l.Segments(), needsProofs) {
 		return s

@@ -7,8 +7,10 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
@@ -59,6 +61,7 @@ type Keeper struct {
 	archive   *Archive
 	apps      Apps
 	snapshots *snapshot.Manager
+	failing   sync.Map // by name, the chores whose last run has failed
 }
 
 // New returns the keeper of an archive, which must have no other. Nothing happens until Run.
@@ -113,9 +116,26 @@ func (k *Keeper) repeat(ctx context.Context, name string, chore func(context.Con
 		case err != nil:
 			k.opts.Logger.Warn("cannot free disk space", "chore", name, "err", err, "again in", failurePause)
 			pause = failurePause
+			k.failing.Store(name, err)
+		default:
+			k.failing.Delete(name)
 		}
 	}
 	return nil
+}
+
+// Warnings names the chores whose last run has failed, sorted. It leaves out the errors, which may
+// quote an application's data.
+func (k *Keeper) Warnings() (all []string) {
+	for name, err := range k.failing.Range {
+		cause := "fails"
+		if err := err.(error); errors.Is(err, consensus.ErrCorrupt) || pebble.IsCorruptionError(err) {
+			cause = "meets corrupt data"
+		}
+		all = append(all, fmt.Sprintf("it cannot free disk space, because the task `%s` %s (its messages have the error)", name, cause))
+	}
+	slices.Sort(all)
+	return all
 }
 
 // makeDue makes a snapshot of all applications if snapshot.every asks for one.

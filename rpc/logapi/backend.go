@@ -109,6 +109,8 @@ type MemberStatus struct {
 	// It has left, and enough members hold all earlier entries.
 	MayStop bool
 	Banned  bool // it has no rights; id 0 if it never was a member
+	// Uncounted says why the last segment cannot count on its vote.
+	Uncounted string
 }
 
 // ErrReconfiguring means that this node is carrying out another request. It handles one at a time.

@@ -15,6 +15,7 @@ type Progress struct {
 	Tail    consensus.LSN // the largest known first unwritten LSN
 	Members []MemberProgress
 	Servers []MemberProgress // log servers, which have no position
+	Safety  *Safety
 }
 
 // MemberProgress is the position and the health of one member.
@@ -28,6 +29,7 @@ type MemberProgress struct {
 	// Tail is 0 if there are none.
 	Tail, Applied consensus.LSN
 	Problem       string
+	Uncounted     string // why the network cannot count on its vote; "": it can
 	// These are zero unless the member is reachable.
 	Version string
 	Health  consensus.Health
@@ -59,6 +61,7 @@ type Positions struct {
 	Versions []string   `json:"versions"` // of the nodes that answer; more than one: an upgrade is unfinished
 	Members  []Position `json:"members"`
 	Servers  []Position `json:"servers,omitempty"` // log servers
+	Safety   *Safety    `json:"safety,omitempty"`  // absent at a node of 1.0
 }
 
 // Position is the JSON form of a MemberProgress.
@@ -71,6 +74,7 @@ type Position struct {
 	Applied   *Quantity `json:"applied"` // the last applied LSN; null if it was never known
 	Lag       *Quantity `json:"lag"`     // entries that it has not applied yet
 	Problem   string    `json:"problem,omitempty"`
+	Uncounted string    `json:"uncounted,omitempty"` // why the network cannot count on its vote now
 
 	Version  string        `json:"version,omitempty"`  // of its program
 	DiskFree Quantity      `json:"diskFree,omitempty"` // bytes, on the disk of its log
@@ -112,7 +116,7 @@ type BackupProof struct {
 // has stopped needs the right for summaries of its entries, because the reason may name a key.
 func (api *logAPI) Progress(ctx context.Context) Positions {
 	p := api.log.Progress()
-	form := Positions{Epoch: Quantity(p.Epoch), Engine: p.Engine, Tail: Quantity(p.Tail), Versions: p.Versions(), Members: []Position{}}
+	form := Positions{Epoch: Quantity(p.Epoch), Engine: p.Engine, Tail: Quantity(p.Tail), Versions: p.Versions(), Members: []Position{}, Safety: p.Safety}
 	for _, m := range p.Members {
 		one := api.newPosition(ctx, m)
 		if m.Tail > 0 {
@@ -130,7 +134,7 @@ func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 	h := m.Health
 	form := Position{
 		ID: Quantity(m.ID), Name: m.Name, Self: m.Self, Leads: m.Leads, Reachable: m.Reachable, Problem: jsonrpc.Shorten(m.Problem, maxProblem),
-		Version: jsonrpc.Shorten(m.Version, maxName), DiskFree: Quantity(h.DiskFree), DiskSize: Quantity(h.DiskSize),
+		Version: jsonrpc.Shorten(m.Version, maxName), DiskFree: Quantity(h.DiskFree), DiskSize: Quantity(h.DiskSize), Uncounted: m.Uncounted,
 	}
 	if b := h.Backup; b != nil {
 		form.Backup = &BackupHealth{LSN: Quantity(b.LSN), MilliTimestamp: Quantity(b.UnixMilli), Failing: b.Failing}

@@ -170,6 +170,7 @@ type MemberInfo struct {
 	Reachable bool      `json:"reachable"`
 	MayStop   bool      `json:"mayStop"`
 	Banned    bool      `json:"banned"`
+	Uncounted string    `json:"uncounted,omitempty"` // as in log_progress
 }
 
 // Members returns all present and past members and log servers with their current status.
@@ -178,6 +179,7 @@ func (api *logAPI) Members(ctx context.Context) []MemberInfo {
 	forms := make([]MemberInfo, len(members))
 	for i, m := range members {
 		forms[i] = MemberInfo{Member: newMember(m.Member), Version: m.Version, Server: m.Server, InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
+		forms[i].Uncounted = m.Uncounted
 		if m.Epoch > 0 {
 			forms[i].Epoch = (*Quantity)(&members[i].Epoch)
 		}

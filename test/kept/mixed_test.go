@@ -54,6 +54,7 @@ func TestMixedNetwork(t *testing.T) {
 
 	// Each node continues on the files of the other release: an upgrade, or the way back.
 	for _, r := range n.Nodes {
+		process.Must(t, n.new, "may-stop", "--home", r.Home, "--wait", testenv.Timeout.String())
 		n.Stop(r)
 		r.Binary = []string{n.new, n.old}[r.Index%2]
 		n.Start(r)

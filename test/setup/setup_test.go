@@ -90,6 +90,7 @@ func TestChanges(t *testing.T) {
 			require.NotContains(t, w.nodes['b'].Stderr(), "open loglet")
 			w.rotateWhileDown()
 			w.run("d$ ledgerd card --home node --port 9100 > moved.card", "a$ ledgerd log reconfigure --home node --update moved.card"+w.signed())
+			w.until("d$ ledgerd doctor --home node", "ok +safety.*\nok +node") // all members count again
 			w.run("d$ ledgerd doctor --home node")
 			w.observe()
 			for _, host := range []byte("ade") {

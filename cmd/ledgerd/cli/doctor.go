@@ -2,16 +2,18 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/doctor"
 	"ledgerd/node/home"
-	"ledgerd/rpc/logapi"
+	"ledgerd/node/safety"
 )
 
 func (c Console) doctor() *cobra.Command {
@@ -36,23 +38,70 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 		if opts.Program = c.Program; opts.Genesis == nil {
 			return invalid
 		}
-		report := doctor.Examine(cmd.Context(), opts, invalid, func(ctx context.Context) ([]consensus.Segment, logapi.Status, error) {
-			client, err := f.dial()
-			if err != nil {
-				return nil, logapi.Status{}, err
-			}
-			defer client.Close()
-			status, err := client.Status(ctx)
-			if err != nil {
-				return nil, logapi.Status{}, err
-			}
-			segments, err := client.CheckedSegments(ctx)
-			return segments, status, err
-		})
+		report := doctor.Examine(cmd.Context(), opts, invalid, f.askNode)
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err
 		}
 		return report.Err()
+	}
+	return cmd
+}
+
+// askNode implements doctor.Ask.
+func (f *RPCFlags) askNode(ctx context.Context) (doctor.Answer, error) {
+	client, err := f.dial()
+	if err != nil {
+		return doctor.Answer{}, err
+	}
+	defer client.Close()
+	s, err := askStatus(client, ctx)
+	if err != nil {
+		return doctor.Answer{}, err
+	}
+	segments, err := client.CheckedSegments(ctx)
+	return doctor.Answer{Segments: segments, Status: s.Status, Progress: s.Progress}, err
+}
+
+func (c Console) mayStop() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:   "may-stop --home DIR",
+		Short: "Say whether a node or log server can stop without an outage",
+		Long: `Asks the other members and log servers whether the log, and each application that runs on the node in DIR, would go on
+without this node. Run the command on the node's machine, as its user and with its environment. The exit code is the answer:
+
+   0  the node may stop
+  82  not now: other nodes must first return or catch up
+  83  never: the network needs this node even while all others are well
+  69  no answer, because the node itself does not answer
+
+The command stops nothing and reserves nothing. Two nodes that ask at the same time may both get a yes.`,
+		Example: "  ledgerd may-stop --home ./node --wait 10m",
+	}
+	patience := cmd.Flags().Duration("wait", 0, "ask again for this long while the answer is \"not now\"")
+	f.Add(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		h, load := home.Home(f.home), c.LoadHome
+		if h == "" {
+			return Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
+		} else if h.IsServer() {
+			load = c.loadServer
+		}
+		opts, err := load(h)
+		if err != nil {
+			return err
+		}
+		for end, first := time.Now().Add(*patience), true; ; first = false {
+			switch err = doctor.MayStop(cmd.Context(), opts, f.askNode); {
+			case err == nil:
+				fmt.Fprintln(c.Stdout, "this node may stop")
+				return nil
+			case !errors.Is(err, safety.ErrNotNow) || !time.Now().Before(end) || wait.Sleep(cmd.Context(), time.Second) != nil:
+				return err
+			case first:
+				fmt.Fprintln(c.Stderr, "waiting, because", err)
+			}
+		}
 	}
 	return cmd
 }

@@ -16,6 +16,7 @@ import (
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
+	"ledgerd/node/safety"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
@@ -44,6 +45,8 @@ const (
 	ExitCutOff      ExitCode = 79
 	ExitEngine      ExitCode = 80
 	ExitVersion     ExitCode = 81
+	ExitNotNow      ExitCode = 82
+	ExitNever       ExitCode = 83
 	ExitKilled      ExitCode = 130
 )
 
@@ -79,6 +82,8 @@ var exitCodes = []exitRow{
 		"use the member's own home; after the loss of the log, a reconfiguration admits the node under a new id", is(consensus.ErrNotMember)},
 	{ExitUnchanged, "the log was not reconfigured: the request was refused, another one was sealed first, or too few of the next members got ready",
 		"nothing has changed; solve the problem in the message and ask again", is(errNotReconfigured)},
+	{ExitNotNow, "may-stop: stopping the node now risks an outage", "bring back the nodes in the message, or use --wait", is(safety.ErrNotNow)},
+	{ExitNever, "may-stop: the network needs the node even while all others are well", "plan an outage, or add members first", is(safety.ErrNever)},
 	{ExitInUse, "another process uses the home", "stop the other process, or wait for it", is(home.ErrInUse, consensus.ErrLocked)},
 	{ExitPermission, "other users can read a file with a secret", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
 	{ExitCannotMake, "a file or directory cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, launch.ErrNotEmpty, snapshot.ErrExists)},

@@ -28,7 +28,7 @@ func TestExitCodes(t *testing.T) {
 
 // TestUnitKnowsExitCodes: systemd restarts a node only after the codes that a restart may cure.
 func TestUnitKnowsExitCodes(t *testing.T) {
-	curable := []ExitCode{ExitOK, ExitError, ExitUnavailable, ExitUnchanged, ExitInUse, ExitEngine, ExitKilled}
+	curable := []ExitCode{ExitOK, ExitError, ExitUnavailable, ExitUnchanged, ExitInUse, ExitEngine, ExitKilled, ExitNotNow, ExitNever}
 	var want []string
 	for _, row := range exitCodes {
 		if !slices.Contains(curable, row.code) {

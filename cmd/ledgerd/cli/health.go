@@ -35,7 +35,7 @@ func printHealth(w io.Writer, p logapi.Positions) {
 		fmt.Fprintf(w, "versions\tmixed: %s\n", printable(strings.Join(p.Versions, ", ")))
 	}
 	for _, m := range p.Members {
-		if m.Reachable && m.Problem != "" {
+		if m.Reachable && m.Problem != "" && m.Problem != m.Uncounted {
 			fmt.Fprintf(w, "trouble\ton %s: %s\n", m.Name, printable(m.Problem))
 		}
 		for _, app := range m.Apps {
@@ -46,16 +46,28 @@ func printHealth(w io.Writer, p logapi.Positions) {
 	}
 }
 
-// printSilent names the nodes that do not answer, because they use up what the segment survives.
-func printSilent(w io.Writer, p logapi.Positions) {
-	var names []string
+// printSafety prints what the network survives now, and the reasons.
+func printSafety(w io.Writer, s networkStatus) {
+	p := s.Progress
+	if p.Safety == nil {
+		fmt.Fprintf(w, "survives now\tunknown, because the asked node is older than this program\n")
+		return
+	}
+	fmt.Fprintf(w, "survives now\t%v\n", p.Safety.Spare)
 	for _, m := range slices.Concat(p.Members, p.Servers) {
-		if !m.Reachable {
-			names = append(names, m.Name)
+		if m.Uncounted != "" {
+			fmt.Fprintf(w, "not counted\t%s: %s\n", m.Name, printable(m.Uncounted))
 		}
 	}
-	if len(names) > 0 {
-		fmt.Fprintf(w, "down already\t%s\n", strings.Join(names, ", "))
+	for _, app := range p.Safety.Apps {
+		if len(app.Unready) > 0 {
+			fmt.Fprintf(w, "not ready\t%s on %s\n", app.Name, strings.Join(app.Unready, ", "))
+		}
+	}
+	for _, warning := range p.Safety.Warnings {
+		if warning.Text != s.Loglet.Warning { // printLoglet has it
+			fmt.Fprintf(w, "warning\ton %s: %s\n", warning.Node, printable(warning.Text))
+		}
 	}
 }
 
@@ -75,14 +87,20 @@ func printApps(w io.Writer, p logapi.Positions) {
 			}
 		}
 	}
+	survives := make(map[string]string)
+	if p.Safety != nil {
+		for _, app := range p.Safety.Apps {
+			survives[app.Name] = app.String()
+		}
+	}
 	if len(apps) == 0 {
 		return
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "\nAPPLICATION\tCOMMANDS/S\tSIZE\tRUNS ON\n")
+	fmt.Fprintf(t, "\nAPPLICATION\tCOMMANDS/S\tSIZE\tRUNS ON\tSURVIVES NOW\n")
 	for _, name := range slices.Sorted(maps.Keys(apps)) {
 		app := apps[name]
-		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\n", printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members))
+		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\t%s\n", printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members), cmp.Or(survives[name], "-"))
 	}
 	t.Flush()
 }

@@ -22,15 +22,26 @@ func TestHealthOfMembers(t *testing.T) {
 	}}}
 	s.Loglet = logapi.Loglet{Leader: "a", Members: []logapi.LogletMember{{Member: 1, State: consensus.MemberPresent, Applied: 728}}}
 	var out strings.Builder
+	printSafety(&out, s)
+	s.Progress.Members[2].Uncounted = "gone\a"
+	s.Progress.Safety = &logapi.Safety{
+		Spare: logapi.Spare{Planned: 1}, Apps: []logapi.AppSafety{{Name: "kv", Unready: []string{"b"}}}, Warnings: []logapi.Warning{{Node: "b", Text: "late\a"}},
+	}
+	printSafety(&out, s)
 	printHealth(&out, s.Progress)
 	printApps(&out, s.Progress)
 	printMembers(&out, s)
-	require.Equal(t, `restorable	nothing is proven, because no member has verified its backup
+	require.Equal(t, `survives now	unknown, because the asked node is older than this program
+survives now	no more failures (1 when all is well)
+not counted	c: "gone\a"
+not ready	kv on b
+warning	on b: "late\a"
+restorable	nothing is proven, because no member has verified its backup
 versions	mixed: v1, v2
 stopped	kv on b: "corrupt\x1b[2J"
 
-APPLICATION  COMMANDS/S  SIZE    RUNS ON
-kv           2.0         2.0KiB  1 of 3
+APPLICATION  COMMANDS/S  SIZE    RUNS ON  SURVIVES NOW
+kv           2.0         2.0KiB  1 of 3   no more failures
 
 MEMBER  STATE      APPLIED  BEHIND  VERSION  FREE    BACKUP          DETAIL
 a       leads      3700     0       v1       1.5GiB  never, failing  -

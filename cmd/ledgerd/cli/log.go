@@ -64,7 +64,10 @@ func (c Console) logStatus() *cobra.Command {
 		Short: "Show the state of the log, its applications and its members",
 		Long: `Shows the state of the log on the asked node, and what the last segment needs and survives. If the engine has members,
 it also shows the leader, and the missing members and log servers. For each member, APPLIED is its last applied LSN, and
-BEHIND the number of entries after it. Each stopped application of each member has a line with the reason.`,
+BEHIND the number of entries after it. Each stopped application of each member has a line with the reason.
+
+"survives" describes the configuration. "survives now" is the number of nodes that may still fail without an outage, and
+each node that is "not counted" for it has a line with the reason.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
 	}, askStatus, func(w io.Writer, s networkStatus) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -74,7 +77,7 @@ BEHIND the number of entries after it. Each stopped application of each member h
 		fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
 		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
 		fmt.Fprintf(t, "needs\t%s\nsurvives\t%s\n", s.Needs, s.Survives)
-		printSilent(t, s.Progress)
+		printSafety(t, s)
 		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
 		fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
 		for _, identity := range s.Prepared {
@@ -204,8 +207,9 @@ func (c Console) logMembers() *cobra.Command {
 		Long: `Shows the members of the last segment and of earlier segments. The asked node contacts all of them. A node that orders
 alone with the local engine may have no members.
 
-  orders             the node is a member of the last segment
-  log server         the node is a log server of the last segment
+  orders             the node is a member of the last segment, and its vote counts
+  log server         the node is a log server of the last segment, and its vote counts
+  not counted        it belongs to the last segment, but is down, does not vote or is unfit; "log status" has the reason
   may be turned off  a former member or log server; enough current members have all earlier entries
   still needed       a former member or log server; the current members lack entries or do not answer.
                      A former log server stays so if the members are fewer than a write has copies: back up a member
@@ -254,6 +258,8 @@ func memberState(m logapi.MemberInfo) string {
 	switch {
 	case m.Banned:
 		return "banned"
+	case m.Uncounted != "":
+		return "not counted"
 	case m.InSegment && m.Server:
 		return "log server"
 	case m.InSegment:
