@@ -2,7 +2,7 @@ import { Fragment } from 'preact'
 import { count, size } from '../format/number'
 import { visible } from '../format/text'
 import type { LogStatus } from '../node/forms'
-import { type AppHealth, inStep, type Network, type Progress, stoppedOn } from '../node/members'
+import { type AppHealth, bestProof, inStep, type Network, type Progress, type Spare, stoppedOn } from '../node/members'
 import { dataURL, logURL } from '../url'
 import { Age } from './Age'
 import { ChainText } from './ChainText'
@@ -98,6 +98,7 @@ function Backup({ backup }: { backup: Progress['backup'] }) {
 
 function standing(member: Progress): string {
   if (!member.reachable) return '✕ no answer'
+  if (member.uncounted) return '✕ not counted'
   if (member.lag === null) return 'log server'
   if (stoppedOn(member).length > 0) return 'partly stopped'
   return inStep(member) ? 'in\u00a0step' : `${count(member.lag)} behind`
@@ -136,9 +137,10 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
                     {m.diskSize ? size(m.diskFree ?? 0) : '–'}
                   </td>
                   <td class="num whole-words">{m.reachable ? <Backup backup={m.backup} /> : '–'}</td>
-                  <td class={inStep(m) && stoppedOn(m).length === 0 ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
+                  <td class={inStep(m) && !m.uncounted && stoppedOn(m).length === 0 ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
                 </tr>
-                {m.reachable && m.problem && <Reason columns={columns} what="the log" reason={m.problem} />}
+                {m.reachable && m.uncounted && <Reason columns={columns} what="its vote" reason={m.uncounted} />}
+                {m.reachable && m.problem && m.problem !== m.uncounted && <Reason columns={columns} what="the log" reason={m.problem} />}
                 {stoppedOn(m).map((app) => (
                   <Reason key={app.name} columns={columns} what={app.name} reason={app.problem ?? ''} />
                 ))}
@@ -151,16 +153,69 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
   )
 }
 
-/** The applications and the members, as the members describe themselves. */
-export function Health({ status, network }: { status: LogStatus; network: Network }) {
+function Survives({ what, spare: { now, planned } }: { what: string; spare: Spare }) {
   return (
-    <section class="cols two health">
+    <span class={now < planned ? 'bad' : undefined}>
+      {now < planned && '✕ '}
+      {what} {now < 0 ? 'is out of service' : `survives ${now || 'no'} more ${now === 1 ? 'failure' : 'failures'}`}
+      {now >= 0 && now < planned && ` (${planned} when all is well)`}.
+    </span>
+  )
+}
+
+/** The two figures of safety. An application has a line only if it differs from the network. */
+function Safety({ network: { safety, members } }: { network: Network }) {
+  if (safety === undefined) return null
+  const proof = bestProof(members)
+  const damaged = members.filter((m) => BigInt(m.backup?.proven?.damaged ?? 0) > 0n).map((m) => m.name)
+  return (
+    <section class="cols two health whole" aria-label="Safety">
       <div>
-        <Applications status={status} members={network.members} />
+        <h2>
+          <Survives what="The network" spare={safety} />
+        </h2>
+        {safety.apps?.map(
+          (app) =>
+            (app.now !== safety.now || app.unready) && (
+              <p key={app.name}>
+                <Survives what={app.name} spare={app} /> {app.unready && `It is not ready on ${app.unready.join(', ')}.`}
+              </p>
+            ),
+        )}
+        {safety.warnings?.map(({ node, text }) => (
+          <p key={node}>
+            <span class="bad">✕ {node} warns:</span> <ChainText text={text} length={500} />
+          </p>
+        ))}
       </div>
       <div>
-        <Members network={network} engine={status.engine} />
+        <h2>{proof ? `A restore is proven up to LSN ${count(proof.lsn)}.` : 'Nothing is proven restorable.'}</h2>
+        {proof ? (
+          <p class="dim">
+            {proof.name} has verified its backup up to this entry, written <Age at={new Date(Math.min(Number(proof.milliTimestamp), Date.now()))} sentence />.
+          </p>
+        ) : (
+          <p class="dim">No member reports a {members.some((m) => m.backup) && 'verified '}backup.</p>
+        )}
+        {damaged.length > 0 && <p class="bad">✕ The backup of {damaged.join(', ')} is damaged.</p>}
       </div>
     </section>
+  )
+}
+
+/** The safety, the applications and the members, as the members describe themselves. */
+export function Health({ status, network }: { status: LogStatus; network: Network }) {
+  return (
+    <>
+      <Safety network={network} />
+      <section class="cols two health">
+        <div>
+          <Applications status={status} members={network.members} />
+        </div>
+        <div>
+          <Members network={network} engine={status.engine} />
+        </div>
+      </section>
+    </>
   )
 }

@@ -27,7 +27,7 @@ import { blocksURL, entryURL, transactionsURL } from '../url'
 
 /** What the first sentence says of the members. */
 function membersInWords(members: Progress[]): string {
-  const well = members.filter((m) => inStep(m) && stoppedOn(m).length === 0 && !m.problem).length
+  const well = members.filter((m) => inStep(m) && stoppedOn(m).length === 0 && !m.problem && !m.uncounted).length
   if (members.length < 2) return members.some((m) => stoppedOn(m).length > 0) ? 'An application has stopped.' : ''
   if (well === 2 && members.length === 2) return 'Both members are in step.'
   if (well === members.length) return `All ${inWords(well).toLowerCase()} members are in step.`
