@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: "The member or log server {{ $labels.member }} does not answer the other nodes."
           action: >-
-            Start it, or repair its network. `ledgerd log status` says how many faults the log survives, and who is down already. If it is lost
+            Start it, or repair its network. `ledgerd log status` says how many more failures the network survives. If it is lost
             for good, run `ledgerd log reconfigure` with --replace or --remove while the others have a quorum.
 
       - alert: LedgerdNoQuorum
@@ -33,6 +33,89 @@ groups:
           action: >-
             `ledgerd log status` names the missing members, or the problem of the log's backing store. Bring them back. Only if
             they are lost for good, use `ledgerd log recover`, which may lose the newest writes.
+
+      # A node that is cut off sees too little, so the best view counts. A network that has no spare node by design fires nothing.
+      - alert: LedgerdNoSpare
+        expr: max by (job) (ledgerd_spare_failures) == 0 and max by (job) (ledgerd_spare_failures_planned) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The next failure of a node may stop the network."
+          action: >-
+            Stop no node. `ledgerd log status` names each node that is not counted, with the reason. Bring these nodes back.
+
+      - alert: LedgerdApplicationNoSpare
+        expr: >-
+          max by (job, app) (ledgerd_app_spare_failures) < clamp_max(max by (job, app) (ledgerd_app_spare_failures_planned), 1)
+          and max by (job, app) (ledgerd_app_spare_failures) < on (job) group_left max by (job) (ledgerd_spare_failures)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "At most one member can serve the application {{ $labels.app }}."
+          action: >-
+            Stop no node. `ledgerd log status` says where the application has stopped or is not ready.
+
+      - alert: LedgerdMemberNotCounted
+        expr: max by (job, member) (ledgerd_member_counts) == 0 and avg by (job, member) (ledgerd_member_up) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} answers, but the network cannot count on its vote."
+          action: >-
+            `ledgerd log status` has the reason. After a lost disk, admit the member again with `ledgerd log reconfigure --replace NAME`.
+
+      - alert: LedgerdApplicationNotReady
+        expr: max by (job, app) (ledgerd_app_unready_members) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} members could not serve the application {{ $labels.app }} by themselves."
+          action: >-
+            `ledgerd log status` names them. If the application or its standby does not catch up, read the messages of these nodes.
+
+      - alert: LedgerdLogTimeOff
+        expr: abs(ledgerd_log_time_ahead_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log's time differs by {{ $value | humanizeDuration }} from the clock of {{ $labels.instance }}."
+          action: >-
+            Set the clocks of the members, and of a backing store. If the log stays ahead, see docs/recovery.md.
+
+      - alert: LedgerdClockWrong
+        expr: abs(ledgerd_clock_timestamp_seconds - timestamp(ledgerd_clock_timestamp_seconds)) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs by {{ $value | humanizeDuration }} from the clock of Prometheus."
+          action: >-
+            Set the wrong clock, and keep it right with NTP. `ledgerd doctor` compares the members' clocks.
+
+      - alert: LedgerdNodeWarns
+        expr: ledgerd_warnings > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a warning, such as a member that lies, or disk space that it cannot free."
+          action: >-
+            `ledgerd log status` has the warning, and the node's messages have the details.
+
+      # Each outage may be too short for the other rules.
+      - alert: LedgerdNodeRestarts
+        expr: changes(process_start_time_seconds{job=~"ledgerd.*"}[30m]) > 4
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes."
+          action: >-
+            Read the node's last messages before each start, and look up its exit code with `ledgerd help exit-codes`.
+
+      - alert: LedgerdWriterChanges
+        expr: max by (job) (changes(ledgerd_postgres_term[30m])) > 9
+        labels: {severity: warning}
+        annotations:
+          summary: "PostgreSQL has changed its writer {{ $value }} times in 30 minutes."
+          action: >-
+            The messages of the former writers' nodes say why. Look for a server that crashes or hangs, and for a slow log.
 
       - alert: LedgerdApplicationStopped
         expr: ledgerd_app_running == 0

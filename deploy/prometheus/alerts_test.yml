@@ -33,6 +33,87 @@ tests:
       - {expr: *firing, eval_time: 3m, exp_samples: []}
       - {expr: *firing, eval_time: 4m, exp_samples: [{labels: '{alertname="LedgerdNoQuorum", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdNoSpare: not for a single node"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_spare_failures{job="ledgerd", instance="a"}', values: 1 0x9}
+      - {series: 'ledgerd_spare_failures_planned{job="ledgerd", instance="a"}', values: 1x9}
+      - {series: 'ledgerd_spare_failures{job="ledgerd2", instance="b"}', values: 0x9}
+      - {series: 'ledgerd_spare_failures_planned{job="ledgerd2", instance="b"}', values: 0x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdNoSpare", job="ledgerd"}', value: 1}]}
+
+  - name: "LedgerdApplicationNoSpare: not for an application with one writer"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_spare_failures{job="ledgerd", instance="a"}', values: 1x9}
+      - {series: 'ledgerd_app_spare_failures{job="ledgerd", instance="a", app="postgres"}', values: 1 0x9}
+      - {series: 'ledgerd_app_spare_failures_planned{job="ledgerd", instance="a", app="postgres"}', values: 1x9}
+      - {series: 'ledgerd_app_spare_failures{job="ledgerd", instance="a", app="kv"}', values: 0x9}
+      - {series: 'ledgerd_app_spare_failures_planned{job="ledgerd", instance="a", app="kv"}', values: 0x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdApplicationNoSpare", job="ledgerd", app="postgres"}', value: 1}]}
+
+  - name: "LedgerdMemberNotCounted: it answers"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_member_counts{job="ledgerd", instance="a", member="b"}', values: 1 0x9}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="a", member="b"}', values: 1x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdMemberNotCounted", job="ledgerd", member="b"}', value: 1}]}
+
+  - name: "LedgerdApplicationNotReady: a standby stalls"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_app_unready_members{job="ledgerd", instance="a", app="postgres"}', values: 0 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="LedgerdApplicationNotReady", job="ledgerd", app="postgres"}', value: 1}]}
+
+  - name: "LedgerdLogTimeOff: also behind"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_log_time_ahead_seconds{job="ledgerd", instance="a"}', values: 15 -3600x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdLogTimeOff", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdClockWrong: a slow scrape is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_clock_timestamp_seconds{job="ledgerd", instance="a"}', values: 1 30+60x9}
+      - {series: 'ledgerd_clock_timestamp_seconds{job="ledgerd2", instance="b"}', values: 1+60x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdClockWrong", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdNodeWarns: a warning that lasts"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_warnings{job="ledgerd", instance="a"}', values: 0 1x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdNodeWarns", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdNodeRestarts: the fifth restart"
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="ledgerd", instance="a"}', values: 0+60x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdNodeRestarts", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdWriterChanges: the tenth takeover"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_postgres_term{job="ledgerd", instance="a"}', values: 1+1x12}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="LedgerdWriterChanges", job="ledgerd"}', value: 1}]}
+
   - name: "LedgerdApplicationStopped: only the stopped one"
     interval: 1m
     input_series:

@@ -25,7 +25,7 @@ import (
 // times.
 func impatient(t *testing.T) string {
 	rules := regexp.MustCompile(`(?m)^( +for:) \w+$`).ReplaceAllString(read(t, rulesFile), "$1 2s")
-	return strings.NewReplacer("[5m]", "[6s]", "[10m]", "[12s]", "15 * 60", "20").Replace(rules)
+	return strings.NewReplacer("[5m]", "[6s]", "[10m]", "[12s]", "[30m]", "[6s]", "15 * 60", "20").Replace(rules)
 }
 
 // otherVersion links a ledgerd that has another version.
@@ -117,6 +117,7 @@ func TestFaults(t *testing.T) {
 	}
 	resize("1g") // less than log.reserve
 	fires("LedgerdDiskFull", on(0))
+	fires("LedgerdMemberNotCounted", `member="node0"`)
 	fires("LedgerdRequestsFail", on(0)+`, protocol="http"`)
 	resize("16g")
 	healthy()
@@ -124,6 +125,7 @@ func TestFaults(t *testing.T) {
 	nodes[2].Kill()
 	fires("LedgerdMemberDown", `member="node2"`)
 	fires("LedgerdNodeDown", on(2))
+	fires("LedgerdNoSpare", "")
 	p.awaitNone(t, `ALERTS{alertname="LedgerdNoQuorum"}`)
 	nodes[1].Kill()
 	fires("LedgerdNoQuorum", on(0))
@@ -136,12 +138,13 @@ func TestFaults(t *testing.T) {
 	nodes[2].Binary = otherVersion(t)
 	nodes[2].Start()
 	fires("LedgerdApplicationStopped", on(2)+`, app="kv"`)
+	fires("LedgerdApplicationNotReady", `app="kv"`)
 	fires("LedgerdMixedVersions", "")
 	status := n.Must("log", "status", "--rpc", nodes[0].HTTP)
 	t.Log(status)
 	require.Regexp(t, `(?m)^stopped +kv on node2: application kv `, status)
 	require.Regexp(t, `(?m)^versions +mixed: .*-0ff1ce00`, status)
-	require.Regexp(t, `(?m)^kv +\S+ +\S+iB +2 of 3$`, status)
+	require.Regexp(t, `(?m)^kv +\S+ +\S+iB +2 of 3 `, status)
 	nodes[2].Terminate(t)
 	require.NoError(t, syscall.Unmount(store, 0))
 	nodes[2].Binary = binary

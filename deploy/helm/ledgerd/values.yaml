@@ -18,6 +18,9 @@ separatePostgres: false
 # true: the pods run no node, so that `kubectl exec` can restore or repair the homes.
 paused: false
 
+# How long a pod delays its stop while `ledgerd may-stop` says that the others cannot do without it.
+stopWaitSeconds: 300
+
 # Settings of config.toml, for all pods: docs/reference/settings.md. Write values as strings.
 settings:
   node.memory: 1GiB

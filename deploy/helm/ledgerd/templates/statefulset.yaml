@@ -19,7 +19,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 45
+      # The wait, the last question of may-stop, and node.stop_timeout.
+      terminationGracePeriodSeconds: {{ add .Values.stopWaitSeconds 75 }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -89,6 +90,11 @@ spec:
           command: [tini, --, sleep, infinity]
           {{- else }}
           args: [start, --home, node, --fingerprint, {{ $fingerprint | quote }}]
+          # A ready member may not vote yet. Kubernetes stops the pod after this hook, whatever its answer.
+          lifecycle:
+            preStop:
+              exec:
+                command: [ledgerd, may-stop, --home, node, --wait, "{{ int .Values.stopWaitSeconds }}s"]
           # A start may have to rebuild an application from the log.
           startupProbe:
             httpGet: {scheme: HTTPS, port: metrics, path: /healthz}
