@@ -26,7 +26,7 @@ func (n *Node) Appliers() []*apply.Applier { return n.apps.Dispatcher().Appliers
 func (n *Node) newSupervisor() {
 	n.apps = supervisor.New(supervisor.Options{
 		Catalog: n.catalog, Config: n.opts.Config, Version: n.opts.Version, FS: n.at.fs, Dir: n.at.apps, Home: n.opts.Home,
-		Peers: n.peers, Without: n.opts.Without, Stopped: n.stopped, Repairable: n.repairable, Env: n.appEnv,
+		Peers: n.peers, Without: n.opts.Without, Stopped: n.stopped, Repairable: n.repairable, Repaired: n.opts.damage.CountRepair, Env: n.appEnv,
 		Ordering: func(app string) bool { return !n.isCopy && n.log.SpaceFor(app) == nil && n.log.Ordering() == nil },
 		Fail:     n.fail, Fatal: n.opts.Fatal, Logger: n.opts.Logger, Registerer: n.registry,
 	})

@@ -90,3 +90,16 @@ func (n *Node) damaged() error {
 	}
 	return nil
 }
+
+// untrusted returns why the network cannot count on this node's copy of the log, or "".
+func (n *Node) untrusted() string {
+	switch {
+	case n.log.Fenced():
+		return "its log was damaged, and it does not yet have all that it had acknowledged"
+	case n.opts.damage.NeedsReset():
+		return "its votes are damaged; it gets the log again once all other members are well"
+	case n.vitals.Load() != nil && n.syncer != nil && n.syncer.Diverged() != nil: // Run has begun
+		return "it has another log than the other members"
+	}
+	return ""
+}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -69,8 +70,11 @@ func (n *Node) watchVitals(ctx context.Context) error {
 func (n *Node) status() consensus.Status {
 	s := n.log.Status()
 	s.Health = n.health()
-	s.Notice = safety.Abstains(s)
+	s.Notice = cmp.Or(s.Notice, n.untrusted(), safety.Abstains(s))
 	warnings := n.warnings(s)
+	if err := n.opts.damage.Err(); err != nil {
+		warnings = append(warnings, jsonrpc.Shorten("its log is damaged: "+err.Error(), maxReason))
+	}
 	if w := n.logTime.Warning(); w != "" {
 		warnings = slices.Insert(warnings, 0, w)
 	}

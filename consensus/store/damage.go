@@ -38,6 +38,9 @@ type place struct {
 // Repairs returns how many damaged places were repaired.
 func (d *Damage) Repairs() uint64 { return d.repairs.Load() }
 
+// CountRepair adds to Repairs. Other stores on the same disk may call it too.
+func (d *Damage) CountRepair() { d.repairs.Add(1) }
+
 // Err describes damage that is not repaired yet, with its LSN if that is known; nil if there is none.
 // The error is a consensus.ErrCorrupt.
 func (d *Damage) Err() error {
@@ -103,7 +106,7 @@ func (s *Store) lost(err error) error {
 }
 
 func (s *Store) repaired(what string) {
-	s.opts.Damage.repairs.Add(1)
+	s.opts.Damage.CountRepair()
 	s.opts.Logger.Warn("repaired damage to the log; check the disk", "place", what)
 }
 

@@ -166,7 +166,7 @@ func Reset(ctx context.Context, opts Options, prepare func(fresh *Store, bounded
 	if err := cmp.Or(files.RemoveAll(dir+DamagedSuffix), files.Rename(dir, dir+DamagedSuffix)); err != nil {
 		return err
 	}
-	opts.Damage.repairs.Add(1)
+	opts.Damage.CountRepair()
 	return FinishReset(old.opts)
 }
 

@@ -91,6 +91,36 @@ groups:
           action: >-
             Set the wrong clock, and keep it right with NTP. `ledgerd doctor` compares the members' clocks.
 
+      - alert: LedgerdLogDamaged
+        expr: ledgerd_log_damaged > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The log of {{ $labels.instance }} has damage that the node cannot repair."
+          action: >-
+            `ledgerd log status` names the entry. Start all members that are down, because the node needs a good copy.
+            See docs/incidents.md.
+
+      # A node may repair before its first scrape, so the rule cannot wait for an increase.
+      - alert: LedgerdDiskDamagesData
+        expr: >-
+          (ledgerd_scrub_repairs > 0 unless ledgerd_scrub_repairs == ledgerd_scrub_repairs offset 1d)
+          or (ledgerd_scrub_findings_total > 0 unless ledgerd_scrub_findings_total == ledgerd_scrub_findings_total offset 1d)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage on its disk within the last day."
+          action: >-
+            The node's messages say what it has repaired. A disk that damages data once often does so again, so replace it.
+
+      - alert: LedgerdScrubOld
+        expr: time() - ledgerd_scrub_last_pass_timestamp_seconds > 30 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not read all its data for 30 days."
+          action: >-
+            Raise node.scrub_rate, unless the node's messages say that the scrub cannot read some data.
+
       - alert: LedgerdNodeWarns
         expr: ledgerd_warnings > 0
         for: 5m

@@ -90,6 +90,30 @@ tests:
       - {expr: *firing, eval_time: 5m, exp_samples: []}
       - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdClockWrong", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdLogDamaged: damage that lasts"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_log_damaged{job="ledgerd", instance="a"}', values: 0 1x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdLogDamaged", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdDiskDamagesData: for a day after a repair at the start"
+    interval: 4m
+    input_series:
+      - {series: 'ledgerd_scrub_repairs{job="ledgerd", instance="a"}', values: 1x400}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25h, exp_samples: []}
+      - {expr: *firing, eval_time: 1m, exp_samples: [{labels: '{alertname="LedgerdDiskDamagesData", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdScrubOld: no pass for 30 days"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_scrub_last_pass_timestamp_seconds{job="ledgerd", instance="a"}', values: -2592000+0x70}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 60m, exp_samples: []}
+      - {expr: *firing, eval_time: 61m, exp_samples: [{labels: '{alertname="LedgerdScrubOld", job="ledgerd", instance="a"}', value: 1}]}
+
   - name: "LedgerdNodeWarns: a warning that lasts"
     interval: 1m
     input_series:

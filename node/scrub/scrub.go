@@ -78,7 +78,7 @@ func New(opts Options) (*Scrubber, error) {
 	set.GaugeFunc("last_pass_timestamp_seconds", "When the scrub last reached the end of this node's data; at first, when it began.", func() float64 { return float64(s.since.Load()) })
 	log := metric.NewSet(opts.Registerer, "log")
 	log.GaugeFunc("damaged", "1 while this node's copy of the log has damage that is not repaired.", func() float64 { return metric.Bool(opts.Log.Err() != nil) })
-	log.GaugeFunc("repairs", "Damaged places of this node's log that were repaired since the process started.", func() float64 { return float64(opts.Log.Repairs()) })
+	set.GaugeFunc("repairs", "Repairs of the log and the applications since the process started, also of damage that a start or a read has found.", func() float64 { return float64(opts.Log.Repairs()) })
 	return s, errors.Join(set.Err(), log.Err())
 }
 

@@ -93,6 +93,7 @@ func (s *Supervisor) check(r Instance, c disk.Check, pace disk.Pace) (err error)
 // parity, because its rebuild takes the whole node out of service.
 func (s *Supervisor) tableChecks(kind apps.Kind, dir string) (checks []disk.Check) {
 	repaired := func(table string) {
+		s.opts.Repaired()
 		s.opts.Logger.Warn("repaired damage to an application; check the disk", "app", kind.Name, "file", table)
 	}
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // files come and go

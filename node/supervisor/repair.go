@@ -206,6 +206,9 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 		source.hash, lsn = file.SHA256, file.LSN
 	}
 	r.used[source] = time.Now()
+	if errors.Is(f.err, consensus.ErrCorrupt) {
+		s.opts.Repaired()
+	}
 	s.opts.Logger.Warn("application restored; it replays the log", "app", name, "lsn", uint64(lsn), "snapshot", file != nil, "cause", f.err)
 	if !r.kind.Essential { // Reconcile follows RepairEssential
 		s.start(segments, name)

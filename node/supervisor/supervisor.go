@@ -53,6 +53,8 @@ type Options struct {
 	Ordering func(app string) bool
 	// Repairable reports whether the node may get a damaged entry of its log from another copy.
 	Repairable func() bool
+	// Repaired counts a repair of damaged files.
+	Repaired func()
 	// Fail stops the node with an error, and must not block. Fatal ends the process after a storage failure.
 	Fail, Fatal func(error)
 
