@@ -112,6 +112,7 @@ func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 		var answer Answer
 		if answer, err = ask(ctx); err == nil {
 			e.checkSafety(answer.Progress)
+			e.checkBackup(answer.Progress)
 		}
 		segments, e.status = answer.Segments, answer.Status
 		if e.status.NoQuorum != "" {
