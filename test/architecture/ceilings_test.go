@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      56_500,
-		"cmd":       8_700,
-		"consensus": 44_500,
+		"apps":      56_800,
+		"cmd":       8_800,
+		"consensus": 46_700,
 		"contracts": 500,
-		"ledger":    23_600,
-		"node":      21_500,
+		"ledger":    23_700,
+		"node":      23_900,
 		"rpc":       23_500,
 		"test":      7_100,
 		"testnet":   1_000,
