@@ -26,7 +26,6 @@ type FS struct {
 	repaired func(name string)
 	note     atomic.Pointer[[]byte]
 	noReuse  atomic.Bool
-	writing  sync.Map // the names of the tables that are not complete yet
 
 	// removal keeps a repair from bringing back a file that pebble removes. I/O under it is intended.
 	removal sync.Mutex

@@ -161,12 +161,10 @@ func (w *parityWriter) Close() error {
 // A tableFile writes a table and its parity.
 type tableFile struct {
 	vfs.File
-	fs     *FS
 	parity *parityWriter
 }
 
 func (f *FS) createTable(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	f.writing.Store(name, true)
 	file, err := f.FS.Create(f.path(name), category)
 	if err != nil {
 		return nil, err
@@ -175,7 +173,7 @@ func (f *FS) createTable(name string, category vfs.DiskWriteCategory) (vfs.File,
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return tableFile{file, f, parity}, nil
+	return tableFile{file, parity}, nil
 }
 
 // Write implements io.Writer.
@@ -188,11 +186,10 @@ func (t tableFile) Write(p []byte) (int, error) {
 
 // Close implements io.Closer. Pebble closes a table before it writes the manifest (invariant 3).
 func (t tableFile) Close() error {
-	defer t.fs.writing.Delete(t.parity.table)
 	return errors.Join(t.parity.Close(), t.File.Close())
 }
 
-// Files returns the names of the tables and manifests for Repair, sorted. It includes a missing table
+// Files returns the names of the tables and manifests, sorted. It includes a missing table
 // whose parity is there.
 func (f *FS) Files() ([]string, error) {
 	names, err := f.List(f.dir)
@@ -200,13 +197,10 @@ func (f *FS) Files() ([]string, error) {
 		names[i] = strings.TrimSuffix(name, paritySuffix)
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		_, incomplete := f.writing.Load(name)
-		return incomplete || !isTable(name) && !isManifest(name)
-	}), err
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !isTable(name) && !isManifest(name) }), err
 }
 
-// Repair reads a table or a manifest from the disk, and repairs it. A sound table without a sound parity
+// Repair reads a complete table or a manifest from the disk, and repairs it. A sound table without a sound parity
 // gets one. Pebble may be open, and may remove the file meanwhile. ErrCorrupt if damage remains.
 func (f *FS) Repair(name string, pace disk.Pace) error {
 	disk.Uncache(f.FS, f.path(name))

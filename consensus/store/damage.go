@@ -177,7 +177,7 @@ func (s *Store) Checks() (checks []disk.Check, err error) {
 		return nil, err
 	}
 	defer s.leave()
-	files, err := s.fs.Files()
+	files, err := s.liveFiles()
 	for _, name := range files {
 		checks = append(checks, disk.Check{Name: name, Run: func(pace disk.Pace) error {
 			err := s.fs.Repair(name, pace)
@@ -199,6 +199,19 @@ func (s *Store) Checks() (checks []disk.Check, err error) {
 		checks = append(checks, disk.Check{Name: name, Run: func(pace disk.Pace) error { return s.checkPayloads(some, pace) }})
 	}
 	return checks, err
+}
+
+// liveFiles returns the names of the manifests, and of the tables in use. A crash leaves incomplete tables,
+// which pebble deletes at its leisure.
+func (s *Store) liveFiles() ([]string, error) {
+	files, err1 := s.fs.Files()
+	levels, err2 := s.db.SSTables()
+	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, ".sst") })
+	for _, t := range slices.Concat(levels...) {
+		files = append(files, t.BackingSSTNum.String()+".sst")
+	}
+	slices.Sort(files)
+	return slices.Compact(files), errors.Join(err1, err2)
 }
 
 type ownedFile struct {
