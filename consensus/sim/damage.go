@@ -31,7 +31,8 @@ func (w *world) damage() {
 		dice := rand.New(rand.NewPCG(w.rng.Uint64(), 0))
 		fault, kind := disktest.Fault(w.rng.IntN(int(disktest.Faults))), pick(w, []string{".log", ".log", ".sst", "MANIFEST", ""})
 		n.say("has a %v in a file %q", fault, kind)
-		if paths := n.files(kind); len(paths) > 0 {
+		// The place in the mirror of a write-ahead log would decide whether a later reset knows its bound.
+		if paths := slices.DeleteFunc(n.files(kind), func(path string) bool { return strings.Contains(path, ".log.") }); len(paths) > 0 {
 			path := paths[dice.IntN(len(paths))]
 			b := content(n.disk.mem, path)
 			fault.Inflict(b, dice)
