@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"io/fs"
+	"strings"
 
+	"github.com/cockroachdb/errors"
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -45,8 +48,8 @@ func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 	}
 }
 
-// OpenPebble is pebble.Open, but returns a consensus.ErrCorrupt if the manifest is damaged. Pebble
-// takes such damage for a torn write, and silently opens without the tables that it names.
+// OpenPebble is pebble.Open, but returns a consensus.ErrCorrupt as in DamagedAtOpen, or if the manifest is
+// damaged. Pebble takes that for a torn write, and silently opens without the tables that it names.
 func OpenPebble(dir string, opts *pebble.Options) (*pebble.DB, error) {
 	files := cmp.Or(opts.FS, vfs.Default)
 	if found, err := pebble.Peek(dir, files); err == nil && found.Exists { // Open reports the errors of Peek
@@ -54,7 +57,17 @@ func OpenPebble(dir string, opts *pebble.Options) (*pebble.DB, error) {
 			return nil, err
 		}
 	}
-	return pebble.Open(dir, opts)
+	db, err := pebble.Open(dir, opts)
+	if err != nil && DamagedAtOpen(err) {
+		err = fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
+	}
+	return db, err
+}
+
+// DamagedAtOpen reports whether an error of pebble.Open comes from damage that pebble does not call
+// corruption: a missing file, a table of the wrong size, or a changed file of options.
+func DamagedAtOpen(err error) bool {
+	return errors.IsAny(err, fs.ErrNotExist, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "size mismatch") || strings.Contains(err.Error(), "name from file")
 }
 
 func checkManifest(files vfs.FS, path string) error {

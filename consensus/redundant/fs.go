@@ -2,13 +2,16 @@ package redundant
 
 import (
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus/disk"
@@ -26,6 +29,7 @@ type FS struct {
 	repaired func(name string)
 	note     atomic.Pointer[[]byte]
 	noReuse  atomic.Bool
+	ruined   sync.Map // by the name of a table: the ascending offsets ([]int64) of the pages that Repair has left damaged
 
 	// removal keeps a repair from bringing back a file that pebble removes. I/O under it is intended.
 	removal sync.Mutex
@@ -75,10 +79,30 @@ func (f *FS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, erro
 // compares it with options that never change.
 func (f *FS) Open(path string, opts ...vfs.OpenOption) (vfs.File, error) {
 	file, err := f.FS.Open(path, opts...)
-	if err == nil && strings.HasPrefix(f.PathBase(path), "OPTIONS-") {
+	if name := f.PathBase(path); err == nil && strings.HasPrefix(name, "OPTIONS-") {
 		file = emptyFile{file}
+	} else if err == nil && isTable(name) {
+		file = tableReader{file, f, name}
 	}
 	return file, err
+}
+
+// A tableReader refuses pages that are known to be damaged. Pebble would search each such block for a
+// changed bit, which takes seconds.
+type tableReader struct {
+	vfs.File
+	fs   *FS
+	name any // a string, as the key of FS.ruined
+}
+
+func (t tableReader) ReadAt(p []byte, offset int64) (int, error) {
+	if v, ok := t.fs.ruined.Load(t.name); ok {
+		pages := v.([]int64)
+		if i, _ := slices.BinarySearch(pages, offset-pageBytes+1); i < len(pages) && pages[i] < offset+int64(len(p)) {
+			return 0, fmt.Errorf("%w: %s is damaged at byte %d", pebble.ErrCorruption, t.name, pages[i])
+		}
+	}
+	return t.File.ReadAt(p, offset)
 }
 
 type emptyFile struct{ vfs.File }
@@ -111,6 +135,7 @@ func (f *FS) Remove(path string) error {
 	var err error
 	switch name := f.PathBase(path); {
 	case isTable(name):
+		f.ruined.Delete(name)
 		err = f.FS.Remove(path + paritySuffix)
 	case isWAL(name), isManifest(name):
 		err = f.removeMirror(name)
@@ -161,7 +186,7 @@ func (f *FS) exists(name string) bool {
 // read returns up to limit bytes of a file, from an offset on. A missing file is empty. A page that the
 // disk cannot read has zeros, so that it is repaired like any other damage.
 func (f *FS) read(name string, offset, limit int64) ([]byte, error) {
-	file, err := f.Open(f.path(name))
+	file, err := f.FS.Open(f.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {

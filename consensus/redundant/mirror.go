@@ -242,17 +242,26 @@ func (f *FS) Recover() (note []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	notes, newest := map[uint64][]byte{}, uint64(0)
-	for _, m := range mirrors(names) {
-		note, failed := f.restore(m, true)
-		if err = errors.Join(err, failed); isWAL(m.of) {
-			notes[walNumber(m.of)], newest = note, max(newest, walNumber(m.of))
-		}
+	all, newest, foreign := mirrors(names), uint64(0), uint64(0)
+	for _, m := range all {
+		newest = max(newest, walNumber(m.of))
 	}
 	for _, name := range names {
-		newest = max(newest, walNumber(name))
+		if isWAL(name) && !slices.ContainsFunc(all, func(m mirror) bool { return m.of == name }) {
+			foreign, err = max(foreign, walNumber(name)), errors.Join(err, f.checkUnmirrored(name))
+		}
 	}
-	return notes[newest], err
+	for _, m := range all {
+		if foreign > newest && !f.exists(m.of) { // version 1.0 has deleted the file
+			err = errors.Join(err, f.FS.Remove(f.path(m.name())))
+			continue
+		}
+		last, failed := f.restore(m, true)
+		if err = errors.Join(err, failed); newest > foreign && walNumber(m.of) == newest {
+			note = last
+		}
+	}
+	return note, err
 }
 
 // walNumber returns the number of a write-ahead log; 0 for another file.

@@ -82,11 +82,11 @@ func decodeStripe(b []byte, columns int, seed uint32) (s stripe, ok bool) {
 }
 
 // repair returns the stripe's data with the damaged pages replaced, and these pages. It changes data.
-// whole is false if a column has several damaged pages, which stay as they are.
-func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, whole bool) {
+// If a column has several damaged pages, they stay as they are, and ruined has their offsets.
+func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, ruined []int64) {
 	have := len(data)
 	data = append(data, make([]byte, max(0, s.length-have))...)[:s.length]
-	pages, whole := slices.Collect(slices.Chunk(data, pageBytes)), true
+	pages := slices.Collect(slices.Chunk(data, pageBytes))
 	for i, page := range pages {
 		if crc32.Checksum(page, castagnoli) == s.sums[i] && i*pageBytes+len(page) <= have {
 			continue
@@ -98,13 +98,13 @@ func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, whole bo
 			}
 		}
 		if crc32.Checksum(right, castagnoli) != s.sums[i] {
-			whole = false
+			ruined = append(ruined, int64(i*pageBytes))
 			continue
 		}
 		copy(page, right)
 		patches = append(patches, patch{int64(i * pageBytes), right})
 	}
-	return data, patches, whole
+	return data, patches, ruined
 }
 
 // Parity returns 8 KiB and a thousandth of a value's length, with which Restore repairs any 4 KiB of it.
@@ -117,7 +117,7 @@ func Parity(value []byte) []byte {
 // Restore returns a damaged value as Parity got it; nil if the damage is too large. It changes damaged.
 func Restore(damaged, parity []byte) []byte {
 	if s, ok := decodeStripe(parity, valueColumns, 0); ok {
-		if value, _, whole := s.repair(damaged); whole {
+		if value, _, ruined := s.repair(damaged); ruined == nil {
 			return value
 		}
 	}
@@ -226,6 +226,7 @@ func (f *FS) Repair(name string, pace disk.Pace) error {
 
 // repairTable repairs the stripes of a table that have a sound parity, and reports whether all have.
 func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage error) {
+	var ruined []int64
 	covered = true
 	for n := int64(0); ; n++ {
 		record, err1 := f.read(name+paritySuffix, n*stripeRecordBytes, stripeRecordBytes)
@@ -240,14 +241,18 @@ func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage erro
 		if covered = covered && ok; !ok {
 			continue
 		}
-		_, patches, whole := s.repair(data)
+		_, patches, left := s.repair(data)
+		for _, offset := range left {
+			ruined = append(ruined, n*stripeBytes+offset)
+		}
 		for i := range patches {
 			patches[i].offset += n * stripeBytes
 		}
 		if err := f.apply(name, name+paritySuffix, patches); err != nil {
 			return false, err
 		}
-		if !whole {
+		if left != nil {
+			f.ruined.Store(name, ruined)
 			damage = fmt.Errorf("%w: %s has more damage than its parity repairs", consensus.ErrCorrupt, f.path(name))
 		} else if len(patches) > 0 && f.exists(name) {
 			f.repaired(name)
@@ -278,6 +283,7 @@ func (f *FS) Protect(name string, pace disk.Pace) error {
 		return err
 	}
 	defer table.Close()
+	f.ruined.Delete(name)
 	w, err := f.createParity(name)
 	if err != nil {
 		return err

@@ -116,8 +116,15 @@ func (s *Store) tableFailed(info pebble.DataCorruptionInfo) {
 	if s.opts.Damage.at(p) != nil {
 		return
 	}
-	if err := cmp.Or(s.fs.Repair(p.table, disk.Unpaced), disk.CheckTable(s.opts.FS, info.Path, disk.Unpaced)); err != nil {
-		_ = s.damaged(p, fmt.Errorf("%w: %v", consensus.ErrCorrupt, err))
+	err := s.fs.Repair(p.table, disk.Unpaced)
+	if err == nil { // the parity may have been made of a damaged table
+		err = disk.CheckTable(s.fs, info.Path, disk.Unpaced)
+	}
+	if err != nil && !errors.Is(err, consensus.ErrCorrupt) {
+		err = fmt.Errorf("%w: %v", consensus.ErrCorrupt, err)
+	}
+	if err != nil {
+		_ = s.damaged(p, err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
@@ -142,6 +143,32 @@ func TestBothCopiesDamaged(t *testing.T) {
 	require.False(t, damage.NeedsReset())
 }
 
+// TestWithoutMirror: version 1.0 has crashed. Damage before its last write is not taken for a torn write,
+// and the mirrors from before its run raise no alarm.
+func TestWithoutMirror(t *testing.T) {
+	running, list := busyDisk(t)
+	fs := powerCut(running)
+	for _, path := range files(t, fs, ".mirror") {
+		require.NoError(t, fs.Remove(path))
+	}
+	require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(599).Payload))
+	_, err := Open(t.Context(), storeOptions(fs))
+	require.ErrorContains(t, err, "has no mirror")
+	require.Nil(t, fenceAfterReset(t, fs))
+
+	fs = powerCut(running)
+	old, err := pebble.Open(testDir, disk.PebbleOptions(fs, nil))
+	require.NoError(t, err)
+	for range 100 {
+		require.NoError(t, old.LogData(payload(1, 1000), pebble.Sync))
+	}
+	require.NoError(t, old.Close())
+	s := openStore(t, fs)
+	requireItems(t, s, list)
+	require.Zero(t, s.opts.Damage.Repairs())
+	require.NoError(t, s.Close())
+}
+
 // TestOldBoundIsNoFence: a store that may have promised more than its mirror says does not vote.
 func TestOldBoundIsNoFence(t *testing.T) {
 	running, _ := busyDisk(t)
@@ -180,7 +207,7 @@ func sourceOf(s *Store) Source {
 // TestRepairFromOtherCopies: two stores with large damage in different entries repair each other. A copy
 // with the same damage, or of another log, changes nothing.
 func TestRepairFromOtherCopies(t *testing.T) {
-	for _, size := range []int{500, 2000, FilePayloadBytes} { // in the entry, apart, in a file
+	for _, size := range []int{500, 2000, 90_000, FilePayloadBytes} { // in the entry, apart, in a large block, in a file
 		list := items(1, uint64(2<<20/size))
 		for i := range list {
 			list[i].Record.Payload = payload(uint64(i), size)

@@ -118,7 +118,7 @@ func (s *Store) fetch(ctx context.Context, lo, hi consensus.LSN, sources []Sourc
 			if next > lo { // the entries so far may be the lie
 				refusals = append(refusals, consensus.ErrDiverged)
 			}
-			return errors.Join(fmt.Errorf("no other node and no backup has a sound copy of lsn %d", next), errors.Join(refusals...))
+			return errors.Join(fmt.Errorf("no other node and no backup has sent a sound copy of lsn %d so far", next), errors.Join(refusals...))
 		}
 		entries, err := sources[turn%len(sources)](ctx, next, hi+1)
 		for i := 0; err == nil && next <= hi && i < max(1, len(entries)); i++ {
@@ -173,14 +173,7 @@ func (s *Store) storedValues(e consensus.Entry, withApart bool) (map[byte][]byte
 	if err != nil && !errors.Is(err, pebble.ErrNotFound) {
 		return nil, err
 	}
-	_, err = s.get(key(keyPayload, e.LSN))
-	apart := err == nil || len(number) == 8
-	if pebble.IsCorruptionError(err) { // the entry knows
-		v, _ := s.get(key(keyEntry, e.LSN))
-		if _, apart, err = decodeStored(v); err != nil {
-			apart = !dropped && len(e.Record.Payload) >= apartBytes && e.Record.App != consensus.AppLog
-		}
-	}
+	apart := len(number) == 8 || s.hasPayloadKey(e.LSN, withApart)
 	if e.Record.Dropped != nil && (apart && withApart || !apart && !dropped) {
 		return nil, fmt.Errorf("the payload of lsn %d is %w", e.LSN, consensus.ErrTrimmed)
 	}
@@ -196,6 +189,19 @@ func (s *Store) storedValues(e consensus.Entry, withApart bool) (map[byte][]byte
 		values[keyPayload] = e.Record.Payload
 	}
 	return values, nil
+}
+
+// hasPayloadKey reports whether an entry's payload is under a key of its own. Both the entry and that key
+// can tell, so it leaves the one alone that is being replaced.
+func (s *Store) hasPayloadKey(lsn consensus.LSN, askEntry bool) bool {
+	if askEntry {
+		v, _ := s.get(key(keyEntry, lsn))
+		if _, apart, err := decodeStored(v); err == nil {
+			return apart
+		}
+	}
+	_, err := s.get(key(keyPayload, lsn))
+	return !errors.Is(err, pebble.ErrNotFound) // the repair of an unreadable key writes the payload
 }
 
 // repairTable cuts the unreadable keys out of a table, and puts the right ones in their place.
@@ -233,7 +239,7 @@ func (s *Store) repairTable(ctx context.Context, name string, sources []Source) 
 // the file itself, because pebble's cache may still have the damaged blocks.
 func (s *Store) unreadable(name string) (first, last []byte) {
 	last = []byte{0xff}
-	_ = disk.ReadTable(s.opts.FS, s.opts.FS.PathJoin(s.opts.Dir, name), disk.Unpaced, func(table *sstable.Reader) error {
+	_ = disk.ReadTable(s.fs, s.opts.FS.PathJoin(s.opts.Dir, name), disk.Unpaced, func(table *sstable.Reader) error {
 		it, err := table.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 		if err != nil {
 			return err

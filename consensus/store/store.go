@@ -247,8 +247,8 @@ func (s *Store) openDB() (err error) {
 			return err
 		}
 	}
-	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); crdberrors.IsAny(err, fs.ErrNotExist, pebble.ErrDBNotPristine) {
-		return fmt.Errorf("%w: a file is missing: %w", consensus.ErrCorrupt, err)
+	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); err != nil && disk.DamagedAtOpen(err) {
+		return fmt.Errorf("%w: a file is missing or incomplete: %w", consensus.ErrCorrupt, err)
 	} else if err != nil {
 		return openError(err)
 	}
@@ -296,8 +296,7 @@ func openError(err error) error {
 	// Pebble has no sentinel for a lock that this process holds.
 	case held || strings.Contains(err.Error(), "lock held by current process"):
 		return fmt.Errorf("%w: is another ledgerd running on this home? (%v)", consensus.ErrLocked, err)
-	// Nor has it one for a table of the wrong size.
-	case (pebble.IsCorruptionError(err) || strings.Contains(err.Error(), "size mismatch")) && !errors.Is(err, consensus.ErrCorrupt):
+	case pebble.IsCorruptionError(err) && !errors.Is(err, consensus.ErrCorrupt):
 		// The details name the place.
 		return fmt.Errorf("%w: %w (%s)", consensus.ErrCorrupt, err, crdberrors.FlattenDetails(err))
 	}

@@ -170,7 +170,7 @@ func TestDamageEverywhere(t *testing.T) {
 		require.NoError(n.t, os.RemoveAll(filepath.Join(members[0].home, "data", "apps", "kv-1")))
 		n.start(members...)
 		for _, m := range members {
-			m.process.AwaitMessage(n.t, "no other node and no backup has a sound copy of lsn")
+			m.process.AwaitMessage(n.t, "no other node and no backup has sent a sound copy of lsn")
 			require.Equal(n.t, 1.0, m.member.Metric("ledgerd_log_damaged"))
 		}
 		require.Error(n.t, n.read(members[0]))

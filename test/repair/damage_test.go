@@ -181,6 +181,22 @@ func TestLedgerRepairsItself(t *testing.T) {
 	}
 }
 
+// TestLedgerLosesItsTables: pebble does not call a missing table corrupt.
+func TestLedgerLosesItsTables(t *testing.T) {
+	testenv.NotShort(t)
+	n := newNetwork(t, process.Binary(t), 1, nil)
+	node, transfer := n.Nodes[0], n.transfer(0)
+	node.Terminate(t)
+	node.Start() // pebble turns its write-ahead log into a table
+	node.Terminate(t)
+	for _, path := range n.files("data/apps/ledger-1/state/*/*.sst") {
+		require.NoError(t, os.Remove(path))
+	}
+	node.Start()
+	node.AwaitMessage(t, "application restored")
+	require.NoError(t, checkLedger(t, node.Node, []*types.Transaction{transfer}))
+}
+
 // requireRefusal checks that damage in a file may end the node, and that the node has said why.
 func requireRefusal(t *testing.T, name string, code int, stderr string) {
 	t.Logf("exit code %d", code)
