@@ -128,7 +128,7 @@ func TestObserverOnlyReads(t *testing.T) {
 	require.Len(t, raw[0].Origin, 32)
 	if writer != "node0" {
 		_, err = dialStore(t, clientv3.Config{Endpoints: []string{member.KV}, Username: "root", Password: "password"}).Put(ctx, "a", "taken")
-		require.ErrorContains(t, err, "not supported for learner", "a former writer sends its clients elsewhere")
+		require.ErrorContains(t, err, "no connection available", "a former writer sends its clients elsewhere")
 	}
 	reader, err = zookeeper.Connect(observer.zookeeper, zookeeper.Session{Timeout: 40 * time.Second})
 	require.NoError(t, err)

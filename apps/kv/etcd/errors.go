@@ -113,11 +113,11 @@ type observerError struct{ error }
 
 func (e observerError) Unwrap() error { return e.error }
 
-// GRPCStatus is called by gRPC. After a learner's exact text, etcd's client repeats even a write at its
-// next endpoint.
+// GRPCStatus is called by gRPC. Only after this exact text do all versions of etcd's client repeat a write,
+// at their next endpoint (isSafeRetryMutableRPC).
 func (e observerError) GRPCStatus() *status.Status {
 	if errors.Is(e, apps.ErrFormerWriter) {
-		return status.Convert(rpctypes.ErrGRPCNotSupportedForLearner)
+		return status.New(codes.Unavailable, "there is no connection available")
 	}
 	return status.New(codes.FailedPrecondition, "ledgerd: "+e.Error())
 }

@@ -33,11 +33,7 @@ func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next
 			return nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
 	}
-	resp, err := next(ctx, r)
-	if err != nil && errors.Is(err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)) { // the deputy of a lock has dropped the code
-		err = rpctypes.ErrGRPCNotSupportedForLearner
-	}
-	return resp, err
+	return next(ctx, r)
 }
 
 // streams ends a stream that this node cannot serve any more with the code Unavailable, after which
