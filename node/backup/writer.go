@@ -78,7 +78,7 @@ type Writer struct {
 		cursor       cursor        // as published
 		safe         consensus.LSN // up to here the backup can restore the log, by the names of its objects
 		proven       Position      // invariant 8
-		lost         bool          // the last listing was empty
+		lost         bool          // the last listing has failed, or was empty
 		complete     time.Time     // when the backup last had the whole log of a node with a quorum
 		problems     [3]error      // of the goroutines
 		readFailedAt time.Time     // of the last Read that the place has not served
@@ -202,14 +202,13 @@ func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	b, copied := w.backup, w.mu.cursor.last.LSN
 	w.mu.Unlock()
 	l, err := b.list(ctx)
-	if err != nil {
-		return nil, err
-	}
-	lost := copied > 0 && len(l.chunks)+len(l.snapshots) == 0
+	lost := err != nil || copied > 0 && len(l.chunks)+len(l.snapshots) == 0
 	w.mu.Lock()
 	w.mu.lost = lost
 	w.mu.Unlock()
-	if lost {
+	if err != nil {
+		return nil, err
+	} else if lost {
 		return nil, fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", b.url)
 	}
 	reread := time.Since(w.mendedAt) > w.opts.ScrubPeriod

@@ -240,6 +240,7 @@ func TestAwayForAnHour(t *testing.T) {
 		_, requests := w.counts()
 		require.Less(t, requests, 2000, "the writer does not back off")
 
+		require.Zero(t, writer.Health().Proven)
 		w.with(func() { w.away = false })
 		time.Sleep(maxChorePause + 2*maxCopyPause)
 		lsn, complete, err = writer.status()
