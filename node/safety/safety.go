@@ -25,7 +25,7 @@ const (
 // decides this from the node's own status, including its Health. A member sends the result to the other
 // nodes as its Notice, so they also understand reasons that their version lacks.
 func Abstains(s consensus.Status) string {
-	if why := cmp.Or(s.Notice, s.Problem, s.Loglet.Problem, s.Health.Refuses); why != "" {
+	if why := cmp.Or(s.Notice, s.Problem, s.Loglet.Problem); why != "" {
 		return why
 	}
 	switch server := s.Role == ServerRole; {
@@ -38,7 +38,7 @@ func Abstains(s consensus.Status) string {
 	case !server && s.Loglet.State != consensus.StateOrdering:
 		return "its engine is " + s.Loglet.State
 	}
-	return ""
+	return s.Health.Refuses // last, for MayStop
 }
 
 // A Network is the state of the last segment's nodes at one moment. A place is an index of Spec.Nodes.

@@ -29,6 +29,13 @@ func MayStop(segments []consensus.Segment, answers []*consensus.Status, key ed25
 		return Assess(segments, answers).mayLeave(key)
 	}
 	own, answers := answers[self], slices.Clone(answers)
+	for place, s := range answers {
+		// If all disks refuse writes, the cure may need a restart of each node. They all still vote.
+		if own != nil && own.Health.Refuses != "" && s != nil && (s.Notice == "" || s.Notice == s.Health.Refuses) {
+			answers[place] = new(*s)
+			answers[place].Notice, answers[place].Health.Refuses = "", ""
+		}
+	}
 	if own != nil { // it remains a witness
 		answers[self] = new(*own)
 		answers[self].Notice = "it stops"
