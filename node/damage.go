@@ -82,10 +82,10 @@ func (n *Node) repairable() bool {
 	return !n.stopped && n.opts.Home != "" && (n.archive.Load().Source() != nil || n.peers != nil && len(n.peers.All.Known(nil)) > 0)
 }
 
-// damaged returns the damage of the log if the applications wait at it. Older damage harms no client, and
+// damaged returns the damage of the log if an application at an LSN waits at it. Older damage harms no client, and
 // must not take all nodes out of service.
-func (n *Node) damaged() error {
-	if at, ok := errors.AsType[*consensus.CorruptError](n.opts.damage.Err()); ok && n.apps.Applied() < at.LSN {
+func (n *Node) damaged(applied consensus.LSN) error {
+	if at, ok := errors.AsType[*consensus.CorruptError](n.opts.damage.Err()); ok && applied < at.LSN {
 		return fmt.Errorf("the node waits for the repair of its log: lsn %d: %w", at.LSN, consensus.ErrCorrupt)
 	}
 	return nil

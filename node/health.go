@@ -110,7 +110,7 @@ func (n *Node) health() (h consensus.Health) {
 				app.Bytes, app.Quota = uint64(size), uint64(p.Quota())
 			}
 		}
-		if s.Err != nil {
+		if s.Err = cmp.Or(s.Err, n.damaged(s.Applied)); s.Err != nil {
 			reason, _, _ := strings.Cut(s.Err.Error(), "\n") // without the stack of a panic
 			app.Problem = jsonrpc.Shorten(reason, maxReason)
 		}

@@ -518,7 +518,7 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if app != "" {
 		space = n.log.SpaceFor(app)
 	}
-	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready(), n.removed(), n.damaged()); err != nil {
+	if err := errors.Join(n.apps.Ready(app, tail, n.Guard().Enforced()), space, n.access.ready(), n.removed(), n.damaged(n.apps.Applied())); err != nil {
 		return err
 	}
 	if err := n.apps.Dispatcher().Quorum(); err != nil {

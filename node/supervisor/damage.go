@@ -37,10 +37,15 @@ const repairEvery = 10 * time.Minute
 
 // markDamaged asks the next start to repair the state in dir, and then adds ErrReopen to the cause.
 func (st *States) markDamaged(dir string, cause error) error {
-	last, err := os.Stat(filepath.Join(dir, repairedFile))
-	if st.opts.Stopped || st.opts.Home == "" || err == nil && time.Since(last.ModTime()).Abs() < repairEvery ||
-		os.WriteFile(filepath.Join(dir, damagedFile), []byte(cause.Error()), 0o600) != nil {
+	if st.opts.Stopped || st.opts.Home == "" {
 		return cause
+	}
+	note := filepath.Join(dir, repairedFile)
+	if last, err := os.Stat(note); err == nil && time.Since(last.ModTime()).Abs() < repairEvery {
+		return fmt.Errorf("%w; the last repair was less than %v ago, so check the disk; to repair it again, delete %s and start the node", cause, repairEvery, note)
+	}
+	if err := os.WriteFile(filepath.Join(dir, damagedFile), []byte(cause.Error()), 0o600); err != nil {
+		return errors.Join(cause, err)
 	}
 	return fmt.Errorf("%w; %w", cause, ErrReopen)
 }

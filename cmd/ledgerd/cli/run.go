@@ -115,7 +115,7 @@ func (c Console) die(logger *slog.Logger) func(error) {
 		first.Lock()
 		code, message := ExitStorage, "storage failed; the process ends, because it cannot make further appends durable"
 		if errors.Is(err, consensus.ErrCorrupt) && !errors.Is(err, consensus.ErrFailed) {
-			code, message = ExitData, "a store is damaged; the process ends, because it could give wrong answers"
+			code, message = ExitData, "a store is damaged; the node stops at once, because it could give wrong answers"
 		}
 		time.AfterFunc(time.Second, func() { os.Exit(int(code)) }) // the messages may go to the disk that has failed
 		logger.Error(message, "err", err)
