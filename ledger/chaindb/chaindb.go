@@ -92,7 +92,7 @@ func Open(dir string, opts Options) (*DB, error) {
 	p, compactions := opts.pebble(), newScheduler()
 	p.Experimental.CompactionScheduler = compactions
 	db, err := pebble.Open(dir, p)
-	if pebble.IsCorruptionError(err) {
+	if pebble.IsCorruptionError(err) || err != nil && disk.DamagedAtOpen(err) {
 		return nil, fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
 	} else if err != nil {
 		return nil, err
