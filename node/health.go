@@ -115,7 +115,7 @@ func (n *Node) health() (h consensus.Health) {
 			app.Problem = jsonrpc.Shorten(reason, maxReason)
 		}
 		if err := n.log.SpaceFor(s.Name); err != nil && h.Refuses == "" {
-			h.Refuses = fmt.Sprintf("it refuses writes of %s: %v", s.Name, err)
+			h.Refuses = fmt.Sprintf(safety.RefusesWrites+"%s: %v", s.Name, err)
 		}
 		h.Apps = append(h.Apps, app)
 	}

@@ -89,7 +89,7 @@ func MayStop(ctx context.Context, opts node.Options, ask Ask) (err error) {
 				}
 			})
 		} else if !server {
-			answers[place] = witness(own.Status)
+			answers[place] = witness(own.Status, own.Progress)
 		}
 	}
 	asking.Wait()
@@ -99,13 +99,18 @@ func MayStop(ctx context.Context, opts node.Options, ask Ask) (err error) {
 	return safety.MayStop(segments, answers, self)
 }
 
-// witness returns what safety.MayStop needs of the stopping node: its applications, and its view of
-// the others.
-func witness(form logapi.Status) *consensus.Status {
+// witness returns what safety.MayStop needs of the stopping node: its applications, its disk, and its
+// view of the others.
+func witness(form logapi.Status, progress logapi.Positions) *consensus.Status {
 	s := &consensus.Status{Epoch: consensus.Epoch(form.Epoch), Tail: consensus.LSN(form.Tail)}
 	s.Loglet.State, s.Loglet.Leads = form.Loglet.State, form.Loglet.Leads
 	for _, m := range form.Loglet.Members {
 		s.Loglet.Members = append(s.Loglet.Members, consensus.MemberStatus{ID: uint64(m.Member), State: m.State})
+	}
+	for _, m := range progress.Members {
+		if m.Self && strings.HasPrefix(m.Problem, safety.RefusesWrites) {
+			s.Health.Refuses = m.Problem
+		}
 	}
 	s.Dissent = make(map[uint64]consensus.LSN)
 	for _, d := range form.Dissent {

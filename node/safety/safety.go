@@ -14,6 +14,8 @@ import (
 const (
 	// ServerRole is the Role in the status of a log server.
 	ServerRole = "log server"
+	// RefusesWrites begins the Health.Refuses of a node whose disk has reached its reserve.
+	RefusesWrites = "it refuses writes of "
 	// maxBehind is the number of entries that a log or an application may lack and still count. A busy
 	// node is always behind, and the nodes do not answer at the same moment.
 	maxBehind = 1000

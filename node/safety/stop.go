@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"ledgerd/consensus"
 )
@@ -31,7 +32,7 @@ func MayStop(segments []consensus.Segment, answers []*consensus.Status, key ed25
 	own, answers := answers[self], slices.Clone(answers)
 	for place, s := range answers {
 		// If all disks refuse writes, the cure may need a restart of each node. They all still vote.
-		if own != nil && own.Health.Refuses != "" && s != nil && (s.Notice == "" || s.Notice == s.Health.Refuses) {
+		if own != nil && own.Health.Refuses != "" && s != nil && (s.Notice == "" || strings.HasPrefix(s.Notice, RefusesWrites)) {
 			answers[place] = new(*s)
 			answers[place].Notice, answers[place].Health.Refuses = "", ""
 		}

@@ -70,6 +70,18 @@ func TestSilentMember(t *testing.T) {
 	}
 }
 
+// TestFullDisksMayRestart: all members refuse writes, and the cure may need a restart of each.
+func TestFullDisksMayRestart(t *testing.T) {
+	testenv.Shard(t, "operations")
+	n := process.NewCluster(t, 3, "--chain=false", "--apps", "kv")
+	n.Env = []string{"LEDGERD_LOG_RESERVE=1000000GiB"}
+	n.Start()
+	shows(n, `(?s)(not counted[^\n]*refuses writes.*){3}`)
+	mayStop(n, n.Nodes[0].Home, cli.ExitOK)
+	n.Nodes[1].Kill()
+	mayStop(n, n.Nodes[0].Home, cli.ExitNotNow)
+}
+
 func TestLogServerCounts(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := process.NewCluster(t, 2, "--engine", "paxos", "--servers", "1", "--param", "copies=2", "--chain=false", "--apps", "kv")
