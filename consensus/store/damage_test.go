@@ -143,7 +143,7 @@ func TestBothCopiesDamaged(t *testing.T) {
 	require.False(t, damage.NeedsReset())
 }
 
-// TestWithoutMirror: version 1.0 has crashed. Damage before its last write is not taken for a torn write,
+// TestWithoutMirror: version 1.0 has crashed. Damage before its last two writes is not taken for a torn write,
 // and the mirrors from before its run raise no alarm.
 func TestWithoutMirror(t *testing.T) {
 	running, list := busyDisk(t)
@@ -151,7 +151,7 @@ func TestWithoutMirror(t *testing.T) {
 	for _, path := range files(t, fs, ".mirror") {
 		require.NoError(t, fs.Remove(path))
 	}
-	require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(599).Payload))
+	require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(598).Payload)) // pebble may note a sync one write late
 	_, err := Open(t.Context(), storeOptions(fs))
 	require.ErrorContains(t, err, "has no mirror")
 	require.Nil(t, fenceAfterReset(t, fs))
