@@ -24,9 +24,13 @@ const (
 
 // checkUnmirrored returns an ErrCorrupt if a write-ahead log without a mirror, as of version 1.0, has a bad
 // chunk that a later chunk calls synced. Pebble looks for that proof only in later blocks.
+//
+// The synced length falls further behind with each block. But if it grows twice after the bad chunk, the
+// second sync has begun after that chunk was written, which is a proof too.
 func (f *FS) checkUnmirrored(name string) error {
 	b, err := f.read(name, 0, math.MaxInt64)
 	number, sound := binary.LittleEndian.AppendUint32(nil, uint32(walNumber(name))), 0
+	lengths := map[uint64]bool{0: true} // the synced ones after a bad chunk; chunkAt returns 0 for garbage
 	for at := 0; at+chunkHeaderBytes <= len(b); {
 		found := bytes.Index(b[at+chunkNumberAt:], number)
 		if found < 0 {
@@ -36,8 +40,8 @@ func (f *FS) checkUnmirrored(name string) error {
 		size, synced := chunkAt(b[at:])
 		if padded := at%walBlockBytes == 0 && at-sound < chunkHeaderBytes; size > 0 && (at == sound || padded) {
 			sound = at + size
-		} else if synced > uint64(sound+chunkHeaderBytes) {
-			return fmt.Errorf("%w: %s is damaged after byte %d, was synced up to byte %d, and has no mirror", consensus.ErrCorrupt, f.path(name), sound, synced)
+		} else if lengths[synced] = true; len(lengths) > 3 || synced > uint64(sound+chunkHeaderBytes) {
+			return fmt.Errorf("%w: %s has lost synced data after byte %d, and has no mirror", consensus.ErrCorrupt, f.path(name), sound)
 		}
 		at += max(size, 1)
 	}

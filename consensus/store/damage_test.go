@@ -84,7 +84,8 @@ func TestOneDamagedPlace(t *testing.T) {
 // TestShortOrMissingFile: the store either has everything, or asks for a Reset and knows its last promise.
 func TestShortOrMissingFile(t *testing.T) {
 	running, list := busyDisk(t)
-	for _, path := range files(t, powerCut(running), "") {
+	running = powerCut(running) // pebble deletes old files at any time
+	for _, path := range files(t, running, "") {
 		for _, missing := range []bool{false, true} {
 			fs := powerCut(running)
 			if edit(t, fs, path, func(b []byte) []byte { return b[:max(0, len(b)-5000)] }); missing {
@@ -143,7 +144,7 @@ func TestBothCopiesDamaged(t *testing.T) {
 	require.False(t, damage.NeedsReset())
 }
 
-// TestWithoutMirror: version 1.0 has crashed. Damage before its last two writes is not taken for a torn write,
+// TestWithoutMirror: version 1.0 has crashed. Damage before its last few writes is not taken for a torn write,
 // and the mirrors from before its run raise no alarm.
 func TestWithoutMirror(t *testing.T) {
 	running, list := busyDisk(t)
@@ -151,7 +152,7 @@ func TestWithoutMirror(t *testing.T) {
 	for _, path := range files(t, fs, ".mirror") {
 		require.NoError(t, fs.Remove(path))
 	}
-	require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(598).Payload)) // pebble may note a sync one write late
+	require.True(t, rot(t, fs, files(t, fs, ".log"), testRecord(590).Payload)) // pebble may note a sync one write late
 	_, err := Open(t.Context(), storeOptions(fs))
 	require.ErrorContains(t, err, "has no mirror")
 	require.Nil(t, fenceAfterReset(t, fs))
@@ -162,6 +163,15 @@ func TestWithoutMirror(t *testing.T) {
 	for range 100 {
 		require.NoError(t, old.LogData(payload(1, 1000), pebble.Sync))
 	}
+	require.NoError(t, old.LogData(payload(2, 40_000), pebble.Sync)) // pebble does not count a full block as synced
+	for n := range uint64(10) {
+		require.NoError(t, old.LogData(payload(1000+n, 100), pebble.Sync))
+	}
+	long := powerCut(fs)
+	require.True(t, rot(t, long, files(t, long, ".log"), payload(1000, 100)))
+	_, err = Open(t.Context(), storeOptions(long))
+	require.ErrorContains(t, err, "has no mirror")
+
 	require.NoError(t, old.Close())
 	s := openStore(t, fs)
 	requireItems(t, s, list)
