@@ -32,7 +32,7 @@ func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 	}
 	return &pebble.Options{
 		MaxOpenFiles:       StoreFiles(),
-		FS:                 fs,
+		FS:                 VerifyBlocks(cmp.Or(fs, vfs.Default)),
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		Logger:             pebbleLogger{},
 		EventListener: &pebble.EventListener{

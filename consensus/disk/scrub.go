@@ -46,7 +46,7 @@ func CheckTable(fs vfs.FS, path string, pace Pace) error {
 
 // ReadTable calls read with a table, without pebble's cache. Errors: as of CheckTable.
 func ReadTable(fs vfs.FS, path string, pace Pace, read func(*sstable.Reader) error) error {
-	file, err := fs.Open(path)
+	file, err := VerifyBlocks(fs).Open(path)
 	if err != nil {
 		return err
 	}

@@ -260,7 +260,7 @@ func (s *Store) openDB() (err error) {
 // write-ahead log; see "The end of the write-ahead log" in doc.go.
 func (s *Store) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS:                  s.fs,
+		FS:                  disk.VerifyBlocks(s.fs),
 		MaxManifestFileSize: 4 << 20, // each start reads it, with its mirror
 		FormatMajorVersion:  pebble.FormatTableFormatV6,
 		CacheSize:           32 << 20,
