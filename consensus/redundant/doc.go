@@ -13,8 +13,8 @@
 //  1. When the sync of a mirrored file returns, both copies are on the disk. So a last write that is
 //     incomplete in both copies was torn by a crash, and was never acknowledged. A write that is
 //     complete in one copy is kept.
-//  2. If both copies lack a write, and a later frame says that the write was synced, the error is
-//     consensus.ErrCorrupt.
+//  2. If both copies lack a write, and a later frame says that the write was synced, pebble cannot open
+//     the file, and the error is consensus.ErrCorrupt.
 //  3. A table's parity is on the disk before pebble's manifest names the table.
 //  4. A repair writes only bytes that have the checksum of the original ones.
 //  5. The note that Recover returns was set no earlier than the note of the last synced write.

@@ -2,16 +2,13 @@ package redundant
 
 import (
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus/disk"
@@ -29,7 +26,7 @@ type FS struct {
 	repaired func(name string)
 	note     atomic.Pointer[[]byte]
 	noReuse  atomic.Bool
-	ruined   sync.Map // by the name of a table: the ascending offsets ([]int64) of the pages that Repair has left damaged
+	ruined   sync.Map // by the name of a file that Recover could not repair: the error
 
 	// removal keeps a repair from bringing back a file that pebble removes. I/O under it is intended.
 	removal sync.Mutex
@@ -75,34 +72,18 @@ func (f *FS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, erro
 	return f.FS.Create(path, category)
 }
 
-// Open implements vfs.FS. Pebble's file of options seems empty. It has no checksum, and pebble only
-// compares it with options that never change.
+// Open implements vfs.FS. It refuses a file that Recover could not repair. Pebble's file of options seems
+// empty. It has no checksum, and pebble only compares it with options that never change.
 func (f *FS) Open(path string, opts ...vfs.OpenOption) (vfs.File, error) {
+	name := f.PathBase(path)
+	if damage, ok := f.ruined.Load(name); ok {
+		return nil, damage.(error)
+	}
 	file, err := f.FS.Open(path, opts...)
-	if name := f.PathBase(path); err == nil && strings.HasPrefix(name, "OPTIONS-") {
+	if err == nil && strings.HasPrefix(name, "OPTIONS-") {
 		file = emptyFile{file}
-	} else if err == nil && isTable(name) {
-		file = tableReader{file, f, name}
 	}
 	return file, err
-}
-
-// A tableReader refuses pages that are known to be damaged. Pebble would search each such block for a
-// changed bit, which takes seconds.
-type tableReader struct {
-	vfs.File
-	fs   *FS
-	name any // a string, as the key of FS.ruined
-}
-
-func (t tableReader) ReadAt(p []byte, offset int64) (int, error) {
-	if v, ok := t.fs.ruined.Load(t.name); ok {
-		pages := v.([]int64)
-		if i, _ := slices.BinarySearch(pages, offset-pageBytes+1); i < len(pages) && pages[i] < offset+int64(len(p)) {
-			return 0, fmt.Errorf("%w: %s is damaged at byte %d", pebble.ErrCorruption, t.name, pages[i])
-		}
-	}
-	return t.File.ReadAt(p, offset)
 }
 
 type emptyFile struct{ vfs.File }
@@ -135,7 +116,6 @@ func (f *FS) Remove(path string) error {
 	var err error
 	switch name := f.PathBase(path); {
 	case isTable(name):
-		f.ruined.Delete(name)
 		err = f.FS.Remove(path + paritySuffix)
 	case isWAL(name), isManifest(name):
 		err = f.removeMirror(name)

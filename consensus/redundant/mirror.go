@@ -206,13 +206,16 @@ func (m *mirroredFile) SyncData() error { return m.sync(m.File.SyncData) }
 // sync makes both copies durable (invariant 1). Most of an fsync is the flush of the device's cache,
 // which covers all files. So if the mirror has only overwritten its own blocks, it is enough that they
 // reach the device before the fsync of pebble's file. The durability of pebble's file never depends on
-// that.
+// that. A mirror that has grown needs its own fsync, but its new blocks are then in the same commit of the
+// file system's journal as the file's.
 func (m *mirroredFile) sync(first func() error) (err error) {
-	if m.inPlace && m.second.size == m.allocated {
-		if err = disk.WriteBack(m.File, m.second.File); err == nil {
-			err = first()
-		}
-	} else if err = first(); err == nil {
+	if m.inPlace {
+		err = disk.WriteBack(m.File, m.second.File)
+	}
+	if err == nil {
+		err = first()
+	}
+	if err == nil && (!m.inPlace || m.second.size != m.allocated) {
 		err = m.syncSecond()
 	}
 	if err != nil {
@@ -233,7 +236,8 @@ func (m *mirroredFile) syncSecond() error {
 func (m *mirroredFile) Close() error { return errors.Join(m.File.Close(), m.second.Close()) }
 
 // Recover repairs the write-ahead logs and the manifests from their mirrors. The caller holds pebble's
-// lock, and has not opened pebble yet. ErrCorrupt if both copies lack a synced write.
+// lock, and has not opened pebble yet. If both copies lack a synced write, pebble gets an ErrCorrupt when
+// it opens that file. Recover returns that error itself only if the file is missing.
 //
 // note is the last one (SetNote), also with ErrCorrupt. It is empty if it may be out of date: the end of
 // the last mirror is damaged, or a program without mirrors has written since.
@@ -242,13 +246,14 @@ func (f *FS) Recover() (note []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+	f.ruined.Clear()
 	all, newest, foreign := mirrors(names), uint64(0), uint64(0)
 	for _, m := range all {
 		newest = max(newest, walNumber(m.of))
 	}
 	for _, name := range names {
 		if isWAL(name) && !slices.ContainsFunc(all, func(m mirror) bool { return m.of == name }) {
-			foreign, err = max(foreign, walNumber(name)), errors.Join(err, f.checkUnmirrored(name))
+			foreign, err = max(foreign, walNumber(name)), errors.Join(err, f.untilNeeded(name, f.checkUnmirrored(name)))
 		}
 	}
 	for _, m := range all {
@@ -257,11 +262,21 @@ func (f *FS) Recover() (note []byte, err error) {
 			continue
 		}
 		last, failed := f.restore(m, true)
-		if err = errors.Join(err, failed); newest > foreign && walNumber(m.of) == newest {
+		if err = errors.Join(err, f.untilNeeded(m.of, failed)); newest > foreign && walNumber(m.of) == newest {
 			note = last
 		}
 	}
 	return note, err
+}
+
+// untilNeeded keeps the damage of a file for Open, and returns other errors. Only pebble knows whether it
+// needs the file: it keeps old ones for reuse, and a power cut brings back files that it has deleted.
+func (f *FS) untilNeeded(name string, err error) error {
+	if !errors.Is(err, consensus.ErrCorrupt) || !f.exists(name) {
+		return err
+	}
+	f.ruined.Store(name, err)
+	return nil
 }
 
 // walNumber returns the number of a write-ahead log; 0 for another file.

@@ -82,8 +82,8 @@ func decodeStripe(b []byte, columns int, seed uint32) (s stripe, ok bool) {
 }
 
 // repair returns the stripe's data with the damaged pages replaced, and these pages. It changes data.
-// If a column has several damaged pages, they stay as they are, and ruined has their offsets.
-func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, ruined []int64) {
+// If a column has several damaged pages, they stay as they are, and ruined is set.
+func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, ruined bool) {
 	have := len(data)
 	data = append(data, make([]byte, max(0, s.length-have))...)[:s.length]
 	pages := slices.Collect(slices.Chunk(data, pageBytes))
@@ -98,7 +98,7 @@ func (s *stripe) repair(data []byte) (repaired []byte, patches []patch, ruined [
 			}
 		}
 		if crc32.Checksum(right, castagnoli) != s.sums[i] {
-			ruined = append(ruined, int64(i*pageBytes))
+			ruined = true
 			continue
 		}
 		copy(page, right)
@@ -117,7 +117,7 @@ func Parity(value []byte) []byte {
 // Restore returns a damaged value as Parity got it; nil if the damage is too large. It changes damaged.
 func Restore(damaged, parity []byte) []byte {
 	if s, ok := decodeStripe(parity, valueColumns, 0); ok {
-		if value, _, ruined := s.repair(damaged); ruined == nil {
+		if value, _, ruined := s.repair(damaged); !ruined {
 			return value
 		}
 	}
@@ -189,15 +189,14 @@ func (t tableFile) Close() error {
 	return errors.Join(t.parity.Close(), t.File.Close())
 }
 
-// Files returns the names of the tables and manifests, sorted. It includes a missing table
-// whose parity is there.
-func (f *FS) Files() ([]string, error) {
+// Tables returns the names of the tables, sorted. It includes a missing table whose parity is there.
+func (f *FS) Tables() ([]string, error) {
 	names, err := f.List(f.dir)
 	for i, name := range names {
 		names[i] = strings.TrimSuffix(name, paritySuffix)
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !isTable(name) && !isManifest(name) }), err
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !isTable(name) }), err
 }
 
 // Repair reads a complete table or a manifest from the disk, and repairs it. A sound table without a sound parity
@@ -226,7 +225,6 @@ func (f *FS) Repair(name string, pace disk.Pace) error {
 
 // repairTable repairs the stripes of a table that have a sound parity, and reports whether all have.
 func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage error) {
-	var ruined []int64
 	covered = true
 	for n := int64(0); ; n++ {
 		record, err1 := f.read(name+paritySuffix, n*stripeRecordBytes, stripeRecordBytes)
@@ -241,18 +239,14 @@ func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage erro
 		if covered = covered && ok; !ok {
 			continue
 		}
-		_, patches, left := s.repair(data)
-		for _, offset := range left {
-			ruined = append(ruined, n*stripeBytes+offset)
-		}
+		_, patches, ruined := s.repair(data)
 		for i := range patches {
 			patches[i].offset += n * stripeBytes
 		}
 		if err := f.apply(name, name+paritySuffix, patches); err != nil {
 			return false, err
 		}
-		if left != nil {
-			f.ruined.Store(name, ruined)
+		if ruined {
 			damage = fmt.Errorf("%w: %s has more damage than its parity repairs", consensus.ErrCorrupt, f.path(name))
 		} else if len(patches) > 0 && f.exists(name) {
 			f.repaired(name)
@@ -283,7 +277,6 @@ func (f *FS) Protect(name string, pace disk.Pace) error {
 		return err
 	}
 	defer table.Close()
-	f.ruined.Delete(name)
 	w, err := f.createParity(name)
 	if err != nil {
 		return err

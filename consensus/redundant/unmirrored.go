@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"math"
-	"math/bits"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 )
 
 // The format of pebble's write-ahead log (package record), little endian. No chunk spans two blocks.
@@ -54,7 +53,7 @@ func chunkAt(b []byte) (size int, synced uint64) {
 		return 0, 0
 	}
 	size = chunkHeaderBytes + int(binary.LittleEndian.Uint16(b[4:]))
-	if size > len(b) || bits.RotateLeft32(crc32.Checksum(b[6:size], castagnoli), 17)+0xa282ead8 != binary.LittleEndian.Uint32(b) {
+	if size > len(b) || disk.PebbleChecksum(b[6:size]) != binary.LittleEndian.Uint32(b) {
 		return 0, 0
 	}
 	return size, binary.LittleEndian.Uint64(b[chunkNumberAt+4:])

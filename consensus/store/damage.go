@@ -157,18 +157,18 @@ func (s *Store) recoverFiles(thorough bool) error {
 	if s.setPromise(decodePromise(note)); err != nil {
 		return err
 	}
-	files, err := s.fs.Files()
+	tables, err := s.fs.Tables()
 	if err != nil {
 		return err
 	}
 	// Pebble would take such a directory for a new one, and delete the tables.
-	if found, err := pebble.Peek(dir, fs); err == nil && !found.Exists && slices.ContainsFunc(files, func(f string) bool { return strings.HasSuffix(f, ".sst") }) {
+	if found, err := pebble.Peek(dir, fs); err == nil && !found.Exists && len(tables) > 0 {
 		return fmt.Errorf("%w: the directory has tables, but no marker names their manifest", consensus.ErrCorrupt)
 	}
 	if !thorough {
 		return nil
 	}
-	for _, name := range files {
+	for _, name := range tables {
 		_ = s.fs.Repair(name, disk.Unpaced) // pebble reports the damage of the tables that it needs
 	}
 	return nil
@@ -208,17 +208,23 @@ func (s *Store) Checks() (checks []disk.Check, err error) {
 	return checks, err
 }
 
-// liveFiles returns the names of the manifests, and of the tables in use. A crash leaves incomplete tables,
-// which pebble deletes at its leisure.
+// liveFiles returns the names of the manifest and the tables in use. Pebble keeps the previous manifest, and
+// deletes the incomplete tables of a crash at its leisure.
 func (s *Store) liveFiles() ([]string, error) {
-	files, err1 := s.fs.Files()
+	found, err1 := pebble.Peek(s.opts.Dir, s.opts.FS)
 	levels, err2 := s.db.SSTables()
-	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, ".sst") })
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	var files []string
+	if found.Exists { // not while pebble moves its marker
+		files = append(files, s.opts.FS.PathBase(found.ManifestFilename))
+	}
 	for _, t := range slices.Concat(levels...) {
 		files = append(files, t.BackingSSTNum.String()+".sst")
 	}
 	slices.Sort(files)
-	return slices.Compact(files), errors.Join(err1, err2)
+	return slices.Compact(files), nil
 }
 
 type ownedFile struct {

@@ -144,6 +144,26 @@ func TestBothCopiesDamaged(t *testing.T) {
 	require.False(t, damage.NeedsReset())
 }
 
+// TestDamagedObsoleteLog: a power cut brings back a deleted write-ahead log, with or without its mirror.
+// Nobody needs it, so its damage does no harm.
+func TestDamagedObsoleteLog(t *testing.T) {
+	running, list := busyDisk(t)
+	for _, suffixes := range [][]string{{".log"}, {".log", ".mirror"}} {
+		fs := powerCut(running)
+		before := powerCut(fs)
+		require.NoError(t, openStore(t, fs).Close())
+		for _, suffix := range suffixes {
+			require.True(t, rot(t, before, files(t, before, suffix), testRecord(550).Payload))
+			for _, path := range files(t, before, suffix) {
+				require.NoError(t, vfs.CopyAcrossFS(before, path, fs, path))
+			}
+		}
+		s := openStore(t, fs)
+		requireItems(t, s, list)
+		require.NoError(t, errors.Join(scrubbed(t, s), s.opts.Damage.Err(), s.Close()))
+	}
+}
+
 // TestWithoutMirror: version 1.0 has crashed. Damage before its last few writes is not taken for a torn write,
 // and the mirrors from before its run raise no alarm.
 func TestWithoutMirror(t *testing.T) {
