@@ -1,6 +1,8 @@
 package peers
 
 import (
+	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"slices"
@@ -28,13 +30,25 @@ var versionLoads = []struct {
 		c.closed(b, each, each)
 		return each * len(c.senders)
 	}},
-	{"a put", func(b *testing.B, c candidate) int {
-		times, _ := repeat(b, c.conns, 64, 200*time.Millisecond, keyOperations[0].do)
-		return len(times)
-	}},
+	{"a put", puts(64, 100)},
+	{"a put of the only client", puts(1, 100)},
+	{"a put of 16 KiB", puts(16, 16<<10)},
 }
 
-// BenchmarkVersions compares the CPU time of a transfer and of a put with that of the binary
+// puts returns a turn in which clients put values of a size, which no store can compress.
+func puts(clients, size int) func(*testing.B, candidate) int {
+	return func(b *testing.B, c candidate) int {
+		value := make([]byte, size)
+		rand.Read(value)
+		times, _ := repeat(b, c.conns, clients, 200*time.Millisecond, func(ctx context.Context, c *clientv3.Client, key string) error {
+			_, err := c.Put(ctx, key, string(value))
+			return err
+		})
+		return len(times)
+	}
+}
+
+// BenchmarkVersions compares the CPU time and the rate of transfers and puts with those of the binary
 // LEDGERD_OTHER, or of version 1.0.0. The variables are as in BenchmarkPeers. If LEDGERD_BIN names
 // the same binary, the result shows how small a difference the machine can measure.
 func BenchmarkVersions(b *testing.B) {
@@ -67,21 +81,24 @@ func BenchmarkVersions(b *testing.B) {
 func compareVersions(b *testing.B, all []candidate, r *report) {
 	b.ReportMetric(0, "ns/op")
 	for _, l := range versionLoads {
-		run := func(turns int) []int {
-			done := make([]int, len(all))
+		run := func(turns int) (done []int, took []time.Duration) {
+			done, took = make([]int, len(all)), make([]time.Duration, len(all))
 			for n := range turns * len(all) {
-				done[n%len(all)] += l.turn(b, all[n%len(all)])
+				i, begun := n%len(all), time.Now()
+				done[i] += l.turn(b, all[i])
+				took[i] += time.Since(begun)
 			}
-			return done
+			return done, took
 		}
 		run(5) // grows the heaps
 		var before []time.Duration
 		for _, c := range all {
 			before = append(before, c.s.cpu(b))
 		}
-		for i, done := range run(30) {
-			s := all[i].s
-			r.add(s.name, l.name+", CPU", "µs", microseconds(s.cpu(b)-before[i])/float64(done))
+		done, took := run(30)
+		for i, c := range all {
+			r.add(c.s.name, l.name+", CPU", "µs", microseconds(c.s.cpu(b)-before[i])/float64(done[i]))
+			r.add(c.s.name, l.name+", rate", "1/s", float64(done[i])/took[i].Seconds())
 		}
 	}
 	for _, c := range all {
