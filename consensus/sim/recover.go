@@ -312,10 +312,11 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 	n.missed = false
 	n.durable = min(n.durable, r.Epoch-1)
 	plan, err := n.store.PlanRecovery(r)
-	again := errors.Is(err, consensus.ErrTrimmed)
+	again := errors.Is(err, consensus.ErrTrimmed) || errors.Is(err, consensus.ErrDiverged) && plan.Dead.Spec.Quorums.Hosted && w.sequence(plan.Dead).forked
 	if again || n.store.Next() < r.Base && errors.Is(err, consensus.ErrInvalid) {
-		// Either the log was trimmed too far, and the node starts again with an empty disk. Or the
-		// log has not reached the dead segment, and the node gets the recovery from its peers.
+		// Either the log was trimmed too far, or has frames that the backing store has replaced, and the
+		// node starts again with an empty disk. Or the log has not reached the dead segment, and the node
+		// gets the recovery from its peers.
 		w.must(n.store.Close(), "%v closes its store", n)
 		if again {
 			n.loseDisk()

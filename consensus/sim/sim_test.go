@@ -57,6 +57,16 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// TestRareSeeds plays the seeds beyond the shard's that have found a fault.
+func TestRareSeeds(t *testing.T) {
+	testenv.NotShort(t)
+	for seed, about := range map[uint64]string{
+		302: "a recovery ends within a group of a node that has another log",
+	} {
+		require.NoError(t, sim.Run(sim.Options{Seed: seed}).Err, about)
+	}
+}
+
 // TestSame plays seeds twice: the trace is the same to the byte, so that a seed is a bug report.
 func TestSame(t *testing.T) {
 	testenv.NotShort(t)

@@ -212,6 +212,9 @@ func (s *Store) locate(r consensus.Recovery, c *cutback, trimmed consensus.LSN) 
 		if err != nil {
 			return err
 		}
+		if err := r.Continues(digest, r.UnixMilli); err != nil { // first, because another log has other groups
+			return err
+		}
 		c.storedPosition.next, c.storedPosition.digest = c.Cut, digest
 		c.storedPosition.observed = true // the engine's position lies beyond the cut
 		if c.storedPosition.unixMilli, err = s.clockBefore(c.Dead, c.Cut, trimmed, r.UnixMilli); err != nil {
