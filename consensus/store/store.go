@@ -300,7 +300,7 @@ func openError(err error) error {
 		// The details name the place.
 		return fmt.Errorf("%w: %w (%s)", consensus.ErrCorrupt, err, crdberrors.FlattenDetails(err))
 	}
-	return err
+	return fmt.Errorf("%w", err) // a logger would print pebble's own error with its stack
 }
 
 // storeLogger forwards pebble's messages.
