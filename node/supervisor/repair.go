@@ -77,6 +77,10 @@ func (r *repairer) run(ctx context.Context) {
 		if !failed || time.Now().Before(due) {
 			continue
 		}
+		if errors.Is(f.err, apply.ErrLogBehind) { // the state may be the last copy of acknowledged writes
+			s.opts.Fail(fmt.Errorf("%w; the log has lost acknowledged entries (docs/incidents.md); to give them up, move %s away", f.err, f.dir))
+			return
+		}
 		if least, helps := repairFrom(f); helps {
 			if err := r.repair(ctx, f, least); err != nil && ctx.Err() == nil && err.Error() != told {
 				told = err.Error()
@@ -99,7 +103,7 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 	switch {
 	case logDamaged:
 		return inLog.LSN, true
-	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence, apply.ErrLogBehind):
+	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence):
 		return 0, true
 	case is(ErrWithout, consensus.ErrVersion, specs.ErrUnknown, fs.ErrPermission, syscall.ENOSPC, syscall.EMFILE):
 		return 0, false

@@ -193,6 +193,30 @@ func TestRepairFromBackup(t *testing.T) {
 	n.whole()
 }
 
+// TestStateAheadOfQuorum: a member's log has lost its end without a trace, and the member forms a quorum with
+// a lagging one. Only its application knows better. The node ends, and keeps that state.
+func TestStateAheadOfQuorum(t *testing.T) {
+	testenv.Shard(t, "disks")
+	n := newNetwork(t, "raft")
+	witness, victim := n.machines[0], n.machines[1]
+	log := filepath.Join(victim.home, "data", "log")
+	n.stop(n.machines[1:]...)
+	require.NoError(t, exec.Command("cp", "-a", log, log+"-copy").Run())
+	n.start(victim)
+	n.write(20, 100)
+	n.whole()
+	n.stop(witness, victim)
+	require.NoError(t, os.RemoveAll(log))
+	require.NoError(t, os.Rename(log+"-copy", log))
+
+	for range 2 {
+		n.start(n.machines[1:]...)
+		require.Equal(t, int(cli.ExitData), victim.process.Wait(t, testenv.Timeout))
+		victim.process.AwaitMessage(t, "the log has lost acknowledged entries")
+		victim.process = nil
+	}
+}
+
 // TestOtherHistoryIsNeverReady: an old copy of a disk forks the log. The member with the other history is
 // never ready, and stops.
 func TestOtherHistoryIsNeverReady(t *testing.T) {

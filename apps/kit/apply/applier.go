@@ -18,8 +18,8 @@ import (
 var (
 	// ErrDivergence means that an application got another state when it replayed entries.
 	ErrDivergence = errors.New("divergence")
-	// ErrLogBehind means that the log ends below the application's applied LSN. Either the log lost
-	// its end, or the application comes from another log.
+	// ErrLogBehind means that the log ends below the application's applied LSN, and no recovery explains
+	// that. Either the log lost its end, or the application comes from another log.
 	ErrLogBehind = errors.New("the log ends before the last applied entry")
 )
 
@@ -322,7 +322,11 @@ func (p *Applier) checkLog(ctx context.Context, applied consensus.LSN) error {
 		return err
 	}
 	if tail <= last {
-		return fmt.Errorf("%w: applied up to lsn %d, the log ends before lsn %d", ErrLogBehind, last, tail)
+		cause := ErrLogBehind
+		if !p.agreesWith(lastRecovered(log)) {
+			cause = consensus.ErrDiverged
+		}
+		return fmt.Errorf("%w: applied up to lsn %d, the log ends before lsn %d", cause, last, tail)
 	}
 	trimmed := log.Trimmed()
 	if trimmed > applied {

@@ -38,13 +38,18 @@ type RecoveryNote interface {
 	Store(identity consensus.Digest)
 }
 
+// agreesWith reports whether the state is known to have nothing that the result of lastRecovered abandons.
+func (p *Applier) agreesWith(last consensus.Segment) bool {
+	return last.Recovery == 0 || p.opts.Recoveries != nil && p.opts.Recoveries.Load() == last.Identity
+}
+
 // checkPassed returns a consensus.ErrDiverged if the state has passed one of its own entries without
 // applying it. The last entry cannot show that: the state may have advanced over other applications'
 // entries, which a recovery has then abandoned, and their LSNs now belong to new entries.
 func (p *Applier) checkPassed(ctx context.Context, applied consensus.LSN) error {
 	last, note := lastRecovered(p.dispatcher.log), p.opts.Recoveries
 	// The application atomic has no last entry, because its whole state is a position.
-	if last.Recovery == 0 || note != nil && note.Load() == last.Identity || p.name == consensus.AppAtomic {
+	if p.agreesWith(last) || p.name == consensus.AppAtomic {
 		return nil
 	}
 	lastEntry, _ := p.app.LastEntry()
