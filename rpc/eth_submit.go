@@ -167,16 +167,24 @@ func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-ch
 	case r := <-included:
 		return r, nil
 	case <-timer.C:
-		if r := n.chain.ReceiptOf(hash); r != nil {
-			return r, nil
+	case <-n.hub.done: // the node stops, but the transaction may still get its block
+		parting, cancel := context.WithTimeout(ctx, partingWait)
+		defer cancel()
+		if n.pool.Await(parting, hash) == nil {
+			_ = n.backend.AwaitBlockOf(parting, hash) // the receipt decides
 		}
-		return nil, cmp.Or[error](n.journal(ctx), syncTimeoutError(hash, wait))
-	case <-n.hub.done:
-		return nil, jsonrpc.ErrStopping
+		wait = time.Since(jsonrpc.Arrival(ctx)).Round(time.Millisecond)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	if r := n.chain.ReceiptOf(hash); r != nil {
+		return r, nil
+	}
+	return nil, cmp.Or[error](n.journal(context.WithoutCancel(ctx)), syncTimeoutError(hash, wait))
 }
+
+// partingWait is how long a stopping node still waits for a receipt.
+const partingWait = 2 * time.Second
 
 // maxReceiptWait is below the 10 s after which web3j and viem give up a request.
 const maxReceiptWait = 8 * time.Second

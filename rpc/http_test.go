@@ -45,7 +45,7 @@ func (n *testNode) do(t *testing.T, e exchange) (status int, header http.Header,
 const chainIDRequest = `{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}`
 
 // TestStop: Serve ends although clients hold connections. Subscribers learn the reason, and a
-// waiting request gets an answer.
+// waiting sender learns that its transaction may still be included.
 func TestStop(t *testing.T) {
 	n := startNode(t, Options{}, jsonrpc.Options{ShutdownTimeout: testenv.Timeout})
 	c, _, err := n.websocket(t, nil)
@@ -63,7 +63,7 @@ func TestStop(t *testing.T) {
 	n.stop()
 	_, _, err = c.ReadMessage()
 	require.True(t, websocket.IsCloseError(err, websocket.CloseGoingAway), "%v", err)
-	require.EqualError(t, testenv.Receive(t, waiting), "the node is stopping")
+	require.ErrorContains(t, testenv.Receive(t, waiting), "was added to the transaction pool")
 }
 
 func (n *testNode) websocket(t *testing.T, header http.Header) (*websocket.Conn, *http.Response, error) {
