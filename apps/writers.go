@@ -35,6 +35,12 @@ func FormerMember(segments []consensus.Segment, node ed25519.PublicKey) bool {
 	return len(node) > 0 && !in(segments[len(segments)-1]) && slices.ContainsFunc(segments, in)
 }
 
+// Removed reports whether a node is a FormerMember that the last segment does not name as an observer.
+func Removed(segments []consensus.Segment, node ed25519.PublicKey) bool {
+	_, observes := segments[len(segments)-1].Spec.Observer(node)
+	return !observes && FormerMember(segments, node)
+}
+
 // A RoleHolder is an App that gives a role to one of its writers. A member that the administrators have
 // removed from the writers may still give up that role.
 type RoleHolder interface {

@@ -93,8 +93,7 @@ func (n *Node) segments() []consensus.Segment {
 
 // removed returns an error if this node has been a member, and the last segment does not name it.
 func (n *Node) removed() error {
-	segments, key := n.segments(), n.access.key
-	if _, observes := segments[len(segments)-1].Spec.Observer(key); observes || n.isCopy || !apps.FormerMember(segments, key) {
+	if n.isCopy || !apps.Removed(n.segments(), n.access.key) {
 		return nil
 	}
 	return errors.New("this node was removed from the network; stop it, or admit it with `log reconfigure --add-observer`")

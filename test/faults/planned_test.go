@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/big"
 	"net"
 	"slices"
@@ -98,10 +99,15 @@ func TestPlannedChanges(t *testing.T) {
 		"removed": func(t *testing.T, leaves, stays *process.Replica) {
 			stays.Reconfigure("--remove", leaves.Name)
 			testenv.Eventually(t, "balancers learn of it", func() bool { return strings.Contains(leaves.Page("/readyz"), "was removed") })
+			require.Contains(t, exchange(t, leaves.Address(process.PortKV), "GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n", 12), "503")
 		},
 		"observer": func(t *testing.T, leaves, stays *process.Replica) {
 			stays.Reconfigure("--remove", leaves.Name, "--add-observer", leaves.Name)
 			testenv.Eventually(t, "an observer is ready", func() bool { return leaves.Page("/readyz") == "ready\n" })
+			port := leaves.Address(process.PortZooKeeper)
+			testenv.Eventually(t, "ZooKeeper's read-only mode", func() bool { return exchange(t, port, "isro", 2) == "ro" })
+			hello := "\x00\x00\x00\x1d" + strings.Repeat("\x00", 28) + "\x01" // a new session that allows this mode
+			require.Equal(t, "\x01", exchange(t, port, hello, 41)[40:])
 		},
 		"stopped": func(t *testing.T, leaves, _ *process.Replica) { leaves.Terminate(t) },
 	} {
@@ -143,6 +149,19 @@ func TestPlannedChanges(t *testing.T) {
 			}
 		})
 	}
+}
+
+// exchange sends a request on a new connection, and returns the first bytes of the answer.
+func exchange(t *testing.T, address, request string, bytes int) string {
+	conn, err := net.Dial("tcp", address)
+	require.NoError(t, err)
+	defer conn.Close()
+	_, err = io.WriteString(conn, request)
+	require.NoError(t, errors.Join(err, conn.SetDeadline(time.Now().Add(testenv.Timeout))))
+	answer := make([]byte, bytes)
+	_, err = io.ReadFull(conn, answer)
+	require.NoError(t, err)
+	return string(answer)
 }
 
 // useKafka adds clients of franz-go, which must see no error at all.

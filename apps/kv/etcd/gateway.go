@@ -34,6 +34,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 )
@@ -229,13 +230,16 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 }
 
 // health answers whether this node serves reads: of the whole log, or with ?serializable=true and
-// for /livez of its own state.
+// for /livez of its own state. A removed node is only alive, so that balancers send it no clients.
 func (s *server) health(w http.ResponseWriter, r *http.Request) {
 	type answer struct {
 		Health string `json:"health"`
 		Reason string `json:"reason"`
 	}
 	err := s.log.Err()
+	if r.URL.Path != "/livez" && !s.site.Copy && apps.Removed(s.site.Segments(), s.site.NodeKey) {
+		err = errors.New("this node was removed from the network")
+	}
 	if err == nil && r.URL.Path != "/livez" && r.FormValue("serializable") != "true" {
 		err = s.sync(r.Context())
 	}

@@ -16,7 +16,7 @@ const adminPath = "/commands/"
 // commands are the commands of ZooKeeper's admin server that monitoring uses.
 var commands = map[string]func(*server) map[string]any{
 	"ruok":         func(*server) map[string]any { return nil },
-	"is_read_only": func(*server) map[string]any { return map[string]any{"read_only": false} },
+	"is_read_only": func(s *server) map[string]any { return map[string]any{"read_only": s.readOnlyMode()} },
 	"monitor":      (*server).monitor,
 	"server_stats": (*server).serverStats,
 	"stats":        (*server).serverStats,

@@ -104,7 +104,7 @@ func (c *conn) begin(ctx context.Context) (err error) {
 }
 
 func (c *conn) answerHello(h hello, session int64, password []byte) {
-	timeout := c.timeout
+	timeout, readOnly := c.timeout, h.reader && c.readOnlyMode()
 	if session == 0 {
 		timeout = 0
 	}
@@ -114,7 +114,7 @@ func (c *conn) answerHello(h hello, session int64, password []byte) {
 		w.Long(session)
 		w.Buffer(password)
 		if h.readOnly {
-			w.Bool(false)
+			w.Bool(readOnly)
 		}
 	})
 	c.stats.sent.Add(1)

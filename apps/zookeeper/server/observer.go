@@ -20,11 +20,17 @@ func (s *server) onlyReads() bool {
 	return s.spec().HasAuthors() && apps.MayWrite(s.site.Segments(), zookeeper.App, s.site.NodeKey) != nil
 }
 
+// readOnlyMode reports whether this node is a former member that only reads. Clients that write still have it
+// in their lists. So it acts as ZooKeeper does in its read-only mode: it admits only clients that allow that
+// mode, and tells them, so that they look for another server.
+func (s *server) readOnlyMode() bool {
+	return !s.site.Copy && s.onlyReads() && apps.FormerMember(s.site.Segments(), s.site.NodeKey)
+}
+
 // beginLocally gives the client a local session, after the log has refused an observer's command.
-// Clients that write still have a former member in their lists, so it admits only declared readers.
 func (c *conn) beginLocally(ctx context.Context, h hello) error {
 	c.Store.Disconnect(c.session, c.id, c)
-	if !h.reader && !c.site.Copy && apps.FormerMember(c.site.Segments(), c.site.NodeKey) {
+	if !h.reader && c.readOnlyMode() {
 		return apps.ErrFormerWriter // the client tries its next node
 	}
 	if _, err := c.log.Sync(ctx); err != nil {

@@ -31,7 +31,7 @@ const notServing = "This ZooKeeper instance is not currently serving requests"
 // words are ZooKeeper's commands of four letters, which a client sends instead of a request.
 var words = map[string]func(*conn, io.Writer){
 	"ruok": func(_ *conn, w io.Writer) { fmt.Fprint(w, "imok") },
-	"isro": func(_ *conn, w io.Writer) { fmt.Fprint(w, "rw") },
+	"isro": (*conn).writeMode,
 	"srvr": (*conn).writeServer,
 	"stat": (*conn).writeStat,
 	"cons": (*conn).writeConns,
@@ -270,4 +270,12 @@ func (s *server) mode() string {
 		return "leader"
 	}
 	return "follower"
+}
+
+func (c *conn) writeMode(w io.Writer) {
+	mode := "rw"
+	if c.readOnlyMode() {
+		mode = "ro"
+	}
+	fmt.Fprint(w, mode)
 }
