@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
+	"time"
 
 	"filippo.io/age"
 
@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/network"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 )
@@ -256,15 +257,48 @@ func (b *Backup) get(ctx context.Context, name string, check check) ([]byte, err
 	return content, err
 }
 
+// An object is read so many times, with growing pauses, before a failure counts as damage.
+const readAttempts, readPause = 3, 500 * time.Millisecond
+
+// fetch returns the stored bytes of a copy. A store with checksums of its own does not serve a damaged object,
+// and each store has another error for that. So an object is damaged if its reads keep failing while the place
+// serves the genesis. A timeout proves nothing, because the link may be slow.
+func (b *Backup) fetch(ctx context.Context, name string, n int) ([]byte, error) {
+	for attempt := 1; ; attempt++ {
+		data, err := b.store.get(ctx, copyName(name, n))
+		switch {
+		case err == nil:
+			return data, nil
+		case errors.Is(err, s3.ErrNoObject):
+			return nil, b.bad(name, "is missing: %w", err)
+		case errors.Is(err, context.DeadlineExceeded) || !b.servesGenesis(ctx, name):
+			return nil, b.failed("read", copyName(name, n), err)
+		case attempt == readAttempts:
+			return nil, b.bad(name, "cannot be read, although other objects can: %v", err)
+		}
+		if err := wait.Sleep(ctx, time.Duration(attempt)*readPause); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// servesGenesis reports whether the place serves a copy of the genesis. During Find, name is the genesis's.
+func (b *Backup) servesGenesis(ctx context.Context, name string) bool {
+	if b.genesis != nil {
+		name = networksDir + "/" + b.genesis.ID.String()
+	}
+	for n := range vitalCopies {
+		if _, err := b.store.get(ctx, copyName(name, n)); err == nil {
+			return true
+		}
+	}
+	return false
+}
+
 func (b *Backup) getCopy(ctx context.Context, name string, n int, check check) ([]byte, error) {
-	data, err := b.store.get(ctx, copyName(name, n))
-	switch {
-	case errors.Is(err, s3.ErrNoObject):
-		return nil, b.bad(name, "is missing: %w", err)
-	case errors.Is(err, syscall.EIO): // a bad sector, or a checksum of the file system
-		return nil, b.bad(name, "is damaged: %v", err)
-	case err != nil:
-		return nil, b.failed("read", copyName(name, n), err)
+	data, err := b.fetch(ctx, name, n)
+	if err != nil {
+		return nil, err
 	}
 	if data, err = b.decrypt(name, data); err != nil {
 		return nil, damage{err, name}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
@@ -143,22 +144,55 @@ func TestBrokenSegment(t *testing.T) {
 	})
 }
 
-// TestUnreadableObject: the failure lasts, and the later objects are still repaired.
+// TestUnreadableObject: a place with checksums fails the read of a damaged object. That is damage like any other,
+// also for a writer that has never read the backup.
 func TestUnreadableObject(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		dir := t.TempDir()
-		_, stop := w.writer(0, func(o *WriterOptions) { o.Dir = dir })
-		w.write(time.Minute, 10*time.Second)
+		addOnly := func(o *WriterOptions) { o.Retention.addOnly = true }
+		_, stop := w.writer(0, addOnly)
+		last := w.write(8*time.Minute, time.Minute)
 		stop()
 		timeline, _ := w.sound()
-		w.denied = timeline.chunkName(1)
-		w.flip(timeline.chunkName(3), -1)
-		writer, stop := w.writer(0, func(o *WriterOptions) { o.Dir = dir })
-		time.Sleep(5 * time.Minute)
-		require.True(t, writer.Health().Failing)
+		for _, w.denied = range []string{networksDir + "/" + w.genesis.ID.String(), timeline.backup.partObject(timeline.snapshots[1], 1).name} {
+			end, _, err := w.restore()
+			require.NoError(t, err)
+			require.Equal(t, last, end)
+		}
+		writer, stop := w.writer(0, addOnly)
+		time.Sleep(time.Minute)
+		last = w.write(time.Minute, 10*time.Second)
+		w.proves(writer, last, 1)
 		stop()
-		w.denied = ""
-		w.sound()
+
+		timeline, err := w.backup().Timeline(t.Context(), nil)
+		require.NoError(t, err)
+		w.denied = timeline.chunkName(len(timeline.whole) - 2)
+		_, _, err = w.restore()
+		require.ErrorContains(t, err, "although other objects can")
+		writer, _ = w.writer(0, addOnly)
+		time.Sleep(time.Minute)
+		w.proves(writer, last, 0)
+	})
+}
+
+// TestTimeWithinAJump: the log's time does not say which of the entries after a jump were written before the target.
+func TestTimeWithinAJump(t *testing.T) {
+	var timeline *Timeline
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		w.write(20*time.Second, 10*time.Second)
+		time.Sleep(3 * time.Minute)
+		w.write(20*time.Second, 10*time.Second)
+		stop()
+		timeline, _ = w.sound()
+	})
+	synctest.Test(t, func(t *testing.T) { // its clock begins anew
+		time.Sleep(time.Minute)
+		_, err := timeline.AtTime(t.Context(), time.Now())
+		require.ErrorContains(t, err, "the log's time jumps")
+		time.Sleep(time.Hour)
+		_, err = timeline.AtTime(t.Context(), time.Now().Add(-time.Hour))
+		require.NoError(t, err)
 	})
 }
 

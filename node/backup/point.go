@@ -39,7 +39,8 @@ func (p Position) Time() string {
 func (t *Timeline) Last(ctx context.Context) (Point, error) { return t.AtLSN(ctx, t.end().LSN) }
 
 // AtTime returns the last point at or before a time of the log. Errors: as of Last, and ErrRange for a
-// time before the first snapshot or after the last entry, because the log may have had later entries.
+// time before the first snapshot or after the last entry, because the log may have had later entries. Also
+// ErrRange if the next entry has a time in the future, which hides when it was written.
 func (t *Timeline) AtTime(ctx context.Context, at time.Time) (Point, error) {
 	unixMilli, end := uint64(max(at.UnixMilli(), 0)), t.end()
 	what := Position{UnixMilli: unixMilli}.Time()
@@ -66,6 +67,9 @@ func (t *Timeline) AtTime(ctx context.Context, at time.Time) (Point, error) {
 		for _, e := range r.entries {
 			if e.UnixMilli <= unixMilli {
 				lsn = max(lsn, e.LSN)
+			} else if e.LSN == lsn+1 && time.Until(time.UnixMilli(int64(e.UnixMilli))) > time.Minute {
+				return Point{}, fmt.Errorf("%s is %w: after lsn %d, the log's time jumps to %s, which is ahead of this machine's clock; give --until an LSN",
+					what, ErrRange, lsn, positionOf(e).Time())
 			}
 		}
 		break
