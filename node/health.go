@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -100,6 +99,7 @@ func (n *Node) health() (h consensus.Health) {
 		return h
 	}
 	h.DiskFree, h.DiskSize = v.disk.AvailBytes, v.disk.TotalBytes
+	var refused []string
 	for _, s := range n.apps.Summaries() {
 		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name]}
 		if a, p := n.App(s.Name); p != nil {
@@ -114,8 +114,9 @@ func (n *Node) health() (h consensus.Health) {
 			reason, _, _ := strings.Cut(s.Err.Error(), "\n") // without the stack of a panic
 			app.Problem = jsonrpc.Shorten(reason, maxReason)
 		}
-		if err := n.log.SpaceFor(s.Name); err != nil && h.Refuses == "" {
-			h.Refuses = fmt.Sprintf(safety.RefusesWrites+"%s: %v", s.Name, err)
+		if err := n.log.SpaceFor(s.Name); err != nil {
+			refused = append(refused, s.Name)
+			h.Refuses = safety.Refusal(refused, err)
 		}
 		h.Apps = append(h.Apps, app)
 	}

@@ -108,7 +108,7 @@ func witness(form logapi.Status, progress logapi.Positions) *consensus.Status {
 		s.Loglet.Members = append(s.Loglet.Members, consensus.MemberStatus{ID: uint64(m.Member), State: m.State})
 	}
 	for _, m := range progress.Members {
-		if m.Self && strings.HasPrefix(m.Problem, safety.RefusesWrites) {
+		if m.Self && safety.Refused(m.Problem) != nil {
 			s.Health.Refuses = m.Problem
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
@@ -14,8 +15,6 @@ import (
 const (
 	// ServerRole is the Role in the status of a log server.
 	ServerRole = "log server"
-	// RefusesWrites begins the Health.Refuses of a node whose disk has reached its reserve.
-	RefusesWrites = "it refuses writes of "
 	// maxBehind is the number of entries that a log or an application may lack and still count. A busy
 	// node is always behind, and the nodes do not answer at the same moment.
 	maxBehind = 1000
@@ -31,8 +30,6 @@ func Abstains(s consensus.Status) string {
 		return why
 	}
 	switch server := s.Role == ServerRole; {
-	case s.Health.DiskSize > 0 && s.Health.DiskFree < minFree:
-		return fmt.Sprintf("its disk has only %d MiB free", s.Health.DiskFree>>20)
 	case s.Role == consensus.Observes.String():
 		return "it only observes"
 	case server && s.Loglet.Leader == 0, s.Loglet.State == consensus.StateElecting:
@@ -40,7 +37,32 @@ func Abstains(s consensus.Status) string {
 	case !server && s.Loglet.State != consensus.StateOrdering:
 		return "its engine is " + s.Loglet.State
 	}
-	return s.Health.Refuses // last, for MayStop
+	return full(s.Health) // last, for MayStop
+}
+
+// full says that a node's disk is almost full, or is "".
+func full(h consensus.Health) string {
+	if h.DiskSize > 0 && h.DiskFree < minFree {
+		return fmt.Sprintf("its disk has only %d MiB free", h.DiskFree>>20)
+	}
+	return h.Refuses
+}
+
+// Refusal returns the Health.Refuses of a node whose disk has no room for the writes of some applications.
+// Version 1.0 has the same text, with the first of them (invariant 2).
+func Refusal(apps []string, cause error) string {
+	return fmt.Sprintf("%s%s: %v", refusalPrefix, strings.Join(apps, ", "), cause)
+}
+
+const refusalPrefix = "it refuses writes of "
+
+// Refused returns the applications in a Refusal; nil for any other text.
+func Refused(text string) []string {
+	text, _, _ = strings.Cut(text, ":")
+	if list, ok := strings.CutPrefix(text, refusalPrefix); ok {
+		return strings.Split(list, ", ")
+	}
+	return nil
 }
 
 // A Network is the state of the last segment's nodes at one moment. A place is an index of Spec.Nodes.
@@ -175,7 +197,7 @@ func (n *Network) Safety() *logapi.Safety {
 				app.Unready = append(app.Unready, n.spec.Members[place].String())
 			}
 		}
-		if slices.ContainsFunc(writers, func(place int) bool { _, runs := running(n.answers[place], name); return runs }) {
+		if slices.ContainsFunc(writers, func(place int) bool { return accepts(n.answers[place], name) }) {
 			serving = max(serving, 1)
 		}
 		app.Now, app.Planned = min(all.Now, serving-1), min(all.Planned, len(writers)-1)
@@ -210,6 +232,12 @@ func (n *Network) writers(app string) (places []int) {
 func (n *Network) serves(place int, app string) bool {
 	applied, runs := running(n.answers[place], app)
 	return runs && n.counts(place) && !behind(applied, n.answers[place].Tail)
+}
+
+// accepts reports whether a node takes the writes of an application. s may be nil.
+func accepts(s *consensus.Status, app string) bool {
+	_, runs := running(s, app)
+	return runs && !slices.Contains(Refused(s.Health.Refuses), app)
 }
 
 // running reports whether an application runs on a node, and its position. s may be nil.

@@ -86,6 +86,10 @@ func TestFaults(t *testing.T) {
 	comet.Faults, writer.Apps = consensus.ByzantineFaults, map[string][]byte{"kv": []byte(`{"writers":"a"}`)}
 	c := func(state string) []consensus.MemberStatus { return []consensus.MemberStatus{{ID: 3, State: state}} }
 	missing, dissent := c(consensus.MemberMissing), map[uint64]consensus.LSN{3: 1}
+	noRoom := func(s *consensus.Status) {
+		s.Health.DiskSize, s.Health.Refuses = 1<<30, Refusal([]string{"counter", "kv"}, consensus.ErrNoSpace)
+		s.Notice = Abstains(*s)
+	}
 	each := func(from int, fault func(*consensus.Status)) func(answers) {
 		return func(a answers) {
 			for _, s := range a[from:] {
@@ -118,6 +122,7 @@ func TestFaults(t *testing.T) {
 		"dissents":       {raft, func(a answers) { a[0].Dissent, a[1].Dissent = dissent, dissent }, 0, 0, "it reports another history", ErrNotNow},
 		"a relays":       {raft, func(a answers) { a[2].Cuts = []consensus.CutLink{{From: 3, To: 2, Relay: 1}} }, 0, 0, "", ErrNotNow},
 		"all disks full": {raft, each(0, func(s *consensus.Status) { s.Health.Refuses = "full" }), 0, 0, "full", nil},
+		"no room for kv": {raft, each(0, noRoom), 0, -1, "its disk has only 0 MiB free", nil},
 		"others full":    {raft, each(1, func(s *consensus.Status) { s.Health.Refuses = "full" }), 0, 0, "full", ErrNotNow},
 		"kv only on a":   {raft, each(1, func(s *consensus.Status) { s.Health.Apps[0].Problem = "x" }), 1, 0, "", ErrNotNow},
 		"kv behind":      {raft, each(1, func(s *consensus.Status) { s.Health.Apps[0].Applied = 1 }), 1, 0, "", ErrNotNow},

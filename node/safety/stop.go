@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"ledgerd/consensus"
 )
@@ -32,9 +31,9 @@ func MayStop(segments []consensus.Segment, answers []*consensus.Status, key ed25
 	own, answers := answers[self], slices.Clone(answers)
 	for place, s := range answers {
 		// If all disks refuse writes, the cure may need a restart of each node. They all still vote.
-		if own != nil && own.Health.Refuses != "" && s != nil && (s.Notice == "" || strings.HasPrefix(s.Notice, RefusesWrites)) {
+		if own != nil && own.Health.Refuses != "" && s != nil && (s.Notice == "" || s.Notice == full(s.Health)) {
 			answers[place] = new(*s)
-			answers[place].Notice, answers[place].Health.Refuses = "", ""
+			answers[place].Notice, answers[place].Health = "", consensus.Health{Apps: s.Health.Apps}
 		}
 	}
 	if own != nil { // it remains a witness
