@@ -94,6 +94,7 @@ func (o *operator) recover(nodes []*node) {
 		}
 		return order
 	})
+	all := slices.Clone(reached)
 	reached = slices.DeleteFunc(reached, func(s *survivor) bool {
 		s.n.missed = s != reached[0] && (few || w.chance(0.2))
 		if s.n.missed {
@@ -121,11 +122,23 @@ func (o *operator) recover(nodes []*node) {
 	}
 	if dead := w.check.segs[r.Epoch-2]; dead.Spec.Quorums.Hosted {
 		o.fence(dead, reached)
+		w.sequence(dead).rebuildForked(all, held, r.Base)
 	}
 	o.recovering, o.recent, o.open = false, nil, nil
 	for _, n := range w.all {
 		n.fenced = false
 		w.restart(n)
+	}
+}
+
+// rebuildForked handles a recovery up to base that has taken over, from the LSN held on, the frame which
+// replaces lost ones. A survivor out of reach may have another log that is too short for the recovery's digest.
+// A real node finds that out by comparing its log with the members', and the operator gives it a new disk.
+func (s *sequence) rebuildForked(all []*survivor, held, base consensus.LSN) {
+	for _, other := range all {
+		if s.forked && held <= s.lostAt && s.lostAt < other.at.Next && other.at.Next < base {
+			other.n.loseDisk()
+		}
 	}
 }
 

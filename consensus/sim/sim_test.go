@@ -61,7 +61,8 @@ func TestSeeds(t *testing.T) {
 func TestRareSeeds(t *testing.T) {
 	testenv.NotShort(t)
 	for seed, about := range map[uint64]string{
-		302: "a recovery ends within a group of a node that has another log",
+		302:  "a recovery ends within a group of a node that has another log",
+		1552: "a recovery ends after the end of a node that has another log",
 	} {
 		require.NoError(t, sim.Run(sim.Options{Seed: seed}).Err, about)
 	}
