@@ -257,12 +257,15 @@ func (b *Backup) get(ctx context.Context, name string, check check) ([]byte, err
 	return content, err
 }
 
+// errUnreadable is part of a damage that nobody has seen, so the object may turn out to be sound.
+var errUnreadable = errors.New("cannot be read, although other objects can")
+
 // An object is read so many times, with growing pauses, before a failure counts as damage.
 const readAttempts, readPause = 3, 500 * time.Millisecond
 
 // fetch returns the stored bytes of a copy. A store with checksums of its own does not serve a damaged object,
 // and each store has another error for that. So an object is damaged if its reads keep failing while the place
-// serves the genesis. A timeout proves nothing, because the link may be slow.
+// serves the genesis. Timeouts and throttling prove nothing.
 func (b *Backup) fetch(ctx context.Context, name string, n int) ([]byte, error) {
 	for attempt := 1; ; attempt++ {
 		data, err := b.store.get(ctx, copyName(name, n))
@@ -271,10 +274,10 @@ func (b *Backup) fetch(ctx context.Context, name string, n int) ([]byte, error) 
 			return data, nil
 		case errors.Is(err, s3.ErrNoObject):
 			return nil, b.bad(name, "is missing: %w", err)
-		case errors.Is(err, context.DeadlineExceeded) || !b.servesGenesis(ctx, name):
+		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, s3.ErrBusy) && attempt == readAttempts, !b.servesGenesis(ctx, name):
 			return nil, b.failed("read", copyName(name, n), err)
 		case attempt == readAttempts:
-			return nil, b.bad(name, "cannot be read, although other objects can: %v", err)
+			return nil, b.bad(name, "%w: %v", errUnreadable, err)
 		}
 		if err := wait.Sleep(ctx, time.Duration(attempt)*readPause); err != nil {
 			return nil, err

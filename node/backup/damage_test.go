@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/hosted/s3"
 	"ledgerd/test/testenv"
 )
 
@@ -172,6 +173,30 @@ func TestUnreadableObject(t *testing.T) {
 		writer, _ = w.writer(0, addOnly)
 		time.Sleep(time.Minute)
 		w.proves(writer, last, 0)
+	})
+}
+
+// TestPassingFailure: throttling is no damage, and a snapshot that is unreadable for a while is not deleted.
+func TestPassingFailure(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		last := w.write(8*time.Minute, time.Minute)
+		stop()
+		timeline, _ := w.sound()
+		w.denied, w.denial = timeline.backup.partObject(timeline.snapshots[1], 1).name, s3.ErrBusy
+		_, skipped, err := w.restore()
+		require.ErrorIs(t, err, s3.ErrBusy)
+		require.Empty(t, skipped)
+
+		w.denial = nil
+		writer, _ := w.writer(0)
+		time.Sleep(2 * time.Minute)
+		w.proves(writer, last, 1)
+		w.with(func() { w.denied = "" })
+		time.Sleep(listEvery + time.Minute)
+		w.proves(writer, last, 0)
+		after, _ := w.sound()
+		require.Contains(t, after.snapshots, timeline.snapshots[1])
 	})
 }
 

@@ -46,7 +46,8 @@
 //  6. A Writer deletes a chunk only after it has read back a larger one with the same entries, or if the
 //     chunk is older than the oldest snapshot that the place's retention needs. The Writer downloads and
 //     verifies that snapshot first. An idle log deletes nothing, and a jump of the clocks counts at most
-//     as the time between two snapshots. A bad snapshot is deleted once it lies between two sound ones.
+//     as the time between two snapshots. A bad snapshot is deleted once it lies between two sound ones,
+//     unless it is merely unreadable.
 //  7. A Writer reads the last chunk and the last part of each snapshot before it believes their names. It
 //     reports a bad object, and works as if the object were missing.
 //  8. A position is proven if this node has read a whole snapshot and chunks with all entries since from

@@ -117,9 +117,10 @@ func (w *Writer) oldestNeeded(t *Timeline) saved {
 	return saved{}
 }
 
-// superseded reports whether a snapshot is bad, and lies between a sound one and a verified one.
+// superseded reports whether a snapshot is certainly bad, and lies between a sound one and a verified one.
 func (w *Writer) superseded(t *Timeline, s saved) bool {
-	return t.listing.ignored[w.backup.snapshotName(s)] && s.dir == t.tip.dir &&
+	unreadable := func(part int) bool { k, _ := w.recall(w.backup.partObject(s, part).name); return k.Unreadable }
+	return t.listing.ignored[w.backup.snapshotName(s)] && s.dir == t.tip.dir && !slices.ContainsFunc(t.listing.snapshots[s], unreadable) &&
 		slices.ContainsFunc(t.snapshots, func(o saved) bool { return o.LSN >= s.LSN && w.verified(o) }) && t.snapshots[0].LSN <= s.LSN
 }
 

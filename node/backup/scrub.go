@@ -89,7 +89,9 @@ func (s *scrubber) plan() {
 			k.UnixMilli = 0
 		}
 		pause := s.opts.ScrubPeriod
-		if k.Bad {
+		if k.Unreadable {
+			pause = min(pause, time.Minute)
+		} else if k.Bad {
 			pause /= badReadings
 		}
 		s.queue, listed[s.idOf(o.name)] = append(s.queue, queued{o, k, k.UnixMilli + pause.Milliseconds()}), true
@@ -175,7 +177,7 @@ func (s *scrubber) reread(ctx context.Context) (failed error) {
 		size = max(size, requestBytes)
 		s.credit, s.sample = s.credit-float64(size), s.sample-size
 		if k, _ := s.recall(o.name); err == nil && k.Bad {
-			s.learn(o.name, knowledge{now.UnixMilli(), true})
+			s.learn(o.name, knowledge{now.UnixMilli(), true, k.Unreadable})
 			err = s.repair(ctx, o.chunk)
 		}
 		if err != nil {

@@ -23,8 +23,9 @@ import (
 
 // knowledge is the result of the last reading of an object, or of a whole snapshot.
 type knowledge struct {
-	UnixMilli int64 // of the node's clock; 0: the scrubber must still read it
-	Bad       bool
+	UnixMilli  int64 // of the node's clock; 0: the scrubber must still read it
+	Bad        bool
+	Unreadable bool // it is Bad only by errUnreadable
 }
 
 // An objectID stands for the URL of an object, which is ten times as long.
@@ -67,7 +68,7 @@ func (w *Writer) notice(err error) bool {
 	if errors.Is(err, s3.ErrNoObject) { // another writer may have merged or pruned it
 		w.outdated.Store(true)
 	} else if k, _ := w.recall(d.name); is && !k.Bad {
-		w.learn(d.name, knowledge{Bad: true})
+		w.learn(d.name, knowledge{Bad: true, Unreadable: errors.Is(err, errUnreadable)})
 		w.errors.Inc()
 		w.opts.Logger.Error("the backup has a bad object", "err", d)
 	}

@@ -39,6 +39,7 @@ type memory struct {
 	full, forgets bool   // it refuses each write; it acknowledges each write, and stores nothing
 	locked        bool   // it refuses to delete and to replace
 	denied        string // the name of an object that it does not serve
+	denial        error  // its error; nil: any
 	refused       int
 	beforeGet     func(name string)
 }
@@ -85,8 +86,9 @@ func (m *memory) get(_ context.Context, name string) (data []byte, err error) {
 	if m.beforeGet != nil {
 		m.beforeGet(name)
 	}
-	if err = m.request(func() { data = m.objects[name] }); name == m.denied {
-		return nil, errors.New("denied")
+	var denied bool
+	if err = m.request(func() { data, denied = m.objects[name], name == m.denied }); denied {
+		return nil, cmp.Or(m.denial, errors.New("denied"))
 	} else if err == nil && data == nil {
 		err = s3.ErrNoObject
 	}

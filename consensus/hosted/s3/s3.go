@@ -32,6 +32,8 @@ var (
 	ErrNoObject = errors.New("no such object")
 	// ErrConflict means that the condition of a write does not hold, or that another write is under way.
 	ErrConflict = errors.New("the object was written by another request")
+	// ErrBusy means that the service throttles its clients, or is unavailable for now.
+	ErrBusy = errors.New("the service is busy")
 )
 
 var addressForm = regexp.MustCompile(`^https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?(/\w[\w.-]*)+$`)
@@ -79,7 +81,7 @@ func New(address, region string, login engine.Login, maxBytes int64) (*Client, e
 }
 
 // Do sends a request for an object, and returns the body and the header of the answer. header has names
-// and values. Errors: ErrNoObject, ErrConflict, and other refusals.
+// and values. Errors: ErrNoObject, ErrConflict, ErrBusy, and other refusals.
 func (c *Client) Do(ctx context.Context, method, key string, body []byte, header ...string) ([]byte, http.Header, error) {
 	return c.send(ctx, method, "/"+c.prefix+key, body, header...)
 }
@@ -118,6 +120,8 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, hea
 	switch err = fmt.Errorf("%s: status %d %.40q: %.200q", method, answer.StatusCode, refusal.Code, refusal.Message); answer.StatusCode {
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		err = ErrConflict
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		err = fmt.Errorf("%w: %w", ErrBusy, err)
 	case http.StatusForbidden:
 		c.credentials.Expire() // the issuer may have revoked them
 		err = fmt.Errorf("wrong access key or secret key, or the key lacks a right: %w", err)
