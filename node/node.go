@@ -288,6 +288,9 @@ func (n *Node) place() error {
 // openStorage opens the log with these engines, then the backup and the applications.
 func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine) (err error) {
 	defer disk.Guard(&err)
+	if err := n.apps.CheckAhead(); err != nil {
+		return err
+	}
 	g, logger := n.opts.Genesis, n.opts.Logger
 	opts := virtual.Options{
 		FS:           n.at.fs,

@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/redundant"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/home"
 	"ledgerd/node/specs"
 )
 
@@ -60,6 +61,28 @@ func (st *States) unopenable(name, dir string, cause error) error {
 		return errors.Join(cause, app.Close())
 	}
 	return st.markDamaged(dir, cause)
+}
+
+// aheadFile marks a state that was ahead of the quorum's log, and so may be the last copy of acknowledged writes.
+// Without the mark, the node would vote at each start, until the log has passed the state and hides the loss.
+const aheadFile = "AHEAD"
+
+// markAhead marks the state of an application that has failed with apply.ErrLogBehind. It returns the error
+// that ends the node.
+func (s *Supervisor) markAhead(f failure) error {
+	return errors.Join(f.err, home.WriteFile(filepath.Join(f.dir, aheadFile), nil, 0o600), s.CheckAhead())
+}
+
+// CheckAhead returns an apply.ErrLogBehind if an earlier start has found an application ahead of the quorum's
+// log. The node calls it before it opens the log. Tools on a stopped node get nil.
+func (s *Supervisor) CheckAhead() error {
+	states, _ := s.opts.FS.List(s.opts.Dir) // a new node has none
+	for _, state := range states {
+		if dir := filepath.Join(s.opts.Dir, state); !s.opts.Stopped && s.states.exists(filepath.Join(dir, aheadFile)) {
+			return fmt.Errorf("%w of %s: the quorum has lost acknowledged entries; see docs/incidents.md before you delete its file %s", apply.ErrLogBehind, dir, aheadFile)
+		}
+	}
+	return nil
 }
 
 // Checks returns the steps that read the files of the running applications again: all tables of pebble,

@@ -77,8 +77,8 @@ func (r *repairer) run(ctx context.Context) {
 		if !failed || time.Now().Before(due) {
 			continue
 		}
-		if errors.Is(f.err, apply.ErrLogBehind) { // the state may be the last copy of acknowledged writes
-			s.opts.Fail(fmt.Errorf("%w; the log has lost acknowledged entries (docs/incidents.md); to give them up, move %s away", f.err, f.dir))
+		if errors.Is(f.err, apply.ErrLogBehind) {
+			s.opts.Fail(s.markAhead(f))
 			return
 		}
 		if least, helps := repairFrom(f); helps {

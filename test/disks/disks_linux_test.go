@@ -209,11 +209,13 @@ func TestStateAheadOfQuorum(t *testing.T) {
 	require.NoError(t, os.RemoveAll(log))
 	require.NoError(t, os.Rename(log+"-copy", log))
 
-	for range 2 {
-		n.start(n.machines[1:]...)
+	n.start(n.machines[2])
+	for range 2 { // the second time without a quorum
+		n.start(victim)
 		require.Equal(t, int(cli.ExitData), victim.process.Wait(t, testenv.Timeout))
-		victim.process.AwaitMessage(t, "the log has lost acknowledged entries")
+		victim.process.AwaitMessage(t, "the quorum has lost acknowledged entries")
 		victim.process = nil
+		n.powerCut(n.machines...)
 	}
 }
 
