@@ -10,7 +10,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
-	"ledgerd/node/specs"
 )
 
 // An engine trusts that no disk forgets. If one does all the same, for example because an old copy of it
@@ -91,12 +90,12 @@ func (s *Syncer) poll(ctx context.Context) (v verdict) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	spec := specs.Last(s.log)
+	spec, least := s.witnesses()
 	others := s.others(spec)
 	answers := make(chan answer)
 	for _, m := range others {
 		go func() {
-			lsn, same, err := s.sameLog(ctx, m)
+			lsn, same, err := s.sameLog(ctx, m, least)
 			answers <- answer{lsn, same, err == nil}
 		}()
 	}
@@ -118,9 +117,27 @@ func (s *Syncer) poll(ctx context.Context) (v verdict) {
 	return v
 }
 
-// sameLog compares this node's log with a member's, up to the end of the shorter one.
-func (s *Syncer) sameLog(ctx context.Context, m consensus.Member) (lsn consensus.LSN, same bool, err error) {
+// witnesses returns the segment whose members know the log, and the tail that they need for that. After a
+// recovery, a log that has not reached the recovery's digest may belong to the abandoned history.
+func (s *Syncer) witnesses() (_ consensus.Spec, least consensus.LSN) {
+	if r, pending := s.log.Pending(); pending {
+		return r.Spec, r.Base
+	}
+	segments := s.log.Segments()
+	last := segments[len(segments)-1]
+	if last.Recovery > 0 {
+		least = last.Base
+	}
+	return last.Spec, least
+}
+
+// sameLog compares this node's log with a member's, up to the end of the shorter one. consensus.ErrUnwritten if
+// the member's tail is below least.
+func (s *Syncer) sameLog(ctx context.Context, m consensus.Member, least consensus.LSN) (lsn consensus.LSN, same bool, err error) {
 	tail, theirs, err := s.opts.Peers.All.Tail(ctx, []consensus.Member{m}, consensus.Fast)
+	if err == nil && tail < least {
+		err = consensus.ErrUnwritten
+	}
 	if lsn = min(tail, s.log.Status().Tail) - 1; err == nil && (lsn < tail-1 || theirs == consensus.Digest{}) {
 		theirs, err = s.digestAt(ctx, m, lsn)
 	}

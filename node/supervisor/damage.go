@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +71,7 @@ const aheadFile = "AHEAD"
 // markAhead marks the state of an application that has failed with apply.ErrLogBehind. It returns the error
 // that ends the node.
 func (s *Supervisor) markAhead(f failure) error {
-	return errors.Join(f.err, home.WriteFile(filepath.Join(f.dir, aheadFile), nil, 0o600), s.CheckAhead())
+	return cmp.Or(home.WriteFile(filepath.Join(f.dir, aheadFile), nil, 0o600), s.CheckAhead(), f.err)
 }
 
 // CheckAhead returns an apply.ErrLogBehind if an earlier start has found an application ahead of the quorum's

@@ -226,18 +226,7 @@ func TestOtherHistoryIsNeverReady(t *testing.T) {
 	for _, engine := range []string{"raft", "paxos"} {
 		t.Run(engine, func(t *testing.T) {
 			n := newNetwork(t, engine)
-			alone, restored := n.machines[0], n.machines[1]
-			data := filepath.Join(restored.home, "data")
-			n.stop(n.machines[1:]...)
-			require.NoError(t, exec.Command("cp", "-a", data, data+"-copy").Run())
-			n.start(restored)
-			n.write(5, 100)
-			n.stop(alone, restored)
-			require.NoError(t, os.RemoveAll(data))
-			require.NoError(t, os.Rename(data+"-copy", data))
-			n.start(n.machines[1:]...)
-			n.write(10, 100)
-
+			alone := n.fork(5, 10)
 			n.start(alone)
 			alone.process.AwaitMessage(t, "node open")
 			testenv.Eventually(t, "the member knows", func() bool {
@@ -248,4 +237,40 @@ func TestOtherHistoryIsNeverReady(t *testing.T) {
 			require.Equal(t, int(cli.ExitDivergence), alone.process.Wait(t, testenv.Timeout))
 		})
 	}
+}
+
+// fork gives the first member some writes that the others lack, and gives the others their own. It returns the
+// first member, which is down.
+func (n *network) fork(lost, later int) *machine {
+	alone, restored := n.machines[0], n.machines[1]
+	data := filepath.Join(restored.home, "data")
+	n.stop(n.machines[1:]...)
+	require.NoError(n.t, exec.Command("cp", "-a", data, data+"-copy").Run())
+	n.start(restored)
+	n.write(lost, 100)
+	n.stop(alone, restored)
+	require.NoError(n.t, os.RemoveAll(data))
+	require.NoError(n.t, os.Rename(data+"-copy", data))
+	n.start(n.machines[1:]...)
+	n.write(later, 100)
+	return alone
+}
+
+// TestShortForkAfterRecovery: the log is recovered from the member with the lost writes. The others agree with
+// each other, and their logs are too short for the recovery's digest. They stop all the same.
+func TestShortForkAfterRecovery(t *testing.T) {
+	testenv.Shard(t, "disks")
+	n := newNetwork(t, "raft")
+	alone := n.fork(30, 3)
+	n.Agree(n.Nodes[1:]...)
+	n.stop(n.machines[1:]...)
+	_, apply := n.Propose(alone.member.RecoveryStatus()...)
+	for _, m := range n.machines {
+		n.Must(apply(m.member, "--yes")...)
+	}
+	n.start(n.machines...)
+	for _, m := range n.machines[1:] {
+		require.Equal(t, int(cli.ExitDivergence), m.process.Wait(t, testenv.Timeout))
+	}
+	n.write(1, 100)
 }
