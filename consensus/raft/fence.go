@@ -62,10 +62,13 @@ func (d *driver) fenced(m *raftpb.Message) bool {
 	case raftpb.MsgTimeoutNow:
 		return fence != nil
 	case raftpb.MsgApp:
-		if d.log.unplaced() && d.install == nil {
+		// The member waits until the snapshot is installed. If it took entries meanwhile, the leader would
+		// never send a newer snapshot, which it needs once the others have trimmed the missing entries.
+		waits := d.log.unplaced() || fence != nil && d.install != nil && d.log.last == 0
+		if waits && (d.install == nil || d.install.unserved != nil) {
 			d.post(&raftpb.Message{Type: raftpb.MsgSnapStatus.Enum(), From: new(d.self), To: new(m.GetFrom())})
 		}
-		return d.log.unplaced()
+		return waits
 	default:
 		return false
 	}

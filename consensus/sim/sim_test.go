@@ -63,6 +63,7 @@ func TestRareSeeds(t *testing.T) {
 	for seed, about := range map[uint64]string{
 		302:  "a recovery ends within a group of a node that has another log",
 		1552: "a recovery ends after the end of a node that has another log",
+		2570: "the others trim the entries of the raft snapshot that a reset member installs",
 	} {
 		require.NoError(t, sim.Run(sim.Options{Seed: seed}).Err, about)
 	}
