@@ -64,7 +64,8 @@
 // the log up to there, raft's log begins anew after it, and the pending snapshot stays. A newer
 // snapshot replaces a pending one that no peer serves. Or the new leader has more in its raft log,
 // and sends entries instead. The install then ends as soon as this node's raft log has all missing
-// entries, which are applied from there.
+// entries, which are applied from there. If some were fetched already, and the peers have trimmed the
+// rest, the member asks the leader for a newer snapshot.
 //
 //	0   1   version = 1
 //	1   8   next lsn

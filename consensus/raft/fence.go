@@ -1,9 +1,6 @@
 package raft
 
-import (
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
-)
+import "go.etcd.io/raft/v3/raftpb"
 
 // A member whose store was lost (store.Reset) still knows its term and its last entry. It votes as if its
 // log still ended with that entry, so each leader has all entries that the member has acknowledged
@@ -62,21 +59,11 @@ func (d *driver) fenced(m *raftpb.Message) bool {
 	case raftpb.MsgTimeoutNow:
 		return fence != nil
 	case raftpb.MsgApp:
-		// The member waits until the snapshot is installed. If it took entries meanwhile, the leader would
-		// never send a newer snapshot, which it needs once the others have trimmed the missing entries.
-		waits := d.log.unplaced() || fence != nil && d.install != nil && d.log.last == 0
-		if waits && (d.install == nil || d.install.unserved != nil) {
-			d.post(&raftpb.Message{Type: raftpb.MsgSnapStatus.Enum(), From: new(d.self), To: new(m.GetFrom())})
+		if d.log.unplaced() && d.install == nil {
+			d.askForSnapshot(m.GetFrom())
 		}
-		return waits
+		return d.log.unplaced()
 	default:
 		return false
-	}
-}
-
-// place sends a snapshot to an unplaced member, which has asked for it by a MsgSnapStatus.
-func (d *driver) place(member uint64) {
-	if snapshot, err := d.log.Snapshot(); err == nil && d.role == raft.StateLeader {
-		d.post(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(d.self), To: new(member), Term: new(d.term), Snapshot: snapshot})
 	}
 }

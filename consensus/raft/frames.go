@@ -35,7 +35,7 @@ func (d *driver) message(from *leader.Peer, body []byte) error {
 	switch {
 	case !d.heeds(d.peers[from.ID], m), d.fenced(m):
 	case m.GetType() == raftpb.MsgSnapStatus:
-		d.place(from.ID)
+		d.sendSnapshot(from.ID)
 	case m.GetType() == raftpb.MsgSnap:
 		return d.snapshot(from.ID, m)
 	case m.GetType() == raftpb.MsgReadIndex:

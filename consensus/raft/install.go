@@ -1,9 +1,11 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
@@ -65,6 +67,9 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	case d.rebase != nil:
 	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || known:
 		d.step(m) // raft does not restore it
+		if i != nil && !i.fetch && !i.needless && errors.Is(i.unserved, consensus.ErrTrimmed) && in.index > i.index && at.next > i.next {
+			d.replaceInstall(in)
+		}
 	case d.opts.Fetcher == nil:
 		return fmt.Errorf("%w: a snapshot is needed, and there is no fetcher", consensus.ErrInvalid)
 	case i == nil:
@@ -74,11 +79,30 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	case in.index <= i.index && at.next <= p.Next:
 		d.rebase = &rebase{entryID: in.entryID, message: m}
 	case in.index > i.index && at.next >= i.next && i.unserved != nil, in.index < i.index:
-		d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "index", in.index, "lsn", at.next, "from", d.node.Name(from), "instead", i.index, "err", i.unserved)
-		in.after, in.unserved, in.since = i.after, i.unserved, i.since
-		d.install = in
+		d.replaceInstall(in)
 	}
 	return nil
+}
+
+// replaceInstall gives up the pending snapshot for another one. The fetched entries stay.
+func (d *driver) replaceInstall(in *incoming) {
+	i := d.install
+	d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "index", in.index, "lsn", in.next, "from", d.node.Name(in.from), "instead", i.index, "err", i.unserved)
+	in.after, in.unserved, in.since = i.after, i.unserved, i.since
+	d.install = in
+}
+
+// askForSnapshot is for a member that needs a snapshot although the leader's raft log has all entries that
+// it lacks. The raft library sends no MsgSnapStatus to peers, so that type is free for the request.
+func (d *driver) askForSnapshot(lead uint64) {
+	d.post(&raftpb.Message{Type: raftpb.MsgSnapStatus.Enum(), From: new(d.self), To: new(lead)})
+}
+
+// sendSnapshot answers askForSnapshot.
+func (d *driver) sendSnapshot(member uint64) {
+	if snapshot, err := d.log.Snapshot(); err == nil && d.role == raft.StateLeader {
+		d.post(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(d.self), To: new(member), Term: new(d.term), Snapshot: snapshot})
+	}
 }
 
 // planRebase plans a new raft log after the snapshot that is being installed, if all its entries
@@ -167,5 +191,8 @@ func (d *driver) fetched(f *leader.Fetch) {
 	i.after = d.node.Ticks + uint64(d.opts.ElectionTicks)
 	if i.unserved = nil; d.log.position.Next == before.Next {
 		i.unserved = f.Err
+	}
+	if errors.Is(i.unserved, consensus.ErrTrimmed) { // only a log state helps, which must be older than the snapshot
+		d.askForSnapshot(d.leader)
 	}
 }

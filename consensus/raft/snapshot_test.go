@@ -139,6 +139,43 @@ func TestInstallUnserved(t *testing.T) {
 	}
 }
 
+// TestInstallTrimmed: a member has fetched a part of a snapshot. The next leader has a longer raft log, so
+// it sends entries and takes the member for up to date. Then the peers trim the snapshot's entries. Their
+// log states are all newer than that snapshot, so the member must get a newer one.
+func TestInstallTrimmed(t *testing.T) {
+	s := &stage{t: t}
+	defer s.close()
+	s.start(3, 2)
+	first, other, away := s.actors[0], s.actors[1], s.actors[2]
+	other.driver.opts.KeepEntries = 100
+	s.run(0)
+	for seq := range uint64(7) {
+		s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, seq+1)}})
+		s.run(away.id)
+	}
+	for away.fetch == nil {
+		s.step(first, leader.Inputs{Ticks: 1})
+		s.run(0)
+	}
+	s.fetch(away, first, 3)
+
+	s.step(other, leader.Inputs{Appends: []*leader.Append{s.append(other, 1)}})
+	for range 40 * other.driver.opts.ElectionTicks {
+		s.step(other, leader.Inputs{Ticks: 1})
+		s.step(away, leader.Inputs{Ticks: 1})
+		s.run(first.id)
+		if f := away.fetch; f != nil && f.Next == 8 {
+			away.fetch, f.Err = nil, consensus.ErrTrimmed
+			s.step(away, leader.Inputs{Fetched: f})
+		} else if f != nil {
+			s.fetch(away, other, 0) // instead of a log state
+		}
+	}
+	require.EqualValues(t, 9, other.replica.Position().Next)
+	require.Equal(t, other.replica.Position().Digest, away.replica.Position().Digest)
+	require.Nil(t, away.driver.log.pending)
+}
+
 // TestCache: entries are the same whether they come from memory, the disk, or references.
 func TestCache(t *testing.T) {
 	s := &stage{t: t}
