@@ -62,7 +62,9 @@ func (d *driver) fenced(m *raftpb.Message) bool {
 		if d.log.unplaced() && d.install == nil {
 			d.askForSnapshot(m.GetFrom())
 		}
-		return d.log.unplaced()
+		// The member takes no entries until its snapshot is installed. So the leader keeps sending newer
+		// snapshots, also one of version 1.0, which refuses the request for them.
+		return d.log.unplaced() || fence != nil && d.install != nil && d.log.last == 0
 	default:
 		return false
 	}
