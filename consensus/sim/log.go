@@ -173,7 +173,9 @@ func (n *node) read(timeout time.Duration, done func(consensus.LSN, consensus.Di
 			}
 			digest, err := n.store.DigestAt(tail - 1)
 			n.w.must(err, "%v reads lsn %d", n, tail-1)
-			n.entries(max(n.store.Trimmed()+1, tail-min(tail, 4)), tail)
+			if lo := max(n.store.Trimmed()+1, tail-min(tail, 4)); lo < tail { // the node may have trimmed past the tail by now
+				n.entries(lo, tail)
+			}
 			done(tail, digest, nil)
 		})
 	})

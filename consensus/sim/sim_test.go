@@ -64,6 +64,7 @@ func TestRareSeeds(t *testing.T) {
 		302:  "a recovery ends within a group of a node that has another log",
 		1552: "a recovery ends after the end of a node that has another log",
 		2570: "the others trim the entries of the raft snapshot that a reset member installs",
+		7083: "a node trims past the tail of a read that is under way",
 	} {
 		require.NoError(t, sim.Run(sim.Options{Seed: seed}).Err, about)
 	}
