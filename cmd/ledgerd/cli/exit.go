@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -123,6 +124,9 @@ func isUsage(err error) bool {
 }
 
 func isUnavailable(err error) bool {
+	if request := (*url.Error)(nil); errors.As(err, &request) && request.Timeout() { // os.IsTimeout does not unwrap
+		return true
+	}
 	return errors.Is(err, listen.ErrListen) || errors.As(err, new(*net.OpError)) || os.IsTimeout(err)
 }
 

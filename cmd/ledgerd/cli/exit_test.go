@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -45,4 +46,9 @@ func TestExplainUnknownNode(t *testing.T) {
 	err := explainUnknownNode(fmt.Errorf("%w: n5: unavailable: remote error: tls: bad certificate", errNotReconfigured))
 	require.ErrorContains(t, err, "peer.bootstrap")
 	require.Equal(t, ExitUnchanged, CodeOf(err))
+}
+
+func TestFrozenNodeIsUnavailable(t *testing.T) {
+	timeout := &url.Error{Op: "Post", URL: "http://127.0.0.1:8545", Err: os.ErrDeadlineExceeded}
+	require.Equal(t, ExitUnavailable, CodeOf(fmt.Errorf("ask the node: %w", timeout)))
 }
