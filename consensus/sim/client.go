@@ -94,7 +94,7 @@ func (c *client) append() {
 			c.w.fail("client %d did nothing wrong, and %v refuses %v: %v", c.id, n, rec.ID, err)
 		case errors.Is(err, consensus.ErrExpired) && !errors.Is(err, consensus.ErrUnknownFate):
 			// The record is surely not in the log, so its content may go into a new one.
-			c.may, c.rec.NotAfter = false, 0
+			c.may, c.rec = false, consensus.Record{App: rec.App, ID: rec.ID, Payload: rec.Payload}
 			c.w.after(0, c.append)
 			return
 		case errors.Is(err, consensus.ErrUnknownFate) && !c.w.chance(0.15), !c.w.chance(0.15), c.w.calm:

@@ -261,8 +261,9 @@ type operator struct {
 	recent  []signed
 	open    []consensus.Request // that somebody tried to seal, and whose Seal may still be ordered
 
-	recovering bool // a quorum is lost, and the log is not recovered yet
-	recovery   *consensus.SignedRecovery
+	recovering   bool // a quorum is lost, and the log is not recovered yet
+	recovery     *consensus.SignedRecovery
+	tookPromises bool // the recovery has entries that no survivor within reach had applied
 }
 
 type signed struct {

@@ -95,9 +95,17 @@ func (o *operator) recover(nodes []*node) {
 		return order
 	})
 	all := slices.Clone(reached)
-	reached = slices.DeleteFunc(reached, func(s *survivor) bool {
+	for _, s := range reached {
 		s.n.missed = s != reached[0] && (few || w.chance(0.2))
-		if s.n.missed {
+	}
+	// The runbook also forbids leaving a quorum out of reach. There can be one if a switch has followed the disaster.
+	last := w.check.segs[len(w.check.segs)-1]
+	lives := !last.Spec.Quorums.Hosted && last.Spec.MayOrder(last.Spec.SetOf(func(m consensus.Member) bool {
+		n := o.node(m)
+		return (n.missed || n.server) && w.check.keepsDisk(last, m)
+	}))
+	reached = slices.DeleteFunc(reached, func(s *survivor) bool {
+		if s.n.missed = s.n.missed && !lives; s.n.missed {
 			w.must(s.store.Close(), "%v closes its store", s.n)
 		}
 		return s.n.missed
@@ -112,6 +120,7 @@ func (o *operator) recover(nodes []*node) {
 			w.fail("the recovery goes up to lsn %d, and %v holds the log up to %d", r.Base-1, s.n, s.at.Next-1)
 		}
 	}
+	o.tookPromises = held < r.Base
 	w.check.cut(r.Recovery, min(held, r.Base))
 	if next := r.Segment(); next.Spec.Quorums.Hosted {
 		w.must(reached[0].n.hosted(next).Create(timeless{}, next), "the operator creates epoch %d", next.Epoch)
@@ -322,12 +331,14 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 	w := n.w
 	w.stats.Recovered++
 	n.openStore()
+	outvoted := n.missed && w.operator.tookPromises // a quorum may have chosen other entries than the promised ones
 	n.missed = false
 	n.durable = min(n.durable, r.Epoch-1)
 	plan, err := n.store.PlanRecovery(r)
-	again := errors.Is(err, consensus.ErrTrimmed) || errors.Is(err, consensus.ErrDiverged) && plan.Dead.Spec.Quorums.Hosted && w.sequence(plan.Dead).forked
+	hosted := plan.Dead.Spec.Quorums.Hosted
+	again := errors.Is(err, consensus.ErrTrimmed) || errors.Is(err, consensus.ErrDiverged) && (hosted && w.sequence(plan.Dead).forked || !hosted && outvoted)
 	if again || n.store.Next() < r.Base && errors.Is(err, consensus.ErrInvalid) {
-		// Either the log was trimmed too far, or has frames that the backing store has replaced, and the
+		// Either the log was trimmed too far, or is another log than the recovered one, and the
 		// node starts again with an empty disk. Or the log has not reached the dead segment, and the node
 		// gets the recovery from its peers.
 		w.must(n.store.Close(), "%v closes its store", n)

@@ -64,7 +64,10 @@ func TestRareSeeds(t *testing.T) {
 		302:  "a recovery ends within a group of a node that has another log",
 		1552: "a recovery ends after the end of a node that has another log",
 		2570: "the others trim the entries of the raft snapshot that a reset member installs",
+		3959: "a recovery takes over a vote that was not chosen, and a node with the chosen entry returns",
 		7083: "a node trims past the tail of a read that is under way",
+		9718: "a switch gives the network a live quorum between a disaster and its recovery",
+		9934: "a member repeats an observer's expired record just before it leaves",
 	} {
 		require.NoError(t, sim.Run(sim.Options{Seed: seed}).Err, about)
 	}
