@@ -32,7 +32,7 @@
 //     MaxLag entries behind.
 //  8. While a snapshot is being installed, only fetched entries are applied, in the order of the
 //     log. The pending snapshot is stored, so this holds across a restart. Meanwhile the node
-//     votes and acknowledges according to its raft log, but does not campaign.
+//     votes and acknowledges according to its raft log. It leads only to pass that log on.
 //  9. A consistent read waits for the commit index of a leader that has committed in its term. A
 //     quorum was still in that term after the read had begun (reads.go).
 //  10. A member whose store was lost votes only for a candidate whose log is as up to date as its own

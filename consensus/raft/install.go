@@ -57,15 +57,13 @@ func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	case at.next <= p.Next && !d.log.had(at):
 		return fmt.Errorf("%w: snapshot at raft index %d has digest %v before lsn %d, here it is another", consensus.ErrCorrupt, meta.GetIndex(), at.digest, at.next)
 	}
-	term, err := d.log.Term(meta.GetIndex())
-	known := err == nil && term == meta.GetTerm()
 	in := &incoming{pendingSnapshot: pendingSnapshot{entryID{meta.GetIndex(), meta.GetTerm()}, at, p.Next}, from: from, message: m}
 	if d.log.unplaced() {
 		in.since = d.seg.Base // as if its entries had been fetched
 	}
 	switch {
 	case d.rebase != nil:
-	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || known:
+	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || d.log.has(in.entryID):
 		d.step(m) // raft does not restore it
 		if i != nil && !i.fetch && !i.needless && errors.Is(i.unserved, consensus.ErrTrimmed) && in.index > i.index && at.next > i.next {
 			d.replaceInstall(in)
@@ -112,7 +110,7 @@ func (d *driver) planRebase() {
 	if i == nil || !i.fetched || d.rebase != nil {
 		return
 	}
-	if term, err := d.log.Term(i.index); err != nil || term != i.term {
+	if !d.log.has(i.entryID) {
 		d.rebase = &rebase{entryID: i.entryID, message: i.message, last: true}
 	}
 }
@@ -171,8 +169,7 @@ func (d *driver) outgrown(i *incoming) bool {
 	if p.Next != i.since || d.log.compacted.index > p.Applied || d.commit < i.index {
 		return false
 	}
-	term, err := d.log.Term(i.index)
-	return err == nil && term == i.term
+	return d.log.has(i.entryID)
 }
 
 func (d *driver) fetched(f *leader.Fetch) {

@@ -11,7 +11,7 @@ import (
 //
 //   - Its disk hangs: a write has been in progress for long. A leader proposes nothing until the
 //     write ends, but its heartbeats keep the others from electing another leader.
-//   - Its application lags.
+//   - Its application lags, or it is installing a snapshot.
 
 // fitness hands the lead over if another member is fitter. During a transfer, raft takes no
 // proposals, and gives up after an election timeout. The next attempt comes several election
@@ -37,7 +37,7 @@ func (d *driver) hangs() bool {
 	return d.writing != nil && d.node.Ticks-d.begun > uint64(d.opts.ElectionTicks)
 }
 
-func (d *driver) lags() bool { return d.lag() > d.opts.MaxLag }
+func (d *driver) lags() bool { return d.install != nil || d.lag() > d.opts.MaxLag }
 
 func (d *driver) lag() uint64 {
 	unapplied := uint64(0)
@@ -87,10 +87,10 @@ const maxSkipped = 3
 // A node whose application lags leaves campaigns to others, but not for ever: all applications may
 // lag, or only this node's raft log may have certain entries. The node then leads until it can hand
 // over, which first brings the next leader up to date. A node whose disk hangs never campaigns,
-// because it could not store its own vote. Nor does a node that is installing a snapshot, because a
-// quorum without it has the entries that it lacks. Nor does a node with a fence.
+// because it could not store its own vote. Nor does a node with a fence. A node that is installing a
+// snapshot counts as lagging once its raft log has reached the snapshot; before that it cannot win.
 func (d *driver) fit() bool {
-	if d.install != nil || d.hangs() || d.log.fence != nil || d.log.unplaced() {
+	if i := d.install; i != nil && !d.log.has(i.entryID) || d.hangs() || d.log.fence != nil || d.log.unplaced() {
 		return false
 	}
 	if len(d.voters) == 1 || !d.lags() || d.refused >= maxSkipped {

@@ -139,14 +139,13 @@ func TestInstallUnserved(t *testing.T) {
 	}
 }
 
-// TestInstallTrimmed: a member has fetched a part of a snapshot. The next leader has a longer raft log, so
-// it sends entries and takes the member for up to date. Then the peers trim the snapshot's entries. Their
-// log states are all newer than that snapshot, so the member must get a newer one.
-func TestInstallTrimmed(t *testing.T) {
-	s := &stage{t: t}
-	defer s.close()
+// halfInstalled returns three members with a log of seven entries. The last member has fetched three of them
+// for a snapshot of the first, which leads. The second member keeps its whole raft log.
+func halfInstalled(t *testing.T) (s *stage, first, other, away *actor) {
+	s = &stage{t: t}
+	t.Cleanup(s.close)
 	s.start(3, 2)
-	first, other, away := s.actors[0], s.actors[1], s.actors[2]
+	first, other, away = s.actors[0], s.actors[1], s.actors[2]
 	other.driver.opts.KeepEntries = 100
 	s.run(0)
 	for seq := range uint64(7) {
@@ -158,7 +157,42 @@ func TestInstallTrimmed(t *testing.T) {
 		s.run(0)
 	}
 	s.fetch(away, first, 3)
+	return s, first, other, away
+}
 
+// TestInstallWithLongestLog: a member that is installing a snapshot acknowledges an entry that only the
+// leader has, and the leader is lost. Nobody else can win the election, so the member leads and hands over.
+func TestInstallWithLongestLog(t *testing.T) {
+	s, first, other, away := halfInstalled(t)
+	without := func(down *actor) {
+		for range 40 * away.driver.opts.ElectionTicks {
+			for _, a := range s.actors {
+				if a != down {
+					s.step(a, leader.Inputs{Ticks: 1})
+				}
+			}
+			s.run(down.id)
+		}
+	}
+	s.step(other, leader.Inputs{Appends: []*leader.Append{s.append(other, 1)}})
+	without(first)
+	require.EqualValues(t, 9, other.replica.Position().Next)
+
+	s.open(first)
+	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 8)}})
+	without(other)
+	require.NotNil(t, away.driver.install)
+	require.EqualValues(t, 10, first.replica.Position().Next)
+	kept, err := first.store.DigestAt(8)
+	require.NoError(t, err)
+	require.Equal(t, other.replica.Position().Digest, kept)
+}
+
+// TestInstallTrimmed: a member has fetched a part of a snapshot. The next leader has a longer raft log, so
+// it sends entries and takes the member for up to date. Then the peers trim the snapshot's entries. Their
+// log states are all newer than that snapshot, so the member must get a newer one.
+func TestInstallTrimmed(t *testing.T) {
+	s, first, other, away := halfInstalled(t)
 	s.step(other, leader.Inputs{Appends: []*leader.Append{s.append(other, 1)}})
 	for range 40 * other.driver.opts.ElectionTicks {
 		s.step(other, leader.Inputs{Ticks: 1})

@@ -636,6 +636,12 @@ func (s *storage) had(at place) bool {
 	return err != nil || digest == at.digest
 }
 
+// has reports whether the raft log has an entry, or begins right after it.
+func (s *storage) has(e entryID) bool {
+	term, err := s.Term(e.index)
+	return err == nil && term == e.term
+}
+
 // Snapshot implements raft.Storage. It returns this node's position. The entries are left to the
 // Fetcher.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {

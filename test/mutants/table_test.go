@@ -364,11 +364,11 @@ var table = []mutant{
 		test: "TestNoBetterDisk",
 	},
 	{
-		id: "raft-8", bug: "a node campaigns while it installs a snapshot",
+		id: "raft-8", bug: "a node that installs a snapshot never campaigns, although nobody else can win",
 		file: "consensus/raft/lead.go",
-		old:  `if d.install != nil || d.hangs() ||`,
-		new:  `if d.hangs() ||`,
-		test: "TestInstallUnserved",
+		old:  `i != nil && !d.log.has(i.entryID) ||`,
+		new:  `i != nil ||`,
+		test: "TestInstallWithLongestLog",
 	},
 	{
 		id: "raft-8b", bug: "after a restart, a node has forgotten that it was installing a snapshot",
