@@ -168,7 +168,7 @@ func (d *driver) Step(in leader.Inputs) (act leader.Actions, err error) {
 		}
 	}
 	d.startFetch()
-	d.act.Send, d.act.Wake = d.node.Send(d.lag(), d.hangs()), d.node.Wake()
+	d.act.Send, d.act.Wake = d.node.Send(d.reportedLag(), d.hangs()), d.node.Wake()
 	return d.act, nil
 }
 

@@ -62,8 +62,8 @@ func (d *driver) fenced(m *raftpb.Message) bool {
 		if d.log.unplaced() && d.install == nil {
 			d.askForSnapshot(m.GetFrom())
 		}
-		// The member takes no entries until its snapshot is installed. So the leader keeps sending newer
-		// snapshots, also one of version 1.0, which refuses the request for them.
+		// The member takes no entries until its snapshot is installed. A leader of version 1.0 refuses the
+		// request for a newer snapshot, but then sends one as soon as it has compacted its raft log.
 		return d.log.unplaced() || fence != nil && d.install != nil && d.log.last == 0
 	default:
 		return false

@@ -37,7 +37,15 @@ func (d *driver) hangs() bool {
 	return d.writing != nil && d.node.Ticks-d.begun > uint64(d.opts.ElectionTicks)
 }
 
-func (d *driver) lags() bool { return d.install != nil || d.lag() > d.opts.MaxLag }
+func (d *driver) lags() bool { return d.reportedLag() > d.opts.MaxLag }
+
+// reportedLag is the lag in this node's frames. During an install it is too large for a leader.
+func (d *driver) reportedLag() uint64 {
+	if d.install != nil {
+		return max(d.lag(), d.opts.MaxLag+1)
+	}
+	return d.lag()
+}
 
 func (d *driver) lag() uint64 {
 	unapplied := uint64(0)

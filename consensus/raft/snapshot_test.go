@@ -177,6 +177,8 @@ func TestInstallWithLongestLog(t *testing.T) {
 	s.step(other, leader.Inputs{Appends: []*leader.Append{s.append(other, 1)}})
 	without(first)
 	require.EqualValues(t, 9, other.replica.Position().Next)
+	other.driver.appLag = other.driver.opts.MaxLag + 1
+	require.Zero(t, other.driver.fitter(), "nobody hands the lead to a member that would refuse it")
 
 	s.open(first)
 	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 8)}})
