@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/store"
 )
 
 // mix says how much a run has of everything. Each seed draws its own mix. Some runs have much of
@@ -261,9 +262,9 @@ type operator struct {
 	recent  []signed
 	open    []consensus.Request // that somebody tried to seal, and whose Seal may still be ordered
 
-	recovering   bool // a quorum is lost, and the log is not recovered yet
-	recovery     *consensus.SignedRecovery
-	tookPromises bool // the recovery has entries that no survivor within reach had applied
+	recovering bool // a quorum is lost, and the log is not recovered yet
+	recovery   *consensus.SignedRecovery
+	applied    store.Position // the end of the longest log from which the recovery was proposed
 }
 
 type signed struct {

@@ -115,12 +115,13 @@ func (o *operator) recover(nodes []*node) {
 	o.recovery = &r
 	held := consensus.LSN(1) // the first LSN that no survivor within reach has applied
 	for _, s := range reached {
-		held = max(held, s.at.Next)
+		if s.at.Next >= held {
+			held, o.applied = s.at.Next, s.at
+		}
 		if s.at.Next > r.Base {
 			w.fail("the recovery goes up to lsn %d, and %v holds the log up to %d", r.Base-1, s.n, s.at.Next-1)
 		}
 	}
-	o.tookPromises = held < r.Base
 	w.check.cut(r.Recovery, min(held, r.Base))
 	if next := r.Segment(); next.Spec.Quorums.Hosted {
 		w.must(reached[0].n.hosted(next).Create(timeless{}, next), "the operator creates epoch %d", next.Epoch)
@@ -331,7 +332,7 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 	w := n.w
 	w.stats.Recovered++
 	n.openStore()
-	outvoted := n.missed && w.operator.tookPromises // a quorum may have chosen other entries than the promised ones
+	outvoted := n.missed && n.contradictsPromises(r.Recovery)
 	n.missed = false
 	n.durable = min(n.durable, r.Epoch-1)
 	plan, err := n.store.PlanRecovery(r)
@@ -373,6 +374,15 @@ func (n *node) recover(r consensus.SignedRecovery, member bool) {
 		w.check.stored(n)
 	}
 	w.must(n.store.Close(), "%v closes its store", n)
+}
+
+// contradictsPromises reports whether the node's log differs from a recovered one only in the entries that
+// the survivors had promised and not applied. A quorum may have chosen others in their place.
+func (n *node) contradictsPromises(r consensus.Recovery) bool {
+	applied := n.w.operator.applied
+	before, err := n.store.DigestAt(applied.Next - 1)
+	after, errAfter := n.store.DigestAt(r.Base - 1)
+	return err == nil && errAfter == nil && before == applied.Digest && after != r.Digest
 }
 
 // salvageable returns the promised items with which a stopped member reaches a recovery's base.
