@@ -106,11 +106,7 @@ func (d *driver) sendSnapshot(member uint64) {
 // planRebase plans a new raft log after the snapshot that is being installed, if all its entries
 // have been fetched and the present raft log does not continue it. No write may be under way.
 func (d *driver) planRebase() {
-	i := d.install
-	if i == nil || !i.fetched || d.rebase != nil {
-		return
-	}
-	if !d.log.has(i.entryID) {
+	if i := d.install; i != nil && i.fetched && d.rebase == nil && !d.log.has(i.entryID) {
 		d.rebase = &rebase{entryID: i.entryID, message: i.message, last: true}
 	}
 }
@@ -166,10 +162,7 @@ func (d *driver) startFetch() {
 // index.
 func (d *driver) outgrown(i *incoming) bool {
 	p := d.log.position
-	if p.Next != i.since || d.log.compacted.index > p.Applied || d.commit < i.index {
-		return false
-	}
-	return d.log.has(i.entryID)
+	return p.Next == i.since && d.log.compacted.index <= p.Applied && d.commit >= i.index && d.log.has(i.entryID)
 }
 
 func (d *driver) fetched(f *leader.Fetch) {
