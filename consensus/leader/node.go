@@ -73,7 +73,7 @@ type Peer struct {
 	ID      uint64
 	Place   int    // in Spec.Nodes
 	Applied uint64 // the engine's position
-	Lag     uint64 // entries by which its application lags
+	Lag     uint64 // entries by which its application lags, or LagInstalling
 	Hangs   bool   // a write to its disk takes longer than an election timeout
 
 	heard uint64        // tick of the last frame, plus one; 0: none yet
@@ -83,6 +83,10 @@ type Peer struct {
 	clock reading       // its wall clock
 	read  uint64        // tick of that reading, plus one; 0: there is none
 }
+
+// LagInstalling is the lag of a member that is installing a snapshot. It is not a flag of the frame,
+// because version 1.0 refuses unknown flags.
+const LagInstalling = ^uint64(0)
 
 type outgoing struct {
 	to *Peer

@@ -140,3 +140,9 @@ func TestAnsweredAppendsAreNotQueued(t *testing.T) {
 	n.finish(a, 0, nil)
 	require.Zero(t, n.Status(0, false).Queued)
 }
+
+func TestStatusOfInstallingMember(t *testing.T) {
+	s := Status{Nodes: []NodeStatus{{recent: true, lag: 7}, {recent: true, lag: LagInstalling}}}
+	require.Equal(t, "7 to execute, clock 0s", s.members()[0].Detail)
+	require.Equal(t, "installing a snapshot, clock 0s", s.members()[1].Detail)
+}

@@ -107,6 +107,8 @@ func (s *Status) members() []consensus.MemberStatus {
 		switch clock := m.clockOffset.Round(time.Millisecond); {
 		case m.recent && m.server:
 			all[i].Detail = fmt.Sprintf("clock %v", clock)
+		case m.recent && m.lag == LagInstalling:
+			all[i].Detail = fmt.Sprintf("installing a snapshot, clock %v", clock)
 		case m.recent:
 			all[i].Detail = fmt.Sprintf("%d to execute, clock %v", m.lag, clock)
 		}

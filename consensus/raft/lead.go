@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+
+	"ledgerd/consensus/leader"
 )
 
 // A leader hands the lead over, and a member does not campaign, in these cases:
@@ -42,7 +44,7 @@ func (d *driver) lags() bool { return d.reportedLag() > d.opts.MaxLag }
 // reportedLag is the lag in this node's frames. During an install it is too large for a leader.
 func (d *driver) reportedLag() uint64 {
 	if d.install != nil {
-		return max(d.lag(), d.opts.MaxLag+1)
+		return leader.LagInstalling
 	}
 	return d.lag()
 }
@@ -78,7 +80,7 @@ func (d *driver) fitter() uint64 {
 		return 0
 	}
 	if stuck && len(current) == 0 {
-		current = able
+		current = slices.DeleteFunc(able, func(id uint64) bool { return d.peers[id].Lag == leader.LagInstalling })
 	}
 	if len(current) == 0 {
 		return 0

@@ -179,6 +179,12 @@ func TestInstallWithLongestLog(t *testing.T) {
 	require.EqualValues(t, 9, other.replica.Position().Next)
 	other.driver.appLag = other.driver.opts.MaxLag + 1
 	require.Zero(t, other.driver.fitter(), "nobody hands the lead to a member that would refuse it")
+	stuck := *other.driver // its disk hangs, and the third member is back but lags
+	stuck.writing, stuck.begun = &write{}, 0
+	back := *stuck.peers[away.id].Peer
+	back.Lag = stuck.opts.MaxLag + 1
+	stuck.peers = map[uint64]*peer{away.id: stuck.peers[away.id], first.id: {Peer: &back}}
+	require.Equal(t, first.id, stuck.fitter(), "although the installing member has the longer log")
 
 	s.open(first)
 	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 8)}})

@@ -19,7 +19,7 @@ var roles = map[raft.StateType]string{
 
 // Status implements leader.Driver.
 func (d *driver) Status() *leader.Status {
-	s := d.node.Status(d.lag(), d.hangs())
+	s := d.node.Status(d.reportedLag(), d.hangs())
 	s.Role, s.Term, s.Committed, s.Elections = roles[d.role], d.term, d.commit, d.elections
 	if i := d.install; i != nil {
 		s.Installing, s.Awaits, s.Missing = true, i.next, i.unserved

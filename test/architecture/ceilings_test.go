@@ -24,7 +24,7 @@ var (
 	maxLines = map[string]int{
 		"apps":      56_800,
 		"cmd":       8_800,
-		"consensus": 46_700,
+		"consensus": 46_800,
 		"contracts": 500,
 		"ledger":    23_700,
 		"node":      23_900,
