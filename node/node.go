@@ -97,6 +97,7 @@ type Node struct {
 	stopped  bool       // the node only reads its data (stopped.go)
 	isCopy   bool       // the data are a copy to look at (see frozen)
 	failed   chan error // has the error that ends Run
+	caughtUp chan struct{}
 	closers  []func() error
 
 	// The parts, in the order in which they open.
@@ -241,7 +242,10 @@ func newNode(opts Options) *Node {
 	if opts.Fatal == nil {
 		opts.Fatal = func(err error) { panic(err) }
 	}
-	return &Node{opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: engine.NewClock(nil, opts.Logger)}
+	return &Node{
+		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), clock: engine.NewClock(nil, opts.Logger),
+		failed: make(chan error, 1), caughtUp: make(chan struct{}),
+	}
 }
 
 // fail makes Run return err.
@@ -447,7 +451,9 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 		defer openPorts()
 		err := n.catchUp(ctx)
 		replayed()
-		if err != nil && ctx.Err() != nil {
+		if err == nil {
+			close(n.caughtUp)
+		} else if ctx.Err() != nil {
 			return nil // the node was stopped before it had caught up
 		}
 		if err == nil && n.opts.Prepare != nil {

@@ -110,6 +110,10 @@ func (n *Node) Memory() *port.Memory { return n.budget }
 // Metrics returns the registry of the node's metrics.
 func (n *Node) Metrics() prometheus.Registerer { return n.registry }
 
+// CaughtUp returns a channel that Run closes once the node has applied the entries that the log had at
+// the start. The ports may serve clients earlier.
+func (n *Node) CaughtUp() <-chan struct{} { return n.caughtUp }
+
 // Service returns an open service, or nil.
 func (n *Node) Service(name string) Runner { return n.runners[name] }
 

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -26,15 +27,20 @@ import (
 //	any other, with rpc.latest = "network"   their heads
 //
 // The types of a method's parameters say where it names blocks, so a new method needs no entry here.
+//
+// A starting node may also lack blocks that it has shown before, because a crash or a repair has set its
+// ledger back. Until it has caught up, it does not claim that a hash is unknown.
 
 const (
 	// A call waits for a block that no node has yet, if it is one of the next nearBlocks. The wait
 	// ends blockWait after the arrival of the request.
 	nearBlocks = 2
 	blockWait  = 500 * time.Millisecond
+	// startWait bounds the wait for Options.CaughtUp, from the arrival of the request.
+	startWait = 5 * time.Second
 )
 
-// catchUp is the jsonrpc.Hook of a node in a network.
+// catchUp is the jsonrpc.Hook of a node.
 type catchUp struct {
 	*node
 	methods func() map[string]needs   // made at the first call, when all packages have added their methods
@@ -107,6 +113,17 @@ func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 
 func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	need := c.methods()[method]
+	if need.byHash && c.starting() {
+		if result, err := next(ctx, params); err == nil && !isNothing(result) {
+			return result, nil
+		}
+		if err := c.awaitStart(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if !c.pool.Networked() {
+		return next(ctx, params)
+	}
 	if q, ok := c.query(method, params); ok && q.Senders != nil { // a client would sign with a used nonce
 		if err := c.pool.Current(ctx, q); err != nil {
 			return nil, err
@@ -138,6 +155,26 @@ func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMess
 	}
 	c.sync(ctx, q)
 	return next(ctx, params)
+}
+
+func (c *catchUp) starting() bool {
+	select {
+	case <-c.opts.CaughtUp:
+		return false
+	default:
+		return c.opts.CaughtUp != nil
+	}
+}
+
+func (c *catchUp) awaitStart(ctx context.Context) error {
+	ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(startWait))
+	defer cancel()
+	select {
+	case <-c.opts.CaughtUp:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("this node is catching up after its start, and has only the blocks up to %d; ask again later, or ask another node", c.backend.CurrentHeader().Number)
+	}
 }
 
 // sync is Pool.Sync. The calls of a batch share one for the heads.

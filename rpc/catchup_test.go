@@ -106,6 +106,24 @@ func TestCallsCatchUpWithOtherNodes(t *testing.T) {
 	require.Equal(t, []txpool.Query{{}, {}, {Hashes: []common.Hash{unknown}}, {All: true}, {Senders: []common.Address{bob.address}}}, queries)
 }
 
+// A node that executes its blocks again, as after a repair, denies no transaction that it has acknowledged.
+func TestStartingNodeDeniesNoHash(t *testing.T) {
+	chain, caughtUp := newChain(t, true), make(chan struct{})
+	s := newService(t, chain, chain.Pool(), nil, Options{CaughtUp: caughtUp}, jsonrpc.Options{})
+	receipt := func(hash common.Hash) string { return askService(t, s, "eth_getTransactionReceipt", hash) }
+	first, second := alice.transfer(0), alice.transfer(1)
+	chain.mine(first)
+	require.Contains(t, receipt(first.Hash()), first.Hash().Hex())
+	require.Contains(t, receipt(second.Hash()), "error: this node is catching up after its start")
+
+	answer := make(chan string)
+	go func() { answer <- receipt(second.Hash()) }()
+	chain.mine(second)
+	close(caughtUp)
+	require.Contains(t, <-answer, second.Hash().Hex())
+	require.Equal(t, "null", receipt(common.Hash{1}))
+}
+
 func TestOrderedAcknowledgement(t *testing.T) {
 	n := startNode(t, Options{Acknowledge: acknowledgeOrdered, SyncTimeout: 20 * time.Millisecond})
 	c, gapped := n.dial(t, "http"), alice.transfer(1)

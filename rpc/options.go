@@ -46,6 +46,8 @@ type Options struct {
 	Reverted func(method string, to *common.Address, input, output []byte)
 	// Network describes this node and its connections to others. Nil: the node has no peers.
 	Network Network
+	// CaughtUp is closed once the node has executed the entries that the log had at its start. Nil: it has.
+	CaughtUp <-chan struct{}
 	// FilterDir is the directory in which filters survive a restart. "": they do not.
 	FilterDir string
 	// Feed has the limits of the feed.

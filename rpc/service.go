@@ -77,9 +77,7 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	requireRights(server)
 	n.register(s.sender)
 	n.registerFrequent(s.sender)
-	if pool.Networked() {
-		server.SetHook(newCatchUp(n).hook)
-	}
+	server.SetHook(newCatchUp(n).hook)
 	server.ExtendTimeout(max(opts.TraceTimeout, opts.SyncTimeout+opts.MaxSyncTimeout))
 	return s, nil
 }

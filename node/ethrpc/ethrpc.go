@@ -94,7 +94,7 @@ func open(n *node.Node, _ port.Port) (_ node.Runner, err error) {
 	}
 	server, logAPI := n.RPC()
 	opts := settings.Options
-	opts.Feed = settings.FeedOptions
+	opts.Feed, opts.CaughtUp = settings.FeedOptions, n.CaughtUp()
 	opts.Version, opts.Logger, opts.Registerer = n.Options().Version, n.Options().Logger.With("part", "rpc"), n.Metrics()
 	if h := n.Options().Home; h != "" {
 		opts.FilterDir = filepath.Join(h.LocalDir(ledger.App), "filters")
