@@ -50,8 +50,12 @@ func (p *powerCut) freeze() (thaw func()) {
 func (p *powerCut) restore(dir string, area *store.EngineArea) error {
 	path := filepath.Join(dir, walFile)
 	saved, crashed := p.wals.LoadAndDelete(path)
-	if signed, err := area.Get([]byte{keySigned}); err != nil || !crashed || signed == nil {
+	if signed, err := area.Get([]byte{keySigned}); err != nil {
 		return err
+	} else if signed == nil { // the log may have blocks from after the crash, which the member will not make again
+		return wipeWAL(dir)
+	} else if !crashed {
+		return nil
 	}
 	stored := cmtstore.NewBlockStore(database{area, keyBlocks, false, new(atomic.Bool)}).Height()
 	wal, end := saved.([]byte), 0
