@@ -28,8 +28,8 @@ import (
 //
 // The types of a method's parameters say where it names blocks, so a new method needs no entry here.
 //
-// A starting node may also lack blocks that it has shown before, because a crash or a repair has set its
-// ledger back. Until it has caught up, it does not claim that a hash is unknown.
+// A starting node, also one without peers, may lack blocks that it has shown before, because a crash or a
+// repair has set its ledger back. So the same calls first wait for Options.CaughtUp.
 
 const (
 	// A call waits for a block that no node has yet, if it is one of the next nearBlocks. The wait
@@ -40,7 +40,7 @@ const (
 	startWait = 5 * time.Second
 )
 
-// catchUp is the jsonrpc.Hook of a node.
+// catchUp has the jsonrpc.Precondition of every node, and the jsonrpc.Hook of a node in a network.
 type catchUp struct {
 	*node
 	methods func() map[string]needs   // made at the first call, when all packages have added their methods
@@ -111,20 +111,45 @@ func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).Number()), BlockHash: r.BlockHash}
 }
 
+// awaitStart delays a call that a starting node could answer wrongly, and refuses it after startWait.
+func (c *catchUp) awaitStart(ctx context.Context, method string, params []json.RawMessage) error {
+	select {
+	case <-c.opts.CaughtUp:
+		return nil
+	default:
+	}
+	if _, needed := queryOf(method, params, false); !needed && !c.lacks(c.methods()[method], params) {
+		return nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(startWait))
+	defer cancel()
+	select {
+	case <-c.opts.CaughtUp:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("this node is catching up after its start, and has only the blocks up to %d; ask again later, or ask another node", c.backend.CurrentHeader().Number)
+	}
+}
+
+// lacks reports whether the parameters name a block or a transaction that is not in this node's chain.
+func (c *catchUp) lacks(need needs, params []json.RawMessage) bool {
+	head := c.backend.CurrentHeader().Number
+	for i, read := range need.blocks[:min(len(need.blocks), len(params))] {
+		if read == nil {
+			continue
+		}
+		ref := read(params[i])
+		if ref.BlockHash != nil && !c.hasUpTo(*ref.BlockHash, head.Uint64()) || ref.BlockNumber != nil && ref.BlockNumber.Int64() > head.Int64() {
+			return true
+		}
+	}
+	var hash common.Hash
+	return need.byHash && len(params) > 0 && hash.UnmarshalJSON(params[0]) == nil && !c.hasUpTo(hash, head.Uint64())
+}
+
 func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	need := c.methods()[method]
-	if need.byHash && c.starting() {
-		if result, err := next(ctx, params); err == nil && !isNothing(result) {
-			return result, nil
-		}
-		if err := c.awaitStart(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if !c.pool.Networked() {
-		return next(ctx, params)
-	}
-	if q, ok := c.query(method, params); ok && q.Senders != nil { // a client would sign with a used nonce
+	if q, ok := queryOf(method, params, c.opts.Latest == latestOfNetwork); ok && q.Senders != nil { // a client would sign with a used nonce
 		if err := c.pool.Current(ctx, q); err != nil {
 			return nil, err
 		}
@@ -157,26 +182,6 @@ func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMess
 	return next(ctx, params)
 }
 
-func (c *catchUp) starting() bool {
-	select {
-	case <-c.opts.CaughtUp:
-		return false
-	default:
-		return c.opts.CaughtUp != nil
-	}
-}
-
-func (c *catchUp) awaitStart(ctx context.Context) error {
-	ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(startWait))
-	defer cancel()
-	select {
-	case <-c.opts.CaughtUp:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("this node is catching up after its start, and has only the blocks up to %d; ask again later, or ask another node", c.backend.CurrentHeader().Number)
-	}
-}
-
 // sync is Pool.Sync. The calls of a batch share one for the heads.
 func (c *catchUp) sync(ctx context.Context, q txpool.Query) {
 	if !q.All && len(q.Senders)+len(q.Hashes) == 0 && c.synced.Load().After(jsonrpc.Arrival(ctx)) {
@@ -188,8 +193,8 @@ func (c *catchUp) sync(ctx context.Context, q txpool.Query) {
 	}
 }
 
-// query returns what a call needs of the other nodes in any case.
-func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query, needed bool) {
+// queryOf returns what a call needs of the other nodes in any case. With strict, every read needs their heads.
+func queryOf(method string, params []json.RawMessage, strict bool) (q txpool.Query, needed bool) {
 	switch method {
 	case "eth_sendRawTransaction", "eth_sendRawTransactionSync": // the pool asks if it has to
 		return q, false
@@ -215,7 +220,7 @@ func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query
 		needed = len(params) > 0 && json.Unmarshal(params[0], &args) == nil
 		return txpool.Query{Senders: []common.Address{args.From}}, needed
 	}
-	return q, c.opts.Latest == latestOfNetwork
+	return q, strict
 }
 
 // awaitBlock waits a bounded time for a block that this node lacks.

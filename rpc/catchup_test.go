@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger/txpool"
@@ -114,7 +115,18 @@ func TestStartingNodeDeniesNoHash(t *testing.T) {
 	first, second := alice.transfer(0), alice.transfer(1)
 	chain.mine(first)
 	require.Contains(t, receipt(first.Hash()), first.Hash().Hex())
-	require.Contains(t, receipt(second.Hash()), "error: this node is catching up after its start")
+	require.NotContains(t, askService(t, s, "eth_getBalance", alice.address, "latest"), "error")
+	require.NoError(t, chain.Pool().Submit(t.Context(), second, time.Now()), "as from the pool's journal")
+	var asking sync.WaitGroup
+	for _, c := range [][]any{
+		{"eth_getTransactionReceipt", second.Hash()}, {"eth_getTransactionByHash", second.Hash()}, {"eth_getBlockReceipts", common.Hash{1}},
+		{"eth_getBlockByNumber", "0x2", false}, {"eth_getLogs", map[string]any{"fromBlock": "0x2"}}, {"eth_getTransactionCount", alice.address, "pending"},
+	} {
+		asking.Go(func() {
+			assert.Contains(t, askService(t, s, c[0].(string), c[1:]...), "error: this node is catching up after its start", c[0])
+		})
+	}
+	asking.Wait()
 
 	answer := make(chan string)
 	go func() { answer <- receipt(second.Hash()) }()

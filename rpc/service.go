@@ -77,7 +77,13 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	requireRights(server)
 	n.register(s.sender)
 	n.registerFrequent(s.sender)
-	server.SetHook(newCatchUp(n).hook)
+	catchUp := newCatchUp(n)
+	if opts.CaughtUp != nil {
+		server.SetPrecondition(catchUp.awaitStart)
+	}
+	if pool.Networked() {
+		server.SetHook(catchUp.hook)
+	}
 	server.ExtendTimeout(max(opts.TraceTimeout, opts.SyncTimeout+opts.MaxSyncTimeout))
 	return s, nil
 }

@@ -276,6 +276,11 @@ func (s *Server) dispatch(ctx context.Context, r *request, c call) (any, error) 
 	if !ok {
 		return nil, errParamsNoArray
 	}
+	if s.precondition != nil {
+		if err := s.precondition(ctx, c.method, params); err != nil {
+			return nil, err
+		}
+	}
 	if s.hook != nil {
 		return s.hook(ctx, c.method, params, method)
 	}

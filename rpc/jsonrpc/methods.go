@@ -70,6 +70,12 @@ func (s *Server) Func(name string) Func { return s.methods[name] }
 // SetHook sets the server's only Hook.
 func (s *Server) SetHook(h Hook) { s.hook = h }
 
+// A Precondition runs before the Hook and the method of each call. It may wait, and its error is the answer.
+type Precondition func(ctx context.Context, method string, params []json.RawMessage) error
+
+// SetPrecondition sets the server's only Precondition.
+func (s *Server) SetPrecondition(p Precondition) { s.precondition = p }
+
 // SetEncoder sets a function that encodes frequent results faster than encoding/json. For all other
 // results, the function returns nil.
 func (s *Server) SetEncoder(encode func(result any) []byte) { s.encode = encode }

@@ -29,6 +29,7 @@ type Server struct {
 	methods       map[string]Func // by the name that clients use
 	subscriptions map[string]Func // by <namespace>_<name>; each returns a Subscription
 	registered    []Method
+	precondition  Precondition
 	hook          Hook                    // nil: none
 	encode        func(any) []byte        // see SetEncoder
 	handlers      map[string]http.Handler // by pattern
