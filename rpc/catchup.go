@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -111,6 +113,9 @@ func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).Number()), BlockHash: r.BlockHash}
 }
 
+// continuesHead matches the methods that choose or check a nonce, or begin a filter at the head.
+var continuesHead = regexp.MustCompile(`_(send\w*Transaction|signTransaction|new\w*Filter)`)
+
 // awaitStart delays a call that a starting node could answer wrongly, and refuses it after startWait.
 func (c *catchUp) awaitStart(ctx context.Context, method string, params []json.RawMessage) error {
 	select {
@@ -118,7 +123,8 @@ func (c *catchUp) awaitStart(ctx context.Context, method string, params []json.R
 		return nil
 	default:
 	}
-	if _, needed := queryOf(method, params, false); !needed && !c.lacks(c.methods()[method], params) {
+	_, needed := queryOf(method, params, c.opts.Latest == latestOfNetwork && strings.HasPrefix(method, "eth_") && method != "eth_syncing")
+	if !needed && !continuesHead.MatchString(method) && !c.lacks(c.methods()[method], params) {
 		return nil
 	}
 	ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(startWait))

@@ -121,9 +121,10 @@ func TestStartingNodeDeniesNoHash(t *testing.T) {
 	for _, c := range [][]any{
 		{"eth_getTransactionReceipt", second.Hash()}, {"eth_getTransactionByHash", second.Hash()}, {"eth_getBlockReceipts", common.Hash{1}},
 		{"eth_getBlockByNumber", "0x2", false}, {"eth_getLogs", map[string]any{"fromBlock": "0x2"}}, {"eth_getTransactionCount", alice.address, "pending"},
+		{"eth_sendRawTransaction", rawOf(bob.transfer(0))}, {"eth_newBlockFilter"},
 	} {
 		asking.Go(func() {
-			assert.Contains(t, askService(t, s, c[0].(string), c[1:]...), "error: this node is catching up after its start", c[0])
+			assert.Contains(t, askService(t, s, c[0].(string), c[1:]...), "this node is catching up after its start", c[0])
 		})
 	}
 	asking.Wait()
