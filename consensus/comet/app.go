@@ -44,7 +44,6 @@ type app struct {
 
 	decided struct { // between FinalizeBlock and Commit
 		height      int64
-		size        int64 // of the transactions
 		block       block
 		misbehavior []abci.Misbehavior
 	}
@@ -206,10 +205,7 @@ func (h head) continues(at store.Position) error {
 // after a crash if the answer was not stored.
 func (a *app) FinalizeBlock(_ context.Context, req *abci.RequestFinalizeBlock) (*abci.ResponseFinalizeBlock, error) {
 	d := &a.decided
-	d.height, d.misbehavior, d.size = req.Height, req.Misbehavior, 0
-	for _, tx := range req.Txs {
-		d.size += int64(len(tx))
-	}
+	d.height, d.misbehavior = req.Height, req.Misbehavior
 	var err error
 	if d.block, err = decodeBlock(req.Txs); err == nil && uint64(req.Height) > a.replica.Applied() {
 		err = d.block.head.continues(a.replica.Position())
@@ -260,7 +256,7 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 		return nil, a.fail(err)
 	}
 	a.committed(d.block, verdicts)
-	if err := a.wal.committed(d.height, d.size); err != nil {
+	if err := a.wal.committed(d.height); err != nil {
 		return nil, a.fail(fmt.Errorf("%w: cut CometBFT's write-ahead log: %w", consensus.ErrEngineFailed, err))
 	}
 	return &abci.ResponseCommit{}, nil

@@ -2,6 +2,7 @@ package comet
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -71,26 +72,31 @@ func writeMark(path string, height int64, flags int) error {
 type walCutter struct {
 	path   string
 	wanted atomic.Bool // the next block cuts the log
-	bytes  int64       // estimate of the log's growth since the last cut
+	limit  int64       // bytes of the log at which it is cut; 0 before the first block
 }
 
-const (
-	// maxWALBytes is more than one block, so that a block which is replayed from the log never cuts it.
-	maxWALBytes    = 32 << 20
-	heightWALBytes = 4 << 10 // estimate of the votes and steps of one height
-)
+// maxWALBytes bounds the log's growth. What the log has at the start does not count, so that a block which
+// is replayed from the log never cuts it.
+const maxWALBytes = 32 << 20
 
-// committed notes a block, and cuts the log if that is due. It runs on the goroutine that writes the
+// committed cuts the log after a block, if that is due. It runs on the goroutine that writes the
 // log, right after the mark of the height was synced. markHeight repairs a crash in between.
-func (c *walCutter) committed(height, blockBytes int64) error {
-	if c.bytes += blockBytes + heightWALBytes; !c.wanted.Swap(false) && c.bytes < maxWALBytes {
+func (c *walCutter) committed(height int64) error {
+	older, err := filepath.Glob(c.path + ".*") // first, because CometBFT may rotate the new mark away
+	if err != nil {
+		return err
+	}
+	var size int64 // it includes the proposals of failed rounds
+	for _, file := range append(older, c.path) {
+		if info, err := os.Stat(file); err == nil {
+			size += info.Size()
+		}
+	}
+	if c.limit = cmp.Or(c.limit, size+maxWALBytes); !c.wanted.Swap(false) && size < c.limit {
 		return nil
 	}
-	c.bytes = 0
-	older, err := filepath.Glob(c.path + ".*") // first, because CometBFT may rotate the new mark away
-	if err == nil {
-		err = writeMark(c.path, height, os.O_CREATE|os.O_TRUNC)
-	}
+	c.limit = maxWALBytes
+	err = writeMark(c.path, height, os.O_CREATE|os.O_TRUNC)
 	for _, file := range older {
 		if err == nil {
 			err = os.RemoveAll(file)
