@@ -38,7 +38,11 @@ type storeNetwork struct {
 func forEngines(t *testing.T, members int, env []string, test func(*testing.T, storeNetwork)) {
 	for _, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		t.Run(engine, func(t *testing.T) {
-			n := storeNetwork{Cluster: process.NewCluster(t, members, "--engine", engine, "--apps", "kv,zookeeper")}
+			args := []string{"--engine", engine, "--apps", "kv,zookeeper"}
+			if engine == "comet" { // on a busy machine, a block of some megabytes needs dozens of rounds by default
+				args = append(args, "--param", "timeout_propose_delta=1s")
+			}
+			n := storeNetwork{Cluster: process.NewCluster(t, members, args...)}
 			n.Env = env
 			n.Start()
 			n.Env = nil
