@@ -316,10 +316,15 @@
 //	              peer address string, zone string,
 //	              data for engines: list of (engine string, data string))
 //	            | log servers: as the members | observers: as the members
-//	            | quorums: copies 4, zones 4, flags 1 (1: only servers are acceptors, 2: hosted)
+//	            | quorums: copies 4, zones 4, flags 1 (1: only servers are acceptors, 2: hosted,
+//	              4: the spec has organisations)
 //	            | administrators: list of (key bytes, name string) | threshold 4
 //	            | banned: list of node key bytes, ascending
 //	            | applications: list of (name string, parameters bytes, rules 4), by ascending name
+//	            | only with flag 4, organisations: list of (name string, four lists of strings:
+//	              nodes, administrators, accounts, inherited organisations,
+//	              clients: list of (name string, certificate string), by ascending name)
+//	            With organisations, the version of a request, segment or recovery is higher by one.
 //
 //	  hash      SHA-256 of "ledgerd/spec/1" 0x00 | spec
 //

@@ -52,7 +52,7 @@ func Recoverable(segments []Segment) []Segment {
 
 // Encode returns the canonical encoding of the recovery.
 func (r Recovery) Encode() []byte {
-	w := &wire.Writer{Buf: []byte{recoveryVersion}}
+	w := &wire.Writer{Buf: []byte{r.Spec.version(recoveryVersion)}}
 	w.Fixed(r.NetworkID[:])
 	w.Uint64(uint64(r.Epoch))
 	w.Uint64(r.Count)
@@ -68,7 +68,7 @@ func (r Recovery) Encode() []byte {
 // ErrInvalid.
 func DecodeRecovery(b []byte) (Recovery, error) {
 	r := &wire.Reader{Rest: b}
-	r.Version(recoveryVersion)
+	readSpec := readVersion(r, recoveryVersion)
 	c := Recovery{
 		NetworkID: NetworkID(r.Digest()),
 		Epoch:     Epoch(r.Uint64()),
@@ -78,7 +78,7 @@ func DecodeRecovery(b []byte) (Recovery, error) {
 		UnixMilli: r.Uint64(),
 		Before:    r.Digest(),
 	}
-	c.Spec = decodeSpec(r)
+	c.Spec = readSpec()
 	if err := r.End(); err != nil {
 		return Recovery{}, fmt.Errorf("recovery: %w", err)
 	}
@@ -167,7 +167,7 @@ func (r Recovery) Follows(dead Segment) error {
 	case dead.Spec.HasNodeKeys() && !r.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}
-	return nil
+	return r.Spec.keepsOrganisations(dead.Spec)
 }
 
 // Authorised returns an ErrInvalid, with the reason, unless s recovers the segment dead and enough

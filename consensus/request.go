@@ -31,7 +31,7 @@ const requestVersion = 8
 
 // Encode returns the canonical encoding of the request.
 func (q Request) Encode() []byte {
-	w := &wire.Writer{Buf: []byte{requestVersion}}
+	w := &wire.Writer{Buf: []byte{q.Spec.version(requestVersion)}}
 	w.Fixed(q.NetworkID[:])
 	w.Uint64(uint64(q.Epoch))
 	w.Uint64(uint64(q.NotAfter))
@@ -53,13 +53,13 @@ func DecodeRequest(b []byte) (Request, error) {
 }
 
 func decodeRequest(r *wire.Reader) (q Request) {
-	r.Version(requestVersion)
+	readSpec := readVersion(r, requestVersion)
 	q.NetworkID = NetworkID(r.Digest())
 	q.Epoch = Epoch(r.Uint64())
 	q.NotAfter = LSN(r.Uint64())
 	q.Expires = r.Uint64()
 	q.Before = r.Digest()
-	q.Spec = decodeSpec(r)
+	q.Spec = readSpec()
 	return q
 }
 
@@ -127,7 +127,7 @@ func (q Request) Follows(seg Segment) error {
 	case seg.Spec.HasNodeKeys() && !q.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}
-	return q.Spec.keepsRules(seg.Spec)
+	return errors.Join(q.Spec.keepsRules(seg.Spec), q.Spec.keepsOrganisations(seg.Spec))
 }
 
 // Check returns an ErrInvalid with all reasons why the request cannot end seg, whoever signs. at is

@@ -39,7 +39,7 @@ func NextSegment(seg Segment, e Entry) (Segment, error) {
 
 // Encode returns the stored form of the segment.
 func (s Segment) Encode() []byte {
-	w := &wire.Writer{Buf: []byte{segmentVersion}}
+	w := &wire.Writer{Buf: []byte{s.Spec.version(segmentVersion)}}
 	w.Fixed(s.Network[:])
 	w.Uint64(uint64(s.Epoch))
 	w.Uint64(s.Recovery)
@@ -54,7 +54,7 @@ func (s Segment) Encode() []byte {
 // DecodeSegment is the strict inverse of Encode. The error is ErrInvalid.
 func DecodeSegment(b []byte) (Segment, error) {
 	r := &wire.Reader{Rest: b}
-	r.Version(segmentVersion)
+	readSpec := readVersion(r, segmentVersion)
 	s := Segment{
 		Network:       NetworkID(r.Digest()),
 		Epoch:         Epoch(r.Uint64()),
@@ -64,7 +64,7 @@ func DecodeSegment(b []byte) (Segment, error) {
 		BaseUnixMilli: r.Uint64(),
 		Identity:      r.Digest(),
 	}
-	s.Spec = decodeSpec(r)
+	s.Spec = readSpec()
 	if err := r.End(); err != nil {
 		return Segment{}, fmt.Errorf("segment: %w", err)
 	}

@@ -48,7 +48,7 @@ func (s Spec) Validate() error {
 		}
 	}
 	errs = append(errs, s.validateNodes(), s.validateQuorums(), s.validateAdmins(), s.validateBanned())
-	errs = append(errs, s.validateApps())
+	errs = append(errs, s.validateApps(), s.validateOrganisations())
 	return errors.Join(errs...)
 }
 
@@ -322,7 +322,7 @@ func (s Spec) encode(w *wire.Writer) {
 	encodeMembers(w, s.Observers)
 	w.Uint32(uint32(s.Quorums.Copies))
 	w.Uint32(uint32(s.Quorums.Zones))
-	w.Uint8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1)
+	w.Uint8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1 | flag(len(s.Organisations) > 0)<<2)
 	w.Uint32(uint32(len(s.Admins)))
 	for i, k := range s.Admins {
 		w.Bytes(k)
@@ -342,6 +342,9 @@ func (s Spec) encode(w *wire.Writer) {
 		w.Text(name)
 		w.Bytes(s.Apps[name])
 		w.Uint32(s.Rules[name])
+	}
+	if len(s.Organisations) > 0 {
+		encodeOrganisations(w, s.Organisations)
 	}
 }
 
@@ -443,7 +446,7 @@ func decodeSpec(r *wire.Reader) (s Spec) {
 	s.Observers = decodeMembers(r)
 	s.Quorums.Copies, s.Quorums.Zones = int(r.Uint32()), int(r.Uint32())
 	flags := r.Uint8()
-	if s.Quorums.ServersOnly, s.Quorums.Hosted = flags&1 != 0, flags&2 != 0; flags > 3 {
+	if s.Quorums.ServersOnly, s.Quorums.Hosted = flags&1 != 0, flags&2 != 0; flags > 7 {
 		r.Fail("quorums with the flags %x", flags)
 	}
 	for range r.Count(4 + ed25519.PublicKeySize + 4) {
@@ -458,6 +461,9 @@ func decodeSpec(r *wire.Reader) (s Spec) {
 		s.Banned = append(s.Banned, r.Owned())
 	}
 	s.Apps, s.Rules = decodeApps(r)
+	if flags&4 != 0 {
+		s.Organisations = decodeOrganisations(r)
+	}
 	if r.Err == nil {
 		if err := s.Validate(); err != nil {
 			r.Fail("%v", err)

@@ -233,6 +233,9 @@ type Spec struct {
 	// Rules has the version of each application's rules (apps.Kind.Rules), by the names in Apps.
 	// Only a program with these versions may run the segment. An absent name has version 0.
 	Rules map[string]uint32
+	// Organisations own the nodes and the administrators. A network of ledgerd 1.0 has none until it is
+	// upgraded, and a network without members has none.
+	Organisations []Organisation
 }
 
 // A FaultModel says which faults of a minority of members the segment tolerates.

@@ -6,9 +6,14 @@ import (
 	"slices"
 )
 
-// An upgrade is a request that raises the rules of an application (Spec.Rules). A program that lacks
-// the new rules ends at the Seal. So the Seal of an upgrade needs the attestations of all next members,
-// and not only of a quorum (docs/adr/029-upgrades.md).
+// An upgrade is a request that raises the rules of an application (Spec.Rules), or gives a network its
+// first organisations. An older program ends at the Seal. So the Seal of an upgrade needs the attestations
+// of all next members, and not only of a quorum (docs/adr/029-upgrades.md).
+
+// Upgrades reports whether s is an upgrade of last.
+func (s Spec) Upgrades(last Spec) bool {
+	return s.Raised(last) != nil || len(last.Organisations) == 0 && len(s.Organisations) > 0
+}
 
 // Raised returns the new rules of the applications that have lower ones in last; nil if there are none.
 func (s Spec) Raised(last Spec) (rules map[string]uint32) {
@@ -36,13 +41,13 @@ func (s Spec) keepsRules(last Spec) error {
 // MayFollow reports whether a Seal may end a segment of the spec last, and begin one of s, with the
 // attestations of a set. It is MayBegin, except for an upgrade.
 func (s Spec) MayFollow(last Spec, set MemberSet) bool {
-	return s.MayBegin(set) && (s.keyless() || s.Raised(last) == nil || len(s.membersIn(set)) == len(s.Members))
+	return s.MayBegin(set) && (s.keyless() || !s.Upgrades(last) || len(s.membersIn(set)) == len(s.Members))
 }
 
 // NeedsToFollow says in words which sets MayFollow.
 func (s Spec) NeedsToFollow(last Spec) string {
 	switch {
-	case s.Raised(last) == nil:
+	case !s.Upgrades(last):
 		return s.NeedsToBegin()
 	case len(s.Servers) > 0:
 		return "all members, because it has new rules, and " + s.NeedsToBegin()

@@ -16,6 +16,12 @@
 //	  "observers": [{…}, …],                 follow the log and serve clients; like the members
 //	  "administrators": ["bank-a=<hex>", …], may sign a reconfiguration; the name is optional
 //	  "threshold": 1,                        how many administrators must sign
+//	  "organisations": [{                    the owners; default: specs.DefaultOrganisations
+//	    "name": "bank-a",
+//	    "nodes": ["bank-a"],                 names of its members, log servers and observers
+//	    "administrators": ["bank-a"],        names of its administrators
+//	    "accounts": ["0x…"]                  administer its accounts on the chain
+//	  }, …],
 //	  "applications": {"kv": {}},            each with its parameters, such as {"name": "value"}
 //	  "dedupWindow": 65536,                  W: for how many LSNs record ids are remembered
 //
@@ -62,6 +68,7 @@ type Config struct {
 	Observers      []Member                     `json:"observers,omitempty"`
 	Administrators []Administrator              `json:"administrators,omitempty"`
 	Threshold      int                          `json:"threshold,omitempty"`
+	Organisations  []consensus.Organisation     `json:"organisations,omitempty"`
 	Applications   map[string]map[string]string `json:"applications,omitempty"`
 	Rules          map[string]uint32            `json:"rules,omitempty"`
 	DedupWindow    uint64                       `json:"dedupWindow,omitempty"`
@@ -85,6 +92,10 @@ func (c *Config) EnsureDefaults() {
 		}
 	}
 }
+
+// NeedsOrganisations reports whether the section describes a new network, and names no organisations. A
+// section with versions of rules and no organisations is from ledgerd 1.0, and must stay as it is.
+func (c *Config) NeedsOrganisations() bool { return len(c.Rules) == 0 && len(c.Organisations) == 0 }
 
 // Add adds applications without parameters, unless they are listed.
 func (c *Config) Add(apps ...string) {
@@ -126,6 +137,9 @@ func (c *Config) Spec() consensus.Spec {
 		spec.Observers = append(spec.Observers, m.Log())
 	}
 	SetAdministrators(&spec, c.Administrators)
+	if len(c.Organisations) > 0 {
+		spec.Organisations = c.Organisations
+	}
 	spec.Apps = make(map[string][]byte)
 	for name, params := range c.Applications {
 		spec.Apps[name] = consensus.EncodeParams(params)

@@ -168,7 +168,7 @@ func (c Client) Download(ctx context.Context, s SnapshotInfo, to io.Writer, prog
 func (a Segment) segment() (consensus.Segment, error) {
 	seg := consensus.Segment{
 		Epoch: consensus.Epoch(a.Epoch), Base: consensus.LSN(a.Base),
-		Spec: consensus.Spec{Engine: a.Engine, Params: a.Params, Quorums: consensus.Quorums(a.Quorums), Threshold: a.Threshold},
+		Spec: consensus.Spec{Engine: a.Engine, Params: a.Params, Quorums: consensus.Quorums(a.Quorums), Threshold: a.Threshold, Organisations: a.Organisations},
 	}
 	if err := seg.Spec.Faults.UnmarshalText([]byte(a.Faults)); err != nil {
 		return seg, err

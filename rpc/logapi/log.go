@@ -168,6 +168,8 @@ type Segment struct {
 	Apps map[string]Bytes `json:"apps"`
 	// Version of each application's rules; an absent application has version 0.
 	Rules map[string]uint32 `json:"rules"`
+	// Organisations own the nodes and the administrators; absent if the network has none.
+	Organisations []consensus.Organisation `json:"organisations,omitempty"`
 	// The engine's proof that the members ordered the Seal; null if there is none.
 	Proof *Bytes `json:"proof"`
 }
@@ -235,6 +237,7 @@ func NewSegment(s consensus.Segment, guarantees consensus.Guarantees) Segment {
 		Admins:             make([]Bytes, len(s.Spec.Admins)),
 		AdminNames:         make([]string, len(s.Spec.Admins)),
 		Threshold:          s.Spec.Threshold,
+		Organisations:      s.Spec.Organisations,
 		Banned:             make([]Bytes, len(s.Spec.Banned)),
 		Apps:               make(map[string]Bytes, len(s.Spec.Apps)),
 		Rules:              make(map[string]uint32, len(s.Spec.Rules)),
