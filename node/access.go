@@ -113,6 +113,7 @@ func (a *accessFollower) refresh() (changed <-chan struct{}, known bool) {
 	}
 	if now != a.mu.given {
 		s := access.State{Enforced: enforced, Params: consensus.Params(segments, access.App, last.Epoch), Node: a.name(last.Spec)}
+		s.Organisation = last.Spec.OrganisationOf(s.Node)
 		for _, m := range last.Spec.Members {
 			s.Members = append(s.Members, m.Name)
 		}
@@ -120,7 +121,7 @@ func (a *accessFollower) refresh() (changed <-chan struct{}, known bool) {
 			s.Observers = append(s.Observers, m.Name)
 		}
 		if known {
-			s.Table, a.mu.changed, _ = clients.Read(app) // after an error, the table is unknown
+			s.Table, a.mu.changed, _ = clients.Read(app, segments) // after an error, the table is unknown
 		}
 		a.guard.Set(s)
 		a.mu.given = now

@@ -36,7 +36,7 @@ func (g registrar) Table(ctx context.Context) (table access.Table, err error) {
 		_, err = r.Applier.Sync(ctx)
 	}
 	if err == nil {
-		table, _, err = clients.Read(r.App)
+		table, _, err = clients.Read(r.App, g.node.log.Segments())
 	}
 	return table, err
 }

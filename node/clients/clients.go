@@ -1,10 +1,12 @@
 // Package clients is the application that replicates an access.Table. Every node.Program has it.
 //
 // A command is an access.Change in JSON, and its author is the member that makes the change. The
-// key "clients" of the genesis may list the first records.
+// key "clients" of the genesis may list the first records. When members and organisations leave or
+// join, the table follows the segments of the log (handover.go).
 package clients
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,9 +22,12 @@ import (
 	"ledgerd/consensus"
 )
 
+// organisedRules is the version of the rules from which organisations own the names.
+const organisedRules = 4
+
 // Kind declares the application.
 func Kind() apps.Kind {
-	kind := apps.Kind{Name: access.App, Rules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe, Urgency: urgency}
+	kind := apps.Kind{Name: access.App, Rules: organisedRules, OldestRules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe, Urgency: urgency}
 	kind.Open = func(env apps.Env) (apps.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
@@ -32,7 +37,14 @@ func Kind() apps.Kind {
 				return nil, err
 			}
 		}
-		return memstate.Open(env, func(env apps.Env) *machine { return &machine{maps.Clone(first), env.Params, changed} })
+		if params := env.Params; params != nil && env.Segments != nil {
+			env.Params = func(epoch consensus.Epoch) map[string]string {
+				return ownershipAt(env.Segments(), epoch).addTo(params(epoch))
+			}
+		}
+		return memstate.Open(env, func(env apps.Env) *machine {
+			return &machine{table: maps.Clone(first), params: env.Params, changed: changed}
+		})
 	}
 	return kind
 }
@@ -45,7 +57,7 @@ func OfGenesis(genesis []byte) (access.Table, error) {
 	table, err := access.Table{}, json.Unmarshal(genesis, &file)
 	for _, r := range file.Clients {
 		add := access.Change{Op: access.Add, Name: r.Name, Rights: &r.Rights, Limits: r.Limits, Credentials: r.Credentials}
-		_, refusal := table.Apply(add, r.Member, r.Rights)
+		_, refusal := table.Apply(add, access.Author{Member: r.Member, Allowed: r.Rights})
 		err = errors.Join(err, refusal)
 	}
 	if err != nil {
@@ -67,8 +79,18 @@ func validateParams(raw []byte) error {
 }
 
 // validateSpec refuses the allowance of an unknown node. After a misspelled name, the intended node
-// would keep all its rights.
+// would keep all its rights. It also checks the first clients of new organisations.
 func validateSpec(s consensus.Spec, params map[string]string) error {
+	for _, o := range s.Organisations {
+		if s.Rules[access.App] < organisedRules {
+			return fmt.Errorf("%w: version %d of the rules of %s has no organisations", consensus.ErrInvalid, s.Rules[access.App], access.App)
+		}
+		for _, r := range firstClients(o) {
+			if err := cmp.Or(r.Validate(), r.Credentials[0].Usable(r.Name)); err != nil {
+				return fmt.Errorf("%w: the first client of %s: %w", consensus.ErrInvalid, o.Name, err)
+			}
+		}
+	}
 	for _, param := range slices.Sorted(maps.Keys(params)) {
 		node, ok := strings.CutPrefix(param, access.AllowParam+".")
 		named := slices.ContainsFunc(slices.Concat(s.Members, s.Observers), func(m consensus.Member) bool { return m.Name == node })
@@ -101,6 +123,7 @@ func urgency(command []byte) consensus.Urgency {
 // A machine implements memstate.Machine.
 type machine struct {
 	table   access.Table
+	epoch   consensus.Epoch // of the last handover in table; 0: none
 	params  func(consensus.Epoch) map[string]string
 	changed chan struct{} // capacity 1
 }
@@ -123,7 +146,12 @@ func (m *machine) Apply(c apps.Command) any {
 	if json.Unmarshal(c.Payload, &change) != nil {
 		return errors.New("malformed change") // the text enters the digest, so it is not the library's
 	}
-	work, err := m.table.Apply(change, c.Author, access.NodeRights(m.params(c.Entry.Epoch), c.Author))
+	params := m.params(c.Entry.Epoch)
+	var owners ownership
+	if c.Rules >= organisedRules && json.Unmarshal([]byte(params[ownershipParam]), &owners) == nil {
+		m.epoch = owners.follow(m.table, m.epoch) // not charged: the administrators have caused it
+	}
+	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Members[c.Author], Allowed: access.NodeRights(params, c.Author)})
 	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
 		return err
 	}
@@ -134,16 +162,31 @@ func (m *machine) Apply(c apps.Command) any {
 	return m.table[change.Name]
 }
 
-func (m *machine) Save(w io.Writer) error { return json.NewEncoder(w).Encode(m.table) }
+// Save writes the table in JSON. After the first handover, its epoch follows.
+func (m *machine) Save(w io.Writer) error {
+	e := json.NewEncoder(w)
+	if err := e.Encode(m.table); err != nil || m.epoch == 0 {
+		return err
+	}
+	return e.Encode(m.epoch)
+}
 
 func (m *machine) Load(r io.Reader) error {
 	m.table = access.Table{}
-	return json.NewDecoder(r).Decode(&m.table)
+	d := json.NewDecoder(r)
+	if err := d.Decode(&m.table); err != nil || !d.More() {
+		return err
+	}
+	return d.Decode(&m.epoch)
 }
 
-// Read returns a copy of the application's table. One receiver of changed wakes after a later change.
-func Read(app apps.App) (table access.Table, changed <-chan struct{}, err error) {
-	err = memstate.Read(app, func(m *machine) { table, changed = maps.Clone(m.table), m.changed })
+// Read returns a copy of the application's table, with the owners of the last of the log's segments. One
+// receiver of changed wakes after a later command has changed the table.
+func Read(app apps.App, segments []consensus.Segment) (table access.Table, changed <-chan struct{}, err error) {
+	err = memstate.Read(app, func(m *machine) {
+		table, changed = maps.Clone(m.table), m.changed
+		ownershipAt(segments, consensus.Epoch(len(segments))).follow(table, m.epoch)
+	})
 	return table, changed, err
 }
 

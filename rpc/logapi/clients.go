@@ -37,13 +37,14 @@ func RegisterClients(server *jsonrpc.Server, clients Clients, network consensus.
 
 // ClientInfo describes a client.
 type ClientInfo struct {
-	Name        string            `json:"name"`
-	Member      string            `json:"member,omitempty"` // that manages the client
-	Rights      string            `json:"rights"`           // such as "kv:read,ledger:write"
-	Credentials []CredentialInfo  `json:"credentials,omitempty"`
-	Limits      map[string]string `json:"limits,omitempty"`
-	Revoked     bool              `json:"revoked,omitempty"`
-	Token       string            `json:"token,omitempty"` // only in the answer to the change that has made it
+	Name         string            `json:"name"`
+	Member       string            `json:"member,omitempty"`       // whose allowance bounds the client
+	Organisation string            `json:"organisation,omitempty"` // whose members manage it
+	Rights       string            `json:"rights"`                 // such as "kv:read,ledger:write"
+	Credentials  []CredentialInfo  `json:"credentials,omitempty"`
+	Limits       map[string]string `json:"limits,omitempty"`
+	Revoked      bool              `json:"revoked,omitempty"`
+	Token        string            `json:"token,omitempty"` // only in the answer to the change that has made it
 }
 
 // CredentialInfo describes a credential without its secret.
@@ -53,7 +54,7 @@ type CredentialInfo struct {
 }
 
 func newClientInfo(r access.Record) ClientInfo {
-	info := ClientInfo{Name: r.Name, Member: r.Member, Rights: r.Rights.String(), Limits: r.Limits, Revoked: r.Revoked}
+	info := ClientInfo{Name: r.Name, Member: r.Member, Organisation: r.Organisation, Rights: r.Rights.String(), Limits: r.Limits, Revoked: r.Revoked}
 	for _, c := range r.Credentials {
 		info.Credentials = append(info.Credentials, CredentialInfo{c.ID(), c.Expires})
 	}
@@ -92,7 +93,7 @@ type ClientChange struct {
 	Expires     int64          `json:"expires,omitempty"`     // of the new credentials, in seconds since 1970
 }
 
-// Change adds, changes or revokes a client of this node's member, at all nodes. The caller cannot
+// Change adds, changes or revokes a client of this node's organisation, at all nodes. The caller cannot
 // grant a right that it lacks itself.
 func (api *accessAPI) Change(ctx context.Context, change ClientChange) (*ClientInfo, error) {
 	c, token, err := change.command(api.network)

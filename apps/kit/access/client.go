@@ -41,7 +41,7 @@ type grant struct {
 	credential Credential
 	anonymous  bool
 	operator   bool
-	visitor    bool   // this node is not the client's member
+	visitor    bool   // this node does not belong to the client's owner
 	advice     string // for an anonymous client that lacks a right
 	limits     map[string]string
 	rights     atomic.Pointer[Rights]
@@ -114,8 +114,8 @@ func (c *Client) Err() error {
 }
 
 // Check returns nil if the client has a level in a scope now. Otherwise the error wraps ErrDenied, or
-// ErrLogin if the client is anonymous or has ended. Admin in App and in Log holds only at the node of
-// the client's member.
+// ErrLogin if the client is anonymous or has ended. Admin in App and in Log holds only at the nodes of
+// the client's organisation.
 func (c *Client) Check(scope string, level Level) error {
 	return c.check(resourceRight{Right: Right{scope, level}})
 }
@@ -127,7 +127,7 @@ func (c *Client) check(r resourceRight) error {
 	case !c.rights.Load().covers(r):
 		return c.refuse("the right " + r.String())
 	case c.visitor && r.Level == Admin && (r.Scope == App || r.Scope == Log):
-		return c.refuse("the right " + r.String() + " at the node of another member")
+		return c.refuse("the right " + r.String() + " at the node of another organisation")
 	case c.relay.check(r) != nil:
 		return c.refuse("the right " + r.String() + " at the node that it uses")
 	}

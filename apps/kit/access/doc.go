@@ -12,10 +12,11 @@
 // # Invariants
 //
 //  1. A Client has a right only if its Record, its member's allowance and the allowance of the
-//     serving node all have it. The clients of a former member have no rights.
+//     serving node all have it. A Record without a current member gives no rights.
 //  2. A Client ends when it loses its credential or any right. It gains rights without ending.
-//  3. Only the member that has added a name can change it, also after a revocation. So another
-//     member cannot inherit what an application has granted to the name.
+//  3. Only the organisation that has added a name can change it, also after a revocation. So another one
+//     inherits what an application has granted to the name only if the administrators make it the heir.
+//     In a network without organisations, each member counts as one.
 //  4. The Table has no token and no password, and no client may read its commands in the log.
 //     Only a snapshot shows its verifiers, to a client that administers and reads everything.
 //  5. A node that does not know the Table admits only its operator.

@@ -33,12 +33,13 @@ type Options struct {
 
 // State is what a node knows about the clients. The zero State is an open network.
 type State struct {
-	Enforced  bool              // the network has App
-	Table     Table             // nil: unknown (invariant 5)
-	Params    map[string]string // of App
-	Node      string            // this node's name in the spec
-	Members   []string          // their names; none in a network without members
-	Observers []string          // their names
+	Enforced     bool              // the network has App
+	Table        Table             // nil: unknown (invariant 5)
+	Params       map[string]string // of App
+	Node         string            // this node's name in the spec
+	Organisation string            // of this node; "": none
+	Members      []string          // their names; none in a network without members
+	Observers    []string          // their names
 }
 
 // A Guard admits the clients of one node. Its methods may be called concurrently.
@@ -143,7 +144,7 @@ func (g *Guard) enrolTable(r *roster) {
 			continue
 		}
 		for _, credential := range record.Credentials {
-			c := g.enrol(r, &grant{name: name, credential: credential, visitor: record.Member != r.Node, limits: record.Limits}, record.Rights.intersect(bound))
+			c := g.enrol(r, &grant{name: name, credential: credential, visitor: !owns(r.Node, r.Organisation, record), limits: record.Limits}, record.Rights.intersect(bound))
 			if credential.Expires != 0 {
 				c.expires = time.Unix(credential.Expires, 0)
 			}

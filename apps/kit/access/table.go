@@ -13,13 +13,17 @@ import (
 // A Record is a client in the Table.
 type Record struct {
 	// Name has 1 to 63 letters, digits, dots, dashes or underscores. AnonymousAt gives the other form.
-	Name        string       `json:"name"`
-	Member      string       `json:"member"` // manages the client; "" in a network without members
-	Rights      Rights       `json:"rights"`
-	Credentials []Credential `json:"credentials,omitempty"`
+	Name string `json:"name"`
+	// Member has made the last change, and its allowance bounds the client. It is "" in a network without
+	// members, and if the organisation has no member for the record.
+	Member string `json:"member"`
+	// Organisation owns the name. In a network without organisations it is "", and Member owns the name.
+	Organisation string       `json:"organisation,omitempty"`
+	Rights       Rights       `json:"rights"`
+	Credentials  []Credential `json:"credentials,omitempty"`
 	// Limits has values by PORT.NAME, such as sql.timeout. Each port reads its own.
 	Limits  map[string]string `json:"limits,omitempty"`
-	Revoked bool              `json:"revoked,omitempty"` // only Name and Member remain (invariant 3)
+	Revoked bool              `json:"revoked,omitempty"` // only the name and its owner remain (invariant 3)
 }
 
 // Anonymous is the name of a client without a proof.
@@ -105,10 +109,21 @@ type Change struct {
 	Nonce string `json:"nonce"`
 }
 
-// Apply performs a change by a member with an allowance. After an error the table is as before. The
-// error wraps ErrDenied if the member or the asking client lacks a right. work is the number of bytes
-// that Apply has encoded.
-func (t Table) Apply(c Change, member string, allowed Rights) (work int, err error) {
+// An Author is the member that makes a change.
+type Author struct {
+	Member, Organisation string // as in a Record
+	Allowed              Rights // by the administrators
+}
+
+// owns reports whether a member of an organisation owns a record's name.
+func owns(member, organisation string, r Record) bool {
+	return r.Organisation == organisation && (organisation != "" || r.Member == member)
+}
+
+// Apply performs a change. After an error the table is as before. The error wraps ErrDenied if the
+// member or the asking client lacks a right. work is the number of bytes that Apply has encoded.
+func (t Table) Apply(c Change, by Author) (work int, err error) {
+	member, allowed := by.Member, by.Allowed
 	old, exists := t[c.Name]
 	if c.Name == AnonymousAt(member) && old.Member != member { // from the node's time as an observer
 		old, exists = Record{}, false
@@ -116,7 +131,9 @@ func (t Table) Apply(c Change, member string, allowed Rights) (work int, err err
 	switch active := exists && !old.Revoked; {
 	case c.Op != Add && c.Op != Set && c.Op != Revoke:
 		return 0, fmt.Errorf("unknown change %.32q", c.Op)
-	case exists && old.Member != member:
+	case exists && old.Organisation != by.Organisation:
+		return 0, fmt.Errorf("%w: the name %s belongs to the organisation %s", ErrDenied, c.Name, old.Organisation)
+	case exists && !owns(member, by.Organisation, old):
 		return 0, fmt.Errorf("%w: the name %s belongs to the member %s", ErrDenied, c.Name, old.Member)
 	case c.Op == Add && active:
 		return 0, fmt.Errorf("the client %s exists", c.Name)
@@ -126,7 +143,7 @@ func (t Table) Apply(c Change, member string, allowed Rights) (work int, err err
 	if err := c.permit(old, member, allowed); err != nil {
 		return 0, err
 	}
-	next := Record{Name: c.Name, Member: member, Revoked: c.Op == Revoke}
+	next := Record{Name: c.Name, Member: member, Organisation: by.Organisation, Revoked: c.Op == Revoke}
 	if !next.Revoked {
 		if err := c.fill(&next, old); err != nil {
 			return maxRecordBytes, err
@@ -147,6 +164,9 @@ func (c Change) permit(old Record, member string, allowed Rights) error {
 	}
 	if right := allowed.lacks(granted); right != "" {
 		return fmt.Errorf("%w: the administrators do not allow the member %s to grant %s; it has %v", ErrDenied, member, right, allowed)
+	}
+	if right := allowed.lacks(old.Rights); right != "" && old.Member != member && c.Op != Revoke {
+		return fmt.Errorf("%w: the administrators do not allow the member %s to take over a client with %s", ErrDenied, member, right)
 	}
 	for _, rights := range []Rights{old.Rights, granted} {
 		if c.Within != nil && c.Within.lacks(rights) != "" {

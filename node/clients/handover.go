@@ -1,0 +1,155 @@
+package clients
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
+	"ledgerd/node/specs"
+)
+
+// FirstRights are the rights of an organisation's first client.
+const FirstRights = "*:admin"
+
+// A handover is what the start of one segment does to the table. A segment begins without a command of
+// this application. So the machine catches up with the handovers before each command, and Read does the
+// same with its copy. The JSON form enters the state hash.
+type handover struct {
+	Epoch consensus.Epoch `json:"epoch"`
+	// First names all organisations if the previous segment had none, or did not run this application.
+	First []string `json:"first,omitempty"`
+	// Moves has the members that take their clients to another organisation, with that organisation.
+	Moves map[string]string `json:"moves,omitempty"`
+	// Leaves has the nodes that are no members any more. Their clients stay with their organisations.
+	Leaves []string `json:"leaves,omitempty"`
+	// Heirs has the organisations that leave, each with its heir.
+	Heirs map[string]string `json:"heirs,omitempty"`
+	// Homes has, by organisation, the member that takes the clients that have none.
+	Homes   map[string]string `json:"homes,omitempty"`
+	Clients []access.Record   `json:"clients,omitempty"` // of new organisations
+}
+
+// ownership is what the machine needs of the segments up to an epoch. It reaches the machine as the
+// parameter ownershipParam, because package memstate stores the parameters with each command: a node
+// that restores a snapshot does not know the segments yet.
+type ownership struct {
+	Members   map[string]string `json:"members"` // the organisation of each
+	Handovers []handover        `json:"handovers"`
+}
+
+const ownershipParam = "organisations"
+
+// addTo returns params with ownershipParam, unless the network has no organisations.
+func (o ownership) addTo(params map[string]string) map[string]string {
+	if o.Members == nil {
+		return params
+	}
+	text, _ := json.Marshal(o) // all fields can be encoded
+	all := map[string]string{}
+	maps.Copy(all, params)
+	all[ownershipParam] = string(text)
+	return all
+}
+
+func ownershipAt(segments []consensus.Segment, epoch consensus.Epoch) (o ownership) {
+	var last consensus.Spec
+	for _, seg := range segments {
+		if seg.Epoch > epoch {
+			break
+		} else if seg.Spec.Rules[access.App] < organisedRules || len(seg.Spec.Organisations) == 0 {
+			o, last = ownership{}, consensus.Spec{}
+			continue
+		}
+		h := newHandover(last, seg)
+		if len(h.First)+len(h.Moves)+len(h.Leaves)+len(h.Heirs)+len(h.Homes)+len(h.Clients) > 0 {
+			o.Handovers = append(o.Handovers, h)
+		}
+		o.Members, last = make(map[string]string), seg.Spec
+	}
+	for _, m := range last.Members {
+		o.Members[m.Name] = last.OrganisationOf(m.Name)
+	}
+	return o
+}
+
+func newHandover(last consensus.Spec, seg consensus.Segment) handover {
+	next := seg.Spec
+	h := handover{Epoch: seg.Epoch, Moves: map[string]string{}, Heirs: map[string]string{}, Homes: map[string]string{}}
+	for _, was := range last.Members {
+		switch is, stays := next.MemberByName(was.Name); {
+		case stays && next.OrganisationOf(is.Name) == last.OrganisationOf(is.Name):
+		case stays && is.NodeKey.Equal(was.NodeKey):
+			h.Moves[is.Name] = next.OrganisationOf(is.Name)
+		default: // a namesake in another organisation is another node
+			h.Leaves = append(h.Leaves, was.Name)
+		}
+	}
+	for _, o := range next.Organisations {
+		members := specs.MembersOf(next, o.Name)
+		if len(last.Organisations) == 0 {
+			h.First = append(h.First, o.Name)
+			for _, member := range members {
+				h.Moves[member] = o.Name
+			}
+		}
+		for _, name := range o.Inherits {
+			h.Heirs[name] = o.Name
+		}
+		if len(members) > 0 && (len(o.Clients) > 0 || !slices.Equal(members, specs.MembersOf(last, o.Name))) {
+			h.Homes[o.Name] = members[0]
+		}
+		h.Clients = append(h.Clients, firstClients(o)...)
+	}
+	return h
+}
+
+// firstClients returns the records of Organisation.Clients, without a member.
+func firstClients(o consensus.Organisation) (all []access.Record) {
+	rights, _ := access.ParseRights(FirstRights) // a constant
+	for _, name := range slices.Sorted(maps.Keys(o.Clients)) {
+		all = append(all, access.Record{Name: name, Organisation: o.Name, Rights: rights, Credentials: []access.Credential{{Certificate: o.Clients[name]}}})
+	}
+	return all
+}
+
+// follow applies the handovers after an epoch to a table, and returns the epoch of the last handover.
+func (o ownership) follow(table access.Table, after consensus.Epoch) consensus.Epoch {
+	for _, h := range o.Handovers {
+		if h.Epoch <= after {
+			continue
+		}
+		for _, r := range h.Clients { // the administrators overrule an organisation that has taken the name
+			table[r.Name] = r
+		}
+		for name, r := range table {
+			table[name] = h.apply(r)
+		}
+		after = h.Epoch
+	}
+	return after
+}
+
+// apply returns a record after the handover.
+func (h handover) apply(r access.Record) access.Record {
+	// A revoked name has no member, so that it takes none of the room that its heir's members have.
+	revoked := func(owner string) access.Record {
+		return access.Record{Name: r.Name, Organisation: owner, Revoked: true}
+	}
+	switch {
+	case h.Moves[r.Member] != "":
+		r.Organisation = h.Moves[r.Member]
+	case r.Organisation == "" && slices.Contains(h.First, r.Member): // the member left before there were organisations
+		return revoked(r.Member)
+	case r.Organisation == "" && len(h.First) > 0:
+		return revoked(h.First[0])
+	case h.Heirs[r.Organisation] != "":
+		return revoked(h.Heirs[r.Organisation])
+	case slices.Contains(h.Leaves, r.Member) && (r.Revoked || r.Name == access.AnonymousAt(r.Member)):
+		return revoked(r.Organisation)
+	case slices.Contains(h.Leaves, r.Member), r.Member == "" && !r.Revoked:
+		r.Member = h.Homes[r.Organisation]
+	}
+	return r
+}
