@@ -101,8 +101,12 @@ func (p Program) Validate() error {
 // keys of rest, a JSON object or nil. The error joins the problems of the first segment's spec, or
 // else the problems of the rest of the section.
 func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error) {
+	unorganised := c.NeedsOrganisations()
 	if err := p.Catalog().Complete(&c); err != nil {
 		return nil, err
+	}
+	if unorganised {
+		c.Organisations = specs.DefaultOrganisations(c.Spec())
 	}
 	if err := c.Validate(); err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
@@ -26,10 +27,11 @@ const (
 // A Card describes a node. Only a founder needs the fields after Member.
 type Card struct {
 	network.Member
-	Admin       network.HexKey
-	TLS, Client []byte // certificates, in DER
-	Account     string
-	Text        string // the line that Parse has read
+	Admin        network.HexKey
+	TLS, Client  []byte // certificates, in DER
+	Account      string
+	Organisation string // "": the card names none
+	Text         string // the line that Parse has read
 }
 
 // Host returns the name or IP address of the node's machine.
@@ -49,6 +51,18 @@ func ValidHost(host string) error {
 	return nil
 }
 
+// ValidOrganisation returns an error unless an organisation can have the name.
+func ValidOrganisation(name string) error {
+	return consensus.Spec{Engine: network.DefaultEngine, Organisations: []consensus.Organisation{{Name: name}}}.Validate()
+}
+
+// Applicant returns what a founder's card brings to its organisation. By default, that has the node's name.
+func (c Card) Applicant() request.Applicant {
+	return request.Applicant{
+		Organisation: cmp.Or(c.Organisation, c.Name), Member: c.Member, Admin: c.Admin, Account: c.Account, Client: c.ClientName(), Certificate: string(toPEM(c.Client)),
+	}
+}
+
 func (c Card) loopback() bool {
 	return strings.EqualFold(c.Host(), "localhost") || net.ParseIP(c.Host()).IsLoopback()
 }
@@ -57,7 +71,7 @@ func (c Card) loopback() bool {
 // package comment.
 func (c Card) Sign(catalog specs.Catalog, keys ...ed25519.PrivateKey) string {
 	text, encode := request.FormatMember(catalog, c.Member), base64.RawURLEncoding.EncodeToString
-	for _, field := range [][2]string{{"admin", fmt.Sprintf("%x", []byte(c.Admin))}, {"tls", encode(c.TLS)}, {"client", encode(c.Client)}, {"account", c.Account}} {
+	for _, field := range [][2]string{{"admin", fmt.Sprintf("%x", []byte(c.Admin))}, {"tls", encode(c.TLS)}, {"client", encode(c.Client)}, {"account", c.Account}, {"organisation", c.Organisation}} {
 		if field[1] != "" {
 			text += "," + field[0] + "=" + field[1]
 		}
@@ -117,6 +131,8 @@ func (c *Card) parseFounder(text string) (err error) {
 			c.Client, err = base64.RawURLEncoding.DecodeString(value)
 		case name == "account" && c.Account == "":
 			c.Account = value
+		case name == "organisation" && c.Organisation == "":
+			c.Organisation, err = value, ValidOrganisation(value)
 		default:
 			err = errors.New("it is unknown or repeated")
 		}

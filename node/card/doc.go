@@ -8,6 +8,7 @@
 //	,tls=BASE64      certificate of its ports for clients, in DER
 //	,client=BASE64   certificate of its first client, in DER
 //	,account=TEXT    its account on the chain, if the program has one
+//	,organisation=NAME  its organisation, unless that has the name of the node
 //	,signed=BASE64   signatures by the node key, the consensus key and the administrator's key, as far
 //	                 as the card has them, over "ledgerd/card/1", a zero byte, and the text before
 //
@@ -19,5 +20,6 @@
 //
 //  1. The certificate in tls is valid only for the card's host, and cannot issue other certificates.
 //     So a client that trusts all founders' certificates cannot take one host for another.
-//  2. A genesis with cards has exactly the members, administrators and clients of these cards.
+//  2. A genesis with cards has exactly the members, administrators and clients of these cards, and
+//     their organisations unless it is from ledgerd 1.0.
 package card

@@ -10,12 +10,11 @@ import (
 	"strings"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/clients"
 	"ledgerd/node/specs"
 )
-
-// firstRights are the rights of each founder's first client.
-const firstRights = "*:admin"
 
 // Founders are the cards of a network's first members, sorted by name.
 type Founders []Card
@@ -58,16 +57,20 @@ func canonicalHost(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// Apply makes the founders the members and administrators of a section, and adds the application
-// access. It returns file, a JSON object, with the keys "cards" and "clients".
-func (f Founders) Apply(section *network.Config, file []byte) ([]byte, error) {
+// Apply makes the founders the members, administrators and organisations of a section, and adds the
+// application access. accounts says whether the cards' accounts administer a chain. Apply returns file, a
+// JSON object, with the keys "cards" and "clients".
+func (f Founders) Apply(section *network.Config, file []byte, accounts bool) ([]byte, error) {
+	if section.NeedsOrganisations() || len(section.Organisations) > 0 {
+		section.Organisations = f.organisations(accounts)
+	}
 	var keys map[string]json.RawMessage
-	rights, err := access.ParseRights(firstRights)
+	rights, err := access.ParseRights(clients.FirstRights)
 	if err := errors.Join(err, json.Unmarshal(file, &keys)); err != nil {
 		return nil, err
 	}
 	var cards []string
-	var clients []access.Record
+	var records []access.Record
 	section.Members, section.Administrators = nil, nil
 	section.Add(access.App)
 	for _, c := range f {
@@ -75,7 +78,7 @@ func (f Founders) Apply(section *network.Config, file []byte) ([]byte, error) {
 		section.Members = append(section.Members, c.Member)
 		section.Administrators = append(section.Administrators, network.Administrator{Name: c.Name, Key: c.Admin})
 		cards = append(cards, c.Text)
-		clients = append(clients, access.Record{Name: c.ClientName(), Member: c.Name, Rights: rights, Credentials: []access.Credential{{Certificate: string(toPEM(c.Client))}}})
+		records = append(records, access.Record{Name: c.ClientName(), Member: c.Name, Rights: rights, Credentials: []access.Credential{{Certificate: string(toPEM(c.Client))}}})
 	}
 	all := map[string]any{}
 	for key, value := range keys {
@@ -83,8 +86,18 @@ func (f Founders) Apply(section *network.Config, file []byte) ([]byte, error) {
 			all[key] = value
 		}
 	}
-	all["cards"], all["clients"] = cards, clients
+	all["cards"], all["clients"] = cards, records
 	return json.Marshal(all)
+}
+
+func (f Founders) organisations(accounts bool) (all []consensus.Organisation) {
+	for _, c := range f {
+		o := specs.EnsureOrganisation(&all, c.Applicant().Organisation)
+		if o.Nodes, o.Admins = append(o.Nodes, c.Name), append(o.Admins, c.Name); accounts {
+			o.Accounts = append(o.Accounts, c.Account)
+		}
+	}
+	return all
 }
 
 // OfGenesis returns the cards in a genesis; none if it was made without cards. It returns an error if
@@ -115,13 +128,13 @@ func (f Founders) check(g *network.Genesis) error {
 	if err != nil {
 		return err
 	}
-	rest, err := f.Apply(&section, g.Text)
+	rest, err := f.Apply(&section, g.Text, len(g.Organisations) > 0 && len(g.Organisations[0].Accounts) > 0)
 	if err != nil {
 		return err
 	}
 	again, err := network.New(section, rest)
 	if err == nil && !bytes.Equal(again.Text, g.Text) {
-		err = errors.New("the genesis has other members, administrators or clients than its cards; make it again with `ledgerd genesis`")
+		err = errors.New("the genesis has other organisations, members, administrators or clients than its cards; make it again with `ledgerd genesis`")
 	}
 	return err
 }

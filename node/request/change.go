@@ -49,8 +49,10 @@ type Change struct {
 	Apps []string
 	// AppParams has the parameters to set, by application.
 	AppParams map[string]map[string]string
-	// Upgrade raises the rules of each application to the newest ones in the catalog.
-	Upgrade bool
+	// Upgrade raises the rules of each application to the newest ones in the catalog, and gives a
+	// network without organisations its first ones.
+	Upgrade       bool
+	Organisations Organisations
 }
 
 // Apply applies the change to the last of the segments and returns the next spec, which is
@@ -60,8 +62,12 @@ func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (cons
 	if last.Spec.Threshold == 0 {
 		return consensus.Spec{}, fmt.Errorf("epoch %d has no administrators, so it can never be changed", last.Epoch)
 	}
+	c, err := c.expand(segments)
+	if err != nil {
+		return consensus.Spec{}, err
+	}
 	spec := consensus.Spec{
-		Engine: last.Spec.Engine, Admins: last.Spec.Admins, AdminNames: last.Spec.AdminNames, Threshold: last.Spec.Threshold,
+		Engine: last.Spec.Engine, Admins: last.Spec.Admins, AdminNames: last.Spec.AdminNames,
 	}
 	if c.Engine != "" {
 		spec.Engine = c.Engine
@@ -111,14 +117,16 @@ func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (cons
 	if len(c.Admins) > 0 {
 		network.SetAdministrators(&spec, c.Admins)
 	}
-	if c.Threshold > 0 {
-		spec.Threshold = c.Threshold
-	}
-	if spec.Threshold > len(spec.Admins) {
-		return consensus.Spec{}, fmt.Errorf("the threshold is %d, but there are only %d administrators: set --threshold too", spec.Threshold, len(spec.Admins))
-	}
 	if spec.Apps, err = c.applications(last.Spec); err != nil {
 		return consensus.Spec{}, err
+	}
+	if c.Upgrade || len(last.Spec.Organisations) > 0 {
+		if err := c.Organisations.apply(catalog, segments, &spec); err != nil {
+			return consensus.Spec{}, err
+		}
+	}
+	if spec.Threshold = cmp.Or(c.Threshold, c.Organisations.threshold(last.Spec, spec)); spec.Threshold > len(spec.Admins) {
+		return consensus.Spec{}, fmt.Errorf("the threshold is %d, but there are only %d administrators: set --threshold too", spec.Threshold, len(spec.Admins))
 	}
 	for name := range spec.Apps {
 		version := last.Spec.Rules[name]
@@ -131,7 +139,7 @@ func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (cons
 		}
 		spec.Rules[name] = version
 	}
-	if err := catalog.ValidateNext(last.Spec, spec); err != nil || !c.Upgrade || spec.Raised(last.Spec) != nil {
+	if err := catalog.ValidateNext(last.Spec, spec); err != nil || !c.Upgrade || spec.Upgrades(last.Spec) {
 		return spec, err
 	}
 	return spec, errors.New("there is nothing to upgrade: the network has the newest rules of this program; run the command with the new binary")

@@ -22,5 +22,6 @@
 //     another node key.
 //  3. The result of Apply differs from the last segment only in the requested changes. If the
 //     engine changes, the engine's parameters start empty. If the next engine has no log servers,
-//     the servers leave. The description of the request lists both.
+//     the servers leave. An organisation joins or leaves with its nodes and administrators, and the
+//     threshold and the writers of applications follow. The description of the request lists all that.
 package request

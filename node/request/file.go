@@ -44,18 +44,19 @@ type file struct {
 }
 
 type specForm struct {
-	Engine         string                  `json:"engine"`
-	Faults         string                  `json:"faults"`
-	Params         map[string]string       `json:"params,omitempty"`
-	Quorums        consensus.Quorums       `json:"quorums,omitzero"`
-	Members        []network.Member        `json:"members"`
-	Servers        []network.Member        `json:"servers,omitempty"`
-	Observers      []network.Member        `json:"observers,omitempty"`
-	Administrators []network.Administrator `json:"administrators"`
-	Threshold      int                     `json:"threshold"`
-	Banned         []network.HexKey        `json:"banned,omitempty"`
-	Applications   map[string]paramsForm   `json:"applications,omitempty"`
-	Rules          map[string]uint32       `json:"rules,omitempty"`
+	Engine         string                   `json:"engine"`
+	Faults         string                   `json:"faults"`
+	Params         map[string]string        `json:"params,omitempty"`
+	Quorums        consensus.Quorums        `json:"quorums,omitzero"`
+	Members        []network.Member         `json:"members"`
+	Servers        []network.Member         `json:"servers,omitempty"`
+	Observers      []network.Member         `json:"observers,omitempty"`
+	Administrators []network.Administrator  `json:"administrators"`
+	Threshold      int                      `json:"threshold"`
+	Banned         []network.HexKey         `json:"banned,omitempty"`
+	Applications   map[string]paramsForm    `json:"applications,omitempty"`
+	Rules          map[string]uint32        `json:"rules,omitempty"`
+	Organisations  []consensus.Organisation `json:"organisations,omitempty"`
 }
 
 func newFile(catalog specs.Catalog, q Asked) file {
@@ -80,7 +81,7 @@ func timeOf(unixMilli uint64) string {
 func newSpec(s consensus.Spec) specForm {
 	spec := specForm{
 		Engine: s.Engine, Faults: s.Faults.String(), Params: s.Params, Quorums: s.Quorums, Rules: s.Rules, Threshold: s.Threshold,
-		Members: []network.Member{}, Administrators: network.Administrators(s),
+		Members: []network.Member{}, Administrators: network.Administrators(s), Organisations: s.Organisations,
 	}
 	for _, m := range s.Members {
 		spec.Members = append(spec.Members, network.NewMember(m))

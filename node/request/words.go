@@ -87,6 +87,7 @@ func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 	for _, k := range s.Admins {
 		lines = append(lines, Line{"administrator", Administrator(s, k)})
 	}
+	lines = append(lines, DescribeOrganisations(s)...)
 	for _, k := range s.Banned {
 		lines = append(lines, Line{"banned", fmt.Sprintf("node %x", []byte(k))})
 	}
@@ -98,6 +99,7 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	if last.Engine != next.Engine || last.Faults != next.Faults {
 		lines = append(lines, Line{"engine", engineWords(last) + " -> " + engineWords(next)})
 	}
+	lines = append(lines, compareOrganisations(last, next)...)
 	lines = append(lines, compareParams(last.Params, next.Params)...)
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
 	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)

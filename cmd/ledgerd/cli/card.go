@@ -32,8 +32,8 @@ const memberPort = 9000
 
 // memberFlags are the flags of `ledgerd card`.
 type memberFlags struct {
-	home, name, host, zone string
-	port                   uint16
+	home, name, host, zone, organisation string
+	port                                 uint16
 }
 
 // printedCard is the JSON form of a card.
@@ -49,7 +49,7 @@ func (c Console) card() *cobra.Command {
 		Use:   "card --home DIR",
 		Short: "Make the keys of a node and its organisation, and print the node's card",
 		Long: `Prints one signed line with the node's name, addresses and public keys. It has no secrets. Use it with ` + "`ledgerd genesis`" + `
-for a new network, or with --add and --add-observer of ` + "`ledgerd log reconfigure`" + `.
+for a new network, or with --add-organisation, --add and --add-observer of ` + "`ledgerd log reconfigure`" + `.
 
 In a new DIR, the command makes the node's keys, an administrator's key, a certificate for all ports, the certificate of a
 first client, and an account if the program has a chain. It keeps what exists.
@@ -64,6 +64,7 @@ Without --host and --port, the addresses come from the node's last card, from th
 	flags.StringVar(&f.name, "name", "", "`NAME` of the member: [a-z0-9-]; default: its name in the genesis, or node.name")
 	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members and the clients reach the node")
 	flags.StringVar(&f.zone, "zone", "", "`ZONE` of the member, such as its data centre: [a-z0-9-]; default: its zone in the genesis")
+	flags.StringVar(&f.organisation, "organisation", "", "`NAME` of the organisation that owns the node: [a-z0-9-]; default: the name of the node")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
 	homeFlag(cmd, &f.home)
 	return cmd
@@ -86,9 +87,14 @@ func (f memberFlags) issue(c Console) (card.Card, error) {
 	if err != nil {
 		return last, err
 	}
-	own := last
-	if !reflect.DeepEqual(m, last.Member) || !h.Exists() && missing(h.File(home.TLSCert)) {
-		own, err = c.issue(h, m)
+	own, organisation := last, cmp.Or(f.organisation, last.Organisation)
+	if organisation != last.Organisation && h.Exists() {
+		return last, Usagef("--organisation is for a new home; `ledgerd log reconfigure --organisation` moves a node of a network")
+	} else if err := card.ValidOrganisation(cmp.Or(organisation, m.Name)); err != nil {
+		return last, usageError{err}
+	}
+	if !reflect.DeepEqual(m, last.Member) || organisation != last.Organisation || !h.Exists() && missing(h.File(home.TLSCert)) {
+		own, err = c.issue(h, m, organisation)
 	}
 	if err != nil || !h.Exists() || missing(h.File(home.Bundle)) {
 		return own, err
@@ -213,18 +219,18 @@ func existingKey(path string) (network.HexKey, error) {
 	return k.Key, err
 }
 
-// nodeOf reads the value of a flag with a card: its line, or the name of a file with a dot or a slash.
+// cardOf reads the value of a flag with a card: its line, or the name of a file with a dot or a slash.
 // Other text is the name of a known node.
-func nodeOf(catalog specs.Catalog, text string) (network.Member, error) {
+func cardOf(catalog specs.Catalog, text string) (card.Card, error) {
 	read := card.Read
 	switch {
 	case strings.Contains(text, "@"):
 		read = card.Parse
 	case strings.Contains(text, "=") || !strings.ContainsAny(text, `./\`):
-		return request.ParseReplacement(catalog, text)
+		m, err := request.ParseReplacement(catalog, text)
+		return card.Card{Member: m}, err
 	}
-	c, err := read(catalog, text)
-	return c.Member, err
+	return read(catalog, text)
 }
 
 // makeParent makes the directory of a new key: for a node, its home, before `ledgerd init` fills it.

@@ -30,7 +30,7 @@ func (c Console) clients() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "clients",
 		Short: "Manage the names, rights and credentials of clients",
-		Long: `Each member manages its own clients at its own node, within what the administrators allow it. A change holds at all
+		Long: `Each organisation manages its clients at its members, within what the administrators allow it. A change holds at all
 nodes at once, also on open connections. The network needs the application access.
 
 ` + rightsHelp,
@@ -60,7 +60,7 @@ client gets no token.
 		Args:    cobra.ExactArgs(1),
 	}), asking(c, &cobra.Command{
 		Use:     "list",
-		Short:   "List the clients of all members",
+		Short:   "List the clients of all organisations",
 		Example: "  ledgerd clients list --home ./node",
 	}, logapi.Client.Clients, printClients), asking(c, &cobra.Command{
 		Use:     "whoami",
@@ -186,7 +186,7 @@ func (f *changeFlags) writeCertificate() error {
 func printClients(w io.Writer, all []logapi.ClientInfo) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer table.Flush()
-	fmt.Fprintln(table, "NAME\tMEMBER\tRIGHTS\tCREDENTIALS AND LIMITS")
+	fmt.Fprintln(table, "NAME\tOWNER\tRIGHTS\tCREDENTIALS AND LIMITS")
 	for _, c := range all {
 		var details []string
 		for _, credential := range c.Credentials {
@@ -201,6 +201,6 @@ func printClients(w io.Writer, all []logapi.ClientInfo) {
 		if c.Revoked {
 			c.Rights = "revoked"
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", c.Name, cmp.Or(c.Member, "-"), c.Rights, cmp.Or(strings.Join(details, ", "), "-"))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", c.Name, cmp.Or(c.Organisation, c.Member, "-"), c.Rights, cmp.Or(strings.Join(details, ", "), "-"))
 	}
 }

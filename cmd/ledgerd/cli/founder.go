@@ -16,7 +16,7 @@ import (
 
 // issue returns the signed card of a member, and stores it in the home. It makes the missing keys.
 // Before the home has a genesis, the card is a founder's.
-func (c Console) issue(h home.Home, m network.Member) (card.Card, error) {
+func (c Console) issue(h home.Home, m network.Member, organisation string) (card.Card, error) {
 	own, files := card.Card{Member: m}, []string{h.NodeKey(), h.ConsensusKey()}
 	if !h.Exists() {
 		lock, err := h.Make()
@@ -27,7 +27,7 @@ func (c Console) issue(h home.Home, m network.Member) (card.Card, error) {
 		if err := c.equip(h, &own); err != nil {
 			return own, err
 		}
-		files = append(files, h.File(home.AdminKey))
+		files, own.Organisation = append(files, h.File(home.AdminKey)), organisation
 	}
 	var keys []ed25519.PrivateKey
 	for i, public := range []*network.HexKey{&own.NodeKey, &own.ConsensusKey, &own.Admin}[:len(files)] {

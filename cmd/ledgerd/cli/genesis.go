@@ -41,7 +41,8 @@ func (c Console) genesis() *cobra.Command {
 		Short: "Make the genesis of a new network from the cards of its members",
 		Long: `Writes genesis.json, and beside it network.crt with the certificates that clients trust. Each CARD is a file with the
 output of ` + "`ledgerd card`" + `. It gives the network a member, an administrator, and a client that may administer all
-applications. On a chain, only the accounts of the cards may send, deploy and permit other accounts.
+applications. On a chain, only the accounts of the cards may send, deploy and permit other accounts. Each card is an
+organisation of its own, unless cards name the same one.
 
 The same cards and flags give the same fingerprint, in any order and on any machine. All members compare it, and then run
 ` + "`ledgerd start --genesis genesis.json --fingerprint FINGERPRINT`" + `.`,
@@ -52,7 +53,7 @@ The same cards and flags give the same fingerprint, in any order and on any mach
 	c.networkFlags(cmd, &f)
 	flags.StringVar(&out, "out", "genesis.json", "`FILE` to write")
 	flags.StringVar(&f.engine, "engine", c.usualEngine(), "engine of the log's first segment: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
-	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign a reconfiguration; default: more than half")
+	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign a reconfiguration; default: more than half, and more than one of several organisations has")
 	if c.chain() != nil {
 		flags.Uint64Var(&f.chainID, "chain-id", 0, "chain id; default: a number that follows from the cards")
 		flags.StringVar(&f.genesis, "from", "", "genesis `FILE` of a chain, whose accounts and permissions replace the accounts of the cards")
@@ -88,9 +89,6 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 	}
 	if f.founders, err = card.NewFounders(cards); err != nil {
 		return made, usageError{err}
-	}
-	if !cmd.Flags().Changed("threshold") {
-		f.threshold = len(cards)/2 + 1
 	}
 	if !cmd.Flags().Changed("chain-id") {
 		// Networks with one chain id accept each other's transactions. Some wallets need less than 2^31.
@@ -133,6 +131,9 @@ func (c Console) describeGenesis(g *network.Genesis, chainID *big.Int) (lines []
 		for _, m := range nodes {
 			add([]string{"member", "log server", "observer"}[i], "%s at %q", m.Name, m.PeerAddress)
 		}
+	}
+	if lines = append(lines, request.DescribeOrganisations(g.Spec())...); len(g.Organisations) == 0 && len(g.Members) > 1 {
+		add("organisations", "none, as in ledgerd 1.0")
 	}
 	add("engine", "%s; survives %s", g.Engine, c.Program.Catalog().Guarantees(g.Spec()).Survives)
 	add("administrators", "%d of %d must sign a change", g.Threshold, len(g.Administrators))

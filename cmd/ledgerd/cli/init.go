@@ -216,10 +216,12 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 		return nil, chain, Usagef(`%s: "quorums" differs from what the engine's parameters and the members give; remove it, and set the parameters`, f.genesis)
 	}
 	if f.founders != nil {
-		if text, err = f.founders.Apply(&section, text); err != nil {
+		if text, err = f.founders.Apply(&section, text, f.chain && f.genesis == ""); err != nil {
 			return nil, chain, err
 		}
-		section.Threshold = f.threshold
+		if section.Threshold = f.threshold; !cmd.Flags().Changed("threshold") {
+			section.Threshold = specs.DefaultThreshold(section.Spec())
+		}
 	}
 	_, hadAtomic := section.Applications[consensus.AppAtomic]
 	if err := f.apply(c.Program.Catalog(), &section); err != nil {
@@ -284,11 +286,11 @@ func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
 func appendNodes(catalog specs.Catalog, nodes []network.Member, lines []string) ([]network.Member, error) {
 	first := len(nodes)
 	for _, text := range lines {
-		m, err := nodeOf(catalog, text)
+		c, err := cardOf(catalog, text)
 		if err != nil {
 			return nil, err
 		}
-		nodes = append(nodes, m)
+		nodes = append(nodes, c.Member)
 	}
 	slices.SortFunc(nodes[first:], func(a, b network.Member) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, nil

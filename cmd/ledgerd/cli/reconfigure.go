@@ -46,6 +46,7 @@ type reconfigureFlags struct {
 	json   bool
 	wait   time.Duration
 
+	organisations                 organisationFlags
 	engine                        string
 	members                       string
 	remove, replace, add          []string
@@ -64,7 +65,8 @@ type reconfigureFlags struct {
 
 // shapingFlags describe the change. signingFlags are about its signatures.
 var (
-	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban", "upgrade"}
+	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban", "upgrade",
+		"add-organisation", "remove-organisation", "heir", "organisation", "accounts"}
 	signingFlags = []string{"key", "sig"}
 )
 
@@ -120,6 +122,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	}
 	flags := cmd.Flags()
 	f.addSending(cmd)
+	f.organisations.addTo(cmd)
 
 	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
 	flags.StringVar(&f.members, "members", "", membersUsage)
@@ -133,7 +136,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
 	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as ledger.gasLimit=0x3938700; may be repeated")
-	flags.BoolVar(&f.upgrade, "upgrade", false, "raise the rules of all applications to the newest ones of this program")
+	flags.BoolVar(&f.upgrade, "upgrade", false, "raise the rules of all applications to the newest ones of this program, and give a network of 1.0 its organisations")
 	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
 	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
 	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
@@ -209,6 +212,9 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	change, err := f.change()
 	if err != nil {
 		return q, usageError{err}
+	}
+	if change.Organisations.Founders, err = f.foundersAccounts(); err != nil {
+		return q, err
 	}
 	if f.expires <= 0 {
 		return q, Usagef("--expires %v: want a duration, such as 168h", f.expires)
@@ -286,11 +292,15 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 	if c.Names, c.Members, err = membersFlag(f.members); err != nil {
 		return c, fmt.Errorf("--members %s: %w", f.members, err)
 	}
+	if c.Organisations, err = f.organisations.change(f.catalog); err != nil {
+		return c, err
+	}
 	c.Remove = f.remove
 	nodes := func(flag string, texts []string) (all []network.Member) {
 		for _, text := range texts {
-			m, bad := nodeOf(f.catalog, text)
-			if all = append(all, m); bad != nil {
+			given, bad := cardOf(f.catalog, text)
+			c.Organisations.Claims[given.Name] = given.Organisation
+			if all = append(all, given.Member); bad != nil {
 				err = errors.Join(err, fmt.Errorf("--%s: %w", flag, bad))
 			}
 		}

@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/node/card"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/logapi"
+)
+
+func (c Console) organisations() *cobra.Command {
+	var last consensus.Spec
+	return asking(c, &cobra.Command{
+		Use:   "organisations",
+		Short: "List the organisations with their nodes, administrators and accounts",
+		Long: `An organisation owns nodes, administrators, accounts on the chain, and clients, which ` + "`ledgerd clients list`" + ` shows.
+It joins with ` + "`ledgerd log reconfigure --add-organisation`" + `, and leaves with --remove-organisation.`,
+		Example: "  ledgerd organisations --home ./node",
+	}, func(client logapi.Client, ctx context.Context) ([]consensus.Organisation, error) {
+		segments, err := client.CheckedSegments(ctx)
+		if err == nil {
+			last = segments[len(segments)-1].Spec
+		}
+		return append([]consensus.Organisation{}, last.Organisations...), err
+	}, func(w io.Writer, all []consensus.Organisation) {
+		lines := request.DescribeOrganisations(last)
+		if len(all) == 0 {
+			lines = append(lines, request.Line{About: "organisations", Text: "none; a network with members gets them by `ledgerd log reconfigure --upgrade`"})
+		}
+		for _, key := range last.Admins {
+			lines = append(lines, request.Line{About: "administrator", Text: request.Administrator(last, key)})
+		}
+		printLines(w, append(lines, request.Line{About: "threshold", Text: fmt.Sprintf("%d of %d administrators must sign a change", last.Threshold, len(last.Admins))}))
+	})
+}
+
+// organisationFlags are the flags of a request or a recovery that concern whole organisations.
+type organisationFlags struct {
+	add, remove, assign, accounts []string
+	heir                          string
+}
+
+func (f *organisationFlags) addTo(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.add, "add-organisation", nil, "`CARD` of a new organisation, which gets a member, an administrator, an account and a client; may be repeated")
+	flags.StringArrayVar(&f.remove, "remove-organisation", nil, "`NAME` of an organisation that loses its nodes, administrators, accounts and clients; may be repeated")
+	flags.StringVar(&f.heir, "heir", "", "`NAME` of the organisation that gets the names and the data of the removed ones")
+	flags.StringArrayVar(&f.assign, "organisation", nil, "give nodes and administrators to an organisation, `NAME=NODE,ADMINISTRATOR,…`; may be repeated")
+	flags.StringArrayVar(&f.accounts, "accounts", nil, "the accounts that administer an organisation's accounts on the chain, `NAME=ADDRESS,…`; replaces the earlier ones; may be repeated")
+}
+
+// change is what the flags ask for.
+func (f organisationFlags) change(catalog specs.Catalog) (request.Organisations, error) {
+	o := request.Organisations{Remove: f.remove, Heir: f.heir, Assign: map[string]string{}, Claims: map[string]string{}, Accounts: map[string][]string{}}
+	for _, text := range f.add {
+		given, err := cardOf(catalog, text)
+		if err == nil {
+			_, err = card.NewFounders([]card.Card{given})
+		}
+		if err != nil {
+			return o, fmt.Errorf("--add-organisation: %w", err)
+		}
+		o.Add = append(o.Add, given.Applicant())
+	}
+	assigned, err := Assignments("organisation", f.assign)
+	if err != nil {
+		return o, err
+	}
+	for organisation, names := range assigned {
+		for name := range strings.SplitSeq(names, ",") {
+			if name == "" || o.Assign[name] != "" {
+				return o, fmt.Errorf("--organisation: the name %q is empty or occurs twice", name)
+			}
+			o.Assign[name] = organisation
+		}
+	}
+	accounts, err := Assignments("accounts", f.accounts)
+	for organisation, list := range accounts {
+		o.Accounts[organisation] = strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+	}
+	return o, err
+}
+
+// foundersAccounts returns request.Organisations.Founders from the genesis of --home.
+func (f *reconfigureFlags) foundersAccounts() (map[string]string, error) {
+	if !f.upgrade || f.home == "" {
+		return nil, nil
+	}
+	opts, err := f.cmd.Context().Value(consoleKey{}).(Console).LoadHome(home.Home(f.home))
+	if err != nil {
+		return nil, err
+	}
+	founders, err := card.OfGenesis(f.catalog, opts.Genesis)
+	accounts := make(map[string]string)
+	for _, c := range founders {
+		accounts[c.Name] = c.Account
+	}
+	return accounts, err
+}
