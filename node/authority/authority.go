@@ -1,0 +1,182 @@
+// Package authority has the certificate authority that the clients of a network trust. It makes one for
+// a consortium without a PKI of its own, and checks the certificates of any authority.
+//
+// The authority concerns only the ports for clients. Nodes know each other by their node keys, and
+// clients have their own credentials. So its holder can pose as any node to clients, and as nothing else.
+package authority
+
+import (
+	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"ledgerd/node/home"
+)
+
+const (
+	// GenesisKey is the key of a genesis file that has the Roots in PEM.
+	GenesisKey = "authority"
+
+	certFile, keyFile = "authority.crt", "authority.key"
+	lifeYears         = 20
+	clockSkew         = time.Hour // certificates begin this much earlier
+)
+
+// New makes an authority with a P-256 key in an existing directory, and returns the path of its
+// certificate. The error is home.ErrCannotCreate if the directory has one.
+func New(dir string) (path string, err error) {
+	path = filepath.Join(dir, certFile)
+	for _, name := range []string{certFile, keyFile} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			return "", fmt.Errorf("%w %s: it exists", home.ErrCannotCreate, filepath.Join(dir, name))
+		}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return "", err
+	}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "ledgerd authority " + rand.Text()[:8]}, // OpenSSL tells authorities apart by their names
+		NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().AddDate(lifeYears, 0, 0),
+		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	secret, keyErr := x509.MarshalPKCS8PrivateKey(key)
+	if err := cmp.Or(err, keyErr); err != nil {
+		return "", err
+	}
+	if err := home.WriteFile(filepath.Join(dir, keyFile), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600); err != nil {
+		return "", err
+	}
+	return path, home.WriteFile(path, PEM(der), 0o644)
+}
+
+// Issue returns a server's certificate from the authority in a directory. It has the subject, the hosts
+// and the key of wanted, a certificate in DER. It ends after valid, or with the authority if that is earlier.
+func Issue(dir string, wanted []byte, valid time.Duration) (*x509.Certificate, error) {
+	secret, err := home.ReadSecret(filepath.Join(dir, keyFile))
+	text, readErr := os.ReadFile(filepath.Join(dir, certFile))
+	model, modelErr := x509.ParseCertificate(wanted)
+	if err := cmp.Or(err, readErr, modelErr); err != nil {
+		return nil, err
+	}
+	issuer, err := tls.X509KeyPair(text, secret)
+	if err != nil {
+		return nil, fmt.Errorf("the authority in %s: %w", dir, err)
+	}
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject: model.Subject, DNSNames: model.DNSNames, IPAddresses: model.IPAddresses,
+		NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().Add(min(valid, time.Until(issuer.Leaf.NotAfter))),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+	}, issuer.Leaf, model.PublicKey, issuer.PrivateKey)
+	if err != nil {
+		return nil, err
+	}
+	return x509.ParseCertificate(der)
+}
+
+// PEM encodes a certificate in DER.
+func PEM(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
+
+// Roots are the certificates of the authorities that clients trust.
+type Roots []*x509.Certificate
+
+// ParseRoots reads the authorities among some certificates in PEM. It returns an error if there is none,
+// or if the text has anything but certificates, such as a key.
+func ParseRoots(text []byte) (Roots, error) {
+	all, err := parse(text)
+	if all = slices.DeleteFunc(all, func(c *x509.Certificate) bool { return !c.IsCA }); err == nil && len(all) == 0 {
+		return nil, errors.New("it has no certificate of an authority")
+	}
+	return all, err
+}
+
+// OfGenesis returns the authorities that a genesis file names; nil if it names none.
+func OfGenesis(text []byte) (Roots, error) {
+	var file map[string]json.RawMessage
+	if err := json.Unmarshal(text, &file); err != nil || file[GenesisKey] == nil {
+		return nil, err
+	}
+	var encoded string
+	err := json.Unmarshal(file[GenesisKey], &encoded)
+	roots, parseErr := ParseRoots([]byte(encoded))
+	if err := cmp.Or(err, parseErr); err != nil {
+		return nil, fmt.Errorf("the authority of the genesis: %w", err)
+	}
+	return roots, nil
+}
+
+// AddTo returns a genesis file, a JSON object, that names the authorities.
+func (r Roots) AddTo(text []byte) ([]byte, error) {
+	var file map[string]json.RawMessage
+	if err := json.Unmarshal(text, &file); err != nil {
+		return nil, err
+	}
+	file[GenesisKey], _ = json.Marshal(string(r.PEM())) // a string can be encoded
+	return json.Marshal(file)
+}
+
+// PEM encodes the certificates.
+func (r Roots) PEM() (text []byte) {
+	for _, c := range r {
+		text = append(text, PEM(c.Raw)...)
+	}
+	return text
+}
+
+// Install makes a chain of certificates in PEM the certificate of a home's ports, and returns the first of
+// them. It refuses a chain that clients would not accept for the host, or that lacks the home's key. The
+// stored chain ends with the authority, so that the ports' metric reports its end too.
+func (r Roots) Install(h home.Home, host string, text []byte) (*x509.Certificate, error) {
+	chain, err := parse(text)
+	key, keyErr := os.ReadFile(h.File(home.TLSKey))
+	if err := cmp.Or(err, keyErr); err != nil {
+		return nil, err
+	}
+	if _, err := tls.X509KeyPair(text, key); err != nil {
+		return nil, fmt.Errorf("it is not for the key in %s: %w", h.File(home.TLSKey), err)
+	}
+	verified, err := chain[0].Verify(x509.VerifyOptions{DNSName: host, Roots: pool(r), Intermediates: pool(chain[1:])})
+	if err != nil {
+		return nil, fmt.Errorf("the network's clients would refuse it: %w", err)
+	}
+	return chain[0], home.WriteFile(h.File(home.TLSCert), Roots(verified[0]).PEM(), 0o644)
+}
+
+func pool(all []*x509.Certificate) *x509.CertPool {
+	p := x509.NewCertPool()
+	for _, c := range all {
+		p.AddCert(c)
+	}
+	return p
+}
+
+// parse reads at least one certificate in PEM.
+func parse(text []byte) (all []*x509.Certificate, err error) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			return nil, fmt.Errorf("want only certificates, have a %.32q", block.Type)
+		}
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, c)
+	}
+	if all == nil {
+		return nil, errors.New("want a certificate in PEM")
+	}
+	return all, nil
+}
