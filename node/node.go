@@ -30,6 +30,7 @@ import (
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
+	"ledgerd/node/pending"
 	"ledgerd/node/retention"
 	"ledgerd/node/safety"
 	"ledgerd/node/scrub"
@@ -114,6 +115,8 @@ type Node struct {
 	rpc     *jsonrpc.Server
 	logAPI  *logapi.Service
 	runners map[string]Runner // the open services, by name
+
+	requests *pending.List // that wait for signatures
 
 	// The results of install.
 	checkpoint   consensus.Checkpoint // the log must contain it; zero: none
@@ -398,6 +401,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { <-ctx.Done(); n.apps.EndWaits(below); return nil })
 	parts.Go(func() error { return n.access.follow(below) })
 	parts.Go(func() error { return n.watchRotation(below) })
+	parts.Go(func() error { n.requests.Run(ctx); return nil })
 	parts.Go(func() error { return n.watchVitals(below) })
 	parts.Go(func() error { n.logTime.Watch(below, n.log); return nil })
 	if n.opts.Home != "" {

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,8 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/peering"
+	"ledgerd/node/pending"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
@@ -85,6 +88,22 @@ func (n *Node) openReconfigurations() *reconfigurations {
 	r := newReconfigurations(n.log, self, peers)
 	n.onClose(r.Close)
 	return r
+}
+
+// openRequests opens the list of the requests that wait for signatures. peers may be nil.
+func openRequests(opts Options, log *virtual.Log, peers *peering.Peers) (*pending.List, error) {
+	o := pending.Options{Home: opts.Home, Logger: opts.Logger.With("part", "requests")}
+	if peers != nil {
+		o.NodeKey = peers.PublicKey()
+		o.Dial = func(ctx context.Context, to consensus.Member) (net.Conn, error) {
+			return peers.Node.Tunnel(ctx, to, pending.Tunnel)
+		}
+	}
+	list, err := pending.Open(log, opts.Program.Catalog(), o)
+	if err == nil && peers != nil {
+		peers.Handle(pending.Tunnel, list.Serve)
+	}
+	return list, err
 }
 
 // Close ends all attempts.

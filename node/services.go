@@ -50,6 +50,10 @@ func (n *Node) openServer(context.Context) (err error) {
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.access}, n.opts.Genesis.ID)
+	if n.requests, err = openRequests(n.opts, n.log, n.peers); err != nil {
+		return err
+	}
+	logapi.RegisterRequests(n.rpc, n.requests)
 	return n.registry.Register(healthMetrics{n, log})
 }
 

@@ -10,6 +10,7 @@
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
 //	H/local           a directory NAME for each application, with files that belong to this node
+//	H/local/log       the requests that wait for signatures (package pending)
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id
 //
@@ -20,7 +21,7 @@
 //	H/account.key     key of an account; no node reads it            0600
 //	H/tls.crt, .key   certificate of the ports for clients
 //	H/client.crt, .key  certificate of the first client; no node reads it
-//	H/network.crt     certificates of all founders, for clients      0644
+//	H/network.crt     what clients trust: an authority or the founders 0644
 //	H/next            node.key and consensus.key of a pending rotation
 //
 // A log server has config.toml, genesis.json, data/log, LOCK, and:

@@ -114,11 +114,7 @@ func (c Client) Rehearse(ctx context.Context, q consensus.Request, id string) ([
 
 // Reconfigure starts to carry out a signed request, and returns the state of the attempt.
 func (c Client) Reconfigure(ctx context.Context, q consensus.Request, signatures []consensus.Signature) (Attempt, error) {
-	forms := make([]Signature, len(signatures))
-	for i, s := range signatures {
-		forms[i] = Signature{Bytes(s.Key), s.Bytes[:]}
-	}
-	return call[Attempt](ctx, c, "log_reconfigure", Bytes(q.Encode()), forms)
+	return call[Attempt](ctx, c, "log_reconfigure", Bytes(q.Encode()), NewSignatures(signatures))
 }
 
 // Reconfiguration returns the node's newest attempt at an epoch, or the zero Attempt.

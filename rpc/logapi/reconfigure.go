@@ -17,6 +17,15 @@ type Signature struct {
 	Signature Bytes `json:"signature"`
 }
 
+// NewSignatures returns the JSON form of signatures.
+func NewSignatures(signatures []consensus.Signature) []Signature {
+	forms := make([]Signature, len(signatures))
+	for i, s := range signatures {
+		forms[i] = Signature{Bytes(s.Key), s.Bytes[:]}
+	}
+	return forms
+}
+
 // Attempt is the JSON form of a Reconfiguration.
 type Attempt struct {
 	Epoch    Quantity `json:"epoch"`

@@ -58,6 +58,8 @@ var doors = []door{
 	{"explorer", "log:read", httpRefusal, func(v visit) error { return request(0, "POST /session", `{"token":"`+v.token+`"}`, "^200")(v) }},
 	{"log_status", "log:read", rpcRefusal, call("log_status", "", "result")},
 	{"log_reconfigure", "log:write", rpcRefusal, call("log_reconfigure", `"0x", []`, "-32602")},
+	{"log_requests", "log:read", rpcRefusal, call("log_requests", ``, "result")},
+	{"log_submitRequest", "log:write", rpcRefusal, call("log_submitRequest", `{"request": "0x"}`, "bytes wanted")},
 	{"log_rehearse", "log:admin", rpcRefusal, call("log_rehearse", `"0x", "id"`, "bytes wanted")},
 	{"log_snapshot", "log:admin", rpcRefusal, call("log_snapshot", "1", "too many arguments")},
 	{"log_readSnapshot", "log:admin", rpcRefusal, call("log_readSnapshot", `"0x", "0x0"`, "keeps no snapshot")},
