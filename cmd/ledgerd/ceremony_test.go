@@ -75,7 +75,7 @@ func TestCeremonyRefusals(t *testing.T) {
 	refused(cli.ExitNotMember, "another card for a", "start", "--home", at("a"), "--genesis", swapped, "--fingerprint", other)
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	refused(cli.ExitUsage, "other members, administrators or clients", "init", "--home", at("a"), "--genesis", write("edited.json", strings.Replace(string(text), "*:admin", "*:raw", 1)))
+	refused(cli.ExitUsage, "other organisations, members, administrators or clients", "init", "--home", at("a"), "--genesis", write("edited.json", strings.Replace(string(text), "*:admin", "*:raw", 1)))
 	refused(cli.ExitUsage, "--without-cards", "init", "--home", at("a"), "--genesis", write("cut.json", strings.Replace(string(text), `"cards"`, `"notes"`, 1)))
 
 	plain := []string{"init", "--home", at("a"), "--engine", "raft", "--member", a, "--member", b}

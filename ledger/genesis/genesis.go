@@ -62,7 +62,7 @@ type Genesis struct {
 	Network network.Config // section "network"
 	Ledger  Ledger         // section "ledger"
 
-	founders map[string]json.RawMessage // the keys "cards" and "clients", which only nodes read
+	founders map[string]json.RawMessage // the keys "cards", "clients" and "authority", which only nodes read
 }
 
 // Ledger is the file's section "ledger": the settings of the EVM chain that Ethereum does not have.
@@ -201,7 +201,9 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 		}
 	}
 	ours = file["network"] != nil
-	if maps.DeleteFunc(file, func(key string, _ json.RawMessage) bool { return key != "cards" && key != "clients" }); len(file) > 0 {
+	if maps.DeleteFunc(file, func(key string, _ json.RawMessage) bool {
+		return key != "cards" && key != "clients" && key != "authority"
+	}); len(file) > 0 {
 		g.founders = file
 	}
 	return g, ours, nil

@@ -2,6 +2,7 @@ package card
 
 import (
 	"cmp"
+	"crypto"
 	"crypto/ed25519"
 	"encoding/base64"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/authority"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
@@ -59,7 +61,7 @@ func ValidOrganisation(name string) error {
 // Applicant returns what a founder's card brings to its organisation. By default, that has the node's name.
 func (c Card) Applicant() request.Applicant {
 	return request.Applicant{
-		Organisation: cmp.Or(c.Organisation, c.Name), Member: c.Member, Admin: c.Admin, Account: c.Account, Client: c.ClientName(), Certificate: string(toPEM(c.Client)),
+		Organisation: cmp.Or(c.Organisation, c.Name), Member: c.Member, Admin: c.Admin, Account: c.Account, Client: c.ClientName(), Certificate: string(authority.PEM(c.Client)),
 	}
 }
 
@@ -69,7 +71,7 @@ func (c Card) loopback() bool {
 
 // Sign returns the card's line. keys are the private halves of the card's keys, in the order of the
 // package comment.
-func (c Card) Sign(catalog specs.Catalog, keys ...ed25519.PrivateKey) string {
+func (c Card) Sign(catalog specs.Catalog, keys ...crypto.Signer) (string, error) {
 	text, encode := request.FormatMember(catalog, c.Member), base64.RawURLEncoding.EncodeToString
 	for _, field := range [][2]string{{"admin", fmt.Sprintf("%x", []byte(c.Admin))}, {"tls", encode(c.TLS)}, {"client", encode(c.Client)}, {"account", c.Account}, {"organisation", c.Organisation}} {
 		if field[1] != "" {
@@ -78,9 +80,13 @@ func (c Card) Sign(catalog specs.Catalog, keys ...ed25519.PrivateKey) string {
 	}
 	var signatures []byte
 	for _, key := range keys {
-		signatures = append(signatures, ed25519.Sign(key, []byte(signTag+text))...)
+		signature, err := key.Sign(nil, []byte(signTag+text), crypto.Hash(0))
+		if err != nil {
+			return "", err
+		}
+		signatures = append(signatures, signature...)
 	}
-	return text + signedField + encode(signatures)
+	return text + signedField + encode(signatures), nil
 }
 
 // Read is Parse for a file. It also returns the errors of os.ReadFile.
@@ -103,18 +109,20 @@ func Parse(catalog specs.Catalog, text string) (c Card, err error) {
 		return c, errors.New("want the one line that `ledgerd card` prints")
 	}
 	body, signatures, signed := strings.Cut(c.Text, signedField)
-	node, founder, founds := strings.Cut(body, ",admin=")
+	node, _, _ := strings.Cut(body, ",admin=")
+	node, _, _ = strings.Cut(node, ",tls=")
+	founder, founds := strings.CutPrefix(body[len(node):], ",")
 	if c.Member, err = request.ParseMember(catalog, node); err != nil {
 		return c, err
 	}
 	if founds {
-		err = c.parseFounder("admin=" + founder)
+		err = c.parseFounder(founder)
 	}
 	if err == nil && (signed || founds) {
 		err = c.verify(body, signatures)
 	}
 	if err == nil && founds {
-		err = cmp.Or(ValidHost(c.Host()), c.checkCertificates())
+		err = cmp.Or(ValidOrganisation(c.Name), ValidHost(c.Host()), c.checkCertificates())
 	}
 	return c, err
 }

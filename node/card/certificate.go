@@ -1,14 +1,18 @@
 package card
 
 import (
+	"crypto"
+	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/node/authority"
 )
 
 // ClientName returns the name of the first client of the card's organisation.
@@ -18,6 +22,16 @@ func (c Card) ClientName() string { return c.Name + "-admin" }
 // both in PEM. It is valid for ten years, because every client must learn its successor.
 func (c Card) NewCertificate() (certificate, key []byte, err error) {
 	return access.SelfSigned(c.subject(), c.Host())
+}
+
+// CertificateRequest returns a self-signed certificate in DER for the card's host and an existing key. It tells an
+// authority what to certify, and no port uses it.
+func (c Card) CertificateRequest(key crypto.Signer) ([]byte, error) {
+	template := &x509.Certificate{Subject: c.subject(), DNSNames: []string{c.Host()}, BasicConstraintsValid: true}
+	if ip := net.ParseIP(c.Host()); ip != nil {
+		template.DNSNames, template.IPAddresses = nil, []net.IP{ip}
+	}
+	return x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 }
 
 // subject has the member's name, because OpenSSL finds a trusted certificate by its subject. The
@@ -30,6 +44,9 @@ func (c Card) subject() pkix.Name {
 func (c Card) checkCertificates() error {
 	server, err := x509.ParseCertificate(c.TLS)
 	client, clientErr := x509.ParseCertificate(c.Client)
+	if c.Admin == nil && c.Client == nil { // not a founder's card
+		client, clientErr = &x509.Certificate{Subject: pkix.Name{CommonName: c.ClientName()}}, nil
+	}
 	if err := errors.Join(err, clientErr); err != nil {
 		return fmt.Errorf("fields tls and client: %w", err)
 	}
@@ -55,7 +72,5 @@ func (c Card) Rebundle(bundle, certificate []byte) (next []byte) {
 			next = append(next, pem.EncodeToMemory(block)...)
 		}
 	}
-	return append(next, toPEM(certificate)...)
+	return append(next, authority.PEM(certificate)...)
 }
-
-func toPEM(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }

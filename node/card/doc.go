@@ -12,6 +12,8 @@
 //	,signed=BASE64   signatures by the node key, the consensus key and the administrator's key, as far
 //	                 as the card has them, over "ledgerd/card/1", a zero byte, and the text before
 //
+// Under a certificate authority, every card has tls, whose host and key the authority certifies.
+//
 // The signatures prove that the card is intact, and that its author holds these keys. They do not
 // prove who the author is. For that, each founder finds its own card in the genesis, and all founders
 // compare the network id.

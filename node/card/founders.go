@@ -12,6 +12,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/authority"
 	"ledgerd/node/clients"
 	"ledgerd/node/specs"
 )
@@ -78,7 +79,7 @@ func (f Founders) Apply(section *network.Config, file []byte, accounts bool) ([]
 		section.Members = append(section.Members, c.Member)
 		section.Administrators = append(section.Administrators, network.Administrator{Name: c.Name, Key: c.Admin})
 		cards = append(cards, c.Text)
-		records = append(records, access.Record{Name: c.ClientName(), Member: c.Name, Rights: rights, Credentials: []access.Credential{{Certificate: string(toPEM(c.Client))}}})
+		records = append(records, access.Record{Name: c.ClientName(), Member: c.Name, Rights: rights, Credentials: []access.Credential{{Certificate: string(authority.PEM(c.Client))}}})
 	}
 	all := map[string]any{}
 	for key, value := range keys {
@@ -142,7 +143,7 @@ func (f Founders) check(g *network.Genesis) error {
 // Bundle returns the certificates of the founders' ports in PEM, for clients to trust.
 func (f Founders) Bundle() (bundle []byte) {
 	for _, c := range f {
-		bundle = append(bundle, toPEM(c.TLS)...)
+		bundle = append(bundle, authority.PEM(c.TLS)...)
 	}
 	return bundle
 }

@@ -202,7 +202,6 @@ type signatureFile struct {
 type Signable interface {
 	Hash() consensus.Digest
 	SigningMessage() []byte
-	Sign(ed25519.PrivateKey) consensus.Signature
 }
 
 // EncodeSignature returns a signature as the content of a file.

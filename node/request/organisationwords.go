@@ -108,7 +108,7 @@ func ownsAll(s consensus.Spec) bool {
 
 // leftBehind says what stays of an organisation that loses members.
 func leftBehind(last, next consensus.Spec, o consensus.Organisation) (lines []Line) {
-	if slices.Contains(Stranded(last, next), o.Name) {
+	if strands(last, next, o.Name) {
 		return []Line{{apps.Warning, fmt.Sprintf("%s has no member afterwards, so its clients cannot log in, and their names are stranded. It keeps %s. "+
 			"To take all its powers and hand the names on, use --remove-organisation %[1]s --heir NAME", o.Name, cmp.Or(holdings(o, consensus.Organisation{}), "nothing else"))}}
 	}
@@ -120,13 +120,28 @@ func leftBehind(last, next consensus.Spec, o consensus.Organisation) (lines []Li
 	return lines
 }
 
-// Stranded returns the organisations that stay without a member because of a change.
-func Stranded(last, next consensus.Spec) (names []string) {
+// strands reports whether a change leaves an organisation of next without a member.
+func strands(last, next consensus.Spec, name string) bool {
+	had := len(specs.MembersOf(last, name)) > 0 || len(last.Organisations) == 0
+	return had && len(specs.MembersOf(next, name)) == 0
+}
+
+// Fates says whose clients' names a change leaves "handed over" or "stranded", by organisation. In a network
+// without organisations it does so by member.
+func Fates(last, next consensus.Spec) map[string]string {
+	fates := make(map[string]string)
 	for _, o := range next.Organisations {
-		had := len(specs.MembersOf(last, o.Name)) > 0 || len(last.Organisations) == 0
-		if had && len(specs.MembersOf(next, o.Name)) == 0 {
-			names = append(names, o.Name)
+		if strands(last, next, o.Name) {
+			fates[o.Name] = "stranded"
+		}
+		for _, name := range o.Inherits {
+			fates[name] = "handed over"
 		}
 	}
-	return names
+	for _, m := range last.Members {
+		if _, stays := next.MemberByName(m.Name); !stays && len(next.Organisations) == 0 {
+			fates[m.Name] = "stranded"
+		}
+	}
+	return fates
 }

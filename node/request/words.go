@@ -22,8 +22,12 @@ func (l Line) String() string { return strings.TrimSuffix(l.About+": "+l.Text, "
 
 // Describe lists the changes of a request, and then the complete next spec.
 func Describe(catalog specs.Catalog, q Asked) []Line {
-	lines := append(head(q.Request), Compare(catalog, q.Last, q.Spec)...)
-	return append(append(lines, Line{"afterwards", ""}), describe(catalog, q.Spec)...)
+	return slices.Concat(Summarise(catalog, q), []Line{{"afterwards", ""}}, describe(catalog, q.Spec))
+}
+
+// Summarise names a request, and lists its changes.
+func Summarise(catalog specs.Catalog, q Asked) []Line {
+	return append(head(q.Request), Compare(catalog, q.Last, q.Spec)...)
 }
 
 func head(q consensus.Request) []Line {

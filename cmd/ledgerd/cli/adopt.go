@@ -30,6 +30,7 @@ func joinFlags(cmd *cobra.Command, f *initFlags) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.genesis, "genesis", "", "genesis `FILE`; - means stdin")
 	flags.StringVar(&f.fingerprint, "fingerprint", "", "the `FINGERPRINT` (network id) that the members have compared; any other genesis is refused")
+	flags.StringVar(&f.certificate, "certificate", "", "`FILE` with the node's first certificate, if the genesis names an authority; later ones need \"ledgerd authority install\"")
 	flags.StringVar(&f.bind, "bind", "", "`IP` address to listen on, such as 0.0.0.0 behind NAT; default: the host of the node's card")
 	flags.StringArrayVar(&f.bootstrap, "bootstrap", nil, "`CARD` of a current member, if no member has its key and address of the genesis any more; may be repeated")
 	flags.StringVar(&f.checkpoint, "checkpoint", "", "`EPOCH:DIGEST` from \"ledgerd log status\" of a node that you trust; the node joins only a log that contains it")

@@ -32,8 +32,8 @@ const memberPort = 9000
 
 // memberFlags are the flags of `ledgerd card`.
 type memberFlags struct {
-	home, name, host, zone, organisation string
-	port                                 uint16
+	home, name, host, zone, organisation, adminKey string
+	port                                           uint16
 }
 
 // printedCard is the JSON form of a card.
@@ -65,6 +65,7 @@ Without --host and --port, the addresses come from the node's last card, from th
 	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members and the clients reach the node")
 	flags.StringVar(&f.zone, "zone", "", "`ZONE` of the member, such as its data centre: [a-z0-9-]; default: its zone in the genesis")
 	flags.StringVar(&f.organisation, "organisation", "", "`NAME` of the organisation that owns the node: [a-z0-9-]; default: the name of the node")
+	flags.StringVar(&f.adminKey, "admin-key", "", keyUsage+"; default: a new DIR/admin.key")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
 	homeFlag(cmd, &f.home)
 	return cmd
@@ -87,14 +88,19 @@ func (f memberFlags) issue(c Console) (card.Card, error) {
 	if err != nil {
 		return last, err
 	}
-	own, organisation := last, cmp.Or(f.organisation, last.Organisation)
-	if organisation != last.Organisation && h.Exists() {
-		return last, Usagef("--organisation is for a new home; `ledgerd log reconfigure --organisation` moves a node of a network")
-	} else if err := card.ValidOrganisation(cmp.Or(organisation, m.Name)); err != nil {
+	f.organisation = cmp.Or(f.organisation, last.Organisation)
+	own, reowned := last, f.organisation != last.Organisation || f.adminKey != ""
+	if reowned && h.Exists() {
+		return last, Usagef("--organisation and --admin-key are for a new home; in a network, use `ledgerd log reconfigure` with --organisation or --admin")
+	} else if err := card.ValidOrganisation(cmp.Or(f.organisation, m.Name)); err != nil {
 		return last, usageError{err}
 	}
-	if !reflect.DeepEqual(m, last.Member) || organisation != last.Organisation || !h.Exists() && missing(h.File(home.TLSCert)) {
-		own, err = c.issue(h, m, organisation)
+	lacksTLS := (!h.Exists() || underAuthority(h)) && (missing(h.File(home.TLSCert)) || last.TLS == nil)
+	if !reflect.DeepEqual(m, last.Member) || reowned || lacksTLS {
+		if !h.Exists() && last.Admin != nil && f.adminKey == "" && missing(h.File(home.AdminKey)) {
+			return last, Usagef("the administrator's key must sign the new card, and is not in %s; name it with --admin-key", h)
+		}
+		own, err = c.issue(f, m)
 	}
 	if err != nil || !h.Exists() || missing(h.File(home.Bundle)) {
 		return own, err

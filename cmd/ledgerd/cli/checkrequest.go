@@ -20,6 +20,7 @@ const (
 type requestCheck struct {
 	logapi.Check
 	dryRuns dryRuns
+	clients []request.Line
 }
 
 // inspect asks a node to check a request without sending it. If the request cannot succeed, the
@@ -35,6 +36,7 @@ func (f *reconfigureFlags) inspect(ctx context.Context, q request.Asked) (check 
 		return err
 	})
 	if err = errors.Join(refused, err); err == nil {
+		check.clients = f.affectedClients(ctx, q)
 		check.dryRuns, err = f.tryUpgrade(ctx, q)
 	}
 	return check, err
@@ -54,7 +56,7 @@ func (r requestCheck) problems() []string {
 
 // lines describes the check, including members that do not answer.
 func (r requestCheck) lines() (lines []request.Line) {
-	lines = r.dryRuns.lines()
+	lines = append(r.dryRuns.lines(), r.clients...)
 	if r.Log != nil {
 		lines = append(lines, request.Line{About: "no quorum", Text: *r.Log})
 	}

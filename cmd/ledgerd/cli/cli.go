@@ -162,9 +162,9 @@ func (c Console) Root() *cobra.Command {
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
 	TaskTry.Add(root, c.testnet())
-	TaskSetUp.Add(root, c.init(), c.card(), c.genesis(), c.keys())
+	TaskSetUp.Add(root, c.init(), c.card(), c.authority(), c.genesis(), c.keys())
 	TaskRun.Add(root, c.start(), c.logServer(), c.doctor(), c.mayStop())
-	TaskChange.Add(root, c.log(), c.organisations(), c.clients())
+	TaskChange.Add(root, c.log(), c.requests(), c.organisations(), c.clients())
 	TaskProtect.Add(root, c.backup(), c.restore(), c.snapshot(), c.verify())
 	root.AddCommand(c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
@@ -84,6 +85,20 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 		opts.TLS.Certificates = []tls.Certificate{pair}
 	}
 	return opts, nil
+}
+
+// connection returns the given flags that say how to reach the node, for a hint. It leaves out a token.
+func (f *clientFlags) connection() (text string) {
+	for _, name := range []string{"home", "rpc", "tls-ca", "tls-cert", "tls-key"} {
+		if flag := f.cmd.Flags().Lookup(name); flag.Changed {
+			value := flag.Value.String()
+			if list, ok := flag.Value.(pflag.SliceValue); ok {
+				value = list.GetSlice()[0]
+			}
+			text += " --" + name + " " + value
+		}
+	}
+	return text
 }
 
 // asOperator takes the address, the certificate and the key of a node from its home.

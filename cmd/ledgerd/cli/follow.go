@@ -98,7 +98,7 @@ func (c Console) follow(ctx context.Context, f reconfigureFlags, q request.Asked
 	}
 	waiting, cancel := context.WithTimeout(ctx, f.wait)
 	defer cancel()
-	err := l.run(waiting)
+	err := explainUnknownNode(l.run(waiting))
 	if errors.Is(err, context.DeadlineExceeded) && waiting.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("no result after %v: %s", f.wait, l.fate())
 	}

@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/authority"
 	"ledgerd/node/card"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
@@ -53,6 +54,7 @@ The same cards and flags give the same fingerprint, in any order and on any mach
 	c.networkFlags(cmd, &f)
 	flags.StringVar(&out, "out", "genesis.json", "`FILE` to write")
 	flags.StringVar(&f.engine, "engine", c.usualEngine(), "engine of the log's first segment: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
+	flags.StringVar(&f.authority, "authority", "", "`FILE` with the certificate of the authority that clients trust; default: they trust the certificates in the cards")
 	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign a reconfiguration; default: more than half, and more than one of several organisations has")
 	if c.chain() != nil {
 		flags.Uint64Var(&f.chainID, "chain-id", 0, "chain id; default: a number that follows from the cards")
@@ -106,6 +108,12 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		return made, usageError{err}
 	}
 	made = founded{out, filepath.Join(filepath.Dir(out), home.Bundle), chain.ChainID, chain.Notes, g.ID, g}
+	roots, err := authority.OfGenesis(g.Text)
+	if err != nil {
+		return made, usageError{err}
+	} else if roots != nil {
+		return made, made.write(roots.PEM())
+	}
 	return made, made.write(f.founders.Bundle())
 }
 
@@ -137,6 +145,10 @@ func (c Console) describeGenesis(g *network.Genesis, chainID *big.Int) (lines []
 	}
 	add("engine", "%s; survives %s", g.Engine, c.Program.Catalog().Guarantees(g.Spec()).Survives)
 	add("administrators", "%d of %d must sign a change", g.Threshold, len(g.Administrators))
+	roots, _ := authority.OfGenesis(g.Text) // the callers have read it
+	for _, root := range roots {
+		add("authority", "%q, SHA-256 %x; its holder can pose as any node to clients", root.Subject, sha256.Sum256(root.Raw))
+	}
 	add("applications", "%s", strings.Join(slices.Sorted(maps.Keys(g.Applications)), ", "))
 	if chainID != nil {
 		add("chain id", "%v", chainID)

@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node"
+	"ledgerd/node/authority"
 	"ledgerd/node/card"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
@@ -26,6 +27,7 @@ import (
 type initFlags struct {
 	dir, genesis, engine, checkpoint string
 	apps, members, servers, admins   []string
+	authority, certificate           string // files
 	fingerprint, bind                string
 	bootstrap                        []string
 	founders                         card.Founders // of `ledgerd genesis`
@@ -126,6 +128,9 @@ func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, 
 	if err == nil {
 		err = settings.Validate()
 	}
+	if err == nil {
+		bundle, err = c.trust(f, g.Text, bundle)
+	}
 	if err == nil && bundle != nil {
 		err = home.WriteFile(h.File(home.Bundle), bundle, 0o644)
 	}
@@ -223,6 +228,15 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 			section.Threshold = specs.DefaultThreshold(section.Spec())
 		}
 	}
+	if f.authority != "" {
+		roots, err := readAs("certificate", f.authority, authority.ParseRoots)
+		if err == nil {
+			text, err = roots.AddTo(text)
+		}
+		if err != nil {
+			return nil, chain, err
+		}
+	}
 	_, hadAtomic := section.Applications[consensus.AppAtomic]
 	if err := f.apply(c.Program.Catalog(), &section); err != nil {
 		return nil, chain, err
@@ -244,7 +258,9 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 }
 
 // ofChain reports whether a key of a genesis file belongs to a chain.
-func ofChain(key string) bool { return key != "network" && key != "clients" && key != "cards" }
+func ofChain(key string) bool {
+	return !slices.Contains([]string{"network", "clients", "cards", authority.GenesisKey}, key)
+}
 
 // read returns the file of --genesis, or nil.
 func (f initFlags) read(cmd *cobra.Command) ([]byte, error) {

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"crypto/ed25519"
 	"encoding/hex"
 	"fmt"
@@ -14,17 +15,23 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus/network"
+	"ledgerd/node/adminkey"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
+
+const keyUsage = "`FILE` with an administrator's key, or with the OpenSSH public key of one in ssh-agent"
 
 func (c Console) keys() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "keys",
 		Short: "Make and show the keys of nodes and administrators",
 		Long: `Keys are ed25519 keys in PKCS #8 PEM files. Only their owner may read them (mode 0600); ledgerd refuses a file with a
-wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
+wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.
+
+An administrator's key can also be in ssh-agent, with the type ssh-ed25519. Name the file of its public key, such as
+id_ed25519.pub, wherever a command takes the key.`,
 		Example: `  ledgerd keys new admin.key
   ledgerd keys show ./node/node.key --json
   ledgerd keys rotate --home ./node --key admin.key
@@ -52,7 +59,7 @@ func (c Console) keysShow() *cobra.Command {
 		Short:   "Print the public key of a key file",
 		Example: "  ledgerd keys show ./node/node.key",
 		Args:    cobra.ExactArgs(1),
-	}, func(_ context.Context, args []string) (publicKey, error) { return publicKeyOf(args[0], home.ReadKey) }, printKey)
+	}, func(_ context.Context, args []string) (publicKey, error) { return publicKeyOf(args[0], adminkey.Open) }, printKey)
 }
 
 func (c Console) keysSign() *cobra.Command {
@@ -77,22 +84,28 @@ a node can check. To let a node check a request, run ` + "`ledgerd log reconfigu
 			return c.runSign(args[0], keyFile, out, asJSON)
 		},
 	}
-	cmd.Flags().StringVar(&keyFile, "key", "", "`FILE` with the administrator's key (required)")
+	cmd.Flags().StringVar(&keyFile, "key", "", keyUsage+" (required)")
 	cmd.Flags().StringVar(&out, "out", "", "`FILE` for the signature; default: REQUEST's name with the beginning of the key")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 
 func (c Console) runSign(file, keyFile, out string, asJSON bool) error {
-	key, err := home.ReadKey(keyFile)
+	key, err := adminkey.Open(keyFile)
 	if err != nil {
 		return err
 	}
-	q, err := c.readSignable(file, key.Public().(ed25519.PublicKey))
+	q, err := c.readSignable(file, adminkey.Public(key))
 	if err != nil {
 		return err
 	}
-	signature := q.Sign(key)
+	if !asJSON { // before the signature, which a hardware token lets its user refuse
+		printLines(c.Stdout, q.asks)
+	}
+	signature, err := adminkey.Sign(key, q.SigningMessage())
+	if err != nil {
+		return err
+	}
 	public := hex.EncodeToString(signature.Key)
 	out = cmp.Or(out, strings.TrimSuffix(file, ".json")+"-"+public[:8]+".sig.json")
 	if err := writeNew(out, request.EncodeSignature(q, signature)); err != nil {
@@ -109,11 +122,7 @@ func (c Console) runSign(file, keyFile, out string, asJSON bool) error {
 		form.Asks = append(form.Asks, l.String())
 	}
 	return c.Print(asJSON, form, func(w io.Writer) {
-		printLines(w, append(q.asks,
-			request.Line{About: "signed by", Text: q.signer},
-			request.Line{About: "signature", Text: "in " + out},
-			request.Line{About: "not checked", Text: q.unchecked},
-		))
+		printLines(w, []request.Line{{About: "signed by", Text: q.signer}, {About: "signature", Text: "in " + out}, {About: "not checked", Text: q.unchecked}})
 	})
 }
 
@@ -162,7 +171,7 @@ type publicKey struct {
 	Key  network.HexKey `json:"publicKey"`
 }
 
-func publicKeyOf(file string, open func(string) (ed25519.PrivateKey, error)) (publicKey, error) {
+func publicKeyOf[K crypto.Signer](file string, open func(string) (K, error)) (publicKey, error) {
 	key, err := open(file)
 	if err != nil {
 		return publicKey{}, err

@@ -1,13 +1,17 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/card"
 	"ledgerd/node/home"
@@ -40,6 +44,31 @@ It joins with ` + "`ledgerd log reconfigure --add-organisation`" + `, and leaves
 		}
 		printLines(w, append(lines, request.Line{About: "threshold", Text: fmt.Sprintf("%d of %d administrators must sign a change", last.Threshold, len(last.Admins))}))
 	})
+}
+
+// affectedClients names the clients that a request would hand over or strand. They are not in the signed
+// bytes, so the lines say that they come from the node.
+func (f *reconfigureFlags) affectedClients(ctx context.Context, q request.Asked) (lines []request.Line) {
+	fates := request.Fates(q.Last, q.Spec)
+	if len(fates) == 0 || !q.Last.Runs(access.App) {
+		return nil
+	}
+	var all []logapi.ClientInfo
+	if err := f.ask(func(client logapi.Client) (err error) { all, err = client.Clients(ctx); return err }); err != nil {
+		return []request.Line{{About: "clients", Text: "the node does not list them: " + printable(err.Error())}}
+	}
+	for _, owner := range slices.Sorted(maps.Keys(fates)) {
+		var names []string
+		for _, c := range all {
+			if cmp.Or(c.Organisation, c.Member) == owner {
+				names = append(names, c.Name)
+			}
+		}
+		if names != nil {
+			lines = append(lines, request.Line{About: fates[owner], Text: "the node lists these clients of " + owner + ": " + printable(strings.Join(names, ", "))})
+		}
+	}
+	return lines
 }
 
 // organisationFlags are the flags of a request or a recovery that concern whole organisations.

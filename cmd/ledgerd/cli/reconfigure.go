@@ -18,6 +18,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/adminkey"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
@@ -59,7 +60,7 @@ type reconfigureFlags struct {
 	expiresEntries                uint64
 	file, out                     string
 	keys, signatures              []string
-	dryRun, upgrade               bool
+	dryRun, upgrade, propose      bool
 	shaped, signing, expiresGiven bool // whether flags of this kind were given
 }
 
@@ -96,15 +97,20 @@ brings one back later. --dry-run shows all of this, and what the next segment ne
 --upgrade is the second step of an upgrade, after all members run the new binary. The members first replay their newest entries
 under the new rules, and the command shows what would have ended otherwise. Look at that with --dry-run: there is no way back.
 
-Administrators of the last segment must sign. If one signature is enough, sign with --key. Otherwise write the request to
-a file with --out. Each administrator signs it with ` + "`ledgerd keys sign`" + `, and one of them sends it with --request and
---sig.
+An organisation joins with --add-organisation and leaves with --remove-organisation, each with all its nodes, administrators,
+accounts and clients. --add and --remove concern only a node.
+
+Administrators of the last segment must sign. If one signature is enough, sign with --key. Otherwise add --propose: the request
+then waits in the network for ` + "`ledgerd requests sign`" + `. For offline keys, write the request to a file with --out, sign that
+with ` + "`ledgerd keys sign`" + `, and send it with --request and --sig.
 
 If you interrupt this command, the asked node continues. After the log has ordered the end of the old segment, all nodes
 continue. If you give several --rpc, the command asks the next node when one stops answering. You may send the same
 --request again. A request that was not sealed has changed nothing.`,
 		Example: `  ledgerd log reconfigure --add bank-e=3f0c…@10.0.0.5:9000 --key admin.key
   ledgerd log reconfigure --remove bank-b --key admin.key --rpc http://10.0.0.1:8545 --rpc http://10.0.0.3:8545
+  ledgerd log reconfigure --add-organisation bank-e.card --propose --key admin.key --home ./node
+  ledgerd log reconfigure --remove-organisation bank-b --heir bank-c --propose --key admin.key --home ./node
   ledgerd log reconfigure --remove bank-b --ban bank-b --key admin.key
   ledgerd log reconfigure --replace bank-c --key admin.key
   ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
@@ -117,7 +123,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 			f.shaped = slices.ContainsFunc(shapingFlags, cmd.Flags().Changed)
 			f.signing = slices.ContainsFunc(signingFlags, cmd.Flags().Changed)
 			f.expiresGiven = cmd.Flags().Changed("expires") || cmd.Flags().Changed("expires-entries")
-			return explainUnknownNode(c.runReconfigure(cmd.Context(), f))
+			return c.runReconfigure(cmd.Context(), f)
 		},
 	}
 	flags := cmd.Flags()
@@ -160,7 +166,7 @@ func (f *reconfigureFlags) check() (err error) {
 		return Usagef("--sig needs --request with the file that was signed")
 	case f.file == "" && !f.shaped:
 		return Usagef("no changes given: use a flag such as --add or --engine, or --request FILE")
-	case f.out != "" && (f.signing || f.dryRun):
+	case f.out != "" && (f.signing || f.dryRun || f.propose):
 		return Usagef("--out only writes the request; sign the file with `ledgerd keys sign`")
 	case f.out == "" && !f.dryRun && !f.signing:
 		return Usagef("no signature: use --key, or write the request to a file with --out and sign it with `ledgerd keys sign`")
@@ -179,6 +185,13 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 	if err != nil {
 		return err
 	}
+	if f.propose && !f.dryRun {
+		now, err := f.inspect(ctx, q)
+		if err != nil {
+			return err
+		}
+		return c.propose(ctx, f, q, now.lines())
+	}
 	signatures, err := f.sign(q)
 	if err != nil {
 		return err
@@ -192,7 +205,11 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		if err := c.dryRunFirst(ctx, f, q); err != nil {
 			return err
 		}
-		return c.follow(ctx, f, q, signatures) // the node checks the request
+		err := c.follow(ctx, f, q, signatures) // the node checks the request
+		if errors.Is(err, errNotReconfigured) && len(signatures) < q.Last.Threshold {
+			err = fmt.Errorf("%w\nwith --propose, the request waits in the network for the other signatures", err)
+		}
+		return err
 	}
 	now, err := f.inspect(ctx, q)
 	switch {
@@ -400,14 +417,22 @@ func (f *reconfigureFlags) sign(q interface {
 	if signatures, err = readSignatures(q, f.signatures); err != nil {
 		return nil, err
 	}
+	made, err := f.signMessage(q.SigningMessage(), q.Signer)
+	return append(signatures, made...), err
+}
+
+// signMessage signs with the keys of --key. counts refuses a key whose signature would not count.
+func (f *reconfigureFlags) signMessage(message []byte, counts func(ed25519.PublicKey) error) (signatures []consensus.Signature, err error) {
 	for _, path := range f.keys {
-		key, err := home.ReadKey(path)
+		key, err := adminkey.Open(path)
 		if err != nil {
 			return nil, err
-		}
-		s := q.Sign(key)
-		if err := q.Signer(s.Key); err != nil {
+		} else if err := counts(adminkey.Public(key)); err != nil {
 			return nil, Usagef("--key %s: %w", path, err)
+		}
+		s, err := adminkey.Sign(key, message)
+		if err != nil {
+			return nil, err
 		}
 		signatures = append(signatures, s)
 	}
@@ -439,7 +464,7 @@ func (c Console) writeRequest(f reconfigureFlags, q request.Asked, now requestCh
 		printLines(w, append(request.Compare(f.catalog, q.Last, q.Spec), now.lines()...))
 		fmt.Fprintf(w, "wrote request %v to %s\n", q.Hash(), f.out)
 		fmt.Fprintf(w, "sign it:  ledgerd keys sign %s --key KEY\n", f.out)
-		fmt.Fprintf(w, "send it:  ledgerd log reconfigure --request %s --sig SIGNATURE\n", f.out)
+		fmt.Fprintf(w, "send it:  ledgerd log reconfigure --request %s --sig SIGNATURE%s\n", f.out, f.connection())
 	})
 }
 

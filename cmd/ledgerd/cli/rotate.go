@@ -19,13 +19,13 @@ func (c Console) keysRotate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate --home DIR",
 		Short: "Give a running node a new node key and consensus key",
-		Long: `Makes the keys in DIR/next, and a request that names them and bans the old node key. Sign the request with --key, or write
-it to a file with --out, as for ` + "`ledgerd log reconfigure`" + `. Once the request is sealed, the node takes the keys and
+		Long: `Makes the keys in DIR/next, and a request that names them and bans the old node key. Use --key, --propose and --out
+as for ` + "`ledgerd log reconfigure`" + `. Once the request is sealed, the node takes the keys and
 reconnects by itself, also if it was down meanwhile. It keeps its name, its data and its clients.
 
 The other members must be a quorum without this one. After an interruption, run the command again: it uses the same keys.`,
 		Example: `  ledgerd keys rotate --home ./node --key admin.key
-  ledgerd keys rotate --home ./node --out req.json`,
+  ledgerd keys rotate --home ./node --key admin.key --propose`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.home == "" {
 				return Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
@@ -48,14 +48,23 @@ The other members must be a quorum without this one. After an interruption, run 
 
 // addSending adds the flags that say how a new request is signed and sent.
 func (f *reconfigureFlags) addSending(cmd *cobra.Command) {
+	f.addAsking(cmd)
+	f.addSigning(cmd)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
-	f.addTo(cmd)
-	flags.BoolVar(&f.json, "json", false, "print one JSON object at the end")
-	flags.DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
 	flags.DurationVar(&f.expires, "expires", 7*24*time.Hour, "time after which the request is void, by the log's clock")
-	flags.StringArrayVar(&f.keys, "key", nil, "`FILE` with an administrator's key, to sign with; may be repeated")
+	flags.BoolVar(&f.propose, "propose", false, "sign the request, and let it wait in the network for the other administrators")
 	flags.StringVar(&f.out, "out", "", "write the request to this `FILE` and do not send it")
+}
+
+func (f *reconfigureFlags) addAsking(cmd *cobra.Command) {
+	cmd.Flags().StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
+	f.addTo(cmd)
+	cmd.Flags().BoolVar(&f.json, "json", false, "print one JSON object at the end")
+}
+
+func (f *reconfigureFlags) addSigning(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
+	cmd.Flags().StringArrayVar(&f.keys, "key", nil, keyUsage+"; may be repeated")
 }
 
 // rotated returns the node of a home with its next keys.

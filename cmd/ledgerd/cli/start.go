@@ -52,6 +52,8 @@ func (c Console) startingNode(cmd *cobra.Command, f initFlags) (opts node.Option
 	switch {
 	case f.genesis == "" && slices.ContainsFunc([]string{"bind", "bootstrap", "checkpoint", "observer"}, cmd.Flags().Changed):
 		return opts, Usagef("--bind, --bootstrap, --checkpoint and --observer need --genesis; after the first start, edit config.toml")
+	case f.genesis == "" && f.certificate != "":
+		return opts, Usagef("--certificate needs --genesis; after the first start, use `ledgerd authority install`")
 	case f.genesis != "" && f.fingerprint == "":
 		return opts, Usagef("--genesis needs --fingerprint, which `ledgerd genesis` has printed; compare it with the other members first")
 	case f.genesis != "" && !home.Home(f.dir).Exists():
