@@ -181,8 +181,10 @@ func TestUpgrade(t *testing.T) {
 		})
 	}
 	follow := func(release int, heading string) (string, error) {
-		script := strings.ReplaceAll(guide.Blocks(t, "docs/upgrade.md", heading)[0], "ledgerd ", strings.Join(releases[release], " ")+" ")
-		return s.try(strings.NewReplacer("$RPC", network.Nodes[0].HTTP, "admin.key", filepath.Join(dir, "admin.key")).Replace(script))
+		_, command, _ := strings.Cut(guide.Section(t, "docs/upgrade.md", heading), "a$ ledgerd log ")
+		command, _, _ = strings.Cut(command, "\n")
+		oneOwner := strings.NewReplacer("--home node", "--rpc "+network.Nodes[0].HTTP, "--propose ", "", "node/admin.key", filepath.Join(dir, "admin.key"))
+		return s.try(strings.Join(releases[release], " ") + " log " + oneOwner.Replace(command))
 	}
 	replace := func(release int, some ...int) {
 		for _, i := range some {

@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/netns"
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -39,6 +40,7 @@ type world struct {
 	nodes       map[byte]*process.Process
 	starting    []*process.Process // not yet known to be ready
 	fingerprint string
+	env         map[string]string // further variables of all commands; DIR in a value stands for the host's directory
 }
 
 func newWorld(t *testing.T, hosts int) *world {
@@ -49,9 +51,9 @@ func newWorld(t *testing.T, hosts int) *world {
 	}
 	require.NoError(t, err)
 	t.Cleanup(func() { network.Close() })
-	w := &world{Network: network, t: t, bin: t.TempDir(), nodes: make(map[byte]*process.Process)}
+	w := &world{Network: network, t: t, bin: t.TempDir(), nodes: make(map[byte]*process.Process), env: make(map[string]string)}
 	for range hosts {
-		w.dirs = append(w.dirs, t.TempDir())
+		w.dirs = append(w.dirs, postgres.TempDir(t))
 	}
 	w.install("ledgerd", process.Binary(t))
 	return w
@@ -70,6 +72,9 @@ func (w *world) file(host byte, name string) string {
 func (w *world) launch(command string) *process.Process {
 	host, cmd := int(command[0]-'a'), exec.Command("/bin/sh", "-c", "exec "+command[3:])
 	cmd.Dir, cmd.Env = w.dirs[host], []string{"PATH=" + w.bin, "FINGERPRINT=" + w.fingerprint}
+	for name, value := range w.env {
+		cmd.Env = append(cmd.Env, name+"="+strings.ReplaceAll(value, "DIR/", cmd.Dir+"/"))
+	}
 	return process.Launch(w.t, w.Host(host), cmd)
 }
 
@@ -99,6 +104,9 @@ func (w *world) ends(code int, command string) string {
 	if found := regexp.MustCompile(`(?m)^fingerprint +(\w+)$`).FindStringSubmatch(p.Stderr()); found != nil {
 		w.fingerprint = found[1]
 	}
+	if found := regexp.MustCompile(`requests sign (\w{64})`).FindStringSubmatch(p.Stderr()); found != nil {
+		w.env["REQUEST"] = found[1]
+	}
 	w.send(w.dirs[command[0]-'a'])
 	return p.Stderr()
 }
@@ -112,6 +120,9 @@ func (w *world) says(p *process.Process, text string) {
 func (w *world) send(from string) {
 	files, _ := filepath.Glob(filepath.Join(from, "*.*"))
 	for _, file := range files {
+		if filepath.Ext(file) == ".key" { // of a client
+			continue
+		}
 		text, err := os.ReadFile(file)
 		require.NoError(w.t, err)
 		require.NotContains(w.t, string(text), "PRIVATE")

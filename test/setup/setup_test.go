@@ -45,6 +45,16 @@ func TestFourOrganisations(t *testing.T) {
 		}
 	}
 
+	served := func() *x509.Certificate {
+		conn, err := w.dial(t.Context(), "10.0.0.3:8545", &tls.Config{RootCAs: roots})
+		require.NoError(t, err)
+		defer conn.Close()
+		return conn.ConnectionState().PeerCertificates[0]
+	}
+	first := served()
+	w.run(page(t, "Certificates")...)
+	require.NotEqual(t, first.SerialNumber, served().SerialNumber, "the renewed certificate needs no restart")
+
 	node := w.nodes['a']
 	w.configure('a', "# every = 0", "every = -1")
 	require.NoError(t, node.Cmd.Process.Signal(syscall.SIGHUP))
@@ -127,10 +137,10 @@ func (w *world) rotateWhileDown() {
 
 // observe admits an observer, rotates its keys, and removes it.
 func (w *world) observe() {
-	w.run("f$ ledgerd card --home node --name audit --host 10.0.0.6 > audit.card")
+	w.run("f$ ledgerd card --home node --name audit --host 10.0.0.6 > audit.card", "a$ ledgerd authority issue audit.card")
 	require.Contains(w.t, w.ends(70, "a$ ledgerd log reconfigure --home node --add audit.card"+w.signed()), "audit would not vote")
 	w.run("a$ ledgerd log reconfigure --home node --add-observer audit.card"+w.signed(),
-		"f$ ledgerd start --home node --genesis genesis.json --fingerprint $FINGERPRINT --bind 0.0.0.0")
+		"f$ ledgerd start --home node --genesis genesis.json --fingerprint $FINGERPRINT --bind 0.0.0.0 --certificate audit.pem")
 	w.until("f$ ledgerd log segments --home node", "observers: audit")
 	w.run("f$ ledgerd keys rotate --home node" + w.signed())
 	w.says(w.nodes['f'], "continues with its next keys")

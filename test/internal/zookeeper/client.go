@@ -109,6 +109,11 @@ func connect(address string, s Session, timeout time.Duration) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return Begin(conn, s, timeout)
+}
+
+// Begin is Connect on a connection, such as one with TLS. timeout bounds the greeting.
+func Begin(conn net.Conn, s Session, timeout time.Duration) (*Conn, error) {
 	c := &Conn{Session: s, conn: conn}
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if err := c.greet(); err != nil {

@@ -1,0 +1,126 @@
+package setup
+
+import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/guide"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// approve runs commands. After each proposal, bank-b and bank-c sign.
+func (r *runbook) approve(commands ...string) (output string) {
+	for _, command := range commands {
+		if output = r.do(command); strings.Contains(command, "--propose") {
+			require.Contains(r.t, r.do("bc$ ledgerd requests sign $REQUEST --home node --key node/admin.key"), "switched complete")
+		}
+	}
+	return output
+}
+
+// TestReconfigureGuide runs each command of docs/reconfigure.md, and each row of its table of flags.
+func TestReconfigureGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	const page = "docs/reconfigure.md"
+	r := openRunbook(t, page, 6)
+	require.Contains(t, r.follow("Several signatures", 0, 1), "epoch=2")
+	require.Contains(t, r.ends(70, "a$ ledgerd requests sign $REQUEST --home node --key node/admin.key"), "taken effect already")
+	require.Contains(t, r.follow("An offline key", 0, 1), "epoch=4")
+
+	r.env["SSH_AUTH_SOCK"] = testenv.SSHAgent(t)
+	r.install("ssh-keygen", testenv.Need(t, "ssh-keygen"))
+	r.install("ssh-add", testenv.Need(t, "ssh-add"))
+	for _, m := range regexp.MustCompile(`bank-(.) \(key (\w+)`).FindAllStringSubmatch(r.do("a$ ledgerd organisations --home node"), -1) {
+		r.env["KEY_"+strings.ToUpper(m[1])] = m[2]
+	}
+	steps := r.block("A key in ssh-agent", 0)
+	r.env["KEY_D"] = strings.TrimSpace(r.do(steps[0]+" -N ''", steps[1], steps[2]))
+	r.erase("d", "node/signer")
+	r.approve(steps[3:]...)
+
+	rows := regexp.MustCompile("(?m)^\\| `(--.*?)` ").FindAllStringSubmatch(guide.Section(t, page, "What you can change"), -1)
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
+		r.approve("a$ ledgerd log reconfigure --home node " + row[1] + " --propose --key node/admin.key")
+	}
+	for _, heading := range []string{"A node moves", "Observers", "Writers"} {
+		r.approve(r.block(heading, 0)...)
+	}
+	r.await("e$ ledgerd organisations --home node", "bank-b has the nodes bank-b, branch")
+	r.approve(r.block("Removing and banning a node", 0)...)
+	r.approve(r.block("Applications beside the ledger", 0)...)
+	r.approve(r.block("Applications beside the ledger", 1)...)
+	r.approve(regexp.MustCompile(`a\$ ledgerd log .*`).FindString(guide.Text(t, "docs/sizing.md")))
+	r.await("d$ ledgerd log status --home node", "quota=8GiB")
+
+	steps = r.block("Log servers", 0)
+	r.env["CARD"] = strings.TrimSpace(r.do(steps[0]))
+	r.says(r.launch(steps[1]), "ready")
+	r.approve(steps[2:]...)
+}
+
+// TestAccessGuide runs each command of docs/access.md.
+func TestAccessGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	r := openRunbook(t, "docs/access.md", 4)
+	require.Regexp(t, "(?s)kubernetes +bank-a +kv:write.*treasury +bank-a +revoked", r.follow("Clients and their rights", 0))
+	key, _, _ := ed25519.GenerateKey(nil)
+	keys := fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`, base64.RawURLEncoding.EncodeToString(key))
+	require.NoError(t, os.WriteFile(filepath.Join(r.dirs[0], "jwks.json"), keys, 0o644))
+	require.Contains(t, r.follow("Credentials", 0), "issuer-")
+	r.approve(r.block("Who may grant", 0)...)
+	r.await("b$ ledgerd clients add more kv:write --home node", "do not allow the member bank-b to grant kv:write")
+}
+
+// TestUpgradeGuide runs each command of docs/upgrade.md on a network that release 1.0.0 has made. A founder
+// then leaves, as in docs/organisations.md.
+func TestUpgradeGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	r, old := readRunbook(t, "docs/upgrade.md"), process.Release(t, process.FirstRelease)
+	r.world = newWorld(t, 4)
+	r.install("curl", testenv.Need(t, "curl"))
+	use := func(binary string) {
+		require.NoError(t, os.Remove(filepath.Join(r.bin, "ledgerd")))
+		r.install("ledgerd", binary)
+	}
+	use(old)
+	for _, command := range page(t, "Four organisations") {
+		if !strings.Contains(command, "ledgerd authority") {
+			r.do(regexp.MustCompile(` --(authority|certificate) \S+`).ReplaceAllString(strings.Replace(command, "raft", "comet", 1), ""))
+		}
+	}
+	r.env["TOKEN"] = strings.TrimSpace(r.do("a$ ledgerd clients add postgres postgres:admin --home node"))
+	use(process.Binary(t))
+	mayStop, restart, _ := strings.Cut(r.block("1. Replace the binaries", 0)[0][1:], " && ")
+	require.Equal(t, "sudo systemctl restart ledgerd", restart)
+	for _, host := range []string{"a", "b", "c", "d"} {
+		r.do(host + mayStop)
+		r.halt(host)
+		r.do(host + "$ ledgerd start --home node")
+	}
+	r.follow("1. Replace the binaries", 1)
+	require.Contains(t, r.follow("2. Rehearse", 0), "access: 3 -> 4")
+	require.Contains(t, r.follow("3. Sign", 0), "switched complete")
+	r.await(r.block("From version 1.0", 0)[0], "bank-d has the node bank-d; the administrator bank-d; the account 0x")
+
+	login := "d$ ledgerd clients whoami --rpc https://10.0.0.4:8545 --tls-ca network.crt --token $TOKEN"
+	r.do(login)
+	leaving := readRunbook(t, "docs/organisations.md")
+	leaving.world = r.world
+	leaving.follow("What an organisation owns", 0)
+	leaving.follow("An organisation leaves", 0, 1)
+	r.await(login, "wrong or revoked")
+
+	r.halt("d")
+	use(old)
+	r.ends(81, "d$ ledgerd start --home node")
+}
