@@ -68,6 +68,21 @@ describe('a network', { skip: missing }, () => {
     await log.close()
     await overview.close()
   })
+
+  test('shows a request that waits for a signature', async () => {
+    const ledgerd = async (...args) => (await promisify(execFile)(binary(folder), args)).stdout.trim()
+    const [first, second] = [join(network.folder, 'admin.key'), join(folder, 'second.key')]
+    const reconfigure = (...flags) => ledgerd('log', 'reconfigure', '--key', first, '--rpc', network.nodes[0].http, ...flags)
+    await reconfigure('--admin', `first=${await ledgerd('keys', 'show', first)}`, '--admin', `second=${await ledgerd('keys', 'new', second)}`, '--threshold', '2')
+    const { hash } = JSON.parse(await reconfigure('--apps', '+counter', '--propose', '--json'))
+    const { page, close } = await open(browser, network.nodes[1].http, '/log')
+    await page.getByText('application added: counter').waitFor()
+    await page.getByText('first; 2 must sign').waitFor()
+    await audit(page, 'a waiting request')
+    await ledgerd('requests', 'decline', hash, '--key', second, '--rpc', network.nodes[2].http)
+    await page.getByText('Declined by').waitFor()
+    await close()
+  })
 })
 
 describe('a node', { skip: missing }, () => {

@@ -89,7 +89,21 @@ export interface Segment {
   admins: Hex[]
   adminNames: string[]
   threshold: number
+  organisations?: { name: string; nodes?: string[] }[]
   proof: Hex | null
+}
+
+/** A request for the next segment, from log_requests. */
+export interface Request {
+  hash: string
+  state: 'waiting' | 'approved' | 'declined' | 'expired' | 'outdated' | 'done'
+  /** In milliseconds since 1970. */
+  expires: Hex
+  changes: string[]
+  signedBy: string[]
+  declinedBy: string[]
+  threshold: number
+  problem?: string
 }
 
 export interface LogStatus {

@@ -4,6 +4,7 @@ import { Copy } from '../components/Copy'
 import { Engine, engineClass, engineName } from '../components/Engine'
 import { EntryTable } from '../components/EntryTable'
 import { LogLine, type Scale } from '../components/LogLine'
+import { Requests } from '../components/Requests'
 import { Shown } from '../components/Shown'
 import { useEvery } from '../components/useEvery'
 import { count } from '../format/number'
@@ -88,6 +89,7 @@ function Epoch({ segment, before, status }: { segment: Segment; before: Segment 
   const began = Number(BigInt(segment.baseMilliTimestamp))
   const signers = seal?.seal?.signers.map((s) => s.name || `${s.key.slice(0, 10)}…`)
   const now = segment.end === null
+  const organisations = (segment.organisations ?? []).map(({ name, nodes }) => (nodes?.join() === name ? name : `${name} with ${nodes?.join(', ') ?? 'no node'}`))
   const params = Object.entries(segment.params).map(([name, value]) => `${name}=${value}`)
   return (
     <section>
@@ -119,6 +121,8 @@ function Epoch({ segment, before, status }: { segment: Segment; before: Segment 
           <dd>{segment.needs}</dd>
           <dt>Survives</dt>
           <dd>{segment.survives}</dd>
+          {organisations.length > 1 && <dt>Organisations</dt>}
+          {organisations.length > 1 && <dd>{organisations.join('; ')}</dd>}
           <Nodes title="Members" nodes={segment.members} status={now ? status : undefined} />
           <Nodes title="Log servers" nodes={segment.servers} status={now ? status : undefined} />
           {signers && signers.length > 0 && <dt>Changed by</dt>}
@@ -324,6 +328,7 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
           <Epoch segment={shown} before={neighbour(-1n)} status={status} />
         </div>
       </section>
+      <Requests />
       <Entries lsn={lsn} status={status} />
     </>
   )

@@ -1,0 +1,56 @@
+import { momentInFull } from '../format/time'
+import { useAnswer } from '../node/answers'
+import type { Request } from '../node/forms'
+import { rpc } from '../node/rpc'
+import { Copy } from './Copy'
+import { useEvery } from './useEvery'
+
+function Waiting({ request }: { request: Request }) {
+  const expires = new Date(Number(BigInt(request.expires))) // the proposer chooses it, so it may be no date
+  return (
+    <div class="sheet pad" style={{ overflowWrap: 'anywhere' }}>
+      <dl>
+        <dt>Request</dt>
+        <dd>
+          {request.hash} <Copy value={request.hash} what="Copy the hash" /> <span class="tag">{request.state}</span>
+        </dd>
+        <dt>Changes</dt>
+        <dd>
+          {request.changes.map((line, i) => (
+            <div key={i}>{line}</div>
+          ))}
+        </dd>
+        <dt>Signed by</dt>
+        <dd>
+          {request.signedBy.join(', ') || 'nobody'}; {request.threshold} must sign
+        </dd>
+        {request.declinedBy.length > 0 && <dt>Declined by</dt>}
+        {request.declinedBy.length > 0 && <dd>{request.declinedBy.join(', ')}</dd>}
+        <dt>Expires</dt>
+        <dd>{Number.isNaN(expires.getTime()) ? 'never' : momentInFull(expires)}</dd>
+        {request.problem && <dt>Last attempt</dt>}
+        {request.problem && <dd class="bad">✕ {request.problem}</dd>}
+      </dl>
+    </div>
+  )
+}
+
+/** The requests for the next epoch, if there are any. */
+export function Requests() {
+  const all = useAnswer('requests', () => rpc<Request[]>('log_requests'), useEvery(5000)).value ?? []
+  const shown = all.filter(({ state }) => state === 'waiting' || state === 'approved' || state === 'declined')
+  if (shown.length === 0) return null
+  return (
+    <section>
+      <header>
+        <h2>Requests</h2>
+        <span class="dim small">
+          This text comes from the node. Before you sign, read <code>ledgerd requests show HASH</code>.
+        </span>
+      </header>
+      {shown.map((request) => (
+        <Waiting key={request.hash} request={request} />
+      ))}
+    </section>
+  )
+}
