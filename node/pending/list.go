@@ -189,13 +189,13 @@ func (l *List) state(e entry) logapi.RequestState {
 func (l *List) ended(e entry) bool { return l.state(e) != e.verdict() }
 
 func (l *List) report(e entry) logapi.Request {
-	state, problem := l.state(e), ""
-	if state == logapi.Approved {
+	r := logapi.Request{State: l.state(e), Expels: e.expels(l.opts.NodeKey)}
+	if r.State == logapi.Approved {
 		l.mu.Lock()
-		problem = l.mu.attempts[e.hash].problem
+		r.Problem = l.mu.attempts[e.hash].problem
 		l.mu.Unlock()
 	}
-	return e.Report(l.catalog, state, problem)
+	return e.Report(l.catalog, r)
 }
 
 // merge adds a request or its new answers to the list, durably.

@@ -112,10 +112,11 @@ func (t Tally) Submission() logapi.Submission {
 	return logapi.Submission{Request: t.Encode(), Signatures: logapi.NewSignatures(t.Signatures), Declines: logapi.NewSignatures(t.Declines)}
 }
 
-// Report describes the tally. Only state and problem do not follow from the signed bytes.
-func (t Tally) Report(catalog specs.Catalog, state logapi.RequestState, problem string) logapi.Request {
+// Report describes the tally. It takes from said only the fields that do not follow from the signed bytes.
+func (t Tally) Report(catalog specs.Catalog, said logapi.Request) logapi.Request {
 	r := logapi.Request{
-		Submission: t.Submission(), Hash: t.Hash().String(), State: state, Problem: problem, Expires: logapi.Quantity(t.Expires),
+		State: said.State, Problem: said.Problem, Expels: said.Expels,
+		Submission: t.Submission(), Hash: t.Hash().String(), Expires: logapi.Quantity(t.Expires),
 		SignedBy: t.names(t.Standing()), DeclinedBy: t.names(t.Declines), Threshold: t.Last.Threshold,
 	}
 	for _, line := range request.Compare(catalog, t.Last, t.Spec) {
@@ -137,4 +138,11 @@ func (t Tally) names(answers []consensus.Signature) []string {
 // party returns whose room the requests of an administrator take up (invariant 3).
 func (t Tally) party(key ed25519.PublicKey) string {
 	return cmp.Or(t.Last.OrganisationOfAdmin(t.Last.AdminName(key)), request.Administrator(t.Last, key))
+}
+
+// expels reports whether the request bans a node, and gives it no other key.
+func (t Tally) expels(node ed25519.PublicKey) bool {
+	was, _ := t.Last.Find(node)
+	stays := slices.ContainsFunc(t.Spec.All(), func(m consensus.Member) bool { return m.ID == was.ID })
+	return !stays && slices.ContainsFunc(t.Spec.Banned, func(key ed25519.PublicKey) bool { return key.Equal(node) })
 }

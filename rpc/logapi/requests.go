@@ -49,6 +49,8 @@ type Request struct {
 	DeclinedBy []string     `json:"declinedBy"`
 	Threshold  int          `json:"threshold"`
 	Problem    string       `json:"problem,omitempty"` // why this node's last attempt at it has failed
+	// Expels means that the request removes and bans this node, which will therefore not see it complete.
+	Expels bool `json:"expels,omitempty"`
 }
 
 // requestsAPI has the methods of log_ for waiting requests.

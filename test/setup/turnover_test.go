@@ -71,14 +71,19 @@ func TestEveryFounderLeaves(t *testing.T) {
 		for _, signer := range signers[1:] {
 			last = at(signer, "requests sign $REQUEST --home node --key node/admin.key")
 		}
-		require.Contains(t, last, "switched complete")
+		require.Regexp(t, "switched complete|it bans this node", last)
+		w.until(string(signers[0])+"$ ledgerd requests show $REQUEST --home node", "state +done")
 		return words
 	}
 	tokens, bootstrap := map[byte]string{}, ""
 	for _, founder := range []byte("abcd") {
 		heir, newcomer := founder+1, founder+4
 		tokens[founder] = at(founder, fmt.Sprintf("clients add token-%c '*:admin' --home node --timeout 1m", founder))
-		words := change([]byte{heir, heir + 1, heir + 2}, fmt.Sprintf("--remove-organisation bank-%c --heir bank-%c", founder, heir))
+		signers := []byte{heir, heir + 1, heir + 2}
+		if founder == 'b' { // this one agrees, and brings the last signature
+			signers[2] = founder
+		}
+		words := change(signers, fmt.Sprintf("--remove-organisation bank-%c --heir bank-%c", founder, heir))
 		require.Regexp(t, "handed over .* postgres", words)
 		passwords = append(passwords, at(heir, superuser))
 		user.Store(w.visitor(roots, newcomer-1, newcomer-1, passwords[len(passwords)-1]))

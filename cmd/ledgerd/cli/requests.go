@@ -42,7 +42,7 @@ These commands do not trust the node. They describe a request from the bytes tha
 	}), c.requestsShow(), c.requestsSign(), c.requestsDecline())
 }
 
-// A waiting is a request from a node. Only its State and its Problem are the node's word.
+// A waiting is a request from a node. Only State, Problem and Expels are the node's word.
 type waiting struct {
 	logapi.Request
 	tally pending.Tally
@@ -68,7 +68,7 @@ func (c Console) verifyRequests(ctx context.Context, client logapi.Client, said 
 		if err != nil {
 			return nil, fmt.Errorf("the node has sent a false request; sign nothing there: %w", err)
 		}
-		all = append(all, waiting{t.Report(c.Program.Catalog(), r.State, r.Problem), t})
+		all = append(all, waiting{t.Report(c.Program.Catalog(), r), t})
 	}
 	return all, nil
 }
@@ -194,7 +194,10 @@ func (c Console) propose(ctx context.Context, f reconfigureFlags, q request.Aske
 	if err != nil {
 		return err
 	}
-	if standing := r.tally.Standing(); len(standing) >= q.Last.Threshold {
+	next := "others sign it at their nodes:  ledgerd requests sign " + r.Hash + " --home DIR --key KEY"
+	if standing := r.tally.Standing(); len(standing) >= q.Last.Threshold && r.Expels {
+		next = "the members now carry the request out; it bans this node, so ask another organisation whether it is complete"
+	} else if len(standing) >= q.Last.Threshold {
 		if err = c.follow(ctx, f, q, standing); errors.Is(err, errNotReconfigured) {
 			err = fmt.Errorf("%w\nthe request has enough signatures, so the members try it again until it ends; `ledgerd requests decline` withdraws a signature", err)
 		}
@@ -202,7 +205,7 @@ func (c Console) propose(ctx context.Context, f reconfigureFlags, q request.Aske
 	}
 	return c.Print(f.json, r, func(w io.Writer) {
 		printLines(w, r.answers())
-		fmt.Fprintf(w, "others sign it at their nodes:  ledgerd requests sign %s --home DIR --key KEY\n", r.Hash)
+		fmt.Fprintln(w, next)
 	})
 }
 
