@@ -47,6 +47,8 @@
 //  10. A block ends at least a block period after its parent, by the log's clock.
 //  11. The state at an LSN is the newest block with the open block's transactions up to there. The
 //     state hash, the snapshots and the stored applied LSN all cover both (span.go).
+//  12. The first state and the blocks give all later states, without the log. So the ledger executes
+//     the blocks of a snapshot again, for the states before it (package history).
 //
 // The log of a development chain also has commands. They may make empty blocks, change the state
 // without a block, and remove the newest blocks. Package dev has their code. The ledger knows it

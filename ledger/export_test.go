@@ -5,10 +5,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
+	"ledgerd/ledger/history"
 	"ledgerd/ledger/keyhint"
 )
 
@@ -66,6 +68,23 @@ func (l *Ledger) MakeDurable(ctx context.Context) error { return l.sync(ctx) }
 func (l *Ledger) LoseTable(prefix byte) error {
 	return l.store.db.DeleteRange([]byte{prefix}, []byte{prefix + 1})
 }
+
+// HasTable reports whether a key has a prefix.
+func (l *Ledger) HasTable(prefix byte) bool {
+	it := l.store.db.NewIterator([]byte{prefix}, nil)
+	defer it.Release()
+	return it.Next()
+}
+
+// ReplaceBlock makes b the chain's block of its number.
+func (l *Ledger) ReplaceBlock(b *types.Block) {
+	rawdb.WriteBlock(l.store.db, b)
+	rawdb.WriteCanonicalHash(l.store.db, b.Hash(), b.NumberU64())
+}
+
+func (l *Ledger) History() *history.History { return l.store.past }
+
+func (l *Ledger) SyncStore() error { return l.store.db.SyncKeyValue() }
 
 // Attached reports whether Run has compared the ledger with its log.
 func (l *Ledger) Attached() bool { return l.applier.Load() != nil }

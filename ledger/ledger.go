@@ -37,7 +37,7 @@ const App = genesis.AppLedger
 // Options configure a ledger. The zero value is usable.
 type Options struct {
 	CacheBytes    int    `setting:"cache,bytes" range:"16MiB..1024GiB" doc:"Memory for the caches of blocks and state."`
-	StateHistory  uint64 `setting:"state_history" range:"0..1000000000000" doc:"Number of newest blocks whose state can be queried, at least 128; 0 for all (an archive)."`
+	StateHistory  uint64 `setting:"state_history" range:"0..1000000000000" doc:"Number of newest blocks whose state can be queried, at least 128; 0 for all (an archive). If some of these states are missing, as after a restore, the node executes the old blocks again in the background."`
 	ArchiveProofs bool   `setting:"archive_proofs" doc:"Keeps the tries of these states, for eth_getProof on old blocks (about 3 KB per transaction)."`
 	Catalog       bool   `setting:"catalog" doc:"Keeps lists of contracts, tokens and their holders, and sums for time series, for the explorer. Switched on later, the node adds the older blocks in the background."`
 
@@ -264,6 +264,7 @@ func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogR
 	g.Go(func() error { l.pool.Run(ctx, applier.Quorum); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
+	g.Go(func() error { return l.store.past.Run(ctx) })
 	return g.Wait()
 }
 

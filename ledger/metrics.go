@@ -22,6 +22,18 @@ func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
 		return 0
 	})
 	set.GaugeFunc("durable_lsn", "LSN up to which the ledger survives a power cut without the log.", func() float64 { return float64(l.Durable()) })
+	set.GaugeFunc("history_remaining_blocks", "Old blocks that the node must still execute again for their states, as after a restore.", func() float64 {
+		if l.CurrentHeader() == nil { // the store is being opened
+			return 0
+		}
+		return float64(l.store.past.Remaining())
+	})
+	set.GaugeFunc("history_failed", "1 if the node cannot execute the old blocks again. Its messages say why.", func() float64 {
+		if l.CurrentHeader() == nil || l.store.past.Err() == nil {
+			return 0
+		}
+		return 1
+	})
 	return &metrics{
 		transactions: set.Counter("transactions_total", "Transactions included in blocks since the start of the process."),
 		skipped:      set.Counter("skipped_transactions_total", "Ordered transactions that were not valid at their turn."),

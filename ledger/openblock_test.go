@@ -364,6 +364,9 @@ func testEveryEntry(t *testing.T, rng *rand.Rand) {
 	verified, err := reference.Verify(t.Context(), ledger.VerifyQuery{To: head, Log: s, Execute: true})
 	require.NoError(t, err)
 	require.Equal(t, []uint64{head, head}, []uint64{verified.Entries, verified.StateRoots})
+	restored := s.fresh()
+	require.NoError(t, restored.Restore(t.Context(), bytes.NewReader(stored(t, reference))))
+	requireHistory(t, restored)
 
 	dir := filepath.Join(t.TempDir(), "ledger")
 	for i, lsn := range ends {

@@ -136,10 +136,7 @@ func unfinished(dir string) error {
 func (l *Ledger) openAfterPrefix(ctx context.Context, dir string) (*Ledger, error) {
 	end := l.genesis.PrefixEnd()
 	if end.Dump {
-		if _, err := os.Stat(l.dir + dumpSuffix); err != nil {
-			return nil, fmt.Errorf("ledger: the state after block %d is not on this node, which has not imported the dump: %w", end.Block, err)
-		}
-		dump, err := openKeyValues(l.dir+dumpSuffix, &l.opts)
+		dump, err := l.openDump()
 		if err != nil {
 			return nil, err
 		}
@@ -169,6 +166,17 @@ func (l *Ledger) openAfterPrefix(ctx context.Context, dir string) (*Ledger, erro
 		return nil, errors.Join(err, second.Close())
 	}
 	return second, nil
+}
+
+// openDump opens the store that the import of a dump has left, without its state.
+func (l *Ledger) openDump() (*store, error) {
+	if _, err := os.Stat(l.dir + dumpSuffix); err != nil {
+		return nil, fmt.Errorf("ledger: the state after block %d is not on this node, which has not imported the dump; copy the directory %s from a home that has: %w",
+			l.base(), filepath.Base(l.dir+dumpSuffix), errors.Unwrap(err))
+	}
+	opts := l.opts
+	opts.CacheBytes = 16 << 20 // it is read once
+	return openKeyValues(l.dir+dumpSuffix, &opts)
 }
 
 // aside returns the options for a second ledger in this process.

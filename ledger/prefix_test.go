@@ -85,6 +85,7 @@ func TestAfterThePrefix(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, end.Block+2-l.OldestBlock(), verified.StateRoots)
 			require.EqualValues(t, 2, verified.Entries)
+			requireHistoryAfterPrefix(t, g, dir, stored(t, l))
 
 			joining := openWith(t, filepath.Join(t.TempDir(), "ledger"), g)
 			require.ErrorContains(t, runTo(t, joining, log), "this node lacks that block")

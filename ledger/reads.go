@@ -18,6 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 
+	"ledgerd/ledger/history"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
@@ -25,7 +26,7 @@ import (
 )
 
 // ErrStateUnavailable means that the state of a known block cannot be read: it was pruned or
-// taken back, or the disk has failed.
+// taken back, it is still missing after a snapshot (history.ErrMissing), or the disk has failed.
 var ErrStateUnavailable = errors.New("historical state is not available")
 
 // CurrentHeader returns the published head, whose receipts and state can be read. The caller must
@@ -335,7 +336,11 @@ func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.S
 	}
 	var unreadable error
 	number, root := l.stateAfter(h)
-	err := l.store.state.Read(ctx, number, func(v *statestore.View) error {
+	read := l.store.state.Read
+	if l.store.past.Covers(number) {
+		read = l.store.past.Read
+	}
+	err := read(ctx, number, func(v *statestore.View) error {
 		st, err := state.New(root, v)
 		if err != nil {
 			return err
@@ -352,19 +357,23 @@ func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.S
 	if errors.Is(err, statestore.ErrBase) {
 		return err
 	}
-	if unreadable != nil || errors.Is(err, statestore.ErrPruned) {
+	if unreadable != nil || errors.Is(err, statestore.ErrPruned) || errors.Is(err, history.ErrMissing) {
 		return fmt.Errorf("%w: block %d: %w", ErrStateUnavailable, h.Number, err)
 	}
 	return err
 }
 
-// OldestState returns the number of the oldest block whose state can be read: 0 in an archive,
-// higher if old states are pruned or if the ledger began with a snapshot.
-func (l *Ledger) OldestState() uint64 { return l.blockOfState(l.store.state.Oldest()) }
+// OldestState returns the number of the oldest block from which on all states can be read: 0 in an
+// archive, higher if old states are pruned, or until the blocks of a snapshot are executed again.
+func (l *Ledger) OldestState() uint64 {
+	return l.blockOfState(l.store.past.Oldest(l.store.state, (*statestore.Store).Oldest))
+}
 
 // OldestProof returns the number of the oldest block whose state has its trie, from which Merkle
 // proofs are made.
-func (l *Ledger) OldestProof() uint64 { return l.blockOfState(l.store.state.OldestTries()) }
+func (l *Ledger) OldestProof() uint64 {
+	return l.blockOfState(l.store.past.Oldest(l.store.state, (*statestore.Store).OldestTries))
+}
 
 // StateRetention returns the number of recent blocks whose states and tries are kept; 0: all.
 // Options.ProofWindow may keep more tries.

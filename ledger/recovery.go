@@ -1,11 +1,19 @@
 package ledger
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/ethdb"
+
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/history"
+	"ledgerd/ledger/statestore"
 )
 
 // firstBlock returns the number of the first block with transactions that the store may have.
@@ -45,6 +53,12 @@ func (l *Ledger) recover(setup *Setup) error {
 	if err := l.openIndexes(head.Number.Uint64()); err != nil {
 		return err
 	}
+	if l.dev == nil { // commands change the state without a block
+		keep, _ := l.StateRetention()
+		if err := l.openHistory(l.store, l.store.state.Oldest(), statestore.Options{History: keep, Proofs: l.opts.ArchiveProofs}); err != nil {
+			return err
+		}
+	}
 	applied := l.store.applied()
 	if position, ok := l.positionOf(head); ok && position.LSN > applied {
 		return fmt.Errorf("ledger: block %d is from lsn %d, but only lsn %d is noted as applied", head.Number, position.LSN, applied)
@@ -60,4 +74,73 @@ func (l *Ledger) recover(setup *Setup) error {
 	l.durable.Store(uint64(applied))
 	l.head.Store(head)
 	return nil
+}
+
+// openHistory opens s.past, for the ledger's blocks up to end. keep says which states and tries stay.
+func (l *Ledger) openHistory(s *store, end uint64, keep statestore.Options) error {
+	keep.CacheMiB, keep.RootPerTx = max(1, l.opts.CacheBytes>>23), !l.config.IsByzantium(common.Big1)
+	past, err := history.Open(s.db, oldBlocks{l}, history.Options{First: l.base(), End: end, State: keep, Logger: l.opts.Logger})
+	if err != nil {
+		return fmt.Errorf("ledger: open the old states: %w", err)
+	}
+	s.past = past
+	return nil
+}
+
+// oldBlocks implements history.Chain.
+type oldBlocks struct{ l *Ledger }
+
+func (o oldBlocks) Newest() uint64 { return o.l.store.state.Newest() }
+
+// Begin takes the state from the genesis file or from the imported dump.
+func (o oldBlocks) Begin(ctx context.Context, db ethdb.Database) error {
+	if o.l.base() > 0 {
+		return o.loadDump(ctx, db)
+	}
+	s, err := statestore.Open(db, statestore.Options{CacheMiB: 1})
+	defer s.Close()
+	if err != nil {
+		return err
+	}
+	if err := initState(s, o.l.genesis, o.l.first.Root); err != nil {
+		return err
+	}
+	batch := db.NewBatch()
+	return errors.Join(s.Write(batch, 0), batch.Write())
+}
+
+func (o oldBlocks) loadDump(ctx context.Context, db ethdb.Database) error {
+	header := o.l.HeaderByNumber(o.l.base())
+	if header == nil {
+		return corrupt("block %d is missing", o.l.base())
+	}
+	dump, err := o.l.openDump()
+	if err != nil {
+		return err
+	}
+	loader := statestore.NewLoader(db, o.l.base())
+	if err := errors.Join(loader.Copy(ctx, dump.db), dump.db.Close()); err != nil {
+		return err
+	}
+	return loader.Finish(header.Root)
+}
+
+// Execute returns a *BadBlockError if the block is missing, or gives another header.
+func (o oldBlocks) Execute(ctx context.Context, s *statestore.Store, number uint64) error {
+	hash := rawdb.ReadCanonicalHash(o.l.store.db, number)
+	block := rawdb.ReadBlock(o.l.store.db, hash, number) // the cache is for recent blocks
+	if block == nil {
+		return &BadBlockError{number, hash, corrupt("it is missing")}
+	}
+	_, root := s.Head()
+	st, err := state.New(root, s)
+	if err != nil {
+		return err
+	}
+	if _, err := o.l.executor.Replay(ctx, st, block); st.Error() != nil {
+		return fmt.Errorf("block %d: %w", number, st.Error())
+	} else if err != nil {
+		return &BadBlockError{number, hash, fmt.Errorf("%w: %w", apply.ErrDivergence, err)}
+	}
+	return o.l.commit(block, number, st.Commit)
 }

@@ -22,8 +22,8 @@ import (
 )
 
 // A snapshot is the key-value store at one moment. It has the newest accounts and slots, but
-// neither tries, which the receiver computes, nor old states: on the receiver, old states begin
-// with the snapshot.
+// neither tries nor old states. The receiver computes the tries at once, and the old states in the
+// background (package history).
 //
 //	+------------------------+------------+-----------+-------------+
 //	| "ledgerd snapshot v2\n" | network id | head hash | applied LSN |

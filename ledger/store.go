@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/history"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
@@ -42,6 +43,7 @@ type store struct {
 	kv    *chaindb.DB
 	db    ethdb.Database // kv, for package rawdb
 	state *statestore.Store
+	past  *history.History // the states before the oldest one of state
 }
 
 // openStore opens or creates the store in dir.
@@ -68,7 +70,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 		}
 		return nil, fmt.Errorf("ledger: open %s: %w", dir, err)
 	}
-	return &store{kv: kv, db: rawdb.NewDatabase(kv)}, nil
+	return &store{kv: kv, db: rawdb.NewDatabase(kv), past: new(history.History)}, nil
 }
 
 // openState opens the state. It must match the newest block.
@@ -124,7 +126,7 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ledger: write genesis: %w", err)
 	}
-	if err := s.initState(g, block.Root()); err != nil {
+	if err := initState(s.state, g, block.Root()); err != nil {
 		return nil, fmt.Errorf("ledger: write genesis: %w", err)
 	}
 	// The id is written last and synced, so a store with an id holds the whole genesis.
@@ -138,8 +140,8 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 }
 
 // initState commits the state of the genesis file.
-func (s *store) initState(g *genesis.Genesis, root common.Hash) error {
-	st, err := state.New(types.EmptyRootHash, s.state)
+func initState(s *statestore.Store, g *genesis.Genesis, root common.Hash) error {
+	st, err := state.New(types.EmptyRootHash, s)
 	if err != nil {
 		return err
 	}
@@ -262,5 +264,6 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, receipts []byte, signer
 
 func (s *store) close() error {
 	s.state.Close()
+	s.past.Close()
 	return s.db.Close()
 }

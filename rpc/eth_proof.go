@@ -14,6 +14,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/ledger/history"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -107,7 +108,7 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 		proof, err = proveAccount(ctx, st, h, account, keys)
 		return err
 	})
-	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) {
+	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) && !errors.Is(err, history.ErrMissing) {
 		return nil, &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf(
 			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.proof_window and ledger.archive_proofs)", h.Number, api.backend.OldestProof())}
 	}

@@ -72,6 +72,7 @@
 //	e1 owner, hash of a slot  ─► record of a slot
 //	e2 owner, path, ff        ─► RLP of a trie node
 //	e8, e9, ea                   earlier values of e0, e1 and e2: the same keys, and the block
+//	ec                           a second store: all of these keys, and its codes (TableHistory)
 //	ef 'h'                    ─► newest block, its state root
 //	ef 'm'                    ─► block of the checkpoint, its state root
 //	ef 'o'                    ─► oldest block whose state can be read

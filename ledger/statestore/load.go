@@ -1,6 +1,7 @@
 package statestore
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -42,6 +43,19 @@ func (l *Loader) Add(owner common.Hash, nonce uint64, balance *uint256.Int, code
 		rawdb.WriteCode(l.batch, a.code, code)
 	}
 	return a.root, l.put(accountKey(owner), a.record())
+}
+
+// Copy adds the newest accounts and slots of another database, and its codes.
+func (l *Loader) Copy(ctx context.Context, from ethdb.Iteratee) (err error) {
+	for _, prefix := range [][]byte{rawdb.CodePrefix, {tableAccount}, {tableSlot}} {
+		it := from.NewIterator(prefix, nil)
+		for err == nil && it.Next() {
+			err = errors.Join(ctx.Err(), l.put(it.Key(), it.Value()))
+		}
+		err = errors.Join(err, it.Error())
+		it.Release()
+	}
+	return err
 }
 
 func (l *Loader) put(key, value []byte) error {

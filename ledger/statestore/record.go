@@ -25,6 +25,10 @@ const (
 	earlier = 0x08 // added to a table's prefix, it gives the prefix of the earlier values
 )
 
+// TableHistory is the prefix of a second store in the same database (package history). Local and IsOld
+// accept its keys, also in version 1.0, so no snapshot has them.
+const TableHistory = 0xec
+
 var (
 	keyHead       = []byte{tableMeta, 'h'}
 	keyCheckpoint = []byte{tableMeta, 'm'}

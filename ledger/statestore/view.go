@@ -82,6 +82,9 @@ func (s *Store) kept(number uint64) error {
 // Oldest returns the oldest block whose state can be read.
 func (s *Store) Oldest() uint64 { return s.oldest.Load() }
 
+// Newest returns the newest block whose state can be read.
+func (s *Store) Newest() uint64 { return s.written.Load() }
+
 // OldestTries returns the oldest block whose tries can be read.
 func (s *Store) OldestTries() uint64 {
 	written, oldest := s.written.Load(), s.oldest.Load()

@@ -25,7 +25,7 @@ func (c Console) snapshot() *cobra.Command {
 		Use:   "snapshot",
 		Short: "Make a snapshot of a node, or restore a node from one",
 		Long: `A snapshot is a file with all applications at one entry of the log. A new node can start from a snapshot instead of the
-whole log. Of a ledger it has all blocks and the newest states, so the new node cannot answer queries for older states.`,
+whole log. Of a ledger it has all blocks and the newest state. The new node computes the older states in the background.`,
 		Example: `  ledgerd snapshot create --home ./node --out node.snapshot
   ledgerd snapshot restore --home ./other node.snapshot`,
 	}, c.snapshotCreate(), c.snapshotRestore())
