@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
@@ -142,6 +143,46 @@ func (a *app) Replica(ctx context.Context, dir string) (apps.App, error) {
 		return nil, err
 	}
 	return &app{Ledger: l}, nil
+}
+
+// SkipsBlocks implements statesync.Chain.
+func (a *app) SkipsBlocks() error {
+	switch {
+	case a.base() > 0:
+		return errors.New("the chain began with a dump, whose state is in no snapshot")
+	case a.opts.StateHistory > 0:
+		return errors.New("this node might not execute all old blocks, because ledger.state_history is not 0")
+	}
+	return nil
+}
+
+// VerifyBlocks implements statesync.Chain.
+func (a *app) VerifyBlocks(ctx context.Context, dir string, read func(context.Context, consensus.LSN, consensus.LSN) ([]consensus.Entry, error), progress func(done, total uint64)) (err error) {
+	if a.dev != nil {
+		return fmt.Errorf("%w: a development chain needs the commands in its log", consensus.ErrTrimmed)
+	}
+	if err := errors.Join(a.MissingImport(), a.verifyState(ctx)); err != nil {
+		return err
+	}
+	if _, err := a.Verify(ctx, VerifyQuery{To: a.Head().Block, Log: readFunc(read)}); err != nil {
+		return err
+	}
+	scratch, err := openKeyValues(dir, &a.opts)
+	if err != nil {
+		return err
+	}
+	defer func() { scratch.past.Close(); err = errors.Join(err, scratch.db.Close()) }()
+	if err := a.openHistory(scratch, a.Head().Block, statestore.Options{History: statestore.Recent}); err != nil {
+		return err
+	}
+	return scratch.past.Build(ctx, progress)
+}
+
+// readFunc implements LogReader.
+type readFunc func(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error)
+
+func (f readFunc) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
+	return f(ctx, lo, hi)
 }
 
 // FirstDifference implements apply.Blockchain. Each block contains the hash of its parent, so all

@@ -409,7 +409,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 		parts.Go(func() error { n.watchDamage(below); return nil })
 		parts.Go(func() error { return n.keeper.TidyHosted(below) })
 		parts.Go(func() error {
-			n.syncer.Run(below, n.rejoinFailed, func(r *statesync.Rejoin) { n.fail(r) })
+			n.syncer.Run(below, n.rejoinFailed, n.fail)
 			return nil
 		})
 	}

@@ -146,8 +146,10 @@ func TestNodeFromSnapshot(t *testing.T) {
 	follow(t, opts, to)
 	require.Equal(t, want, extend(t, to, end, nil))
 	require.Equal(t, want, extend(t, to, end, nil), "after a restart too")
-	_, err = offline.Verify(t.Context(), to, noProgress)
-	require.ErrorIs(t, err, consensus.ErrTrimmed)
+	var executed uint64
+	verified, err := offline.Verify(t.Context(), to, func(string, uint64, uint64) { executed++ })
+	require.NoError(t, err)
+	require.Equal(t, []offline.Verification{{App: ledger.App, LSN: end, Stored: want.Hex(), Replayed: want.Hex(), Equal: true, FromBlocks: true, Block: &executed}}, verified)
 
 	// Of a home that has something, nothing is touched.
 	before, err := os.ReadFile(to.Home.Genesis())

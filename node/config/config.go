@@ -51,7 +51,7 @@ type Node struct {
 	GCPercent   int           `setting:"gc_percent" reload:"yes" range:"10..10000" doc:"Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."`
 	ScrubRate   int64         `setting:"scrub_rate,bytes" reload:"yes" doc:"Bytes a second at which the node reads its stored data again, to find and repair damage early. The default covers 150 GB in a week. \"0B\" stops the scrub."`
 	StopTimeout time.Duration `setting:"stop_timeout" range:"1s..1h" doc:"Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."`
-	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."`
+	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log. If no node has the log's beginning, it executes all blocks of a snapshot instead, and ends with an error if it cannot. \"snapshot\" accepts another node's snapshot in any case."`
 }
 
 // JoinSnapshot is the value of node.join for a node that starts from another node's snapshot.

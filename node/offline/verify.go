@@ -14,6 +14,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/node/statesync"
 	"ledgerd/node/supervisor"
 )
 
@@ -24,8 +25,10 @@ type Verification struct {
 	Stored   string        `json:"stored"` // state hash there, with 0x: for a chain, the hash of its head
 	Replayed string        `json:"replayed"`
 	Equal    bool          `json:"equal"`
-	// Dropped: the log no longer has the payloads of the application, so they were not replayed.
+	// Dropped: the log no longer has the entries or payloads of the application, so they were not replayed.
 	Dropped bool `json:"dropped,omitempty"`
+	// FromBlocks: the log lacks its beginning, so the chain's blocks were executed instead.
+	FromBlocks bool `json:"fromBlocks,omitempty"`
 
 	Block *uint64 `json:"block,omitempty"` // number of the head; nil if the application is no chain
 	// The first different block, and its position in the log.
@@ -35,19 +38,28 @@ type Verification struct {
 
 // Verify replays the log of a home into new applications in a temporary directory, and compares each
 // with the stored one. The results are in the order of the applications' names. Verify calls progress
-// with an application, its current LSN and its last one.
+// with an application, its current LSN and its last one. If neither the log nor the backup has the
+// beginning, a statesync.Chain executes its blocks instead, and progress gets their numbers.
 //
 // Errors: consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one;
-// consensus.ErrTrimmed if neither the log nor the backup has the beginning; apply.ErrLogBehind if the
-// end of the log is missing; as of node.Open.
+// consensus.ErrTrimmed if the beginning is gone and there is no chain; apply.ErrLogBehind if the
+// end of the log is missing; as of node.Open and statesync.Chain.VerifyBlocks.
 func Verify(ctx context.Context, opts node.Options, progress func(app string, done, total uint64)) (all []Verification, err error) {
 	s, err := node.OpenStopped(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	if err := wholeLog(ctx, s); err != nil {
+	if err := checkEnd(ctx, s); err != nil {
 		return nil, fmt.Errorf("verify: %w", err)
+	}
+	fromBlocks := false
+	if trimmed := s.Log.Trimmed(); trimmed > 0 {
+		_, err := s.Log.Read(ctx, 1, 2)
+		_, hasChain := s.Apps.Blockchain().(statesync.Chain)
+		if fromBlocks = hasChain && errors.Is(err, consensus.ErrTrimmed); err != nil && !fromBlocks {
+			return nil, fmt.Errorf("verify: the log begins after lsn %d: %w", trimmed, err)
+		}
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-verify-")
 	if err != nil {
@@ -62,8 +74,11 @@ func Verify(ctx context.Context, opts node.Options, progress func(app string, do
 		if name == consensus.AppAtomic { // it has no state
 			continue
 		}
-		stored := running[name]
-		v, err := verifyApp(ctx, s, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
+		stored, verify := running[name], verifyApp
+		if _, isChain := stored.App.(statesync.Chain); isChain && fromBlocks {
+			verify = verifyBlocks
+		}
+		v, err := verify(ctx, s, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
 		if v.Dropped = !stored.Kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
 			return nil, fmt.Errorf("verify application %s: %w", name, err)
 		}
@@ -72,19 +87,14 @@ func Verify(ctx context.Context, opts node.Options, progress func(app string, do
 	return all, nil
 }
 
-// wholeLog returns an error unless all applications are open, and the log has all entries that they
+// checkEnd returns an error unless all applications are open, and the log reaches the last entry that they
 // have applied.
-func wholeLog(ctx context.Context, s *node.Stopped) error {
+func checkEnd(ctx context.Context, s *node.Stopped) error {
 	for _, err := range s.Apps.Failures() {
 		return err
 	}
 	if err := s.Log.Connect(ctx); err != nil {
 		return err
-	}
-	if trimmed := s.Log.Trimmed(); trimmed > 0 {
-		if _, err := s.Log.Read(ctx, 1, 2); err != nil {
-			return fmt.Errorf("the log begins after lsn %d: %w", trimmed, err)
-		}
 	}
 	tail, err := s.Log.Tail(ctx, consensus.Fast)
 	if err != nil {
@@ -96,6 +106,17 @@ func wholeLog(ctx context.Context, s *node.Stopped) error {
 		}
 	}
 	return nil
+}
+
+// verifyBlocks is verifyApp for a statesync.Chain whose log lacks its beginning. A difference is an error.
+func verifyBlocks(ctx context.Context, s *node.Stopped, stored supervisor.Instance, dir string, progress func(done, total uint64)) (Verification, error) {
+	// The node's own log, because the archive would search the backup for each old block.
+	if err := stored.App.(statesync.Chain).VerifyBlocks(ctx, dir, s.Log.Log.Read, progress); err != nil {
+		return Verification{}, err
+	}
+	head := s.Apps.Blockchain().Head()
+	hash := "0x" + head.Hash.String()
+	return Verification{App: stored.Kind.Name, LSN: stored.App.Applied(), Stored: hash, Replayed: hash, Equal: true, FromBlocks: true, Block: &head.Block}, nil
 }
 
 // verifyApp replays an application in the directory dir.

@@ -3,6 +3,7 @@ package statesync
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/snapshot"
@@ -75,4 +77,37 @@ func (c *client) whole(i snapshot.Info) bool {
 	return !slices.ContainsFunc(c.opts.Catalog.Apps, func(k apps.Kind) bool {
 		return k.Essential && c.opts.Genesis.Spec().Runs(k.Name) && !i.Has(k.Name)
 	})
+}
+
+// A Chain is an apply.Blockchain whose snapshots have all blocks. It can verify its history without the
+// log's beginning, by executing these blocks.
+type Chain interface {
+	// SkipsBlocks returns why the application would not execute all blocks of a snapshot again, or nil.
+	SkipsBlocks() error
+	// VerifyBlocks executes all blocks from the first state on, in the new directory dir, and compares
+	// each result with its header. It also compares the stored state with the head, and the blocks with
+	// the entries that read still has; read is the log's Read. progress gets block numbers. Errors:
+	// apply.ErrDivergence or consensus.ErrCorrupt, with the first bad block.
+	VerifyBlocks(ctx context.Context, dir string, read func(context.Context, consensus.LSN, consensus.LSN) ([]consensus.Entry, error), progress func(done, total uint64)) error
+}
+
+// ErrNoFullJoin means that a new node cannot get the history that its settings ask for (invariant 4).
+var ErrNoFullJoin = errors.New(`node.join is "full", but no other node has offered the beginning of the log`)
+
+// checkFullJoin returns an ErrNoFullJoin if the node must not take a snapshot. Its log ends before tail.
+func (s *Syncer) checkFullJoin(tail consensus.LSN) error {
+	_, err := os.Stat(s.opts.Home.LogDir() + store.DamagedSuffix)
+	if wasReset := err == nil; wasReset || tail > 1 || s.opts.Config.Node.Join == config.JoinSnapshot {
+		return nil
+	}
+	why := errors.New("the network has no chain whose blocks could replace the log")
+	for _, r := range s.apps.Running() {
+		if chain, ok := r.App.(Chain); ok {
+			why = chain.SkipsBlocks()
+		}
+	}
+	if why == nil {
+		return nil
+	}
+	return fmt.Errorf(`%w, and %w; set node.join = "snapshot" to accept a state that the members have signed`, ErrNoFullJoin, why)
 }

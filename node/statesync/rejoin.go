@@ -48,8 +48,9 @@ const (
 	rejoinPause = 10 * time.Minute
 )
 
-// watchBehind returns a Rejoin if the node can only continue from a snapshot, or nil when ctx ends.
-func (s *Syncer) watchBehind(ctx context.Context, failed bool) *Rejoin {
+// watchBehind returns a *Rejoin if the node can only continue from a snapshot, an ErrNoFullJoin if it
+// must not, or nil when ctx ends.
+func (s *Syncer) watchBehind(ctx context.Context, failed bool) error {
 	delay := rejoinDelay
 	if failed {
 		delay = rejoinPause
@@ -63,6 +64,9 @@ func (s *Syncer) watchBehind(ctx context.Context, failed bool) *Rejoin {
 		}
 		if time.Since(since) < delay {
 			continue
+		}
+		if err := s.checkFullJoin(status.Tail); err != nil {
+			return err
 		}
 		r, err := s.fetchAhead(ctx, from, status)
 		switch {

@@ -80,9 +80,9 @@ func Open(log *virtual.Log, apps Apps, opts Options) (*Syncer, error) {
 func (s *Syncer) Snapshots() *snapshot.Manager { return s.kept }
 
 // Run compares the applications with the members', and watches whether the node can only continue
-// from a snapshot, until ctx ends. In that case it calls rejoin once. failed means that the node's
-// last Rejoin has failed, so that the next attempt must wait longer.
-func (s *Syncer) Run(ctx context.Context, failed bool, rejoin func(*Rejoin)) {
+// from a snapshot, until ctx ends. In that case it calls stop once, with a *Rejoin or an ErrNoFullJoin.
+// failed means that the node's last Rejoin has failed, so that the next attempt must wait longer.
+func (s *Syncer) Run(ctx context.Context, failed bool, stop func(error)) {
 	if s.opts.Peers == nil {
 		return
 	}
@@ -90,8 +90,8 @@ func (s *Syncer) Run(ctx context.Context, failed bool, rejoin func(*Rejoin)) {
 	defer auditing.Wait()
 	auditing.Go(func() { s.audit(ctx) })
 	auditing.Go(func() { s.removeDamaged(ctx) })
-	if r := s.watchBehind(ctx, failed); r != nil {
-		rejoin(r)
+	if err := s.watchBehind(ctx, failed); err != nil {
+		stop(err)
 	}
 }
 

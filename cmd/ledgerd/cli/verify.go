@@ -22,7 +22,10 @@ compares the state hash of each application with the stored one. The state hash 
 head, which covers the transactions, receipts and state of all blocks. If an application differs, the command names it, and
 the first different block of the ledger, and exits with code 76.
 
-It also checks every entry of the log against the digest of the previous entry, and executes imported blocks again.`,
+It also checks every entry of the log against the digest of the previous entry, and executes imported blocks again.
+
+After a restore or a trim, the log may lack its beginning. The command then executes all blocks of the ledger, checks each
+state root, and compares the blocks with the remaining entries. It names the applications that it cannot replay.`,
 		Example: "  ledgerd verify --home ./node",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.stoppedNode(dir)
@@ -66,8 +69,11 @@ func printVerifications(w io.Writer, all []offline.Verification) {
 			fmt.Fprintf(w, "block        %d\n", *v.Block)
 		}
 		if v.Dropped {
-			fmt.Fprintln(w, "not replayed: its payloads were dropped from the log (apps.retain)")
+			fmt.Fprintln(w, "not replayed: its payloads were dropped from the log (apps.retain, log.retain, or a restore)")
 			continue
+		}
+		if v.FromBlocks {
+			fmt.Fprintln(w, "source       all blocks, because the log lacks its beginning")
 		}
 		fmt.Fprintf(w, "stored       %v\nreplayed     %v\n", v.Stored, v.Replayed)
 		switch {
