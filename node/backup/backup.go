@@ -23,7 +23,6 @@ import (
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
-	"ledgerd/node/home"
 )
 
 var (
@@ -38,7 +37,7 @@ var (
 // A Place says where a backup is.
 type Place struct {
 	URL     string // see config.CheckBackupURL
-	KeyFile string // with a hybrid identity of age; "": the backup is not encrypted
+	KeyFile string // of NewKey; "": the backup is not encrypted
 	Region  string // for the signatures of S3; "": us-east-1
 	// Login returns the credentials for the URL of a bucket.
 	Login func(address string) (engine.Login, error)
@@ -49,63 +48,46 @@ func PlaceOf(c *config.Config) Place {
 	return Place{URL: c.Backup.URL, KeyFile: c.Backup.Key, Region: c.Backup.Region, Login: c.Login}
 }
 
-// NewKey makes a key for Place.KeyFile in a new file. The error is home.ErrCannotCreate.
-func NewKey(path string) error {
-	identity, err := age.GenerateHybridIdentity()
-	if err != nil {
-		return err
-	}
-	return home.NewSecret(path, []byte(identity.String()+"\n"))
-}
-
-func readKey(path string) (*age.HybridIdentity, error) {
-	text, err := home.ReadSecret(path)
-	if err != nil {
-		return nil, err
-	}
-	if all, err := age.ParseIdentities(bytes.NewReader(text)); err == nil && len(all) == 1 {
-		if identity, ok := all[0].(*age.HybridIdentity); ok {
-			return identity, nil
-		}
-	}
-	return nil, fmt.Errorf("%w: %s must have one key of `ledgerd backup key` or of age-keygen -pq", ErrKey, path)
-}
-
 // A Backup is the part of a place that belongs to one network. Its methods may be called concurrently.
 type Backup struct {
 	// Skipped, unless nil, gets the error of each bad object for which a reader has tried another one. Set it
 	// before the first call.
 	Skipped func(error)
 
-	url      string
-	store    store
-	identity *age.HybridIdentity // nil: no encryption
-	genesis  *network.Genesis
+	url     string
+	store   store
+	keys    *keys
+	genesis *network.Genesis
 
 	known sync.Map // the verified *segment by its dir
+	// sound, unless nil, gets each sound object that is read, decrypted and with its signature.
+	sound func(name string, signed []byte) error
+}
+
+// view returns the same backup without the callbacks.
+func (b *Backup) view() *Backup {
+	return &Backup{url: b.url, store: b.store, keys: b.keys, genesis: b.genesis}
 }
 
 // Open returns the backup of a network, without asking the place. The caller closes it. Errors: ErrKey,
 // home.ErrTooOpen, and the errors of reading the key.
-func Open(p Place, g *network.Genesis) (_ *Backup, err error) {
+func Open(p Place, g *network.Genesis) (*Backup, error) {
 	if err := config.CheckBackupURL(p.URL); err != nil {
 		return nil, fmt.Errorf("the backup's URL: %w", err)
 	}
-	b := &Backup{url: p.URL, store: &bucket{place: p}, genesis: g}
+	b := &Backup{url: p.URL, store: &bucket{place: p}, keys: &keys{file: p.KeyFile}, genesis: g}
 	if filepath.IsAbs(p.URL) {
 		b.store = directory(p.URL)
 	}
-	if p.KeyFile != "" {
-		if b.identity, err = readKey(p.KeyFile); err != nil {
-			return nil, fmt.Errorf("the backup's key: %w", err)
-		}
+	if _, err := b.keys.reload(); err != nil {
+		return nil, err
 	}
 	return b, nil
 }
 
 // Find is Open for a network that the place has already. id is the beginning of the network's id in
-// hexadecimal, and may be empty if the place has one network. Further errors: ErrBad,
-// consensus.ErrWrongNetwork, consensus.ErrVersion.
+// hexadecimal, and may be empty if the place has one network. The key may be an offline recipient's.
+// Further errors: ErrBad, consensus.ErrWrongNetwork, consensus.ErrVersion.
 func Find(ctx context.Context, p Place, id string) (*Backup, error) {
 	b, err := Open(p, nil)
 	if err != nil {
@@ -143,6 +125,9 @@ func (b *Backup) find(ctx context.Context, id string) error {
 		return fmt.Errorf("%w: %s has no backup", ErrBad, b.url)
 	case len(found) != 1:
 		return fmt.Errorf("%w: want exactly one network that begins with %q, and %s has %.70q", consensus.ErrWrongNetwork, id, b.url, all)
+	}
+	if err := b.unlock(ctx, found[0]); err != nil {
+		return err
 	}
 	name := networksDir + "/" + found[0]
 	text, err := b.get(ctx, name, anyWriter)
@@ -220,17 +205,9 @@ func (b *Backup) put(ctx context.Context, key ed25519.PrivateKey, name string, c
 
 func (b *Backup) putCopy(ctx context.Context, key ed25519.PrivateKey, name string, n int, content []byte, replace bool) error {
 	data := slices.Concat([]byte(magic), key.Public().(ed25519.PublicKey), ed25519.Sign(key, signedMessage(name, content)), content)
-	if b.identity != nil {
-		sealed := bytes.NewBuffer(make([]byte, 0, len(data)+len(data)>>10+512))
-		w, err := age.Encrypt(sealed, b.identity.Recipient())
-		if err != nil {
-			return err
-		}
-		_, err = w.Write(data)
-		if err = errors.Join(err, w.Close()); err != nil {
-			return b.failed("encrypt", name, err)
-		}
-		data = sealed.Bytes()
+	data, err := b.keys.encrypt(name, data)
+	if err != nil {
+		return b.failed("encrypt", name, err)
 	}
 	if err := b.store.put(ctx, copyName(name, n), data, replace); err != nil {
 		return b.failed("write", copyName(name, n), err)
@@ -317,19 +294,27 @@ func (b *Backup) getCopy(ctx context.Context, name string, n int, check check) (
 	} else if err != nil || !signed {
 		return nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
 	}
-	return content, check(name, content, signer)
+	if err = check(name, content, signer); err == nil && b.sound != nil {
+		err = b.sound(name, data)
+	}
+	return content, err
 }
 
 func (b *Backup) decrypt(name string, data []byte) ([]byte, error) {
+	ring := b.keys.ring.Load()
 	switch encrypted := bytes.HasPrefix(data, []byte(ageMagic)); {
-	case b.identity == nil && encrypted:
+	case ring == nil && encrypted:
 		return nil, fmt.Errorf("%w: %s/%s is encrypted, and no key was given", ErrKey, b.url, name)
-	case b.identity == nil:
+	case ring == nil:
 		return data, nil
 	case bytes.HasPrefix(data, []byte(magicPrefix)):
 		return nil, fmt.Errorf("%w: %s/%s is not encrypted, but a key was given", ErrKey, b.url, name)
 	}
-	r, err := age.Decrypt(bytes.NewReader(data), b.identity)
+	var secrets []age.Identity
+	for _, secret := range ring.secrets {
+		secrets = append(secrets, secret)
+	}
+	r, err := age.Decrypt(bytes.NewReader(data), secrets...)
 	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
 		return nil, fmt.Errorf("%w: %s/%s is encrypted with another key", ErrKey, b.url, name)
 	}

@@ -83,7 +83,8 @@ func (w *Writer) snapshotDue(t *Timeline) bool {
 		return false
 	}
 	newest, found := t.newestFrom(whole)
-	// Each node waits a little longer than the one before it, so that one snapshot serves for all.
+	// Each node waits a little longer than the one before it, so that one snapshot serves for all writers
+	// of a place.
 	rank := slices.IndexFunc(slices.Concat(t.tip.Spec.Members, t.tip.Spec.Observers), func(m consensus.Member) bool { return m.NodeKey.Equal(w.opts.Key.Public()) })
 	every := w.opts.SnapshotEvery + w.opts.SnapshotEvery/32*time.Duration(max(rank, 0))
 	if !found || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(every.Milliseconds()) {

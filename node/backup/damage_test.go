@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
@@ -80,7 +79,7 @@ func TestRotIsRepaired(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				if w.locked = c.locked; c.encrypted {
-					w.identity, _ = age.GenerateHybridIdentity()
+					w.keyFile, _ = newKey(t)
 				}
 				writer, _ := w.writer(0, func(o *WriterOptions) { o.Retention.addOnly, o.ScrubPeriod = c.locked, day })
 				last := w.write(time.Minute, 10*time.Second)

@@ -17,9 +17,10 @@
 //	NETWORK/SEGMENT/partial-FIRST-LAST-TIME-DIGEST               a chunk that lacks a payload
 //	NETWORK/SEGMENT/snapshot-LSN-TIME-DIGEST-SHA256-PART-PARTS   a part of a snapshot file
 //	retention/NETWORK/NANOSECONDS-KEEP-ADDONLY                   empty: a Retention
+//	keys/NETWORK/KEY-HASH                                        a keyring: the key file, whose newest key is KEY
 //	copies/N/NAME                                                read if NAME and its lower copies are bad
 //
-// Nodes of 1.0 do not see the last two kinds. The genesis and each segment always have a copy.
+// Nodes of 1.0 do not see the last three kinds. The genesis, each keyring and each segment always have a copy.
 //
 // SEGMENT is the epoch and the beginning of its consensus.Checkpoint. TIME, in milliseconds, and DIGEST
 // belong to the last entry. A chunk has the digest before its first entry, and then each entry after
@@ -52,4 +53,7 @@
 //     reports a bad object, and works as if the object were missing.
 //  8. A position is proven if this node has read a whole snapshot and chunks with all entries since from
 //     the place, if the last reading of each was sound, and if no listing since has lacked one of them.
+//  9. Each object is encrypted for the key that is first in the key file at that moment. Only a keyring is also
+//     encrypted for the offline recipients. A key file that lacks the KEY of a listed keyring writes nothing.
+//     No key takes the place of a signature of invariant 2.
 package backup

@@ -169,7 +169,7 @@ func (b *Backup) Before(ctx context.Context, r consensus.Recovery) (Point, error
 			continue
 		}
 		if p, err := b.timeline(l, s).AtLSN(ctx, r.Base-1); err != nil {
-			problem = err
+			problem = fmt.Errorf("%w; if another member's backup has the position, see `ledgerd backup export --help`", err)
 		} else if p.Position == (Position{r.Base - 1, r.UnixMilli, r.Digest}) {
 			found = p
 		}
@@ -192,7 +192,18 @@ func (b *Backup) Recovery(ctx context.Context, hash string) (consensus.SignedRec
 			return *r, nil
 		}
 	}
-	return consensus.SignedRecovery{}, fmt.Errorf("the recovery %.64q is %w", hash, ErrRange)
+	return consensus.SignedRecovery{}, fmt.Errorf("the recovery %.64q is %w; if another member has restored from a backup of its own, use the same --request and --sig here", hash, ErrRange)
+}
+
+// Loss says in words how much of its timeline lies after a point of Timeline.AtLSN, by the objects' names.
+func (p Point) Loss() string {
+	t, end := p.timeline, p.timeline.end()
+	text := fmt.Sprintf("%d entries of its backup are given up, the writes of %v; that backup ends at lsn %d, %s, and the network may have had later writes",
+		end.LSN-p.LSN, time.Duration(end.UnixMilli-p.UnixMilli)*time.Millisecond, end.LSN, end.Time())
+	if t.abandoned() != nil {
+		text += fmt.Sprintf("; all timelines after timeline %d are given up too", t.tip.timeline())
+	}
+	return text
 }
 
 // after returns the segment that a recovery of the point begins.

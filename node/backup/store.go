@@ -57,7 +57,7 @@ func (f directory) put(_ context.Context, name string, data []byte, replace bool
 		return nil
 	}
 	needs := f
-	if network, _, _ := strings.Cut(name, "/"); network == copiesDir || network == retentionDir {
+	if network, _, _ := strings.Cut(name, "/"); network == copiesDir || network == retentionDir || network == keysDir {
 		needs = directory(f.path(networksDir))
 	} else if network != networksDir {
 		needs = directory(f.path(networksDir + "/" + network))

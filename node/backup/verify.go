@@ -36,7 +36,7 @@ type Span struct {
 // a log without gaps. It needs space for one snapshot in the temporary directory. The error means that
 // Verify could not finish. An object that the retention deletes meanwhile is no problem.
 func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
-	b = &Backup{url: b.url, store: b.store, identity: b.identity, genesis: b.genesis} // for a Skipped of its own
+	b = b.view() // for a Skipped of its own
 	l, err := b.list(ctx)
 	if err != nil {
 		return Report{}, err

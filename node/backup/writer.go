@@ -61,6 +61,7 @@ type Writer struct {
 	unlisted  atomic.Int64              // chunks written since the last chores
 	outdated  atomic.Bool               // an object has gone, or has become bad or sound, since the listing
 	retention atomic.Pointer[Retention] // of the place
+	joined    atomic.Pointer[keyring]   // as of the last joinKeys
 	mendedAt  time.Time                 // of the genesis and the segments; guarded by listing
 
 	cursor  cursor // of the goroutine that copies
@@ -238,11 +239,12 @@ func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	return t, nil
 }
 
-// vitalCopies is the number of copies of the genesis and of each segment, which no restore can go around.
+// vitalCopies is the number of copies of the genesis, the keyring and each segment, which no restore can
+// go around.
 const vitalCopies = 2
 
-// joinPlace stores the genesis and the retention. It reads the genesis first, so that nothing else is
-// written with a wrong key.
+// joinPlace stores the genesis, the keyring and the retention. It reads the genesis first, so that nothing
+// else is written with a wrong key.
 func (w *Writer) joinPlace(ctx context.Context, reread bool) error {
 	b := w.backup
 	name := networksDir + "/" + b.genesis.ID.String()
@@ -254,6 +256,9 @@ func (w *Writer) joinPlace(ctx context.Context, reread bool) error {
 			}
 		}
 		reread = true
+	}
+	if err == nil {
+		err = w.joinKeys(ctx, reread)
 	}
 	if err == nil {
 		err = w.joinRetention(ctx)
@@ -296,10 +301,14 @@ func (w *Writer) copyEntries(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	ring, err := w.backup.keys.reload()
+	if err != nil {
+		return err
+	}
 	w.mu.Lock()
 	t, failed := w.listed.Load(), w.mu.problems[0] != nil
 	w.mu.Unlock()
-	if t == nil || failed || time.Since(t.listing.at) > max(listEvery, t.listing.pause()) || len(t.path) < len(w.log.Segments()) {
+	if t == nil || failed || ring != w.joined.Load() || time.Since(t.listing.at) > max(listEvery, t.listing.pause()) || len(t.path) < len(w.log.Segments()) {
 		if t, err = w.refresh(ctx); err != nil {
 			return err
 		}

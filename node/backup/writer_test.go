@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/kit/apply"
@@ -129,8 +128,8 @@ type world struct {
 	log     *virtual.Log
 	records atomic.Uint64
 
-	identity *age.HybridIdentity
-	trimmed  consensus.LSN // as the next writer sees the log
+	keyFile string        // of the next backup; "": no encryption
+	trimmed consensus.LSN // as the next writer sees the log
 }
 
 func inWorld(t *testing.T, test func(*testing.T, *world)) {
@@ -155,7 +154,10 @@ func (w *world) newLog() {
 }
 
 func (w *world) backup() *Backup {
-	return &Backup{url: "place", store: w.memory, genesis: w.genesis, identity: w.identity}
+	b := &Backup{url: "place", store: w.memory, genesis: w.genesis, keys: &keys{file: w.keyFile}}
+	_, err := b.keys.reload()
+	require.NoError(w.t, err)
+	return b
 }
 
 // status is Health with the reason of a failure.

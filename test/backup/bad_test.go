@@ -36,7 +36,7 @@ func flip(data []byte) []byte {
 }
 
 // TestBadInputs: each gets a clear error, and changes neither the home nor the backup. The copy and the
-// snapshot of the guide need the same network.
+// snapshot need the same network.
 func TestBadInputs(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
@@ -50,14 +50,14 @@ func TestBadInputs(t *testing.T) {
 	}
 	home, sound := n.Nodes[0].Home, tree(t, n.place)
 
-	n.Must(commands(t, "--copy", "/mnt/backup", n.place, "LSN", positions[1], "--backup-key backup.key", "")[0]...)
+	n.restore("--home", "look", "--copy", "--from", n.place, "--until", positions[1])
 	look := n.startCopy()
 	require.Equal(t, []string{"key0", "key1"}, keysOf(t, look))
 	_, err := dialKV(t, look).Put(testenv.Context(t), "k", "v")
 	require.ErrorContains(t, err, "the node only reads")
 	look.Terminate(t)
 
-	download := commands(t, "snapshot create", "https://node0.example:8545", n.Nodes[0].HTTP, `--token "$TOKEN"`, "")[0]
+	download := []string{"snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", "node.snapshot"}
 	n.Must(download...)
 	n.fails(73, "exists", download...)
 	n.fails(75, "in use", "restore", "--home", home, "--key", "admin.key")
@@ -160,9 +160,8 @@ func TestReadOnlyRestore(t *testing.T) {
 	}
 
 	n.set(0, fmt.Sprintf("[backup]\nurl = %q\nretain = '1h'", n.place))
-	steps := commands(t, "backup retention")
-	require.Contains(t, n.Must(steps[0]...), "retain = 168h")
-	require.Contains(t, n.Must(steps[1]...), "retain = 1h")
+	require.Contains(t, n.Must("backup", "retention", "--home", "node0"), "retain = 168h")
+	require.Contains(t, n.Must("backup", "retention", "--home", "node0", "--set"), "retain = 1h")
 }
 
 // readOnlyBucket serves a directory as a bucket that refuses each write, and returns its URL.

@@ -1,2 +1,2 @@
-// Package backup tests backups and restores with real processes, and runs the commands of docs/backup.md.
+// Package backup tests backups and restores with real processes.
 package backup

@@ -20,7 +20,6 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus"
-	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -188,16 +187,5 @@ func tree(t *testing.T, dir string) map[string][32]byte {
 		all[path] = sha256.Sum256(data)
 		return err
 	}))
-	return all
-}
-
-const page = "docs/backup.md"
-
-// commands returns the arguments of each command in a block of the guide. pairs are old and new texts.
-func commands(t *testing.T, text string, pairs ...string) (all [][]string) {
-	for line := range strings.Lines(strings.NewReplacer(pairs...).Replace(guide.Block(t, page, text))) {
-		line, _, _ = strings.Cut(line, "#")
-		all = append(all, strings.Fields(line)[1:])
-	}
 	return all
 }

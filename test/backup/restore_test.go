@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -20,12 +19,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
-	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -70,17 +67,17 @@ func (n *network) lock(node int) (zxid int64) {
 	return stat.Czxid
 }
 
-// TestFourDisksLost follows the guide, with the default interval and encryption.
+// TestFourDisksLost loses them under load, with the default interval and encryption.
 func TestFourDisksLost(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
 	n := newNetwork(t, 4, "--apps", "kv,zookeeper")
-	n.Must(commands(t, "backup key")[0]...)
+	n.Must("backup", "key", "node0/backup.key")
 	key, err := os.ReadFile(n.Path("node0/backup.key"))
 	require.NoError(t, err)
 	for i, node := range n.Nodes {
 		require.NoError(t, os.WriteFile(filepath.Join(node.Home, "backup.key"), key, 0o600))
-		n.set(i, strings.ReplaceAll(guide.Block(t, page, "[backup]"), "/mnt/backup", n.place))
+		n.set(i, fmt.Sprintf("[backup]\nurl = %q\nkey = 'backup.key'", n.place))
 	}
 	n.Start()
 	stop, oldZxid := n.load(1), n.lock(2)
@@ -90,27 +87,7 @@ func TestFourDisksLost(t *testing.T) {
 	n.loseDisks()
 	acks := stop()
 
-	steps, id := commands(t, "--recovery ID"), ""
-	require.LessOrEqual(t, len(steps), 10)
-	var starting errgroup.Group
-	var positions []string
-	for _, step := range steps {
-		if step[0] == "start" {
-			node := step[2][len("node")] - '0'
-			starting.Go(func() (err error) {
-				n.Nodes[node].Node, err = process.TryStart(t, n.Command(step...))
-				return err
-			})
-			continue
-		}
-		if i := slices.Index(step, "ID"); i >= 0 {
-			step[i] = id
-		}
-		position, rest, _ := strings.Cut(n.Must(step...), "other members")
-		positions, id = append(positions, position), regexp.MustCompile(`--recovery (\w+)`).FindStringSubmatch(rest)[1]
-	}
-	require.Equal(t, slices.Repeat(positions[:1], 4), positions)
-	require.NoError(t, starting.Wait())
+	id := n.restoreAll("--key", "admin.key").Recovery
 
 	// As the watch cache of Kubernetes does. No client has written since the restore.
 	last := acks[len(acks)-1]
@@ -123,7 +100,7 @@ func TestFourDisksLost(t *testing.T) {
 	kept := slices.IndexFunc(append(acks, ack{}), func(a ack) bool { return !slices.Contains(keys, a.key) })
 	require.Positive(t, kept)
 	lost := last.at.Sub(acks[kept-1].at)
-	t.Logf("%d commands; %d of %d writes are lost, those of %v", len(steps), len(acks)-kept, len(acks), lost)
+	t.Logf("%d of %d writes are lost, those of %v", len(acks)-kept, len(acks), lost)
 	if testenv.Full(false, true) { // a busy machine may be slower
 		require.Less(t, lost, 5*time.Second)
 	}
@@ -131,7 +108,7 @@ func TestFourDisksLost(t *testing.T) {
 	require.Greater(t, n.lock(0), oldZxid+apps.RecoveryGap/2)
 
 	n.backedUp(0)
-	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.Must(commands(t, "backup verify")[0]...))
+	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.Must("backup", "verify", "--home", "node0"))
 	n.Nodes[3].Kill()
 	n.wipe(3)
 	n.fails(73, "may have voted", "restore", "--home", "node3", "--recovery", id)
@@ -144,6 +121,31 @@ func TestFourDisksLost(t *testing.T) {
 		data, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.False(t, bytes.Contains(data, []byte("secret value")), path)
+	}
+}
+
+// TestNewKey: the backup goes on with a file that has a new key above the old one, and keeps its earlier positions.
+func TestNewKey(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	n := newNetwork(t, 1)
+	n.backUp(0)
+	var file []byte
+	var positions []string
+	for _, name := range []string{"old.key", "new.key"} {
+		n.Must("backup", "key", name)
+		key, err := os.ReadFile(n.Path(name))
+		require.NoError(t, err)
+		file = append(key, file...)
+		require.NoError(t, os.WriteFile(n.Path("both.key"), file, 0o600))
+		n.Nodes[0].Start("LEDGERD_BACKUP_KEY=" + n.Path("both.key"))
+		n.put(0, name, 1)
+		positions = append(positions, fmt.Sprint(n.backedUp(0)))
+		n.Nodes[0].Terminate(t)
+	}
+	n.fails(2, "another key", "restore", "--home", "thief", "--copy", "--from", n.place, "--backup-key", "old.key")
+	for _, lsn := range positions {
+		require.Equal(t, lsn, fmt.Sprint(n.restore("--home", "at"+lsn, "--copy", "--from", n.place, "--backup-key", "both.key", "--until", lsn).LSN))
 	}
 }
 
@@ -213,11 +215,7 @@ func TestTimelines(t *testing.T) {
 
 			n.loseDisks()
 			n.fails(1, "1 good signatures", "restore", "--home", "node0", "--key", "admin.key")
-			steps := commands(t, "--request", "LSN", until, "alice.key", "admin.key", "bob.key", "second.key")
-			for _, step := range steps[:len(steps)-1] {
-				n.Must(step...)
-			}
-			n.restoreAll(steps[len(steps)-1][3:]...)
+			n.restoreAll("--until", until, "--key", "admin.key", "--key", "second.key")
 			again := n.put(1, "restored", 1)
 			require.Greater(t, again, revision)
 			require.Equal(t, []string{"raft", "restored", "switched"}, keysOf(t, n.Nodes[2].Node))

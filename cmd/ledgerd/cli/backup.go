@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,29 +18,109 @@ import (
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
+	"ledgerd/node/request"
 )
 
 func (c Console) backup() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "backup",
-		Short: "Verify a backup, make its key, or set its retention",
+		Short: "Verify or export a backup, make its key, or set its retention",
 		Long: `A node with backup.url in its config.toml copies its log and snapshots continuously to a directory or a bucket of S3.
 ` + "`ledgerd restore`" + ` brings back any position of it. docs/backup.md is the guide.`,
 		Example: `  ledgerd backup key ./node/backup.key
   ledgerd backup verify --home ./node`,
-	}, c.backupKey(), c.backupRetention(), c.backupVerify())
+	}, c.backupExport(), c.backupKey(), c.backupRetention(), c.backupVerify())
 }
 
 func (c Console) backupKey() *cobra.Command {
-	return &cobra.Command{
+	var opts backup.KeyOptions
+	var public string
+	cmd := &cobra.Command{
 		Use:   "key FILE",
-		Short: "Make a key that encrypts a backup",
-		Long: `Writes a new post-quantum identity of age to FILE, for backup.key in config.toml. All nodes that share a place need the same
-key. Keep a copy elsewhere, because no restore works without it.`,
-		Example: "  ledgerd backup key ./node/backup.key",
-		Args:    cobra.ExactArgs(1),
-		RunE:    func(_ *cobra.Command, args []string) error { return backup.NewKey(args[0]) },
+		Short: "Make or rotate the key that encrypts a backup",
+		Long: `Writes a new post-quantum identity of age to FILE, for backup.key in config.toml. Nodes that share a place need the same
+file. No restore works without the newest file, or the key of one of its offline recipients.
+
+With --rotate, FILE keeps its earlier keys for the old objects. A running node uses the new key from its next object on.
+
+An offline recipient is a key that no node has. Make it with --public, and give that file to --recipient. It then opens the
+whole backup, including the objects from before, and those after later rotations.`,
+		Example: `  ledgerd backup key ./node/backup.key
+  ledgerd backup key offline.key --public offline.pub
+  ledgerd backup key ./node/backup.key --rotate --recipient offline.pub`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if public != "" && !missing(public) {
+				return fmt.Errorf("%w %s: the file exists", home.ErrCannotCreate, public)
+			}
+			opts.Recipients = slices.DeleteFunc(opts.Recipients, func(file string) bool { return file == "none" })
+			line, err := backup.NewKey(args[0], opts)
+			if err != nil || public == "" {
+				return err
+			}
+			return writeNew(public, line)
+		},
 	}
+	cmd.Flags().BoolVar(&opts.Rotate, "rotate", false, "add the new key to an existing file")
+	cmd.Flags().StringArrayVar(&opts.Recipients, "recipient", nil, "`FILE` with the public key of an offline recipient, or none; replaces the earlier ones; may be repeated")
+	cmd.Flags().StringVar(&public, "public", "", "also write the public key to this new `FILE`")
+	return cmd
+}
+
+func (c Console) backupExport() *cobra.Command {
+	var f placeFlags
+	var file, out string
+	var recipients []string
+	cmd := &cobra.Command{
+		Use:   "export --home DIR --request FILE --recipient FILE --out DIR",
+		Short: "Copy what a restore needs for other organisations, without the backup's key",
+		Long: `Writes one snapshot, and the entries from there to the position of a recovery, to a new directory. Only the recipients can
+read it. Each of them takes a copy of the directory for --from of ` + "`ledgerd restore`" + `, which verifies it like any backup.
+The command needs space for one snapshot in TMPDIR.
+
+` + placeHelp,
+		Example: "  ledgerd backup export --home ./node --request recovery.json --recipient bank-b.pub --out export",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if file == "" || out == "" || recipients == nil {
+				return Usagef("--request, --recipient or --out is missing; see `%s --help`", cmd.CommandPath())
+			}
+			return c.runBackupExport(cmd.Context(), f, file, out, recipients)
+		},
+	}
+	cmd.Flags().StringVar(&file, "request", "", "`FILE` with the recovery of \"ledgerd restore --out\" (required)")
+	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "`FILE` of \"ledgerd backup key --public\"; may be repeated (required)")
+	cmd.Flags().StringVar(&out, "out", "", "new `DIR` to write (required)")
+	f.add(cmd)
+	homeFlag(cmd, &f.dir)
+	return cmd
+}
+
+func (c Console) runBackupExport(ctx context.Context, f placeFlags, file, out string, recipients []string) error {
+	asked, err := readAs("recovery", file, request.DecodeRecovery)
+	if err != nil {
+		return err
+	}
+	opts, err := c.LoadHome(home.Home(f.dir))
+	if err != nil {
+		return err
+	}
+	b, err := f.find(ctx, c, opts)
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	b.Skipped = c.goingAround
+	p, err := b.Before(ctx, asked.Recovery)
+	if err != nil {
+		return err
+	}
+	bar := NewProgress(c.Stderr, "exporting")
+	defer bar.End()
+	return p.Export(ctx, out, recipients, bar.Set)
+}
+
+func (c Console) goingAround(err error) {
+	fmt.Fprintf(c.Stderr, "going around a bad object: %s\n", printable(err.Error()))
 }
 
 func (c Console) backupRetention() *cobra.Command {
@@ -93,7 +174,7 @@ type placeFlags struct{ dir, url, key, network, credentials string }
 func (f *placeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.url, "from", "", "`URL` of the backup: a directory, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]; default: backup.url of the home")
-	flags.StringVar(&f.key, "backup-key", "", "`FILE` with the key of an encrypted backup; default: backup.key of the home")
+	flags.StringVar(&f.key, "backup-key", "", "`FILE` with the key of an encrypted backup, or of its offline recipient; default: backup.key of the home")
 	flags.StringVar(&f.credentials, "credentials", "", "`SOURCE` of a bucket's keys, in place of the home's: environment, profile or role")
 	flags.StringVar(&f.network, "network", "", "beginning of the network's `ID`, if there is no home and the place has several networks")
 }
