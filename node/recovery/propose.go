@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
@@ -29,7 +30,9 @@ type Proposal struct {
 	Dead     consensus.Segment
 	From     Status   // the survivor that has the whole recovered log
 	Warnings []string // what may be lost, and what to do
+	Loss     string   // for request.AskedRecovery
 
+	moves    bool                // members get other addresses, so the dead segment may be unable to order
 	repeated bool                // it replaces an earlier recovery of the dead segment
 	replaced []consensus.Segment // the survivors' segments after the dead one
 }
@@ -51,14 +54,14 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 	if err != nil {
 		return Proposal{}, err
 	}
-	p := Proposal{Dead: segments[len(segments)-1], From: best}
+	p := Proposal{Dead: segments[len(segments)-1], From: best, moves: len(change.Update) > 0}
 	count, err := p.compare(survivors, segments)
 	if err != nil {
 		return Proposal{}, err
 	}
 	p.repeated = count > 0 && !slices.ContainsFunc(segments, func(s consensus.Segment) bool { return s.Recovery == count })
 	if len(change.Names) == 0 && len(change.Members) == 0 {
-		if change.Names = p.surviving(survivors); len(change.Names) == 0 && len(change.Add) == 0 {
+		if change.Names = p.surviving(survivors, change.Replace); len(change.Names)+len(change.Add)+len(change.Organisations.Add) == 0 {
 			return Proposal{}, fmt.Errorf("no survivor is a member of epoch %d: set --members or --add", p.Dead.Epoch)
 		}
 	}
@@ -85,6 +88,10 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 		return Proposal{}, err
 	}
 	p.warn(survivors)
+	if p.Loss = "0 entries that the given survivors have applied are given up; "; p.repeated || len(p.replaced) > 0 {
+		p.Loss = "all entries since an earlier recovery are given up; "
+	}
+	p.Loss += p.loss(survivors)
 	return p, nil
 }
 
@@ -225,10 +232,10 @@ func (p *Proposal) compareDigests(s Status, end consensus.LSN) error {
 	return nil
 }
 
-// surviving returns the names of the dead segment's surviving members.
-func (p *Proposal) surviving(survivors []Status) (names []string) {
+// surviving returns the names of the dead segment's members that survive or are replaced.
+func (p *Proposal) surviving(survivors []Status, replaced []network.Member) (names []string) {
 	for _, m := range p.Dead.Spec.Members {
-		if survives(survivors, m) {
+		if survives(survivors, m) || slices.ContainsFunc(replaced, func(r network.Member) bool { return r.Name == m.Name }) {
 			names = append(names, m.Name)
 		}
 	}
@@ -308,8 +315,11 @@ func (p *Proposal) loss(survivors []Status) string {
 		return fmt.Sprintf("%s, but it has ended, as log servers know (%s): all entries after lsn %d are lost, and these servers leave the network; find a newer backup, or the missing servers",
 			left, Names(from.Ahead), p.Base-1)
 	case p.repeated: // the members cannot order in the dead segment, and may have new disks
+	case p.moves && count(both) == len(spec.Nodes()):
+		return left + ": no acknowledged entry is lost, unless a member's disk comes from a backup"
 	case spec.MayOrder(both):
 		return left + ", and they can order: start them, and nothing is lost. This does not hold if a member's disk comes from a backup; then " + lossOf(holdAll(servers), p.Base)
+	case spec.Faults == consensus.ByzantineFaults: // a status lacks the blocks that its node has only voted for
 	case holdAll(both) && !holdAll(servers):
 		return left + ": no acknowledged entry is lost, unless a member's disk comes from a backup"
 	}

@@ -305,3 +305,15 @@ func TestDamagedFileOfSlots(t *testing.T) {
 	}
 	require.Less(t, refused, file.Len(), "some bytes of an archive have no meaning")
 }
+
+// TestProposeChanges: the flags of a reconfiguration also work for members that are lost.
+func TestProposeChanges(t *testing.T) {
+	p, err := Propose(catalog, []Status{status(t, node(t, 1, 5), 1)}, request.Change{
+		Update: []network.Member{{Name: "bank-1", PeerAddress: "moved:1"}}, Replace: []network.Member{{Name: "bank-2"}}, Remove: []string{"bank-3"},
+	})
+	require.NoError(t, err)
+	want := spec().Members[:2]
+	want[0].PeerAddress, want[1].ID = "moved:1", 6
+	require.Equal(t, want, p.Spec.Members)
+	require.Contains(t, p.Loss, "acknowledged entries after lsn 5 may be lost")
+}

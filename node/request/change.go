@@ -277,7 +277,9 @@ func (c Change) members(segments []consensus.Segment, ids *memberIDs) ([]consens
 			continue
 		}
 		i, err := find(members, name)
-		if err != nil {
+		if _, was := last.MemberByName(name); err != nil && was && len(c.Names) > 0 {
+			continue // Names omits it already, as a recovery does with a lost member
+		} else if err != nil {
 			return nil, err
 		}
 		members = slices.Delete(members, i, i+1)

@@ -16,7 +16,8 @@
 // Invariants:
 //
 //  1. Administrators see what they sign, because the description comes from the signed bytes.
-//     Decode refuses a file whose readable part differs from these bytes.
+//     Decode refuses a file whose readable part differs from these bytes. The one exception is
+//     AskedRecovery.Loss, which the description quotes as the proposer's word.
 //  2. A new member gets an id that has never voted. To an engine, an id stands for a disk. A
 //     replaced disk has forgotten its votes, so it must not use the old id. Only Update gives an id
 //     another node key.

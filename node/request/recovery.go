@@ -1,12 +1,15 @@
 package request
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/specs"
 )
@@ -18,6 +21,44 @@ const recoveryFormat = "ledgerd recovery 5"
 type AskedRecovery struct {
 	consensus.Recovery
 	Last consensus.Spec
+	// Loss is the proposer's word on the entries that are given up; "" for none. Nobody signs it.
+	Loss string
+}
+
+// ApplyAfter is Apply for a restore, whose segment follows the epoch dead and abandons the later ones. The
+// applications continue as they were in that epoch. The nodes, administrators and organisations are the newest
+// ones, because the homes have the newest keys, and a ban must outlast a restore.
+func (c Change) ApplyAfter(catalog specs.Catalog, segments []consensus.Segment, dead consensus.Epoch) (consensus.Spec, error) {
+	segments = slices.Clone(segments)
+	was, newest := segments[dead-1].Spec, &segments[len(segments)-1].Spec
+	if newest.Apps, newest.Rules = was.Apps, was.Rules; len(was.Organisations) == 0 {
+		newest.Organisations = nil // they came with an upgrade, which is abandoned too
+	}
+	next, err := c.Apply(catalog, segments)
+	if err != nil {
+		return next, err
+	}
+	// Only the segment in which an organisation joins or leaves has its first client or its heir.
+	since, inherits := append(segments[dead:], consensus.Segment{Spec: next}), make(map[string][]string)
+	for _, o := range was.Organisations {
+		if _, stays := next.Organisation(o.Name); !stays {
+			heir := o.Name
+			for _, seg := range since {
+				heir = cmp.Or(seg.Spec.HeirOf(heir), heir)
+			}
+			inherits[heir] = append(inherits[heir], o.Name)
+		}
+	}
+	for i := range next.Organisations {
+		o := &next.Organisations[i]
+		o.Inherits = inherits[o.Name]
+		for _, seg := range slices.Backward(since) {
+			if joined, _ := seg.Spec.Organisation(o.Name); len(o.Clients) == 0 && next.Runs(access.App) {
+				o.Clients = joined.Clients
+			}
+		}
+	}
+	return next, nil
 }
 
 // recoveryFile is the content of a recovery file.
@@ -30,16 +71,21 @@ type recoveryFile struct {
 	Base      uint64   `json:"base"` // of the new epoch
 	Digest    string   `json:"digest"`
 	UnixMilli uint64   `json:"unixMilli"`
+	Loss      string   `json:"unsignedLoss,omitempty"`
 	Spec      specForm `json:"spec"`
 	Before    string   `json:"before"`   // the encoded spec of the dead segment
 	Recovery  string   `json:"recovery"` // the signed bytes
 }
 
-// EncodeRecovery returns a recovery as the content of a file.
+// EncodeRecovery returns a recovery as the content of a file. Without organisations, the file lacks Loss,
+// because its signers may still have the program of 1.0.
 func EncodeRecovery(r AskedRecovery) []byte {
+	if len(r.Spec.Organisations) == 0 {
+		r.Loss = ""
+	}
 	return mustIndent(recoveryFile{
 		Format: recoveryFormat, Hash: r.Hash().String(), Network: r.NetworkID.String(), Epoch: uint64(r.Epoch), Count: r.Count, Base: uint64(r.Base),
-		Digest: r.Digest.String(), UnixMilli: r.UnixMilli, Spec: newSpec(r.Spec),
+		Digest: r.Digest.String(), UnixMilli: r.UnixMilli, Loss: r.Loss, Spec: newSpec(r.Spec),
 		Before: hex.EncodeToString(r.Last.Encode()), Recovery: hex.EncodeToString(r.Encode()),
 	})
 }
@@ -55,6 +101,7 @@ func IsRecovery(text []byte) bool {
 // DecodeRecovery reads a recovery file, with the checks of Decode.
 func DecodeRecovery(text []byte) (AskedRecovery, error) {
 	var f struct {
+		Loss     string `json:"unsignedLoss"`
 		Before   string `json:"before"`
 		Recovery string `json:"recovery"`
 	}
@@ -71,7 +118,8 @@ func DecodeRecovery(text []byte) (AskedRecovery, error) {
 	if r.Before != last.Hash() {
 		return AskedRecovery{}, errors.New("it does not recover the segment in \"before\"; do not sign")
 	}
-	return AskedRecovery{r, last}, saysTheSame(text, EncodeRecovery(AskedRecovery{r, last}))
+	asked := AskedRecovery{r, last, f.Loss}
+	return asked, saysTheSame(text, EncodeRecovery(asked))
 }
 
 // Check makes all checks that need no node. Unchecked describes the others.

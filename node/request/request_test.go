@@ -385,7 +385,6 @@ func TestRecoveryFile(t *testing.T) {
 	require.Error(t, err)
 	_, err = DecodeSignature(consensus.Request{NetworkID: r.NetworkID, Epoch: 3, Spec: r.Spec}, sig)
 	require.Error(t, err)
-	require.Contains(t, fmt.Sprint(DescribeRecovery(catalog, r.Recovery)), "epoch 2 after lsn 76")
 }
 
 // withServers is the catalog with an engine that has log servers and the parameter copies.

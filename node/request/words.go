@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
@@ -54,15 +55,30 @@ func Expiry(q consensus.Request) string {
 	return strings.Join(limits, ", or ")
 }
 
-// DescribeRecovery describes a recovery.
-func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
-	return append([]Line{
+// DescribeRecovery says what a recovery gives up and changes, and then lists the complete next spec. All lines
+// but "proposer says" follow from the signed bytes and from now, the reader's clock.
+func DescribeRecovery(catalog specs.Catalog, r AskedRecovery, now time.Time) []Line {
+	lost := fmt.Sprintf("every write after lsn %d", r.Base-1)
+	switch age := now.Sub(time.UnixMilli(int64(r.UnixMilli))).Round(time.Second); {
+	case r.UnixMilli == 0:
+	case age < 0:
+		lost += fmt.Sprintf(", whose time %s is %v ahead of this machine's clock", timeOf(r.UnixMilli), age.Abs())
+	default:
+		lost += fmt.Sprintf(", which was written at %s, %v ago by this machine's clock", timeOf(r.UnixMilli), age)
+	}
+	lines := []Line{
 		{"recovery", r.Hash().String()},
 		{"network", r.NetworkID.String()},
 		{"ends", fmt.Sprintf("epoch %d after lsn %d; entries after it are removed; recovery %d of this network", r.Epoch-1, r.Base-1, r.Count)},
-		{"log", fmt.Sprintf("digest %v, time %d ms", r.Digest, r.UnixMilli)},
-		{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)},
-	}, describe(catalog, r.Spec)...)
+		{"log", fmt.Sprintf("digest %v", r.Digest)},
+		{"gives up", lost},
+		{"how many", "the signed bytes do not say; compare that lsn with your own node or backup"},
+	}
+	if r.Loss != "" {
+		lines = append(lines, Line{"proposer says", fmt.Sprintf("(not signed, not checked) %+.600q", r.Loss)})
+	}
+	lines = append(lines, Line{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)})
+	return slices.Concat(lines, Compare(catalog, r.Last, r.Spec), []Line{{"afterwards", ""}}, describe(catalog, r.Spec))
 }
 
 func describe(catalog specs.Catalog, s consensus.Spec) []Line {

@@ -9,13 +9,6 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// Usage of the flags that `log reconfigure` and `log recover propose` have in common.
-const (
-	membersUsage = "`NAMES` of current or former members, such as bank-a,bank-c; or a JSON file: [{\"name\": …, \"nodeKey\": …, \"peerAddress\": …}, …]"
-	addUsage     = "new `MEMBER`: the line of \"ledgerd card\", a file with that line, or the name of an observer; may be repeated"
-	adminUsage   = "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated"
-)
-
 // requestCheck says whether a request would succeed now.
 type requestCheck struct {
 	logapi.Check

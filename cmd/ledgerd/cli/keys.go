@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -142,7 +143,7 @@ func (c Console) readSignable(path string, signer ed25519.PublicKey) (signable, 
 		if err != nil {
 			return signable{}, err
 		}
-		return signable{r, request.DescribeRecovery(c.Program.Catalog(), r.Recovery), request.Administrator(r.Last, signer), r.Unchecked()}, c.mayBeSigned(r, signer)
+		return signable{r, request.DescribeRecovery(c.Program.Catalog(), r, time.Now()), request.Administrator(r.Last, signer), r.Unchecked()}, c.mayBeSigned(r, signer)
 	}
 	q, err := readRequest(c.Program.Catalog(), path)
 	if err != nil {

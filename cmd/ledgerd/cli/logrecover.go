@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -172,7 +173,8 @@ func (c Console) recoverPropose() *cobra.Command {
 		Short: "Make a recovery from the survivors' logs",
 		Long: `Makes a recovery file from the status files of all survivors. It takes the longest log; every other log must be a prefix
 of it. By default, the new segment has the surviving members of the dead segment, the log servers that were read, and the
-same engine. The command changes nothing. It prints what may be lost and which old members you must fence first.`,
+same engine. The flags change that as in ` + "`ledgerd log reconfigure`" + `; with --update, all members can move to new addresses at
+once. The command changes nothing. It prints what may be lost and which old members you must fence first.`,
 		Example: `  ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd log recover propose --status a.json --status b.json --members bank-b,bank-c --out recovery.json`,
 		RunE: func(*cobra.Command, []string) error { return c.runPropose(f) },
@@ -181,15 +183,7 @@ same engine. The command changes nothing. It prints what may be lost and which o
 	flags.StringArrayVar(&f.statuses, "status", nil, "`FILE` with the output of \"ledgerd log recover status --json\"; repeat the flag for each survivor (required)")
 	flags.StringVar(&f.out, "out", "", "write the recovery to this `FILE`; administrators sign it")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
-	flags.StringVar(&f.engine, "engine", "", "engine of the next segment")
-	flags.StringVar(&f.members, "members", "", membersUsage)
-	flags.StringArrayVar(&f.add, "add", nil, addUsage)
-	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
-	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: its card, NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated")
-	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; may be repeated")
-	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
-	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
-	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
+	f.addSegment(cmd)
 	return cmd
 }
 
@@ -213,23 +207,24 @@ func (c Console) runPropose(f recoverFlags) error {
 	if err != nil {
 		return err
 	}
+	asked := request.AskedRecovery{Recovery: p.Recovery, Last: p.Dead.Spec, Loss: p.Loss}
 	if f.out != "" {
-		if err := writeNew(f.out, request.EncodeRecovery(request.AskedRecovery{Recovery: p.Recovery, Last: p.Dead.Spec})); err != nil {
+		if err := writeNew(f.out, request.EncodeRecovery(asked)); err != nil {
 			return err
 		}
 	}
-	lines := request.DescribeRecovery(c.Program.Catalog(), p.Recovery)
-	for _, text := range p.Warnings {
-		lines = append(lines, request.Line{About: "warning", Text: text})
-	}
+	lines := request.DescribeRecovery(c.Program.Catalog(), asked, time.Now())
 	form := struct {
 		Recovery string   `json:"recovery"`
 		File     string   `json:"file,omitempty"`
 		Asks     []string `json:"asks"`
 		Warnings []string `json:"warnings"`
 	}{p.Hash().String(), f.out, nil, p.Warnings}
-	for _, l := range request.DescribeRecovery(c.Program.Catalog(), p.Recovery) {
+	for _, l := range lines {
 		form.Asks = append(form.Asks, l.String())
+	}
+	for _, text := range p.Warnings {
+		lines = append(lines, request.Line{About: "warning", Text: text})
 	}
 	return c.Print(f.json, form, func(w io.Writer) { printLines(w, lines) })
 }

@@ -66,10 +66,34 @@ type reconfigureFlags struct {
 
 // shapingFlags describe the change. signingFlags are about its signatures.
 var (
-	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban", "upgrade",
-		"add-organisation", "remove-organisation", "heir", "organisation", "accounts"}
+	shapingFlags = slices.Concat(segmentFlags, []string{"apps", "app-param", "upgrade"})
 	signingFlags = []string{"key", "sig"}
 )
+
+// segmentFlags are the flags of addSegment.
+var segmentFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "admin", "threshold", "ban", "unban",
+	"add-organisation", "remove-organisation", "heir", "organisation", "accounts"}
+
+// addSegment adds the flags for the next segment's engine, nodes, administrators and organisations. A request, a
+// recovery and a restore share them.
+func (f *reconfigureFlags) addSegment(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	f.organisations.addTo(cmd)
+	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(f.catalog.EngineNames(), ", "))
+	flags.StringVar(&f.members, "members", "", "`NAMES` of current or former members, such as bank-a,bank-c; or a JSON file: [{\"name\": …, \"nodeKey\": …, \"peerAddress\": …}, …]")
+	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member, log server or observer to remove; may be repeated")
+	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine or a log server, its card; may be repeated")
+	flags.StringArrayVar(&f.add, "add", nil, "new `MEMBER`: the line of \"ledgerd card\", a file with that line, or the name of an observer; may be repeated")
+	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE], or the NAME of a former one; may be repeated")
+	flags.StringArrayVar(&f.addObservers, "add-observer", nil, "new `OBSERVER`, in the form of --add; may be repeated")
+	flags.StringArrayVar(&f.update, "update", nil, "`NODE` that keeps its disk and gets other addresses, in the form of --add; may be repeated")
+	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; an empty zone removes it; may be repeated")
+	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
+	flags.StringArrayVar(&f.admins, "admin", nil, "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated")
+	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
+	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
+	flags.StringArrayVar(&f.unban, "unban", nil, "key or name of a `NODE` to unban; may be repeated")
+}
 
 func (c Console) logReconfigure() *cobra.Command {
 	f := reconfigureFlags{catalog: c.Program.Catalog()}
@@ -128,25 +152,11 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	}
 	flags := cmd.Flags()
 	f.addSending(cmd)
-	f.organisations.addTo(cmd)
+	f.addSegment(cmd)
 
-	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
-	flags.StringVar(&f.members, "members", "", membersUsage)
-	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member, log server or observer to remove; may be repeated")
-	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, its card; may be repeated")
-	flags.StringArrayVar(&f.add, "add", nil, addUsage)
-	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE], or the NAME of a former one; may be repeated")
-	flags.StringArrayVar(&f.addObservers, "add-observer", nil, "new `OBSERVER`, in the form of --add; may be repeated")
-	flags.StringArrayVar(&f.update, "update", nil, "`NODE` that keeps its disk and gets other addresses, in the form of --add; may be repeated")
-	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; an empty zone removes it; may be repeated")
-	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
 	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as ledger.gasLimit=0x3938700; may be repeated")
 	flags.BoolVar(&f.upgrade, "upgrade", false, "raise the rules of all applications to the newest ones of this program, and give a network of 1.0 its organisations")
-	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
-	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
-	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
-	flags.StringArrayVar(&f.unban, "unban", nil, "key or name of a `NODE` to unban; may be repeated")
 	flags.Uint64Var(&f.expiresEntries, "expires-entries", 0, "number of further entries after which the request is void; 0: no limit")
 
 	flags.StringVar(&f.file, "request", "", "`FILE` with the request to send")

@@ -45,8 +45,9 @@ To restore the whole network, stop all nodes. Run the command with --key at one 
 the later entries, and stores it in the backup, or in a file of the home if the backup is read-only. Run it with the
 printed --recovery at each other member. Then start them all.
 If the administrators sign elsewhere, write the recovery with --out, sign it with ` + "`ledgerd keys sign`" + `, and pass --request
-and --sig in place of --key. The signers are the administrators at the restored position. The next segment has the
-newest members, engine and administrators of the backup, unless the flags change them.
+and --sig in place of --key. Do that at every member that has a backup of its own, before you start one. The signers are
+the administrators at the restored position. The next segment has the newest members, engine, administrators and
+organisations of the backup, unless the flags change them as in ` + "`ledgerd log reconfigure`" + `.
 
 --follow fills one node of a network that goes on. --copy makes a node that serves reads, and never contacts the network
 or the backup; its home need not exist.
@@ -75,12 +76,7 @@ or the backup; its home need not exist.
 	flags.StringVar(&f.recovery, "recovery", "", "`ID` or file of the recovery, as the restore of the first member has printed it")
 	flags.BoolVar(&f.follow, "follow", false, "begin no segment: the node follows its network, or waits for \"ledgerd log recover\"")
 	flags.BoolVar(&f.copy, "copy", false, "make a copy to look at")
-	flags.StringVar(&next.engine, "engine", "", "engine of the next segment")
-	flags.StringArrayVar(&next.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
-	flags.StringVar(&next.members, "members", "", membersUsage)
-	flags.StringArrayVar(&next.add, "add", nil, addUsage)
-	flags.StringArrayVar(&next.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
-	flags.StringArrayVar(&next.replace, "replace", nil, "`CARD` of a member or log server with new keys or a new machine; may be repeated")
+	next.addSegment(cmd)
 	flags.BoolVar(&f.json, "json", false, "print JSON")
 	f.add(cmd)
 	homeFlag(cmd, &f.dir)
@@ -99,7 +95,7 @@ func (f restoreFlags) check(cmd *cobra.Command) error {
 	if len(modes) != 1 {
 		return Usagef("want one of --key, --out, --request, --recovery, --follow and --copy; see `%s --help`", cmd.CommandPath())
 	}
-	unfit := given("sig", "engine", "param", "members", "add", "remove", "replace", "until", "timeline")
+	unfit := given(slices.Concat(segmentFlags, []string{"sig", "until", "timeline"})...)
 	fit := map[string][]string{"key": unfit, "out": unfit, "copy": {"until", "timeline"}, "request": {"sig"}}[modes[0]]
 	for _, name := range unfit {
 		if !slices.Contains(fit, name) || name == "sig" && modes[0] != "request" {
@@ -135,18 +131,20 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 		return err
 	}
 	defer b.Close()
-	b.Skipped = func(err error) { fmt.Fprintf(c.Stderr, "going around a bad object: %s\n", printable(err.Error())) }
-	p, asked, err := f.plan(ctx, b)
+	b.Skipped = c.goingAround
+	p, signed, loss, err := f.plan(ctx, b)
 	if err != nil {
 		return err
 	}
 	r := restored{Position: p.Position}
 	r.add("position", "lsn %d, %s", p.LSN, p.Time())
-	if asked != nil {
-		r.lines = append(r.lines, request.DescribeRecovery(c.Program.Catalog(), asked.Recovery)...)
+	var asked request.AskedRecovery
+	if signed != nil {
+		asked = request.AskedRecovery{Recovery: signed.Recovery, Last: p.Segments[len(p.Segments)-1].Spec, Loss: loss}
+		r.lines = append(r.lines, request.DescribeRecovery(c.Program.Catalog(), asked, time.Now())...)
 	}
 	if r.File = f.reconfigure.out; r.File != "" {
-		err = writeNew(r.File, request.EncodeRecovery(request.AskedRecovery{Recovery: asked.Recovery, Last: p.Segments[len(p.Segments)-1].Spec}))
+		err = writeNew(r.File, request.EncodeRecovery(asked))
 		r.add("sign it", "ledgerd keys sign %s --key KEY", r.File)
 		r.add("then", "ledgerd restore --home %s --request %s --sig SIGNATURE", f.dir, r.File)
 	} else {
@@ -155,7 +153,7 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 				return err
 			}
 		}
-		err = c.fill(ctx, opts, p, offline.RestoreOptions{Recovery: asked, Copy: f.copy}, &r)
+		err = c.fill(ctx, opts, p, offline.RestoreOptions{Recovery: signed, Copy: f.copy}, &r)
 	}
 	if err != nil {
 		return err
@@ -198,34 +196,35 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 		}
 		if len(how.Recovery.Spec.Members) > 1 {
 			r.add("other members", "ledgerd restore --home DIR --recovery %s", r.Recovery)
+			r.add("own backups", "a member that does not share this backup needs --request and --sig; restore it before you start any member")
 		}
 	}
 	r.add("next", "ledgerd start --home %s", opts.Home)
 	return nil
 }
 
-// plan returns the point to restore, and the recovery after it, or nil.
-func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Point, r *consensus.SignedRecovery, err error) {
+// plan returns the point to restore, and the recovery after it, or nil. loss is as in request.AskedRecovery.
+func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Point, r *consensus.SignedRecovery, loss string, err error) {
 	r = new(consensus.SignedRecovery)
 	var asked request.AskedRecovery
 	switch next := f.reconfigure; {
 	case strings.HasSuffix(f.recovery, recoverySuffix):
 		end, err := readAs("recovery", f.recovery, consensus.DecodeSegmentEnd)
 		if err != nil {
-			return p, nil, err
+			return p, nil, "", err
 		} else if end.Recovery == nil {
-			return p, nil, Usagef("--recovery: %s has no recovery", f.recovery)
+			return p, nil, "", Usagef("--recovery: %s has no recovery", f.recovery)
 		}
 		p, err = b.Before(ctx, end.Recovery.Recovery)
-		return p, end.Recovery, err
+		return p, end.Recovery, "", err
 	case f.recovery != "":
 		if len(f.recovery) < recoveryIDDigits {
-			return p, nil, Usagef("--recovery %q: want the %d digits that the first restore has printed", f.recovery, recoveryIDDigits)
+			return p, nil, "", Usagef("--recovery %q: want the %d digits that the first restore has printed", f.recovery, recoveryIDDigits)
 		}
 		if *r, err = b.Recovery(ctx, f.recovery); err == nil {
 			p, err = b.Before(ctx, r.Recovery)
 		}
-		return p, r, err
+		return p, r, "", err
 	case next.file != "":
 		if asked, err = readAs("recovery", next.file, request.DecodeRecovery); err == nil {
 			p, err = b.Before(ctx, asked.Recovery)
@@ -239,10 +238,10 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 			err = Usagef("--follow: the node has no network to follow, and would use revisions again; restore it with --key")
 		}
 		if err != nil || f.copy || f.follow {
-			return p, nil, err
+			return p, nil, "", err
 		}
 		if spec := p.Segments[len(p.Segments)-1].Spec; f.until == "" && (spec.Quorums.Hosted || len(spec.Servers) > 0) {
-			return p, nil, Usagef("the log's backing store or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
+			return p, nil, "", Usagef("the log's backing store or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
 				"--follow keeps them (docs/backup.md). To give them up, add --until %[1]d", p.LSN)
 		}
 		asked, err = f.propose(t, p)
@@ -252,7 +251,7 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 	}
 	slices.SortFunc(r.Signatures, func(a, b consensus.Signature) int { return bytes.Compare(a.Key, b.Key) })
 	r.Signatures = slices.CompactFunc(r.Signatures, func(a, b consensus.Signature) bool { return a.Key.Equal(b.Key) })
-	return p, r, err
+	return p, r, asked.Loss, err
 }
 
 // point returns the point of --until.
@@ -270,21 +269,17 @@ func (f restoreFlags) point(ctx context.Context, t *backup.Timeline) (backup.Poi
 	return t.AtTime(ctx, at)
 }
 
-// propose returns the recovery that ends a timeline at a point. The applications continue as they were
-// there. The nodes and administrators are the newest ones, because the homes have the newest keys, and a
-// ban must outlast a restore.
+// propose returns the recovery that ends a timeline at a point.
 func (f restoreFlags) propose(t *backup.Timeline, p backup.Point) (request.AskedRecovery, error) {
 	change, err := f.reconfigure.change()
 	if err != nil {
 		return request.AskedRecovery{}, usageError{err}
 	}
-	dead, segments := p.Segments[len(p.Segments)-1], t.Segments()
-	newest := &segments[len(segments)-1].Spec
-	newest.Apps, newest.Rules = dead.Spec.Apps, dead.Spec.Rules
-	r := request.AskedRecovery{Last: dead.Spec, Recovery: consensus.Recovery{
+	dead := p.Segments[len(p.Segments)-1]
+	r := request.AskedRecovery{Last: dead.Spec, Loss: p.Loss(), Recovery: consensus.Recovery{
 		NetworkID: dead.Network, Epoch: dead.Epoch + 1, Count: t.NextCount(), Base: p.LSN + 1, Digest: p.Digest, UnixMilli: p.UnixMilli, Before: dead.Spec.Hash(),
 	}}
-	if r.Spec, err = change.Apply(f.reconfigure.catalog, segments); err != nil {
+	if r.Spec, err = change.ApplyAfter(f.reconfigure.catalog, t.Segments(), dead.Epoch); err != nil {
 		return r, err
 	}
 	return r, r.Check(f.reconfigure.catalog)
