@@ -331,6 +331,9 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		return fmt.Errorf("open the log: %w", advise(err))
 	}
 	n.onClose(n.log.Close)
+	if r, waits := n.log.Pending(); waits && n.peers != nil {
+		n.peers.Await(r.Recovery)
+	}
 	watching, stop := context.WithCancel(context.Background())
 	var watch sync.WaitGroup
 	watch.Go(func() { n.clock.Watch(watching) })

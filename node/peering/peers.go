@@ -53,7 +53,8 @@ type Peers struct {
 	logger    *slog.Logger
 	directory *peer.Directory
 	segments  atomic.Pointer[[]consensus.Segment]
-	handlers  sync.Map // a Handler by the name of its tunnel
+	awaited   atomic.Pointer[consensus.Recovery] // see Await
+	handlers  sync.Map                           // a Handler by the name of its tunnel
 
 	// roster serialises the changes of directory and listener.
 	roster struct {
@@ -75,7 +76,7 @@ func Open(opts Options) (_ *Peers, err error) {
 	address := cmp.Or(opts.Address, AnyLoopback)
 	p.Node, err = peer.Listen(peer.Options{
 		Key: opts.Key, Network: opts.Network, Roster: p.directory, Address: address, VerifyEnd: opts.Catalog.VerifyEnd, FromObserver: p.fromObserver,
-		Logger: opts.Logger.With("part", "peer"), Registerer: opts.Registerer,
+		Resolve: p.resolve, Logger: opts.Logger.With("part", "peer"), Registerer: opts.Registerer,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)
@@ -104,11 +105,36 @@ func (p *Peers) Follow(segments, prepared []consensus.Segment) {
 	p.segments.Store(&segments)
 	r.prepared = prepared
 	p.admit()
+	p.listen()
+}
+
+// Await makes the node use the addresses of a recovery while it fetches the entries before that recovery. The
+// addresses in its log may all be gone.
+func (p *Peers) Await(r consensus.Recovery) {
+	p.roster.Lock()
+	defer p.roster.Unlock()
+	p.awaited.Store(&r)
+	p.listen()
+}
+
+// resolve implements peer.Options.Resolve.
+func (p *Peers) resolve(m consensus.Member) string {
+	if r := p.awaited.Load(); r != nil && int(r.Epoch) > len(*p.segments.Load()) {
+		moved, _ := r.Spec.Find(m.NodeKey)
+		return cmp.Or(moved.PeerAddress, m.PeerAddress)
+	}
+	return m.PeerAddress
+}
+
+// listen moves the listener to this node's newest address. The caller holds the roster.
+func (p *Peers) listen() {
+	r := &p.roster
 	address := r.fallback
-	for _, seg := range segments {
+	for _, seg := range *p.segments.Load() {
 		self, _ := seg.Spec.Find(p.PublicKey())
 		address = cmp.Or(self.PeerAddress, address)
 	}
+	address = p.resolve(consensus.Member{NodeKey: p.PublicKey(), PeerAddress: address})
 	if r.moved = nil; r.fixed || address == r.address {
 		return
 	}
