@@ -48,9 +48,7 @@ func (r *runbook) moveAll() {
 	r.halt("abc")
 	r.moved = byte(copy(r.dirs[4:], r.dirs[:4]))
 	r.ends(69, "e$ ledgerd start --home node")
-	for _, program := range []string{"rm", "sed"} {
-		r.install(program, testenv.Need(r.t, program))
-	}
+	r.install("sed", testenv.Need(r.t, "sed"))
 	r.follow("All members get new addresses", 0, 1)
 	r.serves("abcd", "before-move")
 	r.do("d$ curl --fail --cacert node/network.crt --cert node/client.crt --key node/client.key https://10.0.0.8:9545/metrics")

@@ -16,7 +16,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// A runbook follows docs/backup.md or docs/recovery.md on the first network under CometBFT. The test fails
+// A runbook follows a guide on the first network under CometBFT. The test fails
 // unless it has run each block of commands.
 type runbook struct {
 	*world
@@ -29,9 +29,16 @@ type runbook struct {
 }
 
 func openRunbook(t *testing.T, page string, hosts int) *runbook {
+	r := readRunbook(t, page)
+	r.world = found(t, "comet", hosts)
+	return r
+}
+
+// readRunbook returns a runbook that still needs its world.
+func readRunbook(t *testing.T, page string) *runbook {
 	r := &runbook{blocks: map[string][][]string{}, unread: map[string]bool{}, places: map[byte]string{}, safe: t.TempDir()}
 	text, heading := strings.ReplaceAll(guide.Text(t, page), "\\\n", ""), ""
-	require.Equal(t, 2*strings.Count(text, "```toml"), strings.Count(text, "```"), "a fenced block would not run")
+	require.Equal(t, 2*(strings.Count(text, "```toml")+strings.Count(text, "```text")), strings.Count(text, "```"), "a fenced block would not run")
 	require.NotRegexp(t, "`ledgerd [^`\n]*--home", text, "a command within a sentence would not run")
 	for paragraph := range strings.SplitSeq(text, "\n\n") {
 		var block []string
@@ -39,7 +46,7 @@ func openRunbook(t *testing.T, page string, hosts int) *runbook {
 			if strings.HasPrefix(line, "#") {
 				heading = strings.Trim(line, "# \n")
 			} else if strings.HasPrefix(line, "    ") {
-				require.Regexp(t, `^ +([a-d]|all|safe)\$ [^;&|(]*$`, line)
+				require.Regexp(t, `^ +([a-f]|all|safe)\$ [^;|(]*$`, line)
 				block = append(block, strings.TrimSpace(line))
 			}
 		}
@@ -51,7 +58,6 @@ func openRunbook(t *testing.T, page string, hosts int) *runbook {
 	for _, host := range []byte("abcd") {
 		r.places[host] = t.TempDir()
 	}
-	r.world = found(t, "comet", hosts)
 	t.Cleanup(func() {
 		require.True(t, t.Failed() || t.Skipped() || len(r.unread) == 0, "commands of %s have not run: %v", page, r.unread)
 	})
