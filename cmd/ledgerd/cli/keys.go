@@ -15,11 +15,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node/adminkey"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
+	"ledgerd/rpc/logapi"
 )
 
 const keyUsage = "`FILE` with an administrator's key, or with the OpenSSH public key of one in ssh-agent"
@@ -181,3 +183,60 @@ func publicKeyOf[K crypto.Signer](file string, open func(string) (K, error)) (pu
 }
 
 func printKey(w io.Writer, k publicKey) { fmt.Fprintf(w, "%x\n", []byte(k.Key)) }
+
+func (c Console) keysRotate() *cobra.Command {
+	f := reconfigureFlags{catalog: c.Program.Catalog(), shaped: true}
+	cmd := &cobra.Command{
+		Use:   "rotate --home DIR",
+		Short: "Give a running node a new node key and consensus key",
+		Long: `Makes the keys in DIR/next, and a request that names them and bans the old node key. Use --key, --propose and --out
+as for ` + "`ledgerd log reconfigure`" + `. Once the request is sealed, the node takes the keys and
+reconnects by itself, also if it was down meanwhile. It keeps its name, its data and its clients.
+
+The other members must be a quorum without this one. After an interruption, run the command again: it uses the same keys.`,
+		Example: `  ledgerd keys rotate --home ./node --key admin.key
+  ledgerd keys rotate --home ./node --key admin.key --propose`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if f.home == "" {
+				return Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
+			}
+			f.signing = len(f.keys) > 0
+			if err := f.check(); err != nil {
+				return err
+			}
+			next, err := f.rotated(cmd.Context(), home.Home(f.home))
+			if err != nil {
+				return err
+			}
+			f.update = []string{request.FormatMember(f.catalog, next)}
+			return c.runReconfigure(cmd.Context(), f)
+		},
+	}
+	f.addSending(cmd)
+	return cmd
+}
+
+// rotated returns the node of a home with its next keys.
+func (f *reconfigureFlags) rotated(ctx context.Context, h home.Home) (m network.Member, err error) {
+	key, err := home.ReadKey(h.NodeKey())
+	if err != nil {
+		return m, err
+	}
+	var segments []consensus.Segment
+	if err := f.ask(func(client logapi.Client) (err error) { segments, err = client.CheckedSegments(ctx); return err }); err != nil {
+		return m, err
+	}
+	spec := segments[len(segments)-1].Spec
+	self, named := spec.Find(key.Public().(ed25519.PublicKey))
+	if !named {
+		return m, Usagef("the node of %s is neither a member nor an observer of epoch %d", h, len(segments))
+	}
+	if !spec.MayBegin(spec.SetOf(func(other consensus.Member) bool { return other.ID != self.ID })) {
+		return m, Usagef("a switch needs %s, and %v cannot take part while it changes its keys; add a member first", spec.NeedsToBegin(), self)
+	}
+	node, votes, err := h.NextKeys()
+	if err != nil {
+		return m, err
+	}
+	return network.Member{Name: self.Name, PeerAddress: self.PeerAddress, NodeKey: publicHalf(node), ConsensusKey: publicHalf(votes)}, nil
+}

@@ -165,6 +165,27 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	return cmd
 }
 
+// addSending adds the flags that say how a new request is signed and sent.
+func (f *reconfigureFlags) addSending(cmd *cobra.Command) {
+	f.addAsking(cmd)
+	f.addSigning(cmd)
+	flags := cmd.Flags()
+	flags.DurationVar(&f.expires, "expires", 7*24*time.Hour, "time after which the request is void, by the log's clock")
+	flags.BoolVar(&f.propose, "propose", false, "sign the request, and let it wait in the network for the other administrators")
+	flags.StringVar(&f.out, "out", "", "write the request to this `FILE` and do not send it")
+}
+
+func (f *reconfigureFlags) addAsking(cmd *cobra.Command) {
+	cmd.Flags().StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
+	f.addTo(cmd)
+	cmd.Flags().BoolVar(&f.json, "json", false, "print one JSON object at the end")
+}
+
+func (f *reconfigureFlags) addSigning(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
+	cmd.Flags().StringArrayVar(&f.keys, "key", nil, keyUsage+"; may be repeated")
+}
+
 // check refuses flags that do not go together, and reads the credentials.
 func (f *reconfigureFlags) check() (err error) {
 	switch {
