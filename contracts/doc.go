@@ -18,19 +18,26 @@
 // no slot, and cannot fail. Therefore the storage layout is part of the protocol:
 //
 //	slot 0  mapping(address => uint256)  flags of an account: FlagSend, FlagDeploy, FlagAdmin,
-//	                                     FlagFactory; from bit 64 on, the term in which they were set
+//	                                     FlagFactory, FlagAdminOwn; from bit 64 on, the term in which
+//	                                     they were set; from bit 128 on, the account's group; bit
+//	                                     192, if all flags were revoked
 //	slot 1  uint256                      number of accounts with FlagAdmin
 //	slot 2  uint256                      restrictions: RestrictSend, RestrictDeploy; 0: open ledger
 //	slot 3  uint256                      largest size of a new contract's code; 0: the genesis file's
 //	slot 4  address                      the judge of transactions; 0: none
 //	slot 5  uint256                      the term; FlagAdmin from an earlier term does not count
+//	slot 6  uint256                      the number of the newest group of accounts
+//	slot 7  uint256                      the group of the accounts without an organisation
+//	slot 8  mapping(uint256 => Group)    the group that has inherited the accounts; bit 64, if their
+//	                                     flags have ended; in the next slot, the organisation's name
+//	slot 9  mapping(string => uint256)   the group of each organisation
 //
 // Invariants, which Permissions.Account establishes and the contract keeps:
 //
 //  1. The layout never changes, and only the named bits are set.
 //  2. Slot 1 counts the accounts with FlagAdmin.
-//  3. The last administrator cannot be removed. Only the network's administrators give a ledger
-//     its first one, or replace all of them, which begins a term.
+//  3. Only the network's administrators remove the last administrator, give a ledger its first one,
+//     change an account with FlagAdminOwn, or dismiss all administrators, which begins a term.
 //  4. An account with FlagAdmin also has FlagSend. Otherwise RestrictSend could lock out all
 //     administrators for ever.
 //

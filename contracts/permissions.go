@@ -1,8 +1,11 @@
 package contracts
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/big"
+	"slices"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -17,10 +20,11 @@ var PermissionsAddress = common.HexToAddress("0x0000000000000000000000000000001e
 
 // The bits of an account's flags (slot 0).
 const (
-	FlagSend    uint64 = 1 << iota // may send transactions under RestrictSend
-	FlagDeploy                     // may create contracts under RestrictDeploy
-	FlagAdmin                      // may change flags and restrictions
-	FlagFactory                    // may create contracts for senders without FlagDeploy
+	FlagSend     uint64 = 1 << iota // may send transactions under RestrictSend
+	FlagDeploy                      // may create contracts under RestrictDeploy
+	FlagAdmin                       // may change flags and restrictions
+	FlagFactory                     // may create contracts for senders without FlagDeploy
+	FlagAdminOwn                    // may change FlagSend and FlagDeploy of its organisation's accounts
 )
 
 // The bits of the restrictions (slot 2).
@@ -35,7 +39,8 @@ var (
 	RestrictionsSlot = word(2)
 	MaxCodeSizeSlot  = word(3)
 	JudgeSlot        = word(4)
-	TermSlot         = word(5)
+	termSlot         = word(5)
+	newestGroupSlot  = word(6)
 )
 
 // PermissionsCode returns the contract's code, which the caller must not change.
@@ -49,6 +54,70 @@ func PermissionsSlot(account common.Address) common.Hash {
 	return crypto.Keccak256Hash(key[:])
 }
 
+// groupSlot returns the first slot of a group of accounts. The second one has the organisation's name.
+func groupSlot(number uint64) common.Hash {
+	return crypto.Keccak256Hash(word(number).Bytes(), word(8).Bytes())
+}
+
+// StorageReader reads the storage of contracts; *state.StateDB implements it.
+type StorageReader interface {
+	GetState(account common.Address, slot common.Hash) common.Hash
+}
+
+// FlagsOf returns the flags of an account that are in force, like the contract's permissionsOf. It reads
+// at most five slots.
+func FlagsOf(st StorageReader, account common.Address) uint64 {
+	read := func(slot common.Hash) (bits0, bits64, bits128 uint64) {
+		w := st.GetState(PermissionsAddress, slot)
+		return binary.BigEndian.Uint64(w[24:]), binary.BigEndian.Uint64(w[16:]), binary.BigEndian.Uint64(w[8:])
+	}
+	flags, term, group := read(PermissionsSlot(account))
+	if flags&FlagAdmin != 0 && st.GetState(PermissionsAddress, termSlot) == word(term) {
+		return flags
+	}
+	if st.GetState(PermissionsAddress, newestGroupSlot) != (common.Hash{}) {
+		heir, revoked, _ := read(groupSlot(group))
+		if revoked == 0 && heir != 0 {
+			_, revoked, _ = read(groupSlot(heir))
+		}
+		if revoked != 0 {
+			return 0
+		}
+	}
+	return flags &^ FlagAdmin
+}
+
+// An Organisation is one of several in a genesis block.
+type Organisation struct {
+	Name     string
+	Accounts []common.Address // FlagSend, FlagDeploy and FlagAdminOwn; they are in no other list
+}
+
+// store writes the organisation as the newest group.
+func (o Organisation) store(storage map[common.Hash]common.Hash, group uint64) {
+	storage[newestGroupSlot] = word(group)
+	storage[crypto.Keccak256Hash([]byte(o.Name), word(9).Bytes())] = word(group)
+	record := word(FlagSend | FlagDeploy | FlagAdminOwn)
+	binary.BigEndian.PutUint64(record[8:], group)
+	for _, a := range o.Accounts {
+		storage[PermissionsSlot(a)] = record
+	}
+	// Solidity keeps a short string beside its doubled length, and a long one from the hash of the slot on.
+	after := func(slot common.Hash) common.Hash { return common.BigToHash(new(big.Int).Add(slot.Big(), common.Big1)) }
+	slot, head := after(groupSlot(group)), word(2*uint64(len(o.Name)))
+	if len(o.Name) < common.HashLength {
+		copy(head[:], o.Name)
+	} else {
+		head[31] |= 1
+		at := crypto.Keccak256Hash(slot[:])
+		for part := range slices.Chunk([]byte(o.Name), common.HashLength) {
+			storage[at] = common.Hash(common.RightPadBytes(part, common.HashLength))
+			at = after(at)
+		}
+	}
+	storage[slot] = head
+}
+
 // Permissions is the content of the Permissions contract in a genesis block. The zero value is an
 // open ledger without an administrator.
 type Permissions struct {
@@ -57,6 +126,8 @@ type Permissions struct {
 	Senders   []common.Address // FlagSend
 	Deployers []common.Address // FlagDeploy; under RestrictSend they must be senders too
 	Admins    []common.Address // FlagAdmin and FlagSend (invariant 4)
+
+	Organisations []Organisation // each has an account
 
 	Judge  common.Address // of transactions; zero: none
 	Legacy bool           // selects the contract of ledgerd 1.0, which has no judge
@@ -77,10 +148,10 @@ func (p Permissions) Validate() error {
 			}
 		}
 	}
-	if p.RestrictSend && len(p.Senders) == 0 && len(p.Admins) == 0 {
+	if p.RestrictSend && len(p.Senders) == 0 && len(p.Admins)+len(p.Organisations) == 0 {
 		errs = append(errs, errors.New("permissions: sending is restricted, but no account may send"))
 	}
-	if p.RestrictDeploy && len(p.Deployers) == 0 && len(p.Admins) == 0 {
+	if p.RestrictDeploy && len(p.Deployers) == 0 && len(p.Admins)+len(p.Organisations) == 0 {
 		errs = append(errs, errors.New("permissions: deploying is restricted, but no account may deploy and there is no administrator to change that"))
 	}
 	if p.Legacy && p.Judge != (common.Address{}) {
@@ -109,6 +180,9 @@ func (p Permissions) Account() types.Account {
 		if f&FlagAdmin != 0 {
 			admins++
 		}
+	}
+	for i, o := range p.Organisations {
+		o.store(storage, uint64(i+1))
 	}
 	var restrictions uint64
 	if p.RestrictSend {

@@ -49,6 +49,10 @@ func TestPermissionsLayout(t *testing.T) {
 		"3+0 uint256 _maxCodeSize",
 		"4+0 address _judge",
 		"5+0 uint256 _term",
+		"6+0 uint256 _newestGroup",
+		"7+0 uint256 _unowned",
+		"8+0 mapping(uint256 => struct Permissions.Group) _groups",
+		"9+0 mapping(string => uint256) _groupOf",
 	}, layout)
 	require.Empty(t, artifact.Immutables, "the runtime code would need a constructor")
 
@@ -68,6 +72,7 @@ func TestPermissionsLayout(t *testing.T) {
 		{contracts.FlagDeploy, perms.PackDEPLOY()},
 		{contracts.FlagAdmin, perms.PackADMINISTER()},
 		{contracts.FlagFactory, perms.PackFACTORY()},
+		{contracts.FlagAdminOwn, perms.PackADMINISTEROWN()},
 		{contracts.RestrictSend, perms.PackRESTRICTSEND()},
 		{contracts.RestrictDeploy, perms.PackRESTRICTDEPLOY()},
 	} {
@@ -214,7 +219,7 @@ func newPermissioned(t testing.TB, p contracts.Permissions) *permissioned {
 }
 
 func (l *permissioned) flags(a common.Address) uint64 {
-	return l.slot(contracts.PermissionsAddress, contracts.PermissionsSlot(a))
+	return contracts.FlagsOf(l.state, a)
 }
 
 func (l *permissioned) restrictions() uint64 {
@@ -259,7 +264,11 @@ func (l *permissioned) requireStorage(p contracts.Permissions, actors []common.A
 		slots = append(slots, contracts.PermissionsSlot(a))
 	}
 	for _, s := range slots {
-		require.Equal(l.t, want[s], l.state.GetState(contracts.PermissionsAddress, s))
+		have := l.state.GetState(contracts.PermissionsAddress, s)
+		if have == (common.Hash{7: 1}) { // a revoked account, which no genesis has
+			have = common.Hash{}
+		}
+		require.Equal(l.t, want[s], have)
 	}
 }
 
@@ -351,7 +360,7 @@ func (m *model) call(from common.Address, c call) []string {
 	var lines []string
 	for i, a := range c.accounts {
 		before, after := next[a], c.bits[i]
-		if c.verb != "batch" && c.verb != "set" && after > 15 {
+		if after > 15 {
 			return []string{fmt.Sprintf("error: PermissionsInvalidFlags(%d)", after)}
 		}
 		switch c.verb {
@@ -363,8 +372,6 @@ func (m *model) call(from common.Address, c call) []string {
 		switch {
 		case a == common.Address{}:
 			return []string{fmt.Sprintf("error: PermissionsInvalidAccount(%s)", name(a))}
-		case after > 15:
-			return []string{fmt.Sprintf("error: PermissionsInvalidFlags(%d)", after)}
 		case after&contracts.FlagAdmin != 0 && after&contracts.FlagSend == 0:
 			return []string{fmt.Sprintf("error: PermissionsAdministratorMustSend(%s)", name(a))}
 		}

@@ -31,7 +31,7 @@ func TestPredeployedCode(t *testing.T) {
 		crypto.Keccak256Hash(alloc[contracts.DeterministicProxyAddress].Code))
 	// Invariant 6: these two belong to versions 6 and 7 of the ledger's rules.
 	require.Equal(t, "0xe9f7de6e152d15e305d75b9acdb488d583017962a7ecbc169cc155b5f7f7cede", crypto.Keccak256Hash(contracts.Permissions{Legacy: true}.Account().Code).Hex())
-	require.Equal(t, "0x86bcf0ab0d6860445a60a9529278170792f07ce4e07dd5e6a88ccd104f9d322b", crypto.Keccak256Hash(contracts.PermissionsCode()).Hex())
+	require.Equal(t, "0xbbd794cf1538e9e9c5edaac79c198dd36b69effc268b320fee8c3bc354c8ca13", crypto.Keccak256Hash(contracts.PermissionsCode()).Hex())
 	for addr, a := range alloc {
 		require.NotEmpty(t, a.Code, addr)
 		require.EqualValues(t, 1, a.Nonce, addr)

@@ -43,7 +43,7 @@
 //  8. Every block after the prefix comes from entries that the log holds or has trimmed. If a recovery of the log
 //     cut off entries, the ledger removes their blocks before it applies new entries (rollback.go).
 //  9. Only a heartbeat that is due by the log's clock makes an empty block (heartbeat.go), or the
-//     first entry after a change of the parameters.
+//     first entry after a change of the parameters or of the organisations' accounts.
 //  10. A block ends at least a block period after its parent, by the log's clock.
 //  11. The state at an LSN is the newest block with the open block's transactions up to there. The
 //     state hash, the snapshots and the stored applied LSN all cover both (span.go).

@@ -15,6 +15,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/stewards"
 	"ledgerd/consensus"
 	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
@@ -92,7 +93,14 @@ const (
 	keyChainAdmins   = "chainAdmins"
 	keyChainRestrict = "chainRestrict"
 	keyChainJudge    = "chainJudge"
+	keyChainRights   = "chainRights"
 )
+
+// rights are the flags of an account that keyChainRights sets, by their names.
+var rights = map[string]uint64{"send": contracts.FlagSend, "deploy": contracts.FlagDeploy, "factory": contracts.FlagFactory}
+
+// revokeUnowned is the entry of keyChainRights that revokes all accounts without an organisation.
+const revokeUnowned = "unowned=none"
 
 // restrictions are the values of keyChainRestrict, by the bits of the Permissions contract.
 var restrictions = []string{0: "none", contracts.RestrictSend: "send", contracts.RestrictDeploy: "deploy", contracts.RestrictSend | contracts.RestrictDeploy: "send,deploy"}
@@ -123,7 +131,51 @@ func validateSpec(s consensus.Spec, params map[string]string) error {
 			return fmt.Errorf("%w: version %d of the ledger's rules has no parameter %s; add --upgrade to the request", errBadParameters, rulesOf(s), key)
 		}
 	}
+	if rulesOf(s) <= oldestRules && len(s.Organisations) > 0 {
+		return fmt.Errorf("%w: version %d of the ledger's rules has no organisations; add --upgrade to the request", errBadParameters, rulesOf(s))
+	}
+	listed, err := stewards.Of(s)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errBadParameters, err)
+	}
+	c, _ := decodeParameterChange(s.Apps[App]) // validateParams reports the error
+	for _, a := range c.Permissions.Assignments {
+		if _, known := s.Organisation(a.Organisation); !known && a.Organisation != "" {
+			return fmt.Errorf("%w: %s: %.64q is not an organisation", errBadParameters, keyChainRights, a.Organisation)
+		} else if stewards.Has(listed, a.Account) {
+			return fmt.Errorf("%w: %s: %v administers for an organisation; take it off that list with --accounts", errBadParameters, keyChainRights, a.Account)
+		}
+	}
 	return nil
+}
+
+// organisationsChange returns the change of the permissions that follows from the organisations of two
+// consecutive specs.
+func organisationsChange(last, next consensus.Spec) (c vm.PermissionsChange) {
+	if rulesOf(next) <= oldestRules {
+		return c
+	} else if rulesOf(last) <= oldestRules {
+		last.Organisations = nil
+	}
+	step := stewards.Between(last, next)
+	c.DismissAll = step.DismissAll
+	for _, s := range step.Dismissed {
+		c.Dismissed = append(c.Dismissed, s.Account)
+	}
+	if step.Founder != "" {
+		c.Handovers = append(c.Handovers, vm.Handover{To: step.Founder})
+	}
+	for _, name := range step.Leavers {
+		c.Handovers = append(c.Handovers, vm.Handover{From: name, To: next.HeirOf(name), Revokes: true})
+	}
+	administer := contracts.FlagAdminOwn
+	if step.Sole {
+		administer = contracts.FlagAdmin
+	}
+	for _, s := range step.Appointed {
+		c.Assignments = append(c.Assignments, vm.Assignment{Account: s.Account, Flags: contracts.FlagSend | contracts.FlagDeploy | administer, Organisation: s.Organisation})
+	}
+	return c
 }
 
 // errBadParameters means that the ledger's part of a spec is not a valid ParameterChange.
@@ -143,7 +195,8 @@ func validateParams(raw []byte) error {
 //	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa",
 //	 "maxTxGas": "0x1c9c380", "maxTxBytes": "0x40000", "blockPeriod": "0x1",
 //	 "gasPerSecond": "0x3938700", "senderGasPerSecond": "0x2625a00", "maxCodeSize": "0x8000",
-//	 "chainAdmins": "0x…,0x…", "chainRestrict": "send,deploy", "chainJudge": "none"}
+//	 "chainAdmins": "0x…,0x…", "chainRestrict": "send,deploy", "chainJudge": "none",
+//	 "chainRights": "unowned=none 0x…=send,deploy@bank-a 0x…=factory 0x…=none"}
 //
 // Each key may occur once, in this spelling, and numbers have no leading zeros, as everywhere in
 // JSON-RPC. The error is errBadParameters.
@@ -194,7 +247,16 @@ func (c *ParameterChange) set(key, text string) (err error) {
 		c.BaseFee = uint256.MustFromBig(v)
 	case keyCoinbase:
 		c.Coinbase, err = parseAddress(text)
+	case keyChainRights:
+		for entry := range strings.SplitSeq(text, " ") {
+			if err := c.addRights(entry); err != nil {
+				return fmt.Errorf("%.160q: %w", entry, err)
+			}
+		}
 	case keyChainAdmins:
+		if c.Permissions.DismissAll = true; text == "none" {
+			break
+		}
 		for word := range strings.SplitSeq(text, ",") {
 			admin, err := parseAddress(word)
 			if err != nil {
@@ -213,11 +275,43 @@ func (c *ParameterChange) set(key, text string) (err error) {
 			c.Permissions.Judge, err = parseAddress(text)
 		}
 	default:
-		keys := slices.AppendSeq([]string{keyBaseFee, keyCoinbase, keyChainAdmins, keyChainRestrict, keyChainJudge}, maps.Keys(c.numbers()))
+		keys := slices.AppendSeq([]string{keyBaseFee, keyCoinbase, keyChainAdmins, keyChainRestrict, keyChainJudge, keyChainRights}, maps.Keys(c.numbers()))
 		slices.Sort(keys)
 		return fmt.Errorf("unknown parameter; the ledger has %s", strings.Join(keys, ", "))
 	}
 	return err
+}
+
+// addRights parses an entry of keyChainRights.
+func (c *ParameterChange) addRights(entry string) error {
+	p := &c.Permissions
+	if entry == revokeUnowned {
+		p.Handovers = []vm.Handover{{Revokes: true}}
+		return nil
+	}
+	address, rest, _ := strings.Cut(entry, "=")
+	names, organisation, owned := strings.Cut(rest, "@")
+	account, err := parseAddress(address)
+	switch {
+	case err != nil || *account == common.Address{} || owned && organisation == "":
+		return errors.New("want ADDRESS=RIGHTS, ADDRESS=RIGHTS@ORGANISATION or " + revokeUnowned + ", without the zero address")
+	case len(p.Assignments) == vm.MaxAssignments || slices.ContainsFunc(p.Assignments, func(a vm.Assignment) bool { return a.Account == *account }):
+		return fmt.Errorf("want at most %d accounts, and each only once", vm.MaxAssignments)
+	}
+	var flags uint64
+	for name := range strings.SplitSeq(names, ",") {
+		if flags |= rights[name]; rights[name] == 0 && names != "none" {
+			return errors.New("want none, or some of send,deploy,factory; --accounts and --chain-admins give the right to administer")
+		}
+	}
+	p.Assignments = append(p.Assignments, vm.Assignment{Account: *account, Flags: flags, Organisation: organisation})
+	return nil
+}
+
+// rightsText returns flags as in keyChainRights.
+func rightsText(flags uint64) string {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(rights)), func(name string) bool { return flags&rights[name] == 0 })
+	return cmp.Or(strings.Join(names, ","), "none")
 }
 
 func parseAddress(text string) (*common.Address, error) {
@@ -238,15 +332,28 @@ func joinAddresses(all []common.Address, separator string) string {
 
 // describePermissions returns the lines of describeParams for a change of the permissions.
 func describePermissions(c vm.PermissionsChange) (lines [][2]string) {
+	if c.Handovers != nil {
+		lines = append(lines, [2]string{"chain's rights", "all accounts without an organisation lose their rights, except administrators of the whole chain; any organisation may then permit them"})
+	}
+	for _, a := range c.Assignments {
+		owner := "no organisation"
+		if a.Organisation != "" {
+			owner = fmt.Sprintf("%+q", a.Organisation)
+		}
+		lines = append(lines, [2]string{"chain's rights", fmt.Sprintf("%v belongs to %s, and has exactly these rights: %s", a.Account, owner, rightsText(a.Flags))})
+	}
 	if c.Administrators != nil {
-		lines = append(lines, [2]string{"chain's admins", joinAddresses(c.Administrators, ", ") + "; all other accounts lose the right to administer"})
+		lines = append(lines, [2]string{"chain's admins", joinAddresses(c.Administrators, ", ") + "; all other accounts lose the right to administer the whole chain. " +
+			"Each of these can alone change the accounts of all organisations, the judge and the restrictions, and name further administrators"})
+	} else if c.DismissAll {
+		lines = append(lines, [2]string{"chain's admins", "none: all accounts lose the right to administer the whole chain"})
 	}
 	if c.Restrictions != nil {
 		who := map[bool]string{false: "everybody", true: "only listed accounts"}
 		lines = append(lines, [2]string{"may send", who[*c.Restrictions&contracts.RestrictSend != 0]},
 			[2]string{"may deploy", who[*c.Restrictions&contracts.RestrictDeploy != 0]})
 		if *c.Restrictions != 0 && c.Administrators == nil {
-			lines = append(lines, [2]string{apps.Warning, "only the chain's administrators can list accounts; if it has none, add --chain-admins"})
+			lines = append(lines, [2]string{apps.Warning, "only the chain's administrators can list accounts, or the organisations' accounts; if it has neither, add --accounts or --chain-admins"})
 		}
 	}
 	if c.Judge != nil && *c.Judge == (common.Address{}) {
@@ -304,8 +411,18 @@ func (c ParameterChange) Params() map[string]string {
 	if c.Coinbase != nil {
 		params[keyCoinbase] = hexutil.Encode(c.Coinbase[:])
 	}
-	if admins := c.Permissions.Administrators; admins != nil {
-		params[keyChainAdmins] = joinAddresses(admins, ",")
+	if c.Permissions.DismissAll {
+		params[keyChainAdmins] = cmp.Or(joinAddresses(c.Permissions.Administrators, ","), "none")
+	}
+	var entries []string
+	if c.Permissions.Handovers != nil {
+		entries = append(entries, revokeUnowned)
+	}
+	for _, a := range c.Permissions.Assignments {
+		entries = append(entries, strings.TrimSuffix(a.Account.Hex()+"="+rightsText(a.Flags)+"@"+a.Organisation, "@"))
+	}
+	if entries != nil {
+		params[keyChainRights] = strings.Join(entries, " ")
 	}
 	if bits := c.Permissions.Restrictions; bits != nil {
 		params[keyChainRestrict] = restrictions[*bits]
@@ -394,7 +511,7 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 		return fmt.Errorf("ledger: entry of epoch %d: the log has %d segments", epoch, len(segments))
 	}
 	if s := l.exec.span; s != nil && epoch > s.First.Epoch {
-		l.noteOverruling(segments[s.First.Epoch:epoch])
+		l.noteOverruling(segments[s.First.Epoch-1 : epoch])
 		if epoch = s.First.Epoch; epoch <= l.exec.epoch {
 			return nil
 		}
@@ -407,11 +524,12 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 	return l.announceParameters()
 }
 
-// noteOverruling gets the segments that have begun while a block is open. If one changes the permissions, that
+// noteOverruling gets the segment in which the open block has begun, and the later ones. If a later one changes the permissions, that
 // block takes no more transactions. Otherwise a dismissed administrator could still act for a period.
 func (l *Ledger) noteOverruling(segments []consensus.Segment) {
-	for _, seg := range segments {
-		if c, _ := changeIn(seg.Spec); !c.Permissions.IsZero() { // an invalid change is none
+	for i, seg := range segments[1:] {
+		c, _ := changeIn(seg.Spec) // an invalid change is none
+		if !c.Permissions.IsZero() || !organisationsChange(segments[i].Spec, seg.Spec).IsZero() {
 			l.overruled.Store(uint64(seg.Epoch))
 		}
 	}
@@ -447,6 +565,10 @@ func (l *Ledger) pendingChanges() (changes []vm.Change, changed bool) {
 		last, next := segments[epoch-1].Spec, segments[epoch].Spec
 		if rulesOf(next) <= oldestRules {
 			continue
+		}
+		// The parameters come second, so that --chain-admins outlasts a dismissal in the same request.
+		if c := organisationsChange(last, next); !c.IsZero() {
+			changes, changed = append(changes, vm.Change{PermissionsChange: c}), true
 		}
 		c, _ := changeIn(next) // an invalid change is none
 		change := c.stateChange()

@@ -89,6 +89,10 @@ func TestDecodeParameterChange(t *testing.T) {
 		{`{"chainAdmins": ""}`, "chainAdmins"},
 		{`{"chainAdmins": "` + common.Address{}.Hex() + `"}`, "without the zero address"},
 		{`{"chainAdmins": "` + strings.Repeat(","+address(0).Hex(), 65)[1:] + `"}`, "at most 64"},
+		{`{"chainRights": "unowned=send"}`, "want ADDRESS=RIGHTS"},
+		{`{"chainRights": "` + common.Address{}.Hex() + `=send"}`, "without the zero address"},
+		{`{"chainRights": "` + coinbase.Hex() + `=send,administer"}`, "--chain-admins give"},
+		{`{"chainRights": "` + coinbase.Hex() + `=send ` + coinbase.Hex() + `=none"}`, "only once"},
 		{`{"chainRestrict": "all"}`, "want one of"},
 		{`{"chainJudge": "0x8888"}`, "not an address"},
 	} {
@@ -102,6 +106,7 @@ func TestDecodeParameterChange(t *testing.T) {
 func FuzzDecodeParameterChange(f *testing.F) {
 	f.Add([]byte(`{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x0000000000000000000000000000000000c0ffee"}`))
 	f.Add([]byte(`{"baseFee":"0x0","baseFee":"0x0"}`))
+	f.Add(fmt.Appendf(nil, `{"chainAdmins":"none","chainRights":"%v=send,deploy@a unowned=none %v=none"}`, address(0), address(1)))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		change, err := ledger.DecodeParameterChange(raw)
 		if err != nil {

@@ -285,15 +285,7 @@ func (l *Ledger) unreadable(block common.Hash, err error) bool {
 }
 
 // GenesisAccounts returns the accounts to which the genesis file gives permissions, in ascending order.
-func (l *Ledger) GenesisAccounts() []common.Address {
-	p := l.genesis.Ledger.Permissions
-	if p == nil {
-		return nil
-	}
-	all := slices.Concat(p.Administrators, p.Senders, p.Deployers)
-	slices.SortFunc(all, common.Address.Cmp)
-	return slices.Compact(all)
-}
+func (l *Ledger) GenesisAccounts() []common.Address { return l.genesis.Permitted() }
 
 // Code returns the contract code with this hash, nil if there is none.
 func (l *Ledger) Code(hash common.Hash) []byte { return rawdb.ReadCode(l.store.db, hash) }

@@ -27,18 +27,31 @@ type Change struct {
 	PermissionsChange
 }
 
-// A PermissionsChange overrules the chain's administrators. A nil field changes nothing.
+// A PermissionsChange overrules the chain's administrators. The fields apply in their order, and a nil
+// field changes nothing. No account is zero, and each list has at most MaxAssignments+1 entries.
 type PermissionsChange struct {
-	Administrators []common.Address // replace all others; at most MaxAdministrators, and none is zero
+	DismissAll     bool             // no account administers the whole chain any more
+	Dismissed      []common.Address // administer neither the chain nor an organisation any more
+	Handovers      []Handover
+	Assignments    []Assignment
+	Administrators []common.Address // of the whole chain; at most MaxAdministrators
 	Restrictions   *uint64          // contracts.RestrictSend and contracts.RestrictDeploy
 	Judge          *common.Address  // zero: none
 }
 
+// A Handover gives all accounts of an organisation to another one; see Permissions.sol.
+type Handover = binding.PermissionsHandover
+
+// An Assignment sets the flags and the organisation of an account; "" is no organisation.
+type Assignment = binding.PermissionsAssignment
+
 const (
 	// MaxAdministrators is the largest number of administrators that one change names.
 	MaxAdministrators = 64
-	// changeGas bounds the execution of a system transaction. An administrator takes about 27,000.
-	changeGas = 5_000_000
+	// MaxAssignments is the largest number of accounts whose flags one change sets.
+	MaxAssignments = 256
+	// changeGas bounds the execution of a system transaction. The largest change takes less than half.
+	changeGas = 250_000_000
 )
 
 // IsZero reports whether c changes nothing.
@@ -48,7 +61,7 @@ func (c Change) IsZero() bool {
 
 // IsZero reports whether c changes nothing.
 func (c PermissionsChange) IsZero() bool {
-	return len(c.Administrators) == 0 && c.Restrictions == nil && c.Judge == nil
+	return !c.DismissAll && len(c.Dismissed)+len(c.Handovers)+len(c.Assignments)+len(c.Administrators) == 0 && c.Restrictions == nil && c.Judge == nil
 }
 
 // changeSignature is both r and s of every system transaction. As in a keyless deployment, each
@@ -70,7 +83,8 @@ func (r *blockRun) applyChanges(changes []Change) error {
 	for _, c := range changes {
 		data := binding.NewPermissions().PackApplyChange(binding.PermissionsChange{
 			BlockNumber: r.header.Number.Uint64(), Index: uint64(len(r.txs)),
-			MaxCodeSize: c.MaxCodeSize, Administrators: c.Administrators,
+			MaxCodeSize: c.MaxCodeSize, DismissesAll: c.DismissAll, Dismissed: c.Dismissed,
+			Handovers: c.Handovers, Assignments: c.Assignments, Administrators: c.Administrators,
 			SetsRestrictions: c.Restrictions != nil, Restrictions: *cmp.Or(c.Restrictions, new(uint64)),
 			SetsJudge: c.Judge != nil, Judge: *cmp.Or(c.Judge, new(common.Address)),
 		})

@@ -41,7 +41,7 @@ func codeLimitsOf(size uint64) codeLimits {
 }
 
 // codeLimitsAt returns the limits of a message that runs on st in the block with a number.
-func (x *Executor) codeLimitsAt(st StorageReader, number uint64) codeLimits {
+func (x *Executor) codeLimitsAt(st contracts.StorageReader, number uint64) codeLimits {
 	if x.prefix != nil && number <= x.prefix.Last {
 		// Besu raises only the limit of the code, and GoQuorum has no rules with a limit of init code.
 		return codeLimits{codeLimitsOf(x.prefix.Engine.CodeSizeAt(number)).code, params.MaxInitCodeSize}

@@ -27,7 +27,7 @@ const (
 )
 
 // JudgeOf returns the contract that judges each transaction, or the zero address.
-func JudgeOf(st StorageReader) common.Address {
+func JudgeOf(st contracts.StorageReader) common.Address {
 	return common.BytesToAddress(st.GetState(contracts.PermissionsAddress, contracts.JudgeSlot).Bytes())
 }
 

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -29,11 +28,6 @@ var (
 	ErrJudgeRefused = errors.New("transaction is not permitted by the chain's judge")
 )
 
-// StorageReader reads the storage of contracts; *state.StateDB implements it.
-type StorageReader interface {
-	GetState(account common.Address, slot common.Hash) common.Hash
-}
-
 // denial returns the error for a transaction of sender, nil if it is permitted.
 func denial(sender common.Address, maySend, mayCreate bool) error {
 	switch {
@@ -48,12 +42,12 @@ func denial(sender common.Address, maySend, mayCreate bool) error {
 // permissions reads the contract's slots directly from the state. Without an EVM call it uses no
 // gas and warms no address. On an open ledger, or without the contract, it costs one read of a slot
 // that is then in memory.
-func permissions(st StorageReader, account common.Address) (send, deploy bool) {
+func permissions(st contracts.StorageReader, account common.Address) (send, deploy bool) {
 	restrictions := lowWord(st.GetState(contracts.PermissionsAddress, contracts.RestrictionsSlot))
 	if restrictions&(contracts.RestrictSend|contracts.RestrictDeploy) == 0 {
 		return true, true
 	}
-	flags := lowWord(st.GetState(contracts.PermissionsAddress, contracts.PermissionsSlot(account)))
+	flags := contracts.FlagsOf(st, account)
 	send = restrictions&contracts.RestrictSend == 0 || flags&contracts.FlagSend != 0
 	deploy = restrictions&contracts.RestrictDeploy == 0 || flags&contracts.FlagDeploy != 0
 	return send, deploy
@@ -200,21 +194,20 @@ func (g *guard) checkDelegated(account common.Address) {
 // the ledger.
 type AccountPermissions struct {
 	RestrictSend, RestrictDeploy      bool // if set, only accounts with the flag may
-	Send, Deploy, Administer, Factory bool // the account's flags
+	Send, Deploy, Administer, Factory bool // the account's flags; it administers the chain or an organisation
 }
 
 // PermissionsOf reads the Permissions contract in st. Without the contract there are no
 // restrictions and no flags.
-func PermissionsOf(st StorageReader, account common.Address) AccountPermissions {
+func PermissionsOf(st contracts.StorageReader, account common.Address) AccountPermissions {
 	restrictions := lowWord(st.GetState(contracts.PermissionsAddress, contracts.RestrictionsSlot))
-	stored, term := st.GetState(contracts.PermissionsAddress, contracts.PermissionsSlot(account)), st.GetState(contracts.PermissionsAddress, contracts.TermSlot)
-	flags := lowWord(stored)
+	flags := contracts.FlagsOf(st, account)
 	return AccountPermissions{
 		RestrictSend:   restrictions&contracts.RestrictSend != 0,
 		RestrictDeploy: restrictions&contracts.RestrictDeploy != 0,
 		Send:           flags&contracts.FlagSend != 0,
 		Deploy:         flags&contracts.FlagDeploy != 0,
-		Administer:     flags&contracts.FlagAdmin != 0 && bytes.Equal(stored[:24], term[8:]),
+		Administer:     flags&(contracts.FlagAdmin|contracts.FlagAdminOwn) != 0,
 		Factory:        flags&contracts.FlagFactory != 0,
 	}
 }

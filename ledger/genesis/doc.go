@@ -41,4 +41,6 @@
 //  2. A genesis that passed Validate cannot make the end of a block fail: the system contracts that
 //     the rules call exist with their canonical code, and no account can emit a log that looks like
 //     an EIP-6110 deposit.
+//  3. If organisations have accounts, the Permissions contract holds only what the two sections say.
+//     Among several organisations, only their accounts have rights, and none over the whole chain.
 package genesis

@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
+	"ledgerd/apps/kit/stewards"
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/contracts"
@@ -262,7 +263,18 @@ func (g *Genesis) Complete() {
 // permissions returns the Permissions contract under the first rules of the network.
 func (g *Genesis) permissions() contracts.Permissions {
 	p := cmp.Or(g.Ledger.Permissions, new(Permissions))
+	var organisations []contracts.Organisation
+	for _, o := range g.Network.Organisations {
+		var accounts []common.Address
+		for _, text := range o.Accounts {
+			accounts = append(accounts, common.HexToAddress(text))
+		}
+		if len(g.Network.Organisations) > 1 && accounts != nil {
+			organisations = append(organisations, contracts.Organisation{Name: o.Name, Accounts: accounts})
+		}
+	}
 	return contracts.Permissions{
+		Organisations:  organisations,
 		RestrictSend:   p.RestrictSend,
 		RestrictDeploy: p.RestrictDeploy,
 		Admins:         p.Administrators,
@@ -271,6 +283,17 @@ func (g *Genesis) permissions() contracts.Permissions {
 		Judge:          p.Judge,
 		Legacy:         g.Network.Rules[AppLedger] == OldestRules,
 	}
+}
+
+// Permitted returns the accounts to which the file gives permissions, in ascending order.
+func (g *Genesis) Permitted() []common.Address {
+	p := g.permissions()
+	all := slices.Concat(p.Admins, p.Senders, p.Deployers)
+	for _, o := range p.Organisations {
+		all = append(all, o.Accounts...)
+	}
+	slices.SortFunc(all, common.Address.Cmp)
+	return slices.Compact(all)
 }
 
 // Validate reports all problems of g.
@@ -314,6 +337,7 @@ func (g *Genesis) validateChain() error {
 		}
 	}
 	g.validateLedger(bad)
+	g.validateOrganisations(bad)
 	if len(g.Network.Applications[AppLedger]) > 0 {
 		bad("network.applications: the ledger's parameters have other keys: gasLimit, baseFeePerGas, coinbase, and those in the section ledger")
 	}
@@ -365,12 +389,34 @@ func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
 		bad("ledger.cheats: needs the %s engine, not %q, or a single member, because a development chain has one node", network.DefaultEngine, g.Network.Engine)
 	}
 	if p := g.Ledger.Permissions; p != nil {
-		if (p.RestrictSend || p.RestrictDeploy) && len(p.Administrators) == 0 {
+		if (p.RestrictSend || p.RestrictDeploy) && len(p.Administrators)+len(g.permissions().Organisations) == 0 {
 			bad("ledger.permissions.administrators: none, so no account could change the permissions")
 		}
 		if err := g.permissions().Validate(); err != nil {
 			bad("ledger.permissions: %w", err)
 		}
+	}
+}
+
+// validateOrganisations checks invariant 3.
+func (g *Genesis) validateOrganisations(bad func(format string, args ...any)) {
+	listed, err := stewards.Of(g.Network.Spec())
+	if err != nil {
+		bad("network.organisations: %w", err)
+	}
+	if len(listed) == 0 {
+		return
+	}
+	p := g.permissions()
+	switch have, want := g.Alloc[contracts.PermissionsAddress], p.Account(); {
+	case g.Ledger.Prefix != nil:
+		bad("network.organisations: on a moved chain they get their accounts after the start, with `ledgerd log reconfigure --accounts`")
+	case p.Organisations != nil && (len(p.Admins)+len(p.Senders)+len(p.Deployers) > 0 || p.Judge != common.Address{}):
+		bad("ledger.permissions: it must name no accounts and no judge, because the organisations have accounts; `ledgerd log reconfigure` can name them after the start")
+	case p.Organisations == nil && slices.ContainsFunc(listed, func(s stewards.Steward) bool { return !slices.Contains(p.Admins, s.Account) }):
+		bad("ledger.permissions.administrators: it must include the accounts of the only organisation")
+	case !bytes.Equal(have.Code, want.Code) || !maps.Equal(have.Storage, want.Storage):
+		bad("alloc %v: the contract differs from what ledger.permissions and the organisations' accounts give", contracts.PermissionsAddress)
 	}
 }
 

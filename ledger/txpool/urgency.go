@@ -24,7 +24,8 @@ func isRevocation(tx *types.Transaction) bool {
 		bytes.HasPrefix(tx.Data(), crypto.Keccak256([]byte("revoke(address,uint256)"))[:4])
 }
 
-// Revokes reports whether tx is a revocation by an account that administers the chain at the head.
+// Revokes reports whether tx is a revocation by an account that administers the chain or an
+// organisation at the head.
 func (p *Pool) Revokes(tx *types.Transaction) (revokes bool) {
 	return isRevocation(tx) && p.chain.ReadState(func(st StateReader) error {
 		from, err := types.Sender(p.signer, tx)

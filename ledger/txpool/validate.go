@@ -161,7 +161,7 @@ func (p *Pool) readAccounts(addresses ...common.Address) ([]account, error) {
 		for i, address := range addresses {
 			flags := contracts.FlagSend | contracts.FlagDeploy
 			if restrictions != 0 {
-				flags = word(st, contracts.PermissionsSlot(address))
+				flags = contracts.FlagsOf(st, address)
 			}
 			accounts[i] = account{
 				nonce:     st.GetNonce(address),

@@ -63,7 +63,7 @@ func canonicalHost(host string) string {
 // JSON object, with the keys "cards" and "clients".
 func (f Founders) Apply(section *network.Config, file []byte, accounts bool) ([]byte, error) {
 	if section.NeedsOrganisations() || len(section.Organisations) > 0 {
-		section.Organisations = f.organisations(accounts)
+		section.Organisations = f.Organisations(accounts)
 	}
 	var keys map[string]json.RawMessage
 	rights, err := access.ParseRights(clients.FirstRights)
@@ -91,7 +91,8 @@ func (f Founders) Apply(section *network.Config, file []byte, accounts bool) ([]
 	return json.Marshal(all)
 }
 
-func (f Founders) organisations(accounts bool) (all []consensus.Organisation) {
+// Organisations returns the organisations of the cards, with or without their accounts.
+func (f Founders) Organisations(accounts bool) (all []consensus.Organisation) {
 	for _, c := range f {
 		o := specs.EnsureOrganisation(&all, c.Applicant().Organisation)
 		if o.Nodes, o.Admins = append(o.Nodes, c.Name), append(o.Admins, c.Name); accounts {

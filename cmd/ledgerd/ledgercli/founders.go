@@ -43,12 +43,30 @@ func (chain) Found(chainID uint64, founders card.Founders) ([]byte, error) {
 		accounts = append(accounts, account)
 	}
 	g := genesis.Dev(chainID, accounts)
+	if all := founders.Organisations(true); len(all) > 1 {
+		for _, o := range all { // card.Founders.Apply adds their nodes and administrators
+			g.Network.Organisations = append(g.Network.Organisations, consensus.Organisation{Name: o.Name, Accounts: o.Accounts})
+		}
+		accounts = nil // none administers the whole chain
+	}
 	setConsortiumRules(g, accounts)
 	file, err := g.File()
 	if err != nil {
 		return nil, err
 	}
 	return file.Text, nil
+}
+
+// Administrators implements cli.Chain. A genesis without a chain has none.
+func (chain) Administrators(text []byte) (accounts []string, _ error) {
+	var file struct{ Ledger genesis.Ledger }
+	if err := json.Unmarshal(text, &file); err != nil || file.Ledger.Permissions == nil {
+		return nil, err
+	}
+	for _, a := range file.Ledger.Permissions.Administrators {
+		accounts = append(accounts, a.Hex())
+	}
+	return accounts, nil
 }
 
 // setConsortiumRules gives a chain the rules of a new network, in which only some accounts have rights.
@@ -69,10 +87,7 @@ func refusePublicAccounts(g *genesis.Genesis) error {
 	if remote < 0 {
 		return nil
 	}
-	var permitted []common.Address
-	if p := g.Ledger.Permissions; p != nil {
-		permitted = slices.Concat(p.Administrators, p.Senders, p.Deployers)
-	}
+	permitted := g.Permitted()
 	for _, account := range devkeys.Addresses() {
 		if _, funded := g.Alloc[account]; funded && g.Ledger.Prefix == nil || slices.Contains(permitted, account) {
 			return fmt.Errorf("everybody knows the key of the account %v, and %v is not on a loopback address; make the genesis with `ledgerd card` and `ledgerd genesis`", account, nodes[remote])

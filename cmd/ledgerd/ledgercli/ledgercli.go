@@ -9,6 +9,7 @@ import (
 	"math/big"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -187,10 +188,15 @@ func addParameters(cmd *cobra.Command) {
 	verbatim := func(name, param, usage string) {
 		flags.Func(name, usage, func(text string) error { return flags.Set("app-param", ledger.App+"."+param+"="+text) })
 	}
-	verbatim("chain-admins", "chainAdmins", "`ADDRESSES` of the accounts that replace all administrators of the chain's permissions, with commas")
+	verbatim("chain-admins", "chainAdmins", "`ADDRESSES` of the accounts that replace all administrators of the whole chain, with commas, or \"none\"")
 	verbatim("chain-restrict", "chainRestrict", "the `RIGHTS` that only listed accounts have: \"send,deploy\", \"send\", \"deploy\" or \"none\"")
 	verbatim("chain-judge", "chainJudge", "`ADDRESS` of the contract that judges each transaction, or \"none\"")
+	rights := flags.StringArray("chain-rights", nil, "set the rights and the organisation of any account, `ADDRESS=RIGHTS[@NAME]`, with some of \"send,deploy,factory\" or \"none\"; "+
+		"\"unowned=none\" revokes all accounts without an organisation; may be repeated")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
+		if len(*rights) > 0 {
+			err = flags.Set("app-param", ledger.App+".chainRights="+strings.Join(*rights, " "))
+		}
 		for name, value := range change.Params() {
 			err = errors.Join(err, flags.Set("app-param", ledger.App+"."+name+"="+value))
 		}

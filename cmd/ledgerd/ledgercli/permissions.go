@@ -42,7 +42,8 @@ func (c commands) permissions() *cobra.Command {
 		Use:   "permissions",
 		Short: "Show and change who may send transactions and create contracts",
 		Long: fmt.Sprintf(`On a permissioned network, only listed accounts may send transactions (send) and create contracts (deploy).
-Administrators (administer) change the list. It is a contract at %v, which any wallet can call;
+Administrators (administer) change the list; among several organisations, each changes only its own accounts.
+The list is a contract at %v, which any wallet can call;
 docs/permissions.md describes it.`, contracts.PermissionsAddress),
 		Example: `  ledgerd permissions show
   ledgerd permissions grant 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json
@@ -60,8 +61,10 @@ type permissionsAnswer struct {
 }
 
 type accountRight struct {
-	Address common.Address `json:"address"`
-	Rights  []string       `json:"rights"`
+	Address      common.Address `json:"address"`
+	Rights       []string       `json:"rights"`
+	Organisation string         `json:"organisation,omitempty"`
+	OwnOnly      bool           `json:"ownOnly,omitempty"` // it administers only its organisation's accounts
 }
 
 func (c commands) permissionsShow() *cobra.Command {
@@ -102,12 +105,19 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 		return "everybody"
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
+	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d of the whole chain\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
 	if a.Judge != (common.Address{}) {
 		fmt.Fprintf(t, "judge\t%v must also allow each transaction\n", a.Judge)
 	}
 	for _, account := range a.Accounts {
-		fmt.Fprintf(t, "%v\t%s\n", account.Address, cmp.Or(strings.Join(account.Rights, ", "), "none"))
+		text := cmp.Or(strings.Join(account.Rights, ", "), "none")
+		if account.OwnOnly {
+			text += " (only its organisation's accounts)"
+		}
+		if account.Organisation != "" {
+			text += "; belongs to " + account.Organisation
+		}
+		fmt.Fprintf(t, "%v\t%s\n", account.Address, text)
 	}
 	_ = t.Flush() // as fmt.Fprintf
 }
@@ -117,7 +127,8 @@ func (c commands) permissionsChange(verb, short string) *cobra.Command {
 		Use:   verb + " ADDRESS RIGHT...",
 		Short: short,
 		Long: `The rights are send, deploy, administer and factory. An administrator also needs send. A contract with the right factory
-may create contracts for senders without deploy.`,
+may create contracts for senders without deploy. Among several organisations, each gives only send and deploy, to its own
+accounts and to new ones, which then belong to it.`,
 		Example: "  ledgerd permissions " + verb + " 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json",
 		Args:    cobra.MinimumNArgs(2),
 	}, func(contract *permissions.Permissions, args []string) ([]byte, []common.Address, error) {
@@ -264,20 +275,34 @@ func (p *permissionsClient) show(accounts []common.Address) (*permissionsAnswer,
 		RestrictSend: restrictions.Uint64()&contracts.RestrictSend != 0, RestrictDeploy: restrictions.Uint64()&contracts.RestrictDeploy != 0,
 		Administrators: administrators.Uint64(), Judge: common.BytesToAddress(judge), Accounts: []accountRight{},
 	}
+	legacy := p.legacy()
 	for _, a := range accounts {
-		flags, err := bind.Call(p.instance, p.callOpts(), p.contract.PackPermissionsOf(a), p.contract.UnpackPermissionsOf)
+		account := accountRight{Address: a, Rights: []string{}}
+		stored, err := bind.Call(p.instance, p.callOpts(), p.contract.PackPermissionsOf(a), p.contract.UnpackPermissionsOf)
+		if err == nil && !legacy {
+			account.Organisation, err = bind.Call(p.instance, p.callOpts(), p.contract.PackOrganisationOf(a), p.contract.UnpackOrganisationOf)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("ask the Permissions contract: %w", err)
 		}
-		account := accountRight{Address: a, Rights: []string{}}
+		flags := stored.Uint64()
+		if account.OwnOnly = flags&(contracts.FlagAdmin|contracts.FlagAdminOwn) == contracts.FlagAdminOwn; account.OwnOnly {
+			flags |= contracts.FlagAdmin
+		}
 		for _, r := range rights {
-			if flags.Uint64()&r.flag != 0 {
+			if flags&r.flag != 0 {
 				account.Rights = append(account.Rights, r.name)
 			}
 		}
 		answer.Accounts = append(answer.Accounts, account)
 	}
 	return answer, nil
+}
+
+// legacy reports whether the node answers with the contract of ledgerd 1.0.
+func (p *permissionsClient) legacy() bool {
+	code, _ := p.PendingCodeAt(p.ctx, contracts.PermissionsAddress)
+	return bytes.Equal(code, contracts.Permissions{Legacy: true}.Account().Code)
 }
 
 // callOpts names the next block, because after an import that block creates the contract.
@@ -355,7 +380,7 @@ func (p *permissionsClient) send(key *ecdsa.PrivateKey, data []byte) error {
 	tx, err := bind.Transact(p.instance, opts, data)
 	if err != nil {
 		err = p.explain(err)
-		if code, _ := p.PendingCodeAt(p.ctx, contracts.PermissionsAddress); bytes.Equal(code, contracts.Permissions{Legacy: true}.Account().Code) {
+		if p.legacy() {
 			err = fmt.Errorf("%w (the chain has the contract of ledgerd 1.0; factories and judges need `ledgerd log reconfigure --upgrade`)", err)
 		}
 		return err
@@ -390,5 +415,16 @@ func (p *permissionsClient) explain(err error) error {
 	if unknown != nil {
 		return err
 	}
-	return fmt.Errorf("the Permissions contract refuses: %s%v", reason.Name, values)
+	why := fmt.Sprintf("%s%v", reason.Name, values)
+	switch reason.Name {
+	case "PermissionsUnauthorizedAccount":
+		why = fmt.Sprintf("%v administers neither the chain nor an organisation; `ledgerd permissions show` lists the accounts that do", values[0])
+	case "PermissionsForeignAccount":
+		why = fmt.Sprintf("%v belongs to %s, and an organisation changes only its own accounts; the network's administrators can sign "+
+			"`ledgerd log reconfigure --chain-rights %[1]v=RIGHTS@ORGANISATION`, or --accounts if it administers", values[0], cmp.Or(fmt.Sprint(values[1]), "no organisation"))
+	case "PermissionsNeedsNetwork":
+		why = "the network's administrators must sign this change: `ledgerd log reconfigure` has --accounts and --chain-admins for accounts that administer, " +
+			"--chain-rights for factories, and --chain-judge"
+	}
+	return errors.New("the Permissions contract refuses: " + why)
 }

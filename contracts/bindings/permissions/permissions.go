@@ -24,11 +24,22 @@ var (
 	_ = abi.ConvertType
 )
 
+// PermissionsAssignment is an auto generated low-level Go binding around an user-defined struct.
+type PermissionsAssignment struct {
+	Account      common.Address
+	Flags        uint64
+	Organisation string
+}
+
 // PermissionsChange is an auto generated low-level Go binding around an user-defined struct.
 type PermissionsChange struct {
 	BlockNumber      uint64
 	Index            uint64
 	MaxCodeSize      uint64
+	DismissesAll     bool
+	Dismissed        []common.Address
+	Handovers        []PermissionsHandover
+	Assignments      []PermissionsAssignment
 	Administrators   []common.Address
 	SetsRestrictions bool
 	Restrictions     uint64
@@ -36,11 +47,18 @@ type PermissionsChange struct {
 	Judge            common.Address
 }
 
+// PermissionsHandover is an auto generated low-level Go binding around an user-defined struct.
+type PermissionsHandover struct {
+	From    string
+	To      string
+	Revokes bool
+}
+
 // PermissionsMetaData contains all meta data concerning the Permissions contract.
 var PermissionsMetaData = bind.MetaData{
-	ABI: "[{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsAdministratorMustSend\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsInvalidAccount\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"accounts\",\"type\":\"uint256\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidBatch\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidFlags\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"}],\"name\":\"PermissionsInvalidJudge\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"restrictions\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidRestrictions\",\"type\":\"error\"},{\"inputs\":[],\"name\":\"PermissionsLastAdministrator\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsUnauthorizedAccount\",\"type\":\"error\"},{\"anonymous\":false,\"inputs\":[],\"name\":\"AdministratorsDismissed\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"address\",\"name\":\"previousJudge\",\"type\":\"address\"},{\"indexed\":false,\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"JudgeChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"maxCodeSize\",\"type\":\"uint256\"}],\"name\":\"MaxCodeSizeChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":true,\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"previousFlags\",\"type\":\"uint256\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"PermissionsChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"previousRestrictions\",\"type\":\"uint256\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"restrictions\",\"type\":\"uint256\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"RestrictionsChanged\",\"type\":\"event\"},{\"inputs\":[],\"name\":\"ADMINISTER\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"DEPLOY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"FACTORY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"RESTRICT_DEPLOY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"RESTRICT_SEND\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"SEND\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"administrators\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"components\":[{\"internalType\":\"uint64\",\"name\":\"blockNumber\",\"type\":\"uint64\"},{\"internalType\":\"uint64\",\"name\":\"index\",\"type\":\"uint64\"},{\"internalType\":\"uint64\",\"name\":\"maxCodeSize\",\"type\":\"uint64\"},{\"internalType\":\"address[]\",\"name\":\"administrators\",\"type\":\"address[]\"},{\"internalType\":\"bool\",\"name\":\"setsRestrictions\",\"type\":\"bool\"},{\"internalType\":\"uint64\",\"name\":\"restrictions\",\"type\":\"uint64\"},{\"internalType\":\"bool\",\"name\":\"setsJudge\",\"type\":\"bool\"},{\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"}],\"internalType\":\"structPermissions.Change\",\"name\":\"change\",\"type\":\"tuple\"}],\"name\":\"applyChange\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"grant\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"isAdmin\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"judge\",\"outputs\":[{\"internalType\":\"address\",\"name\":\"\",\"type\":\"address\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"mayDeploy\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"maySend\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"permissionsOf\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"restrictions\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"revoke\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"judge_\",\"type\":\"address\"}],\"name\":\"setJudge\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"setPermissions\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address[]\",\"name\":\"accounts\",\"type\":\"address[]\"},{\"internalType\":\"uint256[]\",\"name\":\"flags\",\"type\":\"uint256[]\"}],\"name\":\"setPermissionsBatch\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"restrictions_\",\"type\":\"uint256\"}],\"name\":\"setRestrictions\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"}]",
+	ABI: "[{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsAdministratorMustSend\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"string\",\"name\":\"organisation\",\"type\":\"string\"}],\"name\":\"PermissionsForeignAccount\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsInvalidAccount\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"accounts\",\"type\":\"uint256\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidBatch\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidFlags\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"}],\"name\":\"PermissionsInvalidJudge\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"restrictions\",\"type\":\"uint256\"}],\"name\":\"PermissionsInvalidRestrictions\",\"type\":\"error\"},{\"inputs\":[],\"name\":\"PermissionsLastAdministrator\",\"type\":\"error\"},{\"inputs\":[],\"name\":\"PermissionsNeedsNetwork\",\"type\":\"error\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"PermissionsUnauthorizedAccount\",\"type\":\"error\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":true,\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"indexed\":false,\"internalType\":\"string\",\"name\":\"organisation\",\"type\":\"string\"}],\"name\":\"AccountAssigned\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"string\",\"name\":\"from\",\"type\":\"string\"},{\"indexed\":false,\"internalType\":\"string\",\"name\":\"to\",\"type\":\"string\"},{\"indexed\":false,\"internalType\":\"bool\",\"name\":\"revoked\",\"type\":\"bool\"}],\"name\":\"AccountsHandedOver\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[],\"name\":\"AdministratorsDismissed\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"address\",\"name\":\"previousJudge\",\"type\":\"address\"},{\"indexed\":false,\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"JudgeChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"maxCodeSize\",\"type\":\"uint256\"}],\"name\":\"MaxCodeSizeChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":true,\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"previousFlags\",\"type\":\"uint256\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"PermissionsChanged\",\"type\":\"event\"},{\"anonymous\":false,\"inputs\":[{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"previousRestrictions\",\"type\":\"uint256\"},{\"indexed\":false,\"internalType\":\"uint256\",\"name\":\"restrictions\",\"type\":\"uint256\"},{\"indexed\":true,\"internalType\":\"address\",\"name\":\"administrator\",\"type\":\"address\"}],\"name\":\"RestrictionsChanged\",\"type\":\"event\"},{\"inputs\":[],\"name\":\"ADMINISTER\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"ADMINISTER_OWN\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"DEPLOY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"FACTORY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"RESTRICT_DEPLOY\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"RESTRICT_SEND\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"SEND\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"administrators\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"components\":[{\"internalType\":\"uint64\",\"name\":\"blockNumber\",\"type\":\"uint64\"},{\"internalType\":\"uint64\",\"name\":\"index\",\"type\":\"uint64\"},{\"internalType\":\"uint64\",\"name\":\"maxCodeSize\",\"type\":\"uint64\"},{\"internalType\":\"bool\",\"name\":\"dismissesAll\",\"type\":\"bool\"},{\"internalType\":\"address[]\",\"name\":\"dismissed\",\"type\":\"address[]\"},{\"components\":[{\"internalType\":\"string\",\"name\":\"from\",\"type\":\"string\"},{\"internalType\":\"string\",\"name\":\"to\",\"type\":\"string\"},{\"internalType\":\"bool\",\"name\":\"revokes\",\"type\":\"bool\"}],\"internalType\":\"structPermissions.Handover[]\",\"name\":\"handovers\",\"type\":\"tuple[]\"},{\"components\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint64\",\"name\":\"flags\",\"type\":\"uint64\"},{\"internalType\":\"string\",\"name\":\"organisation\",\"type\":\"string\"}],\"internalType\":\"structPermissions.Assignment[]\",\"name\":\"assignments\",\"type\":\"tuple[]\"},{\"internalType\":\"address[]\",\"name\":\"administrators\",\"type\":\"address[]\"},{\"internalType\":\"bool\",\"name\":\"setsRestrictions\",\"type\":\"bool\"},{\"internalType\":\"uint64\",\"name\":\"restrictions\",\"type\":\"uint64\"},{\"internalType\":\"bool\",\"name\":\"setsJudge\",\"type\":\"bool\"},{\"internalType\":\"address\",\"name\":\"judge\",\"type\":\"address\"}],\"internalType\":\"structPermissions.Change\",\"name\":\"change\",\"type\":\"tuple\"}],\"name\":\"applyChange\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"grant\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"isAdmin\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"judge\",\"outputs\":[{\"internalType\":\"address\",\"name\":\"\",\"type\":\"address\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"mayDeploy\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"maySend\",\"outputs\":[{\"internalType\":\"bool\",\"name\":\"\",\"type\":\"bool\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"organisationOf\",\"outputs\":[{\"internalType\":\"string\",\"name\":\"\",\"type\":\"string\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"}],\"name\":\"permissionsOf\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[],\"name\":\"restrictions\",\"outputs\":[{\"internalType\":\"uint256\",\"name\":\"\",\"type\":\"uint256\"}],\"stateMutability\":\"view\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"revoke\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"judge_\",\"type\":\"address\"}],\"name\":\"setJudge\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address\",\"name\":\"account\",\"type\":\"address\"},{\"internalType\":\"uint256\",\"name\":\"flags\",\"type\":\"uint256\"}],\"name\":\"setPermissions\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"address[]\",\"name\":\"accounts\",\"type\":\"address[]\"},{\"internalType\":\"uint256[]\",\"name\":\"flags\",\"type\":\"uint256[]\"}],\"name\":\"setPermissionsBatch\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"},{\"inputs\":[{\"internalType\":\"uint256\",\"name\":\"restrictions_\",\"type\":\"uint256\"}],\"name\":\"setRestrictions\",\"outputs\":[],\"stateMutability\":\"nonpayable\",\"type\":\"function\"}]",
 	ID:  "Permissions",
-	Bin: "0x6080604052348015600e575f5ffd5b50610d518061001c5f395ff3fe608060405234801561000f575f5ffd5b5060043610610163575f3560e01c80635ee0d95d116100c7578063d11ea9061161007d578063e19267ed11610063578063e19267ed14610282578063eac449d914610295578063eb16a37214610231575f5ffd5b8063d11ea90614610267578063e0b352661461027a575f5ffd5b8063a077b298116100ad578063a077b2981461024c578063b05f195c14610195578063b157c5cd14610254575f5ffd5b80635ee0d95d146102315780636370920e14610239575f5ffd5b80632eb5cfad1161011c57806350c52c561161010257806350c52c56146101f057806356e54f5914610203578063573255f414610216575f5ffd5b80632eb5cfad146101c85780634570ec44146101dd575f5ffd5b80631f5e13341161014c5780631f5e13341461019557806324d7806c1461019d5780632dd31000146101c0575f5ffd5b80630aa582a31461016757806316bc2e8a1461018d575b5f5ffd5b61017a610175366004610b25565b6102a8565b6040519081526020015b60405180910390f35b61017a600481565b61017a600181565b6101b06101ab366004610b25565b6102df565b6040519015158152602001610184565b61017a600881565b6101db6101d6366004610b45565b6102f4565b005b6101db6101eb366004610b7d565b6104e4565b6101b06101fe366004610b25565b610537565b6101b0610211366004610b25565b61056a565b6004546040516001600160a01b039091168152602001610184565b61017a600281565b6101db610247366004610b94565b610598565b60025461017a565b6101db610262366004610b25565b610620565b6101db610275366004610c04565b6106b3565b60015461017a565b6101db610290366004610b94565b6107a1565b6101db6102a3366004610b94565b6107d3565b6001600160a01b0381165f9081526020819052604080822054600554909182901c146102d557600b6102d8565b600f5b1692915050565b5f60046102eb836102a8565b16151592915050565b3273fffffffffffffffffffffffffffffffffffffffe1461032f57604051632778ec1560e21b81523360048201526024015b60405180910390fd5b61033f6060820160408301610c70565b67ffffffffffffffff16156103b95761035e6060820160408301610c70565b67ffffffffffffffff166003557fc99a70418d22f529a0ee448d44a8af2cb8af33f72f756d89143dd28edb9bb71961039c6060830160408401610c70565b60405167ffffffffffffffff909116815260200160405180910390a15b6103c66060820182610c97565b15905061040d5760055f81546103db90610cf1565b909155505f60018190556040517f573cdf62b11ca3750502e25cb9cea2490efc0c194884e3383e57371afcea135b9190a15b5f5b61041c6060830183610c97565b905081101561047b575f6104336060840184610c97565b8381811061044357610443610d09565b90506020020160208101906104589190610b25565b9050610472816004600161046b856102a8565b1717610832565b5060010161040f565b5061048c60a0820160808301610d1d565b156104b3576104b36104a460c0830160a08401610c70565b67ffffffffffffffff166109dd565b6104c360e0820160c08301610d1d565b156104e1576104e16104dc610100830160e08401610b25565b610a6e565b50565b6104ed336102df565b61050c57604051632778ec1560e21b8152336004820152602401610326565b610515816109dd565b6001545f036104e15760405163bd38962b60e01b815260040160405180910390fd5b5f6001600254165f148061056457506001600160a01b0382165f9081526020819052604090205460011615155b92915050565b5f60028054165f14806105645750506001600160a01b03165f90815260208190526040902054600216151590565b6105a1336102df565b6105c057604051632778ec1560e21b8152336004820152602401610326565b600f198116156105e65760405163132c568560e11b815260048101829052602401610326565b6105fa82826105f4856102a8565b17610832565b6001545f0361061c5760405163bd38962b60e01b815260040160405180910390fd5b5050565b610629336102df565b61064857604051632778ec1560e21b8152336004820152602401610326565b6001600160a01b0381161580159061066857506001600160a01b0381163b155b156106aa576040517ff63facd40000000000000000000000000000000000000000000000000000000081526001600160a01b0382166004820152602401610326565b61051581610a6e565b6106bc336102df565b6106db57604051632778ec1560e21b8152336004820152602401610326565b82811461071e576040517fc3ebbbb80000000000000000000000000000000000000000000000000000000081526004810184905260248101829052604401610326565b5f5b838110156107785761077085858381811061073d5761073d610d09565b90506020020160208101906107529190610b25565b84848481811061076457610764610d09565b90506020020135610832565b600101610720565b506001545f0361079b5760405163bd38962b60e01b815260040160405180910390fd5b50505050565b6107aa336102df565b6107c957604051632778ec1560e21b8152336004820152602401610326565b6105fa8282610832565b6107dc336102df565b6107fb57604051632778ec1560e21b8152336004820152602401610326565b600f198116156108215760405163132c568560e11b815260048101829052602401610326565b6105fa828219610830856102a8565b165b6001600160a01b03821661087d576040517fb78f2f6a0000000000000000000000000000000000000000000000000000000081526001600160a01b0383166004820152602401610326565b600f198116156108a35760405163132c568560e11b815260048101829052602401610326565b60048116158015906108b6575060018116155b156108f8576040517fe2ceb2490000000000000000000000000000000000000000000000000000000081526001600160a01b0383166004820152602401610326565b5f610902836102a8565b905080820361091057505050565b81156109235760055460401b8217610925565b5f5b6001600160a01b0384165f9081526020819052604090205560048181161515908316158015908190610955575081155b1561096d5760015f815461096890610cf1565b909155505b818015610978575080155b156109905760015f815461098b90610d3c565b909155505b604080518481526020810186905233916001600160a01b038816917f3a7eb4c57d65888f6d17d7cb6d440a968e90eae88d711397eecac465f029c63b910160405180910390a35050505050565b600319811615610a1c576040517fec22200e00000000000000000000000000000000000000000000000000000000815260048101829052602401610326565b600254808203610a2a575050565b6002829055604080518281526020810184905233917f4176f910f35c54f8e165cff11f9a6af69579f5a560d6c51444503f096e02c411910160405180910390a25050565b6004546001600160a01b0390811690821603610a875750565b600454604080516001600160a01b039283168152918316602083015233917f3d10f26bcdf8cef8844c138cdcb85bacd5de9f1af4c71f37ec31f82c5fd5d008910160405180910390a2600480547fffffffffffffffffffffffff0000000000000000000000000000000000000000166001600160a01b0392909216919091179055565b80356001600160a01b0381168114610b20575f5ffd5b919050565b5f60208284031215610b35575f5ffd5b610b3e82610b0a565b9392505050565b5f60208284031215610b55575f5ffd5b813567ffffffffffffffff811115610b6b575f5ffd5b82016101008185031215610b3e575f5ffd5b5f60208284031215610b8d575f5ffd5b5035919050565b5f5f60408385031215610ba5575f5ffd5b610bae83610b0a565b946020939093013593505050565b5f5f83601f840112610bcc575f5ffd5b50813567ffffffffffffffff811115610be3575f5ffd5b6020830191508360208260051b8501011115610bfd575f5ffd5b9250929050565b5f5f5f5f60408587031215610c17575f5ffd5b843567ffffffffffffffff811115610c2d575f5ffd5b610c3987828801610bbc565b909550935050602085013567ffffffffffffffff811115610c58575f5ffd5b610c6487828801610bbc565b95989497509550505050565b5f60208284031215610c80575f5ffd5b813567ffffffffffffffff81168114610b3e575f5ffd5b5f5f8335601e19843603018112610cac575f5ffd5b83018035915067ffffffffffffffff821115610cc6575f5ffd5b6020019150600581901b3603821315610bfd575f5ffd5b634e487b7160e01b5f52601160045260245ffd5b5f60018201610d0257610d02610cdd565b5060010190565b634e487b7160e01b5f52603260045260245ffd5b5f60208284031215610d2d575f5ffd5b81358015158114610b3e575f5ffd5b5f81610d4a57610d4a610cdd565b505f19019056",
+	Bin: "0x6080604052348015600e575f5ffd5b506117ce8061001c5f395ff3fe608060405234801561000f575f5ffd5b5060043610610179575f3560e01c80635ee0d95d116100d2578063b157c5cd11610088578063e19267ed11610063578063e19267ed146102c0578063eac449d9146102d3578063eb16a3721461025c575f5ffd5b8063b157c5cd14610292578063d11ea906146102a5578063e0b35266146102b8575f5ffd5b8063a077b298116100b8578063a077b29814610277578063a479fa941461027f578063b05f195c146101ab575f5ffd5b80635ee0d95d1461025c5780636370920e14610264575f5ffd5b80632dd310001161013257806350c52c561161010d57806350c52c561461021b57806356e54f591461022e578063573255f414610241575f5ffd5b80632dd31000146101de578063383bce6a146101e65780634570ec4414610206575f5ffd5b80631f5e1334116101625780631f5e1334146101ab5780631f622506146101b357806324d7806c146101bb575f5ffd5b80630aa582a31461017d57806316bc2e8a146101a3575b5f5ffd5b61019061018b36600461128c565b6102e6565b6040519081526020015b60405180910390f35b610190600481565b610190600181565b610190601081565b6101ce6101c936600461128c565b6103cd565b604051901515815260200161019a565b610190600881565b6101f96101f436600461128c565b6103e2565b60405161019a91906112ac565b6102196102143660046112e1565b610491565b005b6101ce61022936600461128c565b6104c7565b6101ce61023c36600461128c565b6104e7565b6004546040516001600160a01b03909116815260200161019a565b610190600281565b6102196102723660046112f8565b610500565b600254610190565b61021961028d366004611320565b610559565b6102196102a036600461128c565b610913565b6102196102b33660046113a0565b6109a8565b600154610190565b6102196102ce3660046112f8565b610a92565b6102196102e13660046112f8565b610aac565b6001600160a01b0381165f90815260208190526040812054601f811660048216158015906103235750600554604083901c67ffffffffffffffff16145b1561032f579392505050565b6001600160a01b0384165f908152602081815260408083205460801c67ffffffffffffffff16835260089091529020805468010000000000000000900460ff16806103b45750805467ffffffffffffffff16158015906103b45750805467ffffffffffffffff165f9081526008602052604090205468010000000000000000900460ff165b6103c25760041982166103c4565b5f5b95945050505050565b5f60046103d9836102e6565b16151592915050565b606060085f6103f384600754610ad9565b81526020019081526020015f20600101805461040e9061140c565b80601f016020809104026020016040519081016040528092919081815260200182805461043a9061140c565b80156104855780601f1061045c57610100808354040283529160200191610485565b820191905f5260205f20905b81548152906001019060200180831161046857829003601f168201915b50505050509050919050565b600461049b610b88565b165f036104bb576040516306c7bfe960e51b815260040160405180910390fd5b6104c481610bbc565b50565b5f6001600254165f14806104e1575060016103d9836102e6565b92915050565b5f60028054165f14806104e1575060026103d9836102e6565b6001541515610529610510610b88565b8461051a85610c4d565b610523876102e6565b17610c91565b8080156105365750600154155b156105545760405163bd38962b60e01b815260040160405180910390fd5b505050565b3273fffffffffffffffffffffffffffffffffffffffe1461059457604051632778ec1560e21b81523360048201526024015b60405180910390fd5b6105a46060820160408301611444565b67ffffffffffffffff161561061e576105c36060820160408301611444565b67ffffffffffffffff166003557fc99a70418d22f529a0ee448d44a8af2cb8af33f72f756d89143dd28edb9bb7196106016060830160408401611444565b60405167ffffffffffffffff909116815260200160405180910390a15b61062e608082016060830161146b565b156106735760055f81546106419061149e565b909155505f60018190556040517f573cdf62b11ca3750502e25cb9cea2490efc0c194884e3383e57371afcea135b9190a15b5f5b61068260808301836114b6565b9050811015610717575f61069960808401846114b6565b838181106106a9576106a96114fc565b90506020020160208101906106be919061128c565b90505f6106ca826102e6565b9050801561070d576001600160a01b0382165f9081526020819052604090205461070d90839060141984169060801c67ffffffffffffffff16610e50565b610e50565b5050600101610675565b505f5b61072760a08301836114b6565b905081101561076f5761076761074060a08401846114b6565b83818110610750576107506114fc565b90506020028101906107629190611510565b610fea565b60010161071a565b505f5b61077f60c08301836114b6565b9050811015610802573661079660c08401846114b6565b838181106107a6576107a66114fc565b90506020028101906107b89190611510565b90506107f96107ca602083018361128c565b6107da6040840160208501611444565b67ffffffffffffffff166107086107f4604086018661152e565b61113d565b50600101610772565b505f5b61081260e08301836114b6565b90508110156108a6575f61082960e08401846114b6565b83818110610839576108396114fc565b905060200201602081019061084e919061128c565b90505f61085a826102e6565b905061089c82600583178315610894576001600160a01b0385165f9081526020819052604090205460801c67ffffffffffffffff16610e50565b600754610e50565b5050600101610805565b506108b96101208201610100830161146b565b156108e2576108e26108d361014083016101208401611444565b67ffffffffffffffff16610bbc565b6108f46101608201610140830161146b565b156104c4576104c461090e6101808301610160840161128c565b6111d5565b600461091d610b88565b165f0361093d576040516306c7bfe960e51b815260040160405180910390fd5b6001600160a01b0381161580159061095d57506001600160a01b0381163b155b1561099f576040517ff63facd40000000000000000000000000000000000000000000000000000000081526001600160a01b038216600482015260240161058b565b6104c4816111d5565b60015415155f6109b6610b88565b90508483146109fb576040517fc3ebbbb8000000000000000000000000000000000000000000000000000000008152600481018690526024810184905260440161058b565b5f5b85811015610a5e57610a5682888884818110610a1b57610a1b6114fc565b9050602002016020810190610a30919061128c565b610a51888886818110610a4557610a456114fc565b90506020020135610c4d565b610c91565b6001016109fd565b5050808015610a6d5750600154155b15610a8b5760405163bd38962b60e01b815260040160405180910390fd5b5050505050565b6001541515610529610aa2610b88565b84610a5185610c4d565b6001541515610529610abc610b88565b846010610ac886610c4d565b1719610ad3876102e6565b16610c91565b6001600160a01b0382165f908152602081905260408120548103610afe5750806104e1565b6001600160a01b0383165f9081526020819052604090205460801c67ffffffffffffffff1690505b5f8181526008602052604090205467ffffffffffffffff1615610b60575f9081526008602052604090205467ffffffffffffffff16610b26565b5f8181526008602052604090205468010000000000000000900460ff16156104e15750919050565b5f610b92336102e6565b9050601481165f03610bb957604051632778ec1560e21b815233600482015260240161058b565b90565b600319811615610bfb576040517fec22200e0000000000000000000000000000000000000000000000000000000081526004810182905260240161058b565b600254808203610c09575050565b6002829055604080518281526020810184905233917f4176f910f35c54f8e165cff11f9a6af69579f5a560d6c51444503f096e02c411910160405180910390a25050565b5f600f19821615610c8d576040517f2658ad0a0000000000000000000000000000000000000000000000000000000081526004810183905260240161058b565b5090565b6001600160a01b038216610cdc576040517fb78f2f6a0000000000000000000000000000000000000000000000000000000081526001600160a01b038316600482015260240161058b565b5f610ce6836102e6565b90505f601085165f03610cfb57600754610d18565b335f9081526020819052604090205460801c67ffffffffffffffff165b90505f610d258583610ad9565b9050600486165f03610db757818114610d81578460085f8381526020019081526020015f206001016040517fa621124800000000000000000000000000000000000000000000000000000000815260040161058b9291906115f0565b838317600416151580610d9957508219841660081615155b15610db7576040516306c7bfe960e51b815260040160405180910390fd5b828403610dc657505050505050565b6010831615610de8576040516306c7bfe960e51b815260040160405180910390fd5b6004841615801590610dfb575060018416155b15610e3d576040517fe2ceb2490000000000000000000000000000000000000000000000000000000081526001600160a01b038616600482015260240161058b565b610e48858583610e50565b505050505050565b5f610e5a846102e6565b6001600160a01b0385165f9081526020819052604090205490915060801c67ffffffffffffffff168214610edd57836001600160a01b03167fe89570e9499489e11a352b5bde2dfbd8d9fa7912b34b6e89a894d2ddd7d0d08360085f8581526020019081526020015f20600101604051610ed49190611619565b60405180910390a25b600554608083901b9060401b8415610ef55784610f10565b78010000000000000000000000000000000000000000000000005b6001600160a01b0387165f9081526020819052604090209117919091179055808303610f3c5750505050565b60048181161515908416158015908190610f54575081155b15610f6c5760015f8154610f679061149e565b909155505b818015610f77575080155b8015610f84575060015415155b15610f9c5760015f8154610f979061162b565b909155505b604080518481526020810187905233916001600160a01b038916917f3a7eb4c57d65888f6d17d7cb6d440a968e90eae88d711397eecac465f029c63b910160405180910390a3505050505050565b5f600881610ffb6107f4858061152e565b815260208101919091526040015f209050611016828061152e565b90505f036110395760065f815461102c9061149e565b9182905550600755611065565b6009611045838061152e565b604051611053929190611640565b90815260200160405180910390205f90555b611072602083018361152e565b1590506110a7576110896107f4602084018461152e565b815467ffffffffffffffff191667ffffffffffffffff919091161781555b6110b7606083016040840161146b565b8154901515680100000000000000000268ff0000000000000000199091161781557fc74d500d461685770f0ec5e6c75620c115809c6cd4f297a4ef530955baf87477611103838061152e565b611110602086018661152e565b611120606088016040890161146b565b604051611131959493929190611677565b60405180910390a15050565b5f81810361114e57506007546104e1565b60098383604051611160929190611640565b9081526020016040518091039020549050805f036104e15760065f81546111869061149e565b9190508190556009848460405161119e929190611640565b90815260408051602092819003830190208390555f838152600890925290209091506001016111ce838583611714565b5092915050565b6004546001600160a01b03908116908216036111ee5750565b600454604080516001600160a01b039283168152918316602083015233917f3d10f26bcdf8cef8844c138cdcb85bacd5de9f1af4c71f37ec31f82c5fd5d008910160405180910390a2600480547fffffffffffffffffffffffff0000000000000000000000000000000000000000166001600160a01b0392909216919091179055565b80356001600160a01b0381168114611287575f5ffd5b919050565b5f6020828403121561129c575f5ffd5b6112a582611271565b9392505050565b602081525f82518060208401528060208501604085015e5f604082850101526040601f19601f83011684010191505092915050565b5f602082840312156112f1575f5ffd5b5035919050565b5f5f60408385031215611309575f5ffd5b61131283611271565b946020939093013593505050565b5f60208284031215611330575f5ffd5b813567ffffffffffffffff811115611346575f5ffd5b820161018081850312156112a5575f5ffd5b5f5f83601f840112611368575f5ffd5b50813567ffffffffffffffff81111561137f575f5ffd5b6020830191508360208260051b8501011115611399575f5ffd5b9250929050565b5f5f5f5f604085870312156113b3575f5ffd5b843567ffffffffffffffff8111156113c9575f5ffd5b6113d587828801611358565b909550935050602085013567ffffffffffffffff8111156113f4575f5ffd5b61140087828801611358565b95989497509550505050565b600181811c9082168061142057607f821691505b60208210810361143e57634e487b7160e01b5f52602260045260245ffd5b50919050565b5f60208284031215611454575f5ffd5b813567ffffffffffffffff811681146112a5575f5ffd5b5f6020828403121561147b575f5ffd5b813580151581146112a5575f5ffd5b634e487b7160e01b5f52601160045260245ffd5b5f600182016114af576114af61148a565b5060010190565b5f5f8335601e198436030181126114cb575f5ffd5b83018035915067ffffffffffffffff8211156114e5575f5ffd5b6020019150600581901b3603821315611399575f5ffd5b634e487b7160e01b5f52603260045260245ffd5b5f8235605e19833603018112611524575f5ffd5b9190910192915050565b5f5f8335601e19843603018112611543575f5ffd5b83018035915067ffffffffffffffff82111561155d575f5ffd5b602001915036819003821315611399575f5ffd5b5f815461157d8161140c565b80855260018216801561159757600181146115b3576115e7565b60ff1983166020870152602082151560051b87010193506115e7565b845f5260205f205f5b838110156115de5781546020828a0101526001820191506020810190506115bc565b87016020019450505b50505092915050565b6001600160a01b0383168152604060208201525f6116116040830184611571565b949350505050565b602081525f6112a56020830184611571565b5f816116395761163961148a565b505f190190565b818382375f9101908152919050565b81835281816020850137505f828201602090810191909152601f909101601f19169091010190565b606081525f61168a60608301878961164f565b828103602084015261169d81868861164f565b91505082151560408301529695505050505050565b634e487b7160e01b5f52604160045260245ffd5b601f821115610554578282111561055457805f5260205f20601f840160051c60208510156116f157505f5b90810190601f840160051c035f5b81811015610e48575f838201556001016116ff565b67ffffffffffffffff83111561172c5761172c6116b2565b6117408361173a835461140c565b836116c6565b5f601f841160018114611771575f851561175a5750838201355b5f19600387901b1c1916600186901b178355610a8b565b5f83815260208120601f198716915b828110156117a05786850135825560209485019460019092019101611780565b50868210156117bc575f1960f88860031b161c19848701351681555b505060018560011b018355505050505056",
 }
 
 // Permissions is an auto generated Go binding around an Ethereum contract.
@@ -96,6 +114,41 @@ func (permissions *Permissions) TryPackADMINISTER() ([]byte, error) {
 // Solidity: function ADMINISTER() view returns(uint256)
 func (permissions *Permissions) UnpackADMINISTER(data []byte) (*big.Int, error) {
 	out, err := permissions.abi.Unpack("ADMINISTER", data)
+	if err != nil {
+		return new(big.Int), err
+	}
+	out0 := abi.ConvertType(out[0], new(big.Int)).(*big.Int)
+	return out0, nil
+}
+
+// PackADMINISTEROWN is the Go binding used to pack the parameters required for calling
+// the contract method with ID 0x1f622506.  This method will panic if any
+// invalid/nil inputs are passed.
+//
+// Solidity: function ADMINISTER_OWN() view returns(uint256)
+func (permissions *Permissions) PackADMINISTEROWN() []byte {
+	enc, err := permissions.abi.Pack("ADMINISTER_OWN")
+	if err != nil {
+		panic(err)
+	}
+	return enc
+}
+
+// TryPackADMINISTEROWN is the Go binding used to pack the parameters required for calling
+// the contract method with ID 0x1f622506.  This method will return an error
+// if any inputs are invalid/nil.
+//
+// Solidity: function ADMINISTER_OWN() view returns(uint256)
+func (permissions *Permissions) TryPackADMINISTEROWN() ([]byte, error) {
+	return permissions.abi.Pack("ADMINISTER_OWN")
+}
+
+// UnpackADMINISTEROWN is the Go binding that unpacks the parameters returned
+// from invoking the contract method with ID 0x1f622506.
+//
+// Solidity: function ADMINISTER_OWN() view returns(uint256)
+func (permissions *Permissions) UnpackADMINISTEROWN(data []byte) (*big.Int, error) {
+	out, err := permissions.abi.Unpack("ADMINISTER_OWN", data)
 	if err != nil {
 		return new(big.Int), err
 	}
@@ -314,10 +367,10 @@ func (permissions *Permissions) UnpackAdministrators(data []byte) (*big.Int, err
 }
 
 // PackApplyChange is the Go binding used to pack the parameters required for calling
-// the contract method with ID 0x2eb5cfad.  This method will panic if any
+// the contract method with ID 0xa479fa94.  This method will panic if any
 // invalid/nil inputs are passed.
 //
-// Solidity: function applyChange((uint64,uint64,uint64,address[],bool,uint64,bool,address) change) returns()
+// Solidity: function applyChange((uint64,uint64,uint64,bool,address[],(string,string,bool)[],(address,uint64,string)[],address[],bool,uint64,bool,address) change) returns()
 func (permissions *Permissions) PackApplyChange(change PermissionsChange) []byte {
 	enc, err := permissions.abi.Pack("applyChange", change)
 	if err != nil {
@@ -327,10 +380,10 @@ func (permissions *Permissions) PackApplyChange(change PermissionsChange) []byte
 }
 
 // TryPackApplyChange is the Go binding used to pack the parameters required for calling
-// the contract method with ID 0x2eb5cfad.  This method will return an error
+// the contract method with ID 0xa479fa94.  This method will return an error
 // if any inputs are invalid/nil.
 //
-// Solidity: function applyChange((uint64,uint64,uint64,address[],bool,uint64,bool,address) change) returns()
+// Solidity: function applyChange((uint64,uint64,uint64,bool,address[],(string,string,bool)[],(address,uint64,string)[],address[],bool,uint64,bool,address) change) returns()
 func (permissions *Permissions) TryPackApplyChange(change PermissionsChange) ([]byte, error) {
 	return permissions.abi.Pack("applyChange", change)
 }
@@ -494,6 +547,41 @@ func (permissions *Permissions) UnpackMaySend(data []byte) (bool, error) {
 		return *new(bool), err
 	}
 	out0 := *abi.ConvertType(out[0], new(bool)).(*bool)
+	return out0, nil
+}
+
+// PackOrganisationOf is the Go binding used to pack the parameters required for calling
+// the contract method with ID 0x383bce6a.  This method will panic if any
+// invalid/nil inputs are passed.
+//
+// Solidity: function organisationOf(address account) view returns(string)
+func (permissions *Permissions) PackOrganisationOf(account common.Address) []byte {
+	enc, err := permissions.abi.Pack("organisationOf", account)
+	if err != nil {
+		panic(err)
+	}
+	return enc
+}
+
+// TryPackOrganisationOf is the Go binding used to pack the parameters required for calling
+// the contract method with ID 0x383bce6a.  This method will return an error
+// if any inputs are invalid/nil.
+//
+// Solidity: function organisationOf(address account) view returns(string)
+func (permissions *Permissions) TryPackOrganisationOf(account common.Address) ([]byte, error) {
+	return permissions.abi.Pack("organisationOf", account)
+}
+
+// UnpackOrganisationOf is the Go binding that unpacks the parameters returned
+// from invoking the contract method with ID 0x383bce6a.
+//
+// Solidity: function organisationOf(address account) view returns(string)
+func (permissions *Permissions) UnpackOrganisationOf(data []byte) (string, error) {
+	out, err := permissions.abi.Unpack("organisationOf", data)
+	if err != nil {
+		return *new(string), err
+	}
+	out0 := *abi.ConvertType(out[0], new(string)).(*string)
 	return out0, nil
 }
 
@@ -675,6 +763,97 @@ func (permissions *Permissions) PackSetRestrictions(restrictions *big.Int) []byt
 // Solidity: function setRestrictions(uint256 restrictions_) returns()
 func (permissions *Permissions) TryPackSetRestrictions(restrictions *big.Int) ([]byte, error) {
 	return permissions.abi.Pack("setRestrictions", restrictions)
+}
+
+// PermissionsAccountAssigned represents a AccountAssigned event raised by the Permissions contract.
+type PermissionsAccountAssigned struct {
+	Account      common.Address
+	Organisation string
+	Raw          *types.Log // Blockchain specific contextual infos
+}
+
+const PermissionsAccountAssignedEventName = "AccountAssigned"
+
+// ContractEventName returns the user-defined event name.
+func (PermissionsAccountAssigned) ContractEventName() string {
+	return PermissionsAccountAssignedEventName
+}
+
+// UnpackAccountAssignedEvent is the Go binding that unpacks the event data emitted
+// by contract.
+//
+// Solidity: event AccountAssigned(address indexed account, string organisation)
+func (permissions *Permissions) UnpackAccountAssignedEvent(log *types.Log) (*PermissionsAccountAssigned, error) {
+	event := "AccountAssigned"
+	if len(log.Topics) == 0 {
+		return nil, bind.ErrNoEventSignature
+	}
+	if log.Topics[0] != permissions.abi.Events[event].ID {
+		return nil, bind.ErrEventSignatureMismatch
+	}
+	out := new(PermissionsAccountAssigned)
+	if len(log.Data) > 0 {
+		if err := permissions.abi.UnpackIntoInterface(out, event, log.Data); err != nil {
+			return nil, err
+		}
+	}
+	var indexed abi.Arguments
+	for _, arg := range permissions.abi.Events[event].Inputs {
+		if arg.Indexed {
+			indexed = append(indexed, arg)
+		}
+	}
+	if err := abi.ParseTopics(out, indexed, log.Topics[1:]); err != nil {
+		return nil, err
+	}
+	out.Raw = log
+	return out, nil
+}
+
+// PermissionsAccountsHandedOver represents a AccountsHandedOver event raised by the Permissions contract.
+type PermissionsAccountsHandedOver struct {
+	From    string
+	To      string
+	Revoked bool
+	Raw     *types.Log // Blockchain specific contextual infos
+}
+
+const PermissionsAccountsHandedOverEventName = "AccountsHandedOver"
+
+// ContractEventName returns the user-defined event name.
+func (PermissionsAccountsHandedOver) ContractEventName() string {
+	return PermissionsAccountsHandedOverEventName
+}
+
+// UnpackAccountsHandedOverEvent is the Go binding that unpacks the event data emitted
+// by contract.
+//
+// Solidity: event AccountsHandedOver(string from, string to, bool revoked)
+func (permissions *Permissions) UnpackAccountsHandedOverEvent(log *types.Log) (*PermissionsAccountsHandedOver, error) {
+	event := "AccountsHandedOver"
+	if len(log.Topics) == 0 {
+		return nil, bind.ErrNoEventSignature
+	}
+	if log.Topics[0] != permissions.abi.Events[event].ID {
+		return nil, bind.ErrEventSignatureMismatch
+	}
+	out := new(PermissionsAccountsHandedOver)
+	if len(log.Data) > 0 {
+		if err := permissions.abi.UnpackIntoInterface(out, event, log.Data); err != nil {
+			return nil, err
+		}
+	}
+	var indexed abi.Arguments
+	for _, arg := range permissions.abi.Events[event].Inputs {
+		if arg.Indexed {
+			indexed = append(indexed, arg)
+		}
+	}
+	if err := abi.ParseTopics(out, indexed, log.Topics[1:]); err != nil {
+		return nil, err
+	}
+	out.Raw = log
+	return out, nil
 }
 
 // PermissionsAdministratorsDismissed represents a AdministratorsDismissed event raised by the Permissions contract.
@@ -909,6 +1088,9 @@ func (permissions *Permissions) UnpackError(raw []byte) (any, error) {
 	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsAdministratorMustSend"].ID.Bytes()[:4]) {
 		return permissions.UnpackPermissionsAdministratorMustSendError(raw[4:])
 	}
+	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsForeignAccount"].ID.Bytes()[:4]) {
+		return permissions.UnpackPermissionsForeignAccountError(raw[4:])
+	}
 	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsInvalidAccount"].ID.Bytes()[:4]) {
 		return permissions.UnpackPermissionsInvalidAccountError(raw[4:])
 	}
@@ -926,6 +1108,9 @@ func (permissions *Permissions) UnpackError(raw []byte) (any, error) {
 	}
 	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsLastAdministrator"].ID.Bytes()[:4]) {
 		return permissions.UnpackPermissionsLastAdministratorError(raw[4:])
+	}
+	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsNeedsNetwork"].ID.Bytes()[:4]) {
+		return permissions.UnpackPermissionsNeedsNetworkError(raw[4:])
 	}
 	if bytes.Equal(raw[:4], permissions.abi.Errors["PermissionsUnauthorizedAccount"].ID.Bytes()[:4]) {
 		return permissions.UnpackPermissionsUnauthorizedAccountError(raw[4:])
@@ -952,6 +1137,31 @@ func PermissionsPermissionsAdministratorMustSendErrorID() common.Hash {
 func (permissions *Permissions) UnpackPermissionsAdministratorMustSendError(raw []byte) (*PermissionsPermissionsAdministratorMustSend, error) {
 	out := new(PermissionsPermissionsAdministratorMustSend)
 	if err := permissions.abi.UnpackIntoInterface(out, "PermissionsAdministratorMustSend", raw); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// PermissionsPermissionsForeignAccount represents a PermissionsForeignAccount error raised by the Permissions contract.
+type PermissionsPermissionsForeignAccount struct {
+	Account      common.Address
+	Organisation string
+}
+
+// ErrorID returns the hash of canonical representation of the error's signature.
+//
+// Solidity: error PermissionsForeignAccount(address account, string organisation)
+func PermissionsPermissionsForeignAccountErrorID() common.Hash {
+	return common.HexToHash("0xa6211248ded7de2316a4db72896e3385d488333a3d7e72c926be741e58b5ea49")
+}
+
+// UnpackPermissionsForeignAccountError is the Go binding used to decode the provided
+// error data into the corresponding Go error struct.
+//
+// Solidity: error PermissionsForeignAccount(address account, string organisation)
+func (permissions *Permissions) UnpackPermissionsForeignAccountError(raw []byte) (*PermissionsPermissionsForeignAccount, error) {
+	out := new(PermissionsPermissionsForeignAccount)
+	if err := permissions.abi.UnpackIntoInterface(out, "PermissionsForeignAccount", raw); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -1096,6 +1306,29 @@ func PermissionsPermissionsLastAdministratorErrorID() common.Hash {
 func (permissions *Permissions) UnpackPermissionsLastAdministratorError(raw []byte) (*PermissionsPermissionsLastAdministrator, error) {
 	out := new(PermissionsPermissionsLastAdministrator)
 	if err := permissions.abi.UnpackIntoInterface(out, "PermissionsLastAdministrator", raw); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// PermissionsPermissionsNeedsNetwork represents a PermissionsNeedsNetwork error raised by the Permissions contract.
+type PermissionsPermissionsNeedsNetwork struct {
+}
+
+// ErrorID returns the hash of canonical representation of the error's signature.
+//
+// Solidity: error PermissionsNeedsNetwork()
+func PermissionsPermissionsNeedsNetworkErrorID() common.Hash {
+	return common.HexToHash("0xd8f7fd20f3c86b6aa3b2fdcdd03b0f742a9000c94308309e9f87bb4b7e6582d4")
+}
+
+// UnpackPermissionsNeedsNetworkError is the Go binding used to decode the provided
+// error data into the corresponding Go error struct.
+//
+// Solidity: error PermissionsNeedsNetwork()
+func (permissions *Permissions) UnpackPermissionsNeedsNetworkError(raw []byte) (*PermissionsPermissionsNeedsNetwork, error) {
+	out := new(PermissionsPermissionsNeedsNetwork)
+	if err := permissions.abi.UnpackIntoInterface(out, "PermissionsNeedsNetwork", raw); err != nil {
 		return nil, err
 	}
 	return out, nil

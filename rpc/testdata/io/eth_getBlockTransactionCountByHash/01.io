@@ -1,2 +1,2 @@
->> {"id":1,"jsonrpc":"2.0","method":"eth_getBlockTransactionCountByHash","params":["0x534eeb4b3896692bd269b5655677312d6cd9ef066c01e415fdd828d871a72a63"]}
+>> {"id":1,"jsonrpc":"2.0","method":"eth_getBlockTransactionCountByHash","params":["0x7ea444f583a026a06fc35ebcbdd7389855a7917cdeed56306e451c16579c5224"]}
 << {"jsonrpc":"2.0","id":1,"result":"0x6"}
