@@ -2,19 +2,27 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"math/big"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
+	"ledgerd/node/home"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -139,4 +147,126 @@ func TestOverrulePermissions(t *testing.T) {
 
 	require.Zero(t, p.signal(os.Interrupt))
 	must(t, "verify", "--home", home)
+}
+
+// chainFounders makes the homes of org0, org1, … with their cards, and returns the genesis of the cards.
+func chainFounders(t *testing.T, n int) (homes, accounts []string, g *genesis.Genesis) {
+	file, port := filepath.Join(t.TempDir(), "genesis.json"), testenv.FreePorts(t, 3*n)
+	found := []string{"genesis", "--out", file}
+	for i := range n {
+		homes = append(homes, t.TempDir())
+		card := must(t, "card", "--home", homes[i], fmt.Sprint("--name=org", i), "--host=127.0.0.1", fmt.Sprint("--port=", port+3*i))
+		accounts = append(accounts, regexp.MustCompile(`account=(0x\w+)`).FindStringSubmatch(card)[1])
+		found = append(found, filepath.Join(homes[i], home.MemberCard))
+	}
+	must(t, found...)
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	g, err = genesis.Parse(text)
+	require.NoError(t, err)
+	return homes, accounts, g
+}
+
+// initChain runs init with a genesis and its fingerprint.
+func initChain(t *testing.T, dir string, g *genesis.Genesis) (output string, ok bool) {
+	written, err := g.File()
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "genesis.json")
+	require.NoError(t, os.WriteFile(file, written.Text, 0o600))
+	stdout, stderr, code := command(t, "init", "--home", dir, "--genesis", file, "--fingerprint", written.ID.String())
+	return stdout + stderr, code == 0
+}
+
+// startChain starts a node in each home, and returns the flags that reach the last one.
+func startChain(t *testing.T, homes []string, g *genesis.Genesis) []string {
+	var starting sync.WaitGroup
+	port := testenv.FreePorts(t, len(homes))
+	for i, dir := range homes {
+		output, ok := initChain(t, dir, g)
+		require.True(t, ok, output)
+		starting.Go(func() {
+			cmd := exec.Command(os.Args[0], "start", "--home", dir)
+			cmd.Env = append(os.Environ(), fmt.Sprint("LEDGERD_RPC_LISTEN=127.0.0.1:", port+i), "LEDGERD_METRICS_LISTEN=127.0.0.1:0")
+			_, err := process.Spawn(t, nil, cmd, testenv.Timeout)
+			assert.NoError(t, err)
+		})
+	}
+	starting.Wait()
+	return []string{"--home", homes[len(homes)-1], "--rpc", fmt.Sprint("https://127.0.0.1:", port+len(homes)-1)}
+}
+
+// Cases A2 and A3, on a network from cards.
+func TestNoAccountTakesTheChain(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	homes, accounts, g := chainFounders(t, 3)
+	node, user := startChain(t, homes, g), common.Address{1}.Hex()
+	as := func(i int, line string) string {
+		stdout, stderr, _ := command(t, slices.Concat(strings.Fields("permissions "+line), node, []string{"--key", filepath.Join(homes[i], home.AccountKey)})...)
+		return stdout + stderr
+	}
+	reconfigure := func(line, want string) {
+		must(t, slices.Concat(strings.Fields("log reconfigure "+line), node, []string{"--key", filepath.Join(homes[1], home.AdminKey), "--key", filepath.Join(homes[2], home.AdminKey)})...)
+		testenv.Eventually(t, want, func() bool {
+			return strings.Contains(must(t, append([]string{"permissions", "show"}, node...)...), want)
+		})
+	}
+	require.Contains(t, must(t, append([]string{"permissions", "show"}, node...)...), accounts[1]+"  send, deploy, administer (only its organisation's accounts); belongs to org1")
+	require.Contains(t, as(0, "revoke "+accounts[1]+" send deploy administer"), "belongs to org1, and an organisation changes only its own")
+	require.Contains(t, as(0, "judge "+contracts.RegistryAddress.Hex()), "--chain-judge")
+	require.Contains(t, as(1, "grant "+user+" send"), "send; belongs to org1")
+	reconfigure("--chain-rights "+user+"=send,deploy@org0 --chain-rights unowned=none", user+"  send, deploy; belongs to org0")
+	reconfigure("--remove-organisation org0 --heir org2", user+"  none; belongs to org2")
+	require.Contains(t, as(0, "grant "+user+" send"), "not permitted to send")
+	require.Contains(t, as(2, "grant "+user+" send"), "send; belongs to org2")
+}
+
+// The maker of a genesis edits it, and hands out the fingerprint of the result.
+func TestGenesisHidesNoAdministrator(t *testing.T) {
+	maker := []common.Address{{1}}
+	for want, edit := range map[string]func(*genesis.Genesis){
+		"must name no accounts": func(g *genesis.Genesis) { g.Ledger.Permissions.Administrators = maker },
+		"and no judge":          func(g *genesis.Genesis) { g.Ledger.Permissions.Judge = maker[0] },
+		"the contract differs": func(g *genesis.Genesis) {
+			g.Ledger.Permissions = nil
+			g.Alloc[contracts.PermissionsAddress].Storage[contracts.PermissionsSlot(maker[0])] = common.Hash{31: 7}
+		},
+		"warning: no account administers for org0, org1": func(g *genesis.Genesis) {
+			g.Ledger.Permissions.Administrators, g.Network.Organisations[0].Accounts, g.Network.Organisations[1].Accounts = maker, nil, nil
+			g.Complete()
+		},
+	} {
+		homes, _, g := chainFounders(t, 2)
+		edit(g)
+		output, ok := initChain(t, homes[0], g)
+		require.Contains(t, output, want)
+		require.Equal(t, strings.HasPrefix(want, "warning"), ok)
+	}
+}
+
+// The upgrade of a network of 1.0 lists a card's account only if the genesis has made it an administrator.
+func TestUpgradeTakesTheAdministratorsOfTheGenesis(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	homes, accounts, g := chainFounders(t, 2)
+	g.Network.Organisations, g.Network.Rules[genesis.AppLedger], g.Network.Rules["access"] = nil, genesis.OldestRules, 3
+	g.Ledger = genesis.Ledger{Permissions: &genesis.Permissions{Administrators: []common.Address{common.HexToAddress(accounts[0])}}}
+	g.Complete()
+	node := startChain(t, homes, g)
+	require.Contains(t, must(t, append([]string{"permissions", "show"}, node...)...), accounts[0]+"  send, administer")
+	text := must(t, append([]string{"log", "reconfigure", "--upgrade", "--organisation", "org0=org0", "--dry-run"}, node...)...)
+	require.Contains(t, text, accounts[0])
+	require.NotContains(t, text, accounts[1])
+	require.Contains(t, text, "no account administers for org1")
+}
+
+// Founders may edit their genesis, and pass it to `genesis --from`.
+func TestGenesisFromItself(t *testing.T) {
+	homes, _, g := chainFounders(t, 2)
+	g.GasLimit++
+	written, err := g.File()
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "edited.json")
+	require.NoError(t, os.WriteFile(file, written.Text, 0o600))
+	require.Contains(t, must(t, "genesis", "--from", file, "--out", file+".out", filepath.Join(homes[0], home.MemberCard), filepath.Join(homes[1], home.MemberCard)), written.ID.String())
 }

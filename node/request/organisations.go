@@ -132,7 +132,7 @@ func (o Organisations) apply(catalog specs.Catalog, segments []consensus.Segment
 	if err := o.distribute(segments, last, next); err != nil {
 		return err
 	}
-	chain := slices.ContainsFunc(catalog.Apps, func(k apps.Kind) bool { return k.Essential && next.Runs(k.Name) })
+	chain := hasChain(catalog, *next)
 	for _, a := range o.Add {
 		joins := specs.EnsureOrganisation(all, a.Organisation)
 		if chain && a.Account != "" {

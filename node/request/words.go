@@ -120,6 +120,7 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 		lines = append(lines, Line{"engine", engineWords(last) + " -> " + engineWords(next)})
 	}
 	lines = append(lines, compareOrganisations(last, next)...)
+	lines = append(lines, compareChain(catalog, last, next)...)
 	lines = append(lines, compareParams(last.Params, next.Params)...)
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
 	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)

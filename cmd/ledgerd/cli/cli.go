@@ -68,6 +68,8 @@ type Chain interface {
 	Account(keyFile string) (string, error)
 	// Found returns the genesis file of a chain that only the founders' accounts may use.
 	Found(chainID uint64, founders card.Founders) ([]byte, error)
+	// Administrators returns the accounts that a genesis file lets administer the whole chain, spelled as in cards.
+	Administrators(genesis []byte) ([]string, error)
 	// Testnet is a launch.Chain.
 	Testnet(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 	// Validate returns the problems of a whole genesis file.

@@ -152,6 +152,7 @@ func (c Console) describeGenesis(g *network.Genesis, chainID *big.Int) (lines []
 	add("applications", "%s", strings.Join(slices.Sorted(maps.Keys(g.Applications)), ", "))
 	if chainID != nil {
 		add("chain id", "%v", chainID)
+		lines = append(lines, request.WithoutAccounts(g.Spec())...)
 	}
 	return lines
 }

@@ -20,6 +20,7 @@ import (
 	"ledgerd/node/authority"
 	"ledgerd/node/card"
 	"ledgerd/node/home"
+	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
 
@@ -173,6 +174,11 @@ func (c Console) runInit(cmd *cobra.Command, f initFlags) error {
 	if err != nil {
 		return err
 	}
+	if chain.ChainID != nil && f.genesis != "" {
+		for _, line := range request.WithoutAccounts(g.Spec()) {
+			chain.Notes = append(chain.Notes, line.String())
+		}
+	}
 	return c.Print(f.json, map[string]any{
 		"home": string(h), "chainId": chain.ChainID, "engine": g.Engine, "networkId": g.ID, "notes": append([]string{}, chain.Notes...),
 	}, func(w io.Writer) {
@@ -221,7 +227,8 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 		return nil, chain, Usagef(`%s: "quorums" differs from what the engine's parameters and the members give; remove it, and set the parameters`, f.genesis)
 	}
 	if f.founders != nil {
-		if text, err = f.founders.Apply(&section, text, f.chain && f.genesis == ""); err != nil {
+		shared := len(section.Organisations) > 1 && len(section.Organisations[0].Accounts) > 0 // --from has an edited genesis of these cards
+		if text, err = f.founders.Apply(&section, text, f.chain && (f.genesis == "" || shared)); err != nil {
 			return nil, chain, err
 		}
 		if section.Threshold = f.threshold; !cmd.Flags().Changed("threshold") {

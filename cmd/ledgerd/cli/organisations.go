@@ -118,19 +118,27 @@ func (f organisationFlags) change(catalog specs.Catalog) (request.Organisations,
 	return o, err
 }
 
-// foundersAccounts returns request.Organisations.Founders from the genesis of --home.
+// foundersAccounts returns request.Organisations.Founders from the genesis of --home. It omits an account that
+// the genesis has not made an administrator of the chain, as with `genesis --from`.
 func (f *reconfigureFlags) foundersAccounts() (map[string]string, error) {
 	if !f.upgrade || f.home == "" {
 		return nil, nil
 	}
-	opts, err := f.cmd.Context().Value(consoleKey{}).(Console).LoadHome(home.Home(f.home))
+	console := f.cmd.Context().Value(consoleKey{}).(Console)
+	opts, err := console.LoadHome(home.Home(f.home))
 	if err != nil {
 		return nil, err
 	}
 	founders, err := card.OfGenesis(f.catalog, opts.Genesis)
+	if err != nil || console.chain() == nil {
+		return nil, err
+	}
+	administrators, err := console.chain().Administrators(opts.Genesis.Text)
 	accounts := make(map[string]string)
 	for _, c := range founders {
-		accounts[c.Name] = c.Account
+		if slices.Contains(administrators, c.Account) {
+			accounts[c.Name] = c.Account
+		}
 	}
 	return accounts, err
 }
