@@ -241,6 +241,16 @@ groups:
           action: >-
             The node's log names the database, the topic, the row and the reason (docs/postgres.md, "The outbox").
 
+      - alert: LedgerdHistoryFailed
+        expr: ledgerd_ledger_history_failed > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot execute the chain's old blocks again, so it lacks their states."
+          action: >-
+            Read the node's messages, which name the block or the missing file. If a block gives another state root, run
+            `ledgerd verify` on another node. The node tries again at its next start.
+
       - alert: LedgerdCertificateExpiring
         expr: ledgerd_port_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 15m
@@ -248,7 +258,8 @@ groups:
         annotations:
           summary: "The certificate of the port {{ $labels.port }} on {{ $labels.instance }} has less than 14 days left."
           action: >-
-            Replace the files of the port's settings cert and key. The node uses them without a restart.
+            Run `ledgerd authority install`, or replace the files of the port's settings cert and key.
+            The node uses them without a restart.
 
       # A rolling upgrade mixes versions for a while.
       - alert: LedgerdMixedVersions

@@ -238,6 +238,15 @@ tests:
       - {expr: *firing, eval_time: 4m, exp_samples: []}
       - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdOutboxBlocked", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdHistoryFailed"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_ledger_history_failed{job="ledgerd", instance="a"}', values: 1x10}
+      - {series: 'ledgerd_ledger_history_failed{job="ledgerd", instance="b"}', values: 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdHistoryFailed", job="ledgerd", instance="a"}', value: 1}]}
+
   - name: "LedgerdCertificateExpiring: 13 days against 15"
     interval: 1m
     input_series:
