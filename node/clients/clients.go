@@ -151,7 +151,10 @@ func (m *machine) Apply(c apps.Command) any {
 	if c.Rules >= organisedRules && json.Unmarshal([]byte(params[ownershipParam]), &owners) == nil {
 		m.epoch = owners.follow(m.table, m.epoch) // not charged: the administrators have caused it
 	}
-	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Members[c.Author], Allowed: access.NodeRights(params, c.Author)})
+	if err := owners.checkAnonymous(change.Name, c.Author); err != nil {
+		return err
+	}
+	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Nodes[c.Author], Allowed: access.NodeRights(params, c.Author)})
 	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
 		return err
 	}

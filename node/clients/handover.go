@@ -2,8 +2,10 @@ package clients
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
@@ -35,7 +37,7 @@ type handover struct {
 // parameter ownershipParam, because package memstate stores the parameters with each command: a node
 // that restores a snapshot does not know the segments yet.
 type ownership struct {
-	Members   map[string]string `json:"members"` // the organisation of each
+	Nodes     map[string]string `json:"nodes"` // the organisation of each member and observer; may be ""
 	Handovers []handover        `json:"handovers"`
 }
 
@@ -43,7 +45,7 @@ const ownershipParam = "organisations"
 
 // addTo returns params with ownershipParam, unless the network has no organisations.
 func (o ownership) addTo(params map[string]string) map[string]string {
-	if o.Members == nil {
+	if o.Nodes == nil {
 		return params
 	}
 	text, _ := json.Marshal(o) // all fields can be encoded
@@ -66,10 +68,10 @@ func ownershipAt(segments []consensus.Segment, epoch consensus.Epoch) (o ownersh
 		if len(h.First)+len(h.Moves)+len(h.Leaves)+len(h.Heirs)+len(h.Homes)+len(h.Clients) > 0 {
 			o.Handovers = append(o.Handovers, h)
 		}
-		o.Members, last = make(map[string]string), seg.Spec
+		o.Nodes, last = make(map[string]string), seg.Spec
 	}
-	for _, m := range last.Members {
-		o.Members[m.Name] = last.OrganisationOf(m.Name)
+	for _, m := range slices.Concat(last.Members, last.Observers) {
+		o.Nodes[m.Name] = last.OrganisationOf(m.Name)
 	}
 	return o
 }
@@ -128,7 +130,20 @@ func (o ownership) follow(table access.Table, after consensus.Epoch) consensus.E
 		}
 		after = h.Epoch
 	}
+	for node, owner := range o.Nodes {
+		if name := access.AnonymousAt(node); owner != "" && table[name].Organisation != owner {
+			delete(table, name) // from before the node had this owner
+		}
+	}
 	return after
+}
+
+// checkAnonymous refuses a change to the anonymous client of another organisation's node.
+func (o ownership) checkAnonymous(name, member string) error {
+	if node, anonymous := strings.CutPrefix(name, access.AnonymousAt("")); anonymous && o.Nodes[node] != "" && o.Nodes[node] != o.Nodes[member] {
+		return fmt.Errorf("%w: the node %s belongs to the organisation %s", access.ErrDenied, node, o.Nodes[node])
+	}
+	return nil
 }
 
 // apply returns a record after the handover.

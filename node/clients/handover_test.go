@@ -64,6 +64,9 @@ func (h *history) change(member, op, name, want string) {
 	last := h.segments[len(h.segments)-1]
 	b := apps.Batch{Entries: []consensus.Entry{{LSN: h.app.Applied() + 1, Epoch: last.Epoch}}, Rules: last.Spec.Rules[access.App]}
 	payload := fmt.Appendf(nil, `{"op":%q,"name":%q,"rights":"kv:read","credentials":[{"certificate":%q}]}`, op, name, member)
+	if strings.HasPrefix(name, access.Anonymous) {
+		payload = fmt.Appendf(nil, `{"op":%q,"name":%q,"rights":"kv:read"}`, op, name)
+	}
 	b.Commands = []apps.Command{{Entry: &b.Entries[0], Rules: b.Rules, Author: member, Payload: payload}}
 	b.SetMeters(apps.NoQuota)
 	results, err := h.app.Apply(h.t.Context(), b)
@@ -154,4 +157,15 @@ func TestFirstClientOverrulesASquatter(t *testing.T) {
 	h.change("e", "revoke", "e-admin", accepted)
 	h.next("a: a", "e: e e2")
 	h.is("e-admin", "e/e")
+}
+
+func TestOnlyItsOwnerOpensAnObserver(t *testing.T) {
+	h := newHistory(t, "a: a", "b: b")
+	h.change("a", "add", "anonymous@branch", accepted)
+	s := h.next("a: a", "b: b branch")
+	s.Members, s.Observers = s.Members[:2], s.Members[2:]
+	h.is("anonymous@branch", "/")
+	h.change("a", "add", "anonymous@branch", "belongs to the organisation b")
+	h.change("b", "add", "anonymous@branch", accepted)
+	h.is("anonymous@branch", "b/b")
 }
