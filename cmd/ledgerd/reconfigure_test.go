@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -248,6 +249,7 @@ func TestReconfigureCommand(t *testing.T) {
 				if stderr != "" {
 					stdout += "stderr: " + stderr
 				}
+				stdout = regexp.MustCompile(`SIGNATURE --rpc \S+`).ReplaceAllString(stdout, "SIGNATURE --rpc URL")
 				return strings.ReplaceAll(stdout, dir, "$DIR") + fmt.Sprintf("exit %d\n", code)
 			}
 			t.Fatalf("unknown directive %q", d.Cmd)

@@ -33,6 +33,9 @@ const (
 	maxBytes    = 512 << 10 // of the encoded requests
 )
 
+// maxWait bounds how long a copied signature stays good.
+const maxWait = 366 * 24 * time.Hour
+
 // Log has the methods of *virtual.Log that a List uses.
 type Log interface {
 	Segments() []consensus.Segment
@@ -216,6 +219,8 @@ func (l *List) merge(t Tally) (e entry, changed bool, err error) {
 	}
 	if len(e.Signatures) == 0 {
 		return e, false, refusal("a new request needs the signature of an administrator")
+	} else if e.Expires > uint64(time.Now().Add(maxWait).UnixMilli()) {
+		return e, false, refusal("a waiting request must expire within a year; use a shorter --expires, or files")
 	} else if err := l.log.Check(e.Request); err != nil || i >= 0 && e.summary() == all[i].summary() {
 		return e, false, err
 	}

@@ -182,6 +182,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 			"is forged":           {Request: q.Encode(), Signatures: signed(0, n.request()).Signatures},
 			"another request":     {Request: q.Encode(), Signatures: signed(0, q).Signatures, Declines: signed(0, q).Signatures},
 			"expired at":          edited(func(q *consensus.Request) { q.Expires = 1 }),
+			"within a year":       edited(func(q *consensus.Request) { q.Expires = 1<<64 - 1 }),
 			"must expire":         edited(func(q *consensus.Request) { q.Expires = 0 }),
 			"asks for epoch":      edited(func(q *consensus.Request) { q.Epoch = 1 << 63 }),
 			"is for network":      edited(func(q *consensus.Request) { q.NetworkID[0]++ }),

@@ -150,7 +150,38 @@ func (o Organisations) apply(catalog specs.Catalog, segments []consensus.Segment
 		}
 		specs.EnsureOrganisation(all, name).Accounts = o.Accounts[name]
 	}
-	return o.bequeath(segments, next)
+	if err := o.bequeath(segments, next); err != nil {
+		return err
+	}
+	for _, param := range staleAllowances(segments, *next) {
+		set, _ := consensus.DecodeParams(next.Apps[access.App]) // Change.applications has encoded them
+		next.Apps[access.App] = consensus.EncodeParams(with(set, param, ""))
+	}
+	return nil
+}
+
+// staleAllowances returns the parameters access.allow.NODE that next does not set, although the node's
+// organisation leaves, or another organisation's node takes the name.
+func staleAllowances(segments []consensus.Segment, next consensus.Spec) (stale []string) {
+	set, _ := consensus.DecodeParams(next.Apps[access.App]) // invalid ones set nothing
+	params := consensus.Params(segments, access.App, segments[len(segments)-1].Epoch)
+	for _, param := range slices.Sorted(maps.Keys(params)) {
+		name, own := strings.CutPrefix(param, access.AllowParam+".")
+		if _, given := set[param]; given || !own || params[param] == "" || !next.Runs(access.App) {
+			continue
+		}
+		is, stays := consensus.Spec{Members: next.All()}.MemberByName(name)
+		for _, seg := range slices.Backward(segments) {
+			if was, known := (consensus.Spec{Members: seg.Spec.All()}).MemberByName(name); known {
+				owner := seg.Spec.OrganisationOf(name)
+				if !is.NodeKey.Equal(was.NodeKey) && (next.HeirOf(owner) != "" || stays && next.OrganisationOf(name) != owner) {
+					stale = append(stale, param)
+				}
+				break
+			}
+		}
+	}
+	return stale
 }
 
 func with(m map[string]string, key, value string) map[string]string {
@@ -210,6 +241,9 @@ func (o Organisations) distribute(segments []consensus.Segment, last consensus.S
 	}
 	for i, m := range next.All() {
 		owner := cmp.Or(assigned[m.Name], o.ownerOf(segments, last, m))
+		if claim := o.Claims[m.Name]; claim != "" && claim != owner && assigned[m.Name] == "" {
+			return fmt.Errorf("the card of %v names the organisation %s, but that node belongs to %s; say which is right with --organisation", m, claim, owner)
+		}
 		if _, known := last.Find(m.NodeKey); !known || i < len(next.Members) {
 			owner = cmp.Or(owner, sole)
 		}

@@ -7,8 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/clients"
+	"ledgerd/node/specs"
 )
 
 // A consortium begins as a network of 1.0 with bank-a to bank-d, of whom three must sign.
@@ -109,4 +112,45 @@ func TestOrganisationJoins(t *testing.T) {
 	c.apply(Change{Remove: []string{"e2"}})
 	c.apply(Change{Add: []network.Member{{Name: "e2"}, voter("f", 7)}})
 	require.Contains(t, c.owners(), "e[e1 e2] [e1 e2]f[f] []")
+}
+
+// A hostile proposer can make any spec, so the words must show what a removal leaves out.
+func TestIncompleteRemovalIsNamed(t *testing.T) {
+	c := newConsortium(t, "comet")
+	c.apply(Change{Upgrade: true})
+	c.apply(Change{Replace: []network.Member{voter("bank-a", 11)}})
+	last, segments := c.Spec, c.segments
+	require.NotContains(t, c.apply(Change{Organisations: Organisations{Remove: []string{"bank-a"}, Heir: "bank-b"}}), "warning")
+	require.Empty(t, Leftovers(segments, c.Spec))
+
+	next := c.Spec
+	next.Admins, next.AdminNames, next.Banned = last.Admins, last.AdminNames, nil
+	require.Regexp(t, "warning: bank-a leaves, but its key stays, as the administrator bank-a.*warning: bank-a leaves, but its node bank-a is not banned", Compare(catalog, last, next))
+	require.Regexp(t, fmt.Sprintf("node key %x, which this request does not ban", []byte(public(1))), Leftovers(segments, next))
+
+	const unowned = "warning: the node audit belongs to no organisation"
+	require.Contains(t, c.apply(Change{AddObservers: []network.Member{peerAt("audit", 13, "g:1")}}), unowned)
+	require.NotContains(t, c.apply(Change{Threshold: 2}), unowned)
+	require.Contains(t, c.apply(Change{Organisations: Organisations{Remove: []string{"bank-c"}, Heir: "bank-b"}}), unowned)
+	c.refuses(Organisations{Claims: map[string]string{"bank-b": "evil"}}, "belongs to bank-b")
+}
+
+func TestAllowanceDoesNotChangeHands(t *testing.T) {
+	withAccess := specs.Catalog{Engines: catalog.Engines, Apps: append([]apps.Kind{clients.Kind()}, catalog.Apps...)}
+	segments := newConsortium(t, "comet").segments
+	for _, step := range []struct {
+		change Change
+		want   string
+	}{
+		{Change{Upgrade: true, Apps: []string{"+access"}, AppParams: map[string]map[string]string{"access": {"allow.bank-c": "none", "allow.bank-d": "none"}}}, "none none"},
+		{Change{Remove: []string{"bank-d"}, Replace: []network.Member{voter("bank-c", 8)}}, "none none"},
+		{Change{Organisations: Organisations{Remove: []string{"bank-c"}, Heir: "bank-b"}}, " none"},
+		{Change{Add: []network.Member{voter("bank-d", 9)}, Organisations: Organisations{Claims: map[string]string{"bank-d": "bank-b"}}}, " "},
+	} {
+		next, err := step.change.Apply(withAccess, segments)
+		require.NoError(t, err)
+		segments = append(segments, consensus.Segment{Epoch: consensus.Epoch(len(segments) + 1), Spec: next})
+		params := consensus.Params(segments, "access", 9)
+		require.Equal(t, step.want, params["allow.bank-c"]+" "+params["allow.bank-d"])
+	}
 }

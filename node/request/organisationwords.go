@@ -2,7 +2,9 @@ package request
 
 import (
 	"cmp"
+	"crypto/ed25519"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,18 +25,93 @@ func DescribeOrganisations(s consensus.Spec) (lines []Line) {
 	return append(lines, dominance(s)...)
 }
 
-// dominance warns of the organisations that reach the threshold without the others.
-func dominance(s consensus.Spec) []Line {
-	var names []string
-	for _, o := range s.Organisations {
-		if len(s.Organisations) > 1 && s.Threshold > 0 && len(o.Admins) >= s.Threshold {
-			names = append(names, o.Name)
-		}
-	}
-	if names == nil {
+// dominance warns of the organisations that reach the threshold without the others, and of those with
+// several members that the engine could not tolerate together.
+func dominance(s consensus.Spec) (lines []Line) {
+	if len(s.Organisations) < 2 {
 		return nil
 	}
-	return []Line{{apps.Warning, fmt.Sprintf("with the threshold %d, %s can change the network alone", s.Threshold, strings.Join(names, " or "))}}
+	var names []string
+	for _, o := range s.Organisations {
+		if s.Threshold > 0 && len(o.Admins) >= s.Threshold {
+			names = append(names, o.Name)
+		}
+		if n := len(specs.MembersOf(s, o.Name)); s.Faults == consensus.ByzantineFaults && n > 1 && 3*n >= len(s.Members) {
+			lines = append(lines, Line{apps.Warning, fmt.Sprintf("%s has %d of the %d members, so the network does not survive it if %[1]s lies", o.Name, n, len(s.Members))})
+		}
+	}
+	if names != nil {
+		lines = append(lines, Line{apps.Warning, fmt.Sprintf("with the threshold %d, %s can change the network alone", s.Threshold, strings.Join(names, " or "))})
+	}
+	return lines
+}
+
+// A keyHolder is a node or an administrator of a spec.
+type keyHolder struct {
+	name, owner string
+	key         ed25519.PublicKey
+}
+
+func keyHolders(s consensus.Spec) (all []keyHolder) {
+	for _, m := range s.All() {
+		all = append(all, keyHolder{"the node " + m.String(), s.OrganisationOf(m.Name), m.NodeKey})
+	}
+	for _, key := range s.Admins {
+		all = append(all, keyHolder{"the administrator " + Administrator(s, key), s.OrganisationOfAdmin(s.AdminName(key)), key})
+	}
+	return all
+}
+
+// looseKeys warns of the keys that would outlast their organisation. A proposer need not have used
+// Change.Apply, so nothing that it does for a removal is taken for granted.
+func looseKeys(last, next consensus.Spec) (lines []Line) {
+	warn := func(format string, args ...any) {
+		lines = append(lines, Line{apps.Warning, fmt.Sprintf(format, args...)})
+	}
+	before := keyHolders(last)
+	departure := slices.ContainsFunc(next.Organisations, func(o consensus.Organisation) bool { return len(o.Inherits) > 0 })
+	for _, is := range keyHolders(next) {
+		known := false // as one without an organisation among several
+		for _, was := range before {
+			if was.key.Equal(is.key) && next.HeirOf(was.owner) != "" {
+				warn("%s leaves, but its key stays, as %s", was.owner, is.name)
+			}
+			known = known || was.key.Equal(is.key) && was.owner == "" && len(last.Organisations) > 1
+		}
+		if is.owner == "" && (departure || !known && len(next.Organisations) > 1) {
+			warn("%s belongs to no organisation, so it stays when its holder leaves; --organisation gives it to one", is.name)
+		}
+	}
+	for _, m := range last.All() {
+		if owner := last.OrganisationOf(m.Name); next.HeirOf(owner) != "" && mayReadOn(next, m.NodeKey) {
+			warn("%s leaves, but its node %v is not banned, and may go on reading", owner, m)
+		}
+	}
+	return lines
+}
+
+// mayReadOn reports whether a spec neither names nor bans a former node.
+func mayReadOn(s consensus.Spec, node ed25519.PublicKey) bool {
+	_, stays := s.Find(node)
+	return !stays && !slices.ContainsFunc(s.Banned, func(key ed25519.PublicKey) bool { return key.Equal(node) })
+}
+
+// Leftovers warns of what the segments before a request leave to a leaver or give to a newcomer, and the
+// request does not clear: the keys of former machines, and allowances. The signed bytes do not prove it.
+func Leftovers(segments []consensus.Segment, next consensus.Spec) (lines []Line) {
+	for _, o := range next.Organisations {
+		for _, leaver := range o.Inherits {
+			for _, text := range (Organisations{}).keysOf(segments, leaver) {
+				if key, _ := hex.DecodeString(text); mayReadOn(next, key) {
+					lines = append(lines, Line{apps.Warning, fmt.Sprintf("the node says that %s has had the node key %s, which this request does not ban", leaver, text)})
+				}
+			}
+		}
+	}
+	for _, param := range staleAllowances(segments, next) {
+		lines = append(lines, Line{apps.Warning, "the node says that " + access.App + "." + plain(param) + " stays set, though its node leaves or changes hands"})
+	}
+	return lines
 }
 
 // holdings lists what o has and other lacks: "the nodes a, b; the administrator a". It may be "".
@@ -96,6 +173,7 @@ func compareOrganisations(last, next consensus.Spec) (lines []Line) {
 		}
 		lines = append(lines, leftBehind(last, next, o)...)
 	}
+	lines = append(lines, looseKeys(last, next)...)
 	if !slices.Equal(dominance(last), dominance(next)) {
 		lines = append(lines, dominance(next)...)
 	}

@@ -21,6 +21,9 @@ type Line struct{ About, Text string }
 // String returns the line in the form of the JSON output.
 func (l Line) String() string { return strings.TrimSuffix(l.About+": "+l.Text, " ") }
 
+// MarshalText implements encoding.TextMarshaler.
+func (l Line) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
+
 // Describe lists the changes of a request, and then the complete next spec.
 func Describe(catalog specs.Catalog, q Asked) []Line {
 	return slices.Concat(Summarise(catalog, q), []Line{{"afterwards", ""}}, describe(catalog, q.Spec))
@@ -43,7 +46,7 @@ func head(q consensus.Request) []Line {
 // Expiry says when a request expires.
 func Expiry(q consensus.Request) string {
 	var limits []string
-	if q.Expires != 0 {
+	if q.Expires != 0 && q.Expires < 1<<48 { // a later one is no date
 		limits = append(limits, "at "+timeOf(q.Expires)+" by the log's clock")
 	}
 	if q.NotAfter != 0 {

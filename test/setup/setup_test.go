@@ -45,6 +45,10 @@ func TestFourOrganisations(t *testing.T) {
 		}
 	}
 
+	w.run("b$ ledgerd clients add late-admin kv:read --home node", "d$ ledgerd card --home late --name late --host 10.0.0.9 > late.card")
+	w.run("d$ ledgerd log reconfigure --home node --add-organisation late.card --accounts late=0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed --propose --key node/admin.key")
+	w.until("c$ ledgerd requests list --home node", "warning .* client late-admin belongs to bank-b.*\nwarning .*BeAed belongs to bank-b")
+
 	served := func() *x509.Certificate {
 		conn, err := w.dial(t.Context(), "10.0.0.3:8545", &tls.Config{RootCAs: roots})
 		require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -60,7 +61,7 @@ func (c Console) authorityIssue() *cobra.Command {
 		Use:   "issue CARD...",
 		Short: "Issue or renew the certificates of nodes from their cards",
 		Long: `Writes NAME.pem for the node of each CARD. The file has no secret. A card's author chooses its host, so check in the
-output that the host is really that organisation's, before you send the file.`,
+output that the host really belongs to the card's sender, before you send the file.`,
 		Example: "  ledgerd authority issue bank-a.card bank-b.card --valid 2160h",
 		Args:    cobra.MinimumNArgs(1),
 	}
@@ -69,6 +70,7 @@ output that the host is really that organisation's, before you send the file.`,
 		if *valid <= 0 {
 			return nil, Usagef("--valid %v: want a positive time", *valid)
 		}
+		var cards []card.Card
 		for _, file := range files {
 			given, err := card.Read(c.Program.Catalog(), file)
 			if err != nil {
@@ -76,6 +78,14 @@ output that the host is really that organisation's, before you send the file.`,
 			} else if given.TLS == nil {
 				return nil, Usagef("%s has no key for TLS; add the authority's certificate to that node's %s, and make the card again", file, home.Bundle)
 			}
+			for i, other := range cards {
+				if other.Name == given.Name || strings.EqualFold(other.Host(), given.Host()) {
+					return nil, Usagef("%s and %s have the same name or host, so one node could pose as the other; if that is intended, issue them one by one", files[i], file)
+				}
+			}
+			cards = append(cards, given)
+		}
+		for _, given := range cards {
 			issued, err := authority.Issue(*dir, given.TLS, *valid)
 			if err == nil {
 				err = home.WriteFile(given.Name+".pem", authority.PEM(issued.Raw), 0o644)

@@ -68,7 +68,7 @@ Without --host and --port, the addresses come from the node's last card, from th
 	flags.StringVar(&f.name, "name", "", "`NAME` of the member: [a-z0-9-]; default: its name in the genesis, or node.name")
 	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members and the clients reach the node")
 	flags.StringVar(&f.zone, "zone", "", "`ZONE` of the member, such as its data centre: [a-z0-9-]; default: its zone in the genesis")
-	flags.StringVar(&f.organisation, "organisation", "", "`NAME` of the organisation that owns the node: [a-z0-9-]; default: the name of the node")
+	flags.StringVar(&f.organisation, "organisation", "", "`NAME` of the organisation that owns the node: [a-z0-9-]; by default, a member is an organisation of its own, and an observer has none")
 	flags.StringVar(&f.adminKey, "admin-key", "", keyUsage+"; default: a new DIR/admin.key")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
 	homeFlag(cmd, &f.home)

@@ -19,24 +19,25 @@ import (
 // requestCheck says whether a request would succeed now.
 type requestCheck struct {
 	logapi.Check
-	dryRuns dryRuns
-	clients []request.Line
+	dryRuns      dryRuns
+	consequences []request.Line
 }
 
 // inspect asks a node to check a request without sending it. If the request cannot succeed, the
 // error is errNotReconfigured.
-func (f *reconfigureFlags) inspect(ctx context.Context, q request.Asked) (check requestCheck, err error) {
+func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Asked) (check requestCheck, err error) {
 	var refused error
 	err = f.ask(func(client logapi.Client) error {
 		answer, err := client.CheckRequest(ctx, q.Request)
 		if check.Check = answer; logapi.Refused(err) {
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
+		} else if err == nil {
+			check.consequences = c.consequences(ctx, client, q)
 		}
 		return err
 	})
 	if err = errors.Join(refused, err); err == nil {
-		check.clients = f.affectedClients(ctx, q)
 		check.dryRuns, err = f.tryUpgrade(ctx, q)
 	}
 	return check, err
@@ -56,7 +57,7 @@ func (r requestCheck) problems() []string {
 
 // lines describes the check, including members that do not answer.
 func (r requestCheck) lines() (lines []request.Line) {
-	lines = append(r.dryRuns.lines(), r.clients...)
+	lines = append(r.dryRuns.lines(), r.consequences...)
 	if r.Log != nil {
 		lines = append(lines, request.Line{About: "no quorum", Text: *r.Log})
 	}

@@ -20,6 +20,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/card"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/testnet"
 )
 
@@ -70,6 +71,8 @@ type Chain interface {
 	Found(chainID uint64, founders card.Founders) ([]byte, error)
 	// Administrators returns the accounts that a genesis file lets administer the whole chain, spelled as in cards.
 	Administrators(genesis []byte) ([]string, error)
+	// Owner asks a node for the organisation of an account, which may be "", and whether the account has any right.
+	Owner(ctx context.Context, node *jsonrpc.Client, account string) (organisation string, permitted bool, err error)
 	// Testnet is a launch.Chain.
 	Testnet(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 	// Validate returns the problems of a whole genesis file.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/card"
@@ -46,29 +47,70 @@ It joins with ` + "`ledgerd log reconfigure --add-organisation`" + `, and leaves
 	})
 }
 
-// affectedClients names the clients that a request would hand over or strand. They are not in the signed
-// bytes, so the lines say that they come from the node.
-func (f *reconfigureFlags) affectedClients(ctx context.Context, q request.Asked) (lines []request.Line) {
-	fates := request.Fates(q.Last, q.Spec)
-	if len(fates) == 0 || !q.Last.Runs(access.App) {
-		return nil
+// consequences asks a node what a request for the next epoch would do beyond its signed bytes: whose clients and
+// accounts change hands, and what a leaver keeps. Each line names the node as its source.
+func (c Console) consequences(ctx context.Context, client logapi.Client, q request.Asked) (lines []request.Line) {
+	segments, err := client.CheckedSegments(ctx)
+	if err == nil && len(segments) == int(q.Epoch-1) {
+		names, namesErr := affectedClients(ctx, client, q)
+		accounts, accountsErr := c.takenAccounts(ctx, client, q)
+		lines, err = slices.Concat(request.Leftovers(segments, q.Spec), names, accounts), cmp.Or(namesErr, accountsErr)
 	}
-	var all []logapi.ClientInfo
-	if err := f.ask(func(client logapi.Client) (err error) { all, err = client.Clients(ctx); return err }); err != nil {
-		return []request.Line{{About: "clients", Text: "the node does not list them: " + printable(err.Error())}}
+	if err != nil {
+		lines = append(lines, request.Line{About: apps.Warning, Text: "the node does not say whose clients and accounts are affected: " + err.Error()})
 	}
-	for _, owner := range slices.Sorted(maps.Keys(fates)) {
-		var names []string
-		for _, c := range all {
-			if cmp.Or(c.Organisation, c.Member) == owner {
-				names = append(names, c.Name)
-			}
-		}
-		if names != nil {
-			lines = append(lines, request.Line{About: fates[owner], Text: "the node lists these clients of " + owner + ": " + printable(strings.Join(names, ", "))})
-		}
+	for i := range lines {
+		lines[i].Text = printable(lines[i].Text)
 	}
 	return lines
+}
+
+func affectedClients(ctx context.Context, client logapi.Client, q request.Asked) (lines []request.Line, err error) {
+	fates, takers := request.Fates(q.Last, q.Spec), make(map[string]string)
+	for _, o := range q.Spec.Organisations {
+		for name := range o.Clients {
+			takers[name] = o.Name
+		}
+	}
+	if len(fates)+len(takers) == 0 || !q.Last.Runs(access.App) {
+		return nil, nil
+	}
+	all, err := client.Clients(ctx)
+	names := make(map[string][]string) // by owner
+	for _, c := range all {
+		owner := cmp.Or(c.Organisation, c.Member)
+		if names[owner] = append(names[owner], c.Name); takers[c.Name] != "" {
+			lines = append(lines, takenFrom(owner, takers[c.Name], "client "+c.Name))
+		}
+	}
+	for _, owner := range slices.Sorted(maps.Keys(names)) {
+		if fates[owner] != "" {
+			lines = append(lines, request.Line{About: fates[owner], Text: "the node lists these clients of " + owner + ": " + strings.Join(names[owner], ", ")})
+		}
+	}
+	return lines, err
+}
+
+func (c Console) takenAccounts(ctx context.Context, client logapi.Client, q request.Asked) (lines []request.Line, _ error) {
+	for _, o := range q.Spec.Organisations {
+		was, _ := q.Last.Organisation(o.Name)
+		for _, account := range o.Accounts {
+			if c.chain() == nil || len(q.Last.Organisations) == 0 || slices.Contains(was.Accounts, account) {
+				continue
+			}
+			owner, permitted, err := c.chain().Owner(ctx, client.Client, account)
+			if err != nil {
+				return lines, err
+			} else if owner != o.Name && (owner != "" || permitted && len(q.Spec.Organisations) > 1) {
+				lines = append(lines, takenFrom(cmp.Or(owner, "an earlier user"), o.Name, "account "+account))
+			}
+		}
+	}
+	return lines, nil
+}
+
+func takenFrom(owner, taker, what string) request.Line {
+	return request.Line{About: apps.Warning, Text: fmt.Sprintf("the node says that the %s belongs to %s, and %s would take it", what, owner, taker)}
 }
 
 // organisationFlags are the flags of a request or a recovery that concern whole organisations.

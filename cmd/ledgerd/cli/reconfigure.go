@@ -217,7 +217,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.propose && !f.dryRun {
-		now, err := f.inspect(ctx, q)
+		now, err := c.inspect(ctx, f, q)
 		if err != nil {
 			return err
 		}
@@ -242,7 +242,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		}
 		return err
 	}
-	now, err := f.inspect(ctx, q)
+	now, err := c.inspect(ctx, f, q)
 	switch {
 	case err != nil:
 		return err

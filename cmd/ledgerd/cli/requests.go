@@ -42,9 +42,10 @@ These commands do not trust the node. They describe a request from the bytes tha
 	}), c.requestsShow(), c.requestsSign(), c.requestsDecline())
 }
 
-// A waiting is a request from a node. Only State, Problem and Expels are the node's word.
+// A waiting is a request from a node. Only State, Problem, Expels and Notes are the node's word.
 type waiting struct {
 	logapi.Request
+	Notes []request.Line `json:"notes,omitempty"` // of Console.consequences
 	tally pending.Tally
 }
 
@@ -68,14 +69,14 @@ func (c Console) verifyRequests(ctx context.Context, client logapi.Client, said 
 		if err != nil {
 			return nil, fmt.Errorf("the node has sent a false request; sign nothing there: %w", err)
 		}
-		all = append(all, waiting{t.Report(c.Program.Catalog(), r), t})
+		all = append(all, waiting{t.Report(c.Program.Catalog(), r), c.consequences(ctx, client, t.Asked), t})
 	}
 	return all, nil
 }
 
 // brief describes the changes of the request, and its answers.
 func (r waiting) brief(c Console) []request.Line {
-	return append(request.Summarise(c.Program.Catalog(), r.tally.Asked), r.answers()...)
+	return slices.Concat(request.Summarise(c.Program.Catalog(), r.tally.Asked), r.Notes, r.answers())
 }
 
 func (r waiting) answers() []request.Line {
@@ -120,14 +121,14 @@ func (c Console) requestsShow() *cobra.Command {
 	var f reconfigureFlags
 	cmd := c.onRequest(&cobra.Command{
 		Use: "show HASH", Short: "Describe a request, and the whole configuration after it", Example: "  ledgerd requests show 7c1e… --home ./node --out req.json",
-	}, &f, func(ctx context.Context, r waiting) error {
+	}, &f, func(_ context.Context, r waiting) error {
 		if f.out != "" {
 			if err := writeNew(f.out, request.Encode(f.catalog, r.tally.Asked)); err != nil {
 				return err
 			}
 		}
 		return c.Print(f.json, r, func(w io.Writer) {
-			printLines(w, slices.Concat(request.Describe(f.catalog, r.tally.Asked), []request.Line{{About: "now"}}, f.affectedClients(ctx, r.tally.Asked), r.answers()))
+			printLines(w, slices.Concat(request.Describe(f.catalog, r.tally.Asked), []request.Line{{About: "now"}}, r.Notes, r.answers()))
 		})
 	})
 	cmd.Flags().StringVar(&f.out, "out", "", "also write the request to this `FILE`, for \"ledgerd keys sign\" with an offline key")
@@ -148,7 +149,7 @@ that the request needs, the command follows the change to its end, as ` + "`ledg
 		} else if err := r.tally.Check(f.catalog); err != nil {
 			return Usagef("not signed, because the request cannot succeed: %w", err)
 		}
-		return c.propose(ctx, f, r.tally.Asked, nil)
+		return c.propose(ctx, f, r.tally.Asked, r.Notes)
 	})
 	f.addSigning(cmd)
 	cmd.Flags().StringArrayVar(&f.signatures, "sig", nil, "`FILE` with a signature of \"ledgerd keys sign\"; may be repeated")

@@ -1,6 +1,8 @@
 package ledgercli
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,13 +10,17 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"ledgerd/consensus"
+	"ledgerd/contracts"
+	binding "ledgerd/contracts/bindings/permissions"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/card"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 )
 
@@ -67,6 +73,20 @@ func (chain) Administrators(text []byte) (accounts []string, _ error) {
 		accounts = append(accounts, a.Hex())
 	}
 	return accounts, nil
+}
+
+// Owner implements cli.Chain.
+func (chain) Owner(ctx context.Context, node *jsonrpc.Client, account string) (organisation string, permitted bool, err error) {
+	call := func(input hexutil.Bytes) (output hexutil.Bytes) {
+		err = cmp.Or(err, node.Call(ctx, &output, "eth_call", map[string]any{"to": contracts.PermissionsAddress, "input": input}, "latest"))
+		return output
+	}
+	contract, address := binding.NewPermissions(), common.HexToAddress(account)
+	flags, name := call(contract.PackPermissionsOf(address)), call(contract.PackOrganisationOf(address))
+	if err == nil && len(name) > 0 { // a moved chain may lack the contract
+		organisation, err = contract.UnpackOrganisationOf(name)
+	}
+	return organisation, common.BytesToHash(flags) != common.Hash{}, err
 }
 
 // setConsortiumRules gives a chain the rules of a new network, in which only some accounts have rights.
