@@ -61,15 +61,19 @@ func ownershipAt(segments []consensus.Segment, epoch consensus.Epoch) (o ownersh
 		if seg.Epoch > epoch {
 			break
 		} else if seg.Spec.Rules[access.App] < organisedRules || len(seg.Spec.Organisations) == 0 {
-			o, last = ownership{}, consensus.Spec{}
+			o, last = ownership{}, consensus.Spec{Members: seg.Spec.Members}
 			continue
 		}
 		h := newHandover(last, seg)
 		if len(h.First)+len(h.Moves)+len(h.Leaves)+len(h.Heirs)+len(h.Homes)+len(h.Clients) > 0 {
 			o.Handovers = append(o.Handovers, h)
 		}
-		o.Nodes, last = make(map[string]string), seg.Spec
+		last = seg.Spec
 	}
+	if len(last.Organisations) == 0 {
+		return o
+	}
+	o.Nodes = make(map[string]string)
 	for _, m := range slices.Concat(last.Members, last.Observers) {
 		o.Nodes[m.Name] = last.OrganisationOf(m.Name)
 	}
@@ -82,7 +86,7 @@ func newHandover(last consensus.Spec, seg consensus.Segment) handover {
 	for _, was := range last.Members {
 		switch is, stays := next.MemberByName(was.Name); {
 		case stays && next.OrganisationOf(is.Name) == last.OrganisationOf(is.Name):
-		case stays && is.NodeKey.Equal(was.NodeKey):
+		case stays && (is.NodeKey.Equal(was.NodeKey) || is.ID == was.ID && len(last.Organisations) == 0):
 			h.Moves[is.Name] = next.OrganisationOf(is.Name)
 		default: // a namesake in another organisation is another node
 			h.Leaves = append(h.Leaves, was.Name)
@@ -92,6 +96,8 @@ func newHandover(last consensus.Spec, seg consensus.Segment) handover {
 		members := specs.MembersOf(next, o.Name)
 		if len(last.Organisations) == 0 {
 			h.First = append(h.First, o.Name)
+		}
+		if len(last.Members) == 0 { // the clients of the genesis
 			for _, member := range members {
 				h.Moves[member] = o.Name
 			}

@@ -137,7 +137,7 @@ func TestClientsStayWithTheirOrganisation(t *testing.T) {
 }
 
 func TestUpgradeFindsOwners(t *testing.T) {
-	for want, organisations := range map[string][]string{"main": {"main: b c"}, "a": {"b: b", "c: c", "a:"}} {
+	for want, organisations := range map[string][]string{"main": {"main: b c"}, "a": {"b: b", "c: c", "a:"}, "b": {"b: b", "c: c a"}} {
 		h := newHistory(t, ": a b c")
 		h.change("a", "add", "postgres", accepted)
 		h.change("b", "add", "shop", accepted)

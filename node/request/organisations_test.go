@@ -77,6 +77,7 @@ func TestFirstOrganisations(t *testing.T) {
 	c = newConsortium(t, "comet")
 	c.apply(Change{Remove: []string{"bank-d"}})
 	require.Contains(t, c.apply(Change{Upgrade: true}), "bank-d has no member")
+	require.Regexp(t, "bank-d has left, but the administrator", Leftovers(c.segments[:2], c.Spec))
 	require.Equal(t, "bank-a[bank-a] [bank-a]bank-b[bank-b] [bank-b]bank-c[bank-c] [bank-c]bank-d[] [bank-d]", c.owners())
 	c.apply(Change{Organisations: Organisations{Remove: []string{"bank-d"}, Heir: "bank-a"}})
 	require.Equal(t, []ed25519.PublicKey{public(4)}, c.Banned)
@@ -153,4 +154,22 @@ func TestAllowanceDoesNotChangeHands(t *testing.T) {
 		params := consensus.Params(segments, "access", 9)
 		require.Equal(t, step.want, params["allow.bank-c"]+" "+params["allow.bank-d"])
 	}
+}
+
+func TestRestoreBringsNoLeaverBack(t *testing.T) {
+	c := newConsortium(t, "comet")
+	c.apply(Change{Upgrade: true})
+	restore := func(dead consensus.Epoch) AskedRecovery {
+		next, err := Change{}.ApplyAfter(catalog, c.segments, dead)
+		require.NoError(t, err)
+		r := AskedRecovery{Last: c.segments[dead-1].Spec, Recovery: consensus.Recovery{Epoch: dead + 1, Count: 1, Spec: next}}
+		require.NoError(t, r.Check(catalog))
+		return r
+	}
+	require.Empty(t, restore(1).Spec.Organisations, "the way back from the upgrade")
+	lagging := restore(2)
+	c.apply(Change{Organisations: Organisations{Remove: []string{"bank-a"}, Heir: "bank-b"}})
+	require.Len(t, restore(1).Spec.Organisations, 3)
+	require.Empty(t, restore(2).Undone(c.Spec))
+	require.Regexp(t, "brings back the node bank-a, the administrator bank-a", lagging.Undone(c.Spec))
 }

@@ -97,7 +97,8 @@ func mayReadOn(s consensus.Spec, node ed25519.PublicKey) bool {
 }
 
 // Leftovers warns of what the segments before a request leave to a leaver or give to a newcomer, and the
-// request does not clear: the keys of former machines, and allowances. The signed bytes do not prove it.
+// request does not clear: the keys of former machines and members, and allowances. The signed bytes do not
+// prove it.
 func Leftovers(segments []consensus.Segment, next consensus.Spec) (lines []Line) {
 	for _, o := range next.Organisations {
 		for _, leaver := range o.Inherits {
@@ -105,6 +106,14 @@ func Leftovers(segments []consensus.Segment, next consensus.Spec) (lines []Line)
 				if key, _ := hex.DecodeString(text); mayReadOn(next, key) {
 					lines = append(lines, Line{apps.Warning, fmt.Sprintf("the node says that %s has had the node key %s, which this request does not ban", leaver, text)})
 				}
+			}
+		}
+	}
+	if len(segments[len(segments)-1].Spec.Organisations) == 0 && len(next.Organisations) > 0 {
+		for _, name := range next.AdminNames {
+			_, was := everMember(segments, name)
+			if _, is := next.MemberByName(name); was && !is {
+				lines = append(lines, Line{apps.Warning, "the node says that the member " + name + " has left, but the administrator of that name stays"})
 			}
 		}
 	}

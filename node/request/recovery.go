@@ -7,8 +7,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/specs"
@@ -27,12 +30,19 @@ type AskedRecovery struct {
 
 // ApplyAfter is Apply for a restore, whose segment follows the epoch dead and abandons the later ones. The
 // applications continue as they were in that epoch. The nodes, administrators and organisations are the newest
-// ones, because the homes have the newest keys, and a ban must outlast a restore.
+// ones, because the homes have the newest keys, and a ban must outlast a restore. The upgrade that has
+// brought the organisations is abandoned too, unless one has joined or left since.
 func (c Change) ApplyAfter(catalog specs.Catalog, segments []consensus.Segment, dead consensus.Epoch) (consensus.Spec, error) {
 	segments = slices.Clone(segments)
 	was, newest := segments[dead-1].Spec, &segments[len(segments)-1].Spec
-	if newest.Apps, newest.Rules = was.Apps, was.Rules; len(was.Organisations) == 0 {
-		newest.Organisations = nil // they came with an upgrade, which is abandoned too
+	upgraded := newest.Rules
+	newest.Apps, newest.Rules = was.Apps, maps.Clone(was.Rules)
+	if len(was.Organisations) == 0 && hasTurnover(segments) {
+		for app, version := range was.Rules {
+			newest.Rules[app] = max(version, upgraded[app])
+		}
+	} else if len(was.Organisations) == 0 {
+		newest.Organisations = nil
 	}
 	next, err := c.Apply(catalog, segments)
 	if err != nil {
@@ -59,6 +69,41 @@ func (c Change) ApplyAfter(catalog specs.Catalog, segments []consensus.Segment, 
 		}
 	}
 	return next, nil
+}
+
+// hasTurnover reports whether an organisation has joined or left after the first ones.
+func hasTurnover(segments []consensus.Segment) bool {
+	for i, seg := range segments[1:] {
+		last := segments[i].Spec.Organisations
+		if len(last) > 0 && !slices.EqualFunc(last, seg.Spec.Organisations, func(a, b consensus.Organisation) bool { return a.Name == b.Name }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Undone warns of the removals and bans in newest that a recovery undoes. newest is the last spec in the
+// reader's own backup, which may know more than the proposer's.
+func (r AskedRecovery) Undone(newest consensus.Spec) []Line {
+	in := func(s consensus.Spec, key ed25519.PublicKey) bool {
+		return slices.ContainsFunc(keyHolders(s), func(h keyHolder) bool { return h.key.Equal(key) })
+	}
+	var back []string
+	for _, h := range keyHolders(r.Spec) {
+		if !in(newest, h.key) && (in(r.Last, h.key) || !mayReadOn(newest, h.key)) {
+			back = append(back, h.name)
+		}
+	}
+	for _, key := range newest.Banned {
+		if mayReadOn(r.Spec, key) {
+			back = append(back, fmt.Sprintf("the banned node key %x", []byte(key)))
+		}
+	}
+	if back == nil {
+		return nil
+	}
+	return []Line{{apps.Warning, "this backup has later changes, and the recovery brings back " + strings.Join(back, ", ") +
+		". Unless that is intended, start no node, move data/ away again, and propose a recovery from this backup"}}
 }
 
 // recoveryFile is the content of a recovery file.

@@ -47,7 +47,7 @@ func TestRestoreKeepsDepartures(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, AskedRecovery{Last: all[dead-1].Spec, Recovery: consensus.Recovery{Epoch: dead + 1, Count: 1, Spec: next}}.Check(catalog))
 		heir, organised := next.Organisation("bank-a")
-		require.Equal(t, dead > 2, organised)
+		require.True(t, organised)
 		require.Equal(t, want, heir.Inherits)
 		require.Equal(t, all[4].Spec.Banned, next.Banned)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/specs"
@@ -81,6 +82,9 @@ func DescribeRecovery(catalog specs.Catalog, r AskedRecovery, now time.Time) []L
 		lines = append(lines, Line{"proposer says", fmt.Sprintf("(not signed, not checked) %+.600q", r.Loss)})
 	}
 	lines = append(lines, Line{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)})
+	if gone := without(r.Last.Members, r.Spec.Members); len(gone) > 0 && len(r.Last.Organisations) == 0 && hasChain(catalog, r.Spec) {
+		lines = append(lines, Line{apps.Warning, "at that lsn no account has an organisation, so those of " + names(gone) + " keep rights on the chain; check `ledgerd permissions show` afterwards"})
+	}
 	return slices.Concat(lines, Compare(catalog, r.Last, r.Spec), []Line{{"afterwards", ""}}, describe(catalog, r.Spec))
 }
 

@@ -78,7 +78,9 @@ func (r *runbook) fromOneBackup() {
 	r.ends(2, "b$ ledgerd backup verify --from export")
 	r.ends(2, "b$ ledgerd backup verify --backup-key node/transfer.key --from "+r.places['a'])
 	steps := r.block("From one backup", 1)
-	r.do(steps[:len(steps)-1]...)
+	require.NoError(r.t, os.Rename(r.file('a', "backup.key"), r.file('a', "fetched.key")))
+	require.Contains(r.t, r.do(steps[0]+" --backup-key node/fetched.key"), "needs a new key")
+	r.do(steps[1 : len(steps)-1]...)
 
 	r.erase("abcd", "node/backup.key")
 	for _, host := range []byte("abcd") {

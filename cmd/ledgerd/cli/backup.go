@@ -55,6 +55,9 @@ whole backup, including the objects from before, and those after later rotations
 			}
 			opts.Recipients = slices.DeleteFunc(opts.Recipients, func(file string) bool { return file == "none" })
 			line, err := backup.NewKey(args[0], opts)
+			if err == nil && opts.Rotate {
+				fmt.Fprintf(c.Stderr, "save the new %s, because its earlier copies open no new object\n", args[0])
+			}
 			if err != nil || public == "" {
 				return err
 			}

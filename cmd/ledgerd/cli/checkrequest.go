@@ -33,7 +33,7 @@ func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Aske
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
 		} else if err == nil {
-			check.consequences = c.consequences(ctx, client, q)
+			check.consequences = append(c.consequences(ctx, client, q), f.formerFounders(q)...)
 		}
 		return err
 	})

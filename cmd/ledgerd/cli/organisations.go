@@ -184,3 +184,16 @@ func (f *reconfigureFlags) foundersAccounts() (map[string]string, error) {
 	}
 	return accounts, err
 }
+
+// formerFounders warns of the founders' accounts that an upgrade gives to no organisation. It does not list
+// them for the former members, because that would restore rights that the others may have revoked.
+func (f *reconfigureFlags) formerFounders(q request.Asked) (lines []request.Line) {
+	accounts, _ := f.foundersAccounts() // load has reported the error
+	for _, name := range slices.Sorted(maps.Keys(accounts)) {
+		if _, stays := q.Spec.MemberByName(name); !stays && len(q.Last.Organisations) == 0 {
+			text := fmt.Sprintf("the founder %s is no member any more, but its account keeps rights on the chain, unless the request has --chain-rights %s=none", name, accounts[name])
+			lines = append(lines, request.Line{About: apps.Warning, Text: text})
+		}
+	}
+	return lines
+}

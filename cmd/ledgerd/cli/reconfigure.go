@@ -228,7 +228,11 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
-		for _, line := range request.Compare(f.catalog, q.Last, q.Spec) {
+		lines := append(request.Compare(f.catalog, q.Last, q.Spec), f.formerFounders(q)...)
+		if len(q.Spec.Organisations) > 1 {
+			_ = f.ask(func(client logapi.Client) error { lines = append(lines, c.consequences(ctx, client, q)...); return nil })
+		}
+		for _, line := range lines {
 			if line.About == apps.Warning {
 				fmt.Fprintln(c.Stderr, line)
 			}

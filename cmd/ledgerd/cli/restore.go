@@ -19,6 +19,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/offline"
 	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 // restoreFlags are the flags of `ledgerd restore`.
@@ -142,6 +143,11 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 	if signed != nil {
 		asked = request.AskedRecovery{Recovery: signed.Recovery, Last: p.Segments[len(p.Segments)-1].Spec, Loss: loss}
 		r.lines = append(r.lines, request.DescribeRecovery(c.Program.Catalog(), asked, time.Now())...)
+		// Without a readable newest timeline, there is nothing to compare.
+		if t, err := b.Timeline(ctx, f.timeline); err == nil {
+			undone := asked.Undone(specs.Last(t))
+			defer printLines(c.Stderr, undone) // last, and also with --json
+		}
 	}
 	if r.File = f.reconfigure.out; r.File != "" {
 		err = writeNew(r.File, request.EncodeRecovery(asked))
@@ -176,6 +182,10 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 			fmt.Fprintf(c.Stderr, "the backup does not accept the recovery: %v\ncopy %s to any other member, and restore all members before you start one\n", why, r.Recovery)
 			return home.WriteFile(r.Recovery, consensus.SegmentEnd{Recovery: how.Recovery}.Encode(), 0o644)
 		}
+	}
+	if key := opts.Config.Backup.Key; key != "" && missing(key) { // the restore has another one, such as an offline key
+		r.add("backup", "the node needs a new key and an empty place: ledgerd backup key %s --recipient FILE", key)
+		opts.Config.Backup.URL = "" // the replay reads only the restored log
 	}
 	bar := NewProgress(c.Stderr, "")
 	defer bar.End()
