@@ -212,7 +212,7 @@ func (n *Node) observer() engine.Engine {
 		}
 		opts := observer.Options{Peers: n.peers.All, Needs: n.essentialNames()}
 		if kind, err := n.catalog.Engine(seg.Spec.Engine); err == nil && kind.Verify != nil {
-			opts.Prove = n.peers.Prove
+			opts.Prove = n.peers.Prover(store.Pending).Prove
 		}
 		return observer.Engine(opts).Open(ctx, store, seg)
 	})

@@ -2,7 +2,6 @@ package peering
 
 import (
 	"cmp"
-	"context"
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
@@ -177,15 +176,6 @@ func (p *Peers) Bootstrap() []consensus.Member { return p.settings.Now().Peer.Bo
 
 // MayAppend reports whether the node with a key may append to the log.
 func (p *Peers) MayAppend(key ed25519.PublicKey) bool { return p.directory.Rights(key).MayAppend() }
-
-// Prove asks a node for its engine's proof of the log's digest at an LSN, and verifies the proof.
-func (p *Peers) Prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
-	proof, err := p.All.Attest(ctx, from, lsn)
-	if err != nil {
-		return nil, err
-	}
-	return proof, p.catalog.VerifyProof(seg, lsn, digest, proof)
-}
 
 // admit sets the rights of the other nodes. The caller holds the roster.
 func (p *Peers) admit() {
