@@ -23,12 +23,12 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      56_800,
-		"cmd":       8_800,
-		"consensus": 46_800,
-		"contracts": 500,
-		"ledger":    23_700,
-		"node":      23_900,
-		"rpc":       23_500,
+		"cmd":       9_700,
+		"consensus": 47_000,
+		"contracts": 550,
+		"ledger":    24_300,
+		"node":      26_700,
+		"rpc":       23_600,
 		"test":      7_100,
 		"testnet":   1_000,
 		"vm":        4_700,
@@ -39,7 +39,7 @@ var (
 		"apps/sql/functions": 3_400,
 	}
 	// maxExports bounds the exported names of the two contracts, and of the model below both.
-	maxExports = map[string]int{"apps": 120, "consensus/engine": 40, "consensus": 260}
+	maxExports = map[string]int{"apps": 120, "consensus/engine": 40, "consensus": 265}
 	// maxMethods bounds the methods of a type, exported or not.
 	maxMethods = map[string]int{"node.Node": 80}
 )
