@@ -76,8 +76,8 @@ func TestAuthorities(t *testing.T) {
 	succeeds(t, "card --home b --name b --host 10.0.0.2")
 	succeeds(t, "authority new")
 	fails(t, "authority new", "exists")
-	succeeds(t, "card --home evil --name evil --host A.example.org")
-	fails(t, "authority issue a/member.card evil/member.card", "the same name or host")
+	succeeds(t, "card --home evil --name evil --host ::ffff:10.0.0.2")
+	fails(t, "authority issue b/member.card evil/member.card", "the same name or host")
 	succeeds(t, "authority issue a/member.card b/member.card")
 	inShell(t, `openssl verify -x509_strict -purpose sslserver -CAfile authority/authority.crt -verify_hostname a.example.org a.pem
 		new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=critical,CA:TRUE'

@@ -33,7 +33,7 @@ func NewFounders(cards []Card) (Founders, error) {
 		}
 		unique := []string{fmt.Sprintf("name %q", c.Name)}
 		if !c.loopback() { // clients trust each founder's certificate for all ports of its host
-			unique = append(unique, fmt.Sprintf("host %q", canonicalHost(c.Host())))
+			unique = append(unique, fmt.Sprintf("host %q", c.CanonicalHost()))
 		}
 		if c.Account != "" {
 			unique = append(unique, fmt.Sprintf("account %q", strings.ToLower(c.Account)))
@@ -51,7 +51,9 @@ func NewFounders(cards []Card) (Founders, error) {
 	return slices.SortedFunc(slices.Values(cards), func(a, b Card) int { return strings.Compare(a.Name, b.Name) }), nil
 }
 
-func canonicalHost(host string) string {
+// CanonicalHost is Host in a form that is equal for all spellings of one name or address.
+func (c Card) CanonicalHost() string {
+	host := c.Host()
 	if ip := net.ParseIP(host); ip != nil {
 		return ip.String()
 	}

@@ -173,3 +173,12 @@ func TestRestoreBringsNoLeaverBack(t *testing.T) {
 	require.Empty(t, restore(2).Undone(c.Spec))
 	require.Regexp(t, "brings back the node bank-a, the administrator bank-a", lagging.Undone(c.Spec))
 }
+
+func TestLeaversAccountIsNamed(t *testing.T) {
+	accounts := []string{fmt.Sprintf("%#040x", 1)}
+	last := consensus.Spec{Apps: map[string][]byte{"ledger": nil}, Organisations: []consensus.Organisation{{Name: "a", Accounts: accounts}, {Name: "b"}}}
+	next := consensus.Spec{Apps: last.Apps, Organisations: []consensus.Organisation{{Name: "b", Inherits: []string{"a"}}}}
+	require.NotRegexp(t, "its key stays", compareChain(catalog, last, next))
+	next.Organisations[0].Accounts = accounts
+	require.Regexp(t, "warning: a leaves, but its key stays, as the account 0x0+1", compareChain(catalog, last, next))
+}

@@ -217,6 +217,11 @@ func compareChain(catalog specs.Catalog, last, next consensus.Spec) (lines []Lin
 			add("chain", "%#x of %s loses the right to administer, and keeps its other rights", s.Account, s.Organisation)
 		}
 	}
+	for _, s := range was {
+		if slices.Contains(step.Leavers, s.Organisation) && !stewards.Has(step.Dismissed, s.Account) {
+			add(apps.Warning, "%s leaves, but its key stays, as the account %#x", s.Organisation, s.Account)
+		}
+	}
 	if step.Founder != "" {
 		add("chain", "%s gets all accounts that have no organisation so far", step.Founder)
 	} else if divides {

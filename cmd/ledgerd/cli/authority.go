@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -79,7 +78,7 @@ output that the host really belongs to the card's sender, before you send the fi
 				return nil, Usagef("%s has no key for TLS; add the authority's certificate to that node's %s, and make the card again", file, home.Bundle)
 			}
 			for i, other := range cards {
-				if other.Name == given.Name || strings.EqualFold(other.Host(), given.Host()) {
+				if other.Name == given.Name || other.CanonicalHost() == given.CanonicalHost() {
 					return nil, Usagef("%s and %s have the same name or host, so one node could pose as the other; if that is intended, issue them one by one", files[i], file)
 				}
 			}
@@ -93,7 +92,7 @@ output that the host really belongs to the card's sender, before you send the fi
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, certified{given.Name + ".pem", given.Host(), issued.NotAfter})
+			all = append(all, certified{given.Name + ".pem", given.CanonicalHost(), issued.NotAfter})
 		}
 		return all, nil
 	}, func(w io.Writer, all []certified) {

@@ -95,7 +95,7 @@ each node that is "not counted" for it has a line with the reason.`,
 				fmt.Fprintf(t, "application\t%s, applied %d\n", app.Name, app.Applied)
 			}
 			for _, name := range slices.Sorted(maps.Keys(app.Params)) {
-				fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, app.Params[name])
+				fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, cmp.Or(app.Params[name], "(not set)"))
 			}
 		}
 		if s.HeadBlock != nil {
