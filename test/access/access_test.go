@@ -300,8 +300,10 @@ func (n *network) testMembers(t *testing.T) {
 	theirs := visit{network: n, t: t, token: n.run(t, 2, "", "clients", "add", "theirs", "counter:write", "access:admin", "--valid", "1h")}
 	add := request(testnet.PortApps, "POST /counters/c", "", "^200")
 	require.NoError(t, add(theirs))
-	n.run(t, 0, "belongs to the member node2", "clients", "revoke", "theirs")
-	n.run(t, 0, "at the node of another member", "clients", "add", "x", "counter:read", "--token", theirs.token)
+	n.run(t, 0, "", "clients", "add", "sibling", "counter:read", "--valid", "1m", "--token", theirs.token) // all nodes have one owner
+	n.run(t, 0, "", "log", "reconfigure", "--organisation", "other=node2", "--key", n.Path("admin.key"))
+	n.run(t, 0, "belongs to the organisation other", "clients", "revoke", "theirs")
+	n.run(t, 0, "at the node of another organisation", "clients", "add", "x", "counter:read", "--token", theirs.token)
 	n.run(t, 2, "which it lacks itself", "clients", "add", "x", "kv:read", "--valid", "1m", "--token", theirs.token)
 	n.run(t, 2, "must not outlive", "clients", "set", "theirs", "--new-token", "--token", theirs.token)
 

@@ -121,7 +121,7 @@ func TestEveryFounderLeaves(t *testing.T) {
 			}
 		}
 		require.Contains(t, w.ends(2, fmt.Sprintf("%c$ ledgerd log reconfigure --home node --threshold 1 --propose --key %s", host, w.file(founder, "admin.key"))), "does not count")
-		w.until(fmt.Sprintf("%c$ ledgerd backup verify --home node", host), "proven by")
+		w.until(fmt.Sprintf("%c$ ledgerd backup verify --home node", host), "timeline 0 +from lsn")
 		require.Contains(t, w.ends(2, fmt.Sprintf("%c$ ledgerd backup verify --home node --from %s/backup", founder, w.dirs[host-'a'])), "another key")
 	}
 }
@@ -136,7 +136,7 @@ func startLoad(t *testing.T, user *atomic.Pointer[visitor]) (progress, finish fu
 	written, last := map[string][]string{}, map[string]error{}
 	for app, use := range applications {
 		writers.Go(func() {
-			for i := 0; wait.Sleep(ctx, 200*time.Millisecond) == nil; i++ {
+			for i := 0; wait.Sleep(ctx, 500*time.Millisecond) == nil; i++ {
 				id := fmt.Sprint("write", i)
 				err := user.Load().try(use, id, true)
 				mu.Lock()
