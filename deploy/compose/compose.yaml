@@ -36,7 +36,7 @@ services:
       - |
         for name in node0 node1 node2; do [ -e $$name/founded ] && exit; done
         for name in node0 node1 node2; do
-          [ -e $$name/node/member.card ] || ledgerd card --home $$name/node --name $$name --host $$name >/dev/null
+          [ -e $$name/node/member.card ] || ledgerd card --home $$name/node --name $$name --organisation main --host $$name >/dev/null
         done
         [ -e node0/genesis.json ] ||
           ledgerd genesis node?/node/member.card --out node0/genesis.json ${LEDGERD_GENESIS:---apps kv,zookeeper,postgres,topics}

@@ -20,7 +20,7 @@ mkdir "$dir" "$dir/secret"
 i=0
 while [ $i -lt "$members" ]; do
   pod=$release-$i
-  ledgerd card --home "$dir/$pod" --name "$pod" --host "$pod.$release.$namespace.svc" >/dev/null
+  ledgerd card --home "$dir/$pod" --name "$pod" --organisation main --host "$pod.$release.$namespace.svc" >/dev/null
   for file in node.key consensus.key tls.crt tls.key member.card; do
     cp "$dir/$pod/$file" "$dir/secret/$pod.$file"
   done
