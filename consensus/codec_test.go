@@ -206,9 +206,9 @@ func TestOtherVersion(t *testing.T) {
 		own int
 		err error
 	}{
-		"segment":  {consensus.SegmentVersion, errorOf(consensus.DecodeSegment(other))},
-		"request":  {consensus.RequestVersion, errorOf(consensus.DecodeRequest(other))},
-		"recovery": {consensus.RecoveryVersion, errorOf(consensus.DecodeRecovery(other))},
+		"segment":  {consensus.SegmentVersion + 1, errorOf(consensus.DecodeSegment(other))}, // with organisations
+		"request":  {consensus.RequestVersion + 1, errorOf(consensus.DecodeRequest(other))},
+		"recovery": {consensus.RecoveryVersion + 1, errorOf(consensus.DecodeRecovery(other))},
 		"prepare":  {consensus.PrepareVersion, errorOf(consensus.DecodePrepare(other))},
 	} {
 		require.ErrorIs(t, tt.err, consensus.ErrVersion, name)

@@ -55,7 +55,7 @@ func TestOtherVersion(t *testing.T) {
 		"engine area": {7, errorOf(replicaOf(t, s).Enter(2, 7, false))},
 		"cut file":    {cutVersion, ReadCut(bytes.NewReader(other), nil)},
 		"log state":   {logStateVersion, errorOf(DecodeLogState(other))},
-		"segment":     {int(fixture.New().Segment().Encode()[0]), refusal(stored(key(keySegment, consensus.Epoch(1))))},
+		"segment":     {int(fixture.New().Segment().Encode()[0]) + 1, refusal(stored(key(keySegment, consensus.Epoch(1))))}, // with organisations
 		"mark":        {positionVersion, refusal(stored(key(keyApplied, consensus.Epoch(1))))},
 	} {
 		require.ErrorIs(t, tt.err, consensus.ErrVersion, name)
