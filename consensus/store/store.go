@@ -247,7 +247,15 @@ func (s *Store) openDB() (err error) {
 			return err
 		}
 	}
-	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); err != nil && disk.DamagedAtOpen(err) {
+	var open atomic.Bool // until then, pebble.Open returns the error
+	defer open.Store(true)
+	writable := s.pebbleOptions()
+	writable.FS = disk.WatchWAL(writable.FS, func(err error) {
+		if open.Load() {
+			s.fatal(err)
+		}
+	})
+	if s.db, err = pebble.Open(s.opts.Dir, writable); err != nil && disk.DamagedAtOpen(err) {
 		return fmt.Errorf("%w: a file is missing or incomplete: %w", consensus.ErrCorrupt, err)
 	} else if err != nil {
 		return openError(err)

@@ -24,7 +24,7 @@ var (
 	maxLines = map[string]int{
 		"apps":      56_800,
 		"cmd":       9_700,
-		"consensus": 47_000,
+		"consensus": 47_100,
 		"contracts": 550,
 		"ledger":    24_300,
 		"node":      26_700,
