@@ -98,7 +98,7 @@ func (o oldBlocks) Begin(ctx context.Context, db ethdb.Database) error {
 		return o.loadDump(ctx, db)
 	}
 	s, err := statestore.Open(db, statestore.Options{CacheMiB: 1})
-	defer s.Close()
+	defer s.Close() //nolint:staticcheck // Open returns a store to close with its error too
 	if err != nil {
 		return err
 	}
