@@ -18,6 +18,7 @@ settings.configure(
     INSTALLED_APPS=["polls"] + ["django.contrib." + app for app in ("admin", "auth", "contenttypes", "sessions")],
     DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
     SECRET_KEY="test",
+    TIME_ZONE="UTC",  # as in a new project; in the default zone, the new year begins six hours later
     USE_TZ=True,
 )
 django.setup()
