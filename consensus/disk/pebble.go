@@ -18,10 +18,9 @@ import (
 // PebbleOptions returns the options for an application that keeps its state in pebble. fatal is
 // Env.Fatal; if it is nil, the process panics instead.
 //
-// A read that finds damage returns an error, and fatal gets a consensus.ErrCorrupt. A commit that the
-// disk refuses panics; in Apply, that stops the application and not the node. Pebble would retry a
-// failed flush or compaction for ever, and writes would stall. So such an error goes to fatal, as a
-// consensus.ErrFailed.
+// A read that finds damage returns an error, and fatal gets a consensus.ErrCorrupt. Pebble would retry
+// a failed flush or compaction for ever, and writes would stall. So such an error goes to fatal, as a
+// consensus.ErrFailed. So does a failure of the write-ahead log (WatchWAL); without fatal, the commit panics.
 func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 	report := func(kind, cause error) {
 		err := fmt.Errorf("store of an application: %w: %w", kind, cause)
@@ -30,9 +29,13 @@ func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 		}
 		fatal(err)
 	}
+	fs = VerifyBlocks(cmp.Or(fs, vfs.Default))
+	if fatal != nil {
+		fs = WatchWAL(fs, func(err error) { report(consensus.ErrFailed, err) })
+	}
 	return &pebble.Options{
 		MaxOpenFiles:       StoreFiles(),
-		FS:                 VerifyBlocks(cmp.Or(fs, vfs.Default)),
+		FS:                 fs,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		Logger:             pebbleLogger{},
 		EventListener: &pebble.EventListener{

@@ -16,16 +16,18 @@ import (
 // Without WatchWAL, the runtime ends the child with the code 2.
 func TestFailureBetweenTwoLogs(t *testing.T) {
 	const variable, code = "DISK_TEST_FAILS", 74
-	operations := map[string]errorfs.OpKind{"create": errorfs.OpCreate, "write": errorfs.OpFileWrite, "sync": errorfs.OpFileSyncData}
+	operations := map[string]errorfs.OpKind{
+		"create": errorfs.OpCreate, "write": errorfs.OpFileWrite, "sync": errorfs.OpFileSyncData, "directory": errorfs.OpFileSync,
+	}
 	if kind, child := operations[os.Getenv(variable)]; child {
 		var open atomic.Bool
 		failing := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if open.Load() && op.Kind == kind && strings.HasSuffix(op.Path, ".log") {
+			if open.Load() && op.Kind == kind && (strings.HasSuffix(op.Path, ".log") || op.Path == "db") {
 				return errorfs.ErrInjected
 			}
 			return nil
 		}))
-		db, err := pebble.Open("db", &pebble.Options{FS: WatchWAL(failing, func(error) { os.Exit(code) })})
+		db, err := pebble.Open("db", PebbleOptions(failing, func(error) { os.Exit(code) }))
 		require.NoError(t, err)
 		open.Store(true)
 		t.Fatal("the flush has returned", db.Flush())

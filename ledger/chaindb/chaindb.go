@@ -40,7 +40,6 @@ func (o Options) pebble() *pebble.Options {
 	p := disk.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
 	if o.Fatal != nil {
 		p.Logger = fatalLogger{p.Logger, o.Fatal}
-		p.FS = disk.WatchWAL(p.FS, func(err error) { o.Fatal(fmt.Errorf("store of the ledger: %w: %w", consensus.ErrFailed, err)) })
 	}
 	p.FormatMajorVersion = pebble.FormatFlushableIngest
 	p.CacheSize = int64(o.CacheMiB) << 20

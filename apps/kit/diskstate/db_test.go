@@ -100,7 +100,7 @@ func TestRestore(t *testing.T) {
 	require.Nil(t, old)
 }
 
-// TestDiskFails: the application stops, and can be closed. The process and the log go on.
+// TestDiskFails: if no Options.Fatal ends the process, the application stops, and can be closed.
 func TestDiskFails(t *testing.T) {
 	broken := errorfs.Toggle{Injector: errorfs.ErrInjected}
 	w := open(t, errorfs.Wrap(vfs.NewMem(), &broken))
