@@ -51,8 +51,8 @@
 // it down.
 //
 // Two successive epochs run side by side during a switch. Each member therefore has two addresses
-// for CometBFT, for even and for odd epochs. A sealed epoch may linger until the epoch after the
-// next is prepared.
+// for CometBFT, for even and for odd epochs. A sealed epoch may linger until an epoch after the
+// next needs its port, or begins.
 //
 // # Invariants, in addition to package consensus
 //

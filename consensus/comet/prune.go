@@ -39,8 +39,11 @@ func (e *Engine) Prune(ctx context.Context, s *store.Store, seg consensus.Segmen
 	e.mu.Lock()
 	l := e.mu.last[parity(seg.Epoch)]
 	e.mu.Unlock()
-	if l != nil && l.seg.Identity == seg.Identity && l.runs() {
-		return l.prune(ctx, point)
+	if l != nil && l.seg.Identity == seg.Identity {
+		if l.runs() {
+			return l.prune(ctx, point)
+		}
+		l.leave() // waits until CometBFT has closed its write-ahead log
 	}
 	segments := s.Segments()
 	if int(seg.Epoch) == len(segments) || max(point.trimmed, point.shed) < seg.Base {

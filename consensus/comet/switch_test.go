@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
+	"ledgerd/test/testenv"
 )
 
 // A household is a town whose members have whole logs, and call each other without a network. Only
@@ -212,4 +213,23 @@ func TestSealedAndClosed(t *testing.T) {
 			require.NoError(t, wait.Sleep(ctx, 5*time.Millisecond), "member %d: %+v", i+1, log.Status())
 		}
 	}
+}
+
+// TestLingeringEpochStopsBeforeItsFilesGo: if other engines have ordered the epochs 2 and 3, epoch 4 does
+// not need the port of epoch 1, which may still linger.
+func TestLingeringEpochStopsBeforeItsFilesGo(t *testing.T) {
+	e := openHousehold(t.Context(), t, 1, nil).engines[0]
+	var first *loglet
+	testenv.Eventually(t, "the first epoch begins", func() bool {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		first = e.mu.last[parity(1)]
+		return first != nil
+	})
+	e.forgetWALs(2)
+	require.DirExists(t, first.wal)
+	require.True(t, first.runs())
+	e.forgetWALs(4)
+	require.NoDirExists(t, first.wal)
+	require.False(t, first.runs())
 }

@@ -125,8 +125,16 @@ func lastMark(file string) (height int64, err error) {
 
 func wipeWAL(dir string) error { return os.RemoveAll(dir) }
 
-// forgetWALs removes the write-ahead logs of all epochs before the previous one.
+// forgetWALs removes the write-ahead logs of all epochs before the previous one. It first stops such
+// an epoch if it still lingers, because CometBFT panics without its directory.
 func (e *Engine) forgetWALs(epoch consensus.Epoch) {
+	e.mu.Lock()
+	for _, l := range e.mu.last {
+		if l != nil && l.seg.Epoch+1 < epoch {
+			l.leave()
+		}
+	}
+	e.mu.Unlock()
 	entries, err := os.ReadDir(e.opts.Dir)
 	if err != nil {
 		return // the directory does not exist
