@@ -181,4 +181,12 @@ func TestLeaversAccountIsNamed(t *testing.T) {
 	require.NotRegexp(t, "its key stays", compareChain(catalog, last, next))
 	next.Organisations[0].Accounts = accounts
 	require.Regexp(t, "warning: a leaves, but its key stays, as the account 0x0+1", compareChain(catalog, last, next))
+
+	next.Organisations[0].Accounts = nil
+	for _, form := range [][2]string{{"chainAdmins", "%#040x"}, {"chainRights", "%#040x=send@b"}} {
+		for account, want := range map[int]string{1: "its key stays", 0xabc: "0x0+abc, .* that a does not control it"} {
+			next.Apps = map[string][]byte{"ledger": consensus.EncodeParams(map[string]string{form[0]: fmt.Sprintf(form[1], account)})}
+			require.Regexp(t, want, compareChain(catalog, last, next))
+		}
+	}
 }
