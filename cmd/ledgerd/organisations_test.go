@@ -77,8 +77,15 @@ func TestAuthorities(t *testing.T) {
 	succeeds(t, "authority new")
 	fails(t, "authority new", "exists")
 	succeeds(t, "card --home evil --name evil --host ::ffff:10.0.0.2")
-	fails(t, "authority issue b/member.card evil/member.card", "the same name or host")
+	fails(t, "authority issue b/member.card evil/member.card", "could pose as")
+	require.NoFileExists(t, "b.pem")
 	succeeds(t, "authority issue a/member.card b/member.card")
+	fails(t, "authority issue evil/member.card", "could pose as")
+	succeeds(t, "card --home namesake --name a --host A.example.org")
+	fails(t, "authority issue namesake/member.card", "could pose as")
+	succeeds(t, "authority issue b/member.card")
+	succeeds(t, "authority issue evil/member.card --same-host")
+	fails(t, "authority issue b/member.card", "could pose as")
 	inShell(t, `openssl verify -x509_strict -purpose sslserver -CAfile authority/authority.crt -verify_hostname a.example.org a.pem
 		new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=critical,CA:TRUE'
 		$new -subj /CN=root -keyout root.key -out root.crt

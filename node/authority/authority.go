@@ -6,6 +6,7 @@
 package authority
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -17,9 +18,12 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/node/home"
@@ -30,6 +34,7 @@ const (
 	GenesisKey = "authority"
 
 	certFile, keyFile = "authority.crt", "authority.key"
+	issuedFile        = "issued.crt" // all certificates that the authority has issued
 	lifeYears         = 20
 	clockSkew         = time.Hour // certificates begin this much earlier
 )
@@ -63,18 +68,94 @@ func New(dir string) (path string, err error) {
 	return path, home.WriteFile(path, PEM(der), 0o644)
 }
 
-// Issue returns a server's certificate from the authority in a directory. It has the subject, the hosts
-// and the key of wanted, a certificate in DER. It ends after valid, or with the authority if that is earlier.
-func Issue(dir string, wanted []byte, valid time.Duration) (*x509.Certificate, error) {
+// ErrHostTaken means that another key has a valid certificate for the same host.
+var ErrHostTaken = errors.New("one node could pose as the other")
+
+// IssueOptions are the terms of new certificates.
+type IssueOptions struct {
+	Valid    time.Duration // a certificate ends after this time, or with the authority if that is earlier
+	SameHost bool          // permits what ErrHostTaken refuses
+}
+
+// Issue returns servers' certificates from the authority in a directory, all or none, and records them
+// there. Each has the subject, the hosts and the key of one of wanted, which are certificates in DER.
+func Issue(dir string, wanted [][]byte, opts IssueOptions) ([]*x509.Certificate, error) {
 	secret, err := home.ReadSecret(filepath.Join(dir, keyFile))
 	text, readErr := os.ReadFile(filepath.Join(dir, certFile))
-	model, modelErr := x509.ParseCertificate(wanted)
-	if err := cmp.Or(err, readErr, modelErr); err != nil {
+	if err := cmp.Or(err, readErr); err != nil {
 		return nil, err
 	}
 	issuer, err := tls.X509KeyPair(text, secret)
-	if err != nil {
+	all, readErr := readIssued(dir)
+	if err := cmp.Or(err, readErr); err != nil {
 		return nil, fmt.Errorf("the authority in %s: %w", dir, err)
+	}
+	for _, der := range wanted {
+		issued, err := sign(issuer, der, opts.Valid)
+		if err == nil && !opts.SameHost {
+			err = checkHosts(issued, all)
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, issued)
+	}
+	return all[len(all)-len(wanted):], home.WriteFile(filepath.Join(dir, issuedFile), Roots(all).PEM(), 0o644)
+}
+
+func readIssued(dir string) ([]*x509.Certificate, error) {
+	text, err := os.ReadFile(filepath.Join(dir, issuedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	all, parseErr := parse(text)
+	if err := cmp.Or(err, parseErr); err != nil {
+		return nil, fmt.Errorf("%s: %w", issuedFile, err)
+	}
+	return all, nil
+}
+
+// checkHosts returns ErrHostTaken if the newest valid certificate for a host of c has another key.
+func checkHosts(c *x509.Certificate, earlier []*x509.Certificate) error {
+	for _, host := range hostsOf(c) {
+		holders := slices.DeleteFunc(slices.Clone(earlier), func(e *x509.Certificate) bool {
+			return time.Now().After(e.NotAfter) || !slices.Contains(hostsOf(e), host)
+		})
+		if len(holders) == 0 {
+			continue
+		}
+		// Only the newest holder counts, so that a replaced key cannot renew.
+		if last := holders[len(holders)-1]; !bytes.Equal(last.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo) {
+			return fmt.Errorf("%q asks for the host %s, which another key has as %q: %w",
+				strings.Join(c.Subject.Organization, " "), host, strings.Join(last.Subject.Organization, " "), ErrHostTaken)
+		}
+	}
+	return nil
+}
+
+func hostsOf(c *x509.Certificate) (hosts []string) {
+	for _, name := range c.DNSNames {
+		hosts = append(hosts, CanonicalHost(name))
+	}
+	for _, ip := range c.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts
+}
+
+// CanonicalHost returns a form that is equal for all spellings of one name or address.
+func CanonicalHost(host string) string {
+	host = strings.TrimSuffix(host, ".")
+	if ip := net.ParseIP(host); ip != nil {
+		return ip.String()
+	}
+	return strings.ToLower(host)
+}
+
+func sign(issuer tls.Certificate, wanted []byte, valid time.Duration) (*x509.Certificate, error) {
+	model, err := x509.ParseCertificate(wanted)
+	if err != nil {
+		return nil, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		Subject: model.Subject, DNSNames: model.DNSNames, IPAddresses: model.IPAddresses,

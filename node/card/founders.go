@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 
@@ -33,7 +32,7 @@ func NewFounders(cards []Card) (Founders, error) {
 		}
 		unique := []string{fmt.Sprintf("name %q", c.Name)}
 		if !c.loopback() { // clients trust each founder's certificate for all ports of its host
-			unique = append(unique, fmt.Sprintf("host %q", c.CanonicalHost()))
+			unique = append(unique, fmt.Sprintf("host %q", authority.CanonicalHost(c.Host())))
 		}
 		if c.Account != "" {
 			unique = append(unique, fmt.Sprintf("account %q", strings.ToLower(c.Account)))
@@ -49,15 +48,6 @@ func NewFounders(cards []Card) (Founders, error) {
 		}
 	}
 	return slices.SortedFunc(slices.Values(cards), func(a, b Card) int { return strings.Compare(a.Name, b.Name) }), nil
-}
-
-// CanonicalHost is Host in a form that is equal for all spellings of one name or address.
-func (c Card) CanonicalHost() string {
-	host := c.Host()
-	if ip := net.ParseIP(host); ip != nil {
-		return ip.String()
-	}
-	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
 // Apply makes the founders the members, administrators and organisations of a section, and adds the

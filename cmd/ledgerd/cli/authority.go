@@ -3,9 +3,11 @@ package cli
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -60,16 +62,20 @@ func (c Console) authorityIssue() *cobra.Command {
 		Use:   "issue CARD...",
 		Short: "Issue or renew the certificates of nodes from their cards",
 		Long: `Writes NAME.pem for the node of each CARD. The file has no secret. A card's author chooses its host, so check in the
-output that the host really belongs to the card's sender, before you send the file.`,
+output that the host really belongs to the card's sender, before you send the file. The authority records its
+certificates in DIR/issued.crt, and refuses a host for which another key has a valid certificate.`,
 		Example: "  ledgerd authority issue bank-a.card bank-b.card --valid 2160h",
 		Args:    cobra.MinimumNArgs(1),
 	}
-	dir, valid := authorityDir(cmd), cmd.Flags().Duration("valid", 2*365*24*time.Hour, "`TIME` until the certificates expire")
+	dir := authorityDir(cmd)
+	var opts authority.IssueOptions
+	cmd.Flags().DurationVar(&opts.Valid, "valid", 2*365*24*time.Hour, "`TIME` until the certificates expire")
+	cmd.Flags().BoolVar(&opts.SameHost, "same-host", false, "accept a host of another key, as for a new or second home on one machine")
 	return Printing(c, cmd, func(_ context.Context, files []string) (all []certified, err error) {
-		if *valid <= 0 {
-			return nil, Usagef("--valid %v: want a positive time", *valid)
+		if opts.Valid <= 0 {
+			return nil, Usagef("--valid %v: want a positive time", opts.Valid)
 		}
-		var cards []card.Card
+		var wanted [][]byte
 		for _, file := range files {
 			given, err := card.Read(c.Program.Catalog(), file)
 			if err != nil {
@@ -77,22 +83,22 @@ output that the host really belongs to the card's sender, before you send the fi
 			} else if given.TLS == nil {
 				return nil, Usagef("%s has no key for TLS; add the authority's certificate to that node's %s, and make the card again", file, home.Bundle)
 			}
-			for i, other := range cards {
-				if other.Name == given.Name || other.CanonicalHost() == given.CanonicalHost() {
-					return nil, Usagef("%s and %s have the same name or host, so one node could pose as the other; if that is intended, issue them one by one", files[i], file)
-				}
+			if i := slices.IndexFunc(all, func(c certified) bool { return c.File == given.Name+".pem" }); i >= 0 {
+				return nil, Usagef("%s and %s have the same name", files[i], file)
 			}
-			cards = append(cards, given)
+			all, wanted = append(all, certified{File: given.Name + ".pem", Host: authority.CanonicalHost(given.Host())}), append(wanted, given.TLS)
 		}
-		for _, given := range cards {
-			issued, err := authority.Issue(*dir, given.TLS, *valid)
-			if err == nil {
-				err = home.WriteFile(given.Name+".pem", authority.PEM(issued.Raw), 0o644)
-			}
-			if err != nil {
+		issued, err := authority.Issue(*dir, wanted, opts)
+		if errors.Is(err, authority.ErrHostTaken) {
+			return nil, Usagef("%v; if one owner has both, add --same-host", err)
+		} else if err != nil {
+			return nil, err
+		}
+		for i, made := range issued {
+			all[i].Until = made.NotAfter
+			if err := home.WriteFile(all[i].File, authority.PEM(made.Raw), 0o644); err != nil {
 				return nil, err
 			}
-			all = append(all, certified{given.Name + ".pem", given.CanonicalHost(), issued.NotAfter})
 		}
 		return all, nil
 	}, func(w io.Writer, all []certified) {
