@@ -73,6 +73,7 @@ func looseAccounts(step stewards.Step, was []stewards.Steward, params []Line) (l
 	warn := func(format string, args ...any) {
 		lines = append(lines, Line{apps.Warning, fmt.Sprintf(format, args...)})
 	}
+	params = slices.DeleteFunc(params, func(l Line) bool { return strings.HasSuffix(l.Text, "rights: none") })
 	named := accountPattern.FindAllString(strings.ToLower(fmt.Sprint(params)), -1)
 	for _, s := range step.Appointed {
 		named = append(named, fmt.Sprintf("%#x", s.Account))

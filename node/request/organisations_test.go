@@ -189,4 +189,6 @@ func TestLeaversAccountIsNamed(t *testing.T) {
 			require.Regexp(t, want, compareChain(catalog, last, next))
 		}
 	}
+	next.Apps["ledger"] = consensus.EncodeParams(map[string]string{"chainRights": accounts[0] + "=none"})
+	require.NotRegexp(t, "its key stays", compareChain(catalog, last, next))
 }
