@@ -83,9 +83,14 @@ func TestAuthorities(t *testing.T) {
 	fails(t, "authority issue evil/member.card", "could pose as")
 	succeeds(t, "card --home namesake --name a --host A.example.org")
 	fails(t, "authority issue namesake/member.card", "could pose as")
-	succeeds(t, "authority issue b/member.card")
+	fails(t, "authority issue b/member.card evil/member.card --same-host", "one card")
 	succeeds(t, "authority issue evil/member.card --same-host")
+	succeeds(t, "authority issue b/member.card evil/member.card")
+	succeeds(t, "card --home new-b --name b --host 10.0.0.2")
+	succeeds(t, "authority issue new-b/member.card --same-host")
 	fails(t, "authority issue b/member.card", "could pose as")
+	inShell(t, "cp -a authority cut; truncate -s -99 cut/issued.crt")
+	fails(t, "authority issue a/member.card --dir cut", "cut off")
 	inShell(t, `openssl verify -x509_strict -purpose sslserver -CAfile authority/authority.crt -verify_hostname a.example.org a.pem
 		new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=critical,CA:TRUE'
 		$new -subj /CN=root -keyout root.key -out root.crt

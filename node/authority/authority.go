@@ -26,6 +26,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"ledgerd/node/home"
 )
 
@@ -85,6 +87,11 @@ func Issue(dir string, wanted [][]byte, opts IssueOptions) ([]*x509.Certificate,
 	if err := cmp.Or(err, readErr); err != nil {
 		return nil, err
 	}
+	lock, err := vfs.Default.Lock(filepath.Join(dir, "LOCK"))
+	if err != nil {
+		return nil, fmt.Errorf("the authority in %s is read-only, or another command uses it: %w", dir, err)
+	}
+	defer lock.Close()
 	issuer, err := tls.X509KeyPair(text, secret)
 	all, readErr := readIssued(dir)
 	if err := cmp.Or(err, readErr); err != nil {
@@ -115,19 +122,27 @@ func readIssued(dir string) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// checkHosts returns ErrHostTaken if the newest valid certificate for a host of c has another key.
+// checkHosts returns ErrHostTaken if a host of c has a valid certificate, unless c is a renewal. A renewal has
+// the key of the newest certificate with that host and subject, so a replaced key cannot renew.
 func checkHosts(c *x509.Certificate, earlier []*x509.Certificate) error {
 	for _, host := range hostsOf(c) {
-		holders := slices.DeleteFunc(slices.Clone(earlier), func(e *x509.Certificate) bool {
-			return time.Now().After(e.NotAfter) || !slices.Contains(hostsOf(e), host)
-		})
-		if len(holders) == 0 {
-			continue
+		var other *x509.Certificate
+		renews := false
+		for _, e := range earlier {
+			if time.Now().After(e.NotAfter) || !slices.Contains(hostsOf(e), host) {
+				continue
+			}
+			sameKey := bytes.Equal(e.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+			if !sameKey {
+				other = e
+			}
+			if bytes.Equal(e.RawSubject, c.RawSubject) {
+				renews = sameKey
+			}
 		}
-		// Only the newest holder counts, so that a replaced key cannot renew.
-		if last := holders[len(holders)-1]; !bytes.Equal(last.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo) {
+		if other != nil && !renews {
 			return fmt.Errorf("%q asks for the host %s, which another key has as %q: %w",
-				strings.Join(c.Subject.Organization, " "), host, strings.Join(last.Subject.Organization, " "), ErrHostTaken)
+				strings.Join(c.Subject.Organization, " "), host, strings.Join(other.Subject.Organization, " "), ErrHostTaken)
 		}
 	}
 	return nil
@@ -258,6 +273,8 @@ func parse(text []byte) (all []*x509.Certificate, err error) {
 	}
 	if all == nil {
 		return nil, errors.New("want a certificate in PEM")
+	} else if len(all) != bytes.Count(text, []byte("-----BEGIN")) { // pem.Decode skips such a block
+		return nil, errors.New("a certificate is cut off or damaged")
 	}
 	return all, nil
 }

@@ -74,6 +74,8 @@ certificates in DIR/issued.crt, and refuses a host for which another key has a v
 	return Printing(c, cmd, func(_ context.Context, files []string) (all []certified, err error) {
 		if opts.Valid <= 0 {
 			return nil, Usagef("--valid %v: want a positive time", opts.Valid)
+		} else if opts.SameHost && len(files) > 1 {
+			return nil, Usagef("--same-host takes one card, so that the others are still checked")
 		}
 		var wanted [][]byte
 		for _, file := range files {
@@ -90,7 +92,7 @@ certificates in DIR/issued.crt, and refuses a host for which another key has a v
 		}
 		issued, err := authority.Issue(*dir, wanted, opts)
 		if errors.Is(err, authority.ErrHostTaken) {
-			return nil, Usagef("%v; if one owner has both, add --same-host", err)
+			return nil, Usagef("%v; if one owner has both, issue the second card alone, with --same-host", err)
 		} else if err != nil {
 			return nil, err
 		}
