@@ -73,6 +73,7 @@ func TestAccessGuide(t *testing.T) {
 	testenv.Shard(t, "operations")
 	r := openRunbook(t, "docs/access.md", 4)
 	require.Regexp(t, "(?s)kubernetes +bank-a +kv:write.*treasury +bank-a +revoked", r.follow("Clients and their rights", 0))
+	r.follow("Rights", 0)
 	key, _, _ := ed25519.GenerateKey(nil)
 	keys := fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`, base64.RawURLEncoding.EncodeToString(key))
 	require.NoError(t, os.WriteFile(filepath.Join(r.dirs[0], "jwks.json"), keys, 0o644))
