@@ -168,11 +168,13 @@ func keysOf(t *testing.T, node *process.Node) (keys []string) {
 	return keys
 }
 
-// backedUp waits until the backup has a node's log, and returns the last LSN.
-func (n *network) backedUp(node int) consensus.LSN {
+// backedUp waits until the backup has a node's log, and returns the last LSN, which can be restored.
+func (n *network) backedUp(node int) (last consensus.LSN) {
 	n.t.Helper()
-	last := n.Nodes[node].Last()
-	testenv.Eventually(n.t, "the backup has the log", func() bool { return n.Nodes[node].Metric("ledgerd_backup_lsn") >= float64(last) })
+	for range 2 { // the first snapshot may lie after the first round's LSN
+		last = n.Nodes[node].Last()
+		testenv.Eventually(n.t, "the backup has the log", func() bool { return n.Nodes[node].Metric("ledgerd_backup_lsn") >= float64(last) })
+	}
 	return last
 }
 
