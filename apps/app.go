@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 )
 
@@ -138,8 +139,11 @@ type Command struct {
 	// Origin is the name of the observer from which Author has received the command; otherwise empty.
 	Origin string
 	// Restricted is true if the administrators do not allow Author or Origin to administer the
-	// application (access.NodeRights). Apply must then refuse what only an administrator may do.
+	// application (access.NodeRights, or Policy). Apply must then refuse what only an administrator may do.
 	Restricted bool
+	// Policy says what Author and Origin may change. An application with Kind.DefaultPolicy must refuse
+	// the rest. Others can ignore it, because they get no commands of a node without the right to write.
+	Policy *access.Policy
 	// Awaited is true if a proposer on this node waits for the result. Otherwise nobody reads the
 	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so
 	// neither the state nor a refusal may depend on it.

@@ -56,9 +56,9 @@ type Kind struct {
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.
 	Outcome func(result any) string
-	// Trusts is for an application whose StateHash cannot cover its snapshots. A node then uses only the
-	// snapshots of members for which Trusts returns true. params are as in Env.Params.
-	Trusts func(params map[string]string, member string) bool
+	// TrustsWriters is for an application whose replicas cannot check what a writer does, and whose
+	// StateHash cannot cover its snapshots. A node then uses only the snapshots of writers.
+	TrustsWriters bool
 	// Import declares an import from another system; nil: there is none.
 	Import *ImportKind
 	// Parts lets the application take part in atomic commits; nil: it refuses all parts.
@@ -69,6 +69,13 @@ type Kind struct {
 	// topics:read:topic/orders. The node then admits each client that may read any resource. The
 	// handler and TableReader.Rows must check all rights, with access.Client.CheckResource.
 	Resources []string
+	// WriteResources is Resources for an application that narrows only writes. A client needs the right
+	// to read everything, and the application checks each write with access.Client.Policy.
+	WriteResources []string
+	// DefaultPolicy has an organisation's rights to the application in the default policy, such as
+	// "kv:read,kv:write:key//{org}/*". "": it may only read. With it, a policy may name resources, and
+	// Apply must enforce Command.Policy.
+	DefaultPolicy string
 
 	// Essential means that a node cannot serve without the application, and ends if it stops. The
 	// application must be in the genesis and cannot be removed. The log keeps its payloads.

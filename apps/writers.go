@@ -1,13 +1,12 @@
 package apps
 
 import (
-	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 )
 
@@ -17,9 +16,7 @@ import (
 //
 // The node that accepts a command decides who its client is, so a writer can act for any client. An
 // Unbatched application does not trust that node, because its commands carry signatures.
-const WritersParam = "writers"
-
-const allMembers = "*"
+const WritersParam = access.WritersParam
 
 // ErrNotWriter means that a node is not among the writers of an application (WritersParam). The
 // command has no effect.
@@ -48,18 +45,8 @@ type RoleHolder interface {
 	Resigns(command []byte) bool
 }
 
-func writerNames(params map[string]string) []string {
-	return strings.Split(cmp.Or(params[WritersParam], allMembers), ",")
-}
-
 func hasMember(names []string, member string) bool {
-	return slices.Contains(names, allMembers) || slices.Contains(names, member)
-}
-
-// MemberWrites reports whether an application's parameters let a member write. The only node of a
-// network without members has the name "", and writes.
-func MemberWrites(params map[string]string, member string) bool {
-	return member == "" || hasMember(writerNames(params), member)
+	return slices.Contains(names, access.AllMembers) || slices.Contains(names, member)
 }
 
 // CheckWriters returns a consensus.ErrInvalid unless an application's writers in a spec include a
@@ -69,12 +56,12 @@ func CheckWriters(spec consensus.Spec, app string, params map[string]string) err
 	if value == "" {
 		return nil
 	}
-	if !slices.ContainsFunc(spec.Members, func(m consensus.Member) bool { return MemberWrites(params, m.String()) }) {
+	if !slices.ContainsFunc(spec.Members, func(m consensus.Member) bool { return hasMember(access.WriterNames(params), m.String()) }) {
 		return fmt.Errorf("%w: %s.%s names no member: %s", consensus.ErrInvalid, app, WritersParam, value)
 	}
 	nodes := slices.Concat(spec.Members, spec.Observers)
-	for _, name := range writerNames(params) {
-		if name != allMembers && !slices.ContainsFunc(nodes, func(m consensus.Member) bool { return m.String() == name }) {
+	for _, name := range access.WriterNames(params) {
+		if name != access.AllMembers && !slices.ContainsFunc(nodes, func(m consensus.Member) bool { return m.String() == name }) {
 			return fmt.Errorf("%w: %s.%s=%s: %q would be neither a member nor an observer; set the parameter without it", consensus.ErrInvalid, app, WritersParam, value, name)
 		}
 	}
@@ -88,11 +75,13 @@ func MayWrite(segments []consensus.Segment, app string, node ed25519.PublicKey) 
 	return err
 }
 
-// Writers are the nodes that may write to an application in one segment.
+// Writers are the nodes that may write to an application in one segment. WritersParam names
+// them, and their policies must let them.
 type Writers struct {
-	app   string
-	Spec  consensus.Spec
-	names []string
+	app      string
+	Spec     consensus.Spec
+	Policies *access.Policies
+	names    []string
 	// AnyOrigin admits all named observers. It is for the parts of an Unbatched application, which has no
 	// WritersParam.
 	AnyOrigin bool
@@ -101,7 +90,7 @@ type Writers struct {
 // WritersOf returns the writers of an application in the last of the segments.
 func WritersOf(segments []consensus.Segment, app string) *Writers {
 	last := segments[len(segments)-1]
-	return &Writers{app: app, Spec: last.Spec, names: writerNames(consensus.Params(segments, app, last.Epoch))}
+	return &Writers{app: app, Spec: last.Spec, Policies: access.PoliciesOf(segments), names: access.WriterNames(consensus.Params(segments, app, last.Epoch))}
 }
 
 // Node returns the name of a writer, or an ErrNotWriter.
@@ -116,15 +105,44 @@ func (w *Writers) Node(key ed25519.PublicKey) (string, error) {
 	case !slices.Contains(w.names, m.String()) && !w.AnyOrigin:
 		return "", w.refuse("the observer " + m.String())
 	}
-	return m.String(), nil
+	return m.String(), w.Forwards(m.String(), "")
 }
 
 // Member returns an ErrNotWriter unless the member with this name may write.
 func (w *Writers) Member(name string) error {
 	if hasMember(w.names, name) {
-		return nil
+		return w.Forwards(name, "")
 	}
 	return w.refuse(name)
+}
+
+// Members returns the names of the members that may write.
+func (w *Writers) Members() (names []string) {
+	for _, m := range w.Spec.Members {
+		if w.Member(m.String()) == nil {
+			names = append(names, m.String())
+		}
+	}
+	return names
+}
+
+// Forwards returns an ErrNotWriter unless the policies let a node sign the commands of an observer, or
+// its own if observer is "".
+func (w *Writers) Forwards(node, observer string) error {
+	switch {
+	case w.Policies.OfCommand(w.app, node, observer).Proposes():
+		return nil
+	case observer != "":
+		return fmt.Errorf("%w: under a policy, %s writes to %s only through the members of its organisation", ErrNotWriter, observer, w.app)
+	}
+	return fmt.Errorf("%w: the policy or the allowance of %s has no right to write to %s", ErrNotWriter, node, w.app)
+}
+
+// PolicyOf returns the Command.Policy of a node's own commands to an application, in the last of the
+// segments.
+func PolicyOf(segments []consensus.Segment, app string, node ed25519.PublicKey) *access.Policy {
+	m, _ := segments[len(segments)-1].Spec.Find(node)
+	return access.PoliciesOf(segments).OfCommand(app, m.Name, "")
 }
 
 func (w *Writers) refuse(node string) error {

@@ -30,7 +30,8 @@ const format = 2
 func Kind() apps.Kind {
 	return apps.Kind{
 		Name: App, Rules: rules, OldestRules: oldestRules, Format: format, Unbatched: true, Essential: true, Local: true,
-		TightClockRules: 7, // for the block period
+		DefaultPolicy:   App + ":admin", // the chain's permissions bound the accounts
+		TightClockRules: 7,              // for the block period
 		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
 		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency,
 		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",

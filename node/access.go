@@ -113,7 +113,7 @@ func (a *accessFollower) refresh() (changed <-chan struct{}, known bool) {
 	}
 	if now != a.mu.given {
 		s := access.State{Enforced: enforced, Params: consensus.Params(segments, access.App, last.Epoch), Node: a.name(last.Spec)}
-		s.Organisation = last.Spec.OrganisationOf(s.Node)
+		s.Organisation, s.Policies = last.Spec.OrganisationOf(s.Node), access.PoliciesOf(segments)
 		for _, m := range last.Spec.Members {
 			s.Members = append(s.Members, m.Name)
 		}

@@ -101,14 +101,18 @@ func (p Program) Validate() error {
 // keys of rest, a JSON object or nil. The error joins the problems of the first segment's spec, or
 // else the problems of the rest of the section.
 func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error) {
-	unorganised := c.NeedsOrganisations()
-	if err := p.Catalog().Complete(&c); err != nil {
+	catalog := p.Catalog()
+	if len(c.Rules) == 0 { // otherwise the genesis exists already, and must keep its fingerprint
+		engine, _ := catalog.Engine(c.Engine) // Complete reports an unknown one
+		if c.Faults = engine.Faults; c.NeedsOrganisations() {
+			c.Organisations = specs.DefaultOrganisations(c.Spec())
+		}
+		catalog.CompletePolicies(&c)
+	}
+	if err := catalog.Complete(&c); err != nil {
 		return nil, err
 	}
-	if unorganised {
-		c.Organisations = specs.DefaultOrganisations(c.Spec())
-	}
-	if err := c.Validate(); err != nil {
+	if err := cmp.Or(c.Validate(), catalog.CheckPolicies(specs.Extended(nil, c.Spec()))); err != nil {
 		return nil, err
 	}
 	g, err := network.New(c, rest)

@@ -64,6 +64,9 @@ func (g registrar) checkName(spec consensus.Spec, c access.Change) error {
 	if _, member := spec.Member(g.key); !member && len(spec.Members) > 0 {
 		return errors.New("only members manage clients, and this node is none")
 	}
+	if len(spec.Organisations) == 0 && slices.ContainsFunc(c.Credentials, func(c access.Credential) bool { return c.AnyNode }) {
+		return errors.New("the network has no organisations, so every secret works at any node")
+	}
 	node, anonymous := strings.CutPrefix(c.Name, access.AnonymousAt(""))
 	observes := slices.ContainsFunc(spec.Observers, func(m consensus.Member) bool { return m.Name == node })
 	if anonymous && c.Op != access.Revoke && node != g.name(spec) && !observes {
@@ -83,10 +86,9 @@ func (g registrar) checkRights(rights *access.Rights) error {
 		if err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
 			return fmt.Errorf("%v, and rights also for log and metrics", err)
 		}
-		for _, kind := range rights.Kinds(scope) {
-			if !slices.Contains(app.Resources, kind) {
-				return fmt.Errorf("%s has no resources of the kind %s; its kinds: %s", scope, kind, cmp.Or(strings.Join(app.Resources, ", "), "none"))
-			}
+		app.Name = scope
+		if err := specs.CheckResources(app, *rights); err != nil {
+			return err
 		}
 	}
 	if i := slices.IndexFunc(methods, func(name string) bool { return !g.node.rpc.Knows(name) }); i >= 0 {

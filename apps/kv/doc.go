@@ -35,6 +35,7 @@
 //	cost.go       what a command costs
 //	rights.go     who may send a command, and what users cost
 //	access.go     named clients as users, and members that may not administer
+//	policy.go     organisations and clients that may write only some keys
 //	index.go      the sizes of the keys, for the meter and the quota
 //	evm.go        entries of the ledger's Registry contract, as keys
 //	lessor.go     leases

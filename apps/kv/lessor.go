@@ -41,6 +41,7 @@ const (
 type lessor struct {
 	db      *database
 	remove  lease.RangeDeleter
+	grantee string   // owns the lease of the next Grant; only Apply uses it
 	planned struct { // for the next Revoke; only Apply uses it
 		keys []string
 		all  bool // the lease has no other keys
@@ -59,6 +60,7 @@ type lessor struct {
 type held struct {
 	lease       *lease.Lease  // without keys
 	deadline    time.Duration // on the lessor's clock, or ending
+	owner       string        // access.Policy.Owner of the grant
 	queue.Place               // in lessor.byTime
 }
 
@@ -96,6 +98,7 @@ func (l *lessor) load(db *database) {
 		if _, values := db.tx.UnsafeRange(own, termKey(id), nil, 1); len(values) > 0 {
 			one.lease = lease.NewLease(id, int64(binary.BigEndian.Uint64(values[0])))
 			one.deadline = time.Duration(binary.BigEndian.Uint64(values[0][8:]))
+			one.owner = string(values[0][16:])
 		}
 		l.leases[id] = one
 		l.byTime.Put(one)
@@ -122,9 +125,11 @@ func termKey(id lease.LeaseID) []byte {
 	return binary.BigEndian.AppendUint64([]byte("lease/"), uint64(id))
 }
 
-// term returns what etcd's own record of a lease does not have, and the time to live.
+// term returns what etcd's own record of a lease does not have, and the time to live:
+//
+//	time to live 8 | deadline 8 | owner
 func (h *held) term() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(h.lease.TTL())), uint64(h.deadline))
+	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(h.lease.TTL())), uint64(h.deadline)), h.owner...)
 }
 
 // change locks the database for a command that changes a lease, calls f, and adds the lease to the
@@ -166,6 +171,7 @@ func (l *lessor) Grant(id lease.LeaseID, ttl int64) (granted *lease.Lease, err e
 			return lease.ErrLeaseExists
 		}
 		granted = l.add(id, ttl)
+		l.leases[id].owner = l.grantee
 		return nil
 	})
 	return granted, err
@@ -206,6 +212,16 @@ func (l *lessor) Checkpoint(id lease.LeaseID, extraMillis int64) error {
 
 func (l *lessor) deadline(one *held) time.Duration {
 	return l.now + time.Duration(one.lease.TTL())*time.Second + grace
+}
+
+// ownerOf returns the organisation that owns a lease; "" also for an unknown lease.
+func (l *lessor) ownerOf(id lease.LeaseID) string {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if one := l.leases[id]; one != nil {
+		return one.owner
+	}
+	return ""
 }
 
 // keysOf returns the first keys of a lease, as long as wanted returns true, and whether these are all.

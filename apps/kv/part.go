@@ -81,7 +81,7 @@ func (s *Store) admitPart(ctx context.Context, r *etcdserverpb.InternalRaftReque
 		}
 		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
 	}
-	return s.Admit(r, quota)
+	return cmp.Or(s.CheckClient(access.ClientOf(ctx), r), s.Admit(r, quota))
 }
 
 func checkPart(r *etcdserverpb.InternalRaftRequest) error {

@@ -371,6 +371,7 @@ func (s *Store) applyCommand(c apps.Command) *apply.Result {
 		// etcd panics if it makes a token twice. The LSN and the command's number are unique.
 		r.Authenticate.SimpleToken += fmt.Sprint("-", s.db.tx.next.Done)
 	}
+	s.leases.grantee = c.Policy.Owner()
 	s.index.SetConsistentIndex(uint64(c.Entry.LSN), 0) // a part of new tokens
 	// Only the client's node needs the reads of a transaction.
 	wrapped := &apply.InternalRaftRequestWrapper{InternalRaftRequest: &r, SkipRangeExecution: !c.Awaited}
@@ -408,6 +409,9 @@ func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (re
 		if err := s.checkRestricted(c.Meter, r); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.checkPolicy(c.Meter, c.Policy, r); err != nil {
+		return nil, err
 	}
 	return s.charge(c.Meter, r)
 }

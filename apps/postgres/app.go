@@ -30,6 +30,7 @@ type App struct {
 	log      interface{ Sync() error }     // set by Attach; may be nil
 	applier  atomic.Pointer[apply.Applier] // set by Work
 	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
+	circle   atomic.Pointer[circle]        // see writers
 	leading  atomic.Uint64                 // the term that this node takes or writes in; 0: none
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
@@ -146,12 +147,12 @@ func (a *App) rules() (consensus.Spec, map[string]string) {
 
 // writerWith returns the name of the node with a key, and whether it is a member that may write.
 func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
-	spec, params := a.rules()
-	if !spec.HasAuthors() {
+	writers := a.writers()
+	if !writers.Spec.HasAuthors() {
 		return "", true
 	}
-	m, member := spec.Member(key)
-	return m.String(), member && apps.MemberWrites(params, m.String())
+	m, member := writers.Spec.Member(key)
+	return m.String(), member && writers.Member(m.String()) == nil
 }
 
 // mayWrite reports whether this node is a member that may write. Only such a node can authenticate a

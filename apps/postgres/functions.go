@@ -132,7 +132,7 @@ func (e *endpoint) permitParts(ctx context.Context, client *access.Client, role 
 
 // makeParts returns the parts of a client, if they fit into a record.
 func (a *App) makeParts(ctx context.Context, client *access.Client, requests map[string]json.RawMessage) (apply.Transaction, error) {
-	parts, err := a.dispatcher().MakeParts(access.WithClient(ctx, client), requests)
+	parts, err := a.dispatcher().MakeParts(access.WithClient(ctx, client.Within(a.writers().shared)), requests)
 	size := 256 // for the lengths and this application's part
 	for app, command := range parts {
 		if size += len(command); size > apps.MaxCommandBytes {

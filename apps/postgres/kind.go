@@ -20,7 +20,9 @@ const Name = "postgres"
 // service that is an Embedded; without such a service, the databases have no foreign tables.
 func Kind(service string) apps.Kind {
 	return apps.Kind{
-		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: apps.MemberWrites,
+		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, TrustsWriters: true,
+		DefaultPolicy: Name + ":admin", // for the writers; the other organisations only read
+
 		Parts:    &apps.PartKind{Casts: true, Describe: describePart},
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },

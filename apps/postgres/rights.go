@@ -12,7 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
 )
 
 // This file keeps PostgreSQL's roles inside the rights of the network's clients. A client is the role
@@ -30,7 +32,7 @@ func (r *refusal) Error() string { return r.text }
 
 var (
 	errPrivileged = &refusal{"42501", "permission denied: the role is or can become a superuser, or may create roles, replicate, " +
-		"or use the server's files or programs; that needs the right postgres:admin"}
+		"or use the server's files or programs; that needs the right postgres:admin, and a node of the client's organisation"}
 	// libpq tries its next host after this code.
 	errNoStandby = &refusal{"57P03", "the right postgres:read needs a standby; use a member that is not the writer, " +
 		"or set ledger.standby=on at an observer, or use postgres:write with a role that may only SELECT"}
@@ -45,7 +47,7 @@ func sessionRequest(params map[string]string, who *access.Client) (request, erro
 		r.Login = byWriter
 	case who.Anonymous():
 		r.Login = local
-	case who.Check(Name, access.Admin) == nil:
+	case who.Check(Name, access.Admin) == nil && !who.Visitor():
 		r.level = access.Admin
 		who.Audit("PostgreSQL session", "database", r.Database)
 	case who.Check(Name, access.Write) == nil:
@@ -57,6 +59,27 @@ func sessionRequest(params map[string]string, who *access.Client) (request, erro
 		r.client, r.Credential = who, who.Credential().ID()
 	}
 	return r, who.Check(Name, access.Read)
+}
+
+// A circle has the writers of one segment.
+type circle struct {
+	*apps.Writers
+	segment consensus.Digest
+	// shared has the rights of all writers. They bound an atomic commit, so that its outcome does not
+	// depend on which member writes at that moment.
+	shared access.Rights
+}
+
+// writers returns the circle of the last segment.
+func (a *App) writers() *circle {
+	segments := a.env.Segments()
+	c, last := a.circle.Load(), segments[len(segments)-1].Identity
+	if c == nil || c.segment != last {
+		w := apps.WritersOf(segments, Name)
+		c = &circle{w, last, w.Policies.OfNodes(w.Members()...)}
+		a.circle.Store(c)
+	}
+	return c
 }
 
 // enforced reports whether the network has named clients.

@@ -205,7 +205,7 @@ func TestStrangeRequests(t *testing.T) {
 	r := newReplica(t)
 	members := []consensus.Member{{ID: 1, Name: "anna", NodeKey: []byte("anna")}, {ID: 2, Name: "bert", NodeKey: []byte("bert")}}
 	r.env.Segments = func() []consensus.Segment {
-		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: members}}}
+		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: members, Apps: map[string][]byte{Name: consensus.EncodeParams(r.params)}}}}
 	}
 	r.params[apps.WritersParam] = "anna"
 	r.leading.Store(4)

@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -101,7 +102,8 @@ func decodeCommand(command []byte) (client string, ops []Op, items int, err erro
 
 // begin returns the operations of a command, and pays for their decoding.
 func (m *machine) begin(c apps.Command) ([]Op, error) {
-	m.meter, m.restricted = c.Meter, c.Restricted
+	m.meter, m.policy = c.Meter, c.Policy
+	m.restricted = c.Restricted && c.Policy == nil // a policy decides for each resource
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
 		return nil, err
 	}
@@ -121,7 +123,7 @@ func (m *machine) applyCommand(c apps.Command) any {
 	}
 	results := make([]Result, len(ops))
 	for i, op := range ops {
-		if results[i].Err = m.meter.Err(); results[i].Err == nil {
+		if results[i].Err = cmp.Or(m.meter.Err(), m.permit(op)); results[i].Err == nil {
 			results[i].Err = op.apply(m, &results[i])
 		}
 	}

@@ -42,6 +42,7 @@
 //	compaction.go, cleaner.go        compaction in Apply, and on the node that plans it
 //	batch.go, compression.go         Kafka's message format
 //	request.go, read.go              what the network interfaces call
+//	policy.go                        what an organisation's nodes may do
 //	source.go                        topics without a producer
 //	work.go, tables.go, metrics.go   background work, SQL and metrics
 package topics

@@ -184,7 +184,7 @@ func (m *machine) checkPart(c apps.Command) ([]Op, error) {
 			return nil, errNotPlain
 		}
 		p, err := produce.check(m)
-		if err == nil && Batch(produce.Batch).producer().ID >= 0 {
+		if err = cmp.Or(m.permit(op), err); err == nil && Batch(produce.Batch).producer().ID >= 0 {
 			return nil, errNotPlain
 		} else if err == nil {
 			err = produce.reserve(m, p, nil, nil)

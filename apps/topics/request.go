@@ -48,7 +48,11 @@ func (s *Store) NewRequest(p apps.Log, client *access.Client) *Request {
 // Check returns Kafka's authorization error unless the client has a level on a resource. The error
 // also wraps the error of package access.
 func (r *Request) Check(resource, name string, level access.Level) error {
-	err := r.Client.CheckResource(App, level, resource, name)
+	return deny(resource, r.Client.CheckResource(App, level, resource, name))
+}
+
+// deny adds Kafka's error for a kind of resource to an error of package access, which may be nil.
+func deny(resource string, err error) error {
 	switch {
 	case err == nil:
 		return nil

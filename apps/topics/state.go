@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
@@ -173,8 +174,9 @@ type machine struct {
 	now, unix       int64 // milliseconds on the apps.Clock, and of the entry
 	offsetRetention int64 // in milliseconds
 	meter           *apps.Meter
-	restricted      bool   // as in apps.Command
-	client          string // of the command
+	restricted      bool           // as in apps.Command
+	policy          *access.Policy // of the command
+	client          string         // of the command
 
 	dirty   []*row
 	growth  [pools]int64 // since the last flush; an estimate

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -51,6 +52,11 @@ func (r *Request) rank() (rank time.Duration, writes bool) {
 	members := segments[len(segments)-1].Spec.Members
 	i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(r.env.NodeKey) })
 	return time.Duration(i), i >= 0 && apps.MayWrite(segments, App, r.env.NodeKey) == nil && r.log.Quorum() == nil
+}
+
+// administers reports whether this node's policy lets it compact a topic.
+func (r *Request) administers(topic string) bool {
+	return r.env.NodeKey == nil || apps.PolicyOf(r.env.Segments(), App, r.env.NodeKey).Allows(access.Admin, TopicResource, topic)
 }
 
 // retain proposes an empty command when a segment has expired, because Apply knows only the time of
@@ -106,7 +112,7 @@ func (r *Request) compact(ctx context.Context) {
 			if !known {
 				turn = now.Add(rank * cleanerDelay)
 			}
-			if writes && !now.Before(turn) {
+			if writes && !now.Before(turn) && r.administers(p.Name) {
 				if err := p.clean(ctx, now.UnixMilli()); err != nil && ctx.Err() == nil && !errors.Is(err, errOutdated) {
 					r.env.Logger.Warn("cannot compact a partition", "topic", p.Name, "partition", p.Index, "err", err)
 					turn = time.Now().Add(cleanerPause)

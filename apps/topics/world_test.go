@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 )
@@ -37,6 +38,7 @@ type world struct {
 	segments []consensus.Segment
 	fatal    atomic.Pointer[error]
 	limited  bool // Command.Restricted
+	policy   *access.Policy
 }
 
 func newWorld(t testing.TB) *world {
@@ -80,7 +82,7 @@ func (w *world) play(commands ...[]byte) []any {
 	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.segments[len(w.segments)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
 	require.NoError(w, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, uint64(w.millis)), make([]byte, 8)...)))
 	for _, c := range commands {
-		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited, Policy: w.policy})
 	}
 	b.SetMeters(w.quota)
 	results, err := w.Apply(w.Context(), b)

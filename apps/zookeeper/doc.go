@@ -42,6 +42,7 @@
 //	tree.go, set.go  the nodes
 //	sessions.go      who lives, and for how long
 //	acl.go, path.go  ZooKeeper's rules for permissions and names
+//	policy.go        organisations and clients that may write only a part of the tree
 //	watch.go         events for the clients of this node
 //	view.go          reads; lists.go for operators
 //	persist.go       the copy on disk, in package diskstate

@@ -56,6 +56,9 @@ func MakePart(ctx context.Context, _ apps.App, _ apps.Log, request []byte) ([]by
 		count++
 	}
 	multi.MultiHeader(jute.MultiHeader{Type: jute.OpError, Done: true, Err: -1})
+	if !Allows(access.ClientOf(ctx).Policy(App), jute.OpMulti, multi) {
+		return nil, fmt.Errorf("%w: a path is outside the client's rights or an organisation's policy", access.ErrDenied)
+	}
 	w, ids := jute.Writer{commandPart}, IDsOf(access.ClientOf(ctx))
 	writeIDs(&w, ids)
 	w.Int(count)
@@ -218,6 +221,9 @@ func (t *transaction) part(c apps.Command) (results []changed, err error) {
 	}
 	results = make([]changed, len(changes))
 	for i, change := range changes {
+		if !allows(t.policy, change) {
+			return nil, fmt.Errorf("%w: %.200q is outside the policy of %s", access.ErrDenied, change.Path, t.policy.Owner())
+		}
 		r := t.run(change)
 		if r.Err != jute.OK {
 			return nil, refusalOf(change.Op, change.Path, r.Err)

@@ -18,7 +18,7 @@ import (
 //	h server   serverState
 //	i number   a slot of package importer
 //	n path     stat | log's clock at the last change 8 | ACL | data, as a buffer of jute
-//	s session  sessionState
+//	s session  sessionState | owner
 const (
 	keyServer  = "h"
 	keySlot    = "i"
@@ -79,7 +79,7 @@ func (t *tree) store(tx *diskstate.Tx, c content) {
 	}
 	for id, before := range t.sessions.touched {
 		if one := t.sessions.all[id]; one != nil {
-			one.element = tx.Replace(idKey(keySession, uint64(id)), before, encode(one.sessionState))
+			one.element = tx.Replace(idKey(keySession, uint64(id)), before, append(encode(one.sessionState), one.owner...))
 		} else {
 			tx.Replace(idKey(keySession, uint64(id)), before, nil)
 		}
@@ -110,7 +110,9 @@ func (m *image) Put(key string, value []byte, element consensus.Digest) (err err
 		err = m.putNode(key[1:], value, element)
 	case strings.HasPrefix(key, keySession) && len(key) == 9:
 		one := &session{id: int64(binary.BigEndian.Uint64([]byte(key[1:]))), element: element}
-		_, err = binary.Decode(value, binary.BigEndian, &one.sessionState)
+		var n int
+		n, err = binary.Decode(value, binary.BigEndian, &one.sessionState)
+		one.owner = string(value[n:])
 		m.sessions.load(one)
 	case strings.HasPrefix(key, keyServer) && len(key) == 9:
 		one := &server{id: binary.BigEndian.Uint64([]byte(key[1:])), element: element}

@@ -46,8 +46,9 @@ type sessions struct {
 type session struct {
 	id int64
 	sessionState
-	nodes       set // ephemeral nodes
-	queue.Place     // in sessions.quiet or server.sessions
+	owner       string // access.Policy.Owner of the node that has attached it last
+	nodes       set    // ephemeral nodes
+	queue.Place        // in sessions.quiet or server.sessions
 	element     consensus.Digest
 }
 

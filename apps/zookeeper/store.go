@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
@@ -76,7 +77,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	p.recover(b.Recovery)
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
-		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
+		p.unix, p.meter, p.policy = int64(c.Entry.UnixMilli), c.Meter, c.Policy
 		if c.Vote == nil {
 			results[i] = p.applyCommand(c)
 		} else if results[i], err = p.applyPart(c); err != nil {
@@ -114,9 +115,10 @@ type batchApplier struct {
 	*tree
 	content
 	slots
-	now     time.Duration // log's clock after the batch
-	unix    int64         // milliseconds, of the entry
-	meter   *apps.Meter   // of the command, or of the batch
+	now     time.Duration  // log's clock after the batch
+	unix    int64          // milliseconds, of the entry
+	meter   *apps.Meter    // of the command, or of the batch
+	policy  *access.Policy // of the command
 	watches *watches
 }
 
@@ -158,12 +160,16 @@ func (p *batchApplier) applyCommand(c apps.Command) any {
 	return nil
 }
 
+func (p *batchApplier) readServer(r *jute.Reader) uint64 {
+	return ServerOf(p.policy.Owner(), uint64(r.Long()))
+}
+
 func (p *batchApplier) open(r *jute.Reader) any {
 	id := r.Long()
-	one := &session{id: id, sessionState: sessionState{
+	one := &session{id: id, owner: p.policy.Owner(), sessionState: sessionState{
 		Timeout: time.Duration(r.Int()) * time.Millisecond, Secret: readSecret(r), Heard: notQuiet,
 	}}
-	server, conn := uint64(r.Long()), uint64(r.Long())
+	server, conn := p.readServer(r), uint64(r.Long())
 	if r.Err() != nil || id <= 0 || one.Timeout <= 0 {
 		return nil
 	}
@@ -176,21 +182,22 @@ func (p *batchApplier) open(r *jute.Reader) any {
 }
 
 func (p *batchApplier) attach(r *jute.Reader) any {
-	id, secret, server, conn := r.Long(), readSecret(r), uint64(r.Long()), uint64(r.Long())
+	id, secret, server, conn := r.Long(), readSecret(r), p.readServer(r), uint64(r.Long())
 	if r.Err() != nil {
 		return nil
 	}
 	one := p.sessions.living(id)
-	if one == nil || one.Secret != secret || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
+	if one == nil || one.Secret != secret || !p.mayAttach(one) || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return time.Duration(0)
 	}
 	p.watches.moved(id, conn)
 	p.sessions.attach(one, server, conn, p.now)
+	one.owner = p.policy.Owner()
 	return one.Timeout
 }
 
 func (p *batchApplier) renew(r *jute.Reader) any {
-	server, shortest := uint64(r.Long()), time.Duration(r.Int())*time.Millisecond
+	server, shortest := p.readServer(r), time.Duration(r.Int())*time.Millisecond
 	n := r.Count(20)
 	if !p.sessions.admits(server) || p.meter.Charge((1+n)*(changeSteps+storeSteps), 0) != nil {
 		return nil
@@ -241,7 +248,7 @@ func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op,
 	if one == nil {
 		return Result{Op: op, Err: jute.SessionExpired}
 	}
-	if one.Conn != conn {
+	if one.Conn != conn || !p.policy.Owns(one.owner) {
 		return Result{Op: op, Err: jute.SessionMoved}
 	}
 	t := p.begin()
@@ -259,7 +266,7 @@ func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op,
 
 func (p *batchApplier) begin() transaction {
 	p.Zxid++
-	return transaction{tree: p.tree, meter: p.meter, zxid: p.Zxid, unix: p.unix, now: p.now}
+	return transaction{tree: p.tree, meter: p.meter, policy: p.policy, zxid: p.Zxid, unix: p.unix, now: p.now}
 }
 
 // end removes a session with its ephemeral nodes. Later entries remove the nodes that the meter does

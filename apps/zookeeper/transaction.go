@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -25,6 +26,7 @@ type Result struct {
 type transaction struct {
 	*tree
 	meter   *apps.Meter
+	policy  *access.Policy
 	zxid    int64
 	unix    int64         // milliseconds, of the entry
 	now     time.Duration // on the log's clock
@@ -64,6 +66,9 @@ func (t *transaction) request(op jute.Op, record []byte) (result Result) {
 func (t *transaction) run(c jute.Change) Result {
 	r, before := Result{Op: c.Op}, t.size
 	t.pay(requestSteps+len(c.ACL), 0)
+	if !allows(t.policy, c) {
+		return Result{Op: c.Op, Err: jute.NoAuth}
+	}
 	switch c.Op {
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
 		r.Path, r.Stat, r.Err = t.create(c)

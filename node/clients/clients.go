@@ -28,6 +28,7 @@ const organisedRules = 4
 // Kind declares the application.
 func Kind() apps.Kind {
 	kind := apps.Kind{Name: access.App, Rules: organisedRules, OldestRules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe, Urgency: urgency}
+	kind.DefaultPolicy = access.App + ":admin"
 	kind.Open = func(env apps.Env) (apps.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
@@ -70,7 +71,7 @@ func validateParams(raw []byte) error {
 	own := map[string]func(string) error{}
 	params, _ := consensus.DecodeParams(raw) // CheckParams reports the error
 	for name := range params {
-		if name == access.AllowParam || strings.HasPrefix(name, access.AllowParam+".") {
+		if kind, _, _ := strings.Cut(name, "."); kind == access.AllowParam || kind == access.PolicyParam {
 			own[name] = func(value string) error { return new(access.Rights).UnmarshalText([]byte(value)) }
 		}
 	}
@@ -78,8 +79,9 @@ func validateParams(raw []byte) error {
 	return apps.CheckParams(access.App, raw, own)
 }
 
-// validateSpec refuses the allowance of an unknown node. After a misspelled name, the intended node
-// would keep all its rights. It also checks the first clients of new organisations.
+// validateSpec refuses the allowance of an unknown node, and the policy of an unknown organisation. After
+// a misspelled name, the intended one would keep all its rights.
+// It also checks the first clients of new organisations.
 func validateSpec(s consensus.Spec, params map[string]string) error {
 	for _, o := range s.Organisations {
 		if s.Rules[access.App] < organisedRules {
@@ -92,6 +94,13 @@ func validateSpec(s consensus.Spec, params map[string]string) error {
 		}
 	}
 	for _, param := range slices.Sorted(maps.Keys(params)) {
+		if kind, name, own := strings.Cut(param, "."); kind == access.PolicyParam && params[param] != "" {
+			if len(s.Organisations) == 0 {
+				return fmt.Errorf("%w: %s.%s: the network has no organisations; a network of 1.0 gets them with --upgrade", consensus.ErrInvalid, access.App, param)
+			} else if _, known := s.Organisation(name); own && !known {
+				return fmt.Errorf("%w: %s.%s: %q is not an organisation", consensus.ErrInvalid, access.App, param, name)
+			}
+		}
 		node, ok := strings.CutPrefix(param, access.AllowParam+".")
 		named := slices.ContainsFunc(slices.Concat(s.Members, s.Observers), func(m consensus.Member) bool { return m.Name == node })
 		if ok && !named && params[param] != "" {
@@ -142,8 +151,8 @@ func (m *machine) Apply(c apps.Command) any {
 	if err := c.Meter.Charge(0, decodeCost*len(c.Payload)); err != nil {
 		return err
 	}
-	var change access.Change
-	if json.Unmarshal(c.Payload, &change) != nil {
+	change, err := decodeChange(c)
+	if err != nil {
 		return errors.New("malformed change") // the text enters the digest, so it is not the library's
 	}
 	params := m.params(c.Entry.Epoch)
@@ -163,6 +172,26 @@ func (m *machine) Apply(c apps.Command) any {
 	default:
 	}
 	return m.table[change.Name]
+}
+
+// decodeChange reads a command. Older rules ignore Credential.AnyNode with any value, as ledgerd 1.0 does.
+func decodeChange(c apps.Command) (change access.Change, err error) {
+	if c.Rules >= organisedRules {
+		err = json.Unmarshal(c.Payload, &change)
+		return change, err
+	}
+	var old struct {
+		access.Change
+		Credentials []struct {
+			access.Credential
+			AnyNode json.RawMessage `json:"anyNode"`
+		} `json:"credentials"`
+	}
+	err = json.Unmarshal(c.Payload, &old)
+	for _, one := range old.Credentials {
+		old.Change.Credentials = append(old.Change.Credentials, one.Credential)
+	}
+	return old.Change, err
 }
 
 // Save writes the table in JSON. After the first handover, its epoch follows.

@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apptest"
 )
 
@@ -30,4 +32,17 @@ func TestBadInput(t *testing.T) {
 	require.NoError(t, validateParams([]byte(`{"allow":"none","allow.a":"kv:read"}`)))
 	require.ErrorContains(t, validateParams([]byte(`{"allow.a":"kv"}`)), "is not a right")
 	require.ErrorContains(t, validateParams([]byte(`{"alow":"none"}`)), "no parameter")
+}
+
+// TestOldRulesIgnoreAnyNode: a member of 1.0 does not know the field, and must keep the same state.
+func TestOldRulesIgnoreAnyNode(t *testing.T) {
+	decode := func(rules uint32, value string) []access.Credential {
+		change, err := decodeChange(apps.Command{Rules: rules, Payload: []byte(`{"name":"c","credentials":[{"expires":1,"anyNode":` + value + `}]}`)})
+		require.NoError(t, err)
+		require.Equal(t, "c", change.Name)
+		return change.Credentials
+	}
+	require.Equal(t, []access.Credential{{Expires: 1, AnyNode: true}}, decode(organisedRules, "true"))
+	require.Equal(t, []access.Credential{{Expires: 1}}, decode(3, "true"))
+	require.Equal(t, []access.Credential{{Expires: 1}}, decode(3, `"text"`))
 }

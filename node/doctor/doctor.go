@@ -90,6 +90,7 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 		}
 	}
 	e.checkHost(ctx, segments[len(segments)-1])
+	e.checkPolicies(segments)
 	e.checkPorts(ctx)
 	e.checkCertificates()
 	why := e.Ineffective(e.spec)

@@ -188,7 +188,10 @@ func (p *Peers) fromObserver(segments []consensus.Segment, names string, observe
 	for _, app := range consensus.AppsOf(names) {
 		kind, err := p.catalog.App(app)
 		if err == nil && !kind.Unbatched {
-			err = cmp.Or(apps.MayWrite(segments, app, observer), apps.MayWrite(segments, app, p.PublicKey()))
+			writers := apps.WritersOf(segments, app)
+			origin, originErr := writers.Node(observer)
+			self, selfErr := writers.Node(p.PublicKey())
+			err = cmp.Or(originErr, selfErr, writers.Forwards(self, origin))
 		}
 		if err != nil {
 			return err

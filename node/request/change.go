@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
@@ -117,7 +118,7 @@ func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (cons
 	if len(c.Admins) > 0 {
 		network.SetAdministrators(&spec, c.Admins)
 	}
-	if spec.Apps, err = c.applications(last.Spec); err != nil {
+	if spec.Apps, err = c.applications(catalog, last.Spec); err != nil {
 		return consensus.Spec{}, err
 	}
 	if c.Upgrade || len(last.Spec.Organisations) > 0 {
@@ -139,14 +140,15 @@ func (c Change) Apply(catalog specs.Catalog, segments []consensus.Segment) (cons
 		}
 		spec.Rules[name] = version
 	}
-	if err := catalog.ValidateNext(last.Spec, spec); err != nil || !c.Upgrade || spec.Upgrades(last.Spec) {
+	err = cmp.Or(catalog.ValidateNext(last.Spec, spec), catalog.CheckPolicies(specs.Extended(segments, spec)))
+	if err != nil || !c.Upgrade || spec.Upgrades(last.Spec) {
 		return spec, err
 	}
 	return spec, errors.New("there is nothing to upgrade: the network has the newest rules of this program; run the command with the new binary")
 }
 
 // applications returns the applications of the next segment, with the parameters that change.
-func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
+func (c Change) applications(catalog specs.Catalog, last consensus.Spec) (map[string][]byte, error) {
 	apps := make(map[string][]byte)
 	for name := range last.Apps {
 		apps[name] = nil
@@ -170,7 +172,11 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 		if _, there := apps[name]; !there {
 			return nil, fmt.Errorf("the network has no application %s to set parameters of", name)
 		}
-		apps[name] = consensus.EncodeParams(c.AppParams[name])
+		params := c.AppParams[name]
+		if name == access.App {
+			params = catalog.ExpandPolicies(params)
+		}
+		apps[name] = consensus.EncodeParams(params)
 	}
 	return apps, nil
 }

@@ -161,13 +161,20 @@ func (o Organisations) apply(catalog specs.Catalog, segments []consensus.Segment
 }
 
 // staleAllowances returns the parameters access.allow.NODE that next does not set, although the node's
-// organisation leaves, or another organisation's node takes the name.
+// organisation leaves, or another organisation's node takes the name. It also returns the policy of an
+// organisation that leaves.
 func staleAllowances(segments []consensus.Segment, next consensus.Spec) (stale []string) {
 	set, _ := consensus.DecodeParams(next.Apps[access.App]) // invalid ones set nothing
 	params := consensus.Params(segments, access.App, segments[len(segments)-1].Epoch)
 	for _, param := range slices.Sorted(maps.Keys(params)) {
-		name, own := strings.CutPrefix(param, access.AllowParam+".")
+		kind, name, own := strings.Cut(param, ".")
 		if _, given := set[param]; given || !own || params[param] == "" || !next.Runs(access.App) {
+			continue
+		}
+		if kind == access.PolicyParam {
+			if next.HeirOf(name) != "" {
+				stale = append(stale, param)
+			}
 			continue
 		}
 		is, stays := consensus.Spec{Members: next.All()}.MemberByName(name)

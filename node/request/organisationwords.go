@@ -117,7 +117,7 @@ func Leftovers(segments []consensus.Segment, next consensus.Spec) (lines []Line)
 		}
 	}
 	for _, param := range staleAllowances(segments, next) {
-		lines = append(lines, Line{apps.Warning, "the node says that " + access.App + "." + plain(param) + " stays set, though its node leaves or changes hands"})
+		lines = append(lines, Line{apps.Warning, "the node says that " + access.App + "." + plain(param) + " stays set, though its holder leaves or changes hands"})
 	}
 	return lines
 }

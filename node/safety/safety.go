@@ -219,9 +219,9 @@ func (n *Network) orders() bool {
 
 // writers returns the places of the members that may write to an application.
 func (n *Network) writers(app string) (places []int) {
-	params := consensus.Params(n.segments, app, n.epoch)
+	writers := apps.WritersOf(n.segments, app)
 	for place, m := range n.spec.Members {
-		if !n.spec.HasAuthors() || apps.MemberWrites(params, m.String()) {
+		if !n.spec.HasAuthors() || writers.Member(m.String()) == nil {
 			places = append(places, place)
 		}
 	}

@@ -130,3 +130,8 @@ func Last(log interface{ Segments() []consensus.Segment }) consensus.Spec {
 	segments := log.Segments()
 	return segments[len(segments)-1].Spec
 }
+
+// Extended returns the segments with a further one, which has only its epoch and a spec.
+func Extended(segments []consensus.Segment, next consensus.Spec) []consensus.Segment {
+	return append(slices.Clip(segments), consensus.Segment{Epoch: consensus.Epoch(len(segments) + 1), Spec: next})
+}

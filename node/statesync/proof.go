@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
 	"ledgerd/node/snapshot"
@@ -45,13 +46,17 @@ func (c *client) prove(ctx context.Context, f *snapshot.File, segments []consens
 		}) {
 			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
 		}
-		if kind, _ := c.opts.Catalog.App(app); kind.Trusts != nil {
-			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(consensus.Params(segments, app, now.Epoch), m.String()) {
+		if kind, _ := c.opts.Catalog.App(app); kind.TrustsWriters {
+			if m, member := then.Spec.Member(f.Maker()); !member || !writes(segments, app, m) {
 				return fmt.Errorf("%w: %s takes snapshots only from the members that it trusts", snapshot.ErrUnproven, app)
 			}
 		}
 	}
 	return nil
+}
+
+func writes(segments []consensus.Segment, app string, m consensus.Member) bool {
+	return apps.WritersOf(segments, app).Member(m.String()) == nil
 }
 
 // extend appends the later segments that other nodes know, and accepts their members as peers. Without

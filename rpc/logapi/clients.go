@@ -51,12 +51,13 @@ type ClientInfo struct {
 type CredentialInfo struct {
 	ID      string `json:"id"`                // begins with token, password, certificate or issuer
 	Expires int64  `json:"expires,omitempty"` // in seconds since 1970
+	AnyNode bool   `json:"anyNode,omitempty"` // the secret also works at the nodes of other organisations
 }
 
 func newClientInfo(r access.Record) ClientInfo {
 	info := ClientInfo{Name: r.Name, Member: r.Member, Organisation: r.Organisation, Rights: r.Rights.String(), Limits: r.Limits, Revoked: r.Revoked}
 	for _, c := range r.Credentials {
-		info.Credentials = append(info.Credentials, CredentialInfo{c.ID(), c.Expires})
+		info.Credentials = append(info.Credentials, CredentialInfo{c.ID(), c.Expires, c.AnyNode})
 	}
 	return info
 }
@@ -91,6 +92,7 @@ type ClientChange struct {
 	Certificate string         `json:"certificate,omitempty"` // the client's own or an authority's, in PEM
 	Issuer      *access.Issuer `json:"issuer,omitempty"`      // of tokens for the client
 	Expires     int64          `json:"expires,omitempty"`     // of the new credentials, in seconds since 1970
+	AnyNode     bool           `json:"anyNode,omitempty"`     // lets the new secrets work at the nodes of other organisations
 }
 
 // Change adds, changes or revokes a client of this node's organisation, at all nodes. The caller cannot
@@ -133,7 +135,7 @@ func (q ClientChange) command(network consensus.NetworkID) (c access.Change, tok
 		err = c.Rights.UnmarshalText([]byte(q.Rights))
 	}
 	add := func(credential access.Credential, failed error) {
-		credential.Expires = q.Expires
+		credential.Expires, credential.AnyNode = q.Expires, q.AnyNode && credential.Certificate == ""
 		c.Credentials, err = append(c.Credentials, credential), cmp.Or(err, failed, credential.Usable(q.Name))
 	}
 	if q.Token {

@@ -115,7 +115,7 @@ func (api *logAPI) ReadSnapshot(ctx context.Context, sha256 Bytes, offset Quanti
 	}
 	for _, app := range kept[i].Apps {
 		client := access.ClientOf(ctx)
-		if err := client.Check(app, access.Admin); err != nil && slices.Contains(kept[i].Apps, access.App) {
+		if err := client.Check(app, access.Admin); !client.Granted().Allows(app, access.Admin) && slices.Contains(kept[i].Apps, access.App) {
 			return nil, err
 		}
 		if err := client.Check(app, access.Raw); err != nil && app != access.App && !api.mayRead(ctx, app) { // nobody has access:raw

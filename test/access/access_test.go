@@ -286,7 +286,7 @@ func (n *network) testTakeover(t *testing.T) {
 
 	n.set(t, "postgres.writers=node0,node1")
 	n.set(t, "access.allow.node0=postgres:admin,ledger:read")
-	theirs := visit{network: n, t: t, name: "visitor", token: n.run(t, 1, "", "clients", "add", "visitor", "*:write")}
+	theirs := visit{network: n, t: t, name: "visitor", token: n.run(t, 1, "", "clients", "add", "visitor", "*:write", "--any-node")}
 	testenv.Retry(t, "a role", func() error {
 		return query(0, "postgres", "DROP ROLE IF EXISTS visitor; CREATE ROLE visitor LOGIN")(n.root)
 	})
@@ -297,7 +297,7 @@ func (n *network) testTakeover(t *testing.T) {
 }
 
 func (n *network) testMembers(t *testing.T) {
-	theirs := visit{network: n, t: t, token: n.run(t, 2, "", "clients", "add", "theirs", "counter:write", "access:admin", "--valid", "1h")}
+	theirs := visit{network: n, t: t, token: n.run(t, 2, "", "clients", "add", "theirs", "counter:write", "access:admin", "--valid", "1h", "--any-node")}
 	add := request(testnet.PortApps, "POST /counters/c", "", "^200")
 	require.NoError(t, add(theirs))
 	n.run(t, 0, "", "clients", "add", "sibling", "counter:read", "--valid", "1m", "--token", theirs.token) // all nodes have one owner
@@ -320,8 +320,7 @@ func (n *network) testMembers(t *testing.T) {
 
 // testStop: a node that was down during a revocation never serves the client again.
 func (n *network) testStop(t *testing.T) {
-	v := n.add(t, "late", "ledger:read")
-	v.node = 2
+	v := visit{n, t, 2, "late", n.run(t, 0, "", "clients", "add", "late", "ledger:read", "--any-node")}
 	require.NoError(t, call("eth_chainId", "", "result")(v))
 	n.Nodes[2].Terminate(t)
 	n.revoke(t, v.name)

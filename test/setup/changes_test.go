@@ -82,6 +82,22 @@ func TestAccessGuide(t *testing.T) {
 	r.await("b$ ledgerd clients add more kv:write --home node", "do not allow the member bank-b to grant kv:write")
 }
 
+// TestPolicyGuide runs each command of docs/policies.md.
+func TestPolicyGuide(t *testing.T) {
+	testenv.Shard(t, "operations")
+	r := openRunbook(t, "docs/policies.md", 4)
+	r.install("etcdctl", testenv.Need(t, "etcdctl"))
+	require.Contains(t, r.follow("The default policy", 0), "bank-a can read all data, and can change in kv key /bank-a/*, key /shared/*;")
+	put := r.block("The default policy", 1)[0]
+	r.do(put)
+	put = strings.Replace(put, "/bank-b/", "/rates/", 1)
+	r.await(put, "outside the client's rights or an organisation's policy")
+	r.approve(r.block("Change a policy", 0)...)
+	r.await(put, "OK")
+	r.approve(r.block("A network without a policy", 0)...)
+	require.Contains(t, r.ends(2, "a$ ledgerd genesis bank-a.card bank-b.card --engine comet --apps postgres --out other.json"), "postgres.writers=NAME")
+}
+
 // TestUpgradeGuide runs each command of docs/upgrade.md on a network that release 1.0.0 has made. A founder
 // then leaves, as in docs/organisations.md.
 func TestUpgradeGuide(t *testing.T) {
@@ -109,12 +125,15 @@ func TestUpgradeGuide(t *testing.T) {
 		r.do(host + "$ ledgerd start --home node")
 	}
 	r.follow("1. Replace the binaries", 1)
+	login := "d$ ledgerd clients whoami --rpc https://10.0.0.4:8545 --tls-ca network.crt --token $TOKEN"
+	r.do(login)
+	r.await("d$ ledgerd doctor --home node", "warning +policy +under the rules of 1.0")
 	require.Contains(t, r.follow("2. Rehearse", 0), "access: 3 -> 4")
 	require.Contains(t, r.follow("3. Sign", 0), "switched complete")
 	r.await(r.block("From version 1.0", 0)[0], "bank-d has the node bank-d; the administrator bank-d; the account 0x")
 
-	login := "d$ ledgerd clients whoami --rpc https://10.0.0.4:8545 --tls-ca network.crt --token $TOKEN"
-	r.do(login)
+	r.await(login, "only at the nodes of its organisation")
+	r.do(strings.Replace(login, "10.0.0.4", "10.0.0.1", 1))
 	leaving := readRunbook(t, "docs/organisations.md")
 	leaving.world = r.world
 	leaving.follow("What an organisation owns", 0)

@@ -28,8 +28,6 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"ledgerd/consensus/wait"
@@ -55,12 +53,14 @@ func TestEveryFounderLeaves(t *testing.T) {
 		at(byte('a'+i), "backup key backup.key")
 	}
 	for _, command := range page(t, "Four organisations") {
-		w.run(strings.Replace(command, "raft --apps kv,zookeeper", "comet --apps kv,zookeeper,topics,postgres", 1))
+		w.run(strings.Replace(command, "raft --apps kv,zookeeper", "comet --apps kv,zookeeper,topics,postgres --app-param 'postgres.writers=*'", 1))
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(w.read('a', "network.crt"))
-	const superuser = "clients add postgres postgres:admin --home node --timeout 1m"
-	passwords := []string{at('a', superuser)}
+	superuser := func(host byte) login {
+		return login{w.Host(int(host - 'a')).Addr.String(), at(host, "clients add postgres postgres:admin --home node --timeout 1m")}
+	}
+	passwords := []login{superuser('a')}
 	var user atomic.Pointer[visitor]
 	user.Store(w.visitor(roots, 'd', 'd', passwords[0]))
 	progress, finish := startLoad(t, &user)
@@ -85,7 +85,7 @@ func TestEveryFounderLeaves(t *testing.T) {
 		}
 		words := change(signers, fmt.Sprintf("--remove-organisation bank-%c --heir bank-%c", founder, heir))
 		require.Regexp(t, "handed over .* postgres", words)
-		passwords = append(passwords, at(heir, superuser))
+		passwords = append(passwords, superuser(heir))
 		user.Store(w.visitor(roots, newcomer-1, newcomer-1, passwords[len(passwords)-1]))
 		progress()
 		if founder != 'd' { // the last one goes on trying
@@ -108,6 +108,7 @@ func TestEveryFounderLeaves(t *testing.T) {
 	for i, founder := range []byte("abcd") {
 		host := founder + 4
 		stale, own := w.visitor(roots, founder, host, passwords[i]), w.visitor(roots, host, host, passwords[4])
+		stale.superuser.host = own.superuser.host
 		for app, use := range applications {
 			testenv.Retry(t, app, func() error { return own.try(use, fmt.Sprint("last", time.Now().UnixNano()), true) })
 			require.Error(t, stale.try(use, "stale", true), "%s of %c", app, founder)
@@ -174,16 +175,20 @@ func startLoad(t *testing.T, user *atomic.Pointer[visitor]) (progress, finish fu
 // A visitor uses one node with the first client and the account of an organisation, and with a password of
 // PostgreSQL's superuser.
 type visitor struct {
-	w              *world
-	owner          byte
-	host, password string
-	tls            *tls.Config
+	w         *world
+	owner     byte
+	host      string
+	superuser login
+	tls       *tls.Config
 }
 
-func (w *world) visitor(roots *x509.CertPool, owner, host byte, password string) *visitor {
+// A login is a password, with a node of its organisation.
+type login struct{ host, password string }
+
+func (w *world) visitor(roots *x509.CertPool, owner, host byte, superuser login) *visitor {
 	pair, err := tls.X509KeyPair(w.read(owner, "client.crt"), w.read(owner, "client.key"))
 	require.NoError(w.t, err)
-	return &visitor{w, owner, w.Host(int(host - 'a')).Addr.String(), password, &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}}
+	return &visitor{w, owner, w.Host(int(host - 'a')).Addr.String(), superuser, &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}}
 }
 
 func (w *world) read(host byte, name string) []byte {
@@ -254,7 +259,7 @@ func useKeys(ctx context.Context, v *visitor, id string, write bool) error {
 	if write {
 		method, want = "put", `"revision"`
 	}
-	body, _ := json.Marshal(map[string][]byte{"key": []byte(id)})
+	body, _ := json.Marshal(map[string][]byte{"key": []byte("/shared/" + id)})
 	q, _ := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+v.host+":2379/v3/kv/"+method, strings.NewReader(string(body)))
 	answer, err := v.http().Do(q)
 	if err != nil {
@@ -275,37 +280,35 @@ func useTree(ctx context.Context, v *visitor, id string, write bool) error {
 	defer conn.Close()
 	c, err := zookeeper.Begin(conn, zookeeper.Session{Timeout: 10 * time.Second}, 10*time.Second)
 	if err == nil && write {
-		_, err = c.Create("/"+id, nil, 0)
+		_, _ = c.Create("/shared", nil, 0) // it may exist
+		_, err = c.Create("/shared/"+id, nil, 0)
 	} else if err == nil {
-		_, _, err = c.Get("/" + id)
+		_, _, err = c.Get("/shared/" + id)
 	}
 	return err
 }
 
 func useTopics(ctx context.Context, v *visitor, id string, write bool) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(v.host+":9092"), kgo.Dialer(v.dial), kgo.DisableIdempotentWrite(), kgo.RequestRetries(0))
+	client, err := kgo.NewClient(kgo.SeedBrokers(v.host+":9092"), kgo.Dialer(v.dial), kgo.DisableIdempotentWrite(), kgo.RequestRetries(0), kgo.AllowAutoTopicCreation())
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	if offset, _ := offsets.Load(id); !write {
-		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{"writes": {0: kgo.NewOffset().At(offset.(int64))}})
+		client.AddConsumePartitions(map[string]map[int32]kgo.Offset{"shared.writes": {0: kgo.NewOffset().At(offset.(int64))}})
 		if fetched := client.PollRecords(ctx, 1); fetched.NumRecords() == 0 || string(fetched.Records()[0].Value) != id {
 			return fmt.Errorf("offset %d has %v", offset, fetched)
 		}
 		return nil
 	}
-	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, -1, nil, "writes"); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
-		return err
-	}
-	record, err := client.ProduceSync(ctx, &kgo.Record{Topic: "writes", Value: []byte(id)}).First()
+	record, err := client.ProduceSync(ctx, &kgo.Record{Topic: "shared.writes", Value: []byte(id)}).First()
 	offsets.Store(id, record.Offset)
 	return err
 }
 
 func useTables(ctx context.Context, v *visitor, id string, write bool) error {
-	config, _ := pgx.ParseConfig("postgres://postgres@" + v.host + "/postgres?sslmode=require")
-	config.Password, config.DialFunc, config.TLSConfig = v.password, v.w.Host(0).DialContext, &tls.Config{RootCAs: v.tls.RootCAs, ServerName: v.host}
+	config, _ := pgx.ParseConfig("postgres://postgres@" + v.superuser.host + "/postgres?sslmode=require")
+	config.Password, config.DialFunc, config.TLSConfig = v.superuser.password, v.w.Host(0).DialContext, &tls.Config{RootCAs: v.tls.RootCAs, ServerName: v.superuser.host}
 	c, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return err

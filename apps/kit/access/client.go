@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ var (
 	ErrDenied = errors.New("permission denied")
 	// ErrThrottled means that the password was not tried. It is an ErrLogin.
 	ErrThrottled = fmt.Errorf("%w: too many wrong passwords; try again later", ErrLogin)
+	// ErrElsewhere means that a right secret was shown to another organisation's node. It is an ErrLogin.
+	ErrElsewhere = fmt.Errorf("%w: the secret works only at the nodes of its organisation; use a certificate here, and replace the secret, which this node has now seen", ErrLogin)
 	// ErrUnavailable means that this node does not know the clients now (invariant 5).
 	ErrUnavailable = errors.New("this node cannot check clients now; ask another node")
 
@@ -33,6 +36,7 @@ type Client struct {
 	*grant
 	expires time.Time // zero: never
 	relay   *Client   // has the allowance of the node that has passed the client on; nil: none
+	within  *Rights   // see Within; nil: all
 }
 
 // A grant is what all logins with one credential share.
@@ -45,9 +49,18 @@ type grant struct {
 	advice     string // for an anonymous client that lacks a right
 	limits     map[string]string
 	rights     atomic.Pointer[Rights]
+	standing   atomic.Pointer[standing]
 	live       context.Context // belongs to the grant, not to a request
 	end        context.CancelFunc
 	logger     *slog.Logger
+}
+
+// A standing is what the organisations mean for a grant. It may change without ending the grant.
+type standing struct {
+	granted   Rights // before the policies
+	owner     string // the client's organisation; "" unless there are several
+	host      string // the organisation of the node
+	hasPolicy bool   // the client's organisation has one
 }
 
 // Name returns the client's name, Anonymous, or "operator@NODE".
@@ -83,7 +96,53 @@ func (c *Client) Bound() *Rights {
 	if c == nil || c.operator {
 		return nil
 	}
-	return c.rights.Load()
+	return new(c.Granted())
+}
+
+// Granted returns the rights that the client would have at this node without the policies. They decide
+// what the client may do within its own organisation, such as granting rights to another client.
+func (c *Client) Granted() Rights {
+	if c == nil {
+		return c.Rights()
+	}
+	return c.standing.Load().granted
+}
+
+// Visitor reports whether the client belongs to one of several organisations, and has connected to a
+// node that does not.
+func (c *Client) Visitor() bool {
+	if c == nil {
+		return false
+	}
+	owner := c.standing.Load().owner
+	return owner != "" && owner != cmp.Or(c.relay, c).standing.Load().host
+}
+
+// Within returns the client with only those of its rights that most has too.
+func (c *Client) Within(most Rights) *Client {
+	if c == nil {
+		return nil
+	}
+	return &Client{c.grant, c.expires, c.relay, &most}
+}
+
+// Policy returns what the client may change in an application, so that a port can put a request to the
+// checks of Apply. The result has no Owner, and does not show whether the client has ended.
+func (c *Client) Policy(app string) *Policy {
+	if c == nil {
+		return nil
+	}
+	rights := *c.rights.Load()
+	if c.relay != nil {
+		rights = rights.intersect(c.relay.Rights())
+	}
+	if c.within != nil {
+		rights = rights.intersect(*c.within)
+	}
+	if rights.Allows(app, Write) {
+		return nil
+	}
+	return NewPolicy(app, "", rights)
 }
 
 // Limits returns the client's limits at a port, by name.
@@ -115,7 +174,7 @@ func (c *Client) Err() error {
 
 // Check returns nil if the client has a level in a scope now. Otherwise the error wraps ErrDenied, or
 // ErrLogin if the client is anonymous or has ended. Admin in App and in Log holds only at the nodes of
-// the client's organisation.
+// the client's organisation. Under a policy, so does Admin in any whole scope.
 func (c *Client) Check(scope string, level Level) error {
 	return c.check(resourceRight{Right: Right{scope, level}})
 }
@@ -125,11 +184,17 @@ func (c *Client) check(r resourceRight) error {
 	case c == nil || err != nil:
 		return err
 	case !c.rights.Load().covers(r):
+		if c.Granted().covers(r) {
+			return c.refuse("the right " + r.String() + " under the policies and writers of this network")
+		}
 		return c.refuse("the right " + r.String())
-	case c.visitor && r.Level == Admin && (r.Scope == App || r.Scope == Log):
+	case c.visitor && r.Level == Admin && (r.Scope == App || r.Scope == Log),
+		r.Level == Admin && r.kind == "" && c.Visitor() && c.standing.Load().hasPolicy:
 		return c.refuse("the right " + r.String() + " at the node of another organisation")
 	case c.relay.check(r) != nil:
 		return c.refuse("the right " + r.String() + " at the node that it uses")
+	case c.within != nil && !c.within.covers(r):
+		return c.refuse("the right " + r.String() + " in this commit")
 	}
 	return nil
 }
@@ -184,7 +249,7 @@ func (c *Client) Audit(call string, attributes ...any) {
 func (c *Client) EndsBy(t time.Time) time.Time { return earlier(c.expires, t) }
 
 // until returns the client with an end at t, or earlier.
-func (c *Client) until(t time.Time) *Client { return &Client{c.grant, c.EndsBy(t), c.relay} }
+func (c *Client) until(t time.Time) *Client { return &Client{c.grant, c.EndsBy(t), c.relay, c.within} }
 
 // earlier returns the earlier of two ends. Only a may be zero, which means never.
 func earlier(a, b time.Time) time.Time {

@@ -18,6 +18,8 @@ type Credential struct {
 	Certificate string  `json:"certificate,omitempty"`
 	Issuer      *Issuer `json:"issuer,omitempty"`
 	Expires     int64   `json:"expires,omitempty"` // in seconds since 1970; 0: never
+	// AnyNode lets a secret work at the nodes of other organisations, which can then pose as the client.
+	AnyNode bool `json:"anyNode,omitempty"`
 }
 
 // kind returns "token", "password", "certificate" or "issuer".

@@ -1,7 +1,7 @@
 // Package access names the clients of a network, and decides what they may do. It knows no protocol
 // except the logins of HTTP and SCRAM.
 //
-//	administrators ── parameters ──► the allowance of each member
+//	administrators ── parameters ──► the policy of each organisation, the allowance of each node
 //	a member ─────────── Change ───► its Records in the Table, which the log replicates
 //	                                        │ Guard.Set
 //	a port ── Gate.Login(Proof) ──► Client ◄┘ ── Check, for each request
@@ -12,7 +12,8 @@
 // # Invariants
 //
 //  1. A Client has a right only if its Record, its member's allowance and the allowance of the
-//     serving node all have it. A Record without a current member gives no rights.
+//     serving node all have it, and so do the Policies of both their organisations. A Record without
+//     a current member gives no rights.
 //  2. A Client ends when it loses its credential or any right. It gains rights without ending.
 //  3. Only the organisation that has added a name can change it, also after a revocation. So another one
 //     inherits what an application has granted to the name only if the administrators make it the heir.
@@ -20,5 +21,8 @@
 //  4. The Table has no token and no password, and no client may read its commands in the log.
 //     Only a snapshot shows its verifiers, to a client that administers and reads everything.
 //  5. A node that does not know the Table admits only its operator.
-//  6. A right that names resources counts only in CheckResource, CheckSome and CheckAny.
+//  6. A right that names resources counts only in CheckResource, CheckSome, CheckPart, CheckAny and
+//     a Policy.
+//  7. Among several organisations, a token or a password works only at the nodes of its client's
+//     organisation, unless its Credential says otherwise.
 package access

@@ -44,10 +44,11 @@ type GateOptions struct {
 type Gate struct {
 	guard *Guard
 	opts  GateOptions
+	relay *string // see Via
 }
 
 // Gate returns the gate for a port.
-func (g *Guard) Gate(opts GateOptions) *Gate { return &Gate{g, opts} }
+func (g *Guard) Gate(opts GateOptions) *Gate { return &Gate{guard: g, opts: opts} }
 
 // Enforced reports whether the network has App.
 func (g *Gate) Enforced() bool { return g.guard.Enforced() }
@@ -62,8 +63,23 @@ const syncTime = 2 * time.Second
 
 // Login returns the client that a proof names. The client is anonymous if the proof has no secret and
 // no known certificate, and in an open network. Login may wait for some seconds before it fails.
-// Errors: ErrLogin, ErrThrottled, ErrUnavailable.
+// Errors: ErrLogin, ErrThrottled, ErrElsewhere, ErrUnavailable.
 func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
+	c, err := g.identify(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	if g.relay != nil {
+		relays := g.guard.roster.Load().relays
+		c = &Client{grant: c.grant, expires: c.expires, relay: cmp.Or(relays[*g.relay], relays[""])}
+	}
+	if c.Visitor() && c.credential.Certificate == "" && !c.credential.AnyNode { // invariant 7
+		return nil, ErrElsewhere
+	}
+	return c, nil
+}
+
+func (g *Gate) identify(ctx context.Context, p Proof) (*Client, error) {
 	r := g.guard.roster.Load()
 	if !r.Enforced {
 		return g.open(r, p)
@@ -93,12 +109,9 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	return c, err
 }
 
-// Via returns a client that another node has passed on to this one. That node's allowance bounds the
-// result too.
-func (g *Gate) Via(node string, c *Client) *Client {
-	relays := g.guard.roster.Load().relays
-	return &Client{c.grant, c.expires, cmp.Or(relays[node], relays[""])}
-}
+// Via returns the gate for the clients that another node passes on to this one. That node's allowance
+// and policy bound them too, and its organisation decides who is a Visitor.
+func (g *Gate) Via(node string) *Gate { return &Gate{g.guard, g.opts, &node} }
 
 // errOtherNode means that a command with --home has reached a node with another home.
 var errOtherNode = fmt.Errorf("%w: the token is of another node's operator, so this node has another home", ErrLogin)
@@ -126,6 +139,7 @@ func (g *Gate) open(r *roster, p Proof) (*Client, error) {
 	}
 	c := &Client{grant: &grant{name: Anonymous, anonymous: true, advice: r.public.advice, live: r.public.live, logger: r.public.logger}}
 	c.rights.Store(&Rights{list: []Right{{anyScope, Write}, {g.opts.App, Admin}}})
+	c.standing.Store(&standing{granted: c.Rights()})
 	return c, nil
 }
 

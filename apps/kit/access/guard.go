@@ -36,10 +36,11 @@ type State struct {
 	Enforced     bool              // the network has App
 	Table        Table             // nil: unknown (invariant 5)
 	Params       map[string]string // of App
-	Node         string            // this node's name in the spec
-	Organisation string            // of this node; "": none
-	Members      []string          // their names; none in a network without members
-	Observers    []string          // their names
+	Policies     *Policies
+	Node         string   // this node's name in the spec
+	Organisation string   // of this node; "": none
+	Members      []string // their names; none in a network without members
+	Observers    []string // their names
 }
 
 // A Guard admits the clients of one node. Its methods may be called concurrently.
@@ -80,6 +81,7 @@ type roster struct {
 	named     map[string][]*Client    // one for each credential
 	subjects  map[[2]string][]*Client // by the claims iss and sub
 	relays    map[string]*Client      // by the name of a node; "": any other node
+	policies  map[string]Rights       // the results of ofClients
 	operator  *Client
 	anonymous *Client
 	// The anonymous clients of an open network; see GateOptions.
@@ -92,12 +94,17 @@ func (g *Guard) Set(s State) {
 	g.setting.Lock()
 	defer g.setting.Unlock()
 	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string][]*Client)}
+	r.policies = make(map[string]Rights)
 	allowed := NodeRights(s.Params, s.Node)
-	own := Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, allowed.list...), resources: allowed.resources}
-	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, own)
+	operating := func(r Rights) Rights {
+		return Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, r.list...), resources: r.resources}
+	}
+	operator := &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}
+	r.operator = g.enrol(r, operator, operating(allowed.intersect(r.hosted())), standing{granted: operating(allowed)})
 	r.relays = make(map[string]*Client)
 	for _, node := range slices.Concat(s.Members, s.Observers, []string{""}) {
-		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, NodeRights(s.Params, node))
+		host := s.Policies.organisationOf(node)
+		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, NodeRights(s.Params, node).intersect(r.ofClients(host)), standing{host: host})
 	}
 	if s.Enforced {
 		g.enrolTable(r)
@@ -111,9 +118,26 @@ func (g *Guard) Set(s State) {
 	}
 }
 
+// hosted returns the policy that bounds every client at this node, because the node signs their commands.
+// A node without an organisation leaves that to Apply, so that its clients learn to write elsewhere.
+func (r *roster) hosted() Rights {
+	if r.Organisation == "" {
+		return NodeRights(nil, "")
+	}
+	return r.Policies.OfOrganisation(r.Organisation)
+}
+
+// ofClients is Policies.OfClients, computed once. Only Set calls it.
+func (r *roster) ofClients(organisation string) Rights {
+	if _, known := r.policies[organisation]; !known {
+		r.policies[organisation] = r.Policies.OfClients(organisation)
+	}
+	return r.policies[organisation]
+}
+
 func (g *Guard) enrolOpen(r *roster) {
 	anonymous := func(advice string, rights ...Right) *Client {
-		return g.enrol(r, &grant{name: Anonymous, anonymous: true, advice: advice}, Rights{list: rights})
+		return g.enrol(r, &grant{name: Anonymous, anonymous: true, advice: advice}, Rights{list: rights}, standing{granted: Rights{list: rights}})
 	}
 	local := []Right{{anyScope, Admin}}
 	for _, app := range g.opts.Expose {
@@ -130,7 +154,7 @@ func (g *Guard) enrolOpen(r *roster) {
 }
 
 func (g *Guard) enrolTable(r *roster) {
-	here := NodeRights(r.Params, r.Node)
+	here, hosted := NodeRights(r.Params, r.Node), r.hosted()
 	bounds := map[string]Rights{}
 	if len(r.Members) == 0 {
 		bounds[""] = here
@@ -143,8 +167,13 @@ func (g *Guard) enrolTable(r *roster) {
 		if !current {
 			continue
 		}
+		s := standing{granted: record.Rights.intersect(bound), host: r.Organisation, hasPolicy: r.Policies.Has(record.Organisation)}
+		if r.Policies.Several() {
+			s.owner = record.Organisation
+		}
+		rights := s.granted.intersect(r.ofClients(record.Organisation)).intersect(hosted)
 		for _, credential := range record.Credentials {
-			c := g.enrol(r, &grant{name: name, credential: credential, visitor: !owns(r.Node, r.Organisation, record), limits: record.Limits}, record.Rights.intersect(bound))
+			c := g.enrol(r, &grant{name: name, credential: credential, visitor: !owns(r.Node, r.Organisation, record), limits: record.Limits}, rights, s)
 			if credential.Expires != 0 {
 				c.expires = time.Unix(credential.Expires, 0)
 			}
@@ -159,13 +188,15 @@ func (g *Guard) enrolTable(r *roster) {
 		record = Record{}
 	}
 	anonymous := &grant{name: Anonymous, anonymous: true, advice: "show a token, a password or a certificate of a client (an unknown, expired or revoked certificate counts as none)", limits: record.Limits}
-	r.anonymous = g.enrol(r, anonymous, record.Rights.intersect(bounds[record.Member]))
+	granted := record.Rights.intersect(bounds[record.Member])
+	r.anonymous = g.enrol(r, anonymous, granted.intersect(r.ofClients(record.Organisation)).intersect(hosted), standing{granted: granted})
 }
 
 // enrol adds a grant to r. It continues the equal grant of the previous roster, unless that would lose
 // a right (invariant 2).
-func (g *Guard) enrol(r *roster, next *grant, rights Rights) *Client {
-	key := fmt.Sprintf("%s %x %t %s %q", next.name, next.credential.hash(), next.visitor, next.advice, next.limits)
+func (g *Guard) enrol(r *roster, next *grant, rights Rights, s standing) *Client {
+	abroad := s.owner != "" && s.owner != s.host
+	key := fmt.Sprintf("%s %x %t %t %s %q", next.name, next.credential.hash(), next.visitor, abroad, next.advice, next.limits)
 	if old := cmp.Or(r.grants[key], g.roster.Load().grants[key]); old != nil && rights.lacks(*old.rights.Load()) == "" {
 		next = old
 	} else {
@@ -173,6 +204,7 @@ func (g *Guard) enrol(r *roster, next *grant, rights Rights) *Client {
 		next.live, next.end = context.WithCancel(context.Background())
 	}
 	next.rights.Store(&rights)
+	next.standing.Store(&s)
 	r.grants[key] = next
 	return &Client{grant: next}
 }

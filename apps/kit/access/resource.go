@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -69,6 +70,24 @@ func (r Rights) Kinds(scope string) (kinds []string) {
 	return kinds
 }
 
+// Resources describes the resources of a scope for which the rights have a level, as in "topic shop.*".
+func (r Rights) Resources(scope string, level Level) (all []string) {
+	for _, right := range r.resources {
+		if right.Scope == scope && right.Level.includes(level) {
+			_, name, _ := strings.Cut(right.String(), "/")
+			all = append(all, right.kind+" "+name)
+		}
+	}
+	return all
+}
+
+// NarrowsOnlyWrites reports whether all rights to resources of a scope are as CheckPart needs them.
+func (r Rights) NarrowsOnlyWrites(scope string) bool {
+	return !slices.ContainsFunc(r.resources, func(right resourceRight) bool {
+		return right.Scope == scope && (right.Level != Write || !r.Allows(scope, Read))
+	})
+}
+
 // CheckResource is Check for one resource of an application, such as the topic "orders". A right
 // for the whole scope covers all its resources. A success allocates nothing.
 func (c *Client) CheckResource(scope string, level Level, kind, name string) error {
@@ -78,17 +97,30 @@ func (c *Client) CheckResource(scope string, level Level, kind, name string) err
 // CheckSome is Check for the whole scope or for any of its resources. It only admits a client: the
 // application must call CheckResource for each resource that it shows or changes.
 func (c *Client) CheckSome(scope string, level Level) error {
-	err := c.Check(scope, level)
-	if err == nil {
+	if c == nil {
 		return nil
 	}
-	// The relay's right may be the narrower one.
-	for _, right := range slices.Concat(c.Rights().resources, c.relay.Rights().resources) {
-		if right.Scope == scope && right.Level.includes(level) {
-			if right.Level = level; c.check(right) == nil {
-				return nil
+	bounds := [...]*Rights{c.rights.Load(), c.within, nil} // any of them may be the narrowest
+	if c.relay != nil {
+		bounds[2] = c.relay.rights.Load()
+	}
+	for _, bound := range bounds {
+		for i := 0; bound != nil && i < len(bound.resources); i++ {
+			if right := bound.resources[i]; right.Scope == scope && right.Level.includes(level) {
+				if right.Level = level; c.check(right) == nil {
+					return nil
+				}
 			}
 		}
 	}
-	return err
+	return c.Check(scope, level)
+}
+
+// CheckPart is Check for an application with apps.Kind.WriteResources. For Write, the right to read
+// everything and to write any resource is enough. The application checks each write with Policy.
+func (c *Client) CheckPart(scope string, level Level) error {
+	if level != Write {
+		return c.Check(scope, level)
+	}
+	return cmp.Or(c.CheckSome(scope, Write), c.Check(scope, Read))
 }

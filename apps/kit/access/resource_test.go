@@ -126,14 +126,17 @@ func TestResourceModel(t *testing.T) {
 		c := enrol(g, texts[0], map[string]string{"allow.a": texts[1], "allow.b": texts[2], "allow.relay": texts[3]})
 		has := models[0].and(models[1]).and(models[2])
 		has.describes(t, c, texts)
-		has.and(models[3]).describes(t, g.Gate(access.GateOptions{}).Via("relay", c), texts)
+		relayed, err := g.Gate(access.GateOptions{}).Via("relay").Login(t.Context(), access.Proof{Secret: token})
+		require.NoError(t, err)
+		has.and(models[3]).describes(t, relayed, texts)
+		has.and(models[3]).describes(t, c.Within(*rights(t, texts[3])), texts)
 		has.describes(t, enrol(access.NewGuard(access.Options{}), c.Rights().String(), nil), texts)
 		require.Equal(t, len(has) > 0, c.CheckAny() == nil, texts)
 		require.Equal(t, has.includes(had), before.Err() == nil, texts)
 		before, had = c, has
 
 		add := access.Change{Op: access.Add, Name: "d", Rights: rights(t, texts[3])}
-		_, err := access.Table{}.Apply(add, access.Author{Member: "a", Allowed: *rights(t, texts[1])})
+		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: *rights(t, texts[1])})
 		require.Equal(t, models[1].includes(models[3]), err == nil, texts)
 		add.Within = c.Bound()
 		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: access.NodeRights(nil, "")})
@@ -154,7 +157,8 @@ func TestResourceDoors(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, status(gate.ProtectSome("t", h), "POST", "narrow"))
 	require.Equal(t, http.StatusForbidden, status(gate.ProtectSome("t", h), "GET", "other"))
 
-	c := gate.Via("node", clients.Named("narrow"))
+	c, err := gate.Via("node").Login(t.Context(), access.Proof{Secret: tokens["narrow"]})
+	require.NoError(t, err)
 	require.Zero(t, testing.AllocsPerRun(10, func() { _ = c.CheckResource("t", access.Read, "topic", "ab") }))
 	require.ErrorContains(t, c.CheckResource("t", access.Read, "topic", "b"), "lacks the right t:read:topic/b")
 	clients.Revoke("narrow")

@@ -46,11 +46,12 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
 	Unbatched bool
-	// Essential, Urgency, Resources and Parts are as in Kind.
-	Essential bool
-	Urgency   func(command []byte) consensus.Urgency
-	Resources []string
-	Parts     *apps.PartKind
+	// Essential, Urgency, Resources, WriteResources and Parts are as in Kind.
+	Essential      bool
+	Urgency        func(command []byte) consensus.Urgency
+	Resources      []string
+	WriteResources []string
+	Parts          *apps.PartKind
 	// Segments has the segments whose skips the state follows; nil: all that the log has now. A state may go
 	// on after its removal or after a skip, to cast the votes that the log lacks.
 	Segments []consensus.Segment
@@ -151,6 +152,8 @@ func (p *Applier) Name() string { return p.name }
 func (p *Applier) Admit(ctx context.Context, level access.Level) error {
 	if len(p.opts.Resources) > 0 {
 		return access.ClientOf(ctx).CheckSome(p.name, level)
+	} else if len(p.opts.WriteResources) > 0 {
+		return access.ClientOf(ctx).CheckPart(p.name, level)
 	}
 	return access.ClientOf(ctx).Check(p.name, level)
 }
@@ -544,7 +547,7 @@ func (p *Applier) batch(entries []consensus.Entry) apps.Batch {
 		commands, author, origin, reading := p.decode(e)
 		b.Clock = b.Clock.After(e, reading)
 		for _, c := range commands {
-			b.Commands = append(b.Commands, p.limits.command(e, c, author, origin, awaited))
+			b.Commands = append(b.Commands, p.command(e, c, author, origin, awaited))
 		}
 	}
 	if !p.opts.Unbatched {
@@ -674,5 +677,5 @@ func (p *Applier) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 
 // OptionsOf returns the options with which a Dispatcher runs an application.
 func OptionsOf(k apps.Kind) AppOptions {
-	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Urgency: k.Urgency, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
+	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Urgency: k.Urgency, Resources: k.Resources, WriteResources: k.WriteResources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
 }

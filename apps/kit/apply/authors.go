@@ -40,7 +40,7 @@ func authorOf(w *apps.Writers, r *consensus.Record, app apps.App, commands [][]b
 	case tick || resigns(app, commands):
 		return m.String(), "", nil
 	}
-	return m.String(), origin, cmp.Or(err, w.Member(m.String()))
+	return m.String(), origin, cmp.Or(err, w.Member(m.String()), w.Forwards(m.String(), origin))
 }
 
 func resigns(app apps.App, commands [][]byte) bool {

@@ -39,7 +39,8 @@
 //  7. A command names the member that accepted it (Command.Author), unless the application is
 //     Unbatched. A record without an author is void, except in a segment without authors. So a lying
 //     member can propose only in its own name. A record is void too unless its author, and the origin
-//     of a forwarded record, are writers of the application (WritersParam).
+//     of a forwarded record, are writers of the application (WritersParam), and their policies have a
+//     right to it (Command.Policy).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
 //  9. An entry is applied under the rules that its segment names (Batch.Rules), by every later program.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -25,8 +26,11 @@ type limits struct {
 	refusesParts error         // why it takes no part in atomic commits, or nil
 }
 
-func (s *limits) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
-	return apps.Command{Entry: e, Payload: payload, Author: author, Origin: origin, Restricted: s.restricted[author] || s.restricted[origin], Awaited: awaited}
+func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
+	c := apps.Command{Entry: e, Payload: payload, Author: author, Origin: origin, Awaited: awaited}
+	c.Policy = p.limits.writers.Policies.OfCommand(p.name, author, origin)
+	c.Restricted = p.limits.restricted[author] || p.limits.restricted[origin] || !c.Policy.Allows(access.Admin, "", "")
+	return c
 }
 
 func (p *Applier) limitsIn(epoch consensus.Epoch) limits {

@@ -193,7 +193,7 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 	}
 	for i, part := range parts[p.name] {
 		if !skipped || !forced && t.settled.Has(i) && !t.settled.Refuses(i) {
-			c := p.limits.command(e, part, author, origin, t.awaited)
+			c := p.command(e, part, author, origin, t.awaited)
 			c.Vote = &pendingVote{round: t, index: i}
 			commands = append(commands, c)
 		}

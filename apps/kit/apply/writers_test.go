@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
@@ -94,5 +95,40 @@ func TestCheckWriters(t *testing.T) {
 	for value, valid := range map[string]bool{"": true, "*": true, "bank-b,branch": true, "branch": false, "*,nobody": false, "bank-a,": false, "bank-a, bank-b": false} {
 		err := apps.CheckWriters(restricted{}.Segments()[0].Spec, "notes", map[string]string{apps.WritersParam: value})
 		require.Equal(t, valid, err == nil, value)
+	}
+}
+
+// An organised log gives each bank an organisation with one observer, and a policy.
+type organised struct {
+	restricted
+	policy string
+}
+
+func (l organised) Segments() []consensus.Segment {
+	segments := l.restricted.Segments()
+	s := &segments[0].Spec
+	s.Apps[access.App] = consensus.EncodeParams(map[string]string{access.PolicyParam: l.policy})
+	s.Organisations = []consensus.Organisation{{Name: "a", Nodes: []string{"bank-a", "branch"}}, {Name: "b", Nodes: []string{"bank-b", "auditor"}}}
+	return segments
+}
+
+// TestPolicies: the record of a lying node is void unless its policy has a right to write.
+func TestPolicies(t *testing.T) {
+	for _, c := range []struct {
+		policy string
+		origin ed25519.PublicKey
+		want   []string
+	}{
+		{"notes:write", keyOf(4), []string{"auditor>bank-a"}},
+		{"notes:read,other:write", nil, nil},
+		{"notes:write:page/{org}", nil, []string{">bank-a"}},
+		{"notes:write:page/{org}", keyOf(3), []string{"branch>bank-a"}},
+		{"notes:write:page/{org}", keyOf(4), nil},
+	} {
+		log, app := organised{restricted{newLog(), "*,branch,auditor", c.origin}, c.policy}, new(office)
+		log.Member = "bank-a"
+		p := add(t, newHost(t, log, apply.Options{}), "notes", app)
+		require.NoError(t, p.WaitApplied(testenv.Context(t), log.Put(log.Sign(recordOf("notes", 1, "x")))))
+		require.Equal(t, c.want, app.from, c)
 	}
 }

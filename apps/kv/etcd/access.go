@@ -87,7 +87,7 @@ func (from *origin) authorize(ctx context.Context, gate *access.Gate, level acce
 		token, _ = tokenOf(ctx)
 	}
 	last := from.login.Load()
-	if last != nil && last.token == token && (last.ends.IsZero() || time.Now().Before(last.ends)) && last.client.Check(kv.App, level) == nil {
+	if last != nil && last.token == token && (last.ends.IsZero() || time.Now().Before(last.ends)) && last.client.CheckPart(kv.App, level) == nil {
 		return last.client, nil
 	}
 	next, proof := &login{token: token}, from.proof
@@ -122,6 +122,8 @@ func loginError(err, wrong error) error {
 	switch {
 	case errors.Is(err, access.ErrUnavailable):
 		return status.Error(codes.Unavailable, "ledgerd: "+err.Error())
+	case errors.Is(err, access.ErrElsewhere):
+		return status.Error(codes.Unauthenticated, "ledgerd: "+err.Error())
 	case errors.Is(err, access.ErrThrottled):
 		return throttledError{}
 	}
@@ -130,7 +132,7 @@ func loginError(err, wrong error) error {
 
 // check returns etcd's error unless a client has a level.
 func check(c *access.Client, level access.Level) error {
-	switch err := c.Check(kv.App, level); {
+	switch err := c.CheckPart(kv.App, level); {
 	case err == nil:
 		return nil
 	case errors.Is(err, access.ErrDenied):

@@ -24,6 +24,9 @@ const mechanism = access.SCRAMSHA256
 // no password. An open network has no passwords, and admits only this machine.
 func (s *Server) authenticate(ctx context.Context, b *backend, conn port.Conn, via entrance, user string) (*access.Client, error) {
 	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user, Relayed: via.authenticated}
+	if via.relayed {
+		via.gate = via.gate.Via(via.node)
+	}
 	client, err := via.gate.Login(ctx, proof)
 	switch {
 	case err != nil:
@@ -36,9 +39,6 @@ func (s *Server) authenticate(ctx context.Context, b *backend, conn port.Conn, v
 	}
 	if err != nil {
 		return nil, err
-	}
-	if via.relayed {
-		client = via.gate.Via(via.node, client)
 	}
 	return client, client.CheckAny()
 }

@@ -23,7 +23,7 @@ type settings struct {
 	AutoCreate bool     `setting:"auto_create" doc:"A client that may write to an unknown topic creates it by asking for it (auto.create.topics.enable)."`
 	Partitions int      `setting:"partitions" range:"1..4096" doc:"Partitions of a topic that is created without a number (num.partitions)."`
 	Advertise  string   `setting:"advertise" doc:"HOST:PORT at which clients reach this port, if there is a proxy or NAT. \"\": the address to which the client has connected."`
-	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they serve topics, by name; \"*\" for all. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
+	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they serve topics, by name; \"*\" for all, but with named clients only for those of its organisation. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
 }
 
 // CheckSettings reports a malformed address.
@@ -41,14 +41,15 @@ func (o *settings) Develop() { o.Brokers = []string{allMembers} }
 func Kind(sources string) apps.Kind {
 	return apps.Kind{
 		Name: topics.App, Rules: topics.Rules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
-		Resources: []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
-		Doc:       "Topics for clients of Kafka (docs/topics.md).",
-		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
-		Path:      topicshttp.Path,
-		Outcome:   topics.Outcome,
-		Urgency:   topics.Urgency,
-		Parts:     &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
-		Port:      &apps.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
+		Resources:     []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
+		DefaultPolicy: topics.DefaultPolicy,
+		Doc:           "Topics for clients of Kafka (docs/topics.md).",
+		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1} },
+		Path:          topicshttp.Path,
+		Outcome:       topics.Outcome,
+		Urgency:       topics.Urgency,
+		Parts:         &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
+		Port:          &apps.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
 		Open: func(env apps.Env) (apps.App, error) {
 			store, err := topics.Open(env, sources)
 			if err != nil {

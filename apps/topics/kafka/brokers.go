@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
 )
@@ -86,6 +87,17 @@ func (a *app) writes() bool {
 	return a.env.NodeKey == nil || apps.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
 }
 
+// sendsTo reports whether topics.brokers has a member. allMembers leaves out other organisations, where the
+// secrets and the policy of this node's clients do not hold.
+func (a *app) sendsTo(m consensus.Member) bool {
+	segments := a.env.Segments()
+	spec := segments[len(segments)-1].Spec
+	self, _ := spec.Find(a.env.NodeKey)
+	own := spec.OrganisationOf(self.Name)
+	foreign := spec.Runs(access.App) && own != "" && own != spec.OrganisationOf(m.Name)
+	return slices.Contains(a.opts.Brokers, m.String()) || slices.Contains(a.opts.Brokers, allMembers) && !foreign
+}
+
 // brokers returns this node and the serving members in topics.brokers, by ascending id. A node
 // without write permission is listed only if there is no other broker.
 func (c *conn) brokers(ctx context.Context, maxAge time.Duration) []broker {
@@ -96,7 +108,7 @@ func (c *conn) brokers(ctx context.Context, maxAge time.Duration) []broker {
 		found := make([]broker, len(members))
 		var asking sync.WaitGroup
 		for i, m := range members {
-			if !m.NodeKey.Equal(c.env.NodeKey) && (slices.Contains(c.opts.Brokers, allMembers) || slices.Contains(c.opts.Brokers, m.String())) {
+			if !m.NodeKey.Equal(c.env.NodeKey) && c.sendsTo(m) {
 				asking.Go(func() { found[i] = c.ask(context.WithoutCancel(ctx), m) })
 			}
 		}

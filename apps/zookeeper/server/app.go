@@ -38,13 +38,15 @@ func (o settings) CheckSettings(bad func(key, format string, args ...any)) {
 func Kind() apps.Kind {
 	return apps.Kind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
-		Import:   zookeeper.Import(),
-		Outcome:  zookeeper.Outcome,
-		Urgency:  zookeeper.Urgency,
-		Parts:    &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
-		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
-		Settings: func() any { return new(defaultSettings()) },
-		Port:     &apps.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
+		Import:         zookeeper.Import(),
+		Outcome:        zookeeper.Outcome,
+		Urgency:        zookeeper.Urgency,
+		Parts:          &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
+		WriteResources: []string{zookeeper.PathResource},
+		DefaultPolicy:  zookeeper.DefaultPolicy,
+		Doc:            "A tree for clients of ZooKeeper (docs/zookeeper.md).",
+		Settings:       func() any { return new(defaultSettings()) },
+		Port:           &apps.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
 		Open: func(site apps.Env) (apps.App, error) {
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {

@@ -66,13 +66,13 @@ func (c *conn) updateIDs() error {
 	return nil
 }
 
-// permitted reports whether the client has the right for a type of request now.
-func (c *conn) permitted(op jute.Op) bool {
+// permitted reports whether the client has the right for a request now.
+func (c *conn) permitted(op jute.Op, record []byte) bool {
 	if c.awaits != 0 || c.super != zookeeper.IsSuper(c.client) && c.updateIDs() != nil {
 		return false
 	}
 	if changesTree(op) && op != jute.OpCloseSession {
-		return c.client.Check(zookeeper.App, access.Write) == nil
+		return c.client.CheckPart(zookeeper.App, access.Write) == nil && zookeeper.Allows(c.client.Policy(zookeeper.App), op, record)
 	}
 	return c.client.Check(zookeeper.App, access.Read) == nil
 }
@@ -115,7 +115,7 @@ func (c *conn) authenticate(ctx context.Context, h header, record []byte) (err e
 	if err = errors.Join(err, c.updateIDs()); err != nil {
 		code, token = jute.AuthFailed, nil
 		c.complaints.Do(func() { c.site.Logger.Warn("login refused", "client", c.RemoteAddr().String(), "err", err) })
-	} else if c.awaits != 0 && c.client.Check(zookeeper.App, c.awaits) == nil {
+	} else if c.awaits != 0 && c.client.CheckPart(zookeeper.App, c.awaits) == nil {
 		if err := c.keepPromise(ctx); err != nil {
 			return err
 		}
@@ -140,7 +140,7 @@ func (c *conn) logIn(ctx context.Context, p access.Proof) error {
 	case c.proved:
 		return fmt.Errorf("the connection belongs to %s already", c.client.Name())
 	}
-	if err := client.Check(zookeeper.App, max(c.awaits, access.Read)); err != nil {
+	if err := client.CheckPart(zookeeper.App, max(c.awaits, access.Read)); err != nil {
 		return err
 	}
 	c.proved = true

@@ -17,7 +17,7 @@ const loginTime = time.Minute
 
 // beginOrPromise begins the session if the client has the right to it, and otherwise sets c.awaits.
 func (c *conn) beginOrPromise(ctx context.Context) (err error) {
-	if c.client.Check(zookeeper.App, access.Write) == nil {
+	if c.client.CheckPart(zookeeper.App, access.Write) == nil {
 		return c.begin(ctx)
 	}
 	level, patience := access.Read, loginTime
@@ -30,7 +30,7 @@ func (c *conn) beginOrPromise(ctx context.Context) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case c.client.Check(zookeeper.App, level) == nil:
+	case c.client.CheckPart(zookeeper.App, level) == nil:
 		return c.begin(ctx)
 	}
 	c.awaits = level

@@ -52,7 +52,7 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	switch {
 	case h.op == jute.OpAuth, h.op == jute.OpSASL:
 		err = c.authenticate(ctx, h, record)
-	case !c.permitted(h.op):
+	case !c.permitted(h.op, record):
 		err = c.deny(h)
 	case changesTree(h.op) && c.local:
 		err = c.refuseChange(h)
@@ -117,7 +117,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 		if err != nil || !changesTree(h.op) || zookeeper.Check(h.op, record) != nil || batch.Len()+len(frame) > maxBatch {
 			break
 		}
-		if _, refused := c.refusal(h, record); refused { // it waits for the requests before it
+		if _, refused := c.refusal(h, record); refused || !c.permitted(h.op, record) { // it waits for the requests before it
 			break
 		}
 		_, _ = c.in.next()

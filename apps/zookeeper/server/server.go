@@ -29,6 +29,7 @@ type server struct {
 	log      apps.Log
 	port     port.Port
 	id       uint64 // in commands
+	owner    string // of this node's sessions (access.Policy.Owner)
 	stats    stats
 	requests *metric.Requests
 
@@ -50,9 +51,14 @@ type server struct {
 
 func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, log: p, port: port, id: random(), begin: time.Now()}
+	s.owner = s.ownerNow()
 	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})
 	return s
+}
+
+func (s *server) ownerNow() string {
+	return apps.PolicyOf(s.site.Segments(), zookeeper.App, s.site.NodeKey).Owner()
 }
 
 // random returns a number that no other node draws.
@@ -75,7 +81,7 @@ func (s *server) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.wait.Wait()
 	defer cancel()
-	s.wait.Go(func() { s.keepAlive(ctx) })
+	s.wait.Go(func() { defer cancel(); s.keepAlive(ctx) })
 	s.port.Serve(ctx, func(accepted port.Conn) { s.serveConn(ctx, accepted) })
 	return nil
 }
@@ -96,10 +102,15 @@ func (s *server) forget(c *conn) {
 	}
 }
 
-// keepAlive tells the other nodes which clients this node has heard of, until ctx ends.
+// keepAlive tells the other nodes which clients this node has heard of, until ctx ends. It returns
+// early if the sessions get another owner, because its renewals would not reach them. The node then starts
+// a new server, to which the clients attach their sessions.
 func (s *server) keepAlive(ctx context.Context) {
 	var busy atomic.Bool
 	for range wait.Ticks(ctx, zookeeper.RenewEvery) {
+		if s.ownerNow() != s.owner {
+			return
+		}
 		s.dropUnconfirmed()
 		if busy.CompareAndSwap(false, true) {
 			s.wait.Go(func() {
@@ -205,14 +216,14 @@ func (s *server) changes() (changes []zookeeper.Heard, more bool, shortest time.
 // findLost notes the sessions that the tree has for this node without a connection. Their clients
 // have not waited until the log answered.
 func (s *server) findLost() {
-	var held int
-	s.View(nil, nil, func(v zookeeper.View) { held = v.Held(s.id) })
+	held, id := 0, zookeeper.ServerOf(s.owner, s.id)
+	s.View(nil, nil, func(v zookeeper.View) { held = v.Held(id) })
 	known := s.connsIfFewer(held)
 	if known == nil {
 		return
 	}
 	var lost []zookeeper.Heard
-	s.View(nil, nil, func(v zookeeper.View) { lost = v.Lost(s.id, known) })
+	s.View(nil, nil, func(v zookeeper.View) { lost = v.Lost(id, known) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.gone = append(s.mu.gone, lost...)

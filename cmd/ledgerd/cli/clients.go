@@ -24,7 +24,8 @@ import (
 const rightsHelp = `A RIGHT is APP:read, APP:write or APP:admin, where each includes the previous ones, or APP:raw for the payloads in the
 log. APP is an application, log, metrics, access, or * for all. rpc:NAMESPACE and rpc:METHOD allow only these parts of
 JSON-RPC. The NAME anonymous stands for everybody who shows no proof to this node. If an application has resources,
-APP:LEVEL:KIND/NAME and APP:LEVEL:KIND/PREFIX* allow only these, as in 'topics:write:topic/billing.*'.`
+APP:LEVEL:KIND/NAME and APP:LEVEL:KIND/PREFIX* allow only these, as in 'topics:write:topic/billing.*'. The policy of
+its organisation bounds every client; ` + "`ledgerd clients whoami`" + ` shows the rights that remain.`
 
 func (c Console) clients() *cobra.Command {
 	return Group(&cobra.Command{
@@ -91,6 +92,7 @@ func (c Console) changeClient(op access.Op, cmd *cobra.Command) *cobra.Command {
 		flags.StringVar(&f.keysFile, "issuer-keys", "", "`FILE` with the issuer's JWK Set")
 		flags.StringVar(&f.issuer.Audience, "audience", "", "`VALUE` of the claim aud in the issuer's tokens")
 		flags.StringVar(&f.issuer.Subject, "subject", "", "`VALUE` of the claim sub in the issuer's tokens; default: NAME")
+		flags.BoolVar(&f.AnyNode, "any-node", false, "let the new token, password or issuer work at the nodes of other organisations, which can then pose as the client")
 		flags.DurationVar(&f.valid, "valid", 0, "`TIME` until the new credentials expire; default: never")
 		flags.StringToStringVar(&f.Limits, "limit", nil, "`PORT.NAME=VALUE`, such as sql.timeout=10s; an empty value removes the limit")
 	}
@@ -158,6 +160,8 @@ func (f *changeFlags) complete() error {
 		return errors.New("--valid needs a positive time and a new credential")
 	case f.DigestMD5 && f.Password == "":
 		return errors.New("--digest-md5 needs --password-file; a token works without it")
+	case f.AnyNode && !f.Token && f.Issuer == nil && f.Password == "":
+		return errors.New("--any-node needs a new token, password or issuer; a certificate works at any node without it")
 	case f.newCert != "" && f.Certificate != "":
 		return errors.New("use either --cert or --new-cert")
 	case f.Op == access.Set && !proves && len(f.Rights)+len(f.Drop)+len(f.Limits) == 0:
@@ -192,6 +196,9 @@ func printClients(w io.Writer, all []logapi.ClientInfo) {
 		for _, credential := range c.Credentials {
 			if credential.Expires != 0 {
 				credential.ID += " until " + time.Unix(credential.Expires, 0).UTC().Format(time.RFC3339)
+			}
+			if credential.AnyNode {
+				credential.ID += " at any node"
 			}
 			details = append(details, credential.ID)
 		}

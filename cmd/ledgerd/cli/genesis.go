@@ -43,7 +43,8 @@ func (c Console) genesis() *cobra.Command {
 		Long: `Writes genesis.json, and beside it network.crt with the certificates that clients trust. Each CARD is a file with the
 output of ` + "`ledgerd card`" + `. It gives the network a member, an administrator, and a client that may administer all
 applications. On a chain, only the accounts of the cards may send, deploy and permit other accounts. Each card is an
-organisation of its own, unless cards name the same one.
+organisation of its own, unless cards name the same one. Under an engine that tolerates lying members, several
+organisations get the default policy: each writes only its own keys, znodes and topics, and the shared ones.
 
 The same cards and flags give the same fingerprint, in any order and on any machine. All members compare it, and then run
 ` + "`ledgerd start --genesis genesis.json --fingerprint FINGERPRINT`" + `.`,
@@ -104,6 +105,9 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		return made, Usagef("--chain=false needs --apps, with some of %s", strings.Join(c.optionalApps(), ", "))
 	}
 	g, chain, err := c.initGenesis(cmd, f)
+	if err == nil {
+		err = c.Program.Catalog().CheckTrust(g.Config)
+	}
 	if err != nil {
 		return made, usageError{err}
 	}
@@ -150,6 +154,7 @@ func (c Console) describeGenesis(g *network.Genesis, chainID *big.Int) (lines []
 		add("authority", "%q, SHA-256 %x; its holder can pose as any node to clients", root.Subject, sha256.Sum256(root.Raw))
 	}
 	add("applications", "%s", strings.Join(slices.Sorted(maps.Keys(g.Applications)), ", "))
+	lines = append(lines, request.DescribePolicies(c.Program.Catalog(), g.Spec())...)
 	if chainID != nil {
 		add("chain id", "%v", chainID)
 		lines = append(lines, request.WithoutAccounts(g.Spec())...)

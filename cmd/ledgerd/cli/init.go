@@ -32,7 +32,7 @@ type initFlags struct {
 	fingerprint, bind                string
 	bootstrap                        []string
 	founders                         card.Founders // of `ledgerd genesis`
-	params                           []string
+	params, appParams                []string
 	threshold                        int
 	chainID                          uint64
 	chain, observe, cardless, json   bool
@@ -85,6 +85,7 @@ func (c Console) networkFlags(cmd *cobra.Command, f *initFlags) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
 	flags.StringSliceVar(&f.apps, "apps", nil, "`NAMES` of applications to add: "+strings.Join(c.optionalApps(), ", "))
+	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as access.policy=default; may be repeated")
 	flags.StringArrayVar(&f.servers, "server", nil, "a log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated, in any order")
 	if c.chain() != nil {
 		flags.BoolVar(&f.chain, "chain", true, "the network has the ledger; =false needs no Ethereum genesis")
@@ -250,7 +251,7 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 	}
 	for _, kind := range c.Program.Apps {
 		if params := section.Applications[consensus.AppAtomic]; params != nil && !hadAtomic && kind.Essential && f.chain {
-			params[kind.Name] = "true" // the chain takes part in the commits that --apps asks for
+			params[kind.Name] = cmp.Or(params[kind.Name], "true") // the chain takes part in the commits that --apps asks for
 		}
 		if kind.Essential && c.chain() != nil && !f.chain && section.Spec().Runs(kind.Name) && len(section.Applications) > 0 {
 			return nil, chain, fmt.Errorf("application %s needs a genesis with a chain; omit it, or omit --chain=false", kind.Name)
@@ -289,6 +290,18 @@ func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
 		return err
 	}
 	section.Params = overlay(section.Params, params)
+	appParams, err := appParameters(f.appParams)
+	if err != nil {
+		return err
+	}
+	for _, app := range slices.Sorted(maps.Keys(appParams)) {
+		if kind, _ := catalog.App(app); kind.Essential {
+			return fmt.Errorf("--app-param: %s has its first parameters in its own section of the genesis file", app)
+		} else if _, runs := section.Applications[app]; !runs {
+			return fmt.Errorf("--app-param: the network has no application %s; add it with --apps", app)
+		}
+		section.Applications[app] = overlay(section.Applications[app], appParams[app])
+	}
 	if section.Members, err = appendNodes(catalog, section.Members, f.members); err != nil {
 		return fmt.Errorf("--member: %w", err)
 	}

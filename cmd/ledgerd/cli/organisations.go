@@ -54,7 +54,8 @@ func (c Console) consequences(ctx context.Context, client logapi.Client, q reque
 	if err == nil && len(segments) == int(q.Epoch-1) {
 		names, namesErr := affectedClients(ctx, client, q)
 		accounts, accountsErr := c.takenAccounts(ctx, client, q)
-		lines, err = slices.Concat(request.Leftovers(segments, q.Spec), names, accounts), cmp.Or(namesErr, accountsErr)
+		policies := request.ComparePolicies(c.Program.Catalog(), segments, q.Spec)
+		lines, err = slices.Concat(request.Leftovers(segments, q.Spec), policies, names, accounts), cmp.Or(namesErr, accountsErr)
 	}
 	if err != nil {
 		lines = append(lines, request.Line{About: apps.Warning, Text: "the node does not say whose clients and accounts are affected: " + err.Error()})

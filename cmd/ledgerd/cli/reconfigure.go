@@ -376,7 +376,7 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 		c.Admins = append(c.Admins, admin)
 	}
 	c.Apps = f.apps
-	c.AppParams, err = f.appParameters()
+	c.AppParams, err = appParameters(f.appParams)
 	return c, err
 }
 
@@ -401,10 +401,10 @@ func Assignments(flag string, texts []string) (values map[string]string, err err
 	return values, nil
 }
 
-// appParameters returns the parameters to set, by application.
-func (f *reconfigureFlags) appParameters() (map[string]map[string]string, error) {
+// appParameters reads the values of --app-param, and returns the parameters by application.
+func appParameters(texts []string) (map[string]map[string]string, error) {
 	all := make(map[string]map[string]string)
-	for _, text := range f.appParams {
+	for _, text := range texts {
 		path, value, assigned := strings.Cut(text, "=")
 		app, name, ok := strings.Cut(path, ".")
 		if !assigned || !ok || app == "" || name == "" {

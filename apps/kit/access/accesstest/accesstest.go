@@ -4,6 +4,7 @@ package accesstest
 import (
 	"crypto/tls"
 	"maps"
+	"strings"
 	"testing"
 	"unicode/utf8"
 
@@ -86,4 +87,12 @@ func (c *Clients) Named(name string) *access.Client {
 	client, err := c.Gate(access.GateOptions{}).Login(c.t.Context(), proof)
 	require.NoError(c.t, err)
 	return client
+}
+
+// Policy returns the apps.Command.Policy of an organisation's nodes under a value of access.PolicyParam.
+func Policy(t testing.TB, app, organisation, text string) *access.Policy {
+	t.Helper()
+	rights, err := access.ParseRights(strings.ReplaceAll(text, access.OwnName, organisation))
+	require.NoError(t, err)
+	return access.NewPolicy(app, organisation, rights)
 }
