@@ -287,3 +287,25 @@ func BenchmarkRequest(b *testing.B) {
 		})
 	}
 }
+
+// TestStrangersLockNobodyOut: wrong passwords for other names spare a name that has used the address.
+func TestStrangersLockNobodyOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		clients := accesstest.New(t)
+		clients.Password("shop", "kv:read", "the password")
+		try := func(name, secret string) error {
+			_, err := login(t, clients.Guard, access.Proof{Remote: "192.0.2.1:1", Name: name, Secret: secret})
+			return err
+		}
+		require.NoError(t, try("shop", "the password"))
+		for i := range 50 {
+			require.NotErrorIs(t, try(fmt.Sprint("nobody", i), "wrong"), access.ErrThrottled)
+		}
+		require.NoError(t, try("shop", "the password"))
+		require.ErrorIs(t, try("another", "wrong"), access.ErrThrottled)
+		for range 5 {
+			require.NotErrorIs(t, try("shop", "wrong"), access.ErrThrottled)
+		}
+		require.ErrorIs(t, try("shop", "wrong"), access.ErrThrottled, "the limit for one name stays")
+	})
+}

@@ -10,9 +10,12 @@ import (
 
 // A throttle limits wrong passwords. An address may fail once a second for one name, and ten times a
 // second for all names. No limit is for a name alone, because anybody could then lock a client out.
+// The limit for all names spares a name that has logged in from the address, because behind a proxy or
+// NAT its client shares that address with strangers.
 type throttle struct {
 	mu       sync.Mutex // held during an attempt, so that parallel guesses gain nothing
 	failures *lru.Cache[guesser, *rate.Limiter]
+	regulars *lru.Cache[guesser, struct{}] // apart from failures, so that guesses evict none
 }
 
 type guesser struct {
@@ -27,7 +30,8 @@ const (
 
 func newThrottle() *throttle {
 	failures, _ := lru.New[guesser, *rate.Limiter](maxGuessers) // the size is positive
-	return &throttle{failures: failures}
+	regulars, _ := lru.New[guesser, struct{}](maxGuessers)
+	return &throttle{failures: failures, regulars: regulars}
 }
 
 // attempt calls try, or returns ErrThrottled if the proof's address has failed too often.
@@ -36,9 +40,12 @@ func (t *throttle) attempt(p Proof, try func() (*Client, error)) (*Client, error
 		return nil, errUnknown
 	}
 	network := Network(p.Remote)
-	guessers := []guesser{{network, p.Name, 1}, {network, "", 10}}
+	guessers := []guesser{{network, strings.Clone(p.Name), 1}, {network, "", 10}} // the name may be a part of a large request
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.regulars.Contains(guessers[0]) {
+		guessers = guessers[:1]
+	}
 	for _, g := range guessers {
 		if limiter, ok := t.failures.Get(g); ok && limiter.Tokens() < 1 {
 			return nil, ErrThrottled
@@ -46,13 +53,13 @@ func (t *throttle) attempt(p Proof, try func() (*Client, error)) (*Client, error
 	}
 	c, err := try()
 	if err == nil {
+		t.regulars.Add(guessers[0], struct{}{})
 		return c, nil
 	}
 	for _, g := range guessers {
 		limiter, ok := t.failures.Get(g)
 		if !ok {
 			limiter = rate.NewLimiter(rate.Limit(g.perSecond), burstSeconds*g.perSecond)
-			g.name = strings.Clone(g.name) // it may be a part of a large request
 			t.failures.Add(g, limiter)
 		}
 		limiter.Allow()
