@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -18,9 +19,10 @@ import (
 
 // An accessFollower keeps the ports' guard in step with the clients in the application access.
 type accessFollower struct {
-	node  *Node
-	key   ed25519.PublicKey // nil: the node has no home
-	guard *access.Guard
+	node    *Node
+	key     ed25519.PublicKey // nil: the node has no home
+	guard   *access.Guard
+	digests *clients.Digests
 
 	mu struct {
 		sync.Mutex
@@ -51,8 +53,9 @@ func (n *Node) openGuard(context.Context) error {
 		}
 		a.key = key.Public().(ed25519.PublicKey)
 	}
+	a.openDigests()
 	a.guard = access.NewGuard(access.Options{
-		Network: n.opts.Genesis.ID, NodeKey: a.key, Sync: a.sync, Logger: n.opts.Logger.With("part", "audit"),
+		Network: n.opts.Genesis.ID, NodeKey: a.key, Sync: a.sync, Digests: a.digests, Logger: n.opts.Logger.With("part", "audit"),
 		Expose: slices.Concat(n.opts.Config.Apps.Expose, n.essentialNames()), Pages: n.essentialNames(),
 	})
 	n.access = a
@@ -60,6 +63,22 @@ func (n *Node) openGuard(context.Context) error {
 		return errors.New("the application access needs a node with a home, whose operator can add clients")
 	}
 	return nil
+}
+
+func (a *accessFollower) openDigests() {
+	n := a.node
+	opts := clients.DigestOptions{NodeKey: a.key, Logger: n.opts.Logger, Dial: func(ctx context.Context, to consensus.Member) (net.Conn, error) {
+		if n.peers == nil { // a restored copy
+			return nil, net.ErrClosed
+		}
+		return n.peers.Node.Tunnel(ctx, to, clients.DigestTunnel)
+	}}
+	if n.opts.Home != "" {
+		opts.Dir = n.opts.Home.LocalDir(access.App)
+	}
+	if a.digests = clients.OpenDigests(opts); n.peers != nil {
+		n.peers.Handle(clients.DigestTunnel, a.digests.Serve)
+	}
 }
 
 // Guard returns the guard of all ports.
@@ -123,6 +142,7 @@ func (a *accessFollower) refresh() (changed <-chan struct{}, known bool) {
 		if known {
 			s.Table, a.mu.changed, _ = clients.Read(app, segments) // after an error, the table is unknown
 		}
+		a.digests.Follow(s.Table, last.Spec)
 		a.guard.Set(s)
 		a.mu.given = now
 	}

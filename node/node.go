@@ -403,6 +403,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { n.apps.Run(below); return nil })
 	parts.Go(func() error { <-ctx.Done(); n.apps.EndWaits(below); return nil })
 	parts.Go(func() error { return n.access.follow(below) })
+	parts.Go(func() error { n.access.digests.Run(ctx); return nil })
 	parts.Go(func() error { return n.watchRotation(below) })
 	parts.Go(func() error { n.requests.Run(ctx); return nil })
 	parts.Go(func() error { return n.watchVitals(below) })

@@ -54,8 +54,16 @@ func (g registrar) Change(ctx context.Context, c access.Change) (access.Record, 
 	if err := cmp.Or(g.checkName(spec, c), g.checkRights(c.Rights), g.checkLimits(c.Limits)); err != nil {
 		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
-	defer g.refresh()
-	return clients.Propose(ctx, r.Applier, c)
+	var digests []access.Digest
+	if clients.HidesDigests(spec) {
+		c, digests = c.WithoutDigests()
+	}
+	record, err := clients.Propose(ctx, r.Applier, c)
+	if g.refresh(); err == nil && len(digests) > 0 {
+		g.await(ctx) // a node that has just started may not use its table yet
+		g.digests.Add(digests...)
+	}
+	return record, err
 }
 
 // The checks below refuse changes that would have no effect.

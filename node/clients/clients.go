@@ -2,7 +2,8 @@
 //
 // A command is an access.Change in JSON, and its author is the member that makes the change. The
 // key "clients" of the genesis may list the first records. When members and organisations leave or
-// join, the table follows the segments of the log (handover.go).
+// join, the table follows the segments of the log (handover.go). The secrets of DIGEST-MD5 stay
+// outside the log (digests.go).
 package clients
 
 import (

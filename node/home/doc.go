@@ -10,6 +10,7 @@
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
 //	H/local           a directory NAME for each application, with files that belong to this node
+//	H/local/access    the secrets of DIGEST-MD5 (package clients)
 //	H/local/log       the requests that wait for signatures (package pending)
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id

@@ -1,6 +1,7 @@
 package home
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -215,6 +216,13 @@ func WriteFile(path string, data []byte, mode fs.FileMode) error {
 		}
 		return nil
 	})
+}
+
+// WriteLocal is WriteFile for a private file in a Home.LocalDir, which it makes if necessary.
+func WriteLocal(path string, data []byte) error {
+	dir := filepath.Dir(path)
+	local := filepath.Dir(dir)
+	return cmp.Or(os.MkdirAll(dir, DirMode()), disk.SyncDir(vfs.Default, filepath.Dir(local)), disk.SyncDir(vfs.Default, local), WriteFile(path, data, 0o600))
 }
 
 // WriteFileWith is WriteFile for the content that write produces. It returns an error of write as it is.

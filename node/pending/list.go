@@ -15,11 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/time/rate"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/disk"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
@@ -260,14 +258,13 @@ func (l *List) admit(all []entry, e entry) ([]entry, error) {
 
 // store replaces the entries. The caller holds writing.
 func (l *List) store(all []entry) error {
-	if h := l.opts.Home; h != "" {
+	if l.opts.Home != "" {
 		forms := make([]stored, len(all))
 		for i, e := range all {
 			forms[i] = stored{e.Submission(), e.origin}
 		}
 		text, _ := json.Marshal(forms) // all fields can be encoded
-		dir := filepath.Dir(l.file())
-		if err := cmp.Or(os.MkdirAll(dir, home.DirMode()), disk.SyncDir(vfs.Default, string(h)), disk.SyncDir(vfs.Default, filepath.Dir(dir)), home.WriteFile(l.file(), text, 0o600)); err != nil {
+		if err := home.WriteLocal(l.file(), text); err != nil {
 			return err
 		}
 	}

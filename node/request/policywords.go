@@ -101,7 +101,7 @@ func ComparePolicies(catalog specs.Catalog, segments []consensus.Segment, next c
 	}
 	if last.Runs(access.App) && len(last.Organisations) < 2 {
 		lines = append(lines, Line{apps.Warning, "tokens and passwords will work only at the nodes of their client's organisation, " +
-			"and clients will only read an application whose writers include none of these nodes"})
+			"those from before the upgrade from 1.0 will not work for ZooKeeper's SASL, and clients will only read an application whose writers include none of these nodes"})
 	}
 	before, _ := Unbounded(segments)
 	if what, cure := Unbounded(after); what != "" && what != before {

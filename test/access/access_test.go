@@ -41,6 +41,7 @@ type network struct {
 func TestAccess(t *testing.T) {
 	t.Parallel()
 	n := start(t)
+	t.Run("digest in the log", n.testDigest)
 	t.Run("every right at every port", n.testRights)
 	t.Run("methods", n.testMethods)
 	t.Run("privileged roles", n.testPrivileged)

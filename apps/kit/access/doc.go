@@ -25,4 +25,5 @@
 //     a Policy.
 //  7. Among several organisations, a token or a password works only at the nodes of its client's
 //     organisation, unless its Credential says otherwise.
+//  8. Nothing that enters the Table under the newest rules is enough to log in.
 package access

@@ -76,6 +76,7 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	if c.Visitor() && c.credential.Certificate == "" && !c.credential.AnyNode { // invariant 7
 		return nil, ErrElsewhere
 	}
+	g.guard.learn(c, p.Secret)
 	return c, nil
 }
 

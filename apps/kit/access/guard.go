@@ -27,8 +27,9 @@ type Options struct {
 	// Pages names the applications that web pages of other origins may use on the machine of an open network.
 	Pages []string
 	// Sync returns once Set has had every change that any node has acknowledged, or when ctx ends.
-	Sync   func(ctx context.Context)
-	Logger *slog.Logger // gets the administrative calls
+	Sync    func(ctx context.Context)
+	Digests Digests
+	Logger  *slog.Logger // gets the administrative calls
 }
 
 // State is what a node knows about the clients. The zero State is an open network.

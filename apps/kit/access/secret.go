@@ -1,7 +1,6 @@
 package access
 
 import (
-	"crypto/md5"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -23,13 +22,10 @@ type Verifier struct {
 	// The keys of SCRAM-SHA-512. A verifier without them fails for that mechanism.
 	StoredKey512 []byte `json:"storedKey512,omitempty"`
 	ServerKey512 []byte `json:"serverKey512,omitempty"`
-	// DigestMD5 is MD5(name ":" DigestRealm ":" token) (RFC 2831 §3.9). It is enough to answer a
-	// challenge of DIGEST-MD5. A password has it only on request, because MD5 makes guessing cheap.
+	// DigestMD5 is DigestID.Hash. Before Change.WithoutDigests, and in a record of ledgerd 1.0, it is
+	// Digest.Secret. A password has it only on request, because MD5 makes guessing cheap.
 	DigestMD5 []byte `json:"digestMD5,omitempty"`
 }
-
-// DigestRealm is the realm of DIGEST-MD5, as ZooKeeper's clients expect it.
-const DigestRealm = "zk-sasl-md5"
 
 const (
 	tokenPrefix = "ldg_" // a token is ldg_RANDOM_NAME, with 130 random bits
@@ -75,9 +71,8 @@ func newVerifier(network consensus.NetworkID, name, secret string) (Verifier, er
 		return Verifier{}, err
 	}
 	long, err := scramKeys(scram.SHA512, network, name, secret)
-	digest := md5.Sum([]byte(name + ":" + DigestRealm + ":" + secret))
 	return Verifier{
-		StoredKey: short.StoredKey, ServerKey: short.ServerKey, DigestMD5: digest[:],
+		StoredKey: short.StoredKey, ServerKey: short.ServerKey, DigestMD5: newDigest(name, secret).Secret,
 		StoredKey512: long.StoredKey, ServerKey512: long.ServerKey,
 	}, err
 }

@@ -32,13 +32,18 @@ func (c *conn) sasl(ctx context.Context, message string) (answer []byte, err err
 	if err != nil {
 		return nil, err
 	}
+	lacking := false
 	err = c.logIn(ctx, access.Proof{Name: r["username"], Response: func(v access.Verifier) bool {
-		if len(v.DigestMD5) != md5.Size || !hmac.Equal([]byte(r["response"]), []byte(r.digest(v.DigestMD5, "AUTHENTICATE"))) {
+		secret := c.port.Gate().DigestOf(ctx, r["username"], v)
+		if lacking = lacking || secret == nil; secret == nil || !hmac.Equal([]byte(r["response"]), []byte(r.digest(secret, "AUTHENTICATE"))) {
 			return false
 		}
-		answer = []byte("rspauth=" + r.digest(v.DigestMD5, ""))
+		answer = []byte("rspauth=" + r.digest(secret, ""))
 		return true
 	}})
+	if err != nil && lacking {
+		err = fmt.Errorf("%w, or this node lacks its secret for DIGEST-MD5 (docs/zookeeper.md)", err)
+	}
 	return answer, err
 }
 
@@ -75,7 +80,7 @@ func parseResponse(text, nonce string) (response, error) {
 	return r, nil
 }
 
-// digest returns the response-value of RFC 2831 §2.1.2.1. secret is access.Verifier.DigestMD5.
+// digest returns the response-value of RFC 2831 §2.1.2.1. secret is access.Digest.Secret.
 func (r response) digest(secret []byte, method string) string {
 	hash := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) }
 	a1 := []string{string(secret), r["nonce"], r["cnonce"]}
