@@ -20,4 +20,6 @@
 //  4. A port accepts connections until it is closed, whatever errors the system reports.
 //  5. An HTTP request has a port.Reservation. Its body and its answer are reserved there, and all ports
 //     share one port.Memory.
+//  6. Only a proxy of Options.Proxies can name a client's address, and never a loopback address, because
+//     an open network gives all rights to those.
 package listen

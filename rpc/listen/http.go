@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 )
 
@@ -177,15 +178,22 @@ func (p *Port) guard(next http.Handler) http.Handler {
 			}
 		}
 		c := conn{socket: r.Context().Value(socketKey{}).(*socket)}
+		remote, err := c.socket.remoteOf(r)
+		if err != nil {
+			p.refuse("proxy")
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
 		if err := c.Hold(); err != nil {
 			w.Header().Set("Connection", "close")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		defer c.Release()
-		x := &exchange{ResponseWriter: w, socket: c.socket, reservation: p.front.budget.Open(c.Client(), c.socket)}
+		x := &exchange{ResponseWriter: w, socket: c.socket, reservation: p.front.budget.Open(access.Network(remote), c.socket)}
 		defer x.reservation.Close()
 		r = r.WithContext(port.WithReservation(r.Context(), x.reservation)) // a copy: net/http looks at the original's body later
+		r.RemoteAddr = remote
 		if state, ok := r.Context().Value(tlsKey{}).(*tls.ConnectionState); ok {
 			r.TLS = state
 		}

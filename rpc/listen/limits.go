@@ -1,6 +1,7 @@
 package listen
 
 import (
+	"bufio"
 	"container/list"
 	"errors"
 	"iter"
@@ -66,26 +67,48 @@ type socket struct {
 
 // admit adds an unauthenticated connection, and evicts another one if necessary (invariant 1).
 func (p *Port) admit(raw net.Conn) *socket {
-	name := access.Network(raw.RemoteAddr().String())
+	s := &socket{Conn: raw, port: p}
+	if p.proxies.has(hostOf(raw.RemoteAddr().String())) {
+		s.Conn = &proxied{Conn: raw, in: bufio.NewReader(raw), remote: raw.RemoteAddr()}
+	}
+	p.front.mu.Lock()
+	victim := s.enter()
+	p.front.mu.Unlock()
+	victim.evict()
+	return s
+}
+
+// recount counts an unauthenticated socket for the client that its proxy has named.
+func (s *socket) recount() {
 	var victim *socket
 	defer func() { victim.evict() }()
-	p.front.mu.Lock()
-	defer p.front.mu.Unlock()
+	s.port.front.mu.Lock()
+	defer s.port.front.mu.Unlock()
+	if s.remove() {
+		victim = s.enter()
+	}
+}
+
+// enter counts a socket as unauthenticated, and returns a socket to evict, or nil. The caller holds
+// Front.mu.
+func (s *socket) enter() (victim *socket) {
+	p, remote := s.port, s.RemoteAddr().String()
+	name := access.Network(remote)
 	c := p.clients[name]
 	if c == nil {
 		limit := p.opts.MaxClientConnections
-		if name == "" || limit == 0 {
+		if name == "" || limit == 0 || p.proxies.has(hostOf(remote)) {
 			limit = math.MaxInt
 		}
 		c = &client{name: name, quota: quota{limit: counts{limit, limit}}}
 	}
-	s := &socket{Conn: raw, port: p, client: c}
+	s.client, s.closed = c, false
 	victim, _ = s.makeRoom(unauthenticated)
 	p.clients[name], p.sockets[s] = c, struct{}{}
 	s.count(1)
 	s.requeue()
 	s.timeout = time.AfterFunc(loginTimeout, s.expire)
-	return s
+	return victim
 }
 
 // expire closes the socket if it is still unauthenticated.

@@ -9,14 +9,15 @@ import (
 
 // Options are the settings that the sections of all ports share.
 type Options struct {
-	Listen               string `setting:"listen" doc:"Address for clients, as HOST:PORT; \"\" for none."`
-	Public               bool   `setting:"public" doc:"Allows an address that other machines can reach without TLS. In a network without the application access, these machines may then read and write."`
-	Cert                 string `setting:"cert,file" doc:"File with the certificate for TLS, in PEM; \"\" for no TLS. A renewed file takes effect without a restart."`
-	Key                  string `setting:"key,file" doc:"File with the certificate's key, in PEM."`
-	ClientCA             string `setting:"client_ca,file" doc:"File with the authorities of the clients' certificates, in PEM. Each client then needs TLS and such a certificate. \"\" for none; the certificates of 'ledgerd clients' need none."`
-	RequireTLS           bool   `setting:"require_tls" doc:"Refuses clients without TLS. Only protocols that negotiate TLS, such as PostgreSQL's, accept them on a port with a certificate."`
-	MaxConnections       int    `setting:"max_connections" range:"1..100000" doc:"Maximum number of connections that have logged in or sent a request."`
-	MaxClientConnections int    `setting:"max_client_connections" range:"0..1000000" doc:"Connections of one client (IP address), except from this machine; 0 for no limit."`
+	Listen               string   `setting:"listen" doc:"Address for clients, as HOST:PORT; \"\" for none."`
+	Public               bool     `setting:"public" doc:"Allows an address that other machines can reach without TLS. In a network without the application access, these machines may then read and write."`
+	Cert                 string   `setting:"cert,file" doc:"File with the certificate for TLS, in PEM; \"\" for no TLS. A renewed file takes effect without a restart."`
+	Key                  string   `setting:"key,file" doc:"File with the certificate's key, in PEM."`
+	ClientCA             string   `setting:"client_ca,file" doc:"File with the authorities of the clients' certificates, in PEM. Each client then needs TLS and such a certificate. \"\" for none; the certificates of 'ledgerd clients' need none."`
+	RequireTLS           bool     `setting:"require_tls" doc:"Refuses clients without TLS. Only protocols that negotiate TLS, such as PostgreSQL's, accept them on a port with a certificate."`
+	MaxConnections       int      `setting:"max_connections" range:"1..100000" doc:"Maximum number of connections that have logged in or sent a request."`
+	MaxClientConnections int      `setting:"max_client_connections" range:"0..1000000" doc:"Connections of one client (IP address), except from this machine; 0 for no limit."`
+	Proxies              []string `setting:"proxies" doc:"IP addresses or networks of proxies that tell the node each client's address, by the PROXY protocol or in X-Forwarded-For. List no proxy that does neither."`
 
 	// AnyPort takes a free port if the port of Listen is in use, as by a second development node.
 	AnyPort bool
@@ -36,6 +37,9 @@ func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
 		bad("client_ca", "clients show certificates only with TLS; set cert and key")
 	case o.Cert == "" && o.RequireTLS:
 		bad("require_tls", "TLS needs a certificate; set cert and key")
+	}
+	if _, err := parseProxies(o.Proxies); err != nil {
+		bad("proxies", "%v", err)
 	}
 	if o.Listen == "" {
 		return

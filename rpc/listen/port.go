@@ -95,6 +95,7 @@ type Port struct {
 	web      HTTPOptions
 	tls      *certificates // nil: no TLS
 	gate     *access.Gate
+	proxies  proxies
 	listener net.Listener
 	accepted chan net.Conn // closed when accept ends
 	closed   chan struct{}
@@ -130,6 +131,10 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 		front: f, name: name, opts: opts, web: web, listener: l, accepted: make(chan net.Conn), closed: make(chan struct{}),
 		clients: make(map[string]*client), sockets: make(map[*socket]struct{}),
 		gate: f.guard.Gate(access.GateOptions{Public: opts.Public, App: opts.App}),
+	}
+	var err error
+	if p.proxies, err = parseProxies(opts.Proxies); err != nil {
+		return nil, errors.Join(err, l.Close())
 	}
 	if opts.Cert != "" {
 		p.tls = &certificates{name: name, opts: opts, logger: f.logger}
@@ -267,7 +272,13 @@ func (p *Port) serve(ctx context.Context, handle func(*socket)) {
 				return
 			}
 			s := p.admit(raw)
-			handlers.Go(func() { handle(s) })
+			handlers.Go(func() {
+				if s.readHeader() == nil {
+					handle(s)
+				} else {
+					s.Close()
+				}
+			})
 		case <-ctx.Done():
 			return
 		}

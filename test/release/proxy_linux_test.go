@@ -22,7 +22,7 @@ import (
 func TestProxy(t *testing.T) {
 	nginx, binary, dir := testenv.Need(t, "/usr/sbin/nginx"), process.Binary(t), t.TempDir()
 	rpc, public := testenv.FreeAddress(t), testenv.FreeAddress(t)
-	s := shell{T: t, dir: dir, env: []string{"LEDGERD_RPC_LISTEN=" + rpc, "LEDGERD_RPC_HOSTS=ledgerd.test", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}}
+	s := shell{T: t, dir: dir, env: []string{"LEDGERD_RPC_LISTEN=" + rpc, "LEDGERD_RPC_HOSTS=ledgerd.test", "LEDGERD_RPC_PROXIES=127.0.0.1", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}}
 	s.run(binary + " init --home node --apps access")
 	process.Start(t, s.command(binary, "start", "--home", "node"))
 	token := "?access_token=" + s.run(binary+" clients add wallet ledger:read --home node")
