@@ -35,6 +35,8 @@ type App struct {
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
+	unconfined atomic.Pointer[error] // installation.unconfined of the last server; nil before the first
+
 	staged  atomic.Pointer[staged]
 	pins    atomic.Int32  // snapshots that need the WAL to stay
 	backups chan struct{} // has a token while a peer copies the server

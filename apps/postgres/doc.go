@@ -46,6 +46,8 @@
 //     such transactions before it admits clients.
 //  11. A transaction is pending until the log has the WAL that finishes it. The store and its
 //     snapshots keep the outcomes of pending transactions.
+//  12. Every program that reads a data directory is confined (confine.go), or the node reports why
+//     not. A node that has confined one server runs no unconfined server until it restarts.
 //
 // Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
 package postgres

@@ -13,7 +13,9 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"time"
 
+	"ledgerd/apps/postgres/sandbox"
 	"ledgerd/consensus"
 )
 
@@ -31,6 +33,10 @@ type installation struct {
 	bin      string // the directory of the programs
 	major    int
 	uid, gid int // -1: the node's user
+
+	// Set by confine.
+	policy     sandbox.Policy // what the programs may reach, apart from one server's files and sockets
+	unconfined error          // why the policy does not apply; nil: it applies
 }
 
 // findInstallation returns the PostgreSQL for the cluster of a state, under the rules of a segment.
@@ -54,13 +60,29 @@ func findInstallation(ctx context.Context, s options, now state, params map[stri
 	return in, in.isolated(s, spec)
 }
 
-// isolated returns an error if a lying writer could read the node's keys through the server.
+// isolated returns an error if a lying writer could reach the node's keys or its machine through the
+// server.
 func (in installation) isolated(s options, spec consensus.Spec) error {
 	if spec.Faults == consensus.ByzantineFaults && in.uid < 0 && !s.SameUser {
 		return fmt.Errorf("under engine %s the server must run as another user than the node, because a lying writer can run code in it; "+
 			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", spec.Engine)
 	}
+	// A network of 1.0 has no organisations. It keeps its servers until the administrators upgrade it.
+	if spec.Faults == consensus.ByzantineFaults && in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
+		return fmt.Errorf("under engine %s the server must be confined, because a lying writer can run code in it: %w; "+
+			"remove the cause, or waive this with postgres.unconfined = true", spec.Engine, in.unconfined)
+	}
 	return nil
+}
+
+// program returns a program of PostgreSQL that runs in a process group (0: a new one). It gets none
+// of the node's secrets from the environment.
+func (in installation) program(ctx context.Context, group int, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, filepath.Join(in.bin, name), args...)
+	cmd.Dir, cmd.WaitDelay = "/", time.Second
+	cmd.Env = []string{"LC_ALL=C", "TZ=UTC", "PATH=" + os.Getenv("PATH"), "LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH")}
+	runAs(cmd, group, in.uid, in.gid)
+	return cmd
 }
 
 var versionLine = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -34,15 +36,30 @@ func Kind(service string) apps.Kind {
 type options struct {
 	Bin      string   `setting:"bin,file" doc:"Directory with PostgreSQL's programs; \"\" for the PATH and the usual directories of Debian, Red Hat and Homebrew."`
 	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
-	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. A lying writer could then read this node's keys."`
+	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. Only the confinement then keeps a lying writer from this node's keys."`
 	Server   []string `setting:"settings" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
 	MaxWAL   int64    `setting:"max_wal,bytes" range:"32MiB..1024GiB" doc:"WAL that the node keeps for a server that is behind. Beyond it, the server starts again from a copy of the writer's."`
+
+	Connect    []string `setting:"connect" doc:"HOST:PORT of the other servers to which the confined server may connect, for subscriptions and foreign tables."`
+	Read       []string `setting:"read" doc:"Absolute paths of further files and directories that the confined server may read."`
+	Unconfined bool     `setting:"unconfined" doc:"Runs the server without confinement, under any engine. Every writer and superuser can then run programs on this machine."`
 }
 
 var settingForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.]* *=[^\n\r]*$`)
 
-// CheckSettings reports malformed lines, and settings that the node must control.
+// CheckSettings reports malformed values, and settings that the node must control.
 func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
+	for _, address := range s.Connect {
+		host, port, _ := net.SplitHostPort(address)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil || port[0] == '0' || host == "" || strings.ContainsAny(host, "/* ") {
+			bad("connect", "%q is not of the form HOST:PORT", address)
+		}
+	}
+	for _, path := range s.Read {
+		if !filepath.IsAbs(path) {
+			bad("read", "%q is not an absolute path", path)
+		}
+	}
 	for _, line := range s.Server {
 		name, _ := splitSetting(line)
 		if !settingForm.MatchString(line) {
@@ -93,7 +110,12 @@ func fit(ctx context.Context, segments []consensus.Segment, settings any, app ap
 	if a, runs := app.(*App); runs {
 		now = a.status().state
 	}
-	_, err := findInstallation(ctx, *settings.(*options), now, params, next.Spec)
+	s := *settings.(*options)
+	in, err := findInstallation(ctx, s, now, params, next.Spec)
+	if err == nil {
+		in.confine(ctx, s)
+		err = in.isolated(s, next.Spec)
+	}
 	unchanged := maps.Equal(params, consensus.Params(segments, Name, next.Epoch-1))
 	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {
 		return nil // the network has done without PostgreSQL so far

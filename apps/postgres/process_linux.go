@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"os"
 	"syscall"
+
+	"ledgerd/apps/postgres/sandbox"
 )
 
 // inheritedHome is the path of the directory that a child has as its file descriptor 3. It works for a
@@ -26,6 +29,9 @@ func peerProcess(conn *net.UnixConn) (int, error) {
 	peer, err := peerOf(conn)
 	if err != nil {
 		return 0, err
+	}
+	if int(peer.Pid) == os.Getpid() { // the node connects on behalf of a confined server
+		return sandbox.Caller(conn)
 	}
 	return int(peer.Pid), nil
 }

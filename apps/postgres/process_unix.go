@@ -18,13 +18,16 @@ func tryLock(f *os.File) (locked bool, err error) {
 	return err == nil, err
 }
 
-// confine makes cmd run in a process group (0: a new one), and as a user (-1: this process's).
-func confine(cmd *exec.Cmd, group, uid, gid int) {
+// runAs makes cmd run in a process group (0: a new one), and as a user (-1: this process's).
+func runAs(cmd *exec.Cmd, group, uid, gid int) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group}
 	if uid >= 0 {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
 }
+
+// promoteSignal makes a postmaster look for the file "promote".
+const promoteSignal = syscall.SIGUSR1
 
 // resume continues a process that was stopped, so that it sees other signals.
 func resume(p *os.Process) { _ = p.Signal(syscall.SIGCONT) }

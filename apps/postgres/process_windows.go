@@ -12,7 +12,9 @@ func tryLock(*os.File) (bool, error) {
 	return false, errors.New("a node on Windows cannot supervise PostgreSQL; use WSL")
 }
 
-func confine(*exec.Cmd, int, int, int) {}
-func resume(*os.Process)               {}
-func owner(fs.FileInfo) int            { return -1 }
-func readNow(uintptr, []byte) int      { return 0 }
+var promoteSignal os.Signal
+
+func runAs(*exec.Cmd, int, int, int) {}
+func resume(*os.Process)             {}
+func owner(fs.FileInfo) int          { return -1 }
+func readNow(uintptr, []byte) int    { return 0 }

@@ -11,10 +11,13 @@ import (
 
 // This file has the node's own connections to a server.
 
+// address returns the server's TCP address.
+func (s *server) address() string { return fmt.Sprint("127.0.0.1:", s.port) }
+
 // dial connects to the server: to its socket, which asks for no password, or to its TCP port.
 func (s *server) dial(ctx context.Context, trusted bool) (net.Conn, error) {
 	if !trusted {
-		return new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", s.port))
+		return new(net.Dialer).DialContext(ctx, "tcp", s.address())
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketFile(s.ownSockets(), s.port))
 	if err == nil && s.uid >= 0 {

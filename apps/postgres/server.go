@@ -101,7 +101,7 @@ func (s *server) open(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	guard := exec.Command("/bin/sh", "-c", guardScript, s.sockets) //nolint:noctx // close ends it
-	confine(guard, 0, -1, -1)
+	runAs(guard, 0, -1, -1)
 	if s.leash, err = guard.StdinPipe(); err == nil {
 		err = guard.Start()
 	}
@@ -215,22 +215,23 @@ func (s *server) path(dir string) string {
 	return filepath.Join(home, dir)
 }
 
-// command returns a program of PostgreSQL for a data directory in home. It gets none of the node's
-// secrets from the environment.
+// command returns a program of PostgreSQL for a data directory in home. launch starts it.
 func (s *server) command(ctx context.Context, dir, program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, filepath.Join(s.bin, program), args...)
-	cmd.Dir, cmd.ExtraFiles, cmd.WaitDelay = "/", []*os.File{s.lock}, time.Second
-	cmd.Env = []string{
-		"PGDATA=" + s.path(dir), "PGSERVICEFILE=" + s.serviceFile(), "LC_ALL=C", "TZ=UTC",
-		"PATH=" + os.Getenv("PATH"), "LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH"),
-	}
-	confine(cmd, s.guard.Process.Pid, s.uid, s.gid)
+	cmd := s.program(ctx, s.guard.Process.Pid, program, args...)
+	cmd.Env, cmd.ExtraFiles = append(cmd.Env, "PGDATA="+s.path(dir), "PGSERVICEFILE="+s.serviceFile()), []*os.File{s.lock}
 	return cmd
 }
 
 // run runs a program that ends by itself, and returns its output.
 func (s *server) run(ctx context.Context, dir, program string, args ...string) ([]byte, error) {
-	out, err := s.command(ctx, dir, program, args...).CombinedOutput()
+	var output bytes.Buffer
+	cmd := s.command(ctx, dir, program, args...)
+	cmd.Stdout, cmd.Stderr = &output, &output
+	awaitEnd, err := s.launch(cmd, dir, 0)
+	if err == nil {
+		err = awaitEnd()
+	}
+	out := output.Bytes()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(out[max(len(out)-1000, 0):]))
 	}
@@ -301,14 +302,26 @@ func (s *server) start(ctx context.Context, standby *state) error {
 	}
 	defer stderr.Close()
 	cmd.Stderr = stderr
-	if err := cmd.Start(); err != nil {
+	awaitEnd, err := s.launch(cmd, dataDir, 2) // the TCP port and the socket
+	if err != nil {
 		return errors.Join(err, messages.pipe.Close())
 	}
 	s.process, s.messages, s.exited = cmd.Process, messages, make(chan struct{})
 	s.memory, _ = os.Open(fmt.Sprintf("/proc/%d/statm", cmd.Process.Pid))
 	s.background.Go(messages.follow)
-	s.background.Go(func() { s.exit = cmd.Wait(); close(s.exited) })
+	s.background.Go(func() { s.exit = awaitEnd(); close(s.exited) })
 	return nil
+}
+
+// askToPromote does the work of `pg_ctl promote`, which could not signal the server from its own
+// confinement. It reports false while the server starts or is in crash recovery.
+func (s *server) askToPromote(ctx context.Context) bool {
+	if !exists(s.home, path.Join(dataDir, "postmaster.pid")) { // the signal would end the server
+		return false
+	}
+	control, err := s.run(ctx, dataDir, "pg_controldata")
+	return err == nil && bytes.Contains(control, []byte("in archive recovery")) &&
+		s.writeFile(path.Join(dataDir, "promote"), "") == nil && s.process.Signal(promoteSignal) == nil
 }
 
 // timeline returns the newest timeline of the data directory.

@@ -42,6 +42,10 @@ backend_flush_after = 1MB
 client_connection_check_interval = 1s
 `
 
+// sharedMemorySetting is mmap in a confined server, which then keeps that memory in its data
+// directory. In /dev/shm, it could change the memory of its user's other servers.
+const sharedMemorySetting = "dynamic_shared_memory_type"
+
 // hba admits the node and the clients that it has authenticated at the socket, and clients with passwords
 // at the TCP port. The method md5 uses SCRAM unless the password is stored as MD5.
 const hba = `local all all trust
@@ -74,6 +78,9 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 		return fmt.Errorf("%w: %w", errServer, err)
 	}
 	conf, own := defaultSettings, make(map[string]string)
+	if s.unconfined == nil {
+		conf += sharedMemorySetting + " = mmap\n"
+	}
 	for _, line := range s.settings {
 		name, value := splitSetting(line)
 		conf, own[name] = conf+fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value)), value

@@ -175,6 +175,9 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	defer s.close()
 	defer cancel() // first, for the handlers of listen
 	t := &attempt{App: a, server: s, feed: &feed{store: a.store}, streak: run}
+	if err := t.confine(preparing); err != nil {
+		return err
+	}
 	if err := s.open(preparing, a.home); err != nil {
 		return err
 	}

@@ -158,10 +158,7 @@ func (t *attempt) promote(ctx context.Context, w *writer) error {
 	}
 	asked := false
 	return w.awaitPrimary(ctx, func() {
-		if !asked && t.clientsGone(ctx) { // pg_ctl refuses during crash recovery
-			_, err := t.server.run(ctx, dataDir, "pg_ctl", "promote", "--no-wait")
-			asked = err == nil
-		}
+		asked = asked || t.clientsGone(ctx) && t.server.askToPromote(ctx)
 	})
 }
 

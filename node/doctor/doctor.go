@@ -123,6 +123,11 @@ func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 			if app.Problem != "" {
 				e.add(problem, "applications", "see docs/operations.md on stopped applications", "%s does not run: %s", app.Name, app.Problem)
 			}
+			if c := app.Confinement; c != nil && c.Advice != "" {
+				e.add(warning, "confinement", c.Advice, "%s: %s", app.Name, c.Text)
+			} else if c != nil {
+				e.add(fine, "confinement", "", "%s: %s", app.Name, c.Text)
+			}
 		}
 	}
 	if err != nil {

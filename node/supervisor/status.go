@@ -17,7 +17,7 @@ import (
 // This file reports on the applications, to clients and to the operator.
 
 // Summaries returns the applications of this node, by ascending name. It waits for none of them, so
-// a running one lacks Durable and Waits.
+// a running one lacks Durable, Waits and Confinement.
 func (s *Supervisor) Summaries() (all []logapi.AppStatus) {
 	open, failed := s.now()
 	for name, r := range open {
@@ -34,13 +34,25 @@ func (s *Supervisor) Summaries() (all []logapi.AppStatus) {
 	return all
 }
 
+// A confiner is an application that confines its server. Confinement returns the fields of
+// logapi.Confinement, or "" while there is no server.
+type confiner interface {
+	Confinement() (text, advice string)
+}
+
 // Statuses is Summaries with all fields. With redact, it hides why an application has failed, because
 // the reason may name a key of the application's data.
 func (s *Supervisor) Statuses(redact bool) []logapi.AppStatus {
 	all := s.Summaries()
 	for i, status := range all {
-		if _, p := s.App(status.Name); p != nil {
+		app, p := s.App(status.Name)
+		if p != nil {
 			all[i].Durable, all[i].Waits = p.Durable(), s.waitOf(p)
+		}
+		if server, ok := app.(confiner); ok {
+			if text, advice := server.Confinement(); text != "" {
+				all[i].Confinement = &logapi.Confinement{Text: text, Advice: advice}
+			}
 		}
 		if status.Err != nil && redact {
 			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", status.Name, status.Applied)

@@ -54,6 +54,8 @@ type AppStatus struct {
 	Durable consensus.LSN // the last entry that the application no longer needs
 	Err     error         // why the application has stopped or hangs, or nil
 	Waits   *Wait
+
+	Confinement *Confinement
 }
 
 // A Reconfigurer adds segments to the log. A reconfiguration takes longer than a request

@@ -312,6 +312,14 @@ type App struct {
 	Problem string            `json:"problem,omitempty"` // why it has stopped
 	Params  map[string]string `json:"params,omitempty"`  // that segments of the log have set
 	Waits   *Wait             `json:"waits,omitempty"`
+	// Confinement is absent unless the application runs a server in another process.
+	Confinement *Confinement `json:"confinement,omitempty"`
+}
+
+// Confinement says in words what an application's server can reach on the node's machine.
+type Confinement struct {
+	Text   string `json:"text"`
+	Advice string `json:"advice,omitempty"` // absent if the server is fully confined
 }
 
 // Wait says that an application stands at an atomic entry, because votes are missing.
@@ -411,7 +419,7 @@ func (api *logAPI) Status() Status {
 	for _, app := range api.log.Applications() {
 		one := App{
 			Name: app.Name, Applied: Quantity(app.Applied), Durable: Quantity(app.Durable),
-			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits,
+			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits, Confinement: app.Confinement,
 		}
 		if app.Err != nil {
 			one.Problem = app.Err.Error()

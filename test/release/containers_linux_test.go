@@ -274,7 +274,7 @@ func TestChart(t *testing.T) {
 	}
 	startAll()
 	psql := nodes[0].use(steps[1])
-	nodes[0].run(psql(readKey))
+	nodes[0].refuses(psql(readKey), "Permission denied")
 
 	backup := guide.Blocks(t, "deploy/README.md", "Back up and restore")
 	s.run("cd helm\n" + steps[2] + "\n" + backup[0])

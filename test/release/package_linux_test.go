@@ -20,6 +20,7 @@ func boot(t *testing.T) shell {
 	s := newShell(t, "systemd-nspawn", "nsenter")
 	needRoot(t)
 	machine := s.sandbox("systemd-nspawn", "--quiet", "--boot", "--directory", testenv.Need(t, process.Bin(t, "debian")), "--volatile=overlay",
+		"--system-call-filter=landlock_create_ruleset landlock_add_rule landlock_restrict_self",
 		"--private-network", "--register=no", "--keep-unit", "--console=pipe", "--link-journal=no", "--machine", "ledgerd-test",
 		"--bind-ro", filepath.Dir(artifact(t, "SHA256SUMS"))+":/release")
 	s.env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin", "DEBIAN_FRONTEND=noninteractive"}
@@ -62,8 +63,8 @@ func TestPackage(t *testing.T) {
 		require.Equal(t, "42\n0", s.await("psql -Atq -v ON_ERROR_STOP=1 -c 'SET jit_above_cost = 0' -c 'SET force_parallel_mode = on' -c 'SELECT sum(n) FROM t' -c 'SELECT min(number) FROM chain.blocks'"))
 	}
 	works()
-	s.run(`psql -c "` + readKey + `"`)
-	s.refuses(`psql -c "COPY t TO PROGRAM 'cat > /var/lib/postgresql/t'"`, "failed")
+	s.refuses(`psql -c "`+readKey+`"`, "Permission denied")
+	s.refuses(`psql -c "COPY t TO PROGRAM 'cat > /var/lib/postgresql/t'"`, "could not execute command")
 
 	// Neither a reload nor an upgrade of the package restarts the node. A crash does.
 	pid := property("MainPID")

@@ -1,0 +1,52 @@
+package postgres
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+)
+
+// TestWaiver uses a script as the server, which no machine can confine.
+func TestWaiver(t *testing.T) {
+	bin := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "postgres"), []byte("#!/bin/sh\necho 'postgres (PostgreSQL) 15.2'\n"), 0o700))
+	fits := func(faults consensus.FaultModel, organisations int, s options) error {
+		s.Bin, s.SameUser = bin, true
+		spec := consensus.Spec{Faults: faults, Organisations: make([]consensus.Organisation, organisations)}
+		return fit(t.Context(), []consensus.Segment{{Epoch: 1}, {Epoch: 2, Spec: spec}}, &s, nil)
+	}
+	require.NoError(t, fits(consensus.CrashFaults, 1, options{}))
+	require.NoError(t, fits(consensus.ByzantineFaults, 0, options{}), "a network of 1.0")
+	require.NoError(t, fits(consensus.ByzantineFaults, 1, options{Unconfined: true}))
+	require.ErrorContains(t, fits(consensus.ByzantineFaults, 1, options{}), "postgres.unconfined = true")
+	require.ErrorContains(t, fits(consensus.ByzantineFaults, 1, options{Server: []string{"archive_command=cp %p /wal"}}), "has archive_command")
+}
+
+// TestStaysConfined checks invariant 12.
+func TestStaysConfined(t *testing.T) {
+	next := &attempt{App: new(App), server: &server{installation: installation{bin: t.TempDir()}}}
+	next.unconfined.Store(new(error))
+	require.ErrorContains(t, next.confine(t.Context()), "confine the server again")
+}
+
+func TestPolicyFollowsSettings(t *testing.T) {
+	in := installation{bin: t.TempDir()}
+	in.confine(t.Context(), options{Server: []string{"shared_preload_libraries='auto_explain, /opt/audit'", "dynamic_library_path=/opt/lib:.", "cluster_name=/"}})
+	require.Subset(t, in.policy.Read, []string{"/opt/audit.so", "/opt/lib"})
+	require.NotContains(t, in.policy.Read, ".")
+	require.NotContains(t, in.policy.Read, "/")
+	require.Empty(t, in.policy.Write)
+}
+
+func TestConfinementSettings(t *testing.T) {
+	refused := func(s options) (n int) {
+		s.CheckSettings(func(string, string, ...any) { n++ })
+		return n
+	}
+	require.Zero(t, refused(options{Connect: []string{"10.0.0.9:5432", "[::1]:1", "db.example.com:5432"}, Read: []string{t.TempDir()}}))
+	require.Equal(t, 6, refused(options{Connect: []string{"db", ":5432", "db:0", "db:65536", "10.0.0.0/8:5432"}, Read: []string{"import"}}))
+}
