@@ -10,6 +10,7 @@ import (
 	"github.com/cometbft/cometbft/mempool"
 	"github.com/cometbft/cometbft/p2p"
 	protomem "github.com/cometbft/cometbft/proto/tendermint/mempool"
+	"golang.org/x/time/rate"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
@@ -24,6 +25,7 @@ type gossip struct {
 	pool   *pool
 	check  func(consensus.Record) error // whether a block could hold a record of another member
 	logger *slog.Logger
+	warn   rate.Sometimes // about invalid messages
 
 	mu struct {
 		sync.Mutex
@@ -53,7 +55,7 @@ const (
 )
 
 func newGossip(p *pool, check func(consensus.Record) error, logger *slog.Logger) *gossip {
-	g := &gossip{pool: p, check: check, logger: logger, reported: func() {}}
+	g := &gossip{pool: p, check: check, logger: logger, warn: rate.Sometimes{Interval: time.Second}, reported: func() {}}
 	g.mu.last = map[p2p.ID]time.Time{}
 	g.mu.reports, g.mu.peers, g.mu.told = map[p2p.ID]report{}, map[p2p.ID]*talk{}, make(chan struct{})
 	g.BaseReactor = *p2p.NewBaseReactor("Gossip", g)
@@ -203,7 +205,7 @@ func (g *gossip) refuse(peer p2p.Peer, err error) {
 	g.mu.Lock()
 	g.mu.refused++
 	g.mu.Unlock()
-	g.logger.Warn("member has sent an invalid message", "peer", string(peer.ID()), "err", err)
+	g.warn.Do(func() { g.logger.Warn("member has sent an invalid message", "peer", string(peer.ID()), "err", err) })
 	g.Switch.StopPeerForError(peer, err)
 }
 

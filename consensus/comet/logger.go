@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	cmtlog "github.com/cometbft/cometbft/libs/log"
+	"golang.org/x/time/rate"
 )
 
 // A logger forwards CometBFT's messages at lower levels. CometBFT logs routine events as info,
@@ -15,7 +16,15 @@ type logger struct {
 	l      *slog.Logger
 	failed func(reason string) // called when the consensus has panicked
 	with   []any               // keys and values of every message
+	errors *rate.Limiter       // of the lines for errors, because a lying member causes one with each message
 }
+
+func newLogger(l *slog.Logger, failed func(reason string)) logger {
+	return logger{l: l, failed: failed, errors: rate.NewLimiter(1, errorBurst)}
+}
+
+// errorBurst is the number of errors after which only one a second is logged above the level debug.
+const errorBurst = 100
 
 var _ cmtlog.Logger = logger{}
 
@@ -35,6 +44,8 @@ func (l logger) Error(msg string, keyvals ...any) {
 	if msg == consensusFailure {
 		level = slog.LevelError
 		l.failed(fmt.Sprint(value(keyvals, "err")))
+	} else if !l.errors.Allow() {
+		level = slog.LevelDebug
 	}
 	l.log(level, msg, keyvals)
 }

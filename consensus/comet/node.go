@@ -156,7 +156,7 @@ func (t *teardown) run() {
 // assemble makes the parts, and replays the blocks that the replica has missed.
 func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	n := &l.node
-	log := logger{l: n.logger, failed: func(reason string) { n.failure.CompareAndSwap(nil, &reason) }}
+	log := newLogger(n.logger, func(reason string) { n.failure.CompareAndSwap(nil, &reason) })
 	if err := os.MkdirAll(n.wal, 0o700); err != nil {
 		return err
 	}
