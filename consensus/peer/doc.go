@@ -88,6 +88,11 @@
 //  10. A connection has at most one relay, and TLS runs from end to end. So invariants 1 and 2 hold
 //     on a circuit too. A relay connects only two nodes of one epoch with crash faults, at an
 //     address from that epoch's spec.
+//  11. Each accepted connection counts for the gate until it has proved its key, and then for that
+//     key's account (package budget). Each call and each tunnel is charged to the account. A call
+//     beyond the budget waits, except that a large request gets ErrNotServing.
+//  12. No answer and no message of frames is decoded that has more than maxFields fields, and no
+//     error of more than maxErrorBytes. Requests have no lists.
 //
 // # Threats
 //
@@ -110,9 +115,12 @@
 // push it out. The names in a ClientHello are readable on the wire, so node keys and the network id
 // are no secrets.
 //
-// A node that may read can make 128 calls at a time on a connection (HTTP/2), each of which holds
-// one chunk of entries. There is no other quota. Two processes with the same key refuse each other,
-// and log this.
+// A known node has a budget of connections, memory and work (meter.go). A new unary call is within
+// the budget without further code, and a new stream sends through sendMetered. Frames are bounded
+// in size but never delayed, because votes must not wait. The budget does not see the work of
+// HTTP/2 itself, or the memory that an application uses for a tunnel.
+//
+// Two processes with the same key refuse each other, and log this.
 //
 // # Preparing the next segment
 //

@@ -106,6 +106,9 @@ func fromWire(err error) error {
 	}
 	remote := &remoteError{text: fmt.Sprintf("%v: %s", ce.Code(), ce.Message())}
 	for _, detail := range ce.Details() {
+		if detail == nil { // a null in the peer's JSON
+			continue
+		}
 		if value, err := detail.Value(); err == nil {
 			if failure, ok := value.(*peerpb.Failure); ok {
 				remote.kinds = append(remote.kinds, kindsOf(failure, ce.Message())...)

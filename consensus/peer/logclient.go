@@ -40,7 +40,12 @@ type logPeer struct {
 	address   atomic.Pointer[string]
 	transport *http.Transport
 	client    peerpbconnect.LogClient
+	calls     chan struct{} // has a token for each running call
 }
+
+// maxCalls bounds the running calls to one node, so that they fit into three connections. The node
+// would close the oldest of five.
+const maxCalls = 300
 
 // logPeer returns the connections to a member's log service. They are kept until Close.
 func (n *Node) logPeer(m consensus.Member) (*logPeer, error) {
@@ -59,14 +64,18 @@ func (n *Node) logPeer(m consensus.Member) (*logPeer, error) {
 	}
 	p := n.mu.logs[key]
 	if p == nil {
-		p = &logPeer{}
+		p = &logPeer{calls: make(chan struct{}, maxCalls)}
 		p.transport = n.newTransport(key, func() string { return *p.address.Load() }, n.opts.PingInterval, n.opts.PingTimeout)
-		p.client = peerpbconnect.NewLogClient(&http.Client{Transport: p.transport}, "https://"+serverName(n.opts.Network, key),
-			connect.WithReadMaxBytes(maxEntriesBytes), connect.WithAcceptCompression("gzip", nil, nil))
+		p.client = newLogClient(p.transport, serverName(n.opts.Network, key))
 		n.mu.logs[key] = p
 	}
 	p.address.Store(&address)
 	return p, nil
+}
+
+func newLogClient(transport http.RoundTripper, host string) peerpbconnect.LogClient {
+	return peerpbconnect.NewLogClient(shortErrors{transport}, "https://"+host,
+		connect.WithReadMaxBytes(maxEntriesBytes), connect.WithCodec(answerCodec{}), connect.WithAcceptCompression("gzip", nil, nil))
 }
 
 // closeIdleCalls closes the unused connections to a node's log service, so that the next call dials.
@@ -119,7 +128,16 @@ func (c *LogClient) attempt(ctx context.Context, m consensus.Member, bound time.
 		bounded, cancel = context.WithTimeout(bounded, bound)
 		defer cancel()
 	}
-	err = fromWire(call(bounded, peer.client))
+	select {
+	case peer.calls <- struct{}{}:
+		err = fromWire(call(bounded, peer.client))
+		<-peer.calls
+	case <-bounded.Done():
+		err = bounded.Err()
+	}
+	if errors.Is(err, errNonsense) {
+		c.node.blame(m, err)
+	}
 	switch {
 	case err == nil:
 		c.answered(m)
@@ -333,7 +351,9 @@ func (c *LogClient) followOne(ctx context.Context, m consensus.Member, next *con
 
 // nonsense reports an invalid answer. It hides the error's sentinels, because callers would take
 // ErrInvalid for the peer's answer to the request.
-func nonsense(err error) error { return fmt.Errorf("answer makes no sense: %v", err) }
+func nonsense(err error) error { return fmt.Errorf("%w: %v", errNonsense, err) }
+
+var errNonsense = errors.New("answer makes no sense")
 
 // segments returns the stored segment list of the member that answers.
 func (c *LogClient) segments(ctx context.Context) (segments []consensus.Segment, err error) {

@@ -91,7 +91,7 @@ func (n *Node) outcome(err error) error {
 	}
 	out := toWire(err)
 	if out.Code() == connect.CodeInternal {
-		n.opts.Logger.Error("log service", "err", err)
+		n.failures.Do(func() { n.opts.Logger.Error("log service", "err", err) })
 	}
 	return out
 }
@@ -272,14 +272,23 @@ func (s logService) Follow(ctx context.Context, req *connect.Request[peerpb.Foll
 			return fmt.Errorf("follow from lsn %d to %d: %w", at, end, consensus.ErrInvalid)
 		}
 		for end == 0 || at < end {
-			entries, err := log.Follow(ctx, at, chunk(at, end))
+			tail, err := log.Tail(ctx, consensus.Fast)
+			if err == nil && at >= tail {
+				_, err = log.Follow(ctx, at, 1) // waits outside of the caller's turns
+			}
 			if err != nil {
 				return err
 			}
-			if err := stream.Send(encodeEntries(entries)); err != nil {
+			sent := 0
+			err = sendMetered(ctx, stream, func() (*peerpb.Entries, error) {
+				entries, err := log.Follow(ctx, at, chunk(at, end))
+				sent = len(entries)
+				return encodeEntries(entries), err
+			})
+			if err != nil {
 				return err
 			}
-			at += consensus.LSN(len(entries))
+			at += consensus.LSN(sent)
 		}
 		return nil
 	})

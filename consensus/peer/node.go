@@ -20,8 +20,10 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/peer/floodguard"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
 	"ledgerd/consensus/wait"
@@ -42,6 +44,10 @@ type Options struct {
 	// FromObserver returns why this node refuses an application's records from nodes that are no
 	// members of the last segment. Default: it refuses none.
 	FromObserver func(segments []consensus.Segment, app string, observer ed25519.PublicKey) error
+
+	// ShareBytes is the memory for the requests and answers of one other node (package budget).
+	// Default and minimum: 32 MiB.
+	ShareBytes int64
 
 	MaxFrameBytes int // size of an engine frame; the same on all nodes. Default 8 MiB
 	// MaxQueueBytes bounds the frames that wait for one peer. More frames are dropped. Default 64
@@ -147,7 +153,8 @@ type Node struct {
 	cert    tls.Certificate
 	metrics *metrics
 	conns   conns
-	gate    *floodguard.Guard // for accepted connections
+	gate    *floodguard.Guard // for accepted connections, until they have proved their key
+	budget  *budget.Budget
 	server  *http.Server
 
 	closing chan struct{}
@@ -162,8 +169,9 @@ type Node struct {
 	tunnels   slot[TunnelServer]
 	routes    signal // of changes to the meshes, to a link's paths, or to a peer's routes
 
-	warned       atomic.Int64 // Unix nanoseconds of the last warning about an unknown node
-	otherVersion sync.Map     // has the keys of the peers whose other version was logged
+	warnings     rate.Sometimes // about unknown nodes
+	failures     rate.Sometimes // of served calls
+	otherVersion sync.Map       // has the keys of the peers whose other version was logged
 
 	mu struct {
 		sync.RWMutex
@@ -189,6 +197,10 @@ func Listen(opts Options) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}
+	accounts, err := budget.New(opts.ShareBytes, opts.Logger, opts.Registerer)
+	if err != nil {
+		return nil, fmt.Errorf("listen for peers: %w", err)
+	}
 	cert, err := newCertificate(opts.Network, opts.Key, opts.version)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers: %w", err)
@@ -200,7 +212,8 @@ func Listen(opts Options) (*Node, error) {
 	key := publicKey(opts.Key.Public().(ed25519.PublicKey))
 	n := &Node{
 		opts: opts, key: key, name: serverName(opts.Network, key), cert: cert, metrics: m,
-		closing: make(chan struct{}), gate: floodguard.New(),
+		closing: make(chan struct{}), gate: floodguard.New(), budget: accounts,
+		warnings: rate.Sometimes{Interval: time.Second}, failures: rate.Sometimes{Interval: time.Second},
 	}
 	n.mu.joined = make(map[consensus.Digest]*channel)
 	n.mu.links, n.mu.carriers = make(map[place]*link), make(map[publicKey]int)
@@ -290,6 +303,7 @@ func (n *Node) newServer() *http.Server {
 		connect.WithReadMaxBytes(maxRequestBytes), // before anything is decoded
 		// Do not accept compression: payloads are mostly random, and it would allow bombs.
 		connect.WithCompression("gzip", nil, nil),
+		connect.WithInterceptors(connect.UnaryInterceptorFunc(meterAnswers)),
 	))
 	only2 := new(http.Protocols)
 	only2.SetHTTP2(true)
@@ -299,7 +313,11 @@ func (n *Node) newServer() *http.Server {
 		Protocols:         only2,
 		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){streamProtocol: n.serveStream, tunnelProtocol: n.serveTunnel, relayProtocol: n.serveRelay},
 		ReadHeaderTimeout: n.opts.DialTimeout, // of the handshake too
-		MaxHeaderBytes:    16 << 10,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnState:         n.connState,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, c.(*tls.Conn).NetConn())
+		},
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          128,
 			MaxReadFrameSize:              256 << 10,
@@ -418,7 +436,6 @@ func (n *Node) admit(c *conn, key publicKey) error {
 		return errors.New("has this node's own key: is a copy of it running elsewhere?")
 	}
 	c.key.Store(&key)
-	c.visit.Done()
 	if n.opts.Roster.Rights(key[:]).unknownNode() {
 		return fmt.Errorf("is an unknown node: %x", key)
 	}
@@ -428,10 +445,7 @@ func (n *Node) admit(c *conn, key publicKey) error {
 // refuse counts an unknown node, and logs a warning at most once a second.
 func (n *Node) refuse(c *conn, err error) error {
 	n.metrics.refused.Inc()
-	now := time.Now().UnixNano()
-	if last := n.warned.Load(); now-last > int64(time.Second) && n.warned.CompareAndSwap(last, now) {
-		n.opts.Logger.Warn("peer refused", "remote", c.RemoteAddr().String(), "err", err)
-	}
+	n.warnings.Do(func() { n.opts.Logger.Warn("peer refused", "remote", c.RemoteAddr().String(), "err", err) })
 	return err
 }
 
@@ -450,9 +464,10 @@ func (n *Node) newTransport(key publicKey, address func() string, ping, dead tim
 	only2 := new(http.Protocols)
 	only2.SetHTTP2(true)
 	t := &http.Transport{
-		DisableCompression: true,
-		Protocols:          only2,
-		IdleConnTimeout:    90 * time.Second,
+		DisableCompression:     true,
+		Protocols:              only2,
+		MaxResponseHeaderBytes: maxHeaderBytes,
+		IdleConnTimeout:        90 * time.Second,
 		HTTP2: &http.HTTP2Config{
 			MaxReadFrameSize:              256 << 10,
 			MaxReceiveBufferPerConnection: 3 << 20,
@@ -596,7 +611,7 @@ func (s *session) end() {
 
 type sessionKey struct{}
 
-// guard calls a handler only if the caller has the right to the call.
+// guard calls a handler only if the caller has the right to the call, and within its budget.
 func (n *Node) guard(next http.Handler) http.Handler {
 	errorWriter := connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -604,6 +619,7 @@ func (n *Node) guard(next http.Handler) http.Handler {
 		if err != nil {
 			panic(fmt.Sprintf("peer: a call on a connection that should not be: %v", err))
 		}
+		defer r.Body.Close() // a refused request must not stay in the connection's buffer
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		s := &session{key: key, allowed: rightTo(r.URL.Path), cancel: cancel}
@@ -617,16 +633,18 @@ func (n *Node) guard(next http.Handler) http.Handler {
 			_ = errorWriter.Write(w, r, toWire(fmt.Errorf("%s: %w", r.URL.Path, consensus.ErrRefused)))
 			return
 		}
-		next.ServeHTTP(w, r.WithContext(context.WithValue(ctx, sessionKey{}, s)))
+		if err := n.meter(next, key, w, r.WithContext(context.WithValue(ctx, sessionKey{}, s))); err != nil {
+			_ = errorWriter.Write(w, r, toWire(err))
+		}
 	})
 }
 
 // serveConn is guard for a connection with a protocol of its own. If the caller loses its right, the
 // connection is closed and ctx ends.
 func (n *Node) serveConn(c *tls.Conn, allowed func(Rights) bool, serve func(ctx context.Context, caller *session)) {
-	key, err := n.peerKey(c.ConnectionState())
+	key, err := n.count(c, budget.Tunnels)
 	if err != nil {
-		panic(fmt.Sprintf("peer: %s on a connection that should not be: %v", c.ConnectionState().NegotiatedProtocol, err))
+		return // the dialler sees the end
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -636,7 +654,7 @@ func (n *Node) serveConn(c *tls.Conn, allowed func(Rights) bool, serve func(ctx 
 		return
 	}
 	defer n.leave(s)
-	if s.refresh(n.opts.Roster.Rights(key[:])) {
+	if s.refresh(n.opts.Roster.Rights(key[:])) && n.account(key).Spend(ctx, budget.HandshakeWork) == nil {
 		serve(ctx, s)
 	}
 }
@@ -693,7 +711,9 @@ type conn struct {
 	net.Conn
 	set   *conns
 	visit *floodguard.Visit         // of an accepted connection; nil if it was dialled
-	key   atomic.Pointer[publicKey] // nil until the handshake has proved it
+	key   atomic.Pointer[publicKey] // nil until the peer has shown its certificate
+
+	account atomic.Pointer[budget.Account] // that counts an accepted connection; see Node.count
 
 	dialled  place  // zero for an accepted connection
 	protocol string // for which it was dialled

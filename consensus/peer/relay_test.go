@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -253,7 +252,7 @@ func TestCallsAndTunnelsUseTheRelay(t *testing.T) {
 		if tunnel, err = w.nodes[1].Tunnel(t.Context(), w.members()[1], "app"); err != nil {
 			return err
 		}
-		if _, is := tunnel.(*tls.Conn).NetConn().(circuit); is != relayed {
+		if _, is := tunnel.(meteredTunnel).NetConn().(circuit); is != relayed {
 			return fmt.Errorf("relayed: %v", is)
 		}
 		if _, _, err = w.nodes[1].Peers(w.members).Attestation(t.Context(), w.members()[1], "state", 1); err != nil {

@@ -16,6 +16,7 @@ type Rights struct {
 	read   bool               // read all of the log, and the snapshots
 	append bool               // append records
 	order  []consensus.Digest // identities of the epochs in which it may order
+	member bool               // a member or log server of the last or a prepared segment, and so no guest
 }
 
 // unknownNode reports whether r grants nothing.
@@ -111,27 +112,27 @@ func (v View) rights() map[publicKey]Rights {
 	grant := func(key ed25519.PublicKey, more Rights) {
 		if k, ok := keyOf(key); ok { // a member without a node key has no peers
 			r := all[k]
-			all[k] = Rights{r.chain || more.chain, r.read || more.read, r.append || more.append, append(r.order, more.order...)}
+			all[k] = Rights{r.chain || more.chain, r.read || more.read, r.append || more.append, append(r.order, more.order...), r.member || more.member}
 		}
 	}
-	grantNodes := func(spec consensus.Spec, mayAppend bool, order ...consensus.Digest) {
+	grantNodes := func(spec consensus.Spec, mayAppend, member bool, order ...consensus.Digest) {
 		for _, m := range spec.Members {
-			grant(m.NodeKey, Rights{read: true, append: mayAppend, order: order})
+			grant(m.NodeKey, Rights{read: true, append: mayAppend, order: order, member: member})
 		}
 		for _, s := range spec.Servers {
-			grant(s.NodeKey, Rights{chain: true, order: order})
+			grant(s.NodeKey, Rights{chain: true, order: order, member: member})
 		}
 	}
 	last := len(v.Segments) - 1
 	for i, seg := range v.Segments {
 		if i >= last-1 {
-			grantNodes(seg.Spec, i == last, seg.Identity)
+			grantNodes(seg.Spec, i == last, i == last, seg.Identity)
 		} else {
-			grantNodes(seg.Spec, false)
+			grantNodes(seg.Spec, false, false)
 		}
 	}
 	for _, seg := range v.Prepared {
-		grantNodes(seg.Spec, false, seg.Identity)
+		grantNodes(seg.Spec, false, true, seg.Identity)
 	}
 	for _, key := range v.Observers {
 		grant(key, Rights{read: true, append: true})

@@ -53,7 +53,8 @@ type SnapshotSource interface {
 	ReadAt(i SnapshotInfo, offset int64, p []byte) (int, error)
 }
 
-// maxChunkBytes bounds the bytes of a snapshot in one answer.
+// maxChunkBytes is the size of each chunk of a snapshot but the last. Shorter chunks would let a
+// lying node prolong a fetch without end.
 const maxChunkBytes = 1 << 20
 
 // ServeSnapshots replaces the source of snapshots; nil: none. It returns when no call uses the
@@ -139,8 +140,8 @@ func (c *LogClient) offers(ctx context.Context) (offers, error) {
 		}
 		return nil
 	})
-	if answers == 0 {
-		return nil, errors.Join(append(errs, ctx.Err())...)
+	if answers == 0 { // %v, as in fetch.copy
+		return nil, fmt.Errorf("%w: %v", ErrNotServing, errors.Join(errs...))
 	}
 	return found, nil
 }
@@ -155,6 +156,9 @@ type FetchOptions struct {
 	// Progress is called after every chunk with the number of bytes written so far. It restarts at
 	// 0 if the fetch must start over.
 	Progress func(info SnapshotInfo, written int64)
+	// Failed is called for a node that has not delivered the snapshot that it offers. If no node
+	// delivers, Choose is asked again, and should then prefer the offers of other nodes.
+	Failed func(consensus.Member)
 }
 
 // FetchSnapshot writes a snapshot of another node to w, from offset 0 on. It returns the snapshot's
@@ -163,7 +167,9 @@ type FetchOptions struct {
 // The caller must then truncate w to the returned size, because the earlier snapshot may have been
 // larger.
 //
-// ErrNoSnapshot if no node that answers has a suitable snapshot, ErrNotServing if no node answers.
+// ErrNoSnapshot if no node that answers has a suitable snapshot, ErrNotServing if no node answers,
+// or if none delivers the first chunk.
+//
 // Once part of a snapshot is written, FetchSnapshot retries until ctx ends while no node answers or
 // offers anything. While Choose refuses all offers, it waits only Options.CallTimeout for the first
 // snapshot to return, because the conditions of Choose may be out of date by then. An error of w ends
@@ -172,6 +178,9 @@ type FetchOptions struct {
 // The SHA-256 comes from the serving node. The caller must verify that the snapshot is the
 // network's.
 func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts FetchOptions) (SnapshotInfo, error) {
+	if opts.Failed == nil {
+		opts.Failed = func(consensus.Member) {}
+	}
 	if opts.Choose == nil {
 		opts.Choose = func(all []Offer) (SnapshotInfo, bool) { return all[0].SnapshotInfo, true }
 	}
@@ -182,7 +191,7 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 		before := f.written
 		done, err := f.round(ctx)
 		err, last = errors.Join(err, last), err
-		if f.written > before {
+		if f.stalled = f.written <= before; !f.stalled {
 			pause, advanced = minPause, time.Now()
 		}
 		stuck := errors.Is(last, errUnsuitable) && (!f.begun || time.Since(advanced) > c.node.opts.CallTimeout)
@@ -220,6 +229,7 @@ type fetch struct {
 
 	info    SnapshotInfo
 	begun   bool // its first bytes are written
+	stalled bool // the last round has added no bytes
 	written int64
 	sum     hash.Hash
 	sources map[publicKey]bool // nodes that sent the bytes
@@ -250,16 +260,17 @@ func (f *fetch) round(ctx context.Context) (done bool, err error) {
 			delete(found, info)
 		}
 	}
-	if len(found[f.info]) == 0 {
+	if gone := len(found[f.info]) == 0; gone || f.stalled {
 		infos := found.sorted()
 		if len(infos) == 0 {
 			return false, ErrNoSnapshot
 		}
-		info, ok := f.opts.Choose(infos)
-		if !ok {
+		switch info, ok := f.opts.Choose(infos); {
+		case ok && info != f.info:
+			f.begin(info)
+		case gone:
 			return false, errUnsuitable
 		}
-		f.begin(info)
 	}
 	var errs []error
 	for _, m := range found[f.info] {
@@ -274,6 +285,7 @@ func (f *fetch) round(ctx context.Context) (done bool, err error) {
 		if ctx.Err() != nil || f.client.node.closed() || errors.Is(err, errWrite) {
 			break
 		}
+		f.opts.Failed(m)
 	}
 	return false, errors.Join(errs...)
 }
@@ -282,8 +294,8 @@ func (f *fetch) round(ctx context.Context) (done bool, err error) {
 func (f *fetch) copy(ctx context.Context, m consensus.Member) error {
 	for f.written < f.info.Size {
 		data, err := f.client.snapshotChunk(ctx, m, f.info, f.written)
-		if err != nil {
-			return err
+		if err != nil { // %v hides the sentinels, with which a lying node could end the caller
+			return fmt.Errorf("%w: %v", ErrNotServing, err)
 		}
 		if _, err := f.to.WriteAt(data, f.written); err != nil {
 			return fmt.Errorf("%w: %w", errWrite, err)
@@ -299,7 +311,9 @@ func (f *fetch) copy(ctx context.Context, m consensus.Member) error {
 	if got == f.info.SHA256 {
 		return nil
 	}
+	err := fmt.Errorf("%w: lsn %d: it is %v, offered was %v", errSum, f.info.LSN, got, f.info.SHA256)
 	if len(f.sources) == 1 {
+		f.client.node.blame(m, err)
 		if f.bad == nil {
 			f.bad = map[badSource]bool{}
 		}
@@ -307,7 +321,7 @@ func (f *fetch) copy(ctx context.Context, m consensus.Member) error {
 	}
 	f.single = true
 	f.begin(f.info)
-	return fmt.Errorf("%w: lsn %d: it is %v, offered was %v", errSum, f.info.LSN, got, f.info.SHA256)
+	return err
 }
 
 func (c *LogClient) snapshotChunk(ctx context.Context, m consensus.Member, info SnapshotInfo, offset int64) (data []byte, err error) {
@@ -318,7 +332,7 @@ func (c *LogClient) snapshotChunk(ctx context.Context, m consensus.Member, info 
 		if err != nil {
 			return err
 		}
-		if data = resp.Msg.GetData(); len(data) == 0 || len(data) > maxChunkBytes || int64(len(data)) > info.Size-offset {
+		if data = resp.Msg.GetData(); int64(len(data)) != min(info.Size-offset, maxChunkBytes) {
 			return nonsense(fmt.Errorf("chunk of %d bytes at offset %d of %d", len(data), offset, info.Size))
 		}
 		return nil

@@ -315,6 +315,8 @@ func TestRottenSnapshot(t *testing.T) {
 	_, err = client.FetchSnapshot(ctx, &f, FetchOptions{})
 	require.ErrorIs(t, err, ErrNoSnapshot, "there is only a rotten one")
 	require.ErrorContains(t, err, "SHA-256")
+	require.Positive(t, c.blamed(t, 1, 3, "invalid"))
+	require.Zero(t, c.blamed(t, 1, 2, "invalid"))
 	older := content(7, 100)
 	shelves[1].set(2, older)
 	c.nodes[3].ServeSnapshots(rotten{shelves[1], []SnapshotInfo{infoOf(5, data), infoOf(2, older)}})

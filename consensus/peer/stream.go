@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/peer/peerpb"
 )
 
@@ -132,7 +133,7 @@ func (s *stream) await() error {
 		return err
 	}
 	var reply peerpb.Reply
-	if err := proto.Unmarshal(m, &reply); err != nil {
+	if err := unmarshal(m, &reply); err != nil {
 		return fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	ended := reply.GetEnded()
@@ -190,10 +191,7 @@ func (a *answerer) arrived(int) {
 
 // serveStream receives a peer's frames until either side ends the connection.
 func (n *Node) serveStream(_ *http.Server, c *tls.Conn, _ http.Handler) {
-	key, err := n.peerKey(c.ConnectionState())
-	if err != nil {
-		panic(fmt.Sprintf("peer: frames on a connection that should not be: %v", err))
-	}
+	key, _ := n.count(c, budget.Frames) // it replaces an older one instead of failing
 	s := newStream(c)
 	served := &session{key: key, allowed: mayOrder, cancel: func() {}}
 	served.mu.control = c
@@ -207,6 +205,9 @@ func (n *Node) serveStream(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	n.pokeLink(key) // the peer is up, so our own link need not wait to dial it
 	if err := n.receiveFrames(s, served); !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 		n.opts.Logger.Debug("stream of a peer ended", "peer", fmt.Sprintf("%x", key), "err", err)
+		if errors.Is(err, consensus.ErrInvalid) || errors.Is(err, consensus.ErrTooLarge) {
+			n.account(key).Blame(budget.Invalid, err)
+		}
 		s.end(err)
 	}
 }
@@ -236,11 +237,10 @@ func (n *Node) receiveFrames(s *stream, served *session) error {
 			continue
 		}
 		var frames peerpb.Frames
-		if err := proto.Unmarshal(m, &frames); err != nil {
+		if err := unmarshal(m, &frames); err != nil {
 			return fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 		}
 		if err := n.take(served, &frames); err != nil {
-			n.opts.Logger.Warn("peer sends invalid frames", "peer", fmt.Sprintf("%x", served.key), "err", err)
 			return err
 		}
 	}

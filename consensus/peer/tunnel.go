@@ -41,7 +41,7 @@ func (n *Node) Tunnel(ctx context.Context, to consensus.Member, app string) (net
 		_ = c.NetConn().Close()
 		return nil, fmt.Errorf("%w: %w", ErrNotServing, err)
 	}
-	return c, nil
+	return meteredTunnel{c, n.account(key)}, nil
 }
 
 // serveTunnel serves a tunnel until either side ends it, or the dialler loses its right to read.
@@ -59,7 +59,7 @@ func (n *Node) serveTunnel(_ *http.Server, c *tls.Conn, _ http.Handler) {
 				return err
 			}
 			_ = c.SetDeadline(time.Time{})
-			serve(ctx, string(app), caller.key[:], c)
+			serve(ctx, string(app), caller.key[:], meteredTunnel{c, n.account(caller.key)})
 			return nil
 		})
 	})

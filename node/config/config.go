@@ -319,6 +319,9 @@ func (c *Config) HeapBudget() int64 {
 // HeapBudget is for the applications' states and for garbage.
 func (c *Config) RequestBudget() int64 { return c.HeapBudget() / 3 * 2 }
 
+// PeerShare returns the bytes that the requests and answers of one other node may hold at a time.
+func (c *Config) PeerShare() int64 { return c.Node.Memory / 32 }
+
 // An Error is one problem with one key.
 type Error struct {
 	Key    string // "section.key", or an environment variable, or "" for the file as a whole

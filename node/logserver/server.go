@@ -213,7 +213,7 @@ func (s *Server) closeParts() (err error) {
 func (s *Server) listen(ctx context.Context) (err error) {
 	c := s.opts.Config
 	s.node, err = peer.Listen(peer.Options{
-		Key: s.key, Network: s.opts.Genesis.ID, Roster: roster{s.directory, s.wake}, Address: c.Peer.Listen,
+		Key: s.key, Network: s.opts.Genesis.ID, Roster: roster{s.directory, s.wake}, Address: c.Peer.Listen, ShareBytes: c.PeerShare(),
 		VerifyEnd: s.opts.Program.Catalog().VerifyEnd, Logger: s.logger.With("part", "peer"), Registerer: s.registry,
 	})
 	if err != nil {

@@ -75,7 +75,7 @@ func Open(opts Options) (_ *Peers, err error) {
 	address := cmp.Or(opts.Address, AnyLoopback)
 	p.Node, err = peer.Listen(peer.Options{
 		Key: opts.Key, Network: opts.Network, Roster: p.directory, Address: address, VerifyEnd: opts.Catalog.VerifyEnd, FromObserver: p.fromObserver,
-		Resolve: p.resolve, Logger: opts.Logger.With("part", "peer"), Registerer: opts.Registerer,
+		ShareBytes: opts.Config.PeerShare(), Resolve: p.resolve, Logger: opts.Logger.With("part", "peer"), Registerer: opts.Registerer,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)

@@ -35,10 +35,13 @@ func (s *Syncer) attestation(ctx context.Context, state string, lsn consensus.LS
 		for s.log.Status().Tail <= lsn && err == nil {
 			err = wait.Sleep(ctx, 10*time.Millisecond)
 		}
-		log, failed := s.log.Snapshot(ctx, lsn)
-		if err = cmp.Or(err, failed); err == nil {
-			a.Digest, a.StateHash = log.Digest(), log.StateHash()
-		}
+		err = cmp.Or(err, peer.Work(ctx, func() error { // it reads the whole dedup window
+			log, err := s.log.Snapshot(ctx, lsn)
+			if err == nil {
+				a.Digest, a.StateHash = log.Digest(), log.StateHash()
+			}
+			return err
+		}))
 		return a, err
 	}
 	for _, r := range s.apps.Running() {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
 	"ledgerd/node/home"
@@ -22,7 +23,8 @@ import (
 )
 
 // A fetcher fetches snapshots of other nodes. It asks last the nodes that have offered an unusable
-// snapshot. So a Byzantine member cannot hide the good snapshots behind ever newer forgeries.
+// snapshot, or have not delivered their offer. So a Byzantine member cannot hide the good snapshots
+// behind ever newer forgeries.
 type fetcher struct {
 	*client
 	// single prefers files with few applications, for a repair. Otherwise those with most come first.
@@ -83,12 +85,16 @@ func (f *fetcher) fetch(ctx context.Context, name string, suits func(snapshot.In
 		return err
 	}
 	for _, m := range chosen.From {
-		f.failures[string(m.NodeKey)]++
+		if f.failed(m); errors.Is(err, snapshot.ErrBad) {
+			f.opts.Peers.All.Blame(m, err)
+		}
 	}
 	err = fmt.Errorf("%w (%v, lsn %d): %w", errRefused, chosen.From[0], chosen.LSN, err)
 	f.refused[chosen.SnapshotInfo] = refusal{time.Now(), err}
 	return err
 }
+
+func (f *fetcher) failed(m consensus.Member) { f.failures[string(m.NodeKey)]++ }
 
 // distrust returns the fewest failures of a node that offers a snapshot.
 func (f *fetcher) distrust(o peer.Offer) int {
@@ -122,7 +128,7 @@ func (f *fetcher) download(ctx context.Context, path string, choose func([]peer.
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}
 	last := time.Now()
-	info, err := f.opts.Peers.Client.FetchSnapshot(ctx, disk.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
+	info, err := f.opts.Peers.Client.FetchSnapshot(ctx, disk.NewBulkFile(file), peer.FetchOptions{Choose: choose, Failed: f.failed, Progress: func(info peer.SnapshotInfo, written int64) {
 		if time.Since(last) > 2*time.Second {
 			last = time.Now()
 			f.opts.Logger.Info("fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)

@@ -714,6 +714,27 @@ var table = []mutant{
 		test: "TestRelayRefuses",
 	},
 	{
+		id: "peer-11", bug: "answers are not charged to their caller",
+		file: "consensus/peer/meter.go",
+		old:  `proto.Size(resp.Any().(proto.Message))`,
+		new:  `0`,
+		test: "TestCallsWaitForMemory",
+	},
+	{
+		id: "peer-11b", bug: "a tunnel beyond the quota is served",
+		file: "consensus/peer/node.go",
+		old:  `return // the dialler sees the end`,
+		new:  ``,
+		test: "TestTunnelsAreCounted",
+	},
+	{
+		id: "peer-12", bug: "the fields of inner messages are not counted",
+		file: "consensus/peer/decode.go",
+		old:  `count += countFields(inner, field.Message())`,
+		new:  `_ = inner`,
+		test: "TestHostileAnswers",
+	},
+	{
 		id: "postgres-9", bug: "a cancelled PREPARE: the node takes its success for the log's confirmation",
 		file: "apps/postgres/commit.go",
 		old:  `f.part.At, f.err = parsePosition(flushed); f.err == nil`,

@@ -99,7 +99,7 @@ type LogClient interface {
 	Admit(context.Context, *connect.Request[peerpb.AdmitRequest]) (*connect.Response[peerpb.AdmitResponse], error)
 	// Snapshots lists the called node's snapshots.
 	Snapshots(context.Context, *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error)
-	// SnapshotChunk returns 1 byte to 1 MiB of a snapshot, from an offset on.
+	// SnapshotChunk returns 1 MiB of a snapshot from an offset on, or the rest.
 	SnapshotChunk(context.Context, *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error)
 	// Witness returns the called node's signed fingerprint of a state at an LSN.
 	Witness(context.Context, *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error)
@@ -320,7 +320,7 @@ type LogHandler interface {
 	Admit(context.Context, *connect.Request[peerpb.AdmitRequest]) (*connect.Response[peerpb.AdmitResponse], error)
 	// Snapshots lists the called node's snapshots.
 	Snapshots(context.Context, *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error)
-	// SnapshotChunk returns 1 byte to 1 MiB of a snapshot, from an offset on.
+	// SnapshotChunk returns 1 MiB of a snapshot from an offset on, or the rest.
 	SnapshotChunk(context.Context, *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error)
 	// Witness returns the called node's signed fingerprint of a state at an LSN.
 	Witness(context.Context, *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error)
