@@ -257,9 +257,6 @@ func (l *loglet) prove(ctx context.Context, from consensus.Member, last consensu
 		return nil, nil
 	}
 	proof, err := l.opts.Prove(ctx, from, l.seg, last.LSN, last.Digest)
-	if errors.Is(err, consensus.ErrInvalid) {
-		l.logger.Warn("peer sends entries without a valid proof", "member", from.String(), "lsn", uint64(last.LSN), "err", err)
-	}
 	if err != nil { // %v hides the other node's sentinels (invariant 5)
 		return nil, fmt.Errorf("lsn %d is not proven: %v", last.LSN, err)
 	}

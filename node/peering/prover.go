@@ -36,6 +36,7 @@ type witnesses interface {
 	Status(ctx context.Context, m consensus.Member) (consensus.Status, error)
 	SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error)
 	Follow(ctx context.Context, m consensus.Member, from consensus.LSN, take func([]consensus.Entry) error) error
+	Blame(m consensus.Member, err error)
 }
 
 // A point is the digest of a log at an LSN.
@@ -59,8 +60,16 @@ func (p *Peers) Prover(pending func() (consensus.SignedRecovery, bool)) *Prover 
 }
 
 // Prove implements observer.Options.Prove. The proof may be nil, except for a Seal. The error is a
-// consensus.ErrInvalid if the node's proof or entries are false.
+// consensus.ErrInvalid if the node's proof or entries are false, and the node is then blamed.
 func (p *Prover) Prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
+	proof, err := p.prove(ctx, from, seg, lsn, digest)
+	if errors.Is(err, consensus.ErrInvalid) {
+		p.peers.Blame(from, fmt.Errorf("it sends entries without a valid proof, up to lsn %d: %w", lsn, err))
+	}
+	return proof, err
+}
+
+func (p *Prover) prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
 	proof, err := p.peers.Attest(ctx, from, lsn)
 	if err == nil {
 		return proof, p.catalog.VerifyProof(seg, lsn, digest, proof)

@@ -12,9 +12,14 @@ import (
 
 // successors are nodes that have a segment's entries, and none of its engine's proofs.
 type successors struct {
-	logs  map[string][]consensus.Entry // by node key
-	ends  []consensus.SegmentEnd
-	reads int
+	logs   map[string][]consensus.Entry // by node key
+	ends   []consensus.SegmentEnd
+	reads  int
+	blamed []string
+}
+
+func (s *successors) Blame(m consensus.Member, _ error) {
+	s.blamed = append(s.blamed, string(m.NodeKey))
 }
 
 func (*successors) Attest(context.Context, consensus.Member, consensus.LSN) ([]byte, error) {
@@ -96,6 +101,8 @@ func TestEndProvesItsSegment(t *testing.T) {
 			require.Less(t, len(p.trusted), 32)
 		}
 		require.Equal(t, sealed, proof)
+		require.Contains(t, nodes.blamed, "liar")
+		require.NotContains(t, nodes.blamed, "honest")
 		require.Less(t, nodes.reads, 4*segmentLength, "each node is read at most twice")
 	}
 }
