@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/wait"
 )
 
@@ -33,6 +34,18 @@ type message struct {
 	// With an answer: the transactions in the open block after Head. Version 1.0 has no open blocks, and
 	// refuses this field.
 	Open uint64 `rlp:"optional"`
+}
+
+// work estimates the time that the receiver needs for m. It recovers the sender of each copy.
+func (m message) work() time.Duration {
+	micros := 10 + len(m.Votes) + 50*len(m.Copies)
+	if q := m.Question; q != nil {
+		micros += len(q.Query.Senders) + len(q.Query.Hashes)
+		if q.Query.All {
+			micros += maxQueried
+		}
+	}
+	return time.Duration(micros) * time.Microsecond
 }
 
 // A txCopy is a waiting transaction.
@@ -143,11 +156,11 @@ func (l *link) serve() {
 	p.mu.Unlock()
 	l.conn.Close()
 	l.tasks.Wait()
-	report, cause := p.opts.Logger.Debug, context.Cause(l.running)
-	if errors.Is(cause, errProtocol) {
-		report = p.opts.Logger.Warn
+	cause := context.Cause(l.running)
+	if tunnel, ok := l.conn.(budget.Conn); ok && errors.Is(cause, errProtocol) {
+		tunnel.Blame(fmt.Errorf("link to its pool: %w", cause))
 	}
-	report("link to the pool of a node ended", "peer", common.Bytes2Hex([]byte(l.node)), "err", cause)
+	p.opts.Logger.Debug("link to the pool of a node ended", "peer", common.Bytes2Hex([]byte(l.node)), "err", cause)
 }
 
 var errSlow = errors.New("the node does not read")
@@ -259,6 +272,9 @@ func (p *Pool) copies(hashes []common.Hash) (copies []txCopy, rest []common.Hash
 func (l *link) read() error {
 	for in := bufio.NewReader(l.conn); ; {
 		m, err := readMessage(in)
+		if tunnel, ok := l.conn.(budget.Conn); ok && err == nil {
+			tunnel.Spend(m.work())
+		}
 		if err == nil {
 			err = l.take(m)
 		}

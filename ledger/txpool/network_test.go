@@ -731,6 +731,27 @@ func TestNodeThatDoesNotReadLosesItsLink(t *testing.T) {
 	})
 }
 
+// A billedConn is a budget.Conn that notes its charges.
+type billedConn struct {
+	net.Conn
+	work  time.Duration
+	fault error
+}
+
+func (c *billedConn) Spend(work time.Duration) { c.work += work }
+func (c *billedConn) Blame(err error)          { c.fault = err }
+
+func TestLinkIsChargedAndBlamed(t *testing.T) {
+	inTown(t, &town{members: 1}, 0, func(t *testing.T, n []*townNode) {
+		near, far := net.Pipe()
+		conn := &billedConn{Conn: near}
+		go writeMessage(far, message{Copies: make([]txCopy, 1000)})
+		n[0].ServePeer(t.Context(), conn, []byte("observer"))
+		require.Greater(t, conn.work, 50*time.Millisecond)
+		require.ErrorIs(t, conn.fault, errProtocol)
+	})
+}
+
 func TestInvalidMessagesEndTheLink(t *testing.T) {
 	encoded := func(messages ...message) []byte {
 		var b bytes.Buffer
