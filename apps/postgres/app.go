@@ -157,7 +157,7 @@ func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
 	return m.String(), member && writers.Member(m.String()) == nil
 }
 
-// mayWrite reports whether this node is a member that may write. Only such a node can authenticate a
+// mayWrite reports whether this node is a member that may write. Only such a node can authenticate every
 // client (Login), because it could write any row anyway.
 func (a *App) mayWrite() bool {
 	_, may := a.writerWith(a.env.NodeKey)

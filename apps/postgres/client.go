@@ -26,7 +26,8 @@ import (
 // embeddedDatabase is the name of the database that the node serves by itself.
 const embeddedDatabase = "ledger"
 
-// A login says who checks the identity of a client. A node that may not write must use byWriter.
+// A login says who checks the identity of a client. A node that may not write must use byWriter,
+// unless it vouchesForOwn.
 type login int
 
 const (
@@ -56,7 +57,7 @@ func wantsStandby(params map[string]string) (standby, valid bool) {
 // TrustsLogin reports whether the server of a session trusts this node to authenticate the client.
 func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
 	standby, _ := wantsStandby(startup.Parameters)
-	return a.mayWrite() || a.env.Copy || standby && a.enforced()
+	return a.mayWrite() || a.env.Copy || standby && a.enforced() || a.vouchesForOwn(a.env.NodeKey)
 }
 
 // Forward serves a client that has sent its first message, until either side ends the session. It
@@ -64,7 +65,7 @@ func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
 // unless this node TrustsLogin, and anonymous for a local client of an open network.
 func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.StartupMessage, who *access.Client) {
 	params := startup.Parameters
-	r, denied := sessionRequest(params, who)
+	r, denied := a.sessionRequest(params, who)
 	standby, valid := wantsStandby(params)
 	standby = standby || r.level == access.Read || a.env.Copy
 	if standby {
@@ -198,7 +199,7 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 		return e.open(ctx, r)
 	} else if standby {
 		return link{}, errors.New("this node's standby does not run")
-	} else if r.Login != byWriter && !a.mayWrite() { // since the login
+	} else if r.Login != byWriter && !a.mayWrite() && !a.vouchesForOwn(a.env.NodeKey) { // since the login
 		return link{}, errFormerWriter
 	}
 	ctx, cancel := wait.Until(ctx, ended)

@@ -115,6 +115,7 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		return writeMessage(conn, text) == nil && err == nil
 	}
 	_, trusted := a.writerWith(from)
+	trusted = trusted || r.Credential != "" && a.vouchesForOwn(from) // sessionRequest checks whose client it is
 	switch e := a.endpoint.Load(); {
 	case r.Term == 0 || r.Term != a.leading.Load():
 		answer(errNotWriter)

@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -32,22 +34,30 @@ func (r *refusal) Error() string { return r.text }
 
 var (
 	errPrivileged = &refusal{"42501", "permission denied: the role is or can become a superuser, or may create roles, replicate, " +
-		"or use the server's files or programs; that needs the right postgres:admin, and a node of the client's organisation"}
+		"or use the server's files or programs; that needs the right postgres:admin, and among several organisations a node of the client's own that is in postgres.writers"}
+	errVisitor = errors.New("permission denied: a node outside postgres.writers passes on only the clients of its own organisation")
 	// libpq tries its next host after this code.
 	errNoStandby = &refusal{"57P03", "the right postgres:read needs a standby; use a member that is not the writer, " +
 		"or set ledger.standby=on at an observer, or use postgres:write with a role that may only SELECT"}
 )
 
 // sessionRequest returns the request for a client with startup parameters. who is as in Forward. The
-// error comes from access.Client.Check.
-func sessionRequest(params map[string]string, who *access.Client) (request, error) {
+// error is for the client.
+func (a *App) sessionRequest(params map[string]string, who *access.Client) (request, error) {
 	r := request{Kind: askSession, Login: authenticated, User: params["user"], Database: cmp.Or(params["database"], params["user"])}
+	writers, viaWriter := a.writers(), a.mayWrite() || a.env.Copy
+	node, relayed := who.Relay()
+	if relayed {
+		viaWriter = slices.Contains(writers.Members(), node)
+	}
 	switch {
+	case relayed && !viaWriter && who.Visitor() && writers.Spec.OrganisationOf(node) != "": // see vouchesForOwn
+		return r, errVisitor
 	case who == nil:
 		r.Login = byWriter
 	case who.Anonymous():
 		r.Login = local
-	case who.Check(Name, access.Admin) == nil && !who.Visitor():
+	case who.Check(Name, access.Admin) == nil && !who.Visitor() && (viaWriter || !writers.Policies.Several()):
 		r.level = access.Admin
 		who.Audit("PostgreSQL session", "database", r.Database)
 	case who.Check(Name, access.Write) == nil:
@@ -80,6 +90,15 @@ func (a *App) writers() *circle {
 		a.circle.Store(c)
 	}
 	return c
+}
+
+// vouchesForOwn reports whether the writer believes a node that a client of the node's own organisation has
+// logged in. Otherwise the writer would see the proof of SCRAM, from which it can compute the client's key
+// (RFC 5802 §9).
+func (a *App) vouchesForOwn(node ed25519.PublicKey) bool {
+	writers := a.writers()
+	m, _ := writers.Spec.Find(node)
+	return writers.Policies.Several() && writers.Spec.OrganisationOf(m.Name) != ""
 }
 
 // enforced reports whether the network has named clients.

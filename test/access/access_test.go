@@ -294,7 +294,7 @@ func (n *network) testTakeover(t *testing.T) {
 	require.NoError(t, query(1, "postgres", "TABLE kv.current")(theirs))
 	require.NoError(t, query(0, "postgres", "TABLE chain.blocks")(theirs))
 	require.ErrorContains(t, query(0, "postgres", "TABLE kv.current")(theirs), "kv:read")
-	require.ErrorContains(t, query(2, "postgres", "SELECT")(theirs), "at the node that it uses") // see testMembers
+	require.ErrorContains(t, query(2, "postgres", "SELECT")(theirs), "lacks the right postgres:read") // see testMembers
 }
 
 func (n *network) testMembers(t *testing.T) {

@@ -94,7 +94,7 @@ func TestPolicies(t *testing.T) {
 	n.exec(t, "CREATE ROLE partner SUPERUSER LOGIN; CREATE ROLE outsider LOGIN; CREATE TABLE t (n int); GRANT ALL ON t TO PUBLIC")
 	require.NoError(t, query(1, "postgres", "INSERT INTO t VALUES (1)")(partner)) // one of the two superusers is relayed
 	for _, node := range []int{0, 2} {
-		testenv.Retry(t, "the standby has the roles", func() error { return query(2, standby, "TABLE t")(outsider) })
+		testenv.Retry(t, "the standby has the roles", func() error { return query(2, "postgres", "TABLE t")(outsider) })
 		for _, database := range []string{"postgres", standby} {
 			require.Error(t, query(node, database, "SELECT")(partner), "a superuser at node%d", node)
 			require.Error(t, query(node, database, "INSERT INTO t VALUES (1)")(outsider))
@@ -115,6 +115,7 @@ func TestPolicies(t *testing.T) {
 	}
 	set("", "access.policy.node2=default,postgres:write")
 	testenv.Retry(t, "the outsider's row", func() error { return query(2, "postgres", "INSERT INTO t VALUES (1)")(outsider) })
+	require.ErrorContains(t, query(2, "postgres", "SELECT")(partner), "only the clients of its own organisation")
 
 	t.Log("mistakes")
 	set("is not an organisation", "access.policy.node9=none")

@@ -118,6 +118,16 @@ func (c *Client) Visitor() bool {
 	return owner != "" && owner != cmp.Or(c.relay, c).standing.Load().host
 }
 
+// Relay returns the name of the node that has passed the client on to this one (Gate.Via), if any has.
+func (c *Client) Relay() (node string, relayed bool) {
+	if c == nil || c.relay == nil {
+		return "", false
+	}
+	return strings.TrimPrefix(c.relay.name, relayPrefix), true
+}
+
+const relayPrefix = "relay@"
+
 // Within returns the client with only those of its rights that most has too.
 func (c *Client) Within(most Rights) *Client {
 	if c == nil {

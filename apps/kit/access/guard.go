@@ -105,7 +105,7 @@ func (g *Guard) Set(s State) {
 	r.relays = make(map[string]*Client)
 	for _, node := range slices.Concat(s.Members, s.Observers, []string{""}) {
 		host := s.Policies.organisationOf(node)
-		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, NodeRights(s.Params, node).intersect(r.ofClients(host)), standing{host: host})
+		r.relays[node] = g.enrol(r, &grant{name: relayPrefix + node}, NodeRights(s.Params, node).intersect(r.ofClients(host)), standing{host: host})
 	}
 	if s.Enforced {
 		g.enrolTable(r)
