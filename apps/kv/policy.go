@@ -100,7 +100,7 @@ func checkKeys(p *access.Policy, r *etcdserverpb.InternalRaftRequest) error {
 
 // checkWrites checks the operations that are not nil, with both branches of a transaction.
 func checkWrites(p *access.Policy, put *etcdserverpb.PutRequest, del *etcdserverpb.DeleteRangeRequest, txn *etcdserverpb.TxnRequest) error {
-	const outside = "%.300s is outside the client's rights or an organisation's policy; see `ledgerd clients whoami`"
+	const outside = "%.300s is outside the client's rights or an organisation's policy (docs/policies.md)"
 	if put != nil && !writesRange(p, put.Key, nil) {
 		return denied(outside, keys(put.Key, nil))
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -113,6 +114,13 @@ func TestPolicies(t *testing.T) {
 		require.NoError(t, commit("shared"))
 		require.ErrorContains(t, commit(fmt.Sprint("node", v.node)), "42501")
 	}
+	for _, topic := range []string{"node0.outbox", "node1.outbox"} { // one of them is the present writer's
+		n.exec(t, fmt.Sprintf(`INSERT INTO atomic.outbox (topic, message) VALUES ('%s', '{"topic":"%[1]s","value":"x"}')`, topic))
+	}
+	testenv.Eventually(t, "the writer refuses both messages", func() bool {
+		said := n.Nodes[0].Stderr() + n.Nodes[1].Stderr()
+		return strings.Contains(said, "topics:write:topic/node0.outbox") && strings.Contains(said, "topics:write:topic/node1.outbox")
+	})
 	set("", "access.policy.node2=default,postgres:write")
 	testenv.Retry(t, "the outsider's row", func() error { return query(2, "postgres", "INSERT INTO t VALUES (1)")(outsider) })
 	require.ErrorContains(t, query(2, "postgres", "SELECT")(partner), "only the clients of its own organisation")

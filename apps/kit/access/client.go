@@ -63,6 +63,14 @@ type standing struct {
 	hasPolicy bool   // the client's organisation has one
 }
 
+// unnamed returns an anonymous client that no roster has.
+func unnamed(g *grant, rights Rights) *Client {
+	g.name, g.anonymous = Anonymous, true
+	g.rights.Store(&rights)
+	g.standing.Store(&standing{granted: rights})
+	return &Client{grant: g}
+}
+
 // Name returns the client's name, Anonymous, or "operator@NODE".
 func (c *Client) Name() string {
 	if c == nil {
@@ -128,10 +136,12 @@ func (c *Client) Relay() (node string, relayed bool) {
 
 const relayPrefix = "relay@"
 
-// Within returns the client with only those of its rights that most has too.
+// Within returns the client with only those of its rights that most has too. That bounds the nil Client as well.
 func (c *Client) Within(most Rights) *Client {
-	if c == nil {
-		return nil
+	if most.lacks(NodeRights(nil, "")) == "" {
+		return c
+	} else if c == nil {
+		c = unnamed(&grant{advice: "see the policies", live: context.Background(), logger: slog.New(slog.DiscardHandler)}, most)
 	}
 	return &Client{c.grant, c.expires, c.relay, &most}
 }

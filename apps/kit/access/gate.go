@@ -138,10 +138,8 @@ func (g *Gate) open(r *roster, p Proof) (*Client, error) {
 	case g.opts.App == "":
 		return r.public, nil
 	}
-	c := &Client{grant: &grant{name: Anonymous, anonymous: true, advice: r.public.advice, live: r.public.live, logger: r.public.logger}}
-	c.rights.Store(&Rights{list: []Right{{anyScope, Write}, {g.opts.App, Admin}}})
-	c.standing.Store(&standing{granted: c.Rights()})
-	return c, nil
+	rights := Rights{list: []Right{{anyScope, Write}, {g.opts.App, Admin}}}
+	return unnamed(&grant{advice: r.public.advice, live: r.public.live, logger: r.public.logger}, rights), nil
 }
 
 func (g *Guard) prove(r *roster, p Proof) (c *Client, err error) {
