@@ -164,6 +164,7 @@ func (m *machine) Apply(c apps.Command) any {
 	if err := owners.checkAnonymous(change.Name, c.Author); err != nil {
 		return err
 	}
+	owners.claim(m.table, change, c.Author)
 	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Nodes[c.Author], Allowed: access.NodeRights(params, c.Author)})
 	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
 		return err

@@ -39,6 +39,8 @@ type handover struct {
 type ownership struct {
 	Nodes     map[string]string `json:"nodes"` // the organisation of each member and observer; may be ""
 	Handovers []handover        `json:"handovers"`
+	// Writers has, by application, the organisations that write and administer it, if only some do.
+	Writers map[string][]string `json:"writers,omitempty"`
 }
 
 const ownershipParam = "organisations"
@@ -76,6 +78,19 @@ func ownershipAt(segments []consensus.Segment, epoch consensus.Epoch) (o ownersh
 	o.Nodes = make(map[string]string)
 	for _, m := range slices.Concat(last.Members, last.Observers) {
 		o.Nodes[m.Name] = last.OrganisationOf(m.Name)
+	}
+	policies := access.PoliciesOf(segments[:min(int(epoch), len(segments))])
+	o.Writers = make(map[string][]string)
+	for app := range last.Apps {
+		var writers []string
+		for _, one := range last.Organisations {
+			if policies.HasWriter(one.Name, app) && policies.OfOrganisation(one.Name).Allows(app, access.Admin) {
+				writers = append(writers, one.Name)
+			}
+		}
+		if len(writers) > 0 && len(writers) < len(last.Organisations) {
+			o.Writers[app] = writers
+		}
 	}
 	return o
 }
@@ -150,6 +165,15 @@ func (o ownership) checkAnonymous(name, member string) error {
 		return fmt.Errorf("%w: the node %s belongs to the organisation %s", access.ErrDenied, node, o.Nodes[node])
 	}
 	return nil
+}
+
+// claim takes the name of an application from an organisation that cannot administer it, if one that can
+// adds that name. PostgreSQL's superuser has such a name, and its holder would otherwise lock all out.
+func (o ownership) claim(table access.Table, c access.Change, member string) {
+	old, taken := table[c.Name]
+	if writers := o.Writers[c.Name]; taken && c.Op == access.Add && slices.Contains(writers, o.Nodes[member]) && !slices.Contains(writers, old.Organisation) {
+		delete(table, c.Name)
+	}
 }
 
 // apply returns a record after the handover.

@@ -169,3 +169,13 @@ func TestOnlyItsOwnerOpensAnObserver(t *testing.T) {
 	h.change("b", "add", "anonymous@branch", accepted)
 	h.is("anonymous@branch", "b/b")
 }
+
+func TestWritersTakeTheNameOfTheirApplication(t *testing.T) {
+	h := newHistory(t, "a: a1", "b: b1", "c: c1")
+	h.next("a: a1", "b: b1", "c: c1").Apps["postgres"] = []byte(`{"writers":"a1,b1"}`)
+	h.change("c1", "add", "postgres", accepted)
+	h.change("a1", "add", "postgres", accepted)
+	h.is("postgres", "a/a1 a1")
+	h.change("b1", "add", "postgres", "belongs to")
+	h.change("c1", "add", "postgres", "belongs to")
+}

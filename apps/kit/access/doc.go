@@ -17,7 +17,8 @@
 //  2. A Client ends when it loses its credential or any right. It gains rights without ending.
 //  3. Only the organisation that has added a name can change it, also after a revocation. So another one
 //     inherits what an application has granted to the name only if the administrators make it the heir.
-//     In a network without organisations, each member counts as one.
+//     In a network without organisations, each member counts as one. Package node/clients makes one
+//     exception, for the name of an application.
 //  4. The Table has no token and no password, and no client may read its commands in the log.
 //     Only a snapshot shows its verifiers, to a client that administers and reads everything.
 //  5. A node that does not know the Table admits only its operator.

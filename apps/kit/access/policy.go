@@ -124,7 +124,7 @@ func (p *Policies) OfClients(organisation string) Rights {
 	own, _ := ParseRights(p.params[PolicyParam+"."+organisation])
 	most, lowered := Rights{list: []Right{{anyScope, Read}, {anyScope, Raw}, {Log, Admin}, {Metrics, Admin}}}, false
 	for _, app := range slices.Sorted(maps.Keys(p.spec.Apps)) {
-		if p.hasWriter(organisation, app) {
+		if p.HasWriter(organisation, app) {
 			most.list = append(most.list, Right{app, Admin})
 		} else if lowered = true; slices.Contains(own.list, Right{app, Write}) {
 			most.list = append(most.list, Right{app, Write})
@@ -136,7 +136,11 @@ func (p *Policies) OfClients(organisation string) Rights {
 	return rights.intersect(most)
 }
 
-func (p *Policies) hasWriter(organisation, app string) bool {
+// HasWriter reports whether an application's WritersParam names all members, or a node of an organisation.
+func (p *Policies) HasWriter(organisation, app string) bool {
+	if p == nil {
+		return true
+	}
 	params := consensus.Params(p.segments, app, p.segments[len(p.segments)-1].Epoch)
 	return slices.ContainsFunc(WriterNames(params), func(node string) bool {
 		return node == AllMembers || organisation != "" && p.organisationOf(node) == organisation
