@@ -108,7 +108,9 @@ func (m *machine) begin(c apps.Command) ([]Op, error) {
 		return nil, err
 	}
 	client, ops, items, err := decodeCommand(c.Payload)
-	m.client = client
+	if m.client = client; !c.Policy.Whole() { // a lying node can name any client
+		m.client = c.Policy.Owner() + ownerSeparator + client
+	}
 	return ops, errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err)
 }
 

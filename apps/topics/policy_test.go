@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"testing"
@@ -46,4 +47,24 @@ func TestPolicy(t *testing.T) {
 	}
 	require.Len(t, tried, len(kinds()))
 	require.ErrorIs(t, as("b", &CommitInTransaction{Transaction: "a.x", Commit: Commit{Caller: Caller{Group: "b.g"}}}), access.ErrDenied)
+}
+
+// TestForgedProducer: another organisation can neither suppress nor fence a producer of a shared topic.
+func TestForgedProducer(t *testing.T) {
+	w, id := newWorld(t), at("shared.t", 0)
+	w.do(creation("shared.t", 1))
+	send := func(organisation, value string, epoch int16, sequence int32) {
+		w.policy = accesstest.Policy(t, App, organisation, DefaultPolicy)
+		w.do(&Produce{Partition: id, Batch: plainBatch(value).from(Producer{7, epoch}, sequence, false)})
+	}
+	send("a", "first", 0, 0)
+	send("b", "forged", 0, 1)
+	send("a", "second", 0, 1)
+	send("b", "fence", 9, 0)
+	send("a", "third", 0, 2)
+	shares := maps.Clone(w.mu.shares)
+	w.restart()
+	require.Equal(t, shares, w.mu.shares)
+	send("a", "third", 0, 2) // a true duplicate
+	require.Len(t, w.values(id), 5)
 }

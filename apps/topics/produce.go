@@ -59,7 +59,8 @@ func (op *Produce) apply(m *machine, r *Result) error {
 	}
 	r.Offset, r.Start, r.UnixMilli = p.end, p.start, -1
 	w := m.windows[p.id][b.producer().ID]
-	if earlier, err := w.admit(b, p); earlier != nil {
+	own := m.ownWindow(w, p)
+	if earlier, err := own.admit(b, p); earlier != nil {
 		r.Offset, r.UnixMilli = earlier.offset, earlier.appendTime
 		return nil
 	} else if err != nil {
@@ -79,6 +80,10 @@ func (op *Produce) apply(m *machine, r *Result) error {
 		}
 	}
 	if b, r.UnixMilli = m.write(p, b); b.producer().ID >= 0 {
+		if own != w {
+			w.sent = w.sent[:0]
+			m.adopt(&w.row)
+		}
 		w.note(m, p.id, b, r.UnixMilli)
 	}
 	return nil

@@ -140,13 +140,18 @@ func (s *state) account(r *row, bytes int) {
 		size = 0
 	}
 	s.used[pool] += size - r.weight
-	if own := (share{pool, r.client}); r.client != "" {
-		if s.shares[own] += size - r.weight; s.shares[own] == 0 {
-			delete(s.shares, own)
-		}
-	}
+	s.addToShare(share{pool, r.client}, size-r.weight)
 	r.weight = size
 	s.schedule(r)
+}
+
+func (s *state) addToShare(own share, bytes int64) {
+	if own.client == "" {
+		return
+	}
+	if s.shares[own] += bytes; s.shares[own] == 0 {
+		delete(s.shares, own)
+	}
 }
 
 func (s *state) schedule(r *row) {
@@ -191,6 +196,15 @@ func (m *machine) add(o object) {
 	}
 	o.link(m.state)
 	m.touch(o)
+}
+
+// adopt gives an object to the command's client.
+func (m *machine) adopt(r *row) {
+	pool, _ := r.object.weigh()
+	m.addToShare(share{pool, r.client}, -r.weight)
+	r.client = m.client
+	m.addToShare(share{pool, r.client}, r.weight)
+	m.touch(r.object)
 }
 
 // touch marks an object for the next flush.
