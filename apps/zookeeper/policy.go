@@ -15,6 +15,8 @@ const (
 	// DefaultPolicy implements apps.Kind.DefaultPolicy.
 	DefaultPolicy = "zookeeper:read,zookeeper:write:path//{org},zookeeper:write:path//{org}/*," +
 		"zookeeper:write:path//shared,zookeeper:write:path//shared/*"
+
+	sharedRoot = "/shared"
 )
 
 // allows reports whether a policy has the node that a request changes.
@@ -24,6 +26,8 @@ func allows(p *access.Policy, c jute.Change) bool {
 		return true
 	case sequential(c.Mode): // the tree completes the name
 		return p.AllowsPrefix(access.Write, PathResource, c.Path)
+	case c.Path == sharedRoot && len(c.ACL) > 0 && (!slices.Equal(c.ACL, openACL) || c.Mode == jute.Ephemeral):
+		return p.Whole() // it would lock the other organisations out
 	}
 	return p.Allows(access.Write, PathResource, c.Path)
 }

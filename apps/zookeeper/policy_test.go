@@ -60,6 +60,9 @@ func TestPolicy(t *testing.T) {
 	}
 	require.Equal(t, jute.NoAuth, try("a", ofA, create("/a", jute.PersistentSequential)), "that would be a sibling of /a")
 	require.Equal(t, jute.SessionMoved, try("b", ofA, jute.Change{Op: jute.OpCloseSession}))
+	require.Equal(t, jute.NoAuth, try("b", ofB, create("/shared", jute.Ephemeral)))
+	require.Equal(t, jute.OK, try("b", ofB, create("/shared", jute.Persistent)))
+	require.Equal(t, jute.NoAuth, try("b", ofB, jute.Change{Op: jute.OpSetACL, Path: "/shared", ACL: readACL, Version: -1}))
 
 	gone := Renew(1, time.Minute, []Heard{{ofA, 1, time.Hour}})
 	as("b", gone)

@@ -19,6 +19,9 @@ const (
 	OpenPolicy    = "all"
 )
 
+// sharedName is the name of the part that the applications' default policies give to all.
+const sharedName = "shared"
+
 // Distrustful reports whether a spec has several organisations, and an engine that expects some to lie.
 func Distrustful(s consensus.Spec) bool {
 	return s.Faults == consensus.ByzantineFaults && len(s.Organisations) > 1
@@ -89,13 +92,22 @@ func (c Catalog) CheckPolicies(segments []consensus.Segment) error {
 			return fmt.Errorf("%w: %s.%s: %w", consensus.ErrInvalid, access.App, name, err)
 		}
 	}
+	policies := access.PoliciesOf(segments)
+	for _, o := range spec.Organisations {
+		if _, unknown := c.App(o.Name); policies.Has(o.Name) && (o.Name == sharedName || unknown == nil) {
+			return fmt.Errorf("%w: an organisation with a policy cannot have the name %s, which is that of an application or of the shared part", consensus.ErrInvalid, o.Name)
+		}
+	}
 	for _, kind := range c.Apps {
 		if !kind.TrustsWriters || !spec.Runs(kind.Name) {
 			continue
 		}
 		writers := apps.WritersOf(segments, kind.Name)
+		if len(spec.Members) > 0 && len(writers.Members()) == 0 {
+			return fmt.Errorf("%w: the policies and allowances let none of %s.writers write", consensus.ErrInvalid, kind.Name)
+		}
 		for _, member := range writers.Members() {
-			if owner := spec.OrganisationOf(member); !writers.Policies.OfOrganisation(owner).Allows(kind.Name, access.Admin) {
+			if owner := spec.OrganisationOf(member); !policies.OfOrganisation(owner).Allows(kind.Name, access.Admin) {
 				return fmt.Errorf("%w: a writer can administer %s, but the policy of %s lacks %[2]s:admin; leave %[4]s out of %[2]s.writers", consensus.ErrInvalid, kind.Name, owner, member)
 			}
 		}

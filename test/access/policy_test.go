@@ -129,6 +129,8 @@ func TestPolicies(t *testing.T) {
 	set("is not an organisation", "access.policy.node9=none")
 	set(`no application "kvs"`, "access.policy=all,kvs:read")
 	set("only writes to kv can be narrowed", "access.policy.node2=kv:read:key/a*")
+	set("none of postgres.writers", "access.policy=none")
+	n.run(t, 0, "cannot have the name shared", "log", "reconfigure", "--dry-run", "--organisation", "shared=node2")
 	set("leave node1 out of postgres.writers", "access.policy.node1=postgres:write")
 
 	t.Log("the writers alone bind a member's clients")

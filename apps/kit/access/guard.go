@@ -98,7 +98,7 @@ func (g *Guard) Set(s State) {
 	r.policies = make(map[string]Rights)
 	allowed := NodeRights(s.Params, s.Node)
 	operating := func(r Rights) Rights {
-		return Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, r.list...), resources: r.resources}
+		return Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, r.list...), resources: r.resources}.intersect(NodeRights(nil, "")) // without repetitions
 	}
 	operator := &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}
 	r.operator = g.enrol(r, operator, operating(allowed.intersect(r.hosted())), standing{granted: operating(allowed)})
