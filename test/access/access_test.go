@@ -275,6 +275,7 @@ func lingering(client string, processes int) string {
 // testTakeover: no session of a standby outlives its promotion. Afterwards node0 authenticates its
 // clients at another writer, which keeps them within node0's allowance.
 func (n *network) testTakeover(t *testing.T) {
+	n.set(t, "postgres.writers=node0,node1") // since testMembers, the superuser logs in only at writers
 	v := n.add(t, "reader", "postgres:read")
 	n.exec(t, "CREATE ROLE reader LOGIN")
 	testenv.Retry(t, "the standby has the role", func() error { return query(1, standby, "SELECT")(v) })
