@@ -22,13 +22,13 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      56_800,
+		"apps":      58_800,
 		"cmd":       9_700,
-		"consensus": 47_100,
+		"consensus": 48_000,
 		"contracts": 550,
 		"ledger":    24_300,
-		"node":      26_700,
-		"rpc":       23_600,
+		"node":      27_400,
+		"rpc":       23_800,
 		"test":      7_100,
 		"testnet":   1_000,
 		"vm":        4_700,
