@@ -284,9 +284,9 @@ func (n *network) testTakeover(t *testing.T) {
 	testenv.Retry(t, "the session sleeps", func() error { return query(1, standby, lingering(v.name, 1))(n.root) })
 	n.set(t, "postgres.writers=node1")
 	testenv.Retry(t, "node1 is the writer", func() error { return query(1, standby, "SELECT pg_current_wal_lsn()")(n.root) })
+	n.set(t, "postgres.writers=node0,node1")
 	n.await(t, v.name, 0)
 
-	n.set(t, "postgres.writers=node0,node1")
 	n.set(t, "access.allow.node0=postgres:admin,ledger:read")
 	theirs := visit{network: n, t: t, name: "visitor", token: n.run(t, 1, "", "clients", "add", "visitor", "*:write", "--any-node")}
 	testenv.Retry(t, "a role", func() error {

@@ -20,8 +20,8 @@ type Digest struct {
 // A DigestID identifies a Digest. It includes the name, so that a record that copies another client's
 // hash has no claim to that client's Digest.
 type DigestID struct {
-	Name string
-	Hash [sha256.Size]byte
+	name string
+	hash [sha256.Size]byte
 }
 
 func newDigest(name, secret string) Digest {
@@ -50,7 +50,7 @@ func (c Change) WithoutDigests() (_ Change, all []Digest) {
 		if v := credential.Verifier; v != nil && len(v.DigestMD5) == md5.Size {
 			d, hashed := Digest{c.Name, v.DigestMD5}, *v
 			id := d.ID()
-			hashed.DigestMD5 = id.Hash[:]
+			hashed.DigestMD5 = id.hash[:]
 			c.Credentials[i].Verifier, all = &hashed, append(all, d)
 		}
 	}

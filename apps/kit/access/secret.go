@@ -22,7 +22,7 @@ type Verifier struct {
 	// The keys of SCRAM-SHA-512. A verifier without them fails for that mechanism.
 	StoredKey512 []byte `json:"storedKey512,omitempty"`
 	ServerKey512 []byte `json:"serverKey512,omitempty"`
-	// DigestMD5 is DigestID.Hash. Before Change.WithoutDigests, and in a record of ledgerd 1.0, it is
+	// DigestMD5 is the hash in a DigestID. Before Change.WithoutDigests, and in a record of ledgerd 1.0, it is
 	// Digest.Secret. A password has it only on request, because MD5 makes guessing cheap.
 	DigestMD5 []byte `json:"digestMD5,omitempty"`
 }
