@@ -115,7 +115,37 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	if first, err := startup.Encode(nil); err == nil {
 		_, _ = l.Write(first) // relay notices a failure
 	}
+	if r.client != nil {
+		client = &loggedIn{Conn: client}
+	}
 	l.relay(ctx, client)
+}
+
+// A loggedIn connection ends before it passes on a password. A lying server could ask for one at any time,
+// and drivers would answer with the secret that opens all ports of this node.
+type loggedIn struct {
+	port.Conn
+	header []byte // the part of the next message's type and length that has arrived
+	left   int64  // bytes of the current message's body
+}
+
+var errPassword = errors.New("the server has asked a client that is logged in for its password")
+
+func (c *loggedIn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	for rest := p[:n]; len(rest) > 0; {
+		if c.left > 0 {
+			body := min(c.left, int64(len(rest)))
+			c.left, rest = c.left-body, rest[body:]
+			continue
+		}
+		if c.header, rest = append(c.header, rest[0]), rest[1:]; c.header[0] == 'p' {
+			return 0, errPassword
+		} else if len(c.header) == headerBytes {
+			c.left, c.header = int64(binary.BigEndian.Uint32(c.header[1:]))-4, c.header[:0]
+		}
+	}
+	return n, err
 }
 
 // errFormerWriter has the code after which libpq tries its next host.

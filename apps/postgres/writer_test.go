@@ -10,9 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,6 +26,7 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kit/memstate"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 	"ledgerd/test/testenv"
 )
@@ -274,4 +277,29 @@ func TestFit(t *testing.T) {
 	require.NoError(t, installation{uid: -1}.isolated(options{}, consensus.Spec{}))
 	_, _, err := findUser("root")
 	require.ErrorContains(t, err, "must not run as root")
+}
+
+type scriptedClient struct {
+	port.Conn
+	from io.Reader
+}
+
+func (c scriptedClient) Read(p []byte) (int, error) { return c.from.Read(p) }
+
+// TestNoPasswordReachesTheServer: requests pass in any pieces, and the answer to a lying server does not.
+func TestNoPasswordReachesTheServer(t *testing.T) {
+	const requests, password = "Q\x00\x00\x00\x08ppp\x00S\x00\x00\x00\x04", "p\x00\x00\x00\x0bsecret\x00"
+	for _, cut := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader} {
+		read := func(text string) ([]byte, error) {
+			return io.ReadAll(&loggedIn{Conn: scriptedClient{from: cut(strings.NewReader(text))}})
+		}
+		passed, err := read(requests)
+		require.NoError(t, err)
+		require.Equal(t, requests, string(passed))
+		for _, text := range []string{password, requests + password} {
+			passed, err = read(text)
+			require.ErrorIs(t, err, errPassword)
+			require.True(t, strings.HasPrefix(requests, string(passed)))
+		}
+	}
 }
