@@ -57,12 +57,26 @@ var rules = []rule{
 	allow(unix.SYS_PRLIMIT64, is(0, 0)), // only the caller's own limits
 	// Landlock does not cover modes, and PostgreSQL ends if it cannot set the mode of its socket.
 	{unix.SYS_FCHMODAT, ignore, nil},
+	// A lease would make other processes wait when they open the file.
+	{unix.SYS_FCNTL, refuse, []condition{is(1, unix.F_SETLEASE)}},
 }
+
+// opening returns the rules of a call that has the flags of open(2) in an argument, and the mode in the next.
+// Landlock checks neither the access mode 3, which is for ioctl, nor the set-user-ID bit of a new file.
+func opening(call, flags uint32) []rule {
+	const creating = unix.O_CREAT | unix.O_TMPFILE&^unix.O_DIRECTORY
+	return []rule{
+		{call, refuse, []condition{{flags, unix.O_ACCMODE, unix.O_ACCMODE}}},
+		allow(call, lacks(flags, creating)), allow(call, lacks(flags+1, setID)),
+	}
+}
+
+const setID = unix.S_ISUID | unix.S_ISGID
 
 // plainCalls are allowed with any arguments.
 var plainCalls = []uint32{
 	// Files. Landlock checks the paths.
-	unix.SYS_OPENAT, unix.SYS_CLOSE, unix.SYS_CLOSE_RANGE, unix.SYS_READ, unix.SYS_READV, unix.SYS_PREAD64, unix.SYS_PREADV,
+	unix.SYS_CLOSE, unix.SYS_CLOSE_RANGE, unix.SYS_READ, unix.SYS_READV, unix.SYS_PREAD64, unix.SYS_PREADV,
 	unix.SYS_PREADV2, unix.SYS_WRITE, unix.SYS_WRITEV, unix.SYS_PWRITE64, unix.SYS_PWRITEV, unix.SYS_PWRITEV2, unix.SYS_LSEEK,
 	unix.SYS_SENDFILE, unix.SYS_COPY_FILE_RANGE, unix.SYS_FSTAT, unix.SYS_NEWFSTATAT, unix.SYS_STATX, unix.SYS_STATFS,
 	unix.SYS_FSTATFS, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT, unix.SYS_GETDENTS64, unix.SYS_GETCWD,
@@ -97,7 +111,7 @@ var plainCalls = []uint32{
 
 // installFilter restricts the calling thread, and returns the file descriptor for the broker.
 func installFilter(first []rule) (int, error) {
-	all := slices.Concat(first, rules, legacyRules)
+	all := slices.Concat(first, opening(unix.SYS_OPENAT, 2), rules, legacyRules)
 	for _, call := range slices.Concat(plainCalls, legacyCalls) {
 		all = append(all, allow(call))
 	}

@@ -79,6 +79,9 @@ func (s scene) acts() []act {
 
 		{"listen again", 1, listen},
 		{"read a foreign file", 1, open("foreign", unix.O_RDONLY)},
+		{"open a foreign file for ioctl", 1, open("foreign", unix.O_ACCMODE)},
+		{"take a lease", 1, passesFilter(unix.SYS_FCNTL, invalid, unix.F_SETLEASE, 0, 0)},
+		{"create a set-user-ID file", 1, func() error { _, err := unix.Open("own/setuid", unix.O_CREAT, 0o4700); return err }},
 		{"write a listed file", 1, open("listed", unix.O_WRONLY)},
 		{"create a foreign file", 1, open("new", unix.O_CREAT|unix.O_WRONLY)},
 		{"link a foreign file", 1, func() error { return os.Link("foreign", "own/hard") }},
