@@ -138,6 +138,13 @@ type Command struct {
 	Author string
 	// Origin is the name of the observer from which Author has received the command; otherwise empty.
 	Origin string
+	// Client is the name of the client that has sent the command, in at most 80 bytes of printable ASCII. It
+	// is only a claim of Author or Origin: a lying node can write any name. It is empty for a node's own
+	// commands, outside the atomic commits of an Unbatched application, and unless access.NamesClients.
+	Client string
+	// ClientOrganisation is claimed like Client. It is empty unless the client belongs to another
+	// organisation than the node that has accepted the command.
+	ClientOrganisation string
 	// Restricted is true if the administrators do not allow Author or Origin to administer the
 	// application (access.NodeRights, or Policy). Apply must then refuse what only an administrator may do.
 	Restricted bool

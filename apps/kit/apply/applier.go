@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -549,6 +550,7 @@ func (p *Applier) batch(entries []consensus.Entry) apps.Batch {
 		for _, c := range commands {
 			b.Commands = append(b.Commands, p.command(e, c, author, origin, awaited))
 		}
+		nameClients(b.Commands[len(b.Commands)-len(commands):], e.Record.Payload)
 	}
 	if !p.opts.Unbatched {
 		b.SetMeters(p.limits.quota)
@@ -566,6 +568,7 @@ func (p *Applier) decode(e *consensus.Entry) (commands [][]byte, author, origin 
 	tick := e.Record.App == consensus.AppClock
 	if !tick {
 		commands, reading, err = decodeRecord(e.Record.Payload)
+		err = cmp.Or(err, checkClaims(e.Record.Payload, &p.limits.writers.Spec))
 	}
 	if err == nil {
 		author, origin, err = authorOf(p.limits.writers, &e.Record, p.app, commands)

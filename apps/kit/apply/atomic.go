@@ -30,17 +30,26 @@ func join(fields [][]byte) (b []byte) {
 // split is the inverse of join for n fields. It returns nil for other bytes.
 func split(b []byte, n int) (fields [][]byte) {
 	for range n {
-		length, at := binary.Uvarint(b)
-		if at <= 0 || length > uint64(len(b)-at) {
+		field, rest := cutField(b)
+		if field == nil {
 			return nil
 		}
-		end := at + int(length)
-		fields, b = append(fields, b[at:end:end]), b[end:]
+		fields, b = append(fields, field), rest
 	}
 	if len(b) > 0 {
 		return nil
 	}
 	return fields
+}
+
+// cutField returns the first field of a result of join, and the other fields. It returns nil for other bytes.
+func cutField(b []byte) (field, rest []byte) {
+	length, at := binary.Uvarint(b)
+	if at <= 0 || length > uint64(len(b)-at) {
+		return nil, nil
+	}
+	end := at + int(length)
+	return b[at:end:end], b[end:]
 }
 
 // EncodeParts returns Record.App and Record.Payload for the commands of applications, by transaction.
@@ -72,6 +81,8 @@ func decodeParts(r *consensus.Record, app string) (parts map[string][][]byte, re
 		commands, own, err := decodeRecord(lists[i])
 		if parts[name] = commands; err != nil {
 			return nil, 0, err
+		} else if i > 0 && isNamed(lists[i]) {
+			return nil, 0, fmt.Errorf("%w: only the first list names the clients", errMalformed)
 		}
 		empty := slices.ContainsFunc(commands, func(c []byte) bool { return len(c) == 0 })
 		if n := len(commands); n == 0 || n > votes.MaxTransactions || n != len(parts[names[0]]) || empty {

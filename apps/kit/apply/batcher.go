@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 )
 
@@ -43,6 +44,7 @@ type batcher struct {
 // A proposal is a command in flight. The sender sets the outcome and closes done.
 type proposal struct {
 	payload []byte
+	claim   access.Claim
 	gone    func() error // returns an error once the caller has given up
 	dropped bool         // it was gone before it was sent; guarded by batcher.mu
 	done    chan struct{}
@@ -52,7 +54,7 @@ type proposal struct {
 
 // submit returns the outcome of a command. Errors as in Applier.Propose.
 func (q *batcher) submit(ctx context.Context, payload []byte) (apps.Outcome, error) {
-	one := &proposal{payload: payload, gone: ctx.Err, done: make(chan struct{})}
+	one := &proposal{payload: payload, claim: access.ClientOf(ctx).Claim(), gone: ctx.Err, done: make(chan struct{})}
 	alone, err := q.enqueue(one)
 	switch {
 	case err != nil:

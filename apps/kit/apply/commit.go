@@ -229,6 +229,7 @@ func (c *committer) append(ctx context.Context, appliers []*Applier, group []*pr
 	for i, p := range appliers {
 		lists[i] = encodeCommands(commands[i], p.timer.fresh())
 	}
+	lists[0] = withClaims(lists[0], group, &appliers[0].newest.Load().writers.Spec)
 	id := consensus.RecordID{Session: c.session, Seq: c.seq.Add(1)}
 	r := c.dispatcher.log.Sign(consensus.Record{App: strings.Join(c.names, "+"), ID: id, Payload: join(lists)})
 	var awaited []*sent

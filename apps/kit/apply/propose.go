@@ -89,7 +89,8 @@ func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
-	s, err := q.append(ctx, encodeCommands(payloads, q.applier.timer.fresh()), payloads)
+	payload := withClaims(encodeCommands(payloads, q.applier.timer.fresh()), group, &q.applier.newest.Load().writers.Spec)
+	s, err := q.append(ctx, payload, payloads)
 	if errors.Is(err, consensus.ErrNoSpace) && !errors.Is(err, consensus.ErrUnknownFate) {
 		return q.shed(group, payloads, err), nil
 	} else if err != nil {

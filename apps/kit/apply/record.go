@@ -19,6 +19,7 @@ import (
 //
 // A dispatcher sets the bit 0x80 in the first byte, and puts 16 random bytes after that byte. Clients
 // without a right to a payload see its hash, and could otherwise confirm a guess of the commands.
+// With the bit 0x40 too, the names of the clients follow the random bytes (claims.go).
 //
 // The payload of a tick has a reading for each application that gets the tick:
 //
@@ -28,6 +29,7 @@ import (
 const (
 	kindCommands = 0x01
 	kindTimed    = 0x02
+	kindNamed    = 0x40
 	kindSalted   = 0x80
 	saltBytes    = 16
 )
@@ -43,7 +45,7 @@ var errMalformed = errors.New("malformed record")
 
 // encodeCommands returns the payload of a record. reading is 0 for none.
 func encodeCommands(commands [][]byte, reading uint64) []byte {
-	size := 1 + saltBytes + 8
+	size := 1 + saltBytes + 8 + 32 // usually with room for the claims
 	for _, c := range commands {
 		size += binary.MaxVarintLen32 + len(c)
 	}
@@ -66,9 +68,13 @@ func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error)
 	if len(payload) == 0 {
 		return nil, 0, fmt.Errorf("%w: empty", errMalformed)
 	}
-	kind, rest := payload[0], payload[1:]
+	kind, rest, claimed := payload[0], payload[1:], 0
 	if kind&kindSalted != 0 && len(rest) >= saltBytes {
 		kind, rest = kind&^kindSalted, rest[saltBytes:]
+		if isNamed(payload) {
+			kind &^= kindNamed
+			claimed, rest = cutClaims(rest, nil)
+		}
 	}
 	switch kind {
 	case kindTimed:
@@ -87,6 +93,9 @@ func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error)
 				return nil, 0, fmt.Errorf("%w: more commands than a record may have", errMalformed)
 			}
 			commands, rest = append(commands, rest[n:n+int(length):n+int(length)]), rest[n+int(length):]
+		}
+		if isNamed(payload) && (claimed <= 0 || claimed != len(commands)) {
+			return nil, 0, fmt.Errorf("%w: want a client for each command", errMalformed)
 		}
 		return commands, reading, nil
 	default:

@@ -182,7 +182,8 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 	p := t.applier
 	parts, reading, malformed := decodeParts(&e.Record, p.name)
 	author, origin, foreign := authorOf(p.limits.writers, &e.Record, nil, nil)
-	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, p.limits.refusesParts, foreign)
+	first, _ := cutField(e.Record.Payload)
+	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, checkClaims(first, &p.limits.writers.Spec), p.limits.refusesParts, foreign)
 	if t.refusal != nil {
 		return nil, 0
 	}
@@ -192,13 +193,15 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 		t.refusal, reading = errSkipped, 0
 	}
 	for i, part := range parts[p.name] {
-		if !skipped || !forced && t.settled.Has(i) && !t.settled.Refuses(i) {
-			c := p.command(e, part, author, origin, t.awaited)
-			c.Vote = &pendingVote{round: t, index: i}
-			commands = append(commands, c)
-		}
+		c := p.command(e, part, author, origin, t.awaited)
+		c.Vote = &pendingVote{round: t, index: i}
+		commands = append(commands, c)
 	}
-	return commands, reading
+	nameClients(commands, first)
+	return slices.DeleteFunc(commands, func(c apps.Command) bool {
+		i := voteOf(c).index
+		return skipped && (forced || !t.settled.Has(i) || t.settled.Refuses(i))
+	}), reading
 }
 
 // check returns an error if Apply has passed over a vote, which would count as a yes.

@@ -45,6 +45,9 @@ func (c *counter) count(e *consensus.Entry, complete func(*votes.Entry)) {
 	} else if signed {
 		member = m.String()
 	}
+	if checkClaims(r.Payload, &c.segment.Spec) != nil {
+		return
+	}
 	commands, _, _ := decodeRecord(r.Payload) // a malformed record has none
 	for _, command := range commands {
 		for voteRecord := range votes.Records(command[:min(len(command), maxVoteBytes)]) {
