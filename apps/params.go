@@ -55,7 +55,7 @@ const NoQuota = math.MaxInt64
 
 // ParseLimit returns the bytes in a value of QuotaParam or RateParam.
 func ParseLimit(value string) (int64, error) {
-	size, err := ParseByteSize(value)
+	size, err := consensus.ParseByteSize(value)
 	if err == nil && size < 1<<10 {
 		err = errors.New("must be at least 1KiB")
 	}

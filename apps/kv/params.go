@@ -62,9 +62,9 @@ func (l *Limits) setTxnOps(value string) error {
 }
 
 func (l *Limits) setRequestBytes(value string) error {
-	n, err := apps.ParseByteSize(value)
+	n, err := consensus.ParseByteSize(value)
 	if err != nil || n < 1<<10 || n > apps.MaxCommandBytes {
-		return fmt.Errorf("want a size from 1KiB to %v, which fills a record of the log; have %q", apps.ByteSize(apps.MaxCommandBytes), value)
+		return fmt.Errorf("want a size from 1KiB to %v, which fills a record of the log; have %q", consensus.ByteSize(apps.MaxCommandBytes), value)
 	}
 	l.RequestBytes = int(n)
 	return nil

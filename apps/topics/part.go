@@ -46,7 +46,7 @@ func (p publication) message(unixMilli int64) (Message, error) {
 	return m, nil
 }
 
-var errLargePart = fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, apps.ByteSize(commandBytes))
+var errLargePart = fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, consensus.ByteSize(commandBytes))
 
 // MakePart implements apps.PartKind.Make. The request is a list of messages. An unknown topic is created
 // with so many partitions, unless they are 0. It stays if the commit is refused.

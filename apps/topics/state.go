@@ -267,9 +267,9 @@ func (m *machine) reserve(p pool, bytes, limit int64) error {
 	case m.used[p]+growth > limit && p == messagePool:
 		return errQuota
 	case m.used[p]+growth > limit:
-		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, apps.ByteSize(m.limit(p)))
+		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, consensus.ByteSize(m.limit(p)))
 	case own+growth > limit/2 && m.client != "" && p != messagePool:
-		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, apps.ByteSize(m.limit(p)/2))
+		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, consensus.ByteSize(m.limit(p)/2))
 	default:
 		m.growth[p] = growth
 	}

@@ -10,6 +10,7 @@ import (
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/kit/importer"
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus"
 )
 
 // The first byte of an item of an import, and what follows it. Items come in this order.
@@ -142,7 +143,7 @@ func (s *slots) storeSlots(tx *diskstate.Tx) {
 // Vacant implements importer.Target. Sessions may exist.
 func (p *batchApplier) Vacant(size int64) error {
 	if size > maxImportBytes {
-		return fmt.Errorf("the import has %d bytes, the limit is %v", size, apps.ByteSize(maxImportBytes))
+		return fmt.Errorf("the import has %d bytes, the limit is %v", size, consensus.ByteSize(maxImportBytes))
 	}
 	for path := range p.nodes {
 		if !isSpecial(path) {

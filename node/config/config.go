@@ -359,7 +359,7 @@ func (c *Config) Validate() error {
 		in("node")("name", "must be 1 to 64 letters, digits, dots, dashes or underscores, is %q", c.Node.Name)
 	}
 	if heap := c.HeapBudget(); heap < minHeap {
-		in("node")("memory", "must be at least %v with the caches of the applications, is %v", apps.ByteSize(c.Node.Memory+minHeap-heap), apps.ByteSize(c.Node.Memory))
+		in("node")("memory", "must be at least %v with the caches of the applications, is %v", consensus.ByteSize(c.Node.Memory+minHeap-heap), consensus.ByteSize(c.Node.Memory))
 	}
 	for _, k := range c.keys {
 		if reason := k.outOfRange(); reason != "" {

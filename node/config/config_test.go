@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/apps"
 	"ledgerd/consensus"
 )
 
@@ -65,16 +64,16 @@ func TestPeers(t *testing.T) {
 }
 
 func TestByteSize(t *testing.T) {
-	for text, want := range map[string]apps.ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
-		got, err := apps.ParseByteSize(text)
+	for text, want := range map[string]consensus.ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
+		got, err := consensus.ParseByteSize(text)
 		require.NoError(t, err, text)
 		require.Equal(t, want, got)
-		again, err := apps.ParseByteSize(got.String())
+		again, err := consensus.ParseByteSize(got.String())
 		require.NoError(t, err)
 		require.Equal(t, want, again)
 	}
 	for _, text := range []string{"", "5", "MiB", "-1MiB", "1.5MiB", "5mib", "5 MB", "9223372036854775807KiB"} {
-		_, err := apps.ParseByteSize(text)
+		_, err := consensus.ParseByteSize(text)
 		require.Error(t, err, text)
 	}
 }

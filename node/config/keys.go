@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"ledgerd/apps"
+	"ledgerd/consensus"
 )
 
 // A section is a table of config.toml.
@@ -139,7 +139,7 @@ func (k key) outOfRange() string {
 // quantity returns a number in the unit of the key.
 func (k key) quantity(v reflect.Value) any {
 	if k.bytes {
-		return apps.ByteSize(v.Int())
+		return consensus.ByteSize(v.Int())
 	}
 	return v.Interface()
 }
@@ -165,7 +165,7 @@ func (k key) set(v any) error {
 		}
 		v = d
 	case int, int64:
-		if size, err := apps.ParseByteSize(text); k.bytes && err == nil {
+		if size, err := consensus.ParseByteSize(text); k.bytes && err == nil {
 			v = size
 		} else if k.bytes {
 			return wanted(`a size such as "512KiB" or "5MiB"`, v)
@@ -225,7 +225,7 @@ func (k key) literal() string {
 		return quote(shortDuration(v))
 	case bool, int, int64, uint64:
 		if k.bytes {
-			return quote(apps.ByteSize(k.field.Int()).String())
+			return quote(consensus.ByteSize(k.field.Int()).String())
 		}
 		return fmt.Sprint(v)
 	case []string:

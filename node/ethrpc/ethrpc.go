@@ -13,8 +13,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/apps"
 	"ledgerd/apps/kit/port"
+	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	devchain "ledgerd/ledger/dev"
@@ -52,7 +52,7 @@ type Options struct {
 // CheckConfig refuses traces that are larger than an answer.
 func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
 	if most := c.RPC.Server.MaxResponseBytes; o.MaxTraceBytes >= most {
-		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", apps.ByteSize(o.MaxTraceBytes), apps.ByteSize(most))
+		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", consensus.ByteSize(o.MaxTraceBytes), consensus.ByteSize(most))
 	}
 }
 

@@ -153,7 +153,7 @@ func (p *batchApplier) begin(sum consensus.Digest, size int64) error {
 	case same && p.Installed && err != nil:
 		return nil
 	case err == nil && size > p.quota:
-		err = fmt.Errorf("%w: the import has %d bytes, and the quota is %v", apps.ErrQuota, size, apps.ByteSize(p.quota))
+		err = fmt.Errorf("%w: the import has %d bytes, and the quota is %v", apps.ErrQuota, size, consensus.ByteSize(p.quota))
 	}
 	if !same || err != nil {
 		p.discard()

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
 )
 
 // limits are the limits of a role. A zero field leaves the server's limit in force.
@@ -41,8 +41,8 @@ func (l *limits) set(name, value string) (err error) {
 		l.timeout, err = time.ParseDuration(value)
 		want, within = "a time from 10ms to 24h", l.timeout >= 10*time.Millisecond && l.timeout <= 24*time.Hour
 	case "max_memory":
-		var size apps.ByteSize
-		size, err = apps.ParseByteSize(value)
+		var size consensus.ByteSize
+		size, err = consensus.ParseByteSize(value)
 		l.memory = int64(size)
 		want, within = "a size from 8MiB to 2GiB", l.memory >= 8<<20 && l.memory <= 2<<30
 	case "max_rows":

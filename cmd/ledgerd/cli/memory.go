@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/apps"
+	"ledgerd/consensus"
 	"ledgerd/node/config"
 )
 
@@ -32,7 +32,7 @@ func heapLimit(c *config.Config, live int64) (limit int64, over bool) {
 // keepBudget keeps the process within node.memory, until stop is called.
 func keepBudget(c *config.Config, logger *slog.Logger) (stop func()) {
 	warn := sync.OnceFunc(func() {
-		logger.Warn("the node needs more memory than its budget; raise node.memory", "budget", apps.ByteSize(c.Node.Memory))
+		logger.Warn("the node needs more memory than its budget; raise node.memory", "budget", consensus.ByteSize(c.Node.Memory))
 	})
 	stopped := make(chan struct{})
 	var keeping sync.WaitGroup
