@@ -35,6 +35,21 @@ func (s Spec) HasAuthors() bool {
 	return slices.ContainsFunc(s.Members, func(m Member) bool { return len(m.NodeKey) > 0 })
 }
 
+// Budgeted reports whether each record of an application needs an author, and the members bound what
+// each author causes (package usage). That is so where members may lie, except in a network of ledgerd
+// 1.0 that is not upgraded.
+func (s Spec) Budgeted() bool { return s.Faults == ByzantineFaults && len(s.Organisations) > 0 }
+
+// Signer returns the id of the member whose signature r claims: its Author, or the member in a
+// StateReport. It is 0 if there is none.
+func (r Record) Signer() uint64 {
+	if IsStateReport(r) {
+		report, _ := decodeStateReport(r.Payload) // the sequencer voids a malformed one
+		return report.Member
+	}
+	return r.Author
+}
+
 // memberWith returns the member with a node key; false for nil.
 func (s Segment) memberWith(key ed25519.PrivateKey) (Member, bool) {
 	if key == nil {

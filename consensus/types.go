@@ -111,8 +111,8 @@ type Record struct {
 	// NotAfter refers.
 	Recovery uint64
 	// Author is the id of the member that answers for the record, and has signed it with its node
-	// key; 0: nobody does. virtual.Log.Sign sets it. Applications whose operations carry signatures
-	// of their own need no author.
+	// key; 0: nobody does. virtual.Log.Sign sets it. In a network of ledgerd 1.0, the ledger's
+	// records have none.
 	Author uint64
 	// Origin is the node key of the record's writer, if that node is not a member; otherwise nil. The
 	// member that receives the record from this node signs it, and so confirms the origin.

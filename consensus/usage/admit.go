@@ -1,0 +1,183 @@
+package usage
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"ledgerd/consensus"
+)
+
+// window returns how many unapplied entries of one application an account may have. That bounds how
+// long a revocation waits in its application, and an observer has an account at each member.
+func (c *account) window(t tolerance) int {
+	switch {
+	case c.control != "":
+		return t.unapplied / 4
+	case c.observer != "":
+		return t.unapplied / 2
+	}
+	return t.unapplied
+}
+
+// excess returns what keeps a record from passing a check, or "", and when to look again at the latest.
+// bytes is the account's debt. ahead counts the records of a lane that precede r but are not ordered
+// yet. The caller holds mu.
+func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time.Time, bytes time.Duration, ahead func(*lane) int) (cause string, pause time.Duration) {
+	if bytes > t.bytes {
+		return "has used up its bytes (" + RateParam + ")", bytes - t.bytes
+	}
+	for app := range strings.SplitSeq(r.App, "+") {
+		l := a.laneOf(c, app)
+		if work := l.work.at(now); work > t.work {
+			return "has used up its work (" + WorkParam + ")", work - t.work
+		}
+		unapplied := ahead(l)
+		if b := a.mu.backlogs[app]; b != nil && now.Sub(b.moved) < hangsAfter {
+			unapplied += l.unapplied
+		}
+		if unapplied >= c.window(t) {
+			return "has too many entries that are not applied yet", time.Second
+		}
+	}
+	return "", 0
+}
+
+// A block has the charges of the records that a check has let pass so far.
+type block struct {
+	accounts  *Accounts
+	seg       consensus.Segment
+	tolerance tolerance
+	now       time.Time
+	bytes     map[*account]time.Duration
+	records   map[*lane]int
+}
+
+func (a *Accounts) newBlock(seg consensus.Segment, t tolerance) *block {
+	return &block{a, seg, t, time.Now(), make(map[*account]time.Duration), make(map[*lane]int)}
+}
+
+// add adds a record to the block, or returns its account and why it must wait.
+func (b *block) add(r *consensus.Record) (c *account, cause string) {
+	a := b.accounts
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !b.seg.Spec.Budgeted() || !a.enter(&b.seg) {
+		return nil, ""
+	}
+	if c = a.accountOf(r); c == nil {
+		return nil, ""
+	}
+	if cause, _ = a.excess(c, r, b.tolerance, b.now, c.bytes.at(b.now)+b.bytes[c], func(l *lane) int { return b.records[l] }); cause != "" {
+		return c, cause
+	}
+	if a.mu.scarce && c.control == "" && !a.opts.Urgent(*r) {
+		return c, "adds data, and this node's disk is almost full"
+	}
+	b.bytes[c] += a.priceOf(c, r)
+	for app := range strings.SplitSeq(r.App, "+") {
+		b.records[a.laneOf(c, app)]++
+	}
+	return c, ""
+}
+
+// Proposal begins a block of this node. admit adds a record with a verified signature to it, or returns false
+// if the record must wait for a later block.
+func (a *Accounts) Proposal(seg consensus.Segment) (admit func(consensus.Record) bool) {
+	b := a.newBlock(seg, ofProposer)
+	return func(r consensus.Record) bool {
+		_, cause := b.add(&r)
+		return cause == ""
+	}
+}
+
+// Judge returns a consensus.ErrRefused with the author's name if the valid records of a proposed block exceed a
+// budget. The verdict may change with time and differ between nodes.
+func (a *Accounts) Judge(seg consensus.Segment, records []consensus.Record) error {
+	b := a.newBlock(seg, ofVoter)
+	for i := range records {
+		if c, cause := b.add(&records[i]); cause != "" {
+			author := c.member
+			if c.observer != "" {
+				author = c.observer + " at " + author
+			}
+			return fmt.Errorf("%w: a record of %s: %s %s", consensus.ErrRefused, records[i].App, author, cause)
+		}
+	}
+	return nil
+}
+
+// Acquire waits until the members will take a record that this node appends, or until the segment has ended.
+// The records of one author and application pass in the order of the calls. The caller calls release when
+// the record is ordered or given up. Errors: ctx's, and consensus.ErrClosed once closing is closed.
+func (a *Accounts) Acquire(ctx context.Context, closing <-chan struct{}, seg consensus.Segment, r consensus.Record) (release func(), err error) {
+	turn := a.turnOf(&seg, &r)
+	if turn == nil {
+		return func() {}, nil
+	}
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	for {
+		release, pause, changed := a.try(&seg, &r)
+		if release != nil {
+			return release, nil
+		}
+		select {
+		case <-changed:
+		case <-time.After(pause):
+		case <-closing:
+			return nil, consensus.ErrClosed
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// turnOf returns the lane.turn of a record, or nil if the record need not wait.
+func (a *Accounts) turnOf(seg *consensus.Segment, r *consensus.Record) chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if seg.Spec.Budgeted() && a.enter(seg) {
+		if c := a.accountOf(r); c != nil {
+			return a.firstLane(c, r).turn
+		}
+	}
+	return nil
+}
+
+// try lets a record of Acquire pass, or says when to try again.
+func (a *Accounts) try(seg *consensus.Segment, r *consensus.Record) (release func(), pause time.Duration, changed <-chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.enter(seg) || a.mu.sealed {
+		return func() {}, 0, nil
+	}
+	c, t, now := a.accountOf(r), ofAuthor, time.Now()
+	if len(r.Payload) >= consensus.SmallRecordBytes {
+		t = ofLarge
+	}
+	if cause, pause := a.excess(c, r, t, now, max(c.bytes.at(now), c.sent.at(now)), func(l *lane) int { return l.inFlight }); cause != "" {
+		if a.mu.changed == nil {
+			a.mu.changed = make(chan struct{})
+		}
+		return nil, pause, a.mu.changed
+	}
+	c.sent.charge(now, a.priceOf(c, r))
+	count := func(n int) {
+		for app := range strings.SplitSeq(r.App, "+") {
+			a.laneOf(c, app).inFlight += n
+		}
+	}
+	count(1)
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		count(-1)
+		a.wake()
+	}, 0, nil
+}
