@@ -4,6 +4,7 @@
 // have the rest:
 //
 //	store     one node's copy of the log on disk, and the Replica through which an engine writes it
+//	usage     the bytes and the work of each author, and their bounds where members may lie
 //	engine    the contract of a consensus engine: all that an engine implements and is given
 //	virtual   the running log, which joins the segments and switches between their engines
 //
@@ -46,7 +47,7 @@
 //   - Applications append records. An entry is a record that the log has ordered.
 //   - A record's key is a hash of the whole record. W, the dedup window, is the number of newest
 //     entries whose keys the log remembers.
-//   - A record's author is the member that answers for it. Many records have none.
+//   - A record's author is the member that answers for it.
 //   - A segment is a loglet at its place in the segment list. Its number is the epoch. Its base is
 //     the LSN of its first entry.
 //   - Trimming drops a prefix of the log on this node. Dropping payloads keeps the entries, with
@@ -168,9 +169,9 @@
 //
 // # Authors
 //
-// Transactions carry the signatures of their senders. The operations of other applications carry
-// none, so their records name the member that answers for them, the author. The author signs the
-// whole record with its node key. virtual.Log.Sign prepares such a record:
+// A record names the member that answers for it, the author, and that pays for it from its budget
+// (package usage). The author signs the whole record with its node key. In a Budgeted segment, an
+// application's record without an author is void. virtual.Log.Sign prepares a record:
 //
 //	on a member       the member signs it
 //	on another node   the record is forwarded: it has the node's key as its origin. A member accepts

@@ -62,6 +62,9 @@
 // asks the others. If no node has the payload, it takes the entry without it, unless this node
 // needs the payload (Options.Needs). A slow node has Options.PayloadTimeout to answer.
 //
+// Honest nodes drop a needed payload only if it has changed nothing. The follower believes that once
+// more members have sent the entry without it than may lie.
+//
 // # What a switch does
 //
 // A recovered segment ends where the recovery says (store.Replica.Limit). Entries from there on

@@ -154,7 +154,7 @@ func (l *loglet) take(ctx context.Context, from consensus.Member, entries []cons
 	if at.Sealed { // a recovery has ended the segment at this node's tail
 		return errSealed
 	}
-	entries, dropped := l.whole(entries)
+	entries, dropped := l.whole(ctx, entries)
 	if len(entries) == 0 {
 		return dropped
 	}
@@ -179,10 +179,10 @@ func (l *loglet) take(ctx context.Context, from consensus.Member, entries []cons
 }
 
 // whole returns the groups before the first entry whose payload another node may still have.
-func (l *loglet) whole(entries []consensus.Entry) ([]consensus.Entry, error) {
+func (l *loglet) whole(ctx context.Context, entries []consensus.Entry) ([]consensus.Entry, error) {
+	ineffective := l.ineffective(ctx, entries)
 	for i, e := range entries {
-		needed := func(app string) bool { return consensus.Names(e.Record.App, app) }
-		if e.Record.Dropped != nil && (e.LSN >= l.dropped || slices.ContainsFunc(l.opts.Needs, needed)) {
+		if e.Record.Dropped != nil && e.LSN >= l.dropped || l.needs(e) && !ineffective[e.Digest] {
 			return consensus.WholeGroups(entries[:i]), fmt.Errorf("lsn %d of application %s: %w", e.LSN, e.Record.App, errDropped)
 		}
 	}

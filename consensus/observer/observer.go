@@ -48,7 +48,7 @@ type Options struct {
 	Prove func(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error)
 
 	// Needs names applications whose payloads this node cannot do without. It takes none of their
-	// entries without the payload.
+	// entries without the payload, unless enough members confirm that it has changed nothing.
 	Needs []string
 
 	// CheckInterval is how often the watch asks the other nodes for their tails. After this time,

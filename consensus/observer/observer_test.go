@@ -362,6 +362,37 @@ func TestDroppedPayloads(t *testing.T) {
 	require.Equal(t, consensus.LSN(1), w.store.Next())
 }
 
+// TestIneffectivePayloads: one member's word is not enough to do without a needed payload, but two members' is.
+func TestIneffectivePayloads(t *testing.T) {
+	w := newWorld(t, 4)
+	for i, name := range []string{"a", "b", "c", "d"} {
+		w.spec.Members[i].Name = name
+		w.spec.Organisations = append(w.spec.Organisations, consensus.Organisation{Name: name, Nodes: []string{name}})
+		w.nodes[uint64(i+1)].Serve(nil)
+	}
+	w.spec.Faults = consensus.ByzantineFaults
+	w.log = w.open(nil, oneDisk)
+	r := record(1)
+	r.NotAfter = 0
+	_, err := w.log.Append(w.ctx, w.log.Segments()[0].Accept(key(1), w.log.Stamp(r)))
+	require.NoError(t, err)
+	w.nodes[1].Serve(without{w.log})
+	w.openStore()
+	opts := w.options()
+	opts.Needs = []string{"test"}
+	w.seen, err = observer.Open(w.store, w.store.Segments()[0], opts)
+	require.NoError(t, err)
+	defer w.seen.Close()
+	var asked atomic.Int64
+	w.nodes[1].Serve(forger{without{w.log}, func(entries []consensus.Entry) []consensus.Entry { asked.Add(1); return entries }})
+	testenv.Eventually(t, "several rounds", func() bool { return asked.Load() > 6 || w.store.Next() > 1 })
+	require.Equal(t, consensus.LSN(1), w.store.Next())
+	w.nodes[2].Serve(without{w.log})
+	entries, err := w.store.Follow(w.ctx, 1, 1)
+	require.NoError(t, err)
+	require.NotNil(t, entries[0].Record.Dropped)
+}
+
 // slow is a log that delays the first entries.
 type slow struct {
 	peer.Log

@@ -26,6 +26,8 @@
 //	               kept for the last W entries and for all that are not trimmed
 //	't'            lsn 8 | digest 32: the trim point; absent if nothing was trimmed
 //	'p' name       lsn 8: up to here the payloads of this application were dropped
+//	'm' lsn        Record.App: the entry has changed nothing in its essential application
+//	'o' lsn        replaces 'm' when the payload is dropped; the value does not matter
 //	'w' lsn        bytes 8 | name: the size of this application's payloads since its last such key
 //	'r'            signed recovery that ends the last segment at an LSN which this node has not
 //	               reached yet; absent if there is none

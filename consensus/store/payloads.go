@@ -184,9 +184,24 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 	if from > upTo {
 		return true, nil
 	}
-	// The payload of an atomic entry goes when the last of its applications lets it go.
-	positions, failed := make(map[string]consensus.LSN), error(nil)
-	allowed := func(apps string) consensus.LSN {
+	allowed, failed := s.droppable(app, upTo)
+	entries, last, err := s.readDropped(from, upTo, allowed)
+	if err = cmp.Or(err, *failed); err != nil {
+		return false, err
+	}
+	return last == upTo, s.drop(entries, last, func(b *pebble.Batch) error {
+		w := &wire.Writer{}
+		w.Uint64(uint64(last))
+		return errors.Join(b.Set(dropKey(app), w.Buf, nil), s.weights.remove(b, func(apps string) consensus.LSN { return min(allowed(apps), last) }))
+	})
+}
+
+// droppable returns the last LSN at which a payload of each Record.App may go, if app lets its own go up to
+// upTo. The payload of an atomic entry goes when the last of its applications lets it go. failed has the
+// first error of allowed.
+func (s *Store) droppable(app string, upTo consensus.LSN) (allowed func(apps string) consensus.LSN, failed *error) {
+	positions, failed := make(map[string]consensus.LSN), new(error)
+	return func(apps string) consensus.LSN {
 		if !consensus.Names(apps, app) {
 			return 0
 		}
@@ -195,24 +210,25 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 			least = upTo
 			for _, other := range consensus.AppsOf(apps) {
 				if position, err := s.dropped(other); other != app {
-					least, failed = min(least, position), cmp.Or(failed, err)
+					least, *failed = min(least, position), cmp.Or(*failed, err)
 				}
 			}
 			positions[apps] = least
 		}
 		return least
-	}
-	entries, last, err := s.readDropped(from, upTo, allowed)
-	err = cmp.Or(err, failed)
-	if err != nil {
-		return false, err
-	}
+	}, failed
+}
+
+// drop stores entries from readDropped, up to last, in one batch with what note writes. The caller holds trim.
+func (s *Store) drop(entries []consensus.Entry, last consensus.LSN, note func(*pebble.Batch) error) error {
 	fileOf := make(map[consensus.LSN]fileNumber)
-	if err := s.ownedFiles(from, last+1, func(lsn consensus.LSN, n fileNumber) error { fileOf[lsn] = n; return nil }); err != nil {
-		return false, err
+	if len(entries) > 0 {
+		if err := s.ownedFiles(entries[0].LSN, last+1, func(lsn consensus.LSN, n fileNumber) error { fileOf[lsn] = n; return nil }); err != nil {
+			return err
+		}
 	}
 	var files []fileNumber
-	err = s.write(false, func(b *pebble.Batch) error {
+	err := s.write(false, func(b *pebble.Batch) error {
 		for _, e := range entries {
 			kind := byte(keyPayload)
 			if n, ok := fileOf[e.LSN]; ok {
@@ -223,12 +239,10 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 				return err
 			}
 		}
-		w := &wire.Writer{}
-		w.Uint64(uint64(last))
-		return errors.Join(b.Set(dropKey(app), w.Buf, nil), s.weights.remove(b, func(apps string) consensus.LSN { return min(allowed(apps), last) }))
+		return note(b)
 	})
 	if err != nil {
-		return false, err
+		return err
 	}
 	s.publish(func() {
 		s.mu.recent.replace(entries)
@@ -239,7 +253,7 @@ func (s *Store) dropSome(app string, upTo consensus.LSN) (done bool, err error) 
 		first := uint64(entries[0].LSN)
 		s.unpurged.Store(min(cmp.Or(s.unpurged.Load(), first), first))
 	}
-	return last == upTo, s.disown(files)
+	return s.disown(files)
 }
 
 // Dropped returns the LSN up to which DropPayloads has dropped the payloads of an application.

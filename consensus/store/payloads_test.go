@@ -217,3 +217,48 @@ func TestPurge(t *testing.T) {
 	require.Eventually(t, func() bool { return !slices.Contains(stored(), "ledger") }, time.Minute, 10*time.Millisecond)
 	require.Contains(t, stored(), list[0].Record.App)
 }
+
+// TestDropIneffective: only marked payloads go, and that of an atomic entry only after its other application
+// has let it go. The marks survive a restart, and let a repair do without the payloads.
+func TestDropIneffective(t *testing.T) {
+	fs, list := vfs.NewMem(), items(1, 7)
+	opts := storeOptions(fs)
+	opts.Genesis.Apps, opts.Genesis.Rules = nil, nil // all, also atomic
+	s, err := Open(t.Context(), opts)
+	require.NoError(t, err)
+	for i, size := range []int{minMarkedBytes, apartBytes, FilePayloadBytes, apartBytes, apartBytes, minMarkedBytes - 1, apartBytes} {
+		list[i].Record.App, list[i].Record.Payload = "ledger", payload(uint64(i), size)
+	}
+	list[3].Record.App = "app+ledger"
+	for _, v := range apply(t, replicaOf(t, s), list) {
+		if v.LSN != 5 {
+			require.NoError(t, s.MarkIneffective(v.Entry))
+		}
+	}
+	dropped := func() (all []consensus.LSN) {
+		s = reopened(t, s, fs)
+		_, err := s.DropIneffective(t.Context(), "ledger", 6)
+		require.NoError(t, err)
+		s = reopened(t, s, fs)
+		entries, err := s.Read(t.Context(), 1, 8)
+		require.NoError(t, err)
+		for _, e := range entries {
+			if e.Record.Dropped != nil {
+				all = append(all, e.LSN)
+				_, err := s.storedValues(e, false)
+				require.NoError(t, err)
+			}
+		}
+		return all
+	}
+	require.Equal(t, []consensus.LSN{1, 2, 3}, dropped())
+	require.EqualValues(t, 3, s.Shed())
+	files, err := fs.List(s.payloadPath())
+	require.NoError(t, err)
+	require.Empty(t, files)
+	require.NoError(t, s.DropPayloads(t.Context(), "app", 7))
+	require.Equal(t, []consensus.LSN{1, 2, 3, 4}, dropped())
+	replayable, err := s.Dropped("ledger")
+	require.NoError(t, err)
+	require.Zero(t, replayable)
+}

@@ -370,7 +370,7 @@ func (s *Store) Trim(upTo consensus.LSN) error {
 		if w := consensus.LSN(s.opts.Window); next-1 > w {
 			keys = b.DeleteRange(key(keyRecord, consensus.LSN(0)), key(keyRecord, min(upTo, next-1-w)+1), nil)
 		}
-		return errors.Join(keys, s.dropAreas(b, upTo), s.weights.remove(b, func(string) consensus.LSN { return upTo }),
+		return errors.Join(keys, s.dropAreas(b, upTo), deleteMarks(b, 0, upTo+1), s.weights.remove(b, func(string) consensus.LSN { return upTo }),
 			b.DeleteRange(key(keyEntry, consensus.LSN(0)), key(keyEntry, upTo+1), nil),
 			b.DeleteRange(key(keyPayload, consensus.LSN(0)), key(keyPayload, upTo+1), nil),
 			b.DeleteRange(key(keyFile, consensus.LSN(0)), key(keyFile, upTo+1), nil),

@@ -302,7 +302,7 @@ func (s *Store) cutBack(r consensus.SignedRecovery, c cutback) error {
 		}
 		if c.Cut < c.Held {
 			errs = append(errs, b.DeleteRange(key(keyEntry, c.Cut), keyEnd(keyEntry), nil), b.DeleteRange(key(keyPayload, c.Cut), keyEnd(keyPayload), nil),
-				b.DeleteRange(key(keyFile, c.Cut), keyEnd(keyFile), nil),
+				b.DeleteRange(key(keyFile, c.Cut), keyEnd(keyFile), nil), deleteMarks(b, c.Cut, c.Held),
 				b.DeleteRange(key(keyRecord, c.Cut), keyEnd(keyRecord), nil))
 			for app, upTo := range drops {
 				errs = append(errs, b.Set(dropKey(app), binary.BigEndian.AppendUint64(nil, uint64(upTo)), nil))

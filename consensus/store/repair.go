@@ -169,6 +169,9 @@ func (s *Store) storedValues(e consensus.Entry, withApart bool) (map[byte][]byte
 			return nil, err
 		}
 	}
+	if _, err := s.get(key(keyEmptied, e.LSN)); err == nil {
+		dropped = true
+	}
 	number, err := s.get(key(keyFile, e.LSN))
 	if err != nil && !errors.Is(err, pebble.ErrNotFound) {
 		return nil, err

@@ -291,6 +291,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		to.Sealed, to.Started, to.Recovery = false, false, max(to.Recovery, next.Recovery)
 		s.apply.seq = newSequencer(*next, to)
 	}
+	s.opts.Usage.Ordered(r.seg, entries)
 	s.publish(func() {
 		s.mu.positions[r.index] = m
 		if next != nil {

@@ -73,6 +73,7 @@ type sequencerState struct {
 //	NotAfter is not 0, and next > NotAfter        void       ErrExpired
 //	  or the stamp is older than a recovery       void       ErrExpired
 //	NotAfter > next + W                           void       ErrInvalid
+//	no author, in a Budgeted segment              void       ErrInvalid; ErrExpired for an older stamp
 //	its author signed it for an earlier segment   void       ErrExpired
 //	its author is not a member of the segment     void       ErrInvalid
 //	  or has not signed it                        void       ErrInvalid

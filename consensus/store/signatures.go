@@ -105,7 +105,7 @@ func stampedBefore(s consensus.Segment, r consensus.Record, w int) bool {
 }
 
 // validAuthor returns an error if r names an author that does not answer for it in this segment. w
-// is the dedup window. A record without an author is valid, because many applications need none.
+// is the dedup window. A record without an author is valid unless the segment is Budgeted.
 // Signatures in valid are not verified again.
 //
 // A record that its author wrote is good only in the segment in which it was stamped. Otherwise its
@@ -115,6 +115,10 @@ func validAuthor(s consensus.Segment, r consensus.Record, w int, valid *signatur
 	switch {
 	case r.Author == 0 && r.Forwarded():
 		return fmt.Errorf("%w: no member has signed the forwarded record", consensus.ErrInvalid)
+	case r.Author == 0 && s.Spec.Budgeted() && r.NotAfter != 0 && stampedBefore(s, r, w):
+		return fmt.Errorf("%w: from epoch %d on, a record needs an author", consensus.ErrExpired, s.Epoch)
+	case r.Author == 0 && s.Spec.Budgeted():
+		return fmt.Errorf("%w: the record has no author", consensus.ErrInvalid)
 	case r.Author == 0:
 		return nil
 	}

@@ -32,6 +32,10 @@ type weights struct {
 // loadSpace reads the weights, and how far payloads were dropped.
 func (s *Store) loadSpace() error {
 	s.weights.of = make(map[string][]weight)
+	emptied, err := s.lastEmptied()
+	if s.mu.shed = max(s.mu.shed, emptied); err != nil {
+		return err
+	}
 	positions, err := s.pairs([]byte{keyDropped}, keyEnd(keyDropped))
 	for _, p := range positions {
 		s.mu.shed = max(s.mu.shed, consensus.LSN((&wire.Reader{Rest: p.value}).Uint64()))
@@ -91,7 +95,7 @@ func (s *Store) PayloadBytes(app string, after consensus.LSN) (sum int64) {
 	return sum
 }
 
-// Shed returns the highest LSN up to which DropPayloads has dropped the payloads of any application.
+// Shed returns the highest LSN up to which this node has dropped payloads of any application.
 // Engines remove their own copies of the entries up to there.
 func (s *Store) Shed() consensus.LSN {
 	s.mu.RLock()

@@ -24,6 +24,7 @@ import (
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/internal/wire"
 	"ledgerd/consensus/redundant"
+	"ledgerd/consensus/usage"
 )
 
 // DefaultWindow is the dedup window of a network whose genesis names none.
@@ -56,8 +57,9 @@ type Options struct {
 	// MaxWrite bounds the time of a write with its fsync. A slower disk counts as failed. 0: 20 s.
 	MaxWrite time.Duration
 
-	Logger *slog.Logger // nil: discards
-	Damage *Damage      // gets the damage that the store finds; nil: nobody asks
+	Logger *slog.Logger    // nil: discards
+	Damage *Damage         // gets the damage that the store finds; nil: nobody asks
+	Usage  *usage.Accounts // gets all new entries; nil: new accounts
 
 	// OnFatal is called when a write or an fsync has failed or took longer than MaxWrite. A retry
 	// could succeed without storing the data, because the kernel has already marked the page clean.
@@ -84,6 +86,9 @@ func (o *Options) ensureDefaults() {
 	o.MaxWrite = cmp.Or(o.MaxWrite, 20*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Damage = cmp.Or(o.Damage, new(Damage))
+	if o.Usage == nil {
+		o.Usage = usage.New(usage.Options{})
+	}
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) { os.Exit(fatalExit) }
 	}
@@ -148,6 +153,7 @@ type Store struct {
 	files    payloadFiles
 	weights  weights
 	unpurged atomic.Uint64 // the first LSN whose payload was dropped since Purge, or 0; lowered under trim
+	marked   atomic.Int64  // see MarkedBytes
 	removals atomic.Uint64 // counts the writes that remove entries or payloads; raised under trim
 
 	signatures signatureCache
@@ -384,6 +390,8 @@ const (
 	keyPayload = 'j' // lsn -> payload, if the entry is without
 	keySeen    = 'k' // member -> name of its disk in the first segment
 	keyFile    = 'l' // lsn -> number of the payload's file, instead of keyPayload
+	keyMarked  = 'm' // lsn -> Record.App of an ineffective entry that still has its payload
+	keyEmptied = 'o' // lsn of an ineffective entry without its payload
 	keyDropped = 'p' // application -> lsn
 	keyParity  = 'q' // number of a file with a hold -> its parity
 	keyPending = 'r' // -> SignedRecovery

@@ -17,7 +17,9 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/store"
+	"ledgerd/consensus/usage"
 	"ledgerd/consensus/wait"
 )
 
@@ -75,6 +77,7 @@ type Options struct {
 	// Urgency is asked about each record that the reserve would refuse. The record may come from any
 	// node. nil: all records are ordinary.
 	Urgency func(consensus.Record) consensus.Urgency
+	Control []string // see usage.Options
 
 	Checkpoint consensus.Checkpoint // see store.Options
 	Segments   []consensus.Segment  // see store.Options
@@ -177,9 +180,14 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 		v.self = opts.Self.Public().(ed25519.PublicKey)
 	}
 	v.reports = newReports(v)
+	accounts := usage.New(usage.Options{Control: opts.Control, Scarce: v.scarce, Urgent: v.urgent})
+	set := metric.NewSet(opts.Registerer, "author")
+	if metric.Add(set, accounts); set.Err() != nil {
+		return nil, fmt.Errorf("open log: %w", set.Err())
+	}
 	v.store, err = store.Open(ctx, store.Options{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
-		Checkpoint: opts.Checkpoint, Segments: opts.Segments, Damage: opts.Damage,
+		Checkpoint: opts.Checkpoint, Segments: opts.Segments, Damage: opts.Damage, Usage: accounts,
 		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
 		OnTail:   func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
 		OnReport: v.reports.ordered,
@@ -285,7 +293,7 @@ func (v *Log) Append(ctx context.Context, r consensus.Record) (consensus.LSN, er
 // up.
 func (v *Log) Stamp(r consensus.Record) consensus.Record { return v.store.Stamp(r) }
 
-// Sign is Stamp for applications whose operations carry no signatures of their own. If this node is
+// Sign is Stamp for a record with an author, as a Budgeted segment demands it. If this node is
 // a member of the last segment, it also signs r as its author. Otherwise r is marked as forwarded,
 // and the member that accepts it from this node signs it. In a segment without
 // authors (Spec.HasAuthors), r has none. Sign returns a stamped record unchanged. The log keeps
@@ -429,6 +437,22 @@ func (v *Log) DropPayloads(ctx context.Context, app string, upTo consensus.LSN) 
 	}
 	return v.store.DropPayloads(ctx, app, upTo)
 }
+
+// MarkIneffective notes that an entry has changed nothing in its essential application, which would reach the
+// same state without the payload.
+func (v *Log) MarkIneffective(e consensus.Entry) error { return v.store.MarkIneffective(e) }
+
+// DropIneffective is DropPayloads for the marked entries of an essential application, and returns their
+// number. An atomic entry keeps its payload until its other applications have dropped theirs.
+func (v *Log) DropIneffective(ctx context.Context, app string, upTo consensus.LSN) (int, error) {
+	return v.store.DropIneffective(ctx, app, upTo)
+}
+
+// MarkedBytes is store.Store.MarkedBytes.
+func (v *Log) MarkedBytes() int64 { return v.store.MarkedBytes() }
+
+// Usage returns this node's accounts of the authors.
+func (v *Log) Usage() *usage.Accounts { return v.store.Options().Usage }
 
 // PayloadBytes returns the size of an application's payloads that this node holds after an LSN. It
 // may be off by 1 MiB.

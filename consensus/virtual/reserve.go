@@ -30,7 +30,8 @@ import (
 //	1 reserve          all applications
 //
 // The node still serves reads, orders the records that other nodes accept, and accepts the log's own
-// records, such as a Seal that brings in members with larger disks.
+// records, such as a Seal that brings in members with larger disks. A lying node accepts anything, so
+// below half of the reserve, a member of a Budgeted segment no longer votes for records that add data.
 //
 // In each stage, the node also accepts urgent records (consensus.Urgency), such as deletions. They need
 // space too, so each application pays for them from a token bucket of its own. A flood of deletions thus
@@ -188,6 +189,17 @@ func (v *Log) watchReserve(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// scarce implements usage.Options.Scarce. Honest nodes stop at the whole reserve, so the records that they
+// have accepted before are still ordered.
+func (v *Log) scarce() bool {
+	r := v.reserve.refused.Load()
+	return r.all != nil && r.free < v.reserve.min/2
+}
+
+func (v *Log) urgent(r consensus.Record) bool {
+	return v.opts.Urgency != nil && v.opts.Urgency(r) == consensus.Cure
 }
 
 // Space returns an ErrNoSpace while the disk is too full for the records of all applications,

@@ -12,6 +12,7 @@
 //
 //  1. The log is trimmed only below the oldest kept snapshot, and only where no application needs the
 //     entries after a power failure. The same holds for the dropped payloads of each application.
+//     An essential application loses only payloads that have changed nothing, and needs no snapshot.
 //  2. Neither runs ahead of the node's backup, nor of what the engine needs for other members.
 //  3. The applications never read through the Archive, so they never wait for the backup.
 //

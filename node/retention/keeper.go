@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -61,7 +62,8 @@ type Keeper struct {
 	archive   *Archive
 	apps      Apps
 	snapshots *snapshot.Manager
-	failing   sync.Map // by name, the chores whose last run has failed
+	drops     atomic.Int64 // how often boundPayloads has dropped some
+	failing   sync.Map     // by name, the chores whose last run has failed
 }
 
 // New returns the keeper of an archive, which must have no other. Nothing happens until Run.
@@ -93,7 +95,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	start("snapshot", func(ctx context.Context) error { return errors.Join(k.makeDue(ctx), k.trim(ctx)) })
 	start("reclaim", k.log.Reclaim)
 	for _, kind := range k.opts.Catalog.Apps {
-		if !kind.Essential && kind.Name != consensus.AppAtomic {
+		if kind.Essential {
+			start("payloads of "+kind.Name, k.boundIneffective(kind.Name))
+		} else if kind.Name != consensus.AppAtomic {
 			start("payloads of "+kind.Name, func(ctx context.Context) error { return k.boundPayloads(ctx, kind.Name) })
 		}
 	}

@@ -50,6 +50,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		if err := k.log.DropPayloads(ctx, name, point); err != nil {
 			return err
 		}
+		k.drops.Add(1)
 		k.opts.Logger.Info("payloads dropped", "part", "log", "app", name, "from", p.gone+1, "to", point)
 	}
 	if !p.snapshotDue() {
@@ -63,6 +64,41 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	}
 	_, err = k.snapshots.Make(ctx, name)
 	return err
+}
+
+// boundIneffective returns the chore that drops the payloads of an essential application that have changed
+// nothing. Each drop costs a compaction. So one is due after half of apps.retain_bytes or of
+// apps.retain_time, and after another application's drop, which may have freed refused atomic commits.
+func (k *Keeper) boundIneffective(name string) func(context.Context) error {
+	var marked, drops int64
+	var target consensus.LSN // a drop is due up to here
+	last := k.opts.Now()
+	return func(ctx context.Context) error {
+		running, limits := k.apps.Running(), k.opts.Config.Now().Apps
+		r, runs := running[name]
+		if !runs || r.Applier.Problem() != nil || !k.apps.Checked() {
+			return nil
+		}
+		markedNow, dropsNow := k.log.MarkedBytes(), k.drops.Load()
+		large := limits.RetainBytes > 0 && markedNow-marked > limits.RetainBytes/2
+		old := limits.RetainTime > 0 && k.opts.Now().Sub(last) > limits.RetainTime/2
+		if target == 0 && (large || old || dropsNow > drops) {
+			marked, drops, last, target = markedNow, dropsNow, k.opts.Now(), r.Applier.Applied()
+		}
+		// Without its payload the application cannot vote on an atomic entry again, so the log must have the votes.
+		decisions, decides := running[consensus.AppAtomic]
+		if target == 0 || k.spare(target) < target || decides && decisions.Applier.Durable() < target {
+			return nil
+		}
+		count, err := k.log.DropIneffective(ctx, name, target)
+		if count > 0 {
+			k.opts.Logger.Info("payloads without effect dropped", "part", "log", "app", name, "entries", count, "to", target)
+		}
+		if err == nil {
+			target = 0
+		}
+		return err
+	}
 }
 
 // timeOf returns the time of an applied entry, or of the first entry that is not trimmed. If the entry
