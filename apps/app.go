@@ -123,6 +123,19 @@ type Batch struct {
 	// Recovery is RecoveryAt the batch. When it grows, clients may have seen a history that the log has
 	// abandoned (see RecoveryGap). A Timed application gets a tick right after each recovery.
 	Recovery uint64
+	// Costs has an element for each entry, which an Unbatched application fills in, because its commands
+	// have no Meter. It is nil if nobody asks.
+	Costs []Cost
+}
+
+// A Cost is what an entry has caused in an Unbatched application. It is equal on all replicas.
+type Cost struct {
+	// Work estimates the time of one processor core. The entry's author pays for it (package usage).
+	Work time.Duration
+	// Ineffective means that the batch would have had the same effect if the entry had no payload, whichever
+	// other such entries lack theirs. A node may then drop the payload, although the application is
+	// Essential, and a replay gives Apply the entry without it.
+	Ineffective bool
 }
 
 // LSN returns the LSN of the last entry.

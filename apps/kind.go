@@ -78,7 +78,8 @@ type Kind struct {
 	DefaultPolicy string
 
 	// Essential means that a node cannot serve without the application, and ends if it stops. The
-	// application must be in the genesis and cannot be removed. The log keeps its payloads.
+	// application must be in the genesis and cannot be removed. The log keeps its payloads,
+	// unless they have changed nothing (Cost.Ineffective).
 	Essential bool
 
 	// Local gives the application an Env.LocalDir.

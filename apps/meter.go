@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 )
 
 // The budgets are a part of every application's rules: a change needs a higher Kind.Rules for all.
@@ -105,6 +106,11 @@ func (m *Meter) Used() int {
 		return 0
 	}
 	return m.used
+}
+
+// Work returns Used as a time. The author of the command pays for it (package usage).
+func (m *Meter) Work() time.Duration {
+	return time.Duration(max(m.Used(), StepBytes)) * time.Microsecond / (2 * StepBytes)
 }
 
 // Begun returns how many commands of the Meter's batch have reached their first Charge. Unlike the

@@ -76,6 +76,11 @@ type preparation struct {
 	awaited   bool             // this node has appended the batch
 	begun     time.Time        // when the entry reached the ledger
 	stretch   *stretch
+
+	// After the execution:
+	included           int    // number of txs in a block
+	usedGas, wastedGas uint64 // by all txs
+	draft              *Draft // nil if the entry's parts were refused unseen
 }
 
 // appendedHere reports whether this node has appended p.txs[i].
@@ -159,7 +164,11 @@ func (l *Ledger) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	if l.dev != nil {
 		return l.dev.Apply(ctx, g)
 	}
-	return l.applyGroup(g, l.execute)
+	results, err := l.applyGroup(g, l.execute)
+	if err == nil {
+		g.setCosts()
+	}
+	return results, err
 }
 
 // applyGroup divides a group into blocks, applies each one with execute, and returns a result for
@@ -225,12 +234,14 @@ func (l *Ledger) newDraft(entries []consensus.Entry, prepared []*preparation) *D
 	d.done.lsn, d.done.published = d.Entry().LSN, make(chan struct{})
 	for i, p := range prepared {
 		d.results[i] = &batchResult{Err: p.err, Published: d.done.published}
-		d.answers[i] = d.results[i]
+		d.answers[i], p.draft = d.results[i], d
 		d.done.skipped = append(d.done.skipped, p.skipped...)
-		if p.err != nil {
+		if p.err != nil && entries[i].Record.Dropped == nil {
 			// A record that is not a batch is void on every replica, but it still counts as
 			// applied.
-			l.opts.Logger.Warn("record is not a batch", "lsn", uint64(entries[i].LSN), "err", p.err)
+			l.warnVoid.Do(func() {
+				l.opts.Logger.Warn("record is not a batch", "lsn", uint64(entries[i].LSN), "member", entries[i].Record.Author, "err", p.err)
+			})
 		}
 	}
 	return d

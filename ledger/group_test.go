@@ -2,15 +2,20 @@ package ledger_test
 
 import (
 	"math/big"
+	"math/rand/v2"
+	"slices"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/genesis"
 )
 
 // groupLog is a log of groups, each of batches whose transactions have these gas limits.
@@ -136,4 +141,54 @@ func TestSkippedOfGroup(t *testing.T) {
 	}
 	require.Error(t, results[1].Err)
 	require.Len(t, l.BlockByNumber(1).Transactions(), 3)
+}
+
+// TestIneffectiveEntries: a replay makes the same blocks without any of the payloads that the ledger calls
+// ineffective. The groups mix transfers, skipped transactions that fill a block, heartbeats and noise.
+func TestIneffectiveEntries(t *testing.T) {
+	for period := range uint64(2) {
+		s := newScript(t, func(g *genesis.Genesis) { g.Ledger.BlockPeriod, g.Ledger.Heartbeat = period, 1 })
+		rng, to, nonce := rand.New(rand.NewPCG(period, 0)), address(0), uint64(0)
+		transfer := func(nonce, gas uint64) []byte {
+			return sign(1, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonce, Gas: gas, GasFeeCap: big.NewInt(1), GasTipCap: big.NewInt(1), To: &to})
+		}
+		futile := [][]byte{[]byte("noise"), batch.Encode(nil), batch.Encode([][]byte{[]byte("junk")}), batch.Encode([][]byte{transfer(1e6, 21_000)}), batch.Encode([][]byte{transfer(1e6, 1e9)})}
+		for range 150 {
+			payloads := make([][]byte, 1+rng.IntN(4))
+			for i := range payloads {
+				if payloads[i] = futile[rng.IntN(len(futile))]; rng.IntN(5) == 0 {
+					payloads[i], nonce = batch.Encode([][]byte{transfer(nonce, 21_000)}), nonce+1
+				}
+			}
+			s.add(rng.Uint64N(1200), ledger.App, payloads...)
+		}
+		run := func(log []consensus.Entry) (blocks []common.Hash, costs []apps.Cost) {
+			l, first := s.fresh(), 0
+			for i, e := range log {
+				if !e.More {
+					b := apptest.Unbatched(log[first : i+1]...)
+					b.Costs, first = make([]apps.Cost, len(b.Entries)), i+1
+					_, err := l.Apply(t.Context(), b)
+					require.NoError(t, err)
+					costs = append(costs, b.Costs...)
+				}
+			}
+			require.NoError(t, l.Drain(t.Context()))
+			_, err := l.Verify(t.Context(), ledger.VerifyQuery{To: l.CurrentHeader().Number.Uint64(), Log: entries{list: log}})
+			require.NoError(t, err)
+			return headers(l), costs
+		}
+		want, costs := run(s.entries)
+		for _, share := range []float64{1, 0.5} {
+			log, dropped := slices.Clone(s.entries), 0
+			for i, cost := range costs {
+				if cost.Ineffective && rng.Float64() < share {
+					log[i].Record, dropped = log[i].Record.Bare(), dropped+1
+				}
+			}
+			require.Greater(t, float64(dropped), share*float64(len(log))/2)
+			got, _ := run(log)
+			require.Equal(t, want, got)
+		}
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
@@ -123,6 +124,7 @@ type Ledger struct {
 	overruled atomic.Uint64
 
 	ahead     readAhead
+	warnVoid  rate.Sometimes
 	unwritten sync.Map // common.Hash -> *types.Header, executed and not yet in the store
 	spans     sync.Map // block number -> *span, of the open block and of blocks that are not yet in the store
 
@@ -167,6 +169,7 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 	}
 	l := &Ledger{
 		dir:      dir,
+		warnVoid: rate.Sometimes{First: 10, Interval: 10 * time.Second},
 		opts:     opts,
 		genesis:  g,
 		store:    s,
@@ -256,6 +259,7 @@ func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogR
 		batching.MinInterval = max(batching.MinInterval, time.Second)
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	batching.MaxRecords = applier.MaxInFlight
 	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, applier, batching)) })
 	g.Go(func() error { l.beat(ctx, log); return nil })
 	if l.dev != nil {

@@ -80,6 +80,7 @@ func (d *Draft) Extend(commit Committer) (made bool, err error) {
 		if err != nil {
 			return nil, 0, err
 		}
+		d.divide(b.Spent())
 		included, touched := b.Included()
 		d.done.announced, d.done.latencies = before, b.latencies
 		switch due := at.UnixMilli >= b.due || d.prepared[0].forced; {

@@ -4,13 +4,16 @@ import (
 	"encoding/binary"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/ledger/batch"
+	"ledgerd/vm"
 )
 
 // The reasons why transactions were skipped are not part of the chain. The ledger stores them by
@@ -166,4 +169,45 @@ func (l *Ledger) blockOf(lsn consensus.LSN) *types.Header {
 		return nil
 	}
 	return l.HeaderByNumber(before.Number.Uint64() + 1)
+}
+
+// The prices of the ledger's work, which the author of an entry pays. Used gas is cheap, because its senders
+// and the chain have budgets of their own.
+const (
+	usedGasWork   = time.Nanosecond
+	wastedGasWork = 4 * time.Nanosecond
+	skipWork      = 100 * time.Microsecond // to recover the sender, and to store the reason
+)
+
+// divide gives each entry the gas that its transactions have spent.
+func (d *Draft) divide(spent []vm.Spent) {
+	for _, p := range d.prepared {
+		for _, s := range spent[:len(p.txs)] {
+			if p.usedGas, p.wastedGas = p.usedGas+s.Used, p.wastedGas+s.Wasted; s.Included {
+				p.included++
+			}
+		}
+		spent = spent[len(p.txs):]
+	}
+}
+
+// setCosts fills in Batch.Costs after the execution. An entry without an included transaction may still
+// have had an effect: as a heartbeat, by wasted gas that the entries after it lacked, or by gas limits
+// that have divided the group into other drafts.
+func (g Group) setCosts() {
+	var wasted, divided, changed bool
+	for _, p := range g.prepared {
+		wasted = wasted || p.wastedGas > 0 && len(g.prepared) > 1
+		divided = divided || p.draft != g.prepared[0].draft
+		changed = changed || p.draft != nil && (p.draft.done.block != nil || p.draft.done.open != nil)
+	}
+	for i := range g.Costs {
+		p := g.prepared[i]
+		skipped := len(p.skipped) + len(p.txs) - p.included
+		beat := p.heartbeat && p.draft != nil && p.draft.done.block != nil && p.draft.done.block.GasUsed() == 0
+		g.Costs[i] = apps.Cost{
+			Work:        time.Duration(p.usedGas)*usedGasWork + time.Duration(p.wastedGas)*wastedGasWork + time.Duration(skipped)*skipWork,
+			Ineffective: p.included == 0 && !beat && (len(p.txs) == 0 || !wasted && (!divided || !changed)),
+		}
+	}
 }

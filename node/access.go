@@ -84,13 +84,20 @@ func (a *accessFollower) openDigests() {
 // Guard returns the guard of all ports.
 func (n *Node) Guard() *access.Guard { return n.access.guard }
 
+const maxRefreshPause = 250 * time.Millisecond
+
 // follow keeps the guard up to date until ctx ends.
 func (a *accessFollower) follow(ctx context.Context) error {
 	tick := time.NewTicker(100 * time.Millisecond) // for a new segment, and a stopped application
 	defer tick.Stop()
 	var followed *apply.Applier
 	for {
+		begun := time.Now()
 		changed, _ := a.refresh()
+		// No author pays for this work, so a stream of changes gets a tenth of the time.
+		if wait.Sleep(ctx, min(9*time.Since(begun), maxRefreshPause)) != nil {
+			return nil
+		}
 		if _, applier := a.node.App(access.App); applier != nil && applier != followed {
 			followed = applier
 			a.begin(ctx, applier)

@@ -18,6 +18,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
@@ -317,6 +318,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Essential:    n.essentialNames(),
 		Damage:       n.opts.damage,
 		Urgency:      n.urgency,
+		Control:      []string{access.App},
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",

@@ -11,7 +11,16 @@ import (
 
 // An OpenBlock is a block that gets its transactions in several steps. The outcome of a transaction is final
 // when Offer returns. Only one goroutine at a time may use the block and its state.
-type OpenBlock struct{ run *blockRun }
+type OpenBlock struct {
+	run   *blockRun
+	spent []Spent
+}
+
+// Spent is the gas that a transaction has taken: in its receipt, and as in Budget.Waste.
+type Spent struct {
+	Used, Wasted uint64
+	Included     bool
+}
 
 // A Budget bounds the gas of transactions over time. Like a Referee, it only decides whether a transaction is
 // skipped (invariant 3).
@@ -48,7 +57,7 @@ func (x *Executor) Begin(st *state.StateDB, parent *types.Header, env Env) (*Ope
 		run.release()
 		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
 	}
-	return &OpenBlock{run}, nil
+	return &OpenBlock{run: run}, nil
 }
 
 // Offer includes or skips each of txs, as [Executor.Execute] does, and returns the skipped ones. Their work
@@ -57,13 +66,19 @@ func (x *Executor) Begin(st *state.StateDB, parent *types.Header, env Env) (*Ope
 func (b *OpenBlock) Offer(txs []*types.Transaction, referee Referee, budget Budget) ([]Skipped, error) {
 	r := b.run
 	r.Skipped, r.wasted, r.budget = nil, 0, budget
+	b.spent = make([]Spent, len(txs))
 	for i, tx := range txs {
+		used, wasted, included := r.gas.Used(), r.wasted, len(r.txs)
 		if err := r.offer(i, tx, referee); err != nil {
 			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", r.header.Number, i, tx.Hash(), err)
 		}
+		b.spent[i] = Spent{r.gas.Used() - used, r.wasted - wasted, len(r.txs) > included}
 	}
 	return r.Skipped, nil
 }
+
+// Spent returns the gas of each transaction of the last Offer.
+func (b *OpenBlock) Spent() []Spent { return b.spent }
 
 // Included returns the transactions so far, with their part of Result.Touched. The elements never change.
 func (b *OpenBlock) Included() ([]*types.Transaction, [][]common.Address) {

@@ -205,6 +205,9 @@ type BatcherOptions struct {
 	Pace func() (interval time.Duration, keep bool)
 	// Allowance returns the gas that the ledger would take now. It, or its result, is nil if there is no bound.
 	Allowance func() Allowance
+	// MaxRecords returns how many records the log takes from this node at a time, or 0 for any number.
+	// Transactions then wait in the pool, where they gather, and not in small records. It may be nil.
+	MaxRecords func() int
 
 	// MinBackoff and MaxBackoff bound the pause after a failed append, which doubles with each
 	// failure. Defaults 20 ms and 5 s.
@@ -366,6 +369,11 @@ func earlier(a, b time.Time) time.Time {
 }
 
 func (b *Batcher) start(ctx context.Context, t *taken, now time.Time) {
+	if b.opts.MaxRecords != nil {
+		if most := b.opts.MaxRecords(); most > 0 {
+			t.weight = max(t.weight, b.opts.MaxInFlight*fullWeight/most)
+		}
+	}
 	b.inFlight += t.weight
 	b.last = now
 	b.pool.metrics.batchSize.Observe(float64(len(t.txs)))

@@ -166,6 +166,9 @@ func (m *machine) Apply(c apps.Command) any {
 	}
 	owners.claim(m.table, change, c.Author)
 	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Nodes[c.Author], Allowed: access.NodeRights(params, c.Author)})
+	if c.Rules >= organisedRules {
+		work *= 4 // a record of many small limits takes 60 ns for a byte
+	}
 	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
 		return err
 	}

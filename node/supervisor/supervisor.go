@@ -184,6 +184,7 @@ func (s *Supervisor) Open() (err error) {
 	}
 	s.dispatcher, err = apply.NewDispatcher(patientLog{s.log, s.opts.Repairable}, apply.Options{
 		Ordering: s.opts.Ordering, Votes: s.votes, Kept: s.keptState, Logger: s.opts.Logger.With("part", "host"), Registerer: s.opts.Registerer,
+		Usage: s.log.Usage(), Ineffective: s.log.MarkIneffective,
 	})
 	return err
 }

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
@@ -45,7 +48,7 @@ func (e *StopError) Is(target error) bool { return target == apps.ErrStopped }
 type AppOptions struct {
 	// Unbatched makes each proposal a record of its own, unchanged. Otherwise waiting proposals share a
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
-	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
+	// Timed. It has no writers, so its commands must carry signatures if members may lie.
 	Unbatched bool
 	// Essential, Urgency, Resources, WriteResources and Parts are as in Kind.
 	Essential      bool
@@ -107,6 +110,7 @@ type Applier struct {
 
 	course   course
 	watchdog watchdog
+	warnVoid rate.Sometimes
 
 	running context.Context
 	cancel  context.CancelFunc
@@ -118,6 +122,7 @@ type Applier struct {
 func newApplier(h *Dispatcher, name string, app apps.App, opts AppOptions, session uint64) *Applier {
 	p := &Applier{dispatcher: h, name: name, app: app, opts: opts, failed: make(chan error, 1), done: make(chan struct{})}
 	p.running, p.cancel = context.WithCancel(h.running)
+	p.warnVoid.First, p.warnVoid.Interval = 10, 10*time.Second
 	var applied consensus.LSN // a Worker's position is known after Attach
 	if _, ok := app.(apps.Worker); !ok {
 		applied = app.Applied()
@@ -255,6 +260,7 @@ func (p *Applier) replay() error {
 			}
 		})
 	}
+	defer p.dispatcher.opts.Usage.Follow(p.name)()
 	p.dispatcher.spawn(p.feed)
 	for {
 		select {
@@ -447,14 +453,14 @@ func (p *Applier) applyGroup(g group) error {
 }
 
 // apply applies one batch. An application cannot apply an entry without its payload, and must not see
-// it, unless the entry is skipped anyway.
+// it, unless the entry is skipped anyway or has changed nothing.
 func (p *Applier) apply(entries []consensus.Entry) error {
 	rules := p.rulesIn(entries[0].Epoch)
 	if err := p.mayApply(entries[len(entries)-1].LSN); err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if skipped, _ := p.skips.has(e.LSN); e.Record.Dropped != nil && !skipped && consensus.Names(e.Record.App, p.name) {
+		if skipped, _ := p.skips.has(e.LSN); e.Record.Dropped != nil && !skipped && consensus.Names(e.Record.App, p.name) && !p.doesWithout(&e) {
 			return &StopError{App: p.name, LSN: e.LSN, Err: fmt.Errorf("%w: the payload was dropped", consensus.ErrTrimmed)}
 		}
 	}
@@ -465,10 +471,18 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 		b = p.batch(entries)
 	case p.name == consensus.AppAtomic:
 		b.Entries = entries
+	case entries[0].Record.Dropped != nil && p.doesWithout(&entries[0]):
+		if err := p.abstain(entries[0].LSN); err != nil {
+			return err
+		}
+		b.Entries = entries
 	default:
 		if err := p.guard(entries[0].LSN, func() (err error) { b, poll, err = p.openRound(entries); return err }); err != nil {
 			return err
 		}
+	}
+	if p.opts.Unbatched {
+		b.Costs = make([]apps.Cost, len(entries))
 	}
 	b.Rules, b.Recovery = rules, p.recoveryOf(&entries[0])
 	for i := range b.Commands {
@@ -504,6 +518,9 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 		if err := p.guard(b.LSN(), func() error { return p.remember(b.LSN()) }); err != nil {
 			return err
 		}
+	}
+	if err := p.account(&b); err != nil {
+		return err
 	}
 	p.noteSize()
 	p.commands.Add(uint64(len(b.Commands)))
@@ -574,7 +591,9 @@ func (p *Applier) decode(e *consensus.Entry) (commands [][]byte, author, origin 
 		author, origin, err = authorOf(p.limits.writers, &e.Record, p.app, commands)
 	}
 	if err != nil { // appended by a faulty node; void on every replica
-		p.dispatcher.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
+		p.warnVoid.Do(func() {
+			p.dispatcher.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "author", p.limits.writers.Spec.NameOf(e.Record.Author), "err", err)
+		})
 		return nil, "", "", 0
 	}
 	if tick {

@@ -93,3 +93,12 @@ func (h *Dispatcher) append(ctx context.Context, r consensus.Record) (consensus.
 	}
 	return lsn, err
 }
+
+// organised reports whether the last segment has organisations. A network never loses them.
+func (p *Applier) organised() bool {
+	if len(p.newest.Load().writers.Spec.Organisations) > 0 {
+		return true
+	}
+	segments := p.dispatcher.log.Segments() // the applier may not have read the last Seal
+	return len(segments[len(segments)-1].Spec.Organisations) > 0
+}

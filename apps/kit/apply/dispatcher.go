@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply/votes"
 	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
 	"ledgerd/consensus/wait"
 )
 
@@ -40,6 +41,11 @@ type Options struct {
 	// participants' votes then come from this log and from Votes. So do their own, and another vote
 	// stops the application.
 	Verify SharedLog
+	// Usage gets the metered work of each entry. nil: nobody asks.
+	Usage *usage.Accounts
+	// Ineffective gets each entry of an essential application that needs no payload (apps.Cost). An error
+	// stops the application. It may be nil.
+	Ineffective func(consensus.Entry) error
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -52,6 +58,7 @@ func (o *Options) ensureDefaults() {
 		o.Ordering = func(string) bool { return true }
 	}
 	o.HangAfter = cmp.Or(o.HangAfter, 10*time.Second)
+	o.Usage = cmp.Or(o.Usage, usage.New(usage.Options{}))
 	o.Votes = cmp.Or(o.Votes, new(votes.Local))
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }

@@ -42,7 +42,8 @@
 //     of a forwarded record, are writers of the application (WritersParam), and their policies have a
 //     right to it (Command.Policy).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
-//     can continue from a snapshot after it.
+//     can continue from a snapshot after it. The exception is an entry that an Essential application
+//     has called ineffective (apps.Cost).
 //  9. An entry is applied under the rules that its segment names (Batch.Rules), by every later program.
 //     An application stops before an entry whose rules the program lacks (rules.go).
 //
@@ -66,7 +67,7 @@
 // Each command has a Meter, which refuses it when its steps and bytes exceed the Budget. The commands
 // of an entry share a limit too, and the dispatcher proposes again what an entry had no room for. Two
 // parameters bound an application as a whole: "rate" the bytes that a node proposes in a second, and
-// "quota" the bytes of the state.
+// "quota" the bytes of the state. The author of an entry pays for what its meters have counted (usage.go).
 //
 // # Time
 //

@@ -136,10 +136,9 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]
 	id := consensus.RecordID{Session: q.session, Seq: q.mu.seq}
 	q.mu.Unlock()
 	r := consensus.Record{App: p.name, ID: id, Payload: payload}
-	if p.opts.Unbatched {
+	if p.opts.Unbatched && !p.organised() { // as in ledgerd 1.0
 		r = p.dispatcher.log.Stamp(r)
-	} else {
-		r = p.dispatcher.log.Sign(r)
+	} else if r = p.dispatcher.log.Sign(r); !p.opts.Unbatched {
 		if err := p.mayPropose(&r, commands); err != nil {
 			return nil, err
 		}

@@ -1,0 +1,67 @@
+package apply
+
+import (
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply/votes"
+	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
+)
+
+// account charges the authors of an applied batch for its work, and marks the entries that have changed nothing.
+// No author pays for Batch.Meter, because any entry may meet an expiry.
+func (p *Applier) account(b *apps.Batch) error {
+	for i := range b.Entries {
+		e := &b.Entries[i]
+		var cost apps.Cost
+		if p.opts.Unbatched {
+			cost = b.Costs[i]
+		} else {
+			for _, c := range b.Commands {
+				cost.Work += c.Meter.Work()
+			}
+		}
+		p.dispatcher.opts.Usage.Applied(p.name, e, cost.Work)
+		// The first batch may be the rest of a group, whose beginning an entry has influenced.
+		ineffective := cost.Ineffective && p.Commands() > 0 || e.Record.Dropped != nil
+		if mark := p.dispatcher.opts.Ineffective; mark != nil && ineffective && p.doesWithout(e) {
+			if err := mark(*e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// doesWithout reports whether the application takes an entry without a payload for one that has changed nothing
+// (invariant 8). A segment without organisations may have nodes of ledgerd 1.0, which would stop there.
+func (p *Applier) doesWithout(e *consensus.Entry) bool {
+	if !p.opts.Essential || !p.opts.Unbatched {
+		return false
+	}
+	if p.limits.epoch != e.Epoch {
+		p.limits = p.limitsIn(e.Epoch)
+	}
+	return len(p.limits.writers.Spec.Organisations) > 0
+}
+
+// abstain passes an atomic entry without a payload. The application cannot repeat its votes, so the other
+// participants must take them from the log, as after a snapshot.
+func (p *Applier) abstain(lsn consensus.LSN) error {
+	if p.dispatcher.verifies() {
+		return nil
+	}
+	if err := p.dispatcher.opts.Votes.Restored(p.name, lsn); err != nil {
+		return err
+	}
+	p.dispatcher.opts.Votes.Pass(p.name, lsn, votes.MaxTransactions)
+	return nil
+}
+
+// MaxInFlight returns how many records of the application the log now takes from this node at a time, or 0
+// for any number. Further ones wait.
+func (p *Applier) MaxInFlight() int {
+	if p.newest.Load().writers.Spec.Budgeted() {
+		return usage.MaxInFlight
+	}
+	return 0
+}
