@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
+	"ledgerd/consensus/usage"
 )
 
 // appHash is the same in every block, because CometBFT adds an empty block after each change. The
@@ -40,6 +41,8 @@ type app struct {
 	committed      func(block, []store.Verdict) // called after each applied block
 	offences       *offences
 	signer         *signer
+	usage          *usage.Accounts
+	overBudget     map[string]int // by a block's hash, how often this node has refused it at this height
 	byzantineHooks byzantineHooks // nil: this member is honest
 
 	decided struct { // between FinalizeBlock and Commit
@@ -148,17 +151,18 @@ func sizeOf(txs ...[]byte) int64 { return types.ComputeProtoSizeForTxs(types.ToT
 
 // ProcessProposal implements abci.Application. Its verdict is a function of the block and the log
 // before it, except for the clock, which is bounded from above only. Locked validators judge a
-// block again later: if it became invalid meanwhile, the chain would halt.
+// block again later: if it became invalid meanwhile, the chain would halt. judgeBudgets says why the
+// budgets of authors do not halt it.
 func (a *app) ProcessProposal(_ context.Context, req *abci.RequestProcessProposal) (*abci.ResponseProcessProposal, error) {
-	if err := a.judge(req.Txs); err != nil {
+	if err := a.judge(req.Hash, req.Txs); err != nil {
 		a.logger.Warn("proposal refused", "height", req.Height, "proposer", fmt.Sprintf("%X", req.ProposerAddress), "err", err)
 		return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_REJECT}, nil
 	}
 	return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_ACCEPT}, nil
 }
 
-// judge returns why a proposed block is invalid, or nil.
-func (a *app) judge(txs [][]byte) error {
+// judge returns why a proposed block is invalid or exceeds a budget, or nil.
+func (a *app) judge(hash []byte, txs [][]byte) error {
 	if size := sizeOf(txs...); size > maxProposalBytes {
 		return fmt.Errorf("%w: %d bytes of transactions, more than %d", consensus.ErrTooLarge, size, maxProposalBytes)
 	}
@@ -189,7 +193,7 @@ func (a *app) judge(txs [][]byte) error {
 	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != store.Started) {
 		return fmt.Errorf("%w: the block lacks the SegmentStart", consensus.ErrInvalid)
 	}
-	return nil
+	return a.judgeBudgets(hash, b)
 }
 
 // continues returns an ErrInvalid unless a block with this head continues the log at a position.
@@ -228,6 +232,7 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 	if uint64(d.height) <= a.replica.Applied() {
 		return &abci.ResponseCommit{}, nil
 	}
+	clear(a.overBudget)
 	before := a.replica.Position()
 	batch := store.Batch{Applied: uint64(d.height), Items: d.block.items}
 	if bringsSeal(d.block) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/logtest"
 )
@@ -24,9 +25,14 @@ func newCluster(t *testing.T, members int, options func(id uint64, o *Options)) 
 
 // newClusterWith is newCluster with parameters of the engine.
 func newClusterWith(t *testing.T, members int, params map[string]string, options func(id uint64, o *Options)) *cluster {
+	return newClusterOf(t, members, func(s *consensus.Spec) { s.Params = params }, options)
+}
+
+// newClusterOf is newCluster with a changed spec.
+func newClusterOf(t *testing.T, members int, change func(*consensus.Spec), options func(id uint64, o *Options)) *cluster {
 	c := &cluster{town: newTown(t, members)}
 	spec := c.town.spec()
-	spec.Params = params
+	change(&spec)
 	c.Rig = logtest.NewRig[*loglet](t, spec, func(id uint64) engine.Engine {
 		opts := c.town.options(int(id) - 1)
 		if options != nil {

@@ -367,6 +367,11 @@ func (l *loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offs
 	if err := errors.Join(r.Validate(), ctx.Err()); err != nil {
 		return 0, err
 	}
+	release, err := l.app.usage.Acquire(ctx, l.closing, l.replica.Segment(), r)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
 	if err := l.room.Acquire(ctx, r.Size()); err != nil {
 		return 0, err
 	}

@@ -68,6 +68,8 @@
 //  4. ProcessProposal is a pure function of the block and the log before it, except for the wall
 //     clock. The wall clock bounds the head's clock from above only (max_clock_ahead, or the log's own
 //     clock if that is later). So a block on which members are locked cannot become invalid later.
+//     A member also refuses a valid block that exceeds an author's budget (package usage), but only
+//     as often as members may lie.
 //  5. A block that honest members vote for holds a head, the SegmentStart if and only if the segment has
 //     none yet, and records that all become entries, in their order. So the block alone determines
 //     its digests. Honest members reject void records, duplicates, records after a Seal, and more

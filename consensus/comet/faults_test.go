@@ -261,13 +261,13 @@ func TestProposals(t *testing.T) {
 		"as much as one may hold":    {with(nil, large(2000, maxProposalBytes/2), large(2001, maxProposalBytes/2-200)), true},
 		"more than one may hold":     {with(nil, large(2000, maxProposalBytes/2), large(2001, maxProposalBytes/2)), false},
 	} {
-		require.Equal(t, tt.ok, l.app.judge(tt.txs) == nil, name)
+		require.Equal(t, tt.ok, l.app.judge(nil, tt.txs) == nil, name)
 	}
 	early := with(func(h *head) { h.unixMilli += 3_600_000 }, fresh(1))
-	require.Error(t, l.app.judge(early))
+	require.Error(t, l.app.judge(nil, early))
 	now.Add(3_600_000) // an hour later: valid blocks stay valid, early ones become valid
-	require.NoError(t, l.app.judge(early))
-	require.NoError(t, l.app.judge(with(nil, fresh(1))))
+	require.NoError(t, l.app.judge(nil, early))
+	require.NoError(t, l.app.judge(nil, with(nil, fresh(1))))
 }
 
 // hesitant is a member that can be told not to precommit.
@@ -371,7 +371,7 @@ func TestProposerIsHonest(t *testing.T) {
 	h := head{unixMilli: at.UnixMilli, next: at.Next, digest: at.Digest}
 	chosen, bad, err := l.app.choose(h, pool, 1<<20)
 	require.NoError(t, err)
-	require.NoError(t, l.app.judge(append([][]byte{h.encode()}, chosen...)))
+	require.NoError(t, l.app.judge(nil, append([][]byte{h.encode()}, chosen...)))
 	require.Len(t, chosen, 4)
 	require.Len(t, bad, 5, "another copy of a chosen record stays: the block may fail")
 	few, _, err := l.app.choose(h, [][]byte{encodeRecord(record(100)), encodeRecord(record(101))}, 10)
@@ -393,7 +393,7 @@ func TestProposerIsHonest(t *testing.T) {
 	require.Contains(t, chosen, pool[0])
 	full := append([][]byte{h.encode(), encodeRecord(consensus.SegmentStart(l.replica.Segment()))}, chosen...)
 	require.LessOrEqual(t, sizeOf(full...), int64(maxProposalBytes))
-	require.NoError(t, l.app.judge(append([][]byte{h.encode()}, chosen...)))
+	require.NoError(t, l.app.judge(nil, append([][]byte{h.encode()}, chosen...)))
 }
 
 // TestEngineFailure: when CometBFT's consensus ends by itself, the loglet reports it, and all

@@ -188,6 +188,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		seg: l.seg, replica: l.replica, wal: &walCutter{path: filepath.Join(n.wal, walFile)}, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now, logger: n.logger,
 		committed: l.blockCommitted, maxClockAhead: cmp.Or(conf.maxClockAhead, l.opts.defaultClockAhead(l.seg.Spec)),
 	}
+	n.app.usage, n.app.overBudget, n.pool.admission = l.store.Options().Usage, make(map[string]int), n.app.admission
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
 )
 
 // A timeout is a duration that a segment's spec may set, because all members should use the
@@ -64,7 +65,9 @@ func (o *Options) defaultClockAhead(s consensus.Spec) time.Duration {
 }
 
 // parameters returns the names of the parameters that a spec may set, sorted.
-func parameters() []string { return slices.Sorted(maps.Keys(timeouts)) }
+func parameters() []string {
+	return append([]string{usage.RateParam, usage.WorkParam}, slices.Sorted(maps.Keys(timeouts))...)
+}
 
 // validate returns all reasons why the engine cannot order a segment with this spec, joined. Each
 // is an ErrInvalid.
@@ -76,7 +79,10 @@ func validate(s consensus.Spec) error {
 	if s.Faults != consensus.ByzantineFaults {
 		bad("the spec says that members may only crash; this engine is for members that may lie")
 	}
-	for _, name := range parameters() {
+	if _, err := usage.BudgetOf(s); err != nil {
+		errs = append(errs, err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(timeouts)) {
 		value, set := s.Params[name]
 		if d, err := time.ParseDuration(value); set && (err != nil || d < minTimeout || d > maxTimeout) {
 			bad("%s is %q, want a duration from %v to %v", name, value, minTimeout, maxTimeout)

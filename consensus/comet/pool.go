@@ -29,6 +29,8 @@ import (
 type pool struct {
 	maxForeign int           // bound for each other member's transactions, in bytes (costOf)
 	ttl        time.Duration // of another member's transaction, after its last arrival
+	// admission begins a proposal, as in app.admission. It is set before the consensus starts.
+	admission func() func(tx []byte) bool
 
 	mu struct {
 		sync.Mutex
@@ -75,6 +77,7 @@ func (t *pooled) own() bool { return t.queue.from == "" }
 
 func newPool(maxForeign int, ttl time.Duration) *pool {
 	p := &pool{maxForeign: maxForeign, ttl: ttl, available: make(chan struct{}, 1)}
+	p.admission = func() func([]byte) bool { return func([]byte) bool { return true } }
 	p.mu.byKey, p.mu.queues = map[types.TxKey][]*pooled{}, []*queue{{}}
 	return p
 }
@@ -323,21 +326,30 @@ func (p *pool) after(number uint64, bytes int, old time.Time) (txs [][]byte, las
 	return txs, last, p.mu.added
 }
 
+// maxHeld bounds the transactions of another member that wait for their authors' budgets. An honest member
+// has few, and each costs time in every proposal.
+const maxHeld = 256
+
 // ReapMaxBytesMaxGas implements mempool.Mempool. A sender whose next transaction does not fit into the
-// proposal leaves the rest of it to the others.
+// proposal leaves the rest of it to the others. Transactions beyond their authors' budgets take no room.
 func (p *pool) ReapMaxBytesMaxGas(maxBytes, _ int64) types.Txs {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var txs types.Txs
-	turns, shared := p.turns(), map[types.TxKey]bool{}
+	turns, shared, admit := p.turns(), map[types.TxKey]bool{}, p.admission()
 	for room := min(maxBytes, maxProposalBytes); len(turns) > 0; {
 		i := nextTurn(turns)
 		t := turns[i].next.Value.(*pooled)
-		if size := sizeOf(t.tx); !shared[t.key] {
-			if maxBytes >= 0 && size > room {
-				turns = slices.Delete(turns, i, i+1)
-				continue
+		turns[i].next = turns[i].next.Next()
+		switch size := sizeOf(t.tx); {
+		case shared[t.key]:
+		case maxBytes >= 0 && size > room:
+			turns[i].next = nil
+		case !admit(t.tx):
+			if turns[i].held++; turns[i].held > maxHeld && !t.own() {
+				p.drop(t)
 			}
+		default:
 			room -= size
 			txs = append(txs, t.tx)
 			turns[i].served += size
@@ -345,7 +357,7 @@ func (p *pool) ReapMaxBytesMaxGas(maxBytes, _ int64) types.Txs {
 				shared[t.key] = true
 			}
 		}
-		if turns[i].next = turns[i].next.Next(); turns[i].next == nil {
+		if turns[i].next == nil {
 			turns = slices.Delete(turns, i, i+1)
 		}
 	}
@@ -356,13 +368,14 @@ func (p *pool) ReapMaxBytesMaxGas(maxBytes, _ int64) types.Txs {
 type turn struct {
 	next   *list.Element // the sender's next transaction
 	served int64         // queue.served, plus the bytes in the proposal
+	held   int           // transactions that were passed over
 }
 
 // turns returns a turn for each waiting sender.
 func (p *pool) turns() (turns []turn) {
 	for _, q := range p.mu.queues {
 		if q.waiting.Len() > 0 {
-			turns = append(turns, turn{q.waiting.Front(), q.served})
+			turns = append(turns, turn{next: q.waiting.Front(), served: q.served})
 		}
 	}
 	return turns

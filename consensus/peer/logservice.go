@@ -180,18 +180,20 @@ func signedSeal(segments []consensus.Segment, r consensus.Record) error {
 	return nil
 }
 
-// mayForward checks a record that no member has written. It returns an ErrRefused if the caller is an
-// observer without the right to the application, or is not the record's origin.
+// mayForward checks a record from another node. It returns an ErrRefused if the caller is an observer
+// without the right to the application, or has not written the record.
 //
 // It returns an ErrNotServing if this node would have to sign r for another member. A member signs
 // its own records, so that it cannot write in the name of this one. An honest member that was
 // admitted just now learns of it, and then signs.
 func (n *Node) mayForward(log Log, caller ed25519.PublicKey, r consensus.Record) error {
-	if r.App == consensus.AppLog || r.Author != 0 && !r.Forwarded() {
-		return nil
-	}
 	segments := log.Segments()
-	switch m, member := segments[len(segments)-1].Spec.Member(caller); {
+	spec := segments[len(segments)-1].Spec
+	signer, signed := spec.MemberByID(r.Signer())
+	switch m, member := spec.Member(caller); {
+	case signed && spec.Budgeted() && !signer.NodeKey.Equal(caller): // the copy would wait on the signer's budget
+		return fmt.Errorf("append: %w: only %v may send a record with its signature", consensus.ErrRefused, signer)
+	case r.App == consensus.AppLog, r.Author != 0 && !r.Forwarded():
 	case member && r.Forwarded() && r.Author == 0:
 		return fmt.Errorf("%w: %v is a member, and signs its records itself", ErrNotServing, m)
 	case r.Forwarded() && r.Author == 0 && !r.Origin.Equal(caller):
