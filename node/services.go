@@ -47,6 +47,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	statuses := func() []logapi.AppStatus { return n.apps.Statuses(n.Guard().Enforced()) }
 	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, status: n.status}}
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
+	logOpts.Uses = n.log.Usage().Uses
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.access}, n.opts.Genesis.ID)

@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -295,6 +296,10 @@ type Status struct {
 	// Dissent are the members that report a different history than this node, with the LSN of their
 	// last report.
 	Dissent []Dissent `json:"dissent,omitempty"`
+	// Authors says what the records of each author have caused since this node started.
+	Authors []AuthorUse `json:"authors,omitempty"`
+	// Budget is what each member may cause in a second. It is absent if the members trust each other.
+	Budget *Budget `json:"budget,omitempty"`
 	// Cuts are the cut links between the segment's nodes, as far as this node knows.
 	Cuts []CutLink `json:"cuts,omitempty"`
 	// Why this node only observes a segment of which it is a member.
@@ -327,6 +332,22 @@ type Wait struct {
 	LSN    Quantity `json:"lsn"`
 	For    []string `json:"for"`    // applications
 	Advice string   `json:"advice"` // what ends the wait
+}
+
+// AuthorUse is what the records of one author have caused.
+type AuthorUse struct {
+	Member     string   `json:"member"`
+	Observer   string   `json:"observer,omitempty"` // for which the member says that it has forwarded them
+	Records    Quantity `json:"records"`
+	Bytes      Quantity `json:"bytes"`
+	WorkMillis Quantity `json:"workMillis"`        // as the applications have metered it
+	Limited    bool     `json:"limited,omitempty"` // the author has now used up a budget, or nearly
+}
+
+// Budget is what one member may cause in a second.
+type Budget struct {
+	Bytes      Quantity `json:"bytes"`      // of its records
+	WorkMillis Quantity `json:"workMillis"` // in each application
 }
 
 // Dissent is a member that reports another history.
@@ -435,6 +456,14 @@ func (api *logAPI) Status() Status {
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.Dissent)) {
 		form.Dissent = append(form.Dissent, Dissent{Quantity(id), spec.NameOf(id), Quantity(s.Dissent[id])})
+	}
+	if b, _ := usage.BudgetOf(spec); spec.Budgeted() {
+		form.Budget = &Budget{Quantity(b.Bytes), Quantity(b.Work.Milliseconds())}
+	}
+	if api.opts.Uses != nil {
+		for _, u := range api.opts.Uses() {
+			form.Authors = append(form.Authors, AuthorUse{u.Member, u.Observer, Quantity(u.Records), Quantity(u.Bytes), Quantity(u.Work.Milliseconds()), u.Limited})
+		}
 	}
 	for _, c := range s.Cuts {
 		cut := CutLink{From: spec.NameOf(c.From), To: spec.NameOf(c.To)}

@@ -9,6 +9,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -22,6 +23,8 @@ type Options struct {
 	Atomic Atomic
 	// Quorum returns why the node cannot order now, or nil. Nil: it always can.
 	Quorum func() error
+	// Uses returns what the authors of records have caused. Nil: it is unknown.
+	Uses func() []usage.Use
 	// Rehearse answers log_rehearse. Nil: the node makes no dry runs.
 	Rehearse func(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error)
 

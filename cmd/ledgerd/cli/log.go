@@ -67,7 +67,9 @@ it also shows the leader, and the missing members and log servers. For each memb
 BEHIND the number of entries after it. Each stopped application of each member has a line with the reason.
 
 "survives" describes the configuration. "survives now" is the number of nodes that may still fail without an outage, and
-each node that is "not counted" for it has a line with the reason.`,
+each node that is "not counted" for it has a line with the reason.
+
+The table of authors shows what the records of each node have caused since the asked node started.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
 	}, askStatus, func(w io.Writer, s networkStatus) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -107,6 +109,9 @@ each node that is "not counted" for it has a line with the reason.`,
 		for _, d := range s.Dissent {
 			fmt.Fprintf(t, "dissent\t%s reports another history at lsn %d\n", d.Name, d.LSN)
 		}
+		if b := s.Budget; b != nil {
+			fmt.Fprintf(t, "budget\tin a second, each member may add %v, and cause %d ms of work in each application\n", consensus.ByteSize(b.Bytes), b.WorkMillis)
+		}
 		printCuts(t, s.Cuts)
 		if s.Problem != "" {
 			fmt.Fprintf(t, "problem\t%s\n", s.Problem)
@@ -115,8 +120,28 @@ each node that is "not counted" for it has a line with the reason.`,
 		printHealth(t, s.Progress)
 		t.Flush()
 		printApps(w, s.Progress)
+		printAuthors(w, s.Authors)
 		printMembers(w, s)
 	})
+}
+
+func printAuthors(w io.Writer, authors []logapi.AuthorUse) {
+	if len(authors) == 0 {
+		return
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "\nAUTHOR\tRECORDS\tSIZE\tWORK")
+	for _, a := range authors {
+		name, limited := a.Member, ""
+		if a.Observer != "" {
+			name = a.Observer + " through " + name
+		}
+		if a.Limited {
+			limited = ", at the limit of its budget"
+		}
+		fmt.Fprintf(t, "%s\t%d\t%s\t%.1f s%s\n", name, a.Records, roughSize(a.Bytes), float64(a.WorkMillis)/1000, limited)
+	}
+	t.Flush()
 }
 
 // printCuts prints the cut links. Links to the same node with the same relay share a line, so a dead

@@ -124,6 +124,10 @@ export interface LogStatus {
     problem?: string
     warning?: string
   }
+  /** What the records of each node have caused since the asked node started. */
+  authors?: { member: string; observer?: string; records: Hex; bytes: Hex; workMillis: Hex; limited?: boolean }[]
+  /** What each member may cause in a second. Absent if the members trust each other. */
+  budget?: { bytes: Hex; workMillis: Hex }
   dissent?: { member: Hex; name: string; lsn: Hex }[]
   notice?: string
   problem?: string

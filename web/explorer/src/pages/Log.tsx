@@ -1,3 +1,4 @@
+import { Fragment } from 'preact'
 import { useState } from 'preact/hooks'
 import { Choice } from '../components/Choice'
 import { Copy } from '../components/Copy'
@@ -7,7 +8,7 @@ import { LogLine, type Scale } from '../components/LogLine'
 import { Requests } from '../components/Requests'
 import { Shown } from '../components/Shown'
 import { useEvery } from '../components/useEvery'
-import { count } from '../format/number'
+import { count, counted, size } from '../format/number'
 import { duration, momentInFull } from '../format/time'
 import { useHere, useTitle } from '../here'
 import { useAnswer } from '../node/answers'
@@ -57,6 +58,37 @@ function Members({ members, engine }: { members: Progress[]; engine: string }) {
             <span class={inStep(m) ? 'num dim' : 'num bad'}>{standing(m)}</span>
           </div>
         ))}
+      </div>
+    </section>
+  )
+}
+
+function Authors({ status: { authors, budget } }: { status: LogStatus }) {
+  if (!authors) return null
+  return (
+    <section>
+      <header>
+        <h2>Who writes what</h2>
+        <span class="dim small">since this node started</span>
+      </header>
+      <div class="sheet pad">
+        <dl>
+          {authors.map((a) => (
+            <Fragment key={`${a.member} ${a.observer}`}>
+              <dt>{a.observer ? `${a.observer} through ${a.member}` : a.member}</dt>
+              <dd>
+                {counted(BigInt(a.records), 'record')}, {size(a.bytes)}, {duration(Number(a.workMillis))} of work{' '}
+                {a.limited && <span class="tag no">at the limit of its budget</span>}
+              </dd>
+            </Fragment>
+          ))}
+          {budget && <dt>Each member may</dt>}
+          {budget && (
+            <dd class="dim">
+              add {size(budget.bytes)} a second, and cause {duration(Number(budget.workMillis))} of work a second in each application
+            </dd>
+          )}
+        </dl>
       </div>
     </section>
   )
@@ -328,6 +360,7 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
           <Epoch segment={shown} before={neighbour(-1n)} status={status} />
         </div>
       </section>
+      <Authors status={status} />
       <Requests />
       <Entries lsn={lsn} status={status} />
     </>
