@@ -153,7 +153,8 @@ type Command struct {
 	Origin string
 	// Client is the name of the client that has sent the command, in at most 80 bytes of printable ASCII. It
 	// is only a claim of Author or Origin: a lying node can write any name. It is empty for a node's own
-	// commands, outside the atomic commits of an Unbatched application, and unless access.NamesClients.
+	// commands, outside the atomic commits of an Unbatched application, and unless access.NamesClients. A
+	// machine of package memstate does not get it.
 	Client string
 	// ClientOrganisation is claimed like Client. It is empty unless the client belongs to another
 	// organisation than the node that has accepted the command.

@@ -56,6 +56,12 @@ type Kind struct {
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.
 	Outcome func(result any) string
+	// Audit tells the audit trail what a command or a part has done, with one call of note for each resource, or
+	// none for routine such as a heartbeat. Every replica calls it after Apply, so it must be cheap, and any node
+	// may have written the command. result is Apply's, or nil if a crash has lost it. The trail itself marks the
+	// actions as refused after a refused atomic commit, and if result is an error or has a method Refused() that
+	// returns true. nil: each command is a "write" without a resource.
+	Audit func(command []byte, result any, note func(Action))
 	// TrustsWriters is for an application whose replicas cannot check what a writer does, and whose
 	// StateHash cannot cover its snapshots. A node then uses only the snapshots of writers.
 	TrustsWriters bool

@@ -33,7 +33,7 @@ func Kind() apps.Kind {
 		DefaultPolicy:   App + ":admin", // the chain's permissions bound the accounts
 		TightClockRules: 7,              // for the block period
 		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
-		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency,
+		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency, Audit: audit,
 		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
 			o := &Options{Catalog: true, ProofWindow: 5 * time.Minute, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
@@ -265,4 +265,18 @@ func outcome(result any) string {
 		return fmt.Sprintf("%d skipped, no block", len(r.Skipped))
 	}
 	return fmt.Sprintf("%d skipped, a block with %d gas and the receipts %.4x", len(r.Skipped), r.Header.GasUsed, r.Header.ReceiptHash[:])
+}
+
+// audit implements apps.Kind.Audit. It names only the block, which has the transactions and their signers for ever.
+func audit(_ []byte, result any, note func(apps.Action)) {
+	a := apps.Action{Kind: "transactions"}
+	switch r := result.(type) {
+	case partResult:
+		a.Resource = fmt.Sprint("block/", uint64(r.BlockNumber))
+	case *batchResult:
+		if a = a.RefusedIf(r.Err != nil); r.Header != nil {
+			a.Resource = fmt.Sprint("block/", r.Header.Number.Uint64())
+		}
+	}
+	note(a)
 }

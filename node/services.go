@@ -49,6 +49,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
 	logOpts.Uses = n.log.Usage().Uses
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
+	logOpts.Audit = n.apps.Trail().Find
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.access}, n.opts.Genesis.ID)
 	if n.requests, err = openRequests(n.opts, n.log, n.peers); err != nil {

@@ -55,7 +55,7 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	n.apps.UseSnapshots(n.syncer.Snapshots(), n.syncer)
 	n.keeper = retention.New(n.archive.Load(), n.apps, n.syncer.Snapshots(), retention.Options{
 		Catalog: n.catalog, Config: n.opts.Config, Home: n.opts.Home, Window: n.opts.Genesis.DedupWindow, Peers: n.peers,
-		RunsElsewhere: n.syncer.RunsElsewhere, Now: n.clock.Now, Fail: n.fail, Logger: n.opts.Logger,
+		RunsElsewhere: n.syncer.RunsElsewhere, BeforeDrop: n.apps.Trail().Sync, Now: n.clock.Now, Fail: n.fail, Logger: n.opts.Logger,
 		Hosted: func(seg consensus.Segment) (engine.Hosted, error) { return n.opts.HostedEngine(seg, n.clock.Now) },
 	})
 	return nil

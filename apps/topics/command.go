@@ -48,6 +48,8 @@ type Result struct {
 
 	Member, Leader string
 	Generation     int32
+
+	verb, subject string // see actionOf
 }
 
 // commandBytes is the size limit for adding further operations to a command.
@@ -125,9 +127,11 @@ func (m *machine) applyCommand(c apps.Command) any {
 	}
 	results := make([]Result, len(ops))
 	for i, op := range ops {
+		verb, subject := actionOf(op, m.byID)
 		if results[i].Err = cmp.Or(m.meter.Err(), m.permit(op)); results[i].Err == nil {
 			results[i].Err = op.apply(m, &results[i])
 		}
+		results[i].verb, results[i].subject = verb, subject
 	}
 	return results
 }

@@ -46,7 +46,7 @@ func TestConditionalAppend(t *testing.T) {
 	op := &Produce{Partition: at("a", 0), Batch: plainBatch("x"), Conditional: true}
 	results := w.play(command(op), command(op))
 	require.NoError(t, results[0].([]Result)[0].Err)
-	require.Equal(t, Result{Err: ErrConflict, Offset: 1, UnixMilli: -1}, results[1].([]Result)[0])
+	require.Equal(t, Result{Err: ErrConflict, Offset: 1, UnixMilli: -1, verb: "produce", subject: "a"}, results[1].([]Result)[0])
 }
 
 func TestLogAppendTime(t *testing.T) {

@@ -141,7 +141,7 @@ func (r *Request) clientName() string {
 }
 
 func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	ctx, cancel := context.WithTimeout(access.WithClient(ctx, r.Client), logTimeout)
 	defer cancel()
 	for {
 		if err := r.log.Quorum(); err != nil { // or the client would wait, and not learn the outcome

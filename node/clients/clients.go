@@ -30,6 +30,7 @@ const organisedRules = 4
 func Kind() apps.Kind {
 	kind := apps.Kind{Name: access.App, Rules: organisedRules, OldestRules: 3, Format: 3, Outcome: memstate.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe, Urgency: urgency}
 	kind.DefaultPolicy = access.App + ":admin"
+	kind.Audit = audit
 	kind.Open = func(env apps.Env) (apps.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
@@ -117,6 +118,17 @@ func describe(command []byte) string {
 		return "malformed change"
 	}
 	return fmt.Sprintf("%.16q of the client %.80q by %.80q", c.Op, c.Name, c.By)
+}
+
+func audit(command []byte, _ any, note func(apps.Action)) {
+	var c struct {
+		Op   access.Op
+		Name string
+	}
+	if len(command) > maxCommandBytes || json.Unmarshal(command, &c) != nil || !slices.Contains([]access.Op{access.Add, access.Set, access.Revoke}, c.Op) {
+		c.Op = "write"
+	}
+	note(apps.Action{Kind: string(c.Op), Resource: c.Name})
 }
 
 // urgency lets every change pass, because the operator may need a new client that deletes data.

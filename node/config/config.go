@@ -152,6 +152,8 @@ type Apps struct {
 	Retain      uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
 	RetainBytes int64         `setting:"retain_bytes,bytes" reload:"yes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
 	RetainTime  time.Duration `setting:"retain_time" reload:"yes" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
+	AuditTime   time.Duration `setting:"audit_time" reload:"yes" range:"0s..876000h" doc:"Age up to which this node keeps its audit trail (docs/audit.md). \"0s\" for no limit."`
+	AuditBytes  int64         `setting:"audit_bytes,bytes" reload:"yes" doc:"Size of the audit trail of each application. Beyond it, the node deletes the oldest part before audit_time has passed. \"0B\" for no limit."`
 }
 
 // Exposes reports whether clients of other ports may read an application's data.
@@ -212,7 +214,7 @@ func Default() *Config {
 		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, ScrubRate: 256 << 10, StopTimeout: 30 * time.Second, Join: "full"},
 		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions(), Explorer: true},
 		Metrics:  newPort("127.0.0.1:9545", 64, 16),
-		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},
+		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour, AuditTime: 90 * 24 * time.Hour, AuditBytes: 4 << 30},
 		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
 		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour, Keep: 2, ScrubPerDay: 16 << 30},

@@ -78,6 +78,9 @@ func (h Home) AppsDir() string { return filepath.Join(h.DataDir(), "apps") }
 // SnapshotsDir is the directory of the node's snapshots.
 func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots") }
 
+// AuditDir returns the directory of the audit trail. It outlives the data, which a snapshot may replace.
+func (h Home) AuditDir() string { return filepath.Join(string(h), "audit") }
+
 // RegistryDir is the directory with the names and ABIs of contracts.
 func (h Home) RegistryDir() string { return filepath.Join(string(h), "registry") }
 

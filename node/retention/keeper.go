@@ -48,6 +48,8 @@ type Options struct {
 	RunsElsewhere func(ctx context.Context, state string, lsn consensus.LSN) bool
 	// Hosted returns the engine of a hosted segment.
 	Hosted func(consensus.Segment) (engine.Hosted, error)
+	// BeforeDrop is called before entries or payloads are deleted.
+	BeforeDrop func()
 	// Now is the node's clock.
 	Now func() time.Time
 	// Fail stops the node after a storage failure, and must not block.

@@ -47,6 +47,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		}
 	}
 	if point := p.point(k.spare(min(k.snapshots.Oldest(name), r.Applier.Durable()))); point > p.gone {
+		k.opts.BeforeDrop()
 		if err := k.log.DropPayloads(ctx, name, point); err != nil {
 			return err
 		}

@@ -58,6 +58,7 @@ func (k *Keeper) trim(ctx context.Context) error {
 	if point < trimmed+trimStep(k.opts.Config.Now().Log.Retain) {
 		return nil
 	}
+	k.opts.BeforeDrop()
 	if err := k.log.Trim(ctx, point); err != nil {
 		return err
 	}

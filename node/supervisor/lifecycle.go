@@ -161,7 +161,7 @@ func (s *Supervisor) open(segments []consensus.Segment, r *Instance) (err error)
 		return err
 	}
 	opts := apply.OptionsOf(kind)
-	opts.Segments = segments
+	opts.Segments, opts.Trail = segments, s.trail.Of(kind.Name)
 	if !kind.Essential && !s.opts.Stopped && s.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, s.opts.Version); err != nil {
 			return err

@@ -25,6 +25,7 @@ import (
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/audit"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/peering"
@@ -82,6 +83,7 @@ type Supervisor struct {
 	history    apply.SharedLog // the log from the genesis on, for replays
 	votes      *votes.Local
 	dispatcher *apply.Dispatcher
+	trail      *audit.Trail
 	snapshots  *snapshot.Manager // nil: the node keeps none
 	prover     Prover            // set with snapshots
 	verifying  bool              // the applications stand still (PrepareReplay)
@@ -176,10 +178,20 @@ func (s *Supervisor) Attach(log *virtual.Log, history apply.SharedLog) {
 	s.log, s.history = log, history
 }
 
-// Open opens the node's votes on atomic entries, and makes the dispatcher. The caller must call Close,
-// also after an error.
+// Open opens the node's votes on atomic entries and its audit trail, and makes the dispatcher. The caller must
+// call Close, also after an error.
 func (s *Supervisor) Open() (err error) {
 	if err := s.openVotes(); err != nil {
+		return err
+	}
+	trail := audit.Options{Dir: s.opts.Home.AuditDir(), Kinds: s.opts.Catalog.Apps, Log: s.log, Logger: s.opts.Logger.With("part", "audit")}
+	trail.Retain = func() (time.Duration, int64) { c := s.opts.Config.Now().Apps; return c.AuditTime, c.AuditBytes }
+	if s.opts.Home == "" {
+		trail.Dir = s.opts.Dir + ".audit"
+	} else if s.opts.Stopped { // the next start notes what a command applies
+		trail.Kinds = nil
+	}
+	if s.trail, err = audit.Open(trail); err != nil {
 		return err
 	}
 	s.dispatcher, err = apply.NewDispatcher(patientLog{s.log, s.opts.Repairable}, apply.Options{
@@ -213,6 +225,7 @@ func (s *Supervisor) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { s.followSegments(ctx) })
 	loops.Go(func() { s.dryRuns.run(ctx) })
+	loops.Go(func() { s.trail.Run(ctx) })
 	loops.Go(func() { s.watchHangs(ctx) })
 	for _, kind := range s.opts.Catalog.Apps {
 		if !kind.Essential {
@@ -240,6 +253,9 @@ func (s *Supervisor) Finish(ctx context.Context) {
 
 // Close closes the applications, and then their votes. Apply and Run must have returned.
 func (s *Supervisor) Close() error {
+	if s.trail != nil && s.opts.Home != "" {
+		s.trail.Sync()
+	}
 	err := disk.Guarded(s.closeApps)
 	if s.votes != nil {
 		err = errors.Join(err, disk.Guarded(s.votes.Close))
@@ -249,6 +265,9 @@ func (s *Supervisor) Close() error {
 
 // States returns the directories of the applications' states.
 func (s *Supervisor) States() *States { return s.states }
+
+// Trail returns the audit trail.
+func (s *Supervisor) Trail() *audit.Trail { return s.trail }
 
 // DryRuns returns the dry runs of upgrades.
 func (s *Supervisor) DryRuns() *DryRuns { return s.dryRuns }

@@ -21,6 +21,8 @@ type Options struct {
 	Import func(ctx context.Context, app string, command []byte) (importer.Result, error)
 	// Atomic makes and explains atomic commits. Nil: there are none.
 	Atomic Atomic
+	// Audit searches the audit trail. Nil: there is none.
+	Audit func(context.Context, AuditQuery) (AuditPage, error)
 	// Quorum returns why the node cannot order now, or nil. Nil: it always can.
 	Quorum func() error
 	// Uses returns what the authors of records have caused. Nil: it is unknown.
@@ -56,7 +58,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Register("log", &s.api)
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
-	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_rehearse")
+	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_rehearse", "log_audit")
 	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
 	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s

@@ -60,6 +60,7 @@ var doors = []door{
 	{"log_reconfigure", "log:write", rpcRefusal, call("log_reconfigure", `"0x", []`, "-32602")},
 	{"log_requests", "log:read", rpcRefusal, call("log_requests", ``, "result")},
 	{"log_submitRequest", "log:write", rpcRefusal, call("log_submitRequest", `{"request": "0x"}`, "bytes wanted")},
+	{"log_audit", "log:admin", rpcRefusal, call("log_audit", `{"app":"log"}`, "reconfigure")},
 	{"log_rehearse", "log:admin", rpcRefusal, call("log_rehearse", `"0x", "id"`, "bytes wanted")},
 	{"log_snapshot", "log:admin", rpcRefusal, call("log_snapshot", "1", "too many arguments")},
 	{"log_readSnapshot", "log:admin", rpcRefusal, call("log_readSnapshot", `"0x", "0x0"`, "keeps no snapshot")},

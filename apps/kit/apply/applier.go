@@ -71,6 +71,8 @@ type AppOptions struct {
 	// Observe gets each batch with all its results, as if each command were Awaited. An error is one of
 	// Apply. It may be nil.
 	Observe func(b apps.Batch, results []any) error
+	// Trail gets the applied commands. It may be nil.
+	Trail Trail
 }
 
 // An Applier applies the log for one application.
@@ -305,6 +307,9 @@ func (p *Applier) begin() error {
 	if err == nil && p.history != nil {
 		err = p.remember(at)
 	}
+	if err == nil {
+		err = p.resumeTrail()
+	}
 	if err == nil && !p.dispatcher.verifies() {
 		err = p.dispatcher.opts.Votes.Begin(p.name, p.first, at)
 	}
@@ -521,6 +526,9 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 	}
 	if err := p.account(&b); err != nil {
 		return err
+	}
+	if p.opts.Trail != nil {
+		p.opts.Trail.Record(b.Commands, results)
 	}
 	p.noteSize()
 	p.commands.Add(uint64(len(b.Commands)))

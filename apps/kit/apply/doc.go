@@ -77,5 +77,6 @@
 // for all of them: records of consensus.AppClock, which name the applications. Commands move the
 // clock too, so a lease that is renewed in time needs few ticks or none.
 //
+// claims.go puts the names of the clients into a record, and trail.go feeds the audit trail.
 // optional.go has the interfaces that only the ledger or PostgreSQL implements.
 package apply

@@ -17,6 +17,7 @@ type pendingVote struct {
 	round   *round
 	index   int
 	cast    bool
+	agreed  bool // the result of AwaitOthers
 	refusal error
 }
 
@@ -73,6 +74,7 @@ func (b *pendingVote) AwaitOthers() (agree bool, err error) {
 		agree = missing == nil
 		return missing
 	})
+	b.agreed = agree
 	return agree, err
 }
 

@@ -124,6 +124,9 @@ func Outcome(of any) string {
 	return fmt.Sprintf("result %.4x", sha256.Sum256(r.body))
 }
 
+// Refused tells the audit trail whether the machine has returned an error.
+func (r result) Refused() bool { return r.status != http.StatusOK }
+
 // refusal returns the error that the machine has returned, or nil.
 func (r result) refusal() error {
 	if r.status == http.StatusOK {

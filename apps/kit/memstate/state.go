@@ -121,7 +121,7 @@ func (s *state[M]) perform(c apps.Command, params []byte) (r result, err error) 
 		return r, err
 	}
 	c.Entry = &consensus.Entry{LSN: c.Entry.LSN, Epoch: c.Entry.Epoch, UnixMilli: c.Entry.UnixMilli} // as in the journal
-	c.Vote, c.Policy = nil, nil
+	c.Vote, c.Policy, c.Client, c.ClientOrganisation = nil, nil, "", ""
 	c.Awaited = true // every replica needs the whole result for its state hash
 	r = encodeResult(s.machine.Apply(c), http.StatusConflict)
 	if err := c.Meter.Charge(0, commandCost*len(r.body)); err != nil {

@@ -46,6 +46,7 @@ func Kind(sources string) apps.Kind {
 		Doc:           "Topics for clients of Kafka (docs/topics.md).",
 		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:          topicshttp.Path,
+		Audit:         topics.Audit,
 		Outcome:       topics.Outcome,
 		Urgency:       topics.Urgency,
 		Parts:         &apps.PartKind{Make: makePart, Describe: topics.DescribePart},

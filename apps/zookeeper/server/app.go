@@ -39,6 +39,7 @@ func Kind() apps.Kind {
 	return apps.Kind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:         zookeeper.Import(),
+		Audit:          zookeeper.Audit,
 		Outcome:        zookeeper.Outcome,
 		Urgency:        zookeeper.Urgency,
 		Parts:          &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},

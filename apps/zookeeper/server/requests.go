@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -154,7 +155,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 // client learns that it does not know what has happened.
 func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper.Result, err error) {
 	err = c.await(ctx, func(ctx context.Context) error {
-		out, err := c.log.Propose(ctx, command)
+		out, err := c.log.Propose(access.WithClient(ctx, c.client), command)
 		results, _ = out.Result.([]zookeeper.Result)
 		return err
 	})

@@ -170,7 +170,7 @@ func (c Console) Root() *cobra.Command {
 	TaskSetUp.Add(root, c.init(), c.card(), c.authority(), c.genesis(), c.keys())
 	TaskRun.Add(root, c.start(), c.logServer(), c.doctor(), c.mayStop())
 	TaskChange.Add(root, c.log(), c.requests(), c.organisations(), c.clients())
-	TaskProtect.Add(root, c.backup(), c.restore(), c.snapshot(), c.verify())
+	TaskProtect.Add(root, c.backup(), c.restore(), c.snapshot(), c.verify(), c.audit())
 	root.AddCommand(c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {
 		if e.Commands != nil {

@@ -1,0 +1,210 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
+	"ledgerd/rpc/logapi"
+)
+
+// A rig is a trail with one application, whose commands are "KIND NAME" or "KIND NAME END".
+type rig struct {
+	*stream
+	t        testing.TB
+	dir      string
+	segments []consensus.Segment
+}
+
+func (r *rig) Segments() []consensus.Segment { return r.segments }
+func (*rig) SegmentEnd(context.Context, consensus.Epoch) (consensus.SegmentEnd, bool, error) {
+	return consensus.SegmentEnd{}, false, errors.ErrUnsupported
+}
+
+func newRig(t testing.TB) *rig {
+	r := &rig{t: t, dir: t.TempDir(), segments: []consensus.Segment{{Epoch: 1, Base: 1, Spec: consensus.Spec{
+		Members: []consensus.Member{{ID: 1, Name: "a1"}}, Organisations: []consensus.Organisation{{Name: "a", Nodes: []string{"a1"}}},
+	}}}}
+	r.restart()
+	return r
+}
+
+// restart forgets what is not in the files, and returns where the trail ends.
+func (r *rig) restart() consensus.LSN {
+	kind := apps.Kind{Name: "notes", Audit: func(command []byte, _ any, note func(apps.Action)) {
+		kind, rest, ok := strings.Cut(string(command), " ")
+		if !ok {
+			panic("no name")
+		}
+		name, end, _ := strings.Cut(rest, " ")
+		note(apps.Action{Kind: kind, Resource: name, End: end})
+	}}
+	trail, err := Open(Options{Dir: r.dir, Kinds: []apps.Kind{kind}, Log: r, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(r.t, err)
+	r.stream = trail.streams["notes"]
+	through, _ := r.Resume()
+	r.Follow(func() consensus.LSN { return 0 })
+	return through
+}
+
+func (r *rig) commands(lsn consensus.LSN, texts ...string) (all []apps.Command) {
+	e := &consensus.Entry{LSN: lsn, Epoch: consensus.Epoch(len(r.segments)), UnixMilli: 1000 * uint64(lsn), Record: consensus.Record{Author: 1}}
+	for _, text := range texts {
+		all = append(all, apps.Command{Entry: e, Payload: []byte(text), Client: "alice"})
+	}
+	return all
+}
+
+func (r *rig) apply(lsn consensus.LSN, texts ...string) {
+	r.Record(r.commands(lsn, texts...), make([]any, len(texts)))
+}
+
+// search returns the events from the oldest on, and then the gaps.
+func (r *rig) search(q logapi.AuditQuery) string {
+	var events, gaps []string
+	for q.App = "notes"; ; {
+		page, err := r.trail.Find(r.t.Context(), q)
+		require.NoError(r.t, err)
+		require.LessOrEqual(r.t, len(page.Events), pageEvents)
+		for _, e := range page.Events {
+			events = append(events, fmt.Sprintf("%d %.20s%s", e.LSN, e.Resource, strings.TrimSuffix(" "+e.Outcome, " done"))+map[bool]string{true: " abandoned"}[e.Abandoned])
+		}
+		for _, g := range page.Gaps {
+			gaps = append(gaps, fmt.Sprintf("gap %d-%d", g.First, g.Last))
+		}
+		if q.Cursor = page.Cursor; q.Cursor == "" {
+			slices.Reverse(events)
+			return strings.Join(append(events, gaps...), ", ")
+		}
+	}
+}
+
+func (r *rig) all() string { return r.search(logapi.AuditQuery{}) }
+
+func TestSearch(t *testing.T) {
+	r, long := newRig(t), strings.Repeat("l", 100_000)
+	r.apply(1, "put /a/1", "put /a/10", "put /b\xff")
+	r.apply(2, "delete /a/ /a0")
+	lie := r.commands(3, "delete m \x00")
+	lie[0].Client, lie[0].ClientOrganisation = "bob", "b"
+	r.Record(lie, []any{errors.New("no")})
+	r.Record(r.commands(4, "put "+long), nil)
+	for q, want := range map[logapi.AuditQuery]string{
+		{Resource: "/a/1"}:                               "1 /a/1, 2 /a/*",
+		{Resource: "/a/1", Kind: "delete"}:               "2 /a/*",
+		{Resource: "/a0"}:                                "",
+		{Resource: "/b*"}:                                `1 "/b\xff"`,
+		{Resource: "z"}:                                  "3 from m refused",
+		{Resource: long}:                                 "4 " + long[:20] + " unknown",
+		{Organisation: "b"}:                              "3 from m refused",
+		{Organisation: "a", Client: "bob"}:               "3 from m refused",
+		{Since: time.Unix(2, 0), Until: time.Unix(2, 0)}: "2 /a/*",
+	} {
+		require.Equal(t, want, r.search(q))
+	}
+	require.Less(t, r.files.size, int64(1000))
+	r.apply(5, "panic")
+	require.Equal(t, "5 * unknown", r.search(logapi.AuditQuery{Kind: "write"}))
+}
+
+func TestPages(t *testing.T) {
+	r := newRig(t)
+	var want []string
+	for lsn := consensus.LSN(1); lsn < 3*pageFiles; lsn++ {
+		var texts []string
+		for i := range []int{pageEvents, 1, 2500}[lsn%3] {
+			texts, want = append(texts, fmt.Sprint("put ", i)), append(want, fmt.Sprintf("%d %d", lsn, i))
+		}
+		r.apply(lsn, texts...)
+		r.trail.Sync()
+		r.restart()
+	}
+	require.Equal(t, strings.Join(want, ", "), r.all())
+	require.Equal(t, "1 0", r.search(logapi.AuditQuery{Until: time.Unix(1, 0)}))
+}
+
+// TestGaps checks invariant 1.
+func TestGaps(t *testing.T) {
+	r := newRig(t)
+	for lsn := range consensus.LSN(3) {
+		r.apply(lsn+1, "put k")
+		r.trail.Sync()
+		r.restart()
+	}
+	r.Follow(func() consensus.LSN { return 10 })
+	r.Skip(20)
+	r.apply(21, "put k")
+	require.Equal(t, "1 k, 2 k, 3 k, 21 k, gap 11-20", r.all(), "a snapshot")
+
+	b, err := os.ReadFile(r.files.path(3))
+	require.NoError(t, err)
+	b[len(b)-1] ^= 1
+	require.NoError(t, os.WriteFile(r.files.path(3), b, 0o600))
+	require.Equal(t, "1 k, 2 k, 21 k, gap 11-20, gap 3-3", r.all(), "damage")
+
+	require.NoError(t, os.Chtimes(r.files.path(1), time.Time{}, time.Now().Add(-2*time.Hour)))
+	require.NoError(t, r.files.expire(time.Hour, 0))
+	require.Equal(t, "2 k, 21 k, gap 11-20, gap 3-3, gap 1-1", r.all(), "the age")
+	require.NoError(t, r.files.expire(0, 1))
+	require.Equal(t, "21 k, gap 11-20, gap 1-3", r.all(), "the size")
+
+	require.NoError(t, os.Rename(r.dir, r.dir+".away"))
+	require.NoError(t, os.WriteFile(r.dir, nil, 0o600))
+	r.apply(22, "put k")
+	require.Error(t, r.flush(true))
+	require.NoError(t, errors.Join(os.Remove(r.dir), os.Rename(r.dir+".away", r.dir)))
+	require.Equal(t, "21 k, 22 k, gap 11-20, gap 1-3", r.all(), "a disk that fails for a while")
+}
+
+// TestReplay checks invariant 2.
+func TestReplay(t *testing.T) {
+	r := newRig(t)
+	r.apply(1, "put a")
+	r.trail.Sync()
+	r.apply(2, "put b")
+	r.trail.Sync()
+	require.NoError(t, os.Truncate(r.files.path(1), r.files.size-1))
+	require.EqualValues(t, 1, r.restart())
+	r.apply(1, "put a")
+	r.apply(2, "put b")
+	require.Equal(t, "1 a, 2 b", r.all())
+
+	r.segments = append(r.segments, consensus.Segment{Epoch: 2, Base: 2, Recovery: 1, Identity: consensus.Digest{1}})
+	require.EqualValues(t, 1, r.restart())
+	r.apply(2, "put c")
+	require.Equal(t, "1 a, 2 b abandoned, 2 c", r.all())
+	require.EqualValues(t, 2, r.restart())
+}
+
+// BenchmarkRecord writes keys with eight random digits, and reports the bytes on the disk.
+func BenchmarkRecord(b *testing.B) {
+	for _, perFrame := range []int{1, 1000} {
+		b.Run(fmt.Sprint(perFrame, " in a frame"), func(b *testing.B) {
+			r, size := newRig(b), 0
+			keys := make([][]byte, 1000)
+			for i := range keys {
+				keys[i] = fmt.Appendf(nil, "put /registry/pods/default/%08d", rand.IntN(1e8))
+			}
+			commands, results := r.commands(0, ""), make([]any, 1)
+			for i := 1; b.Loop(); i++ {
+				commands[0].Entry.LSN, commands[0].Payload = consensus.LSN(i), keys[i%len(keys)]
+				if r.Record(commands, results); i%perFrame == 0 {
+					r.closeFrame()
+					size, r.mu.pending = size+len(r.mu.pending), nil
+				}
+			}
+			b.ReportMetric(float64(size)/float64(b.N), "disk-B/op")
+		})
+	}
+}
