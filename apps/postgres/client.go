@@ -316,6 +316,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 	if err := e.permit(ctx, r); err != nil {
 		return l, err
 	}
+	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client, database: r.Database}
 	trusted := r.Login == authenticated
 	if r.Login == local || r.Database != "" && e.writer != nil {
 		oid, password, err := e.lookUp(ctx, r)
@@ -325,9 +326,11 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 		trusted = trusted || r.Login == local && err == nil && !password
 		if oid != "" && e.writer != nil {
 			e.writer.importInto(ctx, oid, r.Database, r.User, loginImportTimeout)
+			if l.oid = oid; e.writer.noted() {
+				e.writer.witness.Learn(ctx, oid)
+			}
 		}
 	}
-	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client, database: r.Database}
 	l.Conn, err = e.server.dial(ctx, trusted)
 	return l, err
 }
@@ -343,6 +346,7 @@ type link struct {
 	endpoint *endpoint
 	named    *access.Client // nil: the session has no named client
 	database string         // as the client's node says
+	oid      string         // of the database at the writer; "": unknown
 }
 
 // relay passes bytes in both directions until one side ends, and closes both.
@@ -355,6 +359,16 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 	answers, running := bufio.NewReaderSize(l.Conn, 32<<10), true
+	if l.writer != nil && l.database != "" { // not for a cancel request
+		pid := 0
+		if l.named != nil {
+			pid, _ = backendOf(answers) // follow fails too
+		}
+		if l.named == nil || pid != 0 {
+			leave := l.writer.witness.Enter(l.named.Claim(), l.oid, pid)
+			defer func() { leave(running) }()
+		}
+	}
 	if l.named != nil { // before the client can start any work
 		end, err := l.endpoint.follow(ctx, l.named, answers)
 		if err != nil {

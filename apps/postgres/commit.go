@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
@@ -85,7 +86,8 @@ func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 
 // launch prepares a transaction, and commits it with its parts in the background. run sends a text to
 // the transaction's session. It returns the text's last value, or no error if only that is missing.
-func (w *writer) launch(database, xid, nonce string, parts apply.Transaction, run func(string) (string, error)) (_ *flight, err error) {
+// client is nil for the node itself.
+func (w *writer) launch(client *access.Client, database, xid, nonce string, parts apply.Transaction, run func(string) (string, error)) (_ *flight, err error) {
 	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, done: make(chan struct{})}
 	if f.part.Xid, err = strconv.ParseUint(xid, 10, 64); err != nil {
 		return nil, err
@@ -96,14 +98,19 @@ func (w *writer) launch(database, xid, nonce string, parts apply.Transaction, ru
 		f.part.Finished = open[0].part.Serial - 1
 	}
 	c.mu.Unlock()
+	forget := w.witness.Expect(uint32(f.part.Xid), client.Claim())
 	flushed, err := run(fmt.Sprintf(prepareText, f.gid))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil || c.mu.start == nil {
 		delete(c.mu.gids, f.gid) // if it is prepared after all, a sweep rolls it back
+		forget()
 		return nil, cmp.Or(err, errDeposed)
 	}
-	c.mu.start(func(ctx context.Context) error { return w.decide(ctx, f, flushed) })
+	c.mu.start(func(ctx context.Context) error {
+		defer forget()
+		return w.decide(access.WithClient(ctx, client), f, flushed)
+	})
 	return f, nil
 }
 
@@ -238,7 +245,7 @@ type pooled struct {
 
 const poolSize = 4
 
-// use calls f with a connection to a database. Its commits do not wait for the log.
+// use calls f with a connection to a database, or for "" to any. Its commits do not wait for the log.
 func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgconn.PgConn) error) (err error) {
 	select {
 	case p.slots <- struct{}{}:
@@ -248,7 +255,12 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	}
 	conn := p.take(func(one pooled) bool { return one.database == database })
 	if conn == nil {
-		if conn, err = s.connect(ctx, database); err != nil {
+		if database == "" {
+			conn, err = s.connectAny(ctx)
+		} else {
+			conn, err = s.connect(ctx, database)
+		}
+		if err != nil {
 			return err
 		}
 		err = conn.Exec(ctx, "SET synchronous_commit = local; SET lock_timeout = '1s'; SET idle_in_transaction_session_timeout = 0").Close()

@@ -23,6 +23,8 @@
 // A transaction may have parts for other applications (atomic.sql). The writer's node then turns its
 // COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
 //
+// With the WAL of a commit, the writer appends who has changed which tables (package witness).
+//
 // # Invariants
 //
 //  1. Apply accepts WAL only from the author of the last takeover, in its term, at the end of the WAL.

@@ -18,13 +18,17 @@ import (
 // Name is the name of the application in the log.
 const Name = "postgres"
 
+// notedRules is the version of the rules from which WAL comes with notes for the audit trail.
+const notedRules = 4
+
 // Kind declares the application to a program. Its Open returns an *App. service names the node's
 // service that is an Embedded; without such a service, the databases have no foreign tables.
 func Kind(service string) apps.Kind {
 	return apps.Kind{
-		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, TrustsWriters: true,
+		Name: Name, Rules: notedRules, OldestRules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, TrustsWriters: true,
 		DefaultPolicy: Name + ":admin", // for the writers; the other organisations only read
 
+		Audit:    audit,
 		Parts:    &apps.PartKind{Casts: true, Describe: describePart},
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },

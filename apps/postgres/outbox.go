@@ -138,7 +138,7 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 		oldest = field(found, 3)
 		parts, err := w.makeParts(ctx, nil, map[string]json.RawMessage{topicsApp: []byte(field(found, 0))})
 		if err == nil {
-			f, err = w.launch(q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
+			f, err = w.launch(nil, q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
 				results, err := conn.Exec(ctx, text).ReadAll()
 				if err != nil {
 					return "", err

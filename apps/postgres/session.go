@@ -514,7 +514,7 @@ func (s *session) prepare(ctx context.Context, database, xid, nonce string, line
 	if err != nil {
 		return nil, err
 	}
-	return s.writer.launch(database, xid, nonce, parts, func(text string) (string, error) {
+	return s.writer.launch(s.named, database, xid, nonce, parts, func(text string) (string, error) {
 		e, err := s.ask(ctx, &pgproto3.Query{String: text}, true)
 		if !e.prepared {
 			return "", cmp.Or(err, errors.New("the transaction is not prepared"))

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus/wait"
 )
 
@@ -137,12 +138,43 @@ func receiveWAL(server *pgproto3.Frontend, pieces chan<- []byte) error {
 	}
 }
 
+// notes returns who has ended which transactions in the next piece of WAL, if the network's rules have notes.
+func (w *writer) notes(ctx context.Context, at position, wal []byte) []byte {
+	if !w.noted() {
+		return nil
+	}
+	records := w.status().WAL
+	if records.End != at { // a new timeline
+		records = scannerAt(at)
+	}
+	_ = records.read(wal, w.witness.Read) // Apply fails too
+	return w.witness.Notes(ctx)
+}
+
+func (w *writer) noted() bool { return w.writers().Spec.Rules[Name] >= notedRules }
+
+// newWitness returns a witness with its own connections, because the node's other ones may wait for a commit.
+func (w *writer) newWitness() *witness.Witness {
+	own := &pool{slots: make(chan struct{}, 1)}
+	return witness.New(w.server.major, func(ctx context.Context, database, sql string, args ...string) (found [][]string, err error) {
+		for range 2 { // a superuser may have ended the idle connection
+			if err = own.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
+				found, err = rows(ctx, conn, sql, args...)
+				return err
+			}); err == nil {
+				break
+			}
+		}
+		return found, err
+	}, w.env.Logger)
+}
+
 // append returns when the log has a piece of WAL. It repeats a command of unknown fate, which does no
 // harm, because Apply accepts WAL only at the end.
 func (w *writer) append(ctx context.Context, id int, at position, wal []byte) error {
+	command, end := withNotes(walCommand(w.term, id, at, wal), w.notes(ctx, at, wal)), at+position(len(wal))
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	command, end := walCommand(w.term, id, at, wal), at+position(len(wal))
 	for {
 		asked := time.Now()
 		err := w.propose(ctx, command)

@@ -12,6 +12,7 @@ import (
 	"github.com/golang/snappy"
 
 	"ledgerd/apps"
+	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus"
 )
 
@@ -23,6 +24,7 @@ import (
 //	image    the next part of the new cluster's data directory, a tar archive in zstd
 //	wal      timeline 4 | position 8 | bytes of WAL, as a block of Snappy
 //	part     only in atomic records (parts.go)
+//	noted    length 4 | notes of package witness | the body of wal; from notedRules on
 const (
 	kindTakeover = iota + 1
 	kindResign
@@ -30,6 +32,7 @@ const (
 	kindImage
 	kindWAL
 	kindPart
+	kindNoted
 
 	commandHeaderBytes = 1 + 8
 	walHeaderBytes     = 4 + 8
@@ -49,14 +52,48 @@ func walCommand(term uint64, timeline int, at position, wal []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(b, uint64(at)), snappy.Encode(nil, wal)...)
 }
 
+// withNotes turns a walCommand into a command with notes, if there are any.
+func withNotes(command, notes []byte) []byte {
+	if len(notes) == 0 {
+		return command
+	}
+	length := binary.BigEndian.AppendUint32(nil, uint32(len(notes)))
+	return slices.Concat([]byte{kindNoted}, command[1:commandHeaderBytes], length, notes, command[commandHeaderBytes:])
+}
+
+// cutNotes returns the kind and the body that a command would have without its notes. A short command has kind 0.
+func cutNotes(command []byte) (kind byte, body, notes []byte) {
+	if len(command) < commandHeaderBytes {
+		return 0, nil, nil
+	}
+	if kind, body = command[0], command[commandHeaderBytes:]; kind == kindNoted && len(body) >= 4 {
+		if end := 4 + int64(binary.BigEndian.Uint32(body)); end <= int64(len(body)) {
+			return kindWAL, body[end:], body[4:end]
+		}
+	}
+	return kind, body, nil
+}
+
+// audit implements apps.Kind.Audit. It leaves out refused commands, which are repetitions and lost elections.
+func audit(command []byte, result any, note func(apps.Action)) {
+	switch kind, _, notes := cutNotes(command); {
+	case result != nil:
+	case kind == kindTakeover:
+		note(apps.Action{Kind: "takeover"})
+	default:
+		witness.Actions(notes, note)
+	}
+}
+
 // describe implements apps.Kind.Describe.
 func describe(command []byte) string {
-	if len(command) < commandHeaderBytes || command[0] < kindTakeover || command[0] > kindWAL {
+	kind, body, _ := cutNotes(command)
+	if kind < kindTakeover || kind > kindWAL {
 		return "invalid command"
 	}
-	term, body := binary.BigEndian.Uint64(command[1:]), command[commandHeaderBytes:]
-	text := [...]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[command[0]]
-	if command[0] == kindWAL && len(body) >= walHeaderBytes {
+	term := binary.BigEndian.Uint64(command[1:])
+	text := [...]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[kind]
+	if kind == kindWAL && len(body) >= walHeaderBytes {
 		n, _ := snappy.DecodedLen(body[walHeaderBytes:])
 		text = fmt.Sprintf("%d bytes of WAL at %v on timeline %d", n, position(binary.BigEndian.Uint64(body[4:])), binary.BigEndian.Uint32(body))
 	}
@@ -156,6 +193,9 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 		return errors.New("the command is too short")
 	}
 	kind, term, body := c.Payload[0], binary.BigEndian.Uint64(c.Payload[1:]), c.Payload[commandHeaderBytes:]
+	if c.Rules >= notedRules {
+		kind, body, _ = cutNotes(c.Payload)
+	}
 	switch {
 	case c.Origin != "": // its author has only passed it on for an observer
 		return errors.New("only members may write")

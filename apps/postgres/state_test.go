@@ -97,6 +97,7 @@ type replica struct {
 	*App
 	t      testing.TB
 	params map[string]string
+	rules  uint32
 }
 
 func newReplica(t testing.TB) *replica {
@@ -115,7 +116,7 @@ func newReplica(t testing.TB) *replica {
 func (r *replica) apply(author string, command []byte) any {
 	e := consensus.Entry{LSN: r.Applied() + 1}
 	origin := map[string]string{"observer": "branch"}[author]
-	results, err := r.Apply(r.t.Context(), apps.Batch{Entries: []consensus.Entry{e}, Commands: []apps.Command{{Entry: &e, Payload: command, Author: author, Origin: origin}}})
+	results, err := r.Apply(r.t.Context(), apps.Batch{Entries: []consensus.Entry{e}, Commands: []apps.Command{{Entry: &e, Payload: command, Author: author, Origin: origin, Rules: r.rules}}})
 	require.NoError(r.t, err)
 	return results[0]
 }
@@ -300,4 +301,17 @@ func FuzzApply(f *testing.F) {
 		_, err := r.readWAL(begin, r.status().WAL.Whole)
 		require.NoError(t, err)
 	})
+}
+
+// TestNotes: WAL with notes is refused as by ledgerd 1.0, until the rules have notes.
+func TestNotes(t *testing.T) {
+	r := newReplica(t)
+	s := r.establish()
+	at := s.end()
+	command := withNotes(walCommand(1, 1, at, s.record(100, 0)), []byte("notes"))
+	r.refuses("anna", command, "a command of kind 7")
+	r.rules = notedRules
+	r.refuses("anna", command[:commandHeaderBytes+6], "a command of kind 7")
+	r.accepts("anna", command)
+	require.Equal(t, s.end(), r.status().WAL.End)
 }

@@ -62,7 +62,10 @@ type scanner struct {
 func scannerAt(p position) scanner { return scanner{End: p, Whole: p} }
 
 // scan takes the bytes at End. After errNotWAL, the scanner must not be used.
-func (s *scanner) scan(wal []byte) error {
+func (s *scanner) scan(wal []byte) error { return s.read(wal, nil) }
+
+// read is scan, and gives visit each part of a record after its header, with its offset there. visit may be nil.
+func (s *scanner) read(wal []byte, visit func(header []byte, offset int, part []byte)) error {
 	for len(wal) > 0 {
 		inPage, header := int(s.End%pageBytes), pageHeaderBytes
 		if s.End%segmentBytes < pageBytes {
@@ -72,7 +75,10 @@ func (s *scanner) scan(wal []byte) error {
 		if inPage < header {
 			n = min(n, header-inPage)
 		} else {
-			n = s.take(wal[:n])
+			at := s.Read
+			if n = s.take(wal[:n]); visit != nil && at >= recordHeaderBytes && at < s.length() {
+				visit(s.Header[:], int(at-recordHeaderBytes), wal[:n])
+			}
 		}
 		s.End, wal = s.End+position(n), wal[n:]
 		if err := s.endRecord(); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus/wait"
 )
 
@@ -50,12 +51,14 @@ type writer struct {
 
 	foreign importer
 	commits commits
+	witness *witness.Witness
 }
 
 // lead runs a term that this node has just taken. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	w.shipping.Store(new(make(chan struct{})))
+	w.witness = w.newWitness()
 	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
 		w.leaseEnd.Store(0)
