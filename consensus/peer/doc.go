@@ -117,8 +117,8 @@
 //
 // A known node has a budget of connections, memory and work (meter.go). A new unary call is within
 // the budget without further code, and a new stream sends through sendMetered. Frames are bounded
-// in size but never delayed, because votes must not wait. The budget does not see the work of
-// HTTP/2 itself, or the memory that an application uses for a tunnel.
+// in size, and are delayed only if their sender is a member of no joined epoch. The budget does not see
+// the work of HTTP/2 itself, or the memory that an application uses for a tunnel.
 //
 // Two processes with the same key refuse each other, and log this.
 //

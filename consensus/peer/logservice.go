@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -239,7 +240,7 @@ func (s logService) Append(ctx context.Context, req *connect.Request[peerpb.Appe
 		if err := s.node.mayForward(log, caller.key[:], r); err != nil {
 			return err
 		}
-		lsn, err := log.Append(ctx, r)
+		lsn, err := s.node.appendFor(ctx, r)
 		out.Lsn = uint64(lsn)
 		return err
 	})
@@ -514,6 +515,10 @@ func (s logService) Prepare(ctx context.Context, req *connect.Request[peerpb.Pre
 		}
 		p, err := consensus.DecodePrepare(req.Msg.GetPrepare())
 		if err != nil {
+			return err
+		}
+		// The log verifies the request's signatures, of which there may be many.
+		if err := callOf(ctx).account.Spend(ctx, min(time.Duration(len(req.Msg.GetPrepare()))*time.Microsecond, 10*time.Millisecond)); err != nil {
 			return err
 		}
 		ready, err := l.Prepare(ctx, p)

@@ -25,6 +25,9 @@ func (n *Node) account(key publicKey) *budget.Account {
 	return n.budget.Account(key, n.opts.Roster.Rights(key[:]).member)
 }
 
+// Budget returns the accounts of the other nodes, for an engine that has connections of its own.
+func (n *Node) Budget() *budget.Budget { return n.budget }
+
 // Blame counts and logs that a node has served false data. It logs at most one line a minute for
 // each node. m must have answered a call.
 func (p *Peers) Blame(m consensus.Member, err error) { p.client.node.blame(m, err) }
@@ -180,6 +183,34 @@ func sendMetered[M any](ctx context.Context, stream *connect.ServerStream[M], bu
 		return err
 	}
 	return stream.Send(answer)
+}
+
+// appendFor appends a record within the caller's part of the engine's queue. An engine cannot take back
+// a record that it has sent on. So if the caller gives up, the append goes on for CallTimeout, and
+// stays charged.
+func (n *Node) appendFor(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	release, err := callOf(ctx).account.Enqueue(ctx, r.Size())
+	if err != nil {
+		return 0, err
+	}
+	appending, cancel := context.WithCancel(context.Background())
+	var lsn consensus.LSN
+	done := make(chan error, 1)
+	n.wait.Go(func() {
+		defer release()
+		defer cancel()
+		done <- n.log.use(appending, func(ctx context.Context, log Log) (err error) {
+			lsn, err = log.Append(ctx, r)
+			return err
+		})
+	})
+	select {
+	case err := <-done:
+		return lsn, err
+	case <-ctx.Done():
+		time.AfterFunc(n.opts.CallTimeout, cancel)
+		return 0, fmt.Errorf("%w: %w", consensus.ErrUnknownFate, ctx.Err())
+	}
 }
 
 // Work calls f, the costly part of an Attester, after the Attester has waited for its LSN. If ctx

@@ -234,17 +234,79 @@ func TestWithheldSnapshot(t *testing.T) {
 		}
 		return nil
 	}
-	failed := map[uint64]int{}
-	got, err := client.FetchSnapshot(testContext(t), &file{}, FetchOptions{
-		Failed: func(m consensus.Member) { failed[m.ID]++ },
-		Choose: func(all []Offer) (SnapshotInfo, bool) {
-			return slices.MinFunc(all, func(a, b Offer) int { return failed[a.From[0].ID] - failed[b.From[0].ID] }).SnapshotInfo, true
-		},
-	})
+	got, err := client.FetchSnapshot(testContext(t), &file{}, leastFailed())
 	require.NoError(t, err)
 	require.Equal(t, infoOf(5, good), got)
 
 	_, err = client.FetchSnapshot(testContext(t), &file{}, FetchOptions{})
 	require.ErrorIs(t, err, ErrNotServing)
 	require.NotErrorIs(t, err, consensus.ErrFailed, "the caller would take it for its own failure")
+}
+
+// TestSlowSnapshot: a node sends each chunk of the newest snapshot just before the call would time out.
+func TestSlowSnapshot(t *testing.T) {
+	t.Parallel()
+	c, shelves, client := snapshotClusterWith(t, func(o *Options) { o.CallTimeout = 2 * time.Second })
+	good, newest := content(1, 100), content(2, 4<<20)
+	shelves[0].set(5, good)
+	shelves[1].set(9, newest)
+	var delay atomic.Int64
+	shelves[1].onRead = func(int64) error { return wait.Sleep(t.Context(), time.Duration(delay.Load())) }
+	for _, want := range []SnapshotInfo{infoOf(9, newest), infoOf(5, good)} {
+		got, err := client.FetchSnapshot(testContext(t), &file{}, leastFailed())
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+		delay.Store(int64(time.Second))
+	}
+	require.Positive(t, c.blamed(t, 1, 3, "slow"))
+}
+
+// leastFailed chooses the newest snapshot of the nodes that have failed least often.
+func leastFailed() FetchOptions {
+	failed := map[uint64]int{}
+	return FetchOptions{
+		Failed: func(m consensus.Member) { failed[m.ID]++ },
+		Choose: func(all []Offer) (SnapshotInfo, bool) {
+			return slices.MinFunc(all, func(a, b Offer) int { return failed[a.From[0].ID] - failed[b.From[0].ID] }).SnapshotInfo, true
+		},
+	}
+}
+
+// A stalling log reports each append, and answers none before open is closed.
+type stalling struct {
+	Log
+	entered, open chan struct{}
+}
+
+func (l stalling) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	l.entered <- struct{}{}
+	select {
+	case <-l.open:
+	case <-ctx.Done():
+	}
+	return l.Log.Append(ctx, r)
+}
+
+// TestCancelledAppendsStayCharged: a node cannot make room for more records by giving up its calls.
+func TestCancelledAppendsStayCharged(t *testing.T) {
+	c, v, _ := logCluster(t, func(o *Options) { o.CallTimeout = testenv.Timeout })
+	log := stalling{v, make(chan struct{}, 16), make(chan struct{})}
+	c.nodes[2].Serve(log)
+	large := func(ctx context.Context, from, n uint64) error {
+		r := record(n)
+		r.Payload = make([]byte, 3<<19)
+		_, err := c.nodes[from].Peers(c.members).only(c.members()[1:2]).append(ctx, r)
+		return err
+	}
+	for n, from := range []uint64{1, 1, 3} { // node 3 has its own room
+		ctx, cancel := context.WithCancel(testContext(t))
+		go func() { <-log.entered; cancel() }()
+		require.ErrorIs(t, large(ctx, from, uint64(n+1)), context.Canceled)
+	}
+	ctx, cancel := context.WithTimeout(testContext(t), 300*time.Millisecond)
+	defer cancel()
+	require.Error(t, large(ctx, 1, 4))
+	require.Empty(t, log.entered)
+	close(log.open)
+	require.NoError(t, large(testContext(t), 1, 4))
 }

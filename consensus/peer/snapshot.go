@@ -17,6 +17,7 @@ import (
 	"connectrpc.com/connect"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
 	"ledgerd/consensus/wait"
@@ -156,7 +157,7 @@ type FetchOptions struct {
 	// Progress is called after every chunk with the number of bytes written so far. It restarts at
 	// 0 if the fetch must start over.
 	Progress func(info SnapshotInfo, written int64)
-	// Failed is called for a node that has not delivered the snapshot that it offers. If no node
+	// Failed is called for a node that has not delivered the snapshot that it offers, or too slowly. If no node
 	// delivers, Choose is asked again, and should then prefer the offers of other nodes.
 	Failed func(consensus.Member)
 }
@@ -184,14 +185,14 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 	if opts.Choose == nil {
 		opts.Choose = func(all []Offer) (SnapshotInfo, bool) { return all[0].SnapshotInfo, true }
 	}
-	f := fetch{client: c, to: w, opts: opts}
+	f := fetch{client: c, to: w, opts: opts, chunkTime: firstChunkTime}
 	var last error
 	advanced := time.Now()
 	for pause := minPause; ; wait.Backoff(ctx, c.node.closing, &pause, maxPause) {
 		before := f.written
 		done, err := f.round(ctx)
 		err, last = errors.Join(err, last), err
-		if f.stalled = f.written <= before; !f.stalled {
+		if f.stalled = f.written <= before || errors.Is(last, errSlow); !f.stalled {
 			pause, advanced = minPause, time.Now()
 		}
 		stuck := errors.Is(last, errUnsuitable) && (!f.begun || time.Since(advanced) > c.node.opts.CallTimeout)
@@ -213,15 +214,22 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 var (
 	errWrite = errors.New("write")                                     // error of the caller's writer
 	errSum   = errors.New("snapshot has another SHA-256 than offered") // another snapshot may be good
+	errSlow  = fmt.Errorf("%w: it sends the snapshot too slowly", ErrNotServing)
 
 	errUnsuitable = fmt.Errorf("%w: none will do", ErrNoSnapshot) // Choose has refused all offers
 )
+
+// firstChunkTime is the average time that a chunk may take, until a node has been too slow.
+const firstChunkTime = 250 * time.Millisecond
 
 // A fetch is the state of FetchSnapshot.
 //
 // If the sum is wrong and the bytes came from several nodes, any of them may be at fault. The fetch
 // then starts over and takes all bytes from one node. If the sum is wrong again, that node is at
 // fault, and is not asked for this snapshot any more.
+//
+// A node that falls behind the expected rate by CallTimeout has failed, and Choose is asked again. The
+// expected rate then halves, because the slow link may be this node's own.
 type fetch struct {
 	client *LogClient
 	to     io.WriterAt
@@ -229,12 +237,15 @@ type fetch struct {
 
 	info    SnapshotInfo
 	begun   bool // its first bytes are written
-	stalled bool // the last round has added no bytes
+	stalled bool // the last round has added no bytes, or too slowly
 	written int64
 	sum     hash.Hash
 	sources map[publicKey]bool // nodes that sent the bytes
 	single  bool               // take all bytes from one node
 	bad     map[badSource]bool
+
+	chunkTime time.Duration
+	due       time.Time // of the last chunk, at the expected rate
 }
 
 type badSource struct {
@@ -245,6 +256,7 @@ type badSource struct {
 // begin starts over with a snapshot.
 func (f *fetch) begin(info SnapshotInfo) {
 	f.info, f.begun, f.written, f.sum, f.sources = info, false, 0, sha256.New(), map[publicKey]bool{}
+	f.due = time.Now()
 }
 
 // round asks which nodes have which snapshots, and copies until the snapshot is complete or all
@@ -305,6 +317,12 @@ func (f *fetch) copy(ctx context.Context, m consensus.Member) error {
 		f.begun, f.sources[publicKey(m.NodeKey)] = true, true
 		if f.opts.Progress != nil {
 			f.opts.Progress(f.info, f.written)
+		}
+		if f.due = f.due.Add(f.chunkTime); f.written < f.info.Size && time.Since(f.due) > f.client.node.opts.CallTimeout {
+			f.due, f.chunkTime = time.Now(), 2*f.chunkTime
+			err := fmt.Errorf("%v: %w", m, errSlow)
+			f.client.node.account(publicKey(m.NodeKey)).Blame(budget.Slow, err)
+			return err
 		}
 	}
 	got := consensus.Digest(f.sum.Sum(nil))

@@ -224,6 +224,9 @@ func (n *Node) receiveFrames(s *stream, served *session) error {
 		if !served.allowed(*served.rights.Load()) {
 			return fmt.Errorf("carry frames: %w", consensus.ErrRefused)
 		}
+		if n.skipUnwanted(s, served.key) {
+			continue
+		}
 		m, err := s.receive(n.opts.maxCarryBytes())
 		switch {
 		case err != nil && !served.allowed(*served.rights.Load()):
@@ -244,6 +247,47 @@ func (n *Node) receiveFrames(s *stream, served *session) error {
 			return err
 		}
 	}
+}
+
+// skipUnwanted charges the next message if no engine here takes the sender's frames, and skips a large
+// one without storing it. An engine that takes frames trusts its members, and their votes must not
+// wait. After an error, the next read fails too.
+func (n *Node) skipUnwanted(s *stream, from publicKey) (skipped bool) {
+	length, err := s.in.Peek(lengthBytes)
+	if err != nil || n.takesFrames(from) {
+		return false
+	}
+	size := int(binary.BigEndian.Uint32(length))
+	if size > n.opts.maxCarryBytes() {
+		return false
+	}
+	work := budget.CallWork + time.Duration(size+32*min(size, maxMessageBytes))*budget.ByteWork // decoding costs more
+	if debt := n.account(from).Charge(budget.Received, work); debt > 0 {
+		select {
+		case <-time.After(debt):
+		case <-n.closing:
+		}
+	}
+	if size <= maxMessageBytes {
+		return false
+	}
+	n.metrics.dropped(dropEpoch, 1)
+	_, err = s.in.Discard(lengthBytes + size)
+	return err == nil
+}
+
+// takesFrames reports whether a key is a member of a joined epoch.
+func (n *Node) takesFrames(from publicKey) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	for _, c := range n.mu.joined {
+		for _, key := range c.keys {
+			if key == from {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // end tells the dialler why the connection ends. It reads until the dialler closes the connection,

@@ -65,7 +65,7 @@ func New(shareBytes int64, logger *slog.Logger, registerer prometheus.Registerer
 		held:   set.Gauges("memory_bytes", "Memory of another node's requests and unread answers, by node key.", "peer"),
 		blamed: metric.Add(set, prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ledgerd_peer_blamed_total",
-			Help: "Times that another node has exceeded its budget or sent false data, by node key and reason: connections, memory, slow, invalid.",
+			Help: "Times that another node has exceeded its budget or sent false data, by node key and reason: connections, memory, rate, slow, invalid.",
 		}, []string{"peer", "reason"})),
 	}
 	b.guests, b.mu.accounts = b.newShare(guestShares), make(map[owner]*Account)
@@ -76,11 +76,12 @@ func New(shareBytes int64, logger *slog.Logger, registerer prometheus.Registerer
 type share struct {
 	memory [uses]memory
 	turns  *semaphore.Weighted // one for each answer that is being made
+	queued *semaphore.Weighted // bytes of records that wait in the engine
 	pace   pace
 }
 
 func (b *Budget) newShare(times int64) *share {
-	s := &share{turns: semaphore.NewWeighted(2 * times)}
+	s := &share{turns: semaphore.NewWeighted(2 * times), queued: semaphore.NewWeighted(times * queueBytes)}
 	s.pace.queue = semaphore.NewWeighted(1)
 	s.pace.processors = float64(times) * float64(max(runtime.GOMAXPROCS(0), 2)) / 4
 	for i := range s.memory {
@@ -94,6 +95,7 @@ type Account struct {
 	budget *Budget
 	peer   string   // the key, in hexadecimal
 	shares []*share // its own, and for a guest then the pool; they are always taken in this order
+	lanes  [lanes]pace
 	worked prometheus.Counter
 	held   prometheus.Gauge
 	logged sync.Map // a *rate.Sometimes by Reason
@@ -110,6 +112,9 @@ func (b *Budget) Account(key [ed25519.PublicKeySize]byte, member bool) *Account 
 	if a == nil {
 		a = &Account{budget: b, peer: hex.EncodeToString(key[:]), shares: []*share{b.newShare(1)}}
 		a.worked, a.held = b.worked.WithLabelValues(a.peer), b.held.WithLabelValues(a.peer)
+		for i := range a.lanes {
+			a.lanes[i].processors = a.shares[0].pace.processors
+		}
 		if !member {
 			a.shares = append(a.shares, b.guests)
 		}
@@ -125,10 +130,11 @@ type Reason string
 
 const (
 	Invalid Reason = "invalid" // it has sent malformed or false data
+	Rate    Reason = "rate"    // it has sent more messages, or has connected more often, than a protocol needs
+	Slow    Reason = "slow"    // it has kept this node waiting
 
 	overConnections Reason = "connections"
 	overMemory      Reason = "memory"
-	tooSlow         Reason = "slow"
 )
 
 // Blame counts a fault of the peer, and logs it (invariant 4).

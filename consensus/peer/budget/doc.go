@@ -13,6 +13,9 @@
 //	                streams of answers
 //	work            a quarter of the processors,    the call or the tunnel waits
 //	                and two answers at a time
+//	records         4 MiB in the engine's queue     the call waits
+//	an engine's     a quarter of the processors     the engine delays or drops the peer's
+//	work            for each Lane                   messages
 //
 // The size of an answer is known only after the work for it. If the answer does not fit, Make
 // drops it, waits for the memory, and makes it again. So a waiting call holds nothing, and a small

@@ -147,10 +147,32 @@ func (h *Hold) evictIfSlow(ctx context.Context, conn io.Closer) {
 	for range wait.Ticks(ctx, greedyPatience/2) {
 		short := pool.waiting.Load() > 0 || pool.missed.Load() > missed
 		if short && (own.used.Load() > a.budget.half/2 || time.Since(begun) > patience) {
-			_ = a.exceeded(tooSlow, "it delays a message of %d bytes while other nodes need the memory", h.bytes)
+			_ = a.exceeded(Slow, "it delays a message of %d bytes while other nodes need the memory", h.bytes)
 			_ = conn.Close()
 			return
 		}
 		missed = pool.missed.Load()
 	}
+}
+
+// queueBytes bounds the records of one share that wait in the engine. All guests together fill at
+// most half of the room that a member of CometBFT has at each other member.
+const queueBytes = 4 << 20
+
+// Enqueue waits until the peer may pass a record of this many bytes to the engine. The caller calls
+// release when the engine has answered. The error is ctx's.
+func (a *Account) Enqueue(ctx context.Context, bytes int) (release func(), _ error) {
+	size := int64(min(max(bytes, FreeBytes), queueBytes))
+	give := func(shares []*share) {
+		for _, s := range shares {
+			s.queued.Release(size)
+		}
+	}
+	for i, s := range a.shares {
+		if err := s.queued.Acquire(ctx, size); err != nil {
+			give(a.shares[:i])
+			return nil, err
+		}
+	}
+	return func() { give(a.shares) }, nil
 }

@@ -88,3 +88,21 @@ func (a *Account) Work(ctx context.Context, f func() error) error {
 	a.charge(min(time.Since(begun), maxMeasured))
 	return err
 }
+
+// A Lane is a kind of an engine's work. Each has the work of one share to itself, so that a member's
+// votes never wait for its records, or for a snapshot that it fetches.
+type Lane int
+
+const (
+	Received Lane = iota // messages from the peer
+	Sent                 // messages that the peer has asked for
+	Checked              // records from the peer
+	lanes
+)
+
+// Charge adds work to a lane, and returns for how long the caller must do no more of it. The result
+// is not positive while the peer is within its budget.
+func (a *Account) Charge(lane Lane, work time.Duration) time.Duration {
+	a.worked.Add(work.Seconds())
+	return a.lanes[lane].charge(work)
+}
