@@ -22,8 +22,8 @@
 //     its state hash.
 //  2. A snapshot replaces the data of a home completely or not at all. It replaces data with log
 //     entries only if it is ahead of them, and if the new log takes over the node's votes.
-//  3. A node that has offered an unusable snapshot is asked last, so a Byzantine member cannot hide
-//     the good snapshots.
+//  3. A node that has offered an unusable, slow or outsized snapshot is asked last, so a Byzantine
+//     member cannot hide the good snapshots.
 //  4. With node.join = "full", a new node replaces the log by a snapshot only if it has a [Chain] that
 //     executes all blocks of the snapshot again.
 //

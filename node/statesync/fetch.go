@@ -66,9 +66,7 @@ func (f *fetcher) fetch(ctx context.Context, name string, suits func(snapshot.In
 		if len(offers) == 0 {
 			return snapshot.Info{}, false
 		}
-		chosen = slices.MinFunc(offers, func(a, b peer.Offer) int { // among equals, the newest
-			return cmp.Or(cmp.Compare(f.distrust(a), f.distrust(b)), cmp.Compare(f.misfit(a), f.misfit(b)))
-		})
+		chosen = f.best(offers)
 		return chosen.SnapshotInfo, true
 	})
 	if err != nil {
@@ -85,13 +83,41 @@ func (f *fetcher) fetch(ctx context.Context, name string, suits func(snapshot.In
 		return err
 	}
 	for _, m := range chosen.From {
-		if f.failed(m); errors.Is(err, snapshot.ErrBad) {
+		if f.failed(m); errors.Is(err, snapshot.ErrBad) || errors.Is(err, consensus.ErrVersion) {
 			f.opts.Peers.All.Blame(m, err)
 		}
 	}
 	err = fmt.Errorf("%w (%v, lsn %d): %w", errRefused, chosen.From[0], chosen.LSN, err)
 	f.refused[chosen.SnapshotInfo] = refusal{time.Now(), err}
 	return err
+}
+
+// An offer is outsized if it exceeds twice the usual size by sizeSlack. It ranks like the offer of a node
+// with outsizedFailures more failures, which is more than a slow link causes for an honest node.
+const (
+	sizeSlack        = 64 << 20
+	outsizedFailures = 8
+)
+
+// best returns the offer to fetch next; among equals, the first. The usual size is the median of the
+// largest offers of the nodes, so a minority cannot raise it.
+func (f *fetcher) best(offers []peer.Offer) peer.Offer {
+	largest := make(map[string]int64)
+	for _, o := range offers {
+		for _, m := range o.From {
+			largest[string(m.NodeKey)] = max(largest[string(m.NodeKey)], o.Size)
+		}
+	}
+	usual := slices.Sorted(maps.Values(largest))[(len(largest)-1)/2]
+	rank := func(o peer.Offer) int {
+		if (o.Size-sizeSlack)/2 > usual {
+			return f.distrust(o) + outsizedFailures
+		}
+		return f.distrust(o)
+	}
+	return slices.MinFunc(offers, func(a, b peer.Offer) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(f.misfit(a), f.misfit(b)))
+	})
 }
 
 func (f *fetcher) failed(m consensus.Member) { f.failures[string(m.NodeKey)]++ }

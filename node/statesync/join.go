@@ -48,11 +48,14 @@ func (in *Installer) Join(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
 		}
-		if !errors.Is(err, peer.ErrNoSnapshot) && !errors.Is(err, peer.ErrNotServing) && !errors.Is(err, errRefused) ||
-			errors.Is(err, consensus.ErrVersion) || errors.Is(err, specs.ErrUnknown) {
+		if !errors.Is(err, peer.ErrNoSnapshot) && !errors.Is(err, peer.ErrNotServing) && !errors.Is(err, errRefused) {
 			return err
 		}
-		in.opts.Logger.Warn("join: no usable snapshot yet; set snapshot.every on a member, or node.join = \"full\" here", "err", err)
+		advice := `set snapshot.every on a member, or node.join = "full" here`
+		if errors.Is(err, consensus.ErrVersion) || errors.Is(err, specs.ErrUnknown) { // any node can claim that
+			advice = "if the other members' snapshots are refused too, this node needs their program"
+		}
+		in.opts.Logger.Warn("join: no usable snapshot yet; "+advice, "err", err)
 		if err := wait.Sleep(ctx, joinPause); err != nil {
 			return err
 		}

@@ -105,7 +105,7 @@ func (c *client) confirm(ctx context.Context, f *snapshot.File) error {
 		digest, err := c.digestAt(ctx, m, state.LSN)
 		switch {
 		case err != nil:
-			errs = append(errs, fmt.Errorf("%v: %w", m, err))
+			errs = append(errs, fmt.Errorf("%v: %v", m, err)) // a sentinel of a lying member could end this node
 		case digest != state.Digest():
 			against++
 			errs = append(errs, fmt.Errorf("%v has digest %v at lsn %d, the snapshot %v", m, digest, state.LSN, state.Digest()))

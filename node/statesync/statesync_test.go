@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
 )
 
 // TestAgreedSegments tests which segments a new node follows, for different answers of the other nodes.
@@ -78,4 +79,18 @@ func TestSameHistory(t *testing.T) {
 			require.False(t, sameHistory(segments, append(segments[:n:n], forged), lsn), "%d segments and a forged one at lsn %d", n, lsn)
 		}
 	}
+}
+
+// TestOutsizedOffer: the newest snapshot comes first, unless it is far larger than most nodes' snapshots.
+func TestOutsizedOffer(t *testing.T) {
+	f := fetcher{failures: map[string]int{}}
+	offer := func(node string, size int64) peer.Offer {
+		return peer.Offer{SnapshotInfo: peer.SnapshotInfo{Size: size}, From: []consensus.Member{{NodeKey: []byte(node)}}}
+	}
+	best := func(offers ...peer.Offer) string { return string(f.best(offers).From[0].NodeKey) }
+	require.Equal(t, "a", best(offer("a", 2<<30), offer("b", 1<<30), offer("c", 1<<30)))
+	require.Equal(t, "b", best(offer("a", 9<<30), offer("a", 8<<30), offer("a", 7<<30), offer("b", 1<<30)))
+	require.Equal(t, "a", best(offer("a", 1<<30), offer("b", 1<<30), offer("c", 1)))
+	f.failures["c"] = outsizedFailures + 1
+	require.Equal(t, "a", best(offer("c", 1), offer("a", 1<<30)), "a tiny forgery hides the only good snapshot")
 }
