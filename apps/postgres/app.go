@@ -6,11 +6,13 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"iter"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
@@ -37,9 +39,10 @@ type App struct {
 
 	unconfined atomic.Pointer[error] // installation.unconfined of the last server; nil before the first
 
-	staged  atomic.Pointer[staged]
-	pins    atomic.Int32  // snapshots that need the WAL to stay
-	backups chan struct{} // has a token while a peer copies the server
+	staged     atomic.Pointer[staged]
+	pins       atomic.Int32 // snapshots that need the WAL to stay
+	copying    sync.Map     // has the copySlot of each peer that copies the server
+	copyFailed rate.Sometimes
 
 	finishing  chan struct{} // closed by Finish
 	supervised chan struct{} // closed when the supervisor has ended
@@ -52,7 +55,7 @@ func open(env apps.Env, service string) (apps.App, error) {
 	}
 	return &App{
 		store: s, env: env, settings: *env.Settings.(*options), service: service, home: env.Dir + ".server",
-		backups: make(chan struct{}, 1), finishing: make(chan struct{}), supervised: make(chan struct{}),
+		copyFailed: rate.Sometimes{Interval: time.Minute}, finishing: make(chan struct{}), supervised: make(chan struct{}),
 	}, nil
 }
 

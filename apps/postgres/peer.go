@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/wait"
 )
 
@@ -131,7 +132,7 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		defer cancel()
 		answer(e.writer.barrier(ctx))
 	case r.Kind == askBackup:
-		a.serveBackup(ctx, e, timedConn{conn}, answer)
+		a.serveBackup(ctx, e, conn, from, answer)
 	case r.Kind != askSession || (r.Login != byWriter || r.Credential != "") && !trusted:
 		answer(consensus.ErrRefused)
 	case r.Credential != "" || r.Login != authenticated && a.enforced():
@@ -150,18 +151,41 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 	}
 }
 
-// serveBackup sends one copy at a time, because each costs a checkpoint and a read of all files.
-func (a *App) serveBackup(ctx context.Context, e *endpoint, conn net.Conn, answer func(error) bool) {
-	select {
-	case a.backups <- struct{}{}:
-		defer func() { <-a.backups }()
-	default:
+// copySlot names the nodes that take turns with a node to copy the server: the nodes of its
+// organisation, if that has a member. All other readers share one slot, because the server has only a
+// few connections for copies. In a spec without organisations, each member has its own slot.
+func copySlot(spec consensus.Spec, key ed25519.PublicKey) string {
+	node, _ := spec.Find(key)
+	organisation := spec.OrganisationOf(node.Name)
+	for _, m := range spec.Members {
+		if m.NodeKey.Equal(key) || organisation != "" && spec.OrganisationOf(m.Name) == organisation {
+			return string(m.NodeKey)
+		}
+	}
+	return ""
+}
+
+// copyWork is what the start of a copy counts in the budget of a peer.
+const copyWork = time.Second
+
+// serveBackup sends one copy at a time for each copySlot, because each costs a checkpoint and a read of
+// all files.
+func (a *App) serveBackup(ctx context.Context, e *endpoint, conn net.Conn, from ed25519.PublicKey, answer func(error) bool) {
+	spec, _ := a.rules()
+	slot := copySlot(spec, from)
+	if _, taken := a.copying.LoadOrStore(slot, nil); taken {
 		answer(errors.New("it sends a copy to another node"))
 		return
 	}
-	if answer(nil) {
+	defer a.copying.Delete(slot)
+	if tunnel, ok := conn.(budget.Conn); ok {
+		tunnel.Spend(copyWork)
+	}
+	if conn := (timedConn{conn}); answer(nil) {
 		if err := e.streamBackup(ctx, func(p position) error { return binary.Write(conn, binary.BigEndian, p) }, conn); err != nil {
-			a.env.Logger.Warn("cannot send a copy of the server", "err", err)
+			a.copyFailed.Do(func() {
+				a.env.Logger.Warn("cannot send a copy of the server", "peer", fmt.Sprintf("%x", []byte(from)), "err", err)
+			})
 		}
 	}
 }

@@ -303,3 +303,18 @@ func TestNoPasswordReachesTheServer(t *testing.T) {
 		}
 	}
 }
+
+// TestCopySlots: no node of another organisation can keep a member or its observer from its copy.
+func TestCopySlots(t *testing.T) {
+	node := func(name string) consensus.Member { return consensus.Member{Name: name, NodeKey: []byte(name)} }
+	spec := consensus.Spec{Members: []consensus.Member{node("a1"), node("a2"), node("b1")}, Observers: []consensus.Member{node("b2"), node("c1")}}
+	slots := func() (all []string) {
+		for name := range strings.FieldsSeq("a1 a2 b1 b2 c1 former") {
+			all = append(all, copySlot(spec, []byte(name)))
+		}
+		return all
+	}
+	require.Equal(t, []string{"a1", "a2", "b1", "", "", ""}, slots())
+	spec.Organisations = []consensus.Organisation{{Name: "a", Nodes: []string{"a1", "a2"}}, {Name: "b", Nodes: []string{"b1", "b2"}}, {Name: "c", Nodes: []string{"c1"}}}
+	require.Equal(t, []string{"a1", "a1", "b1", "b1", "", ""}, slots())
+}
