@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -36,9 +35,9 @@ type app struct {
 	pool           *pool
 	blocks         *cmtstore.BlockStore
 	now            func() time.Time
-	maxClockAhead  time.Duration // of a proposer, relative to now
-	logger         *slog.Logger
+	maxClockAhead  time.Duration                // of a proposer, relative to now
 	committed      func(block, []store.Verdict) // called after each applied block
+	vet            func(verdict error) error    // has the last word on a proposal
 	offences       *offences
 	signer         *signer
 	usage          *usage.Accounts
@@ -154,8 +153,7 @@ func sizeOf(txs ...[]byte) int64 { return types.ComputeProtoSizeForTxs(types.ToT
 // block again later: if it became invalid meanwhile, the chain would halt. judgeBudgets says why the
 // budgets of authors do not halt it.
 func (a *app) ProcessProposal(_ context.Context, req *abci.RequestProcessProposal) (*abci.ResponseProcessProposal, error) {
-	if err := a.judge(req.Hash, req.Txs); err != nil {
-		a.logger.Warn("proposal refused", "height", req.Height, "proposer", fmt.Sprintf("%X", req.ProposerAddress), "err", err)
+	if a.vet(a.judge(req.Hash, req.Txs)) != nil {
 		return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_REJECT}, nil
 	}
 	return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_ACCEPT}, nil

@@ -4,12 +4,15 @@ package comet
 
 import (
 	"bytes"
+	"context"
 	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -19,14 +22,19 @@ import (
 
 	cs "github.com/cometbft/cometbft/consensus"
 	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
+	"github.com/cometbft/cometbft/evidence"
+	"github.com/cometbft/cometbft/libs/bits"
 	"github.com/cometbft/cometbft/p2p"
 	cmtcons "github.com/cometbft/cometbft/proto/tendermint/consensus"
 	protomem "github.com/cometbft/cometbft/proto/tendermint/mempool"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
+	"github.com/cosmos/gogoproto/proto"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
+	"ledgerd/consensus/wait"
 )
 
 // Lies other than badBlocks.
@@ -39,7 +47,16 @@ const (
 	lieHaste      = "hasty-block"     // proposes a time that is 1, 2, 4 or 8 s ahead
 	lieNoProposal = "withheld-blocks" // makes no block in its turn
 	lieNoVotes    = "withheld-votes"  // votes at every other height only
+
+	liePadding    = "padded-block"    // proposes a valid block with a megabyte that the decoder skips
+	lieGreed      = "greedy-block"    // adds a large record of its own to its block
+	lieBackdating = "backdated-votes" // signs its votes with the time of the genesis
+	lieNoise      = "noise"           // sends false, repeated and mutated messages of the consensus
 )
+
+// costlyLies are not among allLies, from which simulations draw. They take much processor time, add
+// entries, or stop a chain with a spec of ledgerd 1.0.
+var costlyLies = []string{liePadding, lieGreed, lieBackdating, lieNoise}
 
 // errWithheld keeps a Byzantine member's vote or proposal from being sent.
 var errWithheld = errors.New("this member keeps it to itself")
@@ -79,7 +96,7 @@ var badBlocks = map[string]func(txs [][]byte) [][]byte{
 	"seal-block": func(txs [][]byte) [][]byte { return append(txs, encodeRecord(unsignedSeal())) },
 }
 
-// allLies returns the names that lie accepts, sorted.
+// allLies returns the names that lie accepts besides costlyLies, sorted.
 func allLies() []string {
 	return slices.Sorted(slices.Values(append(slices.Collect(maps.Keys(badBlocks)), lieVotes, lieProposals, lieFlood, lieForgery, lieHaste, lieNoProposal, lieNoVotes)))
 }
@@ -106,15 +123,15 @@ func misbehave(o *Options, logger *slog.Logger) error {
 // name is an ErrInvalid.
 func (o *Options) lie(lies ...string) error {
 	for _, lie := range lies {
-		if !slices.Contains(allLies(), lie) {
-			return fmt.Errorf("%w: no lie %q; there are %s", consensus.ErrInvalid, lie, strings.Join(allLies(), ", "))
+		if known := append(allLies(), costlyLies...); !slices.Contains(known, lie) {
+			return fmt.Errorf("%w: no lie %q; there are %s", consensus.ErrInvalid, lie, strings.Join(known, ", "))
 		}
 	}
 	o.byzantineHooks = func(l *loglet, honest types.PrivValidator) byzantineHooks {
 		v := &byzantine{PrivValidator: honest, l: l, lies: lies, told: map[string]*atomic.Int64{}}
 		for _, lie := range lies {
 			v.told[lie] = new(atomic.Int64)
-			if lie != lieVotes && lie != lieFlood && lie != lieNoVotes {
+			if lie != lieVotes && lie != lieFlood && lie != lieNoVotes && lie != lieBackdating && lie != lieNoise {
 				v.turns = append(v.turns, lie)
 			}
 		}
@@ -173,6 +190,10 @@ func (v *byzantine) propose(height int64, txs [][]byte) [][]byte {
 	} else if v.mu.lie == lieForgery {
 		txs = forged(txs)
 		v.tell(v.mu.lie, height)
+	} else if v.mu.lie == lieGreed {
+		r := consensus.Record{App: consensus.AppClock, ID: consensus.RecordID{Session: 96, Seq: uint64(height)}, Payload: make([]byte, 1<<20)}
+		txs = append(slices.Clip(txs), encodeRecord(v.l.store.Sign(v.l.opts.NodeKey, r)))
+		v.tell(v.mu.lie, height)
 	}
 	v.mu.txs = txs
 	return txs
@@ -190,7 +211,7 @@ func (v *byzantine) SignProposal(chainID string, p *cmtproto.Proposal) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.mu.lie != lieProposals || v.mu.height != p.Height || p.PolRound >= 0 {
+	if v.mu.lie != lieProposals && v.mu.lie != liePadding || v.mu.height != p.Height || p.PolRound >= 0 {
 		return nil
 	}
 	return v.proposeAgain(chainID, p)
@@ -203,7 +224,7 @@ func (v *byzantine) withholds(height int64) bool {
 }
 
 // proposeAgain makes a second valid block for the same height and round, and sends it to half of
-// the other members. The caller holds the lock.
+// the other members. With liePadding, all get it. The caller holds the lock.
 func (v *byzantine) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 	n := &v.l.node
 	state, err := n.states.Load()
@@ -227,6 +248,11 @@ func (v *byzantine) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 	if err != nil {
 		return err
 	}
+	if v.mu.lie == liePadding {
+		encoded, _ := io.ReadAll(parts.GetReader()) // from memory
+		encoded = protowire.AppendBytes(protowire.AppendTag(encoded, 99, protowire.BytesType), make([]byte, 1<<20))
+		parts = types.NewPartSetFromData(encoded, types.BlockPartSizeBytes)
+	}
 	id := types.BlockID{Hash: block.Hash(), PartSetHeader: parts.Header()}
 	second := types.NewProposal(p.Height, p.Round, -1, id)
 	if second.Signature, err = v.sign(types.ProposalSignBytes(chainID, second.ToProto())); err != nil {
@@ -235,7 +261,10 @@ func (v *byzantine) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 	v.mu.second = place{p.Height, p.Round, id}
 	peers := slices.Clone(n.peers.Peers().List()) // List returns the switch's own slice
 	slices.SortFunc(peers, func(a, b p2p.Peer) int { return strings.Compare(string(a.ID()), string(b.ID())) })
-	for _, peer := range peers[:(len(peers)+1)/2] {
+	if v.mu.lie == lieProposals {
+		peers = peers[:(len(peers)+1)/2]
+	}
+	for _, peer := range peers {
 		peer.TrySend(p2p.Envelope{ChannelID: cs.DataChannel, Message: &cmtcons.Proposal{Proposal: *second.ToProto()}})
 		for i := range int(parts.Total()) {
 			part, err := parts.GetPart(i).ToProto()
@@ -245,7 +274,7 @@ func (v *byzantine) proposeAgain(chainID string, p *cmtproto.Proposal) error {
 			peer.TrySend(p2p.Envelope{ChannelID: cs.DataChannel, Message: &cmtcons.BlockPart{Height: p.Height, Round: p.Round, Part: *part}})
 		}
 	}
-	v.tell(lieProposals, p.Height)
+	v.tell(v.mu.lie, p.Height)
 	return nil
 }
 
@@ -254,6 +283,10 @@ func (v *byzantine) SignVote(chainID string, vote *cmtproto.Vote) error {
 	if vote.Height%2 == 0 && slices.Contains(v.lies, lieNoVotes) {
 		v.tell(lieNoVotes, vote.Height)
 		return errWithheld
+	}
+	if slices.Contains(v.lies, lieBackdating) {
+		vote.Timestamp = genesisTime
+		v.tell(lieBackdating, vote.Height)
 	}
 	if err := v.PrivValidator.SignVote(chainID, vote); err != nil {
 		return err
@@ -288,6 +321,50 @@ func (v *byzantine) sign(message []byte) ([]byte, error) {
 func (v *byzantine) begin() {
 	if slices.Contains(v.lies, lieFlood) {
 		v.l.wait.Go(v.flood)
+	}
+	if slices.Contains(v.lies, lieNoise) {
+		v.l.wait.Go(v.noise)
+	}
+}
+
+// noise sends a burst of one kind of message to one member, five times a second, until the loglet is
+// closed. In every other burst, the messages have a changed byte.
+func (v *byzantine) noise() {
+	ctx, cancel := wait.Until(context.Background(), v.l.closing)
+	defer cancel()
+	part, _ := types.NewPartSetFromData(make([]byte, types.BlockPartSizeBytes), types.BlockPartSizeBytes).GetPart(0).ToProto() // fails only for nil
+	hash, signature := part.Proof.LeafHash, make([]byte, ed25519.SignatureSize)
+	block := cmtproto.BlockID{Hash: hash, PartSetHeader: cmtproto.PartSetHeader{Total: 1, Hash: hash}}
+	for range wait.Ticks(ctx, 200*time.Millisecond) {
+		peers, now := v.l.peers.Peers().List(), v.l.consensus.GetRoundState()
+		if len(peers) == 0 {
+			continue
+		}
+		height, round, none := now.Height, now.Round, *bits.NewBitArray(now.Validators.Size()).ToProto()
+		vote := &cmtproto.Vote{Type: cmtproto.PrecommitType, Height: height, Round: round, BlockID: block, ValidatorAddress: now.Validators.Validators[0].Address, Signature: signature}
+		kinds := []p2p.Envelope{
+			{ChannelID: cs.VoteChannel, Message: &cmtcons.Vote{Vote: vote}},
+			{ChannelID: cs.DataChannel, Message: &cmtcons.BlockPart{Height: height, Round: round, Part: *part}},
+			{ChannelID: cs.DataChannel, Message: &cmtcons.Proposal{Proposal: cmtproto.Proposal{Type: cmtproto.ProposalType, Height: height, Round: round, PolRound: -1, BlockID: block, Signature: signature}}},
+			{ChannelID: cs.DataChannel, Message: &cmtcons.ProposalPOL{Height: height, ProposalPol: none}},
+			{ChannelID: cs.StateChannel, Message: &cmtcons.NewRoundStep{Height: height, Round: round + 1, Step: 1}},
+			{ChannelID: cs.StateChannel, Message: &cmtcons.NewValidBlock{Height: height, BlockPartSetHeader: block.PartSetHeader, BlockParts: bits.NewBitArray(1).ToProto(), IsCommit: true}},
+			{ChannelID: cs.StateChannel, Message: &cmtcons.HasVote{Height: height, Round: round, Type: vote.Type, Index: 1}},
+			{ChannelID: cs.StateChannel, Message: &cmtcons.VoteSetMaj23{Height: height, Round: round, Type: vote.Type, BlockID: block}},
+			{ChannelID: cs.VoteSetBitsChannel, Message: &cmtcons.VoteSetBits{Height: height, Round: round, Type: vote.Type, BlockID: block, Votes: none}},
+			{ChannelID: evidence.EvidenceChannel, Message: &cmtproto.EvidenceList{Evidence: []cmtproto.Evidence{{Sum: &cmtproto.Evidence_DuplicateVoteEvidence{DuplicateVoteEvidence: &cmtproto.DuplicateVoteEvidence{VoteA: vote, VoteB: vote}}}}}},
+		}
+		to, e, mutate := guarded(peers[rand.N(len(peers))]).Peer, kinds[rand.N(len(kinds))], rand.N(2) == 0
+		encoded, _ := proto.Marshal(e.Message) // never fails for these
+		for range 100 {
+			if mutate {
+				changed := bytes.Clone(encoded)
+				changed[rand.N(len(changed))] = byte(rand.N(256))
+				_ = proto.Unmarshal(changed, e.Message) // half a message is as good
+			}
+			to.TrySend(e)
+		}
+		v.tell(lieNoise, height)
 	}
 }
 

@@ -144,7 +144,7 @@ func TestByzantineFlood(t *testing.T) {
 			require.LessOrEqual(t, c.Loglet(id).pool.SizeBytes(), int64(c.Loglet(id).opts.MaxForeignBytes+consensus.MaxRecordBytes))
 		}
 	}
-	c.Eventually("junk is refused", func() bool { return c.Loglet(1).gossip.refusals() > 0 })
+	c.Eventually("junk is refused", func() bool { return c.Loglet(1).guard.refused.Load() > 0 })
 	c.Append(2, 5)
 	c.Agree(1, 2, 3)
 }
@@ -180,4 +180,17 @@ func TestByzantineFullPools(t *testing.T) {
 	t.Logf("%d of its records came before, of %d that waited", ahead, c.Loglet(1).pool.Size())
 	require.Less(t, ahead, full/2/int64(len(payload)))
 	c.Agree(1, 2, 3)
+}
+
+// TestByzantinePadding: no member stores a block with bytes that its decoder skips.
+func TestByzantinePadding(t *testing.T) {
+	c := startWithByzantine(t, 4, liePadding)
+	c.Eventually("it has had its turns", func() bool {
+		c.Append(1, 1)
+		return c.byzantineHooks(4).told[liePadding].Load() >= 3
+	})
+	blocks := c.Loglet(1).blocks
+	for height := blocks.Base(); height <= blocks.Height(); height++ {
+		require.EqualValues(t, 1, blocks.LoadBlockMeta(height).BlockID.PartSetHeader.Total)
+	}
 }

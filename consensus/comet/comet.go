@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/store"
 )
 
@@ -51,6 +52,7 @@ type Options struct {
 
 	Metrics *Metrics // nil: none
 
+	budget         *budget.Budget                                             // of the node; nil: each loglet has its own
 	tightClock     func(consensus.Spec) bool                                  // see engine.Env
 	byzantineHooks func(l *loglet, honest types.PrivValidator) byzantineHooks // nil: honest
 	network        newNetwork                                                 // default: tcp

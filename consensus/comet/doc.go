@@ -89,6 +89,10 @@
 //     can be believed, the member reports that it is trimmed. It does not stop.
 //  10. If CometBFT's consensus ends by itself, the loglet stops with ErrEngineFailed. CometBFT ends
 //     its consensus after a panic, and keeps the other parts running.
+//  11. Each message is charged to its member's account (package budget, and guard.go). Beyond the
+//     budget, or beyond a round's quota of votes and block parts, only that member's connection waits,
+//     and its records are dropped. A member is blamed for each invalid message that ends its
+//     connection, and for each proposal that ProcessProposal refuses.
 //
 // # Transactions
 //

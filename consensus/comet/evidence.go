@@ -111,6 +111,9 @@ func (p *evidencePool) AddEvidence(e types.Evidence) error {
 	if !ok { // about an attack on a light client; there are none here
 		return nil
 	}
+	if len(pair.VoteA.Extension)+len(pair.VoteB.Extension) > 0 { // they could make it too large for any block
+		return nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := placeOf(pair.VoteA)
@@ -170,7 +173,6 @@ func newEvidenceReactor(p *evidencePool) evidenceReactor {
 // Receive implements p2p.Reactor. Invalid evidence and other messages end the connection.
 func (r evidenceReactor) Receive(e p2p.Envelope) {
 	if err := r.receive(e); err != nil {
-		r.Logger.Error("evidence refused", "peer", e.Src, "err", err)
 		r.Switch.StopPeerForError(e.Src, err)
 	}
 }

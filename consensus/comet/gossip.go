@@ -3,16 +3,16 @@ package comet
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/cometbft/cometbft/mempool"
 	"github.com/cometbft/cometbft/p2p"
 	protomem "github.com/cometbft/cometbft/proto/tendermint/mempool"
-	"golang.org/x/time/rate"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/wait"
 )
 
@@ -22,10 +22,8 @@ import (
 // also report their progress.
 type gossip struct {
 	p2p.BaseReactor
-	pool   *pool
-	check  func(consensus.Record) error // whether a block could hold a record of another member
-	logger *slog.Logger
-	warn   rate.Sometimes // about invalid messages
+	pool  *pool
+	check func(consensus.Record) error // whether a block could hold a record of another member
 
 	mu struct {
 		sync.Mutex
@@ -33,7 +31,6 @@ type gossip struct {
 		reports map[p2p.ID]report
 		last    map[p2p.ID]time.Time // of each peer's last message
 		peers   map[p2p.ID]*talk
-		refused uint64 // number of refused messages
 		told    chan struct{}
 	}
 	reported func() // called when a report has changed
@@ -54,8 +51,8 @@ const (
 	foreignTTL    = 30 * time.Second
 )
 
-func newGossip(p *pool, check func(consensus.Record) error, logger *slog.Logger) *gossip {
-	g := &gossip{pool: p, check: check, logger: logger, warn: rate.Sometimes{Interval: time.Second}, reported: func() {}}
+func newGossip(p *pool, check func(consensus.Record) error) *gossip {
+	g := &gossip{pool: p, check: check, reported: func() {}}
 	g.mu.last = map[p2p.ID]time.Time{}
 	g.mu.reports, g.mu.peers, g.mu.told = map[p2p.ID]report{}, map[p2p.ID]*talk{}, make(chan struct{})
 	g.BaseReactor = *p2p.NewBaseReactor("Gossip", g)
@@ -154,19 +151,28 @@ func (g *gossip) send(ctx context.Context, peer p2p.Peer, txs [][]byte) bool {
 }
 
 // Receive implements p2p.Reactor. It runs on the peer's own goroutine, so a peer that causes much
-// work delays only itself.
+// work delays only itself. A member that breaks the protocol is disconnected. It may reconnect,
+// because its votes are still wanted.
 func (g *gossip) Receive(e p2p.Envelope) {
 	msg, ok := e.Message.(*protomem.Txs)
 	if !ok {
-		g.refuse(e.Src, fmt.Errorf("message of type %T", e.Message))
+		g.Switch.StopPeerForError(e.Src, fmt.Errorf("message of type %T", e.Message))
 		return
 	}
 	g.mu.Lock()
 	g.mu.last[e.Src.ID()] = time.Now()
 	g.mu.Unlock()
+	from := guarded(e.Src)
+	debt := from.Charge(budget.Checked, 0)
 	for _, tx := range msg.GetTxs() {
+		if tx[0] == kindRecord { // countItems has refused empty ones
+			if debt > 0 { // its sender repeats it, whereas a wait would delay the sender's votes
+				continue
+			}
+			debt = from.Charge(budget.Checked, signatureWork+time.Duration(len(tx))*budget.ByteWork)
+		}
 		if err := g.receive(e.Src.ID(), tx); err != nil {
-			g.refuse(e.Src, err)
+			g.Switch.StopPeerForError(e.Src, err)
 			return
 		}
 	}
@@ -197,16 +203,6 @@ func (g *gossip) receive(from p2p.ID, tx []byte) error {
 	}
 	g.pool.addForeign(tx, from, time.Now())
 	return nil
-}
-
-// refuse disconnects a peer that breaks the protocol. A member may reconnect, because its votes are
-// still wanted.
-func (g *gossip) refuse(peer p2p.Peer, err error) {
-	g.mu.Lock()
-	g.mu.refused++
-	g.mu.Unlock()
-	g.warn.Do(func() { g.logger.Warn("member has sent an invalid message", "peer", string(peer.ID()), "err", err) })
-	g.Switch.StopPeerForError(peer, err)
 }
 
 // tell sets this member's report.
@@ -242,8 +238,28 @@ func (g *gossip) silent(id p2p.ID) bool {
 	return time.Since(g.mu.last[id]) > 3*resendAfter
 }
 
-func (g *gossip) refusals() uint64 {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.mu.refused
+// countItems returns the number of items in an encoded message. It refuses items that are too short
+// for any transaction, because each would grow twelvefold when it is decoded.
+func countItems(message []byte) (items int, _ error) {
+	list, rest := firstField(message)
+	for ; len(list) > 0 && len(rest) == 0; items++ {
+		var item []byte
+		if item, list = firstField(list); len(item) < barrierBytes {
+			return items, fmt.Errorf("%w: a transaction of %d bytes", consensus.ErrInvalid, len(item))
+		}
+	}
+	if items == 0 {
+		return 0, fmt.Errorf("%w: not one list of transactions", consensus.ErrInvalid)
+	}
+	return items, nil
+}
+
+// firstField returns the content of the first field of a message, or nil unless that has bytes.
+func firstField(message []byte) (content, rest []byte) {
+	if _, kind, tag := protowire.ConsumeTag(message); tag > 0 && kind == protowire.BytesType {
+		if content, size := protowire.ConsumeBytes(message[tag:]); size > 0 {
+			return content, message[tag+size:]
+		}
+	}
+	return nil, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/peer/budget"
 )
 
 // Kind declares the engine. Its data of a member are two addresses, where the other members dial it
@@ -26,6 +27,9 @@ func newEngine(s engine.Env) (engine.Engine, error) {
 		return nil, err
 	}
 	opts := Options{NodeKey: s.NodeKey, ConsensusKey: s.ConsensusKey, Dir: s.Dir, Metrics: metrics, tightClock: s.TightClock}
+	if peers, ok := s.Transport.(interface{ Budget() *budget.Budget }); ok {
+		opts.budget = peers.Budget()
+	}
 	copy(opts.Listen[:], s.Listen)
 	if err := misbehave(&opts, s.Logger); err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cometbft/cometbft/p2p"
+	"golang.org/x/time/rate"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/floodguard"
@@ -22,6 +23,9 @@ type lobby struct {
 	self    ed25519.PrivateKey           // node key
 	members map[p2p.ID]ed25519.PublicKey // node keys of the others
 	gate    *floodguard.Guard
+
+	handshakes map[p2p.ID]*rate.Limiter
+	tooOften   func(p2p.ID) // called for a member that is refused by its limiter
 
 	mu struct {
 		sync.Mutex
@@ -37,9 +41,19 @@ const (
 	handshakeTimeout = 10 * time.Second // for CometBFT's handshake
 )
 
+// How often a member may connect. An honest member dials again after 50 ms, and ever more slowly.
+const (
+	handshakeRate  = 5 // a second
+	handshakeBurst = 20
+)
+
+var errTooOften = errors.New("it connects too often")
+
 func newLobby(realm consensus.Digest, self ed25519.PrivateKey, members []consensus.Member) *lobby {
 	l := &lobby{realm: realm, self: self, members: make(map[p2p.ID]ed25519.PublicKey), gate: floodguard.New()}
+	l.handshakes = make(map[p2p.ID]*rate.Limiter)
 	for _, m := range members {
+		l.handshakes[peerID(m)] = rate.NewLimiter(handshakeRate, handshakeBurst)
 		l.members[peerID(m)] = m.NodeKey
 	}
 	l.mu.dialled, l.mu.visits = make(map[string]p2p.ID), make(map[string]*floodguard.Visit)
@@ -103,6 +117,11 @@ func (l *lobby) receive(c net.Conn) error {
 	if !ok {
 		visit.Done()
 		return errors.New("not the greeting of another member of this epoch")
+	}
+	if id := peerID(consensus.Member{NodeKey: key}); !l.handshakes[id].Allow() {
+		visit.Done()
+		l.tooOften(id)
+		return errTooOften
 	}
 	visit.Greeted(key)
 	at := c.RemoteAddr().String()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"time"
 
 	cmtlog "github.com/cometbft/cometbft/libs/log"
 	"golang.org/x/time/rate"
@@ -20,10 +21,10 @@ type logger struct {
 }
 
 func newLogger(l *slog.Logger, failed func(reason string)) logger {
-	return logger{l: l, failed: failed, errors: rate.NewLimiter(1, errorBurst)}
+	return logger{l: l, failed: failed, errors: rate.NewLimiter(rate.Every(time.Minute), errorBurst)}
 }
 
-// errorBurst is the number of errors after which only one a second is logged above the level debug.
+// errorBurst is the number of errors after which only one a minute is logged above the level debug.
 const errorBurst = 100
 
 var _ cmtlog.Logger = logger{}
@@ -68,7 +69,7 @@ func printed(keyvals []any) []any {
 	out := make([]any, len(keyvals))
 	for i, v := range keyvals {
 		if out[i] = v; i%2 == 1 {
-			out[i] = fmt.Sprint(v)
+			out[i] = fmt.Sprintf("%.4000s", fmt.Sprint(v)) // it may be a whole message of another member
 		}
 	}
 	return out

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -26,6 +27,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
+	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/wait"
 )
@@ -51,6 +53,7 @@ type node struct {
 	bus       *types.EventBus
 	network   network
 	lobby     *lobby
+	guard     *guard
 	peers     *p2p.Switch
 	logger    *slog.Logger
 
@@ -182,13 +185,14 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	}
 	down.add(func() { _ = n.bus.Stop() })
 	n.pool = newPool(l.opts.MaxForeignBytes, foreignTTL)
-	n.gossip = newGossip(n.pool, l.acceptable, n.logger)
+	n.gossip = newGossip(n.pool, l.acceptable)
 	n.gossip.reported = l.checkDrained
 	n.app = &app{
-		seg: l.seg, replica: l.replica, wal: &walCutter{path: filepath.Join(n.wal, walFile)}, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now, logger: n.logger,
+		seg: l.seg, replica: l.replica, wal: &walCutter{path: filepath.Join(n.wal, walFile)}, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now,
 		committed: l.blockCommitted, maxClockAhead: cmp.Or(conf.maxClockAhead, l.opts.defaultClockAhead(l.seg.Spec)),
 	}
 	n.app.usage, n.app.overBudget, n.pool.admission = l.store.Options().Usage, make(map[string]int), n.app.admission
+	n.app.vet = l.vetProposal
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
 		return err
 	}
@@ -255,9 +259,8 @@ func newStates(area *store.EngineArea, stopped *atomic.Bool) sm.Store {
 func (l *loglet) makeSwitch(conf *config.P2PConfig, log logger) error {
 	n := &l.node
 	key := p2p.NodeKey{PrivKey: cmted25519.PrivKey(l.opts.NodeKey)}
-	allowed := make(map[p2p.ID]bool, len(n.members))
-	for _, m := range n.members {
-		allowed[peerID(m)] = true
+	if err := l.makeGuard(); err != nil {
+		return err
 	}
 	info := p2p.DefaultNodeInfo{
 		ProtocolVersion: p2p.NewProtocolVersion(version.P2PProtocol, version.BlockProtocol, appVersion),
@@ -269,14 +272,21 @@ func (l *loglet) makeSwitch(conf *config.P2PConfig, log logger) error {
 	mconn := p2p.MConnConfig(conf)
 	mconn.PingInterval, mconn.PongTimeout = pingInterval, pongTimeout
 	n.lobby = newLobby(l.seg.Identity, l.opts.NodeKey, n.members)
+	n.lobby.tooOften = func(id p2p.ID) { n.guard.accounts[id].blame(budget.Rate, errTooOften) }
 	// The lobby sees a connection only some time after it was accepted, so a flood needs a bound of
 	// its own. The bound leaves room above the lobby's, because the lobby evicts for newcomers.
 	maxAccepted := n.lobby.gate.Capacity(len(n.members)) + 2*len(n.members) + 8
 	open := func() network { return l.opts.network(info, key, mconn, n.lobby.filter, maxAccepted) }
 	n.network = newTransport(open, n.leaving, l.noConnections, n.lobby)
 	n.peers = p2p.NewSwitch(conf, n.network, p2p.SwitchPeerFilters(func(_ p2p.IPeerSet, p p2p.Peer) error {
-		if !allowed[p.ID()] {
+		if n.lobby.members[p.ID()] == nil {
 			return fmt.Errorf("node %s is not a member of epoch %d", p.ID(), l.seg.Epoch)
+		}
+		// CometBFT would try to send on a missing channel in a loop without a pause.
+		if theirs := p.NodeInfo().(p2p.DefaultNodeInfo); slices.ContainsFunc(info.Channels, func(c byte) bool { return !theirs.HasChannel(c) }) {
+			err := fmt.Errorf("it has only the channels %v", theirs.Channels)
+			n.guard.accounts[p.ID()].blame(budget.Invalid, err)
+			return err
 		}
 		return nil
 	}))
@@ -284,12 +294,30 @@ func (l *loglet) makeSwitch(conf *config.P2PConfig, log logger) error {
 	reactor := newEvidenceReactor(n.evidence)
 	reactor.SetLogger(log)
 	n.gossip.SetLogger(log)
-	n.peers.AddReactor("CONSENSUS", consensusReactor{n.reactor, &n.failed})
-	n.peers.AddReactor("GOSSIP", n.gossip)
-	n.peers.AddReactor("EVIDENCE", reactor)
+	n.peers.AddReactor("CONSENSUS", guardedReactor{consensusReactor{n.reactor, &n.failed}, n.guard})
+	n.peers.AddReactor("GOSSIP", guardedReactor{n.gossip, n.guard})
+	n.peers.AddReactor("EVIDENCE", guardedReactor{reactor, n.guard})
 	n.peers.SetNodeInfo(info)
 	n.peers.SetNodeKey(&key)
 	return info.Validate()
+}
+
+func (l *loglet) makeGuard() (err error) {
+	n, accounts := &l.node, l.opts.budget
+	if accounts == nil {
+		if accounts, err = budget.New(0, n.logger, nil); err != nil {
+			return err
+		}
+	}
+	n.guard = &guard{
+		chainID: n.chainID, validators: validatorSet(l.seg), accounts: map[p2p.ID]*account{}, round: &n.round,
+		wake:   func() { n.pool.addOwn(nonce{}.encode(), time.Now()) },
+		hangUp: func(p p2p.Peer, reason any) { n.peers.StopPeerForError(p, reason) },
+	}
+	for _, m := range l.seg.Spec.Members {
+		n.guard.accounts[peerID(m)] = &account{Account: accounts.Account([ed25519.PublicKeySize]byte(m.NodeKey), true), member: m}
+	}
+	return nil
 }
 
 // Timeouts for a silent peer.

@@ -151,6 +151,9 @@ func genesisDoc(seg consensus.Segment) (*types.GenesisDoc, error) {
 	p := types.DefaultConsensusParams()
 	p.Block = types.BlockParams{MaxBytes: maxBlockBytes, MaxGas: -1}
 	p.Evidence = types.EvidenceParams{MaxAgeNumBlocks: evidenceAgeBlocks, MaxAgeDuration: evidenceAge, MaxBytes: maxEvidenceBytes}
+	if seg.Spec.Budgeted() { // a liar can make evidence against itself, only to fill blocks
+		p.Evidence.MaxBytes = 4 << 10
+	}
 	p.Version = types.VersionParams{App: appVersion}
 	doc := &types.GenesisDoc{
 		GenesisTime: genesisTime, ChainID: chainID(seg), InitialHeight: 1, ConsensusParams: p, Validators: validators(seg), AppHash: appHash,
@@ -161,12 +164,23 @@ func genesisDoc(seg consensus.Segment) (*types.GenesisDoc, error) {
 	return doc, nil
 }
 
+// power returns the voting power of each member. A block's time is the median of the times in the
+// last commit, and CometBFT rounds the middle down: of three votes with the power 1, it takes the
+// earliest. One backdated vote then makes all further blocks invalid. Headers hash the power, so
+// the specs of ledgerd 1.0, which have no organisations, keep theirs.
+func power(s consensus.Spec) int64 {
+	if len(s.Organisations) == 0 {
+		return 1
+	}
+	return 2
+}
+
 // validators are the segment's members, each with one vote.
 func validators(seg consensus.Segment) []types.GenesisValidator {
 	var vs []types.GenesisValidator
 	for _, m := range seg.Spec.Members {
 		key := cmted25519.PubKey(m.ConsensusKey)
-		vs = append(vs, types.GenesisValidator{Address: key.Address(), PubKey: key, Power: 1})
+		vs = append(vs, types.GenesisValidator{Address: key.Address(), PubKey: key, Power: power(seg.Spec)})
 	}
 	return vs
 }
@@ -175,7 +189,7 @@ func validators(seg consensus.Segment) []types.GenesisValidator {
 func validatorSet(seg consensus.Segment) *types.ValidatorSet {
 	var vs []*types.Validator
 	for _, m := range seg.Spec.Members {
-		vs = append(vs, types.NewValidator(cmted25519.PubKey(m.ConsensusKey), 1))
+		vs = append(vs, types.NewValidator(cmted25519.PubKey(m.ConsensusKey), power(seg.Spec)))
 	}
 	return types.NewValidatorSet(vs)
 }

@@ -79,7 +79,7 @@ func (l *loglet) detail() map[string]string {
 	l.mu.Unlock()
 	return map[string]string{
 		"height": strconv.FormatUint(l.replica.Applied(), 10), "round": strconv.Itoa(int(round.round)),
-		"queued": strconv.Itoa(queued), "pool": strconv.Itoa(l.pool.Size()), "refused": strconv.FormatUint(l.gossip.refusals(), 10),
+		"queued": strconv.Itoa(queued), "pool": strconv.Itoa(l.pool.Size()), "refused": strconv.FormatUint(l.guard.refused.Load(), 10),
 	}
 }
 

@@ -553,6 +553,13 @@ var table = []mutant{
 		test: "TestEngineFailure",
 	},
 	{
+		id: "comet-11", bug: "a member sends any number of votes and block parts in one round",
+		file: "consensus/comet/guard.go",
+		old:  `if excess > 0 {`,
+		new:  `if false {`,
+		test: "TestGuardDelays",
+	},
+	{
 		id: "observer-1", bug: "an observer does not compare the digests of another node's entries with its own",
 		file: "consensus/observer/follow.go",
 		old:  `if err := e.Verify(digest); err != nil {`,
