@@ -16,13 +16,17 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/store"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 	"ledgerd/test/process"
 	"ledgerd/testnet"
@@ -66,7 +70,7 @@ func withLength(message []byte) []byte {
 }
 
 // send returns after the headers of the answer.
-func (c call) send(ctx context.Context, conn *http.ClientConn, body io.Reader) (*http.Response, error) {
+func (c call) send(ctx context.Context, conn http.RoundTripper, body io.Reader) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("https://peer/%s/%s", c.method.Parent().FullName(), c.method.Name()), body)
 	if err != nil {
 		return nil, err
@@ -79,7 +83,7 @@ func (c call) send(ctx context.Context, conn *http.ClientConn, body io.Reader) (
 }
 
 // do returns the whole answer, or the victim's error.
-func (c call) do(ctx context.Context, conn *http.ClientConn) ([]byte, error) {
+func (c call) do(ctx context.Context, conn http.RoundTripper) ([]byte, error) {
 	resp, err := c.send(ctx, conn, c.body())
 	if err != nil {
 		return nil, err
@@ -98,6 +102,7 @@ type attacker struct {
 	key     ed25519.PrivateKey
 	victim  *process.Replica
 	own, to string // the names in TLS
+	segment consensus.Segment
 	running sync.WaitGroup
 }
 
@@ -107,8 +112,23 @@ func newAttacker(t *testing.T, as, victim *process.Replica) *attacker {
 		return strings.ToLower(label(keyOf(t, r).Public().(ed25519.PublicKey)) + "." + label(network) + ".ledgerd")
 	}
 	a := &attacker{t: t, key: keyOf(t, as), victim: victim, own: name(as), to: name(victim)}
+	client := victim.Log()
+	defer client.Close()
+	segments, err := client.CheckedSegments(t.Context())
+	require.NoError(t, err)
+	a.segment = segments[len(segments)-1]
 	t.Cleanup(a.running.Wait)
 	return a
+}
+
+// record returns a new record, encoded, for a log with a tail. A member signs it.
+func (a *attacker) record(tail consensus.LSN, app string, payload []byte) []byte {
+	id := consensus.RecordID{Session: binary.BigEndian.Uint64([]byte(rand.Text())), Seq: 1}
+	r := a.segment.Accept(a.key, consensus.Record{App: app, ID: id, NotAfter: tail - 1 + store.DefaultWindow, Payload: payload})
+	if r.Author == 0 {
+		r.Origin = a.key.Public().(ed25519.PublicKey)
+	}
+	return consensus.AppendRecord(nil, r)
 }
 
 func keyOf(t *testing.T, r *process.Replica) ed25519.PrivateKey {
@@ -117,24 +137,50 @@ func keyOf(t *testing.T, r *process.Replica) ed25519.PrivateKey {
 	return key
 }
 
-// dial connects with a protocol (ALPN). The attacker copies the version from the victim's certificate.
+// dial connects with a protocol (ALPN).
 func (a *attacker) dial(protocol string) net.Conn {
-	own := &x509.Certificate{DNSNames: []string{a.own}}
-	conn, err := tls.Dial("tcp", a.victim.Address(testnet.PortPeer), &tls.Config{
-		ServerName: a.to, NextProtos: []string{protocol}, InsecureSkipVerify: true,
-		VerifyConnection: func(s tls.ConnectionState) error {
-			theirs := s.PeerCertificates[0]
-			own.Subject, own.NotBefore, own.NotAfter = theirs.Subject, theirs.NotBefore, theirs.NotAfter
-			return nil
-		},
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			der, err := x509.CreateCertificate(rand.Reader, own, own, a.key.Public(), a.key)
-			return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: a.key}, err
-		},
-	})
+	conn, err := a.tryDial(protocol)
 	require.NoError(a.t, err)
 	a.t.Cleanup(func() { conn.NetConn().Close() })
 	return conn
+}
+
+// certificate returns the attacker's certificate, with the protocol version of the victim's.
+func (a *attacker) certificate(victim tls.ConnectionState) (*tls.Certificate, error) {
+	theirs := victim.PeerCertificates[0]
+	own := &x509.Certificate{DNSNames: []string{a.own}, Subject: theirs.Subject, NotBefore: theirs.NotBefore, NotAfter: theirs.NotAfter}
+	der, err := x509.CreateCertificate(rand.Reader, own, own, a.key.Public(), a.key)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: a.key}, err
+}
+
+func (a *attacker) tryDial(protocol string) (*tls.Conn, error) {
+	var victim tls.ConnectionState
+	return tls.Dial("tcp", a.victim.Address(testnet.PortPeer), &tls.Config{
+		ServerName: a.to, NextProtos: []string{protocol}, InsecureSkipVerify: true,
+		VerifyConnection:     func(s tls.ConnectionState) error { victim = s; return nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return a.certificate(victim) },
+	})
+}
+
+// redialling is like connect, but connects again when the victim has closed the connection.
+func (a *attacker) redialling(window int) http.RoundTripper {
+	transport := &http.Transport{
+		ForceAttemptHTTP2: true, MaxConnsPerHost: 1, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: window},
+		DialTLSContext: func(context.Context, string, string) (net.Conn, error) { return a.tryDial("h2") },
+	}
+	a.t.Cleanup(transport.CloseIdleConnections)
+	return transport
+}
+
+// every calls f at intervals until the test ends. Its context ends after a second.
+func (a *attacker) every(interval time.Duration, f func(context.Context)) {
+	a.running.Go(func() {
+		for range wait.Ticks(a.t.Context(), interval) {
+			ctx, cancel := context.WithTimeout(a.t.Context(), time.Second)
+			f(ctx)
+			cancel()
+		}
+	})
 }
 
 // connect returns a connection for calls, which takes window bytes of each answer that nobody reads.

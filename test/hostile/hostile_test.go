@@ -47,7 +47,10 @@ func TestHostileNode(t *testing.T) {
 	}
 	c.Agree(c.Except(observer)...)
 	c.Kill(member)
-	calls := honestCalls(newAttacker(t, observer, victim))
+	calls := map[*process.Replica]map[string]call{}
+	for _, as := range []*process.Replica{member, observer} {
+		calls[as] = honestCalls(newAttacker(t, as, victim))
+	}
 
 	for _, attack := range []struct {
 		name string
@@ -69,10 +72,10 @@ func TestHostileNode(t *testing.T) {
 				}
 				a := newAttacker(t, keys[0], victim)
 				testenv.Eventually(t, "the last attack's memory is free", func() bool { return a.metric("memory_bytes", "") == 0 })
-				isServed(a, calls)
-				attack.run(a, calls)
+				isServed(a, calls[keys[0]])
+				attack.run(a, calls[keys[0]])
 				put(t, victim, 1)
-				isServed(newAttacker(t, keys[1], victim), calls)
+				isServed(newAttacker(t, keys[1], victim), calls[keys[1]])
 				require.LessOrEqual(t, a.metric("memory_bytes", ""), float64(nodeMemory/32))
 				peak := process.PeakResident(victim.Cmd.Process.Pid)
 				t.Logf("the victim has had at most %d MiB", peak>>20)
@@ -85,7 +88,7 @@ func TestHostileNode(t *testing.T) {
 	}
 	// The real observer catches up, while the member holds all its memory at each other member.
 	for _, other := range c.Nodes[:3] {
-		unreadAnswers(newAttacker(t, member, other), calls)
+		unreadAnswers(newAttacker(t, member, other), calls[member])
 	}
 	observer.Start()
 	observer.Reach(victim.Last())
@@ -115,8 +118,8 @@ func put(t *testing.T, at *process.Replica, size int) {
 	})
 }
 
-// honestCalls returns all calls, with requests for the victim's entries and snapshot. Append replays
-// a record of the log.
+// honestCalls returns all calls, with requests for the victim's entries and snapshot. Append repeats
+// one record of the attacker.
 func honestCalls(a *attacker) map[string]call {
 	t, conn := a.t, a.connect(wide)
 	values := map[protoreflect.Name]any{"from": uint64(1), "end": uint64(a.victim.Last()), "epoch": uint64(1), "state": consensus.AppLog}
@@ -128,14 +131,7 @@ func honestCalls(a *attacker) map[string]call {
 	var offered peerpb.SnapshotsResponse
 	testenv.Eventually(t, "a snapshot", func() bool { ask("Snapshots", &offered); return len(offered.Snapshots) > 0 })
 	values["lsn"], values["sha256"] = offered.Snapshots[0].Lsn, offered.Snapshots[0].Sha256
-	var read peerpb.Entries
-	ask("Read", &read)
-	for _, encoded := range read.Entries {
-		e, err := consensus.DecodeEntry(encoded)
-		if require.NoError(t, err); e.Record.App == "kv" {
-			values["record"] = consensus.AppendRecord(nil, e.Record)
-		}
-	}
+	values["record"] = a.record(a.victim.Last()+1, "ledger", noise(100))
 	return allCalls(t, values)
 }
 
@@ -219,7 +215,26 @@ func flood(a *attacker, calls map[string]call) {
 	testenv.Eventually(a.t, "the victim charges the work", func() bool { return a.metric("work_seconds_total", "") > before+testenv.Size(0.3, 0.3, 10) })
 }
 
-// mutations sends each request with changed bytes, cut short, or with noise behind it.
+// mutate returns a copy of b that is cut short, has a changed byte or a huge number, or has noise behind it.
+func mutate(random *rand.Rand, b []byte) []byte {
+	b = bytes.Clone(b)
+	at := random.IntN(pick(random, len(b), min(len(b), 200)) + 1)
+	switch random.IntN(6) {
+	case 0:
+		return b[:at]
+	case 1:
+		return append(b, noise(1+random.IntN(20))...)
+	case 2:
+		copy(b[at:], "\xff\xff\xff\x7f")
+	default:
+		copy(b[at:], []byte{byte(random.Uint32())})
+	}
+	return b
+}
+
+func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
+
+// mutations sends each request in many mutated forms.
 func mutations(a *attacker, calls map[string]call) {
 	conn := a.connect(wide)
 	for seed := range testenv.Size[uint64](1, 1, 20) {
@@ -227,13 +242,8 @@ func mutations(a *attacker, calls map[string]call) {
 		var round sync.WaitGroup
 		for _, c := range calls {
 			random := rand.New(rand.NewPCG(seed, 0))
-			for i := range streams / len(calls) {
-				m := call{c.method, append(bytes.Clone(c.request), noise(i%2*random.IntN(20))...)}
-				if at := random.IntN(min(len(m.request), 200) + 1); i%3 == 0 {
-					m.request = m.request[:at]
-				} else if at < len(m.request) {
-					m.request[at] = byte(random.Uint32())
-				}
+			for range streams / len(calls) {
+				m := call{c.method, mutate(random, c.request)}
 				round.Go(func() {
 					// net/http resets the stream after a panic of the handler.
 					if _, err := m.do(ctx, conn); err != nil && strings.Contains(err.Error(), "INTERNAL_ERROR") {
@@ -274,15 +284,23 @@ func tunnels(a *attacker, _ map[string]call) {
 	})
 }
 
-// frames sends messages of four million empty frames. An observer has no right to send any.
+// frames sends messages of four million empty frames, which the victim skips, and then a small
+// one, which it refuses. An observer has no right to send any.
 func frames(a *attacker, _ map[string]call) {
 	message := withLength(bytes.Repeat([]byte{0x0a, 0}, 4<<20))
 	for range 4 {
 		conn := a.dial("ledgerd-frames/1")
 		conn.Write(withLength(nil))
-		_, err := conn.Read(make([]byte, 1))
+		_, err := conn.Read(make([]byte, 16<<10))
 		require.NoError(a.t, err, "no answer to a ping")
 		conn.Write(message)
+		conn.Write(withLength(nil))
+		if answer := make([]byte, 4); strings.HasSuffix(a.t.Name(), "member") {
+			_, err = io.ReadFull(conn, answer)
+			require.NoError(a.t, err)
+			require.Equal(a.t, withLength(nil), answer, "the victim has decoded the message")
+		}
+		conn.Write(withLength([]byte{0x0a, 0}))
 		io.Copy(io.Discard, conn)
 	}
 }
