@@ -82,6 +82,8 @@ type Kind struct {
 	// "kv:read,kv:write:key//{org}/*". "": it may only read. With it, a policy may name resources, and
 	// Apply must enforce Command.Policy.
 	DefaultPolicy string
+	// Shares means that the application divides its quota with package share, so a client may have its own.
+	Shares bool
 
 	// Essential means that a node cannot serve without the application, and ends if it stops. The
 	// application must be in the genesis and cannot be removed. The log keeps its payloads,
@@ -134,7 +136,7 @@ type PortKind struct {
 	// connection needs a certificate with the right to write.
 	Authenticates bool
 	// CheckLimit returns why the port cannot follow a limit of a client (access.Record.Limits). nil:
-	// the port has no such limits.
+	// the port has only those of docs/shares.md.
 	CheckLimit func(name, value string) error
 	// App names the application whose clients use the port of a service, if there is one. A test
 	// network with this application opens the port, and the service runs even without an address.

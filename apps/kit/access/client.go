@@ -61,6 +61,9 @@ type standing struct {
 	owner     string // the client's organisation; "" unless there are several
 	host      string // the organisation of the node
 	hasPolicy bool   // the client's organisation has one
+
+	node     string // this node's name
+	policies *Policies
 }
 
 // unnamed returns an anonymous client that no roster has.
@@ -163,6 +166,23 @@ func (c *Client) Policy(app string) *Policy {
 		return nil
 	}
 	return NewPolicy(app, "", rights)
+}
+
+// NodePolicy returns the apps.Command.Policy of the client's commands at this node.
+func (c *Client) NodePolicy(app string) *Policy {
+	if c == nil {
+		return nil
+	}
+	s := c.standing.Load()
+	return s.policies.OfCommand(app, s.node, "")
+}
+
+// Limit returns one of Limits, or "". Another member may have set it, so it may be malformed.
+func (c *Client) Limit(port, name string) string {
+	if c == nil || len(c.limits) == 0 {
+		return ""
+	}
+	return c.limits[port+"."+name]
 }
 
 // Limits returns the client's limits at a port, by name.

@@ -204,6 +204,7 @@ func (g *Guard) enrol(r *roster, next *grant, rights Rights, s standing) *Client
 		next.logger = g.opts.Logger
 		next.live, next.end = context.WithCancel(context.Background())
 	}
+	s.node, s.policies = r.Node, r.Policies
 	next.rights.Store(&rights)
 	next.standing.Store(&s)
 	r.grants[key] = next

@@ -176,6 +176,11 @@ func (p *Policies) OfCommand(app, author, origin string) *Policy {
 	if !policy.Whole() && policy.owner != p.organisationOf(author) { // the member could name any origin
 		policy.rights = Rights{}
 	}
+	for _, o := range p.spec.Organisations {
+		if NewPolicy(app, o.Name, p.OfOrganisation(o.Name)).Proposes() && p.HasWriter(o.Name, app) {
+			policy.writers = append(policy.writers, o.Name)
+		}
+	}
 	p.computed.Store(key, policy)
 	return policy
 }
@@ -185,12 +190,18 @@ func (p *Policies) OfCommand(app, author, origin string) *Policy {
 type Policy struct {
 	app, owner string
 	rights     Rights
+	writers    []string
 }
 
-// NewPolicy returns the policy of a sender that belongs to an organisation and has some rights.
-func NewPolicy(app, organisation string, rights Rights) *Policy {
-	return &Policy{app, organisation, rights}
+// NewPolicy returns the policy of a sender that belongs to an organisation and has some rights. writers
+// is the result of Writers.
+func NewPolicy(app, organisation string, rights Rights, writers ...string) *Policy {
+	return &Policy{app, organisation, rights, writers}
 }
+
+// Writers returns the organisations that may write to the application, which divide its limits. The
+// policy must not be nil, and the caller must not change the result.
+func (p *Policy) Writers() []string { return p.writers }
 
 // Whole reports whether the sender may write the whole application.
 func (p *Policy) Whole() bool { return p == nil || p.rights.Allows(p.app, Write) }

@@ -186,7 +186,7 @@ func (a *attack) strike(commands [][]byte) (apps.Batch, error) {
 	binary.BigEndian.PutUint64(clock, a.millis)
 	require.NoError(a.t, b.Clock.UnmarshalBinary(clock))
 	for _, c := range commands {
-		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Rules: b.Rules, Author: "bank-a"})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Rules: b.Rules, Author: "bank-a", Client: []string{"", "x", "y"}[len(c)%3]})
 		a.bytes -= len(c)
 	}
 	if a.Unbatched {

@@ -90,9 +90,10 @@ func (c *Clients) Named(name string) *access.Client {
 }
 
 // Policy returns the apps.Command.Policy of an organisation's nodes under a value of access.PolicyParam.
-func Policy(t testing.TB, app, organisation, text string) *access.Policy {
+// writers are all organisations that may write.
+func Policy(t testing.TB, app, organisation, text string, writers ...string) *access.Policy {
 	t.Helper()
 	rights, err := access.ParseRights(strings.ReplaceAll(text, access.OwnName, organisation))
 	require.NoError(t, err)
-	return access.NewPolicy(app, organisation, rights)
+	return access.NewPolicy(app, organisation, rights, writers...)
 }
