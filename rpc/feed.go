@@ -6,6 +6,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
@@ -35,7 +36,7 @@ func (s *Service) addFeed() (err error) {
 // feedPeer returns the client's name, which is the same as for the other limits.
 func feedPeer(r *http.Request) (name string, local bool) {
 	caller := jsonrpc.CallerOf(r.Context())
-	return caller.Client(), caller.QuotaKey() == ""
+	return caller.Client(), access.Network(caller.Addr) == ""
 }
 
 // feedForms are the JSON forms of the methods (invariant 3).

@@ -62,7 +62,7 @@ func (s *service) serveConsole(rpc *jsonrpc.Server) {
 		if params == nil {
 			params = new([]string)
 		}
-		result, err = s.server.Query(ctx, caller.QuotaKey(), sql, *params)
+		result, err = s.server.Query(ctx, access.Network(caller.Addr), sql, *params)
 		if err != nil && ctx.Err() != nil {
 			err = dialect.Errorf(dialect.QueryCanceled, "the statement has not ended within %v; a client of PostgreSQL may wait longer", queryTime)
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
@@ -172,6 +173,7 @@ type Feed struct {
 		sync.WaitGroup
 		open    int
 		peers   map[string]*peer // peers with open clients, by name
+		names   share.Table      // of open
 		stopped bool
 	}
 }

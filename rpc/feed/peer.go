@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -21,6 +23,10 @@ type peer struct {
 // the feed is stopping.
 func (f *Feed) enter(transport string, r *http.Request) (p *peer, leave func(), err error) {
 	name, local := f.opts.Peer(r)
+	var client share.Sender
+	if c := access.ClientOf(r.Context()); !c.Anonymous() {
+		client.Holder = share.Holder(c.Name())
+	}
 	f.clients.Lock()
 	defer f.clients.Unlock()
 	if f.clients.stopped {
@@ -37,7 +43,11 @@ func (f *Feed) enter(transport string, r *http.Request) (p *peer, leave func(), 
 	case !local && p.open >= one:
 		f.metrics.refuse(protocol.CodeOverloaded)
 		return nil, nil, protocol.Errorf(protocol.CodeOverloaded, "too many clients of the feed from one address, at most %d", one)
+	case !f.clients.names.Allows(client, 1, int64(f.clients.open), int64(f.opts.MaxClients)):
+		f.metrics.refuse(protocol.CodeOverloaded)
+		return nil, nil, protocol.Errorf(protocol.CodeOverloaded, "the client %s has its share of the feed's %d subscriptions", client.Holder, f.opts.MaxClients)
 	}
+	f.clients.names.Add(client.Holder, 1)
 	f.clients.open++
 	p.open++
 	f.clients.peers[name] = p
@@ -45,6 +55,7 @@ func (f *Feed) enter(transport string, r *http.Request) (p *peer, leave func(), 
 	f.metrics.clients.WithLabelValues(transport).Inc()
 	return p, func() {
 		f.clients.Lock()
+		f.clients.names.Add(client.Holder, -1)
 		f.clients.open--
 		if p.open--; p.open == 0 {
 			delete(f.clients.peers, name)

@@ -84,12 +84,19 @@ func (s *Server) login(ctx context.Context, proof access.Proof) (*access.Client,
 func (s *Server) authenticate(h http.HandlerFunc, lasts bool, w http.ResponseWriter, r *http.Request) {
 	proof := access.ProofOf(r)
 	proof.ForeignPage = !fromOwnPage(r)
-	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent(), ForeignPage: proof.ForeignPage})
+	ctx, caller := r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent(), ForeignPage: proof.ForeignPage}
 	if session, _ := s.sessionOf(r); session != nil {
-		session.serve(h, w, r.WithContext(ctx))
+		if proof.Connection != nil {
+			if err := proof.Connection.CountFor(session.client); err != nil {
+				access.Refuse(w, err)
+				return
+			}
+		}
+		session.serve(h, w, r.WithContext(WithCaller(ctx, caller.as(session.client))))
 		return
 	}
-	switch client, err := s.login(ctx, proof); {
+	client, err := s.login(ctx, proof)
+	switch ctx = WithCaller(ctx, caller.as(client)); {
 	case err != nil:
 		access.Refuse(w, err)
 	case lasts:

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"ledgerd/apps/kit/share"
 )
 
 // AcquireHeavy waits for one of the slots for expensive calls, at most for timeout. The slots keep
@@ -39,7 +41,7 @@ type heavyPool struct {
 		held    map[string]int // of taken, by client; no zeros
 		waiting int            // invariant: the sum of the queues' lengths
 		// Invariant: no waiting request could have a slot now.
-		queues map[string][]*heavyTicket // by client; none is empty
+		queues map[string][]*heavyTicket // by line; none is empty
 		turns  []string                  // the waiting clients, in turn
 	}
 }
@@ -48,6 +50,14 @@ type heavyPool struct {
 type heavyRequest struct {
 	client string // "": this process, whose requests have no limit of their own
 	long   bool   // see Server.AcquireHeavy
+}
+
+// line returns the key of the request's queue. A named client has one turn for all its addresses.
+func (r heavyRequest) line() string {
+	if address, name := splitKey(r.client); name != "" {
+		return r.client[len(address):]
+	}
+	return r.client
 }
 
 // heavyTicket is a waiting request.
@@ -80,7 +90,7 @@ func (p *heavyPool) enter(ctx context.Context, r heavyRequest, timeout time.Dura
 	case <-timer.C:
 		err = Busyf("the node is busy: none of the %d slots for calls and searches became free in %v; traces, and a single client, may use %d of them", p.places, timeout, p.half)
 	}
-	if !p.giveUp(r.client, t) { // called meanwhile
+	if !p.giveUp(r.line(), t) { // called meanwhile
 		p.leave(r)
 	}
 	return err
@@ -90,23 +100,34 @@ func (p *heavyPool) enter(ctx context.Context, r heavyRequest, timeout time.Dura
 func (p *heavyPool) queue(r heavyRequest) (*heavyTicket, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	queue := p.mu.queues[r.client]
+	queue := p.mu.queues[r.line()]
 	switch {
 	case p.mayEnter(r):
 		p.take(r)
 		return nil, nil
 	case p.mu.waiting >= p.maxQueue:
 		return nil, Busyf("the node is busy: %d calls and searches are waiting, at most %d may", p.mu.waiting, p.maxQueue)
-	case len(queue) >= p.maxClient:
+	case r.line() != r.client && len(queue) >= share.Most(p.maxQueue-p.mu.waiting+len(queue)):
+		return nil, Errorf(CodeLimitExceeded, "too many calls and searches of one client are waiting, at most %d may", len(queue))
+	case len(queue) >= p.maxClient && countOf(queue, r.client) >= p.maxClient:
 		return nil, Errorf(CodeLimitExceeded, "too many calls and searches of one client are waiting, at most %d may", p.maxClient)
 	}
 	if len(queue) == 0 {
-		p.mu.turns = append(p.mu.turns, r.client)
+		p.mu.turns = append(p.mu.turns, r.line())
 	}
 	t := &heavyTicket{r, make(chan struct{})}
-	p.mu.queues[r.client] = append(queue, t)
+	p.mu.queues[r.line()] = append(queue, t)
 	p.mu.waiting++
 	return t, nil
+}
+
+func countOf(queue []*heavyTicket, client string) (n int) {
+	for _, t := range queue {
+		if t.client == client {
+			n++
+		}
+	}
+	return n
 }
 
 // mayEnter reports whether a request may have a slot now. The caller holds p.mu, as for take and

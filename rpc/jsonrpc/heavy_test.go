@@ -189,3 +189,22 @@ func TestHeavyPoolUnderLoad(t *testing.T) {
 	require.Empty(t, p.mu.held)
 	require.Zero(t, p.mu.long)
 }
+
+// TestNamedClientsHaveShares: more addresses give a named client neither more turns nor a whole limit.
+func TestNamedClientsHaveShares(t *testing.T) {
+	p, q, entered := newHeavyPool(1, 8, 1), NewQuota(8, 1), make(chan string, 8)
+	require.NoError(t, p.enter(t.Context(), heavyRequest{}, time.Minute))
+	for _, address := range "1234567" {
+		waits(t, p, t.Context(), heavyRequest{client: string(address) + " noisy"}, entered)
+		require.NoError(t, q.Acquire(string(address)+" noisy", 1))
+	}
+	require.ErrorContains(t, p.enter(t.Context(), heavyRequest{client: "8 noisy"}, time.Minute), "of one client")
+	require.ErrorIs(t, q.Acquire(" noisy", 1), ErrClientLimit)
+	require.NoError(t, q.Acquire("1 shop", 1))
+	q.Release("1 noisy", 1)
+	require.NoError(t, q.Acquire(" noisy", 1))
+	waits(t, p, t.Context(), heavyRequest{client: "1 shop"}, entered)
+	p.leave(heavyRequest{})
+	p.leave(heavyRequest{client: testenv.Receive(t, entered)})
+	require.Equal(t, "1 shop", testenv.Receive(t, entered))
+}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"ledgerd/apps/kit/port"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus/wait"
 )
 
@@ -35,7 +36,8 @@ type Quota struct {
 	mu struct {
 		sync.Mutex
 		taken   int
-		clients map[string]int // parts of taken, only of named clients; no zeros
+		clients map[string]int // parts of taken, by key; no zeros
+		names   share.Table
 	}
 }
 
@@ -47,18 +49,21 @@ func NewQuota(limit, clientLimit int) *Quota {
 }
 
 // Acquire reserves n for a client until Release. It does not wait, but returns ErrLimit or
-// ErrClientLimit. The client "" has no limit of its own; see Caller.QuotaKey.
+// ErrClientLimit. client is a Caller.QuotaKey. The limit for each client holds unless its address is
+// empty, and a named client has its default share over all its addresses.
 func (q *Quota) Acquire(client string, n int) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	address, name := splitKey(client)
 	switch {
 	case q.mu.taken+n > q.limit:
 		return ErrLimit
-	case client != "" && q.mu.clients[client]+n > q.clientLimit:
+	case address != "" && q.mu.clients[client]+n > q.clientLimit,
+		!q.mu.names.Allows(share.Sender{Holder: name}, int64(n), int64(q.mu.taken), int64(q.limit)):
 		return ErrClientLimit
 	}
 	q.mu.taken += n
-	if client != "" {
+	if q.mu.names.Add(name, int64(n)); address != "" {
 		q.mu.clients[client] += n
 	}
 	return nil
@@ -69,7 +74,8 @@ func (q *Quota) Release(client string, n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.taken -= n
-	if client == "" {
+	address, name := splitKey(client)
+	if q.mu.names.Add(name, -int64(n)); address == "" {
 		return
 	}
 	if q.mu.clients[client] -= n; q.mu.clients[client] == 0 {

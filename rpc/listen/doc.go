@@ -22,4 +22,6 @@
 //     share one port.Memory.
 //  6. Only a proxy of Options.Proxies can name a client's address, and never a loopback address, because
 //     an open network gives all rights to those.
+//  7. A connection counts for the named client that has logged in on it last. Beyond that client's share,
+//     a login evicts one of the client's idle connections, or fails.
 package listen

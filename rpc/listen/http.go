@@ -40,7 +40,7 @@ func (p *Port) serveWeb(ctx context.Context, server *http.Server, grpc func(net.
 		if c, ok := c.(*peeked); ok {
 			ctx = context.WithValue(ctx, tlsKey{}, c.TLS())
 		}
-		return context.WithValue(ctx, socketKey{}, socketOf(c))
+		return context.WithValue(access.WithConnection(ctx, socketOf(c)), socketKey{}, socketOf(c))
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		s := socketOf(c)

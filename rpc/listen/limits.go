@@ -53,8 +53,9 @@ type socket struct {
 	net.Conn
 	port    *Port
 	client  *client
-	timeout *time.Timer // closes an unauthenticated connection
-	used    atomic.Bool // a request has reached the handler of ServeWeb
+	timeout *time.Timer  // closes an unauthenticated connection
+	used    atomic.Bool  // a request has reached the handler of ServeWeb
+	name    atomic.Value // the string of CountsFor; changed under Front.mu
 
 	// Guarded by Front.mu.
 	class  class
@@ -240,6 +241,7 @@ func (s *socket) remove() bool {
 	s.timeout.Stop()
 	s.dequeue()
 	s.count(-1)
+	s.countName(-1)
 	delete(s.port.sockets, s)
 	if s.client.open == (counts{}) {
 		delete(s.port.clients, s.client.name)

@@ -107,6 +107,7 @@ type Port struct {
 	quota
 	clients map[string]*client
 	sockets map[*socket]struct{}
+	named   map[string]int // the sockets, by their CountsFor; no zeros
 }
 
 // Open listens on opts.Listen. name is the port's section in config.toml; messages and metrics use
@@ -129,7 +130,7 @@ func (f *Front) Open(ctx context.Context, name string, opts Options, web HTTPOpt
 func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions) (*Port, error) {
 	p := &Port{
 		front: f, name: name, opts: opts, web: web, listener: l, accepted: make(chan net.Conn), closed: make(chan struct{}),
-		clients: make(map[string]*client), sockets: make(map[*socket]struct{}),
+		clients: make(map[string]*client), sockets: make(map[*socket]struct{}), named: make(map[string]int),
 		gate: f.guard.Gate(access.GateOptions{Public: opts.Public, App: opts.App}),
 	}
 	var err error

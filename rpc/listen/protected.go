@@ -44,7 +44,7 @@ func (p protected) admitting(ctx context.Context, handle func(port.Conn)) func(p
 // login admits a client that may write, because the port cannot tell reads from writes. Until logout,
 // the connection closes when the client ends.
 func (p protected) login(ctx context.Context, c port.Conn) (logout func(), err error) {
-	client, err := p.gate.Login(ctx, access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS()})
+	client, err := p.gate.Login(ctx, access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS(), Connection: c})
 	if err == nil {
 		err = client.Check(p.scope, access.Write)
 	}

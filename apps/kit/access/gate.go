@@ -31,6 +31,8 @@ type Proof struct {
 	// ForeignPage means that a web page of another origin has made the request. In an open network, such a page
 	// uses the browser's machine and certificate only for Options.Pages.
 	ForeignPage bool
+	// Connection has brought the proof, and counts for the client after the login; nil: none does.
+	Connection Connection
 }
 
 // GateOptions say whom a port admits in an open network. Clients on this machine, and those whose
@@ -63,7 +65,7 @@ const syncTime = 2 * time.Second
 
 // Login returns the client that a proof names. The client is anonymous if the proof has no secret and
 // no known certificate, and in an open network. Login may wait for some seconds before it fails.
-// Errors: ErrLogin, ErrThrottled, ErrElsewhere, ErrUnavailable.
+// Errors: ErrLogin, ErrThrottled, ErrElsewhere, ErrUnavailable, ConnectionsError.
 func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	c, err := g.identify(ctx, p)
 	if err != nil {
@@ -75,6 +77,11 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	}
 	if c.Visitor() && c.credential.Certificate == "" && !c.credential.AnyNode { // invariant 7
 		return nil, ErrElsewhere
+	}
+	if p.Connection != nil && g.Enforced() {
+		if err := p.Connection.CountFor(c); err != nil {
+			return nil, err
+		}
 	}
 	g.guard.learn(c, p.Secret)
 	return c, nil

@@ -14,6 +14,7 @@ const tokenParam = "access_token"
 // (RFC 7617), or a token in the query's access_token (RFC 6750 §2.3), for wallets that take only a URL.
 func ProofOf(r *http.Request) Proof {
 	p := Proof{Remote: r.RemoteAddr, TLS: r.TLS}
+	p.Connection, _ = r.Context().Value(connectionKey{}).(Connection)
 	switch scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); {
 	case strings.EqualFold(scheme, "Bearer"):
 		p.Secret = strings.TrimSpace(token)
@@ -29,7 +30,7 @@ func ProofOf(r *http.Request) Proof {
 func Refuse(w http.ResponseWriter, err error) {
 	status := http.StatusServiceUnavailable
 	switch {
-	case errors.Is(err, ErrThrottled):
+	case errors.Is(err, ErrThrottled), errors.As(err, new(ConnectionsError)):
 		status = http.StatusTooManyRequests
 	case errors.Is(err, ErrLogin):
 		status = http.StatusUnauthorized

@@ -46,7 +46,7 @@ type SCRAM struct {
 // Otherwise its user does not count, as in PostgreSQL. An authzid must be the client's name. The
 // challenge does not show whether the client exists. The error wraps ErrLogin.
 func (g *Gate) BeginSCRAM(mechanism string, p Proof, first []byte) (exchange *SCRAM, challenge []byte, err error) {
-	s := &SCRAM{gate: g, proof: Proof{Remote: p.Remote, TLS: p.TLS, Name: p.Name}}
+	s := &SCRAM{gate: g, proof: Proof{Remote: p.Remote, TLS: p.TLS, Name: p.Name, Connection: p.Connection}}
 	switch mechanism {
 	case SCRAMSHA256:
 		s.hash = sha256.New

@@ -46,8 +46,8 @@ func (l waitLimit) exceeded(a *Reservation) bool {
 // Invariants:
 //
 //  1. The reservations together hold at most the budget, apart from their FreeBytes.
-//  2. Large reservations leave an eighth of it to small ones. A remote client has at most three quarters,
-//     and lasting reservations have at most half.
+//  2. Large reservations leave an eighth of it to small ones. A named client, and else a remote address,
+//     has at most three quarters, and lasting reservations have at most half.
 //  3. A reservation waits for its client only for an allowance, which is short while another connection
 //     needs the memory. Then the budget evicts the reservation: it is closed with its connection.
 type Memory struct {
@@ -110,8 +110,11 @@ func (b *Memory) grow(a *Reservation) (err error) {
 	if want > smallBytes {
 		limit = b.size / 8 * 7
 	}
+	if a.charged.Load() == 0 {
+		a.account = a.owner()
+	}
 	share := limit
-	if a.client != "" {
+	if a.account != "" {
 		share = b.size / 4 * 3
 	}
 	switch {
@@ -120,7 +123,7 @@ func (b *Memory) grow(a *Reservation) (err error) {
 	case a.lasting && b.mu.lasting+more > b.size/2:
 		return errBudgetFull
 	}
-	excess := b.mu.clients[a.client] + more - share
+	excess := b.mu.clients[a.account] + more - share
 	if more > 0 && !b.makeRoom(a, max(excess, b.mu.stats.Used+more-limit), excess > 0) {
 		return errBudgetFull
 	}
@@ -137,7 +140,7 @@ func (b *Memory) makeRoom(a *Reservation, bytes int64, own bool) bool {
 	}
 	var slow []*Reservation
 	for other := range b.mu.charged {
-		if other.conn != a.conn && (!own || other.client == a.client) && inAShortage.exceeded(other) {
+		if other.conn != a.conn && (!own || other.account == a.account) && inAShortage.exceeded(other) {
 			slow = append(slow, other)
 		}
 	}
@@ -190,8 +193,8 @@ func (b *Memory) charge(a *Reservation, bytes int64) {
 	if a.lasting {
 		b.mu.lasting += more
 	}
-	if b.mu.clients[a.client] += more; b.mu.clients[a.client] == 0 {
-		delete(b.mu.clients, a.client)
+	if b.mu.clients[a.account] += more; b.mu.clients[a.account] == 0 {
+		delete(b.mu.clients, a.account)
 	}
 	if bytes == 0 {
 		delete(b.mu.charged, a)

@@ -51,6 +51,8 @@ type Port interface {
 // connections.
 type Conn interface {
 	net.Conn
+	// Connection is for access.Proof, so that the connection and its memory count for a named client.
+	access.Connection
 	// Client returns the access.Network of the remote address.
 	Client() string
 	// TLS returns the result of the handshake, or nil for a connection without TLS.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/consensus/wait"
 )
 
@@ -22,6 +23,7 @@ type Reservation struct {
 	client  string
 	conn    io.Closer
 	lasting bool
+	account string // the owner when the charge began; guarded by the budget's lock
 
 	size    atomic.Int64 // reserved bytes
 	charged atomic.Int64 // bytes that the budget counts; changed under its lock
@@ -117,6 +119,14 @@ func (a *Reservation) Close() {
 	if a.closed.Store(true); a.size.Load() > FreeBytes {
 		a.budget.shrink(a)
 	}
+}
+
+// owner returns the key of the share that the reservation counts for. No address begins with a space.
+func (a *Reservation) owner() string {
+	if c, ok := a.conn.(access.Connection); ok && c.CountsFor() != "" {
+		return " " + c.CountsFor()
+	}
+	return a.client
 }
 
 // due returns the bytes that the budget should count.

@@ -33,7 +33,7 @@ func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo
 	reservation := a.server.port.Memory().Open(outer.Client(), outer)
 	counted.intake, counted.from = newIntake(reservation), &origin{
 		Addr: conn.RemoteAddr(), conn: outer, client: a.server.clients.named(outer.Client()), reservation: reservation,
-		proof: access.Proof{Remote: conn.RemoteAddr().String(), TLS: outer.TLS()},
+		proof: access.Proof{Remote: conn.RemoteAddr().String(), TLS: outer.TLS(), Connection: outer},
 	}
 	if state := outer.TLS(); state != nil {
 		return counted, credentials.TLSInfo{State: *state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}, nil

@@ -35,6 +35,8 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.OutOfMemory, Message: err.Error()}
 	case errors.Is(err, access.ErrLogin):
 		return &dialect.Error{Code: dialect.InvalidAuthorization, Message: err.Error()}
+	case errors.As(err, new(access.ConnectionsError)):
+		return &dialect.Error{Code: dialect.TooManyConnections, Message: err.Error()}
 	case errors.Is(err, access.ErrUnavailable):
 		return &dialect.Error{Code: "57P03", Message: err.Error()}
 	case errors.Is(err, apps.ErrRestricted), errors.Is(err, access.ErrDenied):

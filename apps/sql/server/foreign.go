@@ -73,8 +73,10 @@ func (c relayedConn) Hold() error { c.unauthenticated.Stop(); return nil }
 // A privateConn is a port.Conn that belongs to no port, so it has no TLS and no limit of connections.
 type privateConn struct{ net.Conn }
 
-func (privateConn) Client() string               { return "" }
-func (privateConn) TLS() *tls.ConnectionState    { return nil }
-func (privateConn) StartTLS() (port.Conn, error) { return nil, errors.ErrUnsupported }
-func (privateConn) Hold() error                  { return nil }
-func (privateConn) Release()                     {}
+func (privateConn) Client() string                { return "" }
+func (privateConn) TLS() *tls.ConnectionState     { return nil }
+func (privateConn) StartTLS() (port.Conn, error)  { return nil, errors.ErrUnsupported }
+func (privateConn) Hold() error                   { return nil }
+func (privateConn) Release()                      {}
+func (privateConn) CountFor(*access.Client) error { return nil }
+func (privateConn) CountsFor() string             { return "" }

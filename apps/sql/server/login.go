@@ -23,7 +23,7 @@ const mechanism = access.SCRAMSHA256
 // authenticate returns the client behind a user's name. A client with a certificate of that name needs
 // no password. An open network has no passwords, and admits only this machine.
 func (s *Server) authenticate(ctx context.Context, b *backend, conn port.Conn, via entrance, user string) (*access.Client, error) {
-	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user, Relayed: via.authenticated}
+	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user, Relayed: via.authenticated, Connection: conn}
 	if via.relayed {
 		via.gate = via.gate.Via(via.node)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sync/semaphore"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 	"ledgerd/test/testenv"
 )
@@ -208,6 +209,8 @@ type socket struct {
 func (s socket) Write(p []byte) (int, error)    { return s.Buffer.Write(p) }
 func (socket) Read([]byte) (int, error)         { return 0, io.EOF }
 func (socket) Close() error                     { return nil }
+func (socket) CountsFor() string                { return "" }
+func (socket) CountFor(*access.Client) error    { return nil }
 func (socket) Hold() error                      { return nil }
 func (socket) Release()                         {}
 func (socket) Client() string                   { return "" }

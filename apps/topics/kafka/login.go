@@ -36,7 +36,7 @@ const (
 )
 
 func (c *conn) proof() access.Proof {
-	return access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS()}
+	return access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS(), Connection: c.Conn}
 }
 
 // identify logs the connection in by its certificate, or as the anonymous client.

@@ -42,7 +42,7 @@ func (c *conn) identify(ctx context.Context) error {
 }
 
 func (c *conn) prove(ctx context.Context, p access.Proof) (*access.Client, error) {
-	p.Remote, p.TLS = c.RemoteAddr().String(), c.TLS()
+	p.Remote, p.TLS, p.Connection = c.RemoteAddr().String(), c.TLS(), c.Conn
 	return c.port.Gate().Login(ctx, p)
 }
 
