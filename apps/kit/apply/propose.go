@@ -18,6 +18,7 @@ type proposer struct {
 	shaper   *shaper
 	throttle throttle
 	batcher  batcher
+	senders  sync.Map // of *sender, by the client's name
 
 	mu struct {
 		sync.Mutex
@@ -36,7 +37,7 @@ type sent struct {
 
 func (q *proposer) init(p *Applier, session uint64) {
 	q.applier, q.session, q.shaper = p, session, newShaper()
-	q.batcher = batcher{dispatcher: p.dispatcher, running: p.running, most: maxCommands, sendRecord: q.sendRecord}
+	q.batcher = q.newBatcher(q.sendCommon)
 	q.throttle.begin = time.Now()
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
@@ -69,13 +70,20 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, e
 		return apps.Outcome{}, err
 	}
 	defer answered()
-	return q.batcher.submit(ctx, payload)
+	return q.submit(ctx, payload)
 }
 
 // admit waits until the application's rate and pace allow a command with a size in bytes. The caller calls
 // answered afterwards.
 func (q *proposer) admit(ctx context.Context, size int) (answered func(), err error) {
-	if err := q.throttle.admit(ctx, size, q.applier.newest.Load().rate); err != nil {
+	rate := q.applier.newest.Load().rate
+	turn, err := q.awaitTurn(ctx, size, rate)
+	if err != nil {
+		return nil, err
+	} else if turn != nil {
+		defer func() { <-turn }()
+	}
+	if err := q.throttle.admit(ctx, size, rate); err != nil {
 		return nil, err
 	}
 	return q.shaper.admit(ctx, size)
