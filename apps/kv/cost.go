@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/share"
 )
 
 // etcd's applier can neither stop half-way nor undo a command. So this file charges a command in
@@ -84,6 +85,7 @@ type bill struct {
 	*apps.Meter
 	keys    mvcc.KV
 	index   *index
+	holder  share.Holder
 	shorten bool      // the command may do a part of its range
 	check   int       // cost of a check of the user's permissions, in bytes
 	unswept int       // cost of the compacted tombstones in a range, in bytes
@@ -95,9 +97,11 @@ type bill struct {
 }
 
 // charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
-// that is too large, and rest is then an Unfinished.
-func (s *Store) charge(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
-	b := bill{Meter: m, keys: s.keys, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
+// that is too large, and rest is then an Unfinished. After a shortened compaction, rest is ErrYoungHistory.
+func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+	m, sender := c.Meter, share.SenderOf(c.Policy, c.Client)
+	s.holder = sender.Holder
+	b := bill{Meter: m, holder: sender.Holder, keys: s.keys, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
 	b.unswept = int(min(s.db.tx.next.Unswept, apps.Budget/4/tombstoneCost)) * tombstoneCost
 	b.pay(0, b.check)
 	switch { // in the order of etcd's applier
@@ -115,6 +119,11 @@ func (s *Store) charge(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) (rest
 	case r.Txn != nil:
 		b.txn(r.Txn)
 	case r.Compaction != nil:
+		if !c.Policy.Whole() {
+			if rest, err = s.spareHistory(r.Compaction); err != nil {
+				return nil, err
+			}
+		}
 		if b.pay(commitSteps, 0) && r.Compaction.Revision <= s.keys.Rev() {
 			s.db.tx.next.Unswept += uint64(s.sizes.tombstonesUpTo(r.Compaction.Revision))
 		}
@@ -138,7 +147,10 @@ func (s *Store) charge(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) (rest
 	if err := s.leasesPermitted(m, r, b.check); err != nil {
 		return nil, err
 	}
-	return nil, m.Resize(s.stateSize(), s.stateSize()+b.growth)
+	if b.growth > 0 && !s.sizes.shares.Allows(sender, b.growth, s.stateSize(), m.Quota()) {
+		return nil, apps.ErrQuota
+	}
+	return rest, nil
 }
 
 func (s *Store) chargeRevocation(m *apps.Meter, r *etcdserverpb.InternalRaftRequest, check int) (rest, err error) {
@@ -172,7 +184,7 @@ func (b *bill) put(r *etcdserverpb.PutRequest) {
 		})
 	}
 	b.pay(putSteps, 2*b.check+putCost*size)
-	b.growth += int64(size + versionOverhead)
+	b.growth += int64(size + len(b.holder) + versionOverhead)
 }
 
 // each pays for a walk over a range, and calls visit for the keys that have a value or may have got
@@ -188,8 +200,8 @@ func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
 		}
 	}
 	if len(end) == 0 {
-		if size, found := b.index.sizes[string(key)]; found {
-			visit(indexed{key, size})
+		if newest, found := b.index.sizes[string(key)]; found {
+			visit(indexed{key, newest.size})
 		}
 		return nil
 	}
@@ -206,7 +218,7 @@ func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
 		return nil
 	}
 	for live := range b.live(key, end) {
-		if !b.pay(0, visitCost+len(live)/4) || !visit(indexed{live, b.index.sizes[string(live)]}) {
+		if !b.pay(0, visitCost+len(live)/4) || !visit(indexed{live, b.index.sizes[string(live)].size}) {
 			if bytes.Equal(live, key) {
 				return nil
 			}

@@ -36,6 +36,7 @@
 //	rights.go     who may send a command, and what users cost
 //	access.go     named clients as users, and members that may not administer
 //	policy.go     organisations and clients that may write only some keys
+//	shares.go     the holders of the versions, and the history that an organisation must leave
 //	index.go      the sizes of the keys, for the meter and the quota
 //	evm.go        entries of the ledger's Registry contract, as keys
 //	lessor.go     leases

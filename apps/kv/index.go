@@ -3,15 +3,18 @@ package kv
 import (
 	"bytes"
 	"sort"
+	"unique"
 
 	"github.com/google/btree"
+
+	"ledgerd/apps/kit/share"
 )
 
 // An index has the sizes of the keys and of their history, for the meter and the quota. etcd's own
 // index has no sizes. Its content and the size of the file also depend on the progress of a
 // compaction, whereas the answers of this index depend only on the commands.
 type index struct {
-	sizes     map[string]int           // of the newest version of each key with a value
+	sizes     map[string]sized         // of the newest version of each key with a value
 	deleted   *btree.BTreeG[tombstone] // the last deletion of each key
 	compacted int64                    // revision
 
@@ -20,6 +23,23 @@ type index struct {
 	dropped  int64       // of those that are compacted
 	history  []retired   // by revision, after compacted
 	graves   []tombstone // all that are not swept, by revision
+
+	shares share.Table // of size, and of the leases
+}
+
+// sized describes a version. A tombstone counts for the holder of the version that it deletes.
+type sized struct {
+	size   int
+	holder holder
+}
+
+// A holder is a share.Holder in one word. The zero value stands for none.
+type holder = unique.Handle[string]
+
+func (x *index) count(h holder, bytes int64) {
+	if h != (holder{}) {
+		x.shares.Add(share.Holder(h.Value()), bytes)
+	}
 }
 
 type tombstone struct {
@@ -27,8 +47,11 @@ type tombstone struct {
 	revision int64
 }
 
-// retired has the value of index.obsolete after a revision.
-type retired struct{ revision, obsolete int64 }
+// retired has the value of index.obsolete after a change, and the holder of the bytes that it has added.
+type retired struct {
+	revision, obsolete int64
+	holder             holder
+}
 
 // What the quota counts beside the bytes of keys and values.
 const (
@@ -37,7 +60,7 @@ const (
 )
 
 func newIndex() *index {
-	return &index{sizes: make(map[string]int), deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 })}
+	return &index{sizes: make(map[string]sized), deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 })}
 }
 
 // size returns the bytes of all versions that are not compacted.
@@ -45,19 +68,26 @@ func (x *index) size() int64 { return x.written - x.dropped }
 
 // add notes a new version of a key.
 func (x *index) add(w change) {
-	size, retires := len(w.value)+versionOverhead, x.sizes[string(w.key)]
+	old := x.sizes[string(w.key)]
+	size, retires := len(w.value)+versionOverhead, old.size
 	if w.value == nil {
 		size += len(w.key)
 		retires += size
+		x.count(old.holder, int64(size))
 		delete(x.sizes, string(w.key))
 		x.graves = append(x.graves, tombstone{w.key, w.revision})
 		x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
 	} else {
-		x.sizes[string(w.key)] = size
+		var h holder
+		if _, name := cutHolder(w.value); len(name) > 0 {
+			h = unique.Make(string(name))
+		}
+		x.count(h, int64(size))
+		x.sizes[string(w.key)] = sized{size, h}
 	}
 	if x.written += int64(size); retires > 0 {
 		x.obsolete += int64(retires)
-		x.history = append(x.history, retired{w.revision, x.obsolete})
+		x.history = append(x.history, retired{w.revision, x.obsolete, old.holder})
 	}
 }
 
@@ -86,8 +116,14 @@ func (x *index) tombstonesUpTo(revision int64) int {
 
 // compact forgets the history up to a revision.
 func (x *index) compact(revision int64) {
-	n, obsolete := x.upTo(revision)
-	x.compacted, x.dropped, x.history = revision, obsolete, x.history[n:]
+	n, _ := x.upTo(revision)
+	for i, one := range x.history[:n] {
+		if i == n-1 || x.history[i+1].holder != one.holder {
+			x.count(one.holder, x.dropped-one.obsolete)
+			x.dropped = one.obsolete
+		}
+	}
+	x.compacted, x.history = revision, x.history[n:]
 }
 
 // sweep frees the memory of some compacted tombstones. It changes no answer of the index.

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus/queue"
 )
 
@@ -41,6 +42,7 @@ const (
 type lessor struct {
 	db      *database
 	remove  lease.RangeDeleter
+	count   func(h share.Holder, leases int64)
 	grantee string   // owns the lease of the next Grant; only Apply uses it
 	planned struct { // for the next Revoke; only Apply uses it
 		keys []string
@@ -61,7 +63,8 @@ type held struct {
 	lease       *lease.Lease  // without keys
 	deadline    time.Duration // on the lessor's clock, or ending
 	owner       string        // access.Policy.Owner of the grant
-	queue.Place               // in lessor.byTime
+	holder      share.Holder
+	queue.Place // in lessor.byTime
 }
 
 // ending is the deadline of a lease that has too many keys for one revocation. Clients no longer see
@@ -98,7 +101,8 @@ func (l *lessor) load(db *database) {
 		if _, values := db.tx.UnsafeRange(own, termKey(id), nil, 1); len(values) > 0 {
 			one.lease = lease.NewLease(id, int64(binary.BigEndian.Uint64(values[0])))
 			one.deadline = time.Duration(binary.BigEndian.Uint64(values[0][8:]))
-			one.owner = string(values[0][16:])
+			one.owner, one.holder = share.Cut(values[0][16:])
+			l.count(one.holder, 1)
 		}
 		l.leases[id] = one
 		l.byTime.Put(one)
@@ -127,9 +131,9 @@ func termKey(id lease.LeaseID) []byte {
 
 // term returns what etcd's own record of a lease does not have, and the time to live:
 //
-//	time to live 8 | deadline 8 | owner
+//	time to live 8 | deadline 8 | owner | holder, as in share.Holder.Append
 func (h *held) term() []byte {
-	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(h.lease.TTL())), uint64(h.deadline)), h.owner...)
+	return h.holder.Append(append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(h.lease.TTL())), uint64(h.deadline)), h.owner...))
 }
 
 // change locks the database for a command that changes a lease, calls f, and adds the lease to the
@@ -171,7 +175,8 @@ func (l *lessor) Grant(id lease.LeaseID, ttl int64) (granted *lease.Lease, err e
 			return lease.ErrLeaseExists
 		}
 		granted = l.add(id, ttl)
-		l.leases[id].owner = l.grantee
+		l.leases[id].owner, l.leases[id].holder = l.grantee, l.db.tx.holder
+		l.count(l.db.tx.holder, 1)
 		return nil
 	})
 	return granted, err
@@ -269,6 +274,7 @@ func (l *lessor) Revoke(id lease.LeaseID) error {
 	defer l.mu.Unlock()
 	if l.planned.keys = nil; l.planned.all {
 		l.byTime.Remove(one)
+		l.count(one.holder, -1)
 		delete(l.leases, id)
 	} else {
 		one.deadline = ending

@@ -81,7 +81,7 @@ func (s *Store) admitPart(ctx context.Context, r *etcdserverpb.InternalRaftReque
 		}
 		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
 	}
-	return cmp.Or(s.CheckClient(access.ClientOf(ctx), r), s.Admit(r, quota))
+	return cmp.Or(s.CheckClient(access.ClientOf(ctx), r), s.Admit(access.ClientOf(ctx), r, quota))
 }
 
 func checkPart(r *etcdserverpb.InternalRaftRequest) error {
@@ -142,7 +142,7 @@ func (s *Store) tryPart(c apps.Command) (*etcdserverpb.InternalRaftRequest, erro
 
 // commitPart performs a part that tryPart has returned.
 func (s *Store) commitPart(c apps.Command, r *etcdserverpb.InternalRaftRequest) (partResult, error) {
-	done := s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: !c.Awaited}, membership.ApplyBoth)
+	done := s.execute(c, r)
 	response, _ := done.Resp.(*etcdserverpb.TxnResponse)
 	return partResult{response}, done.Err
 }

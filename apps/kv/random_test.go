@@ -40,6 +40,9 @@ func FuzzCommands(f *testing.F) {
 				requests[i] = d.request(steady)
 			}
 			b := record(t, steady, requests...)
+			for i := range b.Commands {
+				b.Commands[i].Client = []string{"", "x", "a/y"}[i%3]
+			}
 			millis += d.Uint64N(700)
 			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, apps.ClockBytes-8)...)))
 			batches = append(batches, b)
@@ -68,6 +71,7 @@ func FuzzCommands(f *testing.F) {
 				}
 			}
 			require.Equal(t, digestOf(t, steady), digestOf(t, shaky.store), requests)
+			require.Equal(t, steady.sizes.shares.Of("x"), shaky.store.sizes.shares.Of("x"), requests)
 		}
 		require.NoError(t, steady.Close())
 		require.NoError(t, shaky.store.Close())

@@ -14,14 +14,14 @@ import (
 // recoveryKey has the last apps.Batch.Recovery in the bucket own. It is absent before the first one.
 var recoveryKey = []byte("recovery")
 
-// storedRecovery returns the value of recoveryKey.
-func (db *database) storedRecovery() (count uint64) {
+// readOwn returns a value of a fixed size from the bucket own, or zero.
+func readOwn[T any](db *database, key []byte) (value T) {
 	db.tx.LockOutsideApply()
 	defer db.tx.Unlock()
-	if _, values := db.tx.UnsafeRange(own, recoveryKey, nil, 1); len(values) > 0 && len(values[0]) == 8 {
-		count = binary.BigEndian.Uint64(values[0])
+	if _, values := db.tx.UnsafeRange(own, key, nil, 1); len(values) > 0 && len(values[0]) == binary.Size(value) {
+		_, _ = binary.Decode(values[0], binary.BigEndian, &value) // the size fits
 	}
-	return count
+	return value
 }
 
 // skipRevisions raises the revision before the first change after a recovery, and compacts there, as

@@ -14,11 +14,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 )
 
 // Admit returns the error with which Apply would now refuse a checked command because of its user or
-// the quota. A node calls it before it proposes, so that such commands take no space in the log.
-func (s *Store) Admit(r *etcdserverpb.InternalRaftRequest, quota int64) error {
+// the quota. A node calls it before it proposes, so that such commands take no space in the log. It also
+// enforces the client's own quota.
+func (s *Store) Admit(c *access.Client, r *etcdserverpb.InternalRaftRequest, quota int64) error {
 	if s.users.IsAuthEnabled() {
 		if err := s.permitted(r); err != nil {
 			return err
@@ -32,7 +35,7 @@ func (s *Store) Admit(r *etcdserverpb.InternalRaftRequest, quota int64) error {
 	if r.LeaseGrant != nil {
 		growth = leaseOverhead
 	}
-	if growth > 0 && s.Size()+int64(growth) > quota {
+	if growth > 0 && !s.shares.Load().Allows(share.AtPort(c, App), int64(growth), s.Size(), quota) {
 		return apps.ErrQuota
 	}
 	return nil

@@ -34,6 +34,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/importer"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/kit/statehash"
 	"ledgerd/consensus"
 )
@@ -82,15 +83,18 @@ type Store struct {
 	etcd                    // replaced by Restore
 	applied   wait.WaitTime // wakes the requests with a token from the LSN that made it
 	index     cindex.ConsistentIndexer
-	sizes     *index          // only Apply uses it
-	userCosts *userCosts      // only Apply uses it; nil after a change
-	recovery  uint64          // see recoveryKey; only Apply uses it
-	trying    bool            // a part runs without its writes; only Apply uses it
-	size      atomic.Int64    // stateSize after the last batch
-	keyCount  atomic.Int64    // then
-	limits    Limits          // the last result of limitsIn
-	epoch     consensus.Epoch // of limits
-	evm       struct {        // the last result of evmFrom
+	sizes     *index                      // only Apply uses it
+	userCosts *userCosts                  // only Apply uses it; nil after a change
+	recovery  uint64                      // see recoveryKey; only Apply uses it
+	ages      ages                        // only Apply uses them
+	holder    share.Holder                // of the command that was charged last; only Apply uses it
+	shares    atomic.Pointer[share.Table] // of sizes, for Admit
+	trying    bool                        // a part runs without its writes; only Apply uses it
+	size      atomic.Int64                // stateSize after the last batch
+	keyCount  atomic.Int64                // then
+	limits    Limits                      // the last result of limitsIn
+	epoch     consensus.Epoch             // of limits
+	evm       struct {                    // the last result of evmFrom
 		segments int // of the segment list that it comes from
 		from     consensus.LSN
 	}
@@ -174,7 +178,8 @@ func (s *Store) load() (err error) {
 	if err != nil {
 		return errors.Join(err, db.Close())
 	}
-	s.recovery, leases.now = db.storedRecovery(), clock.Now()
+	s.recovery, s.ages, leases.now = readOwn[uint64](db, recoveryKey), readOwn[ages](db, agesKey), clock.Now()
+	leases.count = func(h share.Holder, n int64) { s.sizes.shares.Add(h, n*leaseOverhead) }
 	leases.load(db)
 	members := loadDirectory(db)
 	keys := mvcc.New(s.log, db, leases, mvcc.StoreConfig{})
@@ -290,6 +295,7 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 		next.LastEntry, next.LogDigest = first.LSN, first.Digest
 	}
 	s.skipRevisions(b.Recovery, b.Entries[0].LSN, b.Entries[0].Digest)
+	s.noteAges(b)
 	// After a crash within the batch, the meters continue as on the other replicas.
 	if next := &s.db.tx.next; next.Expired > 0 {
 		_ = b.Meter.Charge(0, int(next.Expired))
@@ -373,11 +379,17 @@ func (s *Store) applyCommand(c apps.Command) *apply.Result {
 	}
 	s.leases.grantee = c.Policy.Owner()
 	s.index.SetConsistentIndex(uint64(c.Entry.LSN), 0) // a part of new tokens
-	// Only the client's node needs the reads of a transaction.
-	wrapped := &apply.InternalRaftRequestWrapper{InternalRaftRequest: &r, SkipRangeExecution: !c.Awaited}
-	result := s.applier.Apply(wrapped, membership.ApplyBoth)
+	result := s.execute(c, &r)
 	result.Err = cmp.Or(result.Err, rest)
 	return result
+}
+
+// execute lets etcd perform the command that prepare has just accepted.
+func (s *Store) execute(c apps.Command, r *etcdserverpb.InternalRaftRequest) *apply.Result {
+	s.db.tx.holder = s.holder
+	defer func() { s.db.tx.holder = "" }()
+	// Only the client's node needs the reads of a transaction.
+	return s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: !c.Awaited}, membership.ApplyBoth)
 }
 
 // prepare decodes a command into r, checks it and pays for it. The results are as in charge.
@@ -413,7 +425,7 @@ func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (re
 	if err := s.checkPolicy(c.Meter, c.Policy, r); err != nil {
 		return nil, err
 	}
-	return s.charge(c.Meter, r)
+	return s.charge(c, r)
 }
 
 // sweepEach is the number of compacted tombstones that a batch removes from the index. Until
@@ -441,6 +453,7 @@ func (s *Store) count() {
 func (s *Store) stateSize() int64 { return s.sizes.size() + leaseOverhead*int64(len(s.leases.leases)) }
 
 func (s *Store) noteSize() {
+	s.shares.Store(&s.sizes.shares)
 	s.size.Store(s.stateSize())
 	s.keyCount.Store(int64(len(s.sizes.sizes)))
 }

@@ -5,7 +5,10 @@ import (
 	"sync/atomic"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+
+	"ledgerd/apps/kit/share"
 )
 
 // A batchTx is the transaction that etcd's packages write to.
@@ -28,10 +31,11 @@ type batchTx struct {
 	locked   bool // by a command, not by a compaction in the background
 
 	// Only the goroutine of Apply uses these.
-	applying bool     // commands are being applied
-	next     position // after the current command or block
-	changes  []change // since begin
-	counted  int      // how many of the changes the index has
+	holder   share.Holder // of the versions and the lease that the current command adds
+	applying bool         // commands are being applied
+	next     position     // after the current command or block
+	changes  []change     // since begin
+	counted  int          // how many of the changes the index has
 }
 
 func (t *batchTx) position() position {
@@ -128,6 +132,9 @@ func (t *batchTx) write(operation func()) {
 
 // toStore notes a put, and returns its value as the file has it.
 func (t *batchTx) toStore(b backend.Bucket, key, value []byte) []byte {
+	if b.ID() == schema.Key.ID() && t.holder != "" && !mvcc.IsTombstone(key) {
+		value = withHolder(value, t.holder)
+	}
 	previous := t.contents.head
 	if t.note(b, key, present(value)); hasSeals(b.Name()) {
 		return seal(b.Name(), key, value, previous)
@@ -212,7 +219,7 @@ func (db *database) readAll(tx backend.UnsafeReader, b backend.Bucket, visit fun
 	return err
 }
 
-// verified returns a stored value without its seal, or fails the store.
+// verified returns a stored value without its seal and its holder, or fails the store.
 func (db *database) verified(b backend.Bucket, key, stored []byte) []byte {
 	if !hasSeals(b.Name()) {
 		return stored
@@ -220,6 +227,8 @@ func (db *database) verified(b backend.Bucket, key, stored []byte) []byte {
 	value, _, err := unseal(b.Name(), key, stored)
 	if err != nil {
 		db.health.fail(err)
+	} else if b.ID() == schema.Key.ID() {
+		value, _ = cutHolder(value)
 	}
 	return value
 }

@@ -35,7 +35,7 @@ func Kind() apps.Kind {
 	return apps.Kind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
 		Import: kv.Import(), Outcome: kv.Outcome, Urgency: kv.Urgency, WriteResources: []string{kv.KeyResource}, DefaultPolicy: kv.DefaultPolicy,
-		Audit: kv.Audit,
+		Audit: kv.Audit, Shares: true,
 		Parts: &apps.PartKind{Make: func(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]byte, error) {
 			return a.(app).MakePart(ctx, p, request)
 		}, Describe: kv.DescribePart},

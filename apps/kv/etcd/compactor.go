@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kv"
 	"ledgerd/consensus/wait"
 )
 
@@ -102,11 +103,14 @@ func (a app) Work(ctx context.Context, p apps.Log) error {
 		if revision := c.due(time.Now(), a.Keys().FirstRev(), a.Keys().Rev()); revision > 0 {
 			err = a.compact(ctx, p, revision)
 		}
-		begun := time.Now()
+		begun, least := time.Now(), compactorPoll
+		if errors.Is(err, kv.ErrYoungHistory) {
+			err, least = nil, requestTimeout
+		}
 		if err == nil && a.opts.AutoDefragment {
 			shrunk, err = a.Shrink(shrunk)
 		}
-		if pause = max(compactorPoll, restFactor*time.Since(begun)); err != nil && ctx.Err() == nil {
+		if pause = max(least, restFactor*time.Since(begun)); err != nil && ctx.Err() == nil {
 			a.site.Logger.Warn("cannot compact the store", "err", err)
 			pause = requestTimeout
 		}

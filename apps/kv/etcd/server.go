@@ -145,7 +145,7 @@ func (s *server) admit(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 		}
 		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
 	}
-	return cmp.Or(s.CheckClient(access.ClientOf(ctx), r), s.Admit(r, s.log.Quota()))
+	return cmp.Or(s.CheckClient(access.ClientOf(ctx), r), s.Admit(access.ClientOf(ctx), r, s.log.Quota()))
 }
 
 // A response is what all answers of Apply have in common.
