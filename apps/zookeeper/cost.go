@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 )
 
@@ -92,15 +93,15 @@ const largeRequest = 4 << 10
 
 // Refusal returns the result of a request if this node's tree refuses it now. It finds all refusals
 // for rights or the quota, and all refusals of large requests. Check has accepted the request.
-func (s *Store) Refusal(session int64, ids []jute.ID, op jute.Op, record []byte, quota int64) (r Result, refused bool) {
-	if op == jute.OpCloseSession || len(record) < largeRequest && !s.doubtful(ids, op, record, quota) {
+func (s *Store) Refusal(from share.Sender, session int64, ids []jute.ID, op jute.Op, record []byte, quota int64) (r Result, refused bool) {
+	if op == jute.OpCloseSession || len(record) < largeRequest && !s.doubtful(from, ids, op, record, quota) {
 		return r, false
 	}
 	b := apps.Batch{Commands: make([]apps.Command, 1)}
 	b.SetMeters(quota)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := transaction{tree: s.mu.tree, meter: b.Commands[0].Meter, session: session, ids: ids}
+	t := transaction{tree: s.mu.tree, meter: b.Commands[0].Meter, sender: from, session: session, ids: ids}
 	r = t.request(op, record)
 	t.rollBack()
 	clear(t.touched)
@@ -108,7 +109,7 @@ func (s *Store) Refusal(session int64, ids []jute.ID, op jute.Op, record []byte,
 }
 
 // doubtful reports whether a small request may lack a permission or space. It only reads.
-func (s *Store) doubtful(ids []jute.ID, op jute.Op, record []byte, quota int64) bool {
+func (s *Store) doubtful(from share.Sender, ids []jute.ID, op jute.Op, record []byte, quota int64) bool {
 	parts := []jute.Change{{Op: op, Path: jute.NewReader(record).String()}}
 	if op == jute.OpMulti {
 		parts, _ = jute.NewReader(record).Changes()
@@ -134,5 +135,5 @@ func (s *Store) doubtful(ids []jute.ID, op jute.Op, record []byte, quota int64) 
 			return true
 		}
 	}
-	return s.mu.size+int64(len(parts)*nodeOverhead+largeRequest) > quota
+	return !s.mu.shares.Allows(from, int64(len(parts)*nodeOverhead+largeRequest), s.mu.size, quota)
 }

@@ -75,6 +75,7 @@ func (in *imported) addNode(path string, encoded []byte) error {
 	if in.room -= int64(n.size(path)); in.room < 0 {
 		return fmt.Errorf("%w: raise zookeeper.quota", apps.ErrQuota)
 	}
+	n.holder = "" // an item cannot name one
 	in.nodes[path], in.paths = n, append(in.paths, path)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 )
@@ -34,7 +35,7 @@ type operation struct {
 }
 
 // MakePart implements apps.PartKind.Make. The request is a list of operations.
-func MakePart(ctx context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte, error) {
+func MakePart(ctx context.Context, app apps.App, log apps.Log, request []byte) ([]byte, error) {
 	var ops []operation
 	if err := apps.DecodeRequest(request, &ops); err != nil {
 		return nil, err
@@ -60,11 +61,33 @@ func MakePart(ctx context.Context, _ apps.App, _ apps.Log, request []byte) ([]by
 		return nil, fmt.Errorf("%w: a path is outside the client's rights or an organisation's policy", access.ErrDenied)
 	}
 	w, ids := jute.Writer{commandPart}, IDsOf(access.ClientOf(ctx))
+	if err := checkLimit(ctx, app, log, ids, multi); err != nil {
+		return nil, err
+	}
 	writeIDs(&w, ids)
 	w.Int(count)
 	w = append(w, reads...)
 	w.Buffer(multi)
 	return w, nil
+}
+
+// checkLimit refuses a part beyond the client's own quota, which Apply does not know. app has the methods
+// of a Store.
+func checkLimit(ctx context.Context, app apps.App, log apps.Log, ids []jute.ID, multi []byte) error {
+	from := share.AtPort(access.ClientOf(ctx), App)
+	if from.Limit == 0 {
+		return nil
+	}
+	if _, err := log.Sync(ctx); err != nil {
+		return err
+	}
+	r, _ := app.(interface {
+		Refusal(share.Sender, int64, []jute.ID, jute.Op, []byte, int64) (Result, bool)
+	}).Refusal(from, 0, ids, jute.OpMulti, multi, log.Quota())
+	if slices.ContainsFunc(r.Multi, func(part Result) bool { return part.Err == jute.QuotaExceeded }) {
+		return apps.ErrQuota
+	}
+	return nil
 }
 
 var (

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 )
@@ -19,6 +20,8 @@ import (
 //	i number   a slot of package importer
 //	n path     stat | log's clock at the last change 8 | ACL | data, as a buffer of jute
 //	s session  sessionState | owner
+//
+// Servers, nodes and sessions end with their holders, as in share.Holder.Append.
 const (
 	keyServer  = "h"
 	keySlot    = "i"
@@ -40,7 +43,7 @@ func idKey(kind string, id uint64) string {
 }
 
 func (n *node) encode() []byte {
-	w := make(jute.Writer, 0, 128+len(n.data))
+	w := make(jute.Writer, 0, 128+len(n.data)+len(n.holder))
 	for _, v := range []int64{n.Czxid, n.Mzxid, n.Pzxid, n.Ctime, n.Mtime} {
 		w.Long(v)
 	}
@@ -51,7 +54,7 @@ func (n *node) encode() []byte {
 	w.Long(int64(n.changed))
 	w.ACLs(n.acl)
 	w.Buffer(n.data)
-	return w
+	return n.holder.Append(w)
 }
 
 func decodeNode(b []byte) (*node, error) {
@@ -63,6 +66,7 @@ func decodeNode(b []byte) (*node, error) {
 		},
 		changed: time.Duration(r.Long()), acl: r.ACLs(), data: slices.Clone(r.Buffer()),
 	}
+	_, n.holder = share.Cut(r.Rest())
 	return n, r.Err()
 }
 
@@ -79,14 +83,14 @@ func (t *tree) store(tx *diskstate.Tx, c content) {
 	}
 	for id, before := range t.sessions.touched {
 		if one := t.sessions.all[id]; one != nil {
-			one.element = tx.Replace(idKey(keySession, uint64(id)), before, append(encode(one.sessionState), one.owner...))
+			one.element = tx.Replace(idKey(keySession, uint64(id)), before, one.holder.Append(append(encode(one.sessionState), one.owner...)))
 		} else {
 			tx.Replace(idKey(keySession, uint64(id)), before, nil)
 		}
 	}
 	for id, before := range t.sessions.touchedServers {
 		if one := t.sessions.servers[id]; one != nil {
-			one.element = tx.Replace(idKey(keyServer, id), before, encode(one.serverState))
+			one.element = tx.Replace(idKey(keyServer, id), before, one.holder.Append(encode(one.serverState)))
 		} else {
 			tx.Replace(idKey(keyServer, id), before, nil)
 		}
@@ -112,11 +116,14 @@ func (m *image) Put(key string, value []byte, element consensus.Digest) (err err
 		one := &session{id: int64(binary.BigEndian.Uint64([]byte(key[1:]))), element: element}
 		var n int
 		n, err = binary.Decode(value, binary.BigEndian, &one.sessionState)
-		one.owner = string(value[n:])
+		one.owner, one.holder = share.Cut(value[n:])
 		m.sessions.load(one)
 	case strings.HasPrefix(key, keyServer) && len(key) == 9:
 		one := &server{id: binary.BigEndian.Uint64([]byte(key[1:])), element: element}
-		_, err = binary.Decode(value, binary.BigEndian, &one.serverState)
+		var n int
+		n, err = binary.Decode(value, binary.BigEndian, &one.serverState)
+		_, one.holder = share.Cut(value[n:])
+		m.sessions.serverShares.Add(one.holder, 1)
 		m.sessions.servers[one.id] = one
 		m.sessions.byUntil.Put(one)
 	case strings.HasPrefix(key, keySlot):

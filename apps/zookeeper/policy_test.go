@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -8,8 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/access/accesstest"
 	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 )
@@ -74,4 +77,52 @@ func TestPolicy(t *testing.T) {
 	require.Equal(t, time.Duration(0), as("b", AttachSession(old, Secret{}, 1, 1)))
 	require.Equal(t, time.Minute, as("a", AttachSession(old, Secret{}, 1, 1)))
 	require.Equal(t, jute.OK, try("a", old, create("/a/y", jute.Persistent)))
+}
+
+// TestShares: a lying member leaves another organisation its bytes, sessions and servers.
+func TestShares(t *testing.T) {
+	const quota, sessions = 100 << 10, 1000
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	defer func() { s.Close() }()
+	policy := func(organisation string) *access.Policy {
+		return accesstest.Policy(t, App, organisation, DefaultPolicy, "a", "b")
+	}
+	as := func(organisation, client string, command []byte) any {
+		b := apps.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}}
+		b.Commands = []apps.Command{{Entry: &b.Entries[0], Payload: command, Client: client, Policy: policy(organisation)}}
+		b.SetMeters(quota)
+		results, err := s.Apply(t.Context(), b)
+		require.NoError(t, err)
+		return results[0]
+	}
+	try := func(organisation, client string, op jute.Op, path string, bytes int) jute.Code {
+		c := jute.Change{Op: op, Path: path, Data: make([]byte, bytes), ACL: openACL, Version: -1}
+		return as(organisation, client, request(map[string]int64{"a": 5000, "b": 1}[organisation], c)).([]Result)[0].Err
+	}
+	for i := range int64(maxServers) {
+		require.Equal(t, i < maxServers*3/4, as("b", fmt.Sprint(i), OpenSession(i+1, time.Minute, Secret{}, uint64(i), 1)))
+	}
+	require.Equal(t, jute.OK, try("b", "", jute.OpCreate, "/b", 0))
+	for i := range 200 {
+		try("b", fmt.Sprint(i), jute.OpCreate, fmt.Sprint("/b/", i), 300)
+	}
+	require.InDelta(t, quota*3/4, s.Size(), 1000)
+	require.NoError(t, s.Close())
+	s = open(t, fs)
+
+	require.Nil(t, as("b", "", Renew(5000, time.Minute, nil)))
+	require.False(t, s.mu.sessions.hasRoom(share.SenderOf(policy("b"), "new"), sessions))
+	require.True(t, s.mu.sessions.hasRoom(share.SenderOf(policy("a"), "shop"), sessions/2), "whatever the others have")
+	require.Equal(t, true, as("a", "shop", OpenSession(5000, time.Minute, Secret{}, 1, 1)))
+	require.Equal(t, jute.OK, try("a", "shop", jute.OpCreate, "/shared", 10<<10))
+	held := s.mu.shares.Of("a/shop")
+	require.Equal(t, jute.QuotaExceeded, try("b", "new", jute.OpSetData, "/shared", 11<<10), "it would count for b")
+	require.Equal(t, held, s.mu.shares.Of("a/shop"))
+	require.Equal(t, jute.OK, try("a", "other", jute.OpSetData, "/shared", 11<<10))
+	require.Zero(t, s.mu.shares.Of("a/shop"))
+	require.Equal(t, jute.OK, try("b", "", jute.OpDelete, "/shared", 0))
+	require.Zero(t, s.mu.shares.Of("a/other"))
+	require.Equal(t, jute.OK, try("a", "shop", jute.OpCloseSession, "", 0))
+	require.Zero(t, s.mu.sessions.shares.Of("a/shop"))
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
 )
@@ -38,6 +40,8 @@ type sessions struct {
 	byUntil queue.Queue[*server]
 	quiet   queue.Queue[*session]
 
+	shares, serverShares share.Table // of all, and of servers
+
 	touched        map[int64]consensus.Digest // as tree.touched
 	touchedServers map[uint64]consensus.Digest
 }
@@ -46,9 +50,10 @@ type sessions struct {
 type session struct {
 	id int64
 	sessionState
-	owner       string // access.Policy.Owner of the node that has attached it last
-	nodes       set    // ephemeral nodes
-	queue.Place        // in sessions.quiet or server.sessions
+	owner       string       // access.Policy.Owner of the node that has attached it last
+	holder      share.Holder // has opened it
+	nodes       set          // ephemeral nodes
+	queue.Place              // in sessions.quiet or server.sessions
 	element     consensus.Digest
 }
 
@@ -78,6 +83,7 @@ func SecretOf(password []byte) Secret {
 type server struct {
 	id uint64
 	serverState
+	holder      share.Holder          // only an organisation
 	sessions    queue.Queue[*session] // that are not quiet
 	queue.Place                       // in sessions.byUntil
 	element     consensus.Digest
@@ -138,6 +144,7 @@ func (s *sessions) touchServer(id uint64) {
 // load adds a stored session.
 func (s *sessions) load(one *session) {
 	s.all[one.id] = one
+	s.shares.Add(one.holder, 1)
 	s.place(one)
 }
 
@@ -160,11 +167,11 @@ func (s *sessions) leave(one *session) {
 }
 
 // attach gives a session to a connection of a server.
-func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) {
+func (s *sessions) attach(one *session, server, conn uint64, from share.Holder, now time.Duration) {
 	s.touch(one.id)
 	s.leave(one)
 	if s.servers[server] == nil {
-		s.renew(server, one.Timeout, now)
+		s.renew(server, from, one.Timeout, now)
 	}
 	s.touchServer(server)
 	s.servers[server].Shortest = min(s.servers[server].Shortest, one.Timeout)
@@ -175,18 +182,24 @@ func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) 
 	s.place(one)
 }
 
+// hasRoom reports whether a sender may open a session, if the network may have limit sessions.
+func (s *sessions) hasRoom(from share.Sender, limit int) bool {
+	return s.shares.Allows(from, 1, int64(len(s.all)), int64(limit))
+}
+
 // admits reports whether a server is known, or there is room for it.
-func (s *sessions) admits(server uint64) bool {
-	return s.servers[server] != nil || len(s.servers) < maxServers
+func (s *sessions) admits(server uint64, p *access.Policy) bool {
+	return s.servers[server] != nil || s.serverShares.Allows(share.SenderOf(p, ""), 1, int64(len(s.servers)), maxServers)
 }
 
 // renew notes that a server is alive. It returns false if the server was unknown. Then the server
 // has to list all of its sessions.
-func (s *sessions) renew(id uint64, shortest, now time.Duration) (known bool) {
+func (s *sessions) renew(id uint64, from share.Holder, shortest, now time.Duration) (known bool) {
 	s.touchServer(id)
 	one := s.servers[id]
 	if known = one != nil && !one.Buried; one == nil {
-		one = &server{id: id}
+		one = &server{id: id, holder: from.Organisation()}
+		s.serverShares.Add(one.holder, 1)
 		s.servers[id] = one
 	}
 	one.serverState = serverState{Until: max(one.Until, now+RenewalSpan(shortest)), Shortest: shortest}
@@ -211,6 +224,7 @@ func (s *sessions) end(one *session) {
 	s.touch(one.id)
 	s.leave(one)
 	if one.nodes.len() == 0 {
+		s.shares.Add(one.holder, -1)
 		delete(s.all, one.id)
 		return
 	}
@@ -228,6 +242,7 @@ func (s *sessions) bury(now time.Duration, m *apps.Meter) {
 			continue
 		}
 		s.byUntil.Remove(dead)
+		s.serverShares.Add(dead.holder, -1)
 		delete(s.servers, dead.id)
 	}
 }

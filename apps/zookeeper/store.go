@@ -11,6 +11,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/kit/importer"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 )
@@ -78,6 +79,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter, p.policy = int64(c.Entry.UnixMilli), c.Meter, c.Policy
+		p.sender = share.SenderOf(c.Policy, c.Client)
 		if c.Vote == nil {
 			results[i] = p.applyCommand(c)
 		} else if results[i], err = p.applyPart(c); err != nil {
@@ -87,7 +89,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	if p.slots.err != nil {
 		return nil, p.slots.err
 	}
-	p.meter = b.Meter
+	p.meter, p.sender = b.Meter, share.Sender{}
 	p.passTime()
 	if len(p.touched) > 0 {
 		p.Changed = b.LSN()
@@ -119,6 +121,7 @@ type batchApplier struct {
 	unix    int64          // milliseconds, of the entry
 	meter   *apps.Meter    // of the command, or of the batch
 	policy  *access.Policy // of the command
+	sender  share.Sender   // of the command
 	watches *watches
 }
 
@@ -166,18 +169,19 @@ func (p *batchApplier) readServer(r *jute.Reader) uint64 {
 
 func (p *batchApplier) open(r *jute.Reader) any {
 	id := r.Long()
-	one := &session{id: id, owner: p.policy.Owner(), sessionState: sessionState{
+	one := &session{id: id, owner: p.policy.Owner(), holder: p.sender.Holder, sessionState: sessionState{
 		Timeout: time.Duration(r.Int()) * time.Millisecond, Secret: readSecret(r), Heard: notQuiet,
 	}}
 	server, conn := p.readServer(r), uint64(r.Long())
 	if r.Err() != nil || id <= 0 || one.Timeout <= 0 {
 		return nil
 	}
-	if p.sessions.all[id] != nil || len(p.sessions.all) >= maxSessions || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
+	if p.sessions.all[id] != nil || !p.sessions.hasRoom(p.sender, maxSessions) || !p.sessions.admits(server, p.policy) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return false
 	}
 	p.Zxid++
-	p.sessions.attach(one, server, conn, p.now)
+	p.sessions.shares.Add(one.holder, 1)
+	p.sessions.attach(one, server, conn, p.sender.Holder, p.now)
 	return true
 }
 
@@ -187,11 +191,11 @@ func (p *batchApplier) attach(r *jute.Reader) any {
 		return nil
 	}
 	one := p.sessions.living(id)
-	if one == nil || one.Secret != secret || !p.mayAttach(one) || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
+	if one == nil || one.Secret != secret || !p.mayAttach(one) || !p.sessions.admits(server, p.policy) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return time.Duration(0)
 	}
 	p.watches.moved(id, conn)
-	p.sessions.attach(one, server, conn, p.now)
+	p.sessions.attach(one, server, conn, p.sender.Holder, p.now)
 	one.owner = p.policy.Owner()
 	return one.Timeout
 }
@@ -199,7 +203,7 @@ func (p *batchApplier) attach(r *jute.Reader) any {
 func (p *batchApplier) renew(r *jute.Reader) any {
 	server, shortest := p.readServer(r), time.Duration(r.Int())*time.Millisecond
 	n := r.Count(20)
-	if !p.sessions.admits(server) || p.meter.Charge((1+n)*(changeSteps+storeSteps), 0) != nil {
+	if !p.sessions.admits(server, p.policy) || p.meter.Charge((1+n)*(changeSteps+storeSteps), 0) != nil {
 		return nil
 	}
 	changes := make([]Heard, n)
@@ -209,7 +213,7 @@ func (p *batchApplier) renew(r *jute.Reader) any {
 	if r.Err() != nil {
 		return nil
 	}
-	known := p.sessions.renew(server, shortest, p.now)
+	known := p.sessions.renew(server, p.sender.Holder, shortest, p.now)
 	for _, c := range changes {
 		heard := time.Duration(notQuiet)
 		if c.Ago >= 0 {
@@ -266,7 +270,7 @@ func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op,
 
 func (p *batchApplier) begin() transaction {
 	p.Zxid++
-	return transaction{tree: p.tree, meter: p.meter, policy: p.policy, zxid: p.Zxid, unix: p.unix, now: p.now}
+	return transaction{tree: p.tree, meter: p.meter, policy: p.policy, sender: p.sender, zxid: p.Zxid, unix: p.unix, now: p.now}
 }
 
 // end removes a session with its ephemeral nodes. Later entries remove the nodes that the meter does

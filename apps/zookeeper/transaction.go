@@ -8,6 +8,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 )
 
@@ -27,6 +28,7 @@ type transaction struct {
 	*tree
 	meter   *apps.Meter
 	policy  *access.Policy
+	sender  share.Sender
 	zxid    int64
 	unix    int64         // milliseconds, of the entry
 	now     time.Duration // on the log's clock
@@ -86,7 +88,7 @@ func (t *transaction) run(c jute.Change) Result {
 	switch {
 	case t.meter.Err() != nil:
 		return Result{Op: c.Op, Err: jute.BadArguments}
-	case r.Err == jute.OK && c.Op != jute.OpDelete && (t.meter.Resize(before, t.size) != nil || t.size > max(before, diskstate.MaxSize)):
+	case r.Err == jute.OK && c.Op != jute.OpDelete && t.size > before && (!t.shares.Allows(t.sender, 0, t.size, t.meter.Quota()) || t.size > diskstate.MaxSize):
 		return Result{Op: c.Op, Err: jute.QuotaExceeded}
 	}
 	return r
@@ -124,18 +126,30 @@ func (t *transaction) rollBack() {
 
 // change lets f change a node, whose old numbers come back if the transaction fails.
 func (t *transaction) change(path string, n *node, f func()) {
-	before, data, acl, changed := n.stat, n.data, n.acl, n.changed
+	before, data, acl, changed, holder := n.stat, n.data, n.acl, n.changed, n.holder
 	t.payChange(path, n)
 	t.touch(path)
 	size := n.size(path)
 	f()
 	t.bytes += int64(len(n.data) - len(data))
-	t.size += int64(n.size(path) - size)
+	if t.resize(holder, n.size(path)-size); n.size(path) > size {
+		t.give(path, n, t.sender.Holder)
+	}
 	t.undo = append(t.undo, func() {
 		t.bytes -= int64(len(n.data) - len(data))
-		t.size -= int64(n.size(path) - size)
+		t.give(path, n, holder)
+		t.resize(holder, size-n.size(path))
 		n.stat, n.data, n.acl, n.changed = before, data, acl, changed
 	})
+}
+
+// give counts a node for another holder.
+func (t *tree) give(path string, n *node, to share.Holder) {
+	if n.holder != to {
+		t.resize(n.holder, -n.size(path))
+		t.resize(to, n.size(path))
+		n.holder = to
+	}
 }
 
 func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute.Code) {
@@ -170,7 +184,7 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	case parent.ephemeral():
 		return "", s, jute.NoChildrenForEphemerals
 	}
-	n := &node{data: slices.Clone(c.Data), acl: acl, changed: t.now, stat: stat{Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}}
+	n := &node{data: slices.Clone(c.Data), acl: acl, holder: t.sender.Holder, changed: t.now, stat: stat{Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}}
 	t.change(orRoot(above), parent, func() { parent.Created, parent.Pzxid = parent.Created+1, t.zxid })
 	t.payChange(path, n)
 	t.touch(path)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
@@ -22,6 +23,7 @@ type node struct {
 	stat
 	data     []byte // nil: null
 	acl      []jute.ACL
+	holder   share.Holder     // the sender that has created the node, or has last made it larger
 	children set              // names
 	changed  time.Duration    // on the log's clock, for the time to live
 	element  consensus.Digest // of the stored node, in the state hash; zero: not stored yet
@@ -65,8 +67,9 @@ type tree struct {
 	byDue    queue.Queue[*doomed] // the same
 	limits   map[string]struct{}  // paths with a quota
 	sessions *sessions
-	bytes    int64 // of all paths and data
-	size     int64 // sum of node.size
+	bytes    int64       // of all paths and data
+	size     int64       // sum of node.size
+	shares   share.Table // of size
 	// touched has the nodes that the batch has changed, with their elements before it.
 	touched map[string]consensus.Digest
 }
@@ -111,7 +114,7 @@ func (t *tree) touch(path string) {
 func (t *tree) add(path string, n *node) {
 	t.nodes[path] = n
 	t.bytes += int64(len(path) + len(n.data))
-	t.size += int64(n.size(path))
+	t.resize(n.holder, n.size(path))
 	if s := t.sessions.all[n.Owner]; s != nil && n.ephemeral() {
 		s.nodes.add(path)
 	}
@@ -125,13 +128,18 @@ func (t *tree) add(path string, n *node) {
 	t.get(parent).children.add(name)
 }
 
+func (t *tree) resize(h share.Holder, bytes int) {
+	t.size += int64(bytes)
+	t.shares.Add(h, int64(bytes))
+}
+
 // remove undoes add.
 func (t *tree) remove(path string) {
 	n := t.nodes[path]
 	delete(t.nodes, path)
 	delete(t.limits, limited(path))
 	t.bytes -= int64(len(path) + len(n.data))
-	t.size -= int64(n.size(path))
+	t.resize(n.holder, -n.size(path))
 	if s := t.sessions.all[n.Owner]; s != nil {
 		s.nodes.remove(path)
 	}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper/jute"
 )
 
@@ -69,6 +71,13 @@ func (v View) WatchBytes() int {
 
 // Sessions returns the number of sessions of all nodes.
 func (v View) Sessions() int { return len(v.store.mu.sessions.all) }
+
+// AdmitsSession reports whether a client's share allows another session, if the network may have limit sessions.
+func (v View) AdmitsSession(c *access.Client, limit int) bool {
+	from := share.AtPort(c, App)
+	from.Limit = 0 // it counts bytes
+	return v.store.mu.sessions.hasRoom(from, limit)
+}
 
 // HasSession reports whether a session has begun and not ended.
 func (v View) HasSession(id int64) bool { return v.store.mu.sessions.all[id] != nil }

@@ -45,6 +45,7 @@ func Kind() apps.Kind {
 		Parts:          &apps.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
 		WriteResources: []string{zookeeper.PathResource},
 		DefaultPolicy:  zookeeper.DefaultPolicy,
+		Shares:         true,
 		Doc:            "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings:       func() any { return new(defaultSettings()) },
 		Port:           &apps.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},

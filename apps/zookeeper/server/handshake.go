@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -126,13 +127,16 @@ var errExpired = errors.New("the session has expired")
 // open begins a session.
 func (c *conn) open(ctx context.Context, h hello) error {
 	var sessions int
-	c.View(c, nil, func(v zookeeper.View) { sessions = v.Sessions() })
-	if sessions >= c.opts.MaxSessions {
+	var admitted bool
+	c.View(c, nil, func(v zookeeper.View) {
+		sessions, admitted = v.Sessions(), v.AdmitsSession(c.client, c.opts.MaxSessions)
+	})
+	if !admitted {
 		c.stats.rejected.Add(1)
 		return fmt.Errorf("there are %d sessions already", sessions)
 	}
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.log.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(h.password), c.server.id, c.id))
+	out, err := c.log.Propose(access.WithClient(ctx, c.client), zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	if opened, _ := out.Result.(bool); err == nil && !opened {
 		err = errors.New("the id of the new session was taken, or there are too many sessions")
 	}

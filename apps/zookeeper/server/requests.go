@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -174,7 +175,7 @@ func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper
 }
 
 func (c *conn) refusal(h header, record []byte) (zookeeper.Result, bool) {
-	return c.Refusal(c.session, *c.ids.Load(), h.op, record, c.log.Quota())
+	return c.Refusal(share.AtPort(c.client, zookeeper.App), c.session, *c.ids.Load(), h.op, record, c.log.Quota())
 }
 
 // refuse answers a request that this node's tree has refused, if the newest tree refuses it too. The
