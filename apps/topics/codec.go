@@ -66,6 +66,14 @@ func (c *codec) walk(pointers ...any) {
 	}
 }
 
+// optional walks the last field of a row, which is stored only if it is set. So a row without it keeps
+// the bytes that version 1.0 has given it.
+func (c *codec) optional(set bool, pointer any) {
+	if set || c.reading && len(c.b) > 0 {
+		c.walk(pointer)
+	}
+}
+
 func (c *codec) reflect(v reflect.Value) {
 	var n int64
 	switch v.Kind() {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 )
 
@@ -110,9 +111,7 @@ func (m *machine) begin(c apps.Command) ([]Op, error) {
 		return nil, err
 	}
 	client, ops, items, err := decodeCommand(c.Payload)
-	if m.client = client; !c.Policy.Whole() { // a lying node can name any client
-		m.client = c.Policy.Owner() + ownerSeparator + client
-	}
+	m.client, m.sender = share.HolderOf(c.Policy, client), share.SenderOf(c.Policy, c.Client)
 	return ops, errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err)
 }
 

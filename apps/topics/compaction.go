@@ -69,7 +69,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 		return err
 	}
 
-	last := old[len(old)-1]
+	last, replaced := old[len(old)-1], slices.Clone(old)
 	next := &segment{id: p.id, extent: extent{content: content{int64(len(data)), hashFile(data)}, base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
 	for _, s := range old {
 		p.retire(m, s)
@@ -80,6 +80,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 		}
 		next.file = m.newFile()
 		m.tx.WriteFile(&next.file.File, 0, data)
+		next.inherit(m, replaced, size)
 		m.add(next)
 		p.segments = slices.Insert(p.segments[:len(p.segments)-1], first, next) // add has put it last
 	}

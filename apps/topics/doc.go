@@ -43,6 +43,7 @@
 //	batch.go, compression.go         Kafka's message format
 //	request.go, read.go              what the network interfaces call
 //	policy.go                        what an organisation's nodes may do
+//	shares.go                        whose share of the quota a segment counts for
 //	source.go                        topics without a producer
 //	work.go, tables.go, metrics.go   background work, SQL and metrics
 package topics

@@ -94,6 +94,9 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 			return nil, classify(topic.Name, err)
 		}
 	}
+	if n, err := r.withinLimit(ctx, ops); n < len(ops) {
+		return nil, classify(topicOf[ops[n].(*Produce).Partition].Name, cmp.Or(err, errShare))
+	}
 	command, n := encodeCommand(r.clientName(), ops)
 	if n < len(ops) {
 		return nil, errLargePart

@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/share"
 )
 
 // A PartitionID names a partition.
@@ -107,6 +108,7 @@ type segment struct {
 	row
 	id PartitionID
 	extent
+	portions []portion
 }
 
 // An extent is a segment at one moment. Later appends do not change the extent's bytes.
@@ -130,6 +132,7 @@ func (s *segment) fields(c *codec) {
 		s.file = new(file)
 	}
 	c.walk(&s.id, &s.file.ID, &s.size, &s.hash, &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
+	c.optional(len(s.portions) > 0, &s.portions)
 }
 
 func (s *segment) key() string          { return s.id.key(segmentKey, s.base) }
@@ -225,18 +228,21 @@ func (p *partition) rolls(m *machine, bytes int) bool {
 	return last.size+int64(bytes) > p.topic.segmentBytes || m.unix >= after(last.opened, p.topic.segmentMillis)
 }
 
-// append assigns offsets to b in place, and writes b.
-func (p *partition) append(m *machine, b Batch) {
+// append assigns offsets to b in place, and writes b for a holder.
+func (p *partition) append(m *machine, b Batch, h share.Holder) {
 	b.place(p.end, m.leaderEpoch)
 	if len(p.epochs) == 0 || p.epochs[len(p.epochs)-1].epoch != m.leaderEpoch {
 		p.epochs = append(p.epochs, epochStart{m.leaderEpoch, p.end})
 	}
+	bytes := int64(len(b))
 	if p.rolls(m, len(b)) {
+		bytes += fileBytes + rowBytes
 		m.add(&segment{id: p.id, extent: extent{file: m.newFile(), base: p.end, maxTime: -1, opened: m.unix}})
 	}
 	s := p.segments[len(p.segments)-1]
 	m.tx.WriteFile(&s.file.File, s.size, b)
 	s.add(b)
+	s.charge(m, h, bytes)
 	s.end, s.maxTime, s.written = b.end(), max(s.maxTime, b.maxTime()), m.unix
 	p.end, p.bytes = b.end(), p.bytes+int64(len(b))
 	m.touch(s)

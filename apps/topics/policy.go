@@ -3,7 +3,6 @@ package topics
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
 	"ledgerd/apps/kit/access"
 )
@@ -102,17 +101,13 @@ func (m *machine) need(resource, name string, level access.Level) error {
 	return deny(resource, fmt.Errorf("%w: the policy of %s lacks %s:%v:%s/%.255s", access.ErrDenied, m.policy.Owner(), App, level, resource, name))
 }
 
-// ownerSeparator follows the organisation in the name of a client whose node writes only some topics. No
-// client's own name has it.
-const ownerSeparator = "/"
-
 // ownWindow returns a producer's window, or nil if another client has filled it in a shared topic. Producer
 // ids are public. With the next sequence number, a stranger would turn the producer's own batch into a
 // duplicate, which is acknowledged and dropped.
 func (m *machine) ownWindow(w *window, p *partition) *window {
 	switch {
 	case w == nil || m.policy == nil || w.client == m.client:
-	case strings.Contains(w.client, ownerSeparator):
+	case w.client.Organisation() != "":
 		return nil
 	case !m.policy.Whole() && !m.policy.Allows(access.Admin, TopicResource, p.topic.Name):
 		return nil

@@ -1,7 +1,6 @@
 package topics
 
 import (
-	"maps"
 	"reflect"
 	"slices"
 	"testing"
@@ -62,9 +61,10 @@ func TestForgedProducer(t *testing.T) {
 	send("a", "second", 0, 1)
 	send("b", "fence", 9, 0)
 	send("a", "third", 0, 2)
-	shares := maps.Clone(w.mu.shares)
+	require.Equal(t, w.mu.used[producerPool], w.mu.shares[producerPool].Of("a/"))
+	require.Zero(t, w.mu.shares[producerPool].Of("b/"))
 	w.restart()
-	require.Equal(t, shares, w.mu.shares)
+	require.Equal(t, w.mu.used[producerPool], w.mu.shares[producerPool].Of("a/"))
 	send("a", "third", 0, 2) // a true duplicate
 	require.Len(t, w.values(id), 5)
 }

@@ -98,7 +98,7 @@ func (m *machine) write(p *partition, b Batch) (written Batch, appendTime int64)
 		b.seal()
 	}
 	m.scratch = b
-	p.append(m, b)
+	p.append(m, b, m.sender.Holder)
 	return b, appendTime
 }
 

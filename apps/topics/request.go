@@ -115,7 +115,14 @@ func (r *Request) confirm(ctx context.Context, look func() error) error {
 func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	results := make([]Result, 0, len(ops))
 	for len(results) < len(ops) {
-		command, n := encodeCommand(r.clientName(), ops[len(results):])
+		n, err := r.withinLimit(ctx, ops[len(results):])
+		if IsRefusal(err) {
+			results = append(results, Result{Err: err})
+			continue
+		} else if err != nil {
+			return append(results, slices.Repeat([]Result{{Err: err}}, len(ops)-len(results))...)
+		}
+		command, n := encodeCommand(r.clientName(), ops[len(results):][:n])
 		done, err := r.propose(ctx, command)
 		if err != nil && !IsRefusal(err) {
 			n = len(ops) - len(results)

@@ -12,6 +12,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
 )
@@ -26,8 +27,8 @@ type state struct {
 	transactions map[string]*transaction
 	committing   map[string]map[*transaction]bool // the open transactions, by each of their groups
 
-	used    [pools]int64    // the sum of row.weight
-	shares  map[share]int64 // the same for each named client
+	used    [pools]int64       // the sum of row.weight
+	shares  [pools]share.Table // the same by row.client, and by the portions of segments
 	queues  [queues]queue.Queue[*row]
 	scratch []byte // a copy of the batch being appended
 }
@@ -45,7 +46,7 @@ func (m *meta) fields(c *codec) { c.walk(&m.changed, &m.serial, &m.producer, &m.
 func newState() *state {
 	return &state{
 		topics: make(map[string]*topic), byID: make(map[TopicID]*topic), groups: make(map[string]*Group),
-		windows: make(map[PartitionID]map[int64]*window), shares: make(map[share]int64),
+		windows:      make(map[PartitionID]map[int64]*window),
 		transactions: make(map[string]*transaction), committing: make(map[string]map[*transaction]bool),
 	}
 }
@@ -98,13 +99,6 @@ const (
 	pools
 )
 
-// A share holds the objects created by a named client. A share is limited to half of the pool, so a
-// single client cannot lock out the rest. Messages have no shares.
-type share struct {
-	pool   pool
-	client string
-}
-
 const (
 	defaultQuota = 4 << 30
 	// The other pools are in memory. Each gets a quarter of the quota, within these bounds.
@@ -118,7 +112,7 @@ type row struct {
 	queue.Place
 	object      object
 	name        string           // the key
-	client      string           // the object's creator; "": none, or anonymous
+	client      share.Holder     // the object's creator; "": none, or anonymous
 	pairHash    consensus.Digest // for diskstate.Tx.Replace
 	weight      int64            // in the pool, in bytes
 	at          int64            // the due time
@@ -140,18 +134,12 @@ func (s *state) account(r *row, bytes int) {
 		size = 0
 	}
 	s.used[pool] += size - r.weight
-	s.addToShare(share{pool, r.client}, size-r.weight)
+	s.shares[pool].Add(r.client, size-r.weight)
+	if segment, ok := r.object.(*segment); ok {
+		segment.count(s)
+	}
 	r.weight = size
 	s.schedule(r)
-}
-
-func (s *state) addToShare(own share, bytes int64) {
-	if own.client == "" {
-		return
-	}
-	if s.shares[own] += bytes; s.shares[own] == 0 {
-		delete(s.shares, own)
-	}
 }
 
 func (s *state) schedule(r *row) {
@@ -181,7 +169,8 @@ type machine struct {
 	meter           *apps.Meter
 	restricted      bool           // as in apps.Command
 	policy          *access.Policy // of the command
-	client          string         // of the command
+	client          share.Holder   // as the command's payload names it, under all rules
+	sender          share.Sender   // as the record names it; for messages
 
 	dirty   []*row
 	growth  [pools]int64 // since the last flush; an estimate
@@ -201,9 +190,9 @@ func (m *machine) add(o object) {
 // adopt gives an object to the command's client.
 func (m *machine) adopt(r *row) {
 	pool, _ := r.object.weigh()
-	m.addToShare(share{pool, r.client}, -r.weight)
+	m.shares[pool].Add(r.client, -r.weight)
 	r.client = m.client
-	m.addToShare(share{pool, r.client}, r.weight)
+	m.shares[pool].Add(r.client, r.weight)
 	m.touch(r.object)
 }
 
@@ -226,7 +215,7 @@ func (m *machine) flush() {
 	for _, r := range m.dirty {
 		var value []byte
 		if !r.gone {
-			buffer = encode(buffer[:0], &r.client, r.object)
+			buffer = encode(buffer[:0], (*string)(&r.client), r.object)
 			value = buffer
 		}
 		r.pairHash, r.dirty = m.tx.Replace(r.name, r.pairHash, value), false
@@ -260,15 +249,24 @@ func (m *machine) limit(p pool) int64 {
 	return min(max(m.meter.Quota()/4, minPool), maxPool)
 }
 
+// reserve is room with a limit. A named client has half of each pool in memory.
 func (m *machine) reserve(p pool, bytes, limit int64) error {
 	what := [pools]string{topicPool: "topics and partitions", groupPool: "groups and offsets", producerPool: "producers and transactions"}[p]
-	switch own, growth := m.shares[share{p, m.client}], m.growth[p]+bytes; {
+	sender, growth := m.sender, m.growth[p]+bytes
+	if p != messagePool {
+		sender.Holder = sender.Holder.Organisation()
+	}
+	switch refused, full := !m.shares[p].Allows(sender, growth, m.used[p], limit), m.used[p]+growth > limit; {
 	case bytes <= 0:
-	case m.used[p]+growth > limit && p == messagePool:
+	case refused && full && p == messagePool:
 		return errQuota
-	case m.used[p]+growth > limit:
+	case refused && p == messagePool:
+		return errShare
+	case refused && !full:
+		return Refuse(kerr.PolicyViolation, "the organisation %s has too many %s: the rest is reserved for the others", m.policy.Owner(), what)
+	case refused:
 		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, consensus.ByteSize(m.limit(p)))
-	case own+growth > limit/2 && m.client != "" && p != messagePool:
+	case p != messagePool && m.client != "" && m.shares[p].Of(m.client)+growth > limit/2:
 		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, consensus.ByteSize(m.limit(p)/2))
 	default:
 		m.growth[p] = growth
@@ -315,7 +313,7 @@ func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
 	case transactionKey:
 		o = new(transaction)
 	}
-	if o == nil || !decode(bytes.Clone(value), &o.stored().client, o) || o.key() != key || !o.link(i.state) {
+	if o == nil || !decode(bytes.Clone(value), (*string)(&o.stored().client), o) || o.key() != key || !o.link(i.state) {
 		return fmt.Errorf("%w: the pair %q", consensus.ErrCorrupt, key)
 	}
 	r := o.stored()

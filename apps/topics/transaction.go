@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/share"
 )
 
 // A TransactionState is Kafka's state of a transactional id. There are no prepare states, because a
@@ -57,6 +58,7 @@ type transaction struct {
 	used     int64 // the log's time of the last change
 	groups   []string
 	offsets  []pendingOffset // ascending
+	holder   share.Holder    // of its markers and aborts, also after a timeout
 }
 
 // A pendingOffset takes effect when the transaction commits.
@@ -75,6 +77,7 @@ func (o pendingOffset) compare(other pendingOffset) int {
 func (t *transaction) fields(c *codec) {
 	c.walk(&t.Name, &t.Producer, &t.previous, &t.TimeoutMillis, &t.Started, &t.deadline, &t.used, &t.State)
 	c.walk(&t.Partitions, &t.groups, &t.offsets)
+	c.optional(t.holder != "", (*string)(&t.holder))
 }
 
 func (t *transaction) key() string { return transactionKey + t.Name }
@@ -167,7 +170,7 @@ func (t *transaction) begin(m *machine) {
 	if t.State != ongoing {
 		t.State, t.Started, t.deadline = ongoing, m.unix, m.now+int64(t.TimeoutMillis)+apps.MaxStep.Milliseconds()
 	}
-	t.used = m.unix
+	t.used, t.holder = m.unix, m.sender.Holder
 	m.touch(t)
 }
 
@@ -204,7 +207,7 @@ func (t *transaction) end(m *machine, commit, bump bool) {
 	}
 	for _, id := range t.Partitions {
 		if p := m.partition(id); p != nil {
-			p.endTransaction(m, signer, commit)
+			p.endTransaction(m, signer, commit, t.holder)
 		}
 	}
 	for _, o := range t.offsets {
@@ -228,12 +231,12 @@ func (t *transaction) end(m *machine, commit, bump bool) {
 	m.touch(t)
 }
 
-func (p *partition) endTransaction(m *machine, producer Producer, commit bool) {
-	p.append(m, marker(producer, commit, m.unix))
+func (p *partition) endTransaction(m *machine, producer Producer, commit bool, h share.Holder) {
+	p.append(m, marker(producer, commit, m.unix), h)
 	if i := p.opened(producer.ID); i >= 0 {
 		first := p.open[i].offset
 		if p.open = slices.Delete(p.open, i, i+1); !commit {
-			m.add(&abort{id: p.id, Abort: Abort{producer.ID, first, p.end - 1, p.stable()}})
+			m.add(&abort{row: row{client: h}, id: p.id, Abort: Abort{producer.ID, first, p.end - 1, p.stable()}})
 		}
 	}
 }

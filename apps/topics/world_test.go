@@ -39,6 +39,7 @@ type world struct {
 	fatal    atomic.Pointer[error]
 	limited  bool // Command.Restricted
 	policy   *access.Policy
+	client   string
 }
 
 func newWorld(t testing.TB) *world {
@@ -82,7 +83,7 @@ func (w *world) play(commands ...[]byte) []any {
 	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.segments[len(w.segments)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
 	require.NoError(w, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, uint64(w.millis)), make([]byte, 8)...)))
 	for _, c := range commands {
-		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited, Policy: w.policy})
+		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited, Policy: w.policy, Client: w.client})
 	}
 	b.SetMeters(w.quota)
 	results, err := w.Apply(w.Context(), b)

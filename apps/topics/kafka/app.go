@@ -47,6 +47,7 @@ func Kind(sources string) apps.Kind {
 		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:          topicshttp.Path,
 		Audit:         topics.Audit,
+		Shares:        true,
 		Outcome:       topics.Outcome,
 		Urgency:       topics.Urgency,
 		Parts:         &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
