@@ -8,11 +8,13 @@ import (
 	"slices"
 	"strings"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
 	"ledgerd/node/clients"
 	"ledgerd/node/specs"
 	"ledgerd/node/supervisor"
+	"ledgerd/rpc/listen"
 )
 
 // A registrar lists and changes the clients. It implements logapi.Clients.
@@ -51,7 +53,7 @@ func (g registrar) Change(ctx context.Context, c access.Change) (access.Record, 
 	if c.Name == access.Anonymous {
 		c.Name = access.AnonymousAt(g.name(spec))
 	}
-	if err := cmp.Or(g.checkName(spec, c), g.checkRights(c.Rights), g.checkLimits(c.Limits)); err != nil {
+	if err := cmp.Or(g.checkName(spec, c), g.checkRights(c.Rights), g.checkLimits(spec, c.Limits)); err != nil {
 		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	var digests []access.Digest
@@ -105,15 +107,27 @@ func (g registrar) checkRights(rights *access.Rights) error {
 	return nil
 }
 
-func (g registrar) checkLimits(limits map[string]string) error {
+func (g registrar) checkLimits(spec consensus.Spec, limits map[string]string) error {
 	for key, value := range limits {
-		port, name, _ := strings.Cut(key, ".")
-		check := g.node.opts.Program.Ports()[port].CheckLimit
-		if check == nil {
-			return fmt.Errorf("no port has the limit %.80q", key)
+		section, name, _ := strings.Cut(key, ".")
+		app, unknown := g.node.catalog.App(section)
+		var err error
+		switch check := g.node.opts.Program.Ports()[section].CheckLimit; {
+		case name == apps.QuotaParam && app.Shares && !access.NamesClients(&spec):
+			err = errors.New("the log names no clients before `log reconfigure --upgrade`, so nothing counts their bytes")
+		case name == apps.QuotaParam && app.Shares,
+			// The commands of a trusted writer, such as PostgreSQL's WAL, are not those of its clients.
+			name == apps.RateParam && unknown == nil && !app.Unbatched && !app.TrustsWriters:
+			_, err = apps.ParseLimit(value)
+		case check != nil:
+			err = check(name, value)
+		case name == listen.ConnectionsLimit && slices.Contains(g.node.opts.Config.Ports(), section):
+			_, err = listen.ParseConnections(value)
+		default:
+			return fmt.Errorf("no port has the limit %.80q; docs/shares.md lists the limits", key)
 		}
-		if err := check(name, value); value != "" && err != nil {
-			return err
+		if value != "" && err != nil {
+			return fmt.Errorf("limit %.80s: %w", key, err)
 		}
 	}
 	return nil

@@ -84,6 +84,13 @@ func TestPolicies(t *testing.T) {
 	require.ErrorContains(t, revoke(outsider), "belongs to another organisation")
 	require.ErrorContains(t, revoke(outsider.at(0)), "only at the nodes of its organisation")
 	require.NoError(t, revoke(root))
+	set("", "kv.quota=100KiB")
+	store := func(bytes int) func(visit) error {
+		return invoke("KV/Put", &pb.PutRequest{Key: []byte("/shared/large"), Value: make([]byte, bytes)})
+	}
+	testenv.Retry(t, "the new segment", func() error { return store(1)(root) })
+	require.ErrorContains(t, store(70<<10)(root), "database space exceeded", "a third is reserved for the other two")
+	require.NoError(t, store(50<<10)(root))
 	require.ErrorContains(t, revoke(root.at(1)), "the secret works only at")
 	words, _, _ := process.Run(t, process.Binary(t), "doctor", "--home", n.Nodes[0].Home)
 	require.Regexp(t, `node1 can read all data, and can change in kv key /node1/\*, key /shared/\*; all of postgres`, words)

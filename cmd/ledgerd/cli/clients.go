@@ -94,7 +94,7 @@ func (c Console) changeClient(op access.Op, cmd *cobra.Command) *cobra.Command {
 		flags.StringVar(&f.issuer.Subject, "subject", "", "`VALUE` of the claim sub in the issuer's tokens; default: NAME")
 		flags.BoolVar(&f.AnyNode, "any-node", false, "let the new token, password or issuer work at the nodes of other organisations, which can then pose as the client")
 		flags.DurationVar(&f.valid, "valid", 0, "`TIME` until the new credentials expire; default: never")
-		flags.StringToStringVar(&f.Limits, "limit", nil, "`PORT.NAME=VALUE`, such as sql.timeout=10s; an empty value removes the limit")
+		flags.StringToStringVar(&f.Limits, "limit", nil, "`PORT.NAME=VALUE`, such as kv.quota=1GiB, topics.rate=1MiB, rpc.max_connections=50 or sql.timeout=10s; an empty value removes the limit")
 	}
 	if op == access.Set {
 		flags.StringSliceVar(&f.Drop, "drop", nil, "remove the credential with this `ID`")
