@@ -91,6 +91,7 @@ func (k *Keeper) boundIneffective(name string) func(context.Context) error {
 		if target == 0 || k.spare(target) < target || decides && decisions.Applier.Durable() < target {
 			return nil
 		}
+		k.opts.BeforeDrop()
 		count, err := k.log.DropIneffective(ctx, name, target)
 		if count > 0 {
 			k.opts.Logger.Info("payloads without effect dropped", "part", "log", "app", name, "entries", count, "to", target)
