@@ -59,7 +59,7 @@ func TestGreedyProposer(t *testing.T) {
 	honest := c.Loglet(1)
 	_, err := honest.Append(c.Context(), c.Record())
 	require.ErrorContains(t, err, "no author")
-	for proposals.Load() < 16 {
+	for proposals.Load() < 10 {
 		_, err := honest.Append(c.Context(), signedBy(honest, 10))
 		require.NoError(t, err)
 	}

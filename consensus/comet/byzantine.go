@@ -191,7 +191,7 @@ func (v *byzantine) propose(height int64, txs [][]byte) [][]byte {
 		txs = forged(txs)
 		v.tell(v.mu.lie, height)
 	} else if v.mu.lie == lieGreed {
-		r := consensus.Record{App: consensus.AppClock, ID: consensus.RecordID{Session: 96, Seq: uint64(height)}, Payload: make([]byte, 1<<20)}
+		r := consensus.Record{App: "ledger", ID: consensus.RecordID{Session: 96, Seq: uint64(height)}, Payload: make([]byte, 1<<20)}
 		txs = append(slices.Clip(txs), encodeRecord(v.l.store.Sign(v.l.opts.NodeKey, r)))
 		v.tell(v.mu.lie, height)
 	}
