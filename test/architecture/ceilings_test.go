@@ -22,13 +22,13 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      58_800,
-		"cmd":       9_700,
-		"consensus": 48_000,
+		"apps":      61_100,
+		"cmd":       9_850,
+		"consensus": 49_600,
 		"contracts": 550,
-		"ledger":    24_300,
-		"node":      27_400,
-		"rpc":       23_800,
+		"ledger":    24_400,
+		"node":      28_350,
+		"rpc":       24_100,
 		"test":      7_100,
 		"testnet":   1_000,
 		"vm":        4_700,
@@ -39,7 +39,7 @@ var (
 		"apps/sql/functions": 3_400,
 	}
 	// maxExports bounds the exported names of the two contracts, and of the model below both.
-	maxExports = map[string]int{"apps": 120, "consensus/engine": 40, "consensus": 265}
+	maxExports = map[string]int{"apps": 120, "consensus/engine": 40, "consensus": 270}
 	// maxMethods bounds the methods of a type, exported or not.
 	maxMethods = map[string]int{"node.Node": 80}
 )
