@@ -286,11 +286,10 @@ func (a *Accounts) Uses() []Use {
 }
 
 var (
-	labels      = []string{"member", "observer", "app"}
-	descRecords = prometheus.NewDesc("ledgerd_author_records_total", "Entries that a member has signed, for itself or for an observer. An atomic commit counts for its first application.", labels, nil)
-	descBytes   = prometheus.NewDesc("ledgerd_author_bytes_total", "Bytes of the records that a member has signed, for itself or for an observer.", labels, nil)
-	descWork    = prometheus.NewDesc("ledgerd_author_work_seconds_total", "Work that an application has metered for the records of an author.", labels, nil)
-	descLimited = prometheus.NewDesc("ledgerd_author_limited", "1 while an author has used up its budget of bytes or work, or nearly.", labels[:2], nil)
+	descRecords = prometheus.NewDesc("ledgerd_author_records_total", "Entries that a member has signed, for itself or for an observer. An atomic commit counts for its first application.", []string{"member", "observer", "app"}, nil)
+	descBytes   = prometheus.NewDesc("ledgerd_author_bytes_total", "Bytes of the records that a member has signed, for itself or for an observer.", []string{"member", "observer", "app"}, nil)
+	descWork    = prometheus.NewDesc("ledgerd_author_work_seconds_total", "Work that an application has metered for the records of an author.", []string{"member", "observer", "app"}, nil)
+	descLimited = prometheus.NewDesc("ledgerd_author_limited", "1 while an author has used up its budget of bytes or work, or nearly.", []string{"member", "observer"}, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -65,7 +65,7 @@ func Unbounded(segments []consensus.Segment) (what, cure string) {
 	case !spec.Runs(access.App):
 		return "the network has no named clients, and so no policies", "--apps +" + access.App + " " + setPolicy
 	case len(spec.Organisations) == 0:
-		return "under the rules of 1.0, a member's clients can write what the member cannot, tokens and superusers work at all nodes, and any node can fill the disks", "--upgrade " + setPolicy
+		return "under the rules of 1.0, a member's clients can write what the member cannot, tokens and superusers work at all nodes, any node can fill the disks, and one member can stop the log", "--upgrade " + setPolicy
 	case len(open) > 0:
 		return "no policy bounds " + strings.Join(open, ", "), setPolicy
 	}
