@@ -143,7 +143,7 @@ func TestGaps(t *testing.T) {
 		r.restart()
 	}
 	r.Follow(func() consensus.LSN { return 10 })
-	r.Skip(20)
+	r.LeaveGap(20)
 	r.apply(21, "put k")
 	require.Equal(t, "1 k, 2 k, 3 k, 21 k, gap 11-20", r.all(), "a snapshot")
 

@@ -66,8 +66,8 @@ func (s *stream) followRecoveries(segments []consensus.Segment) {
 	}
 }
 
-// Skip implements apply.Trail.
-func (s *stream) Skip(through consensus.LSN) {
+// LeaveGap implements apply.Trail.
+func (s *stream) LeaveGap(through consensus.LSN) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if through > s.mu.Through {

@@ -8,15 +8,15 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Trail is the audit trail of one application on one node. An applier calls Resume, then Record or Skip for
+// A Trail is the audit trail of one application on one node. An applier calls Resume, then Record or LeaveGap for
 // the entries that only its state has, then Follow, and then Record for each batch.
 type Trail interface {
 	// Resume returns the LSN up to which the trail has the log, or false if there is no trail yet.
 	Resume() (through consensus.LSN, exists bool)
 	// Record notes the commands of whole entries, unless the trail has them. results is nil if it is lost.
 	Record(commands []apps.Command, results []any)
-	// Skip leaves a gap up to and including an LSN.
-	Skip(through consensus.LSN)
+	// LeaveGap notes that the trail lacks everything up to and including an LSN.
+	LeaveGap(through consensus.LSN)
 	// Follow says that from now on Record has got all commands up to the result of applied.
 	Follow(applied func() consensus.LSN)
 }
@@ -41,7 +41,7 @@ func (p *Applier) resumeTrail() error {
 	if !exists { // the whole log could take hours
 		lost = last
 	}
-	t.Skip(lost)
+	t.LeaveGap(lost)
 	var in limits
 	for through = max(through, lost); through < last; {
 		groups, err := p.dispatcher.readGroups(p.running, p.name, through+1)
@@ -49,14 +49,14 @@ func (p *Applier) resumeTrail() error {
 			return p.running.Err()
 		} else if err != nil {
 			p.dispatcher.opts.Logger.Warn("the audit trail gets a gap", "app", p.name, "lsn", uint64(through+1), "err", err)
-			t.Skip(last)
+			t.LeaveGap(last)
 			break
 		}
 		for _, e := range slices.Concat(groups...) {
 			switch through = e.LSN; {
 			case e.LSN > last || !consensus.Names(e.Record.App, p.name):
 			case e.Record.Dropped != nil:
-				t.Skip(e.LSN)
+				t.LeaveGap(e.LSN)
 			default:
 				if in.epoch != e.Epoch {
 					in = p.limitsIn(e.Epoch)

@@ -37,7 +37,7 @@ type diary struct {
 func (d *diary) Resume() (consensus.LSN, bool) { return d.through, d.through > 0 }
 func (*diary) Follow(func() consensus.LSN)     {}
 
-func (d *diary) Skip(through consensus.LSN) {
+func (d *diary) LeaveGap(through consensus.LSN) {
 	if through > d.through {
 		d.lines = append(d.lines, fmt.Sprint("gap to ", through))
 	}
