@@ -61,7 +61,7 @@ func TestRoleConnections(t *testing.T) {
 	require.ErrorContains(t, err, `too many connections for role "one" (SQLSTATE 53300)`)
 	connect(t, urls["many"])
 	_, err = pgconn.Connect(t.Context(), urls["many"])
-	require.ErrorContains(t, err, "too many clients")
+	require.ErrorContains(t, err, "may have 2 at this port (docs/shares.md) (SQLSTATE 53300)")
 
 	require.NoError(t, c.Close(t.Context()))
 	require.Eventually(t, func() bool {
