@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node/config"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 // This file bounds the payloads of an application that is not essential. The entries stay, so a new
@@ -88,7 +89,7 @@ func (k *Keeper) boundIneffective(name string) func(context.Context) error {
 		}
 		// Without its payload the application cannot vote on an atomic entry again, so the log must have the votes.
 		decisions, decides := running[consensus.AppAtomic]
-		if target == 0 || k.spare(target) < target || decides && decisions.Applier.Durable() < target {
+		if target == 0 || k.spare(target) < target || specs.Last(k.log).Runs(consensus.AppAtomic) && (!decides || decisions.Applier.Durable() < target) {
 			return nil
 		}
 		k.opts.BeforeDrop()
