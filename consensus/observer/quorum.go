@@ -48,7 +48,7 @@ func (l *loglet) askMember(ctx context.Context, m consensus.Member) {
 	ctx, cancel := context.WithTimeout(ctx, orderingLife)
 	defer cancel()
 	s, err := l.opts.Peers.Status(ctx, m)
-	if segments := l.store.Segments(); err == nil && s.Base > 0 && s.Epoch > 0 && int(s.Epoch) <= len(segments) && segments[s.Epoch-1].Base != s.Base {
+	if segments := l.store.Segments(); err == nil && s.Base > 0 && s.Epoch > 0 && s.Epoch <= consensus.Epoch(len(segments)) && segments[s.Epoch-1].Base != s.Base {
 		err = errOtherHistory
 	}
 	l.mu.Lock()

@@ -418,7 +418,7 @@ func (s *Store) Pending() (consensus.SignedRecovery, bool) {
 func (s *Store) AttestStart(key ed25519.PrivateKey, epoch consensus.Epoch) (consensus.StartAttestation, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if epoch < 1 || int(epoch) > len(s.mu.segments) || !s.mu.positions[epoch-1].started {
+	if epoch < 1 || epoch > consensus.Epoch(len(s.mu.segments)) || !s.mu.positions[epoch-1].started {
 		return consensus.StartAttestation{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, consensus.ErrUnwritten)
 	}
 	return consensus.AttestStart(key, s.mu.segments[epoch-1]), nil

@@ -63,7 +63,7 @@ func (s *Store) Replica(epoch consensus.Epoch) (*Replica, error) {
 	defer s.leave()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if epoch < 1 || int(epoch) > len(s.mu.segments) {
+	if epoch < 1 || epoch > consensus.Epoch(len(s.mu.segments)) {
 		return nil, fmt.Errorf("%w: epoch %d of a chain of %d", consensus.ErrInvalid, epoch, len(s.mu.segments))
 	}
 	i := int(epoch) - 1

@@ -23,7 +23,7 @@ func (h history) last() consensus.Segment { return h.segments[len(h.segments)-1]
 
 // has reports whether a segment, which may lack its base, is in the history.
 func (h history) has(seg consensus.Segment) bool {
-	return int(seg.Epoch) <= len(h.segments) && h.segments[seg.Epoch-1].Identity == seg.Identity
+	return seg.Epoch <= consensus.Epoch(len(h.segments)) && h.segments[seg.Epoch-1].Identity == seg.Identity
 }
 
 // ended returns the history in which a valid end ends an epoch.
@@ -61,7 +61,7 @@ func (h history) choose(epoch consensus.Epoch, told []consensus.SegmentEnd, begu
 		count = max(count, earlier.Recovery)
 	}
 	all := told
-	if int(epoch) <= len(h.ends) {
+	if epoch <= consensus.Epoch(len(h.ends)) {
 		all = append([]consensus.SegmentEnd{h.ends[epoch-1]}, told...)
 	}
 	var best *consensus.SegmentEnd

@@ -176,9 +176,9 @@ func (l *List) find(hash consensus.Digest) (entry, bool) {
 
 func (l *List) state(e entry) logapi.RequestState {
 	switch segments := l.log.Segments(); {
-	case int(e.Epoch) <= len(segments) && segments[e.Epoch-1].Identity == consensus.EpochIdentity(e.NetworkID, e.Epoch, e.hash, 0):
+	case e.Epoch <= consensus.Epoch(len(segments)) && segments[e.Epoch-1].Identity == consensus.EpochIdentity(e.NetworkID, e.Epoch, e.hash, 0):
 		return logapi.Done
-	case int(e.Epoch) <= len(segments) || segments[len(segments)-1].Identity != e.After:
+	case e.Epoch <= consensus.Epoch(len(segments)) || segments[len(segments)-1].Identity != e.After:
 		return logapi.Outdated
 	case uint64(time.Now().UnixMilli()) > e.Expires, e.NotAfter != 0 && l.log.Status().Tail > e.NotAfter:
 		return logapi.Expired
