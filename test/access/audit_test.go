@@ -35,7 +35,7 @@ type audited struct {
 
 func TestAudit(t *testing.T) {
 	t.Parallel()
-	n := audited{network: &network{Cluster: postgres.InitNetwork(t, process.Binary(t), "--engine", "comet", "--chain=false", "--apps", "access,atomic,counter,kv,topics,zookeeper").Cluster}}
+	n := audited{network: &network{Cluster: postgres.InitNetwork(t, process.Binary(t), "--engine", "comet", "--param", patientProposal, "--chain=false", "--apps", "access,atomic,counter,kv,topics,zookeeper").Cluster}}
 	n.Env = []string{"LEDGERD_POSTGRES_SAME_USER=true"}
 	n.Start()
 	n.run(t, 0, "", "log", "reconfigure", "--key", n.Path("admin.key"), "--app-param", "postgres.writers=node0",

@@ -44,7 +44,7 @@ func (v visit) at(node int) visit {
 // TestPolicies has three organisations under CometBFT, each with one node and a client with all rights.
 func TestPolicies(t *testing.T) {
 	t.Parallel()
-	n := &network{Cluster: postgres.InitNetwork(t, process.Binary(t), "--engine", "comet", "--chain=false", "--apps", "access,atomic,kv,topics,zookeeper").Cluster}
+	n := &network{Cluster: postgres.InitNetwork(t, process.Binary(t), "--engine", "comet", "--param", patientProposal, "--chain=false", "--apps", "access,atomic,kv,topics,zookeeper").Cluster}
 	n.Env = []string{"LEDGERD_POSTGRES_SAME_USER=true"}
 	n.Start()
 	set := func(refusal string, params ...string) {
@@ -150,3 +150,6 @@ func TestPolicies(t *testing.T) {
 	words, _, _ = process.Run(t, process.Binary(t), "doctor", "--home", n.Nodes[0].Home)
 	require.Contains(t, words, "no policy bounds node0, node1, node2")
 }
+
+// patientProposal gives a busy machine the time for the large blocks with PostgreSQL's first files.
+const patientProposal = "timeout_propose=3s"
