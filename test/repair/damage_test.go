@@ -164,7 +164,17 @@ func TestLedgerRepairsItself(t *testing.T) {
 			node.Terminate(t)
 			node.Start() // pebble turns its write-ahead log into a table
 			testenv.Eventually(t, "the scrub", func() bool {
-				return len(n.files(tables+".parity")) >= len(n.files(tables)) && len(n.files("data/log/scrub")) > 0
+				n.Pause(node) // so that no table appears between this look and the kill
+				all := n.files(tables)
+				bare := slices.ContainsFunc(all, func(table string) bool {
+					parity, _ := os.ReadFile(table + ".parity") // it is empty while it is being computed
+					return len(parity) == 0
+				})
+				if len(all) == 0 || bare || len(n.files("data/log/scrub")) == 0 {
+					n.Resume(node)
+					return false
+				}
+				return true
 			})
 			node.Kill()
 			for _, path := range n.files(tables + ".parity") {
