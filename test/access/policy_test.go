@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -71,6 +72,11 @@ func TestPolicies(t *testing.T) {
 	}
 	set("", "postgres.writers=node0,node1")
 	root, partner, outsider := client(0, "postgres"), client(1, "partner", "--any-node"), client(2, "outsider", "--any-node")
+
+	// PostgreSQL's first files would make other writes time out on a busy machine.
+	testenv.Eventually(t, "PostgreSQL has a writer", func() bool {
+		return slices.ContainsFunc(n.Nodes, func(r *process.Replica) bool { return strings.Contains(r.Stderr(), "server is the writer") })
+	})
 
 	t.Log("the default policy")
 	writes(root, 0, "node0", true)
