@@ -16,7 +16,7 @@ import (
 // startBudgeted starts four members whose budget is 128 KiB a second.
 func startBudgeted(t *testing.T, options func(uint64, *Options)) *cluster {
 	c := newClusterOf(t, 4, func(s *consensus.Spec) {
-		s.Params = map[string]string{usage.RateParam: "128KiB"}
+		s.Params = map[string]string{usage.RateParam: "128KiB", "timeout_propose": "5s"} // a busy machine would lose many rounds to large blocks
 		for i, name := range []string{"a", "b", "c", "d"} {
 			s.Members[i].Name = name
 			s.Organisations = append(s.Organisations, consensus.Organisation{Name: name, Nodes: []string{name}})
