@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -51,6 +52,18 @@ func TestPrepareTestsTheHost(t *testing.T) {
 			require.NoError(r, r.engine(1).Prepare(r.Context(), r.Store(1), r.next()))
 		})
 	}
+}
+
+// TestPrepareWaitsForSlowMembers: on a busy backing store, the probes end seconds apart.
+func TestPrepareWaitsForSlowMembers(t *testing.T) {
+	bubble(t, 3, func(r *rig) {
+		r.Append(1, 1)
+		var preparing sync.WaitGroup
+		preparing.Go(func() { assert.NoError(r, r.engine(1).Prepare(r.Context(), nil, r.next())) })
+		time.Sleep(5 * time.Second)
+		assert.NoError(r, r.engine(2).Prepare(r.Context(), nil, r.next()))
+		preparing.Wait()
+	})
 }
 
 // TestMembersReachDifferentData tests that only one place gets a sequence (invariant 5).

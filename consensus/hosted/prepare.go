@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,9 +33,10 @@ func (e *Engine) Prepare(ctx context.Context, store *store.Store, next consensus
 	if err := e.Engine.Prepare(ctx, store, next); err != nil {
 		return err
 	}
+	begun := time.Now()
 	err := e.test(ctx, store, next)
-	if err == nil {
-		if err := e.meet(ctx, next); err != nil {
+	if err == nil { // the others' probes may take all their time, however fast this one was
+		if err := e.meet(ctx, next, max(probeTimeout-time.Since(begun), meetTimeout)); err != nil {
 			return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w", consensus.ErrUnreachable, e.describe(next, err)))
 		}
 		err = e.with(ctx, next, func(host Sequence) error { return host.Create(ctx) })
@@ -74,12 +76,18 @@ func (e *Engine) test(ctx context.Context, store *store.Store, seg consensus.Seg
 // meet waits until the backing store shows the probes of a majority of a segment's members. One
 // address may lead the members to different data, but only one place can have the probes of a
 // majority (invariant 5).
-func (e *Engine) meet(ctx context.Context, seg consensus.Segment) error {
-	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
+func (e *Engine) meet(ctx context.Context, seg consensus.Segment, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	missing := slices.DeleteFunc(slices.Clone(seg.Spec.Members), func(m consensus.Member) bool { return m.NodeKey.Equal(e.Key) })
 	for {
-		missing = slices.DeleteFunc(missing, func(m consensus.Member) bool { return e.hasProbed(ctx, seg, m.NodeKey) })
+		var probed sync.Map // by id
+		var looking sync.WaitGroup
+		for _, m := range missing { // at once, because each look needs a new connection
+			looking.Go(func() { probed.Store(m.ID, e.hasProbed(ctx, seg, m.NodeKey)) })
+		}
+		looking.Wait()
+		missing = slices.DeleteFunc(missing, func(m consensus.Member) bool { found, _ := probed.Load(m.ID); return found.(bool) })
 		if len(seg.Spec.Members)-len(missing) >= seg.Spec.Majority() {
 			return nil
 		} else if wait.Sleep(ctx, 100*time.Millisecond) != nil {
