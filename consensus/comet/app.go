@@ -41,6 +41,7 @@ type app struct {
 	offences       *offences
 	signer         *signer
 	usage          *usage.Accounts
+	extensions     extensions
 	overBudget     map[string]int // by a block's hash, how often this node has refused it at this height
 	byzantineHooks byzantineHooks // nil: this member is honest
 
@@ -216,6 +217,7 @@ func (a *app) FinalizeBlock(_ context.Context, req *abci.RequestFinalizeBlock) (
 		a.failed = fmt.Errorf("%w: block %d, which the members committed: %w", consensus.ErrDiverged, req.Height, err)
 		return nil, a.failed
 	}
+	a.extensions.committed(req.ProposerAddress, sizeOf(req.Txs...))
 	results := make([]*abci.ExecTxResult, len(req.Txs))
 	for i := range results {
 		results[i] = &abci.ExecTxResult{}

@@ -306,13 +306,13 @@ func (p *pool) remove(keys ...types.TxKey) {
 
 // after returns this node's own transactions with higher numbers: as many as fit into bytes, but at
 // least one. It also returns the last number, and a channel that is closed when there are more. If
-// old is not zero, after skips transactions that were added later than old.
+// old is not zero, after returns only those that are due again.
 func (p *pool) after(number uint64, bytes int, old time.Time) (txs [][]byte, last uint64, added <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last = number
 	for _, t := range p.mu.own {
-		if t.gone || t.number <= number || !old.IsZero() && t.seen.After(old) {
+		if t.gone || t.number <= number || !old.IsZero() && !t.due(old) {
 			continue
 		}
 		if bytes -= len(t.tx); bytes < 0 && len(txs) > 0 {
@@ -324,6 +324,12 @@ func (p *pool) after(number uint64, bytes int, old time.Time) (txs [][]byte, las
 		p.mu.added = make(chan struct{})
 	}
 	return txs, last, p.mu.added
+}
+
+// due reports whether an own transaction is sent again, which is asked every resendAfter. It must have been added
+// before old. A large one is sent less often, because its copies would slow down the very block that has it.
+func (t *pooled) due(old time.Time) bool {
+	return !t.seen.After(old) && int(1+old.Sub(t.seen)/resendAfter)%(1+len(t.tx)/extensionBytes) == 0
 }
 
 // maxHeld bounds the transactions of another member that wait for their authors' budgets. An honest member

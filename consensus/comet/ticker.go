@@ -2,13 +2,16 @@ package comet
 
 import (
 	"reflect"
+	"sync"
 	"time"
 
+	cstypes "github.com/cometbft/cometbft/consensus/types"
 	"github.com/cometbft/cometbft/libs/log"
+	"github.com/cometbft/cometbft/types"
 )
 
 // A ticker is CometBFT's consensus.TimeoutTicker. T is CometBFT's type for a timeout, which is not
-// exported. The compiler infers it from the argument of capTimeouts.
+// exported. The compiler infers it from the argument of adjustTimeouts.
 type ticker[T any] interface {
 	Start() error
 	Stop() error
@@ -17,21 +20,130 @@ type ticker[T any] interface {
 	SetLogger(log.Logger)
 }
 
-// A cappedTicker limits every timeout to most. CometBFT's timeouts grow with each round, without a
-// limit. After a night without a decision, a single round would take a minute.
-type cappedTicker[T any] struct {
+// An adjustedTicker changes CometBFT's timeouts in two ways. They would grow with each round without a
+// limit, so that after a night without a decision a single round would take a minute. And they know no sizes, so
+// that a large block would fail in round after round, and delay the revocation in it.
+type adjustedTicker[T any] struct {
 	ticker[T]
-	most time.Duration
+	most    time.Duration
+	extend  extendFunc
+	ended   chan T
+	stopped chan struct{}
 }
 
-// capTimeouts limits a ticker's timeouts. T must have a field Duration, a time.Duration.
-func capTimeouts[T any](t ticker[T], most time.Duration) cappedTicker[T] {
-	return cappedTicker[T]{t, most}
+// An extendFunc reports whether a round that has had some extensions waits once more for its proposal.
+type extendFunc func(height int64, round int32, had int) bool
+
+// adjustTimeouts limits a ticker's timeouts to most. Each extension adds half of a timeout.
+func adjustTimeouts[T any](t ticker[T], most time.Duration, extend extendFunc) adjustedTicker[T] {
+	return adjustedTicker[T]{t, most, extend, make(chan T), make(chan struct{})}
 }
+
+// Start implements CometBFT's consensus.TimeoutTicker.
+func (t adjustedTicker[T]) Start() error {
+	err := t.ticker.Start()
+	if err == nil {
+		go t.run()
+	}
+	return err
+}
+
+// Stop implements CometBFT's consensus.TimeoutTicker.
+func (t adjustedTicker[T]) Stop() error {
+	err := t.ticker.Stop()
+	if err == nil {
+		close(t.stopped)
+	}
+	return err
+}
+
+// Chan implements CometBFT's consensus.TimeoutTicker.
+func (t adjustedTicker[T]) Chan() <-chan T { return t.ended }
 
 // ScheduleTimeout implements CometBFT's consensus.TimeoutTicker.
-func (t cappedTicker[T]) ScheduleTimeout(timeout T) {
+func (t adjustedTicker[T]) ScheduleTimeout(timeout T) {
 	d := reflect.ValueOf(&timeout).Elem().FieldByName("Duration")
 	d.SetInt(min(d.Int(), int64(t.most)))
 	t.ticker.ScheduleTimeout(timeout)
+}
+
+func (t adjustedTicker[T]) run() {
+	for {
+		select {
+		case timeout := <-t.ticker.Chan():
+			go t.deliver(timeout) // the consensus ignores a timeout that a later one has overtaken
+		case <-t.stopped:
+			return
+		}
+	}
+}
+
+// deliver passes a timeout on after its extensions.
+func (t adjustedTicker[T]) deliver(timeout T) {
+	if field := reflect.ValueOf(timeout).FieldByName; field("Step").Uint() == uint64(cstypes.RoundStepPropose) {
+		half := time.Duration(field("Duration").Int()) / 2
+		for had := 0; time.Duration(had+3)*half <= t.most && t.extend(field("Height").Int(), int32(field("Round").Int()), had); had++ {
+			select {
+			case <-time.After(half):
+			case <-t.stopped:
+				return
+			}
+		}
+	}
+	select {
+	case t.ended <- timeout:
+	case <-t.stopped:
+	}
+}
+
+// A proposal gets one extension for each extensionBytes. A lying member could announce a large block in each of its
+// turns, so extensions are a loan. A committed block repays as many as its size deserves, and time repays the rest.
+const (
+	extensionBytes = 192 << 10
+	repaidEvery    = 4 * time.Second
+	maxOwed        = 3 * maxProposalBytes / extensionBytes
+)
+
+// extensions has the loans of all proposers. The zero value is ready.
+type extensions struct {
+	mu     sync.Mutex
+	repaid map[string]time.Time // by a validator's address
+}
+
+// lend reports whether a proposer gets one more extension.
+func (e *extensions) lend(proposer []byte) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	owed := max(time.Until(e.repaid[string(proposer)]), 0) + repaidEvery
+	if owed > maxOwed*repaidEvery {
+		return false
+	} else if e.repaid == nil {
+		e.repaid = make(map[string]time.Time)
+	}
+	e.repaid[string(proposer)] = time.Now().Add(owed)
+	return true
+}
+
+// committed repays the extensions for a block whose transactions have size bytes.
+func (e *extensions) committed(proposer []byte, size int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if at, owes := e.repaid[string(proposer)]; owes {
+		e.repaid[string(proposer)] = at.Add(-time.Duration(size/extensionBytes) * repaidEvery)
+	}
+}
+
+// extend is an extendFunc. Until the proposal tells the block's size, this node's pool suggests it.
+func (l *loglet) extend(height int64, round int32, had int) bool {
+	state, size := l.consensus.GetRoundState(), l.pool.SizeBytes()
+	if state.Height != height || state.Round != round || state.Step != cstypes.RoundStepPropose {
+		return false
+	}
+	proposer := state.Validators.GetProposer().Address
+	if state.Proposal != nil {
+		size = int64(state.Proposal.BlockID.PartSetHeader.Total-1) * int64(types.BlockPartSizeBytes)
+	} else if m := l.memberAt(proposer); m.ID != l.self.ID && !l.peers.Peers().Has(peerID(m)) {
+		return false
+	}
+	return int64(had) < min(size, maxProposalBytes)/extensionBytes && l.app.extensions.lend(proposer)
 }

@@ -3,9 +3,11 @@ package comet
 import (
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	cs "github.com/cometbft/cometbft/consensus"
+	cstypes "github.com/cometbft/cometbft/consensus/types"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
@@ -22,7 +24,7 @@ func timeoutOf[T any](_ ticker[T], height int64, d time.Duration) (timeout T) {
 // TestCappedTicker: long timeouts are capped, short ones stay as they are.
 func TestCappedTicker(t *testing.T) {
 	const most = 20 * time.Millisecond
-	capped := capTimeouts(cs.NewTimeoutTicker(), most)
+	capped := adjustTimeouts(cs.NewTimeoutTicker(), most, nil)
 	require.NoError(t, capped.Start())
 	defer func() { require.NoError(t, capped.Stop()) }()
 	for i, asked := range []time.Duration{time.Hour, time.Millisecond, 0} {
@@ -36,6 +38,35 @@ func TestCappedTicker(t *testing.T) {
 			t.Fatalf("a timeout of %v does not end", asked)
 		}
 	}
+}
+
+// TestExtendedTimeouts: a large proposal gets more time, for as long as its proposer delivers.
+func TestExtendedTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var loans extensions
+		var proposer []byte
+		var height int64
+		k := adjustTimeouts(cs.NewTimeoutTicker(), time.Second, func(_ int64, _ int32, had int) bool { return had < 10 && loans.lend(proposer) })
+		require.NoError(t, k.Start())
+		defer k.Stop()
+		turn := func(of string, d time.Duration) time.Duration {
+			proposer, height = []byte(of), height+1
+			timeout, begun := timeoutOf(k, height, d), time.Now()
+			timeout.Step = cstypes.RoundStepPropose
+			k.ScheduleTimeout(timeout)
+			<-k.Chan()
+			return time.Since(begun)
+		}
+		var wasted time.Duration
+		for range 100 {
+			require.Equal(t, 600*time.Millisecond, turn("honest", 100*time.Millisecond))
+			loans.committed([]byte("honest"), consensus.MaxRecordBytes)
+			wasted += turn("liar", 100*time.Millisecond) - 100*time.Millisecond
+			loans.committed([]byte("liar"), 1000)
+		}
+		require.Less(t, wasted, 3*time.Second)
+		require.Equal(t, time.Second, turn("honest", 500*time.Millisecond))
+	})
 }
 
 // TestTimeouts: a segment's parameters are CometBFT's settings.
