@@ -210,7 +210,7 @@ func (n *Node) observer() engine.Engine {
 		if err := n.rotate(seg); err != nil {
 			return nil, err
 		}
-		opts := observer.Options{Peers: n.peers.All, Needs: n.essentialNames()}
+		opts := observer.Options{Peers: n.peers.All, Needs: n.essentialNames(), Newest: n.peers.Newest}
 		if kind, err := n.catalog.Engine(seg.Spec.Engine); err == nil && kind.Verify != nil {
 			opts.Prove = n.peers.Prover(store.Pending).Prove
 		}

@@ -99,10 +99,10 @@ func Scout(ctx context.Context, opts Options, key ed25519.PrivateKey, segments [
 	for {
 		known, last := peer.View{Segments: segments, Bootstrap: opts.Config.Now().Peer.BootstrapNodes()}, segments[len(segments)-1]
 		directory.Set(known)
-		ends, _ := scout.Peers(known.Known).SegmentEnds(ctx, last)
-		if len(ends) == 0 {
+		next := peering.After(ctx, scout.Peers(known.Known), last)
+		if next == nil {
 			return scout, segments, nil
 		}
-		segments = append(slices.Clip(segments), *ends[len(ends)-1].Next(last)) // a recovery overrides a Seal
+		segments = append(slices.Clip(segments), *next)
 	}
 }

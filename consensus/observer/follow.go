@@ -289,7 +289,7 @@ func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 func (l *loglet) progress() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.problem, l.mu.trimmed, l.mu.stay = nil, false, time.Time{}
+	l.mu.problem, l.mu.trimmed, l.mu.unconfirmed, l.mu.stay = nil, false, 0, time.Time{}
 	clear(l.mu.against)
 }
 
@@ -390,10 +390,13 @@ func (l *loglet) askAll(ctx context.Context) []told {
 // not moved for a while. judge reports whether it made the follower leave its node.
 func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 	var best *told
-	ahead, heard := 0, next
+	ahead, level, heard := 0, 0, next
 	l.mu.Lock()
 	for i, t := range all {
 		heard = max(heard, t.tail)
+		if _, member := l.seg.Spec.Member(t.from.NodeKey); member && t.tail == next {
+			level++
+		}
 		if t.tail <= next {
 			continue
 		}
@@ -403,6 +406,10 @@ func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 		}
 	}
 	gone := ahead > 0 && !slices.ContainsFunc(all, func(t told) bool { return t.tail > next && t.trimmed < next })
+	gone = gone || l.mu.unconfirmed != 0 && slices.ContainsFunc(all, func(t told) bool { return t.trimmed >= l.mu.unconfirmed })
+	if spec := l.seg.Spec; spec.MaxByzantine() > 0 && level >= len(spec.Members)-spec.MaxByzantine() {
+		gone = false // the network is idle, and the node that is ahead lies
+	}
 	begins := gone && !l.mu.trimmed
 	l.mu.heard, l.mu.trimmed = heard, gone
 	behind := slices.ContainsFunc(all, func(t told) bool { return sameNode(t.from, l.mu.source) && t.tail <= next })

@@ -15,8 +15,8 @@ func (l *loglet) needs(e consensus.Entry) bool {
 }
 
 // ineffective returns, by their digests, the entries whose needed payloads have changed nothing. An honest
-// node drops no others, so more members must lack a payload than may lie. The members are the newest
-// that this node knows, because the earlier ones may be gone.
+// node drops no others, so more members must lack a payload than may lie. Only the newest members count,
+// because the earlier ones may be gone, and any number of them may lie.
 func (l *loglet) ineffective(ctx context.Context, entries []consensus.Entry) map[consensus.Digest]bool {
 	var asked []consensus.Entry
 	for _, e := range entries {
@@ -28,8 +28,8 @@ func (l *loglet) ineffective(ctx context.Context, entries []consensus.Entry) map
 		return nil
 	}
 	spec := l.seg.Spec
-	if known := l.store.Options().Segments; len(known) > int(l.seg.Epoch) {
-		spec = known[len(known)-1].Spec
+	if l.opts.Newest != nil {
+		spec = l.opts.Newest(ctx).Spec
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.opts.PayloadTimeout)
 	var asks sync.WaitGroup
@@ -54,6 +54,11 @@ func (l *loglet) ineffective(ctx context.Context, entries []consensus.Entry) map
 				confirmed[e.Digest] = true
 			}
 		}
+	}
+	if i := slices.IndexFunc(asked, func(e consensus.Entry) bool { return !confirmed[e.Digest] }); i >= 0 {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.mu.unconfirmed = asked[i].LSN
 	}
 	return confirmed
 }

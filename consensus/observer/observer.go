@@ -50,6 +50,9 @@ type Options struct {
 	// Needs names applications whose payloads this node cannot do without. It takes none of their
 	// entries without the payload, unless enough members confirm that it has changed nothing.
 	Needs []string
+	// Newest returns the network's last segment, whose members must confirm that, and which Peers can then
+	// call. nil: the followed segment.
+	Newest func(context.Context) consensus.Segment
 
 	// CheckInterval is how often the watch asks the other nodes for their tails. After this time,
 	// the follower leaves a node that sends nothing for a node that is ahead. Default 2 s.
@@ -120,6 +123,7 @@ type loglet struct {
 		err          error                       // why run has ended; nil after the Seal or Close
 		problem      error                       // present obstacle, for people
 		trimmed      bool                        // all nodes that are ahead have trimmed the next entry
+		unconfirmed  consensus.LSN               // of an entry in the next chunk, whose needed payload no node has; 0: none
 		heard        consensus.LSN               // the highest tail that a node has reported
 		source       consensus.Member            // the node that is or was last followed
 		leave        context.CancelFunc          // makes the follower leave source; nil if it is idle

@@ -387,10 +387,28 @@ func TestIneffectivePayloads(t *testing.T) {
 	w.nodes[1].Serve(forger{without{w.log}, func(entries []consensus.Entry) []consensus.Entry { asked.Add(1); return entries }})
 	testenv.Eventually(t, "several rounds", func() bool { return asked.Load() > 6 || w.store.Next() > 1 })
 	require.Equal(t, consensus.LSN(1), w.store.Next())
+	w.nodes[3].Serve(trimmed{w.log})
+	w.eventually(func(s consensus.LogletStatus) bool { return s.State == consensus.StateTrimmed }, "only a snapshot can help")
 	w.nodes[2].Serve(without{w.log})
 	entries, err := w.store.Follow(w.ctx, 1, 1)
 	require.NoError(t, err)
 	require.NotNil(t, entries[0].Record.Dropped)
+	w.eventually(func(s consensus.LogletStatus) bool { return s.State == consensus.StateTrimmed }, "one member claims to be ahead")
+	w.nodes[4].Serve(w.log)
+	w.eventually(func(s consensus.LogletStatus) bool { return s.State == consensus.StateFollowing }, "a quorum outweighs one member's claim")
+}
+
+// trimmed is a log that claims to be far ahead, and to have no old entries.
+type trimmed struct{ peer.Log }
+
+func (trimmed) Follow(context.Context, consensus.LSN, int) ([]consensus.Entry, error) {
+	return nil, consensus.ErrTrimmed
+}
+
+func (l trimmed) Status() consensus.Status {
+	s := l.Log.Status()
+	s.Trimmed, s.Tail = 100, 200
+	return s
 }
 
 // slow is a log that delays the first entries.

@@ -2,12 +2,15 @@ package peering
 
 import (
 	"cmp"
+	"context"
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -54,6 +57,8 @@ type Peers struct {
 	segments  atomic.Pointer[[]consensus.Segment]
 	awaited   atomic.Pointer[consensus.Recovery] // see Await
 	handlers  sync.Map                           // a Handler by the name of its tunnel
+
+	later atomic.Pointer[lookahead] // see Newest
 
 	// roster serialises the changes of directory and listener.
 	roster struct {
@@ -168,18 +173,64 @@ func (p *Peers) Handler(tunnel string) Handler {
 
 // Known returns the nodes that this node may ask.
 func (p *Peers) Known() []consensus.Member {
-	return peer.View{Segments: *p.segments.Load(), Bootstrap: p.Bootstrap()}.Known()
+	return peer.View{Segments: *p.segments.Load(), Bootstrap: p.outsiders()}.Known()
 }
 
 // Bootstrap returns the nodes of the setting peer.bootstrap.
 func (p *Peers) Bootstrap() []consensus.Member { return p.settings.Now().Peer.BootstrapNodes() }
+
+// outsiders returns the nodes that this node may ask although its log does not name them.
+func (p *Peers) outsiders() []consensus.Member {
+	if later := p.later.Load(); later != nil && int(later.Epoch) > len(*p.segments.Load()) {
+		return slices.Concat(p.Bootstrap(), later.Spec.Members)
+	}
+	return p.Bootstrap()
+}
+
+// A lookahead is the last segment that the other nodes have proved, at a time.
+type lookahead struct {
+	consensus.Segment
+	at time.Time // zero while there may be later ones
+}
+
+// Newest returns the last segment that any node can prove, which may be far ahead of this node's log. Its members
+// become Known. The result may be ten seconds old, because a silent node delays each search.
+func (p *Peers) Newest(ctx context.Context) consensus.Segment {
+	segments := *p.segments.Load()
+	last := segments[len(segments)-1]
+	if later := p.later.Load(); later != nil && later.Epoch >= last.Epoch {
+		if last = later.Segment; time.Since(later.at) < 10*time.Second {
+			return last
+		}
+	}
+	for next := After(ctx, p.All, last); next != nil; next = After(ctx, p.All, last) {
+		last = *next
+		p.later.Store(&lookahead{Segment: last})
+		p.roster.Lock()
+		p.admit()
+		p.roster.Unlock()
+	}
+	if ctx.Err() == nil {
+		p.later.Store(&lookahead{last, time.Now()})
+	}
+	return last
+}
+
+// After returns the segment after seg, or nil if no node that answers can prove one.
+func After(ctx context.Context, among *peer.Peers, seg consensus.Segment) *consensus.Segment {
+	ends, _ := among.SegmentEnds(ctx, seg)
+	if len(ends) == 0 {
+		return nil
+	}
+	return ends[len(ends)-1].Next(seg) // a recovery overrides a Seal
+}
 
 // MayAppend reports whether the node with a key may append to the log.
 func (p *Peers) MayAppend(key ed25519.PublicKey) bool { return p.directory.Rights(key).MayAppend() }
 
 // admit sets the rights of the other nodes. The caller holds the roster.
 func (p *Peers) admit() {
-	p.directory.Set(peer.View{Segments: *p.segments.Load(), Prepared: p.roster.prepared, Observers: p.settings.Now().Peer.ObserverKeys(), Bootstrap: p.Bootstrap()})
+	p.directory.Set(peer.View{Segments: *p.segments.Load(), Prepared: p.roster.prepared, Observers: p.settings.Now().Peer.ObserverKeys(), Bootstrap: p.outsiders()})
 }
 
 // fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer

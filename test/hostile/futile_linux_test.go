@@ -20,7 +20,7 @@ import (
 
 // TestFutileRecords: an observer appends noise and invalid transactions as records of the ledger, and a client
 // makes commits that are refused. The members name the observer, and drop all these payloads. A new node then
-// reaches the same chain without them.
+// reaches the same chain without them, although only one of the members that it knows is left.
 func TestFutileRecords(t *testing.T) {
 	c := process.NewCluster(t, 4, "--engine", "comet", "--observers", "1", "--apps", "atomic,kv")
 	members, victim, observer := c.Nodes[:3], c.Nodes[0], c.Nodes[4]
@@ -79,6 +79,9 @@ func TestFutileRecords(t *testing.T) {
 	for _, r := range members {
 		awaitDrops(r)
 	}
+	c.Reconfigure("--remove", c.Nodes[1].Name, "--remove", c.Nodes[2].Name, "--remove", c.Nodes[3].Name)
+	c.Agree(members...)
+	c.Kill(members[1:]...)
 	observer.Start("LEDGERD_NODE_JOIN=full")
 	c.Agree(victim, observer)
 	require.NotContains(t, observer.Stderr(), "joined by a snapshot")
