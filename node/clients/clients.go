@@ -15,6 +15,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"ledgerd/apps"
@@ -46,7 +47,7 @@ func Kind() apps.Kind {
 			}
 		}
 		return memstate.Open(env, func(env apps.Env) *machine {
-			return &machine{table: maps.Clone(first), params: env.Params, changed: changed}
+			return &machine{table: maps.Clone(first), known: access.Encodings{}, params: env.Params, changed: changed}
 		})
 	}
 	return kind
@@ -60,7 +61,7 @@ func OfGenesis(genesis []byte) (access.Table, error) {
 	table, err := access.Table{}, json.Unmarshal(genesis, &file)
 	for _, r := range file.Clients {
 		add := access.Change{Op: access.Add, Name: r.Name, Rights: &r.Rights, Limits: r.Limits, Credentials: r.Credentials}
-		_, refusal := table.Apply(add, access.Author{Member: r.Member, Allowed: r.Rights})
+		_, refusal := table.Apply(add, access.Author{Member: r.Member, Allowed: r.Rights}, nil)
 		err = errors.Join(err, refusal)
 	}
 	if err != nil {
@@ -145,6 +146,7 @@ func urgency(command []byte) consensus.Urgency {
 // A machine implements memstate.Machine.
 type machine struct {
 	table   access.Table
+	known   access.Encodings
 	epoch   consensus.Epoch // of the last handover in table; 0: none
 	params  func(consensus.Epoch) map[string]string
 	changed chan struct{} // capacity 1
@@ -152,7 +154,8 @@ type machine struct {
 
 const (
 	maxCommandBytes = 64 << 10
-	decodeCost      = 64 // bytes that a byte of JSON may become
+	decodeCost      = 64   // bytes that a byte of JSON may become
+	ownershipSteps  = 1024 // to decode the parameters and the owners, even for an empty change
 )
 
 var errTooLarge = fmt.Errorf("a change of a client has at most %d bytes", maxCommandBytes)
@@ -161,7 +164,11 @@ func (m *machine) Apply(c apps.Command) any {
 	if len(c.Payload) > maxCommandBytes {
 		return errTooLarge
 	}
-	if err := c.Meter.Charge(0, decodeCost*len(c.Payload)); err != nil {
+	steps := 0
+	if c.Rules >= organisedRules {
+		steps = ownershipSteps
+	}
+	if err := c.Meter.Charge(steps, decodeCost*len(c.Payload)); err != nil {
 		return err
 	}
 	change, err := decodeChange(c)
@@ -171,13 +178,16 @@ func (m *machine) Apply(c apps.Command) any {
 	params := m.params(c.Entry.Epoch)
 	var owners ownership
 	if c.Rules >= organisedRules && json.Unmarshal([]byte(params[ownershipParam]), &owners) == nil {
-		m.epoch = owners.follow(m.table, m.epoch) // not charged: the administrators have caused it
+		if epoch := owners.follow(m.table, m.epoch); epoch != m.epoch { // not charged: the administrators have caused it
+			m.epoch = epoch
+			clear(m.known)
+		}
 	}
 	if err := owners.checkAnonymous(change.Name, c.Author); err != nil {
 		return err
 	}
 	owners.claim(m.table, change, c.Author)
-	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Nodes[c.Author], Allowed: access.NodeRights(params, c.Author)})
+	work, err := m.table.Apply(change, access.Author{Member: c.Author, Organisation: owners.Nodes[c.Author], Allowed: access.NodeRights(params, c.Author)}, m.known)
 	if c.Rules >= organisedRules {
 		work *= 4 // a record of many small limits takes 60 ns for a byte
 	}
@@ -213,15 +223,22 @@ func decodeChange(c apps.Command) (change access.Change, err error) {
 
 // Save writes the table in JSON. After the first handover, its epoch follows.
 func (m *machine) Save(w io.Writer) error {
-	e := json.NewEncoder(w)
-	if err := e.Encode(m.table); err != nil || m.epoch == 0 {
-		return err
+	text := []byte("{")
+	for i, name := range slices.Sorted(maps.Keys(m.table)) {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		text = append(append(strconv.AppendQuote(text, name), ':'), m.known.Of(m.table[name])...) // no name needs an escape
 	}
-	return e.Encode(m.epoch)
+	if text = append(text, "}\n"...); m.epoch != 0 {
+		text = fmt.Appendf(text, "%d\n", m.epoch)
+	}
+	_, err := w.Write(text)
+	return err
 }
 
 func (m *machine) Load(r io.Reader) error {
-	m.table = access.Table{}
+	m.table, m.known = access.Table{}, access.Encodings{}
 	d := json.NewDecoder(r)
 	if err := d.Decode(&m.table); err != nil || !d.More() {
 		return err

@@ -1,6 +1,8 @@
 package clients
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"testing"
 
@@ -9,6 +11,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apptest"
+	"ledgerd/consensus"
 )
 
 func TestContract(t *testing.T) {
@@ -19,6 +22,31 @@ func TestContract(t *testing.T) {
 				[]string{"add", "set", "set", "revoke"}[i%4], i%7, []string{"kv:read", "rpc:eth", "*:raw,rpc:net"}[i%3], i)
 		},
 	})
+}
+
+// TestChangeEncodesOneClient: the other clients of a member make a change and its image no slower, and the image
+// is the table in JSON, as in version 1.0.
+func TestChangeEncodesOneClient(t *testing.T) {
+	m := &machine{table: access.Table{}, known: access.Encodings{}, params: func(consensus.Epoch) map[string]string { return nil }}
+	var image bytes.Buffer
+	change := func(op access.Op, name string, limits int) {
+		c := access.Change{Op: op, Name: name, Limits: map[string]string{}}
+		for i := range limits {
+			c.Limits[fmt.Sprint(i)] = "1"
+		}
+		payload, _ := json.Marshal(c)
+		require.IsType(t, access.Record{}, m.Apply(apps.Command{Entry: new(consensus.Entry), Payload: payload}))
+		image.Reset()
+		require.NoError(t, m.Save(&image))
+	}
+	for i := range 7 {
+		change(access.Add, fmt.Sprint("large", i), 2500)
+	}
+	change(access.Add, "small", 0)
+	require.Less(t, testing.AllocsPerRun(3, func() { change(access.Set, "small", 1) }), 1000.0)
+	change(access.Revoke, "large3", 0)
+	want, _ := json.Marshal(m.table)
+	require.Equal(t, string(want)+"\n", image.String())
 }
 
 func TestBadInput(t *testing.T) {

@@ -109,7 +109,7 @@ func TestChanges(t *testing.T) {
 		{"a", access.Change{Op: access.Add, Name: "shop"}, ""},
 	} {
 		before := maps.Clone(table)
-		if _, err := table.Apply(step.change, access.Author{Member: step.member, Allowed: allowed}); step.refusal == "" {
+		if _, err := table.Apply(step.change, access.Author{Member: step.member, Allowed: allowed}, nil); step.refusal == "" {
 			require.NoError(t, err, i)
 		} else {
 			require.ErrorContains(t, err, step.refusal, i)

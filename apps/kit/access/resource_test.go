@@ -136,10 +136,10 @@ func TestResourceModel(t *testing.T) {
 		before, had = c, has
 
 		add := access.Change{Op: access.Add, Name: "d", Rights: rights(t, texts[3])}
-		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: *rights(t, texts[1])})
+		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: *rights(t, texts[1])}, nil)
 		require.Equal(t, models[1].includes(models[3]), err == nil, texts)
 		add.Within = c.Bound()
-		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: access.NodeRights(nil, "")})
+		_, err = access.Table{}.Apply(add, access.Author{Member: "a", Allowed: access.NodeRights(nil, "")}, nil)
 		require.Equal(t, has.includes(models[3]), err == nil, texts)
 	}
 }

@@ -74,14 +74,27 @@ func (r Record) Validate() error {
 func (r Record) anonymous() bool { return strings.HasPrefix(r.Name, AnonymousAt("")) }
 
 // size returns the bytes of the record in JSON.
-func (r Record) size() int {
-	encoded, _ := json.Marshal(r) // all fields can be encoded
-	return len(encoded)
-}
+func (r Record) size() int { return len(Encodings(nil).Of(r)) }
 
 // A Table has the clients of a network by name. Its records are replaced and never changed, so a
 // shallow copy is a snapshot.
 type Table map[string]Record
+
+// Encodings remembers the records of one Table in JSON, by name. Without it, each change would take the
+// time to encode all clients, and a revocation would wait for that. Whoever replaces records in another
+// way than by Table.Apply clears it. nil remembers nothing.
+type Encodings map[string][]byte
+
+// Of returns a record of the table in JSON.
+func (e Encodings) Of(r Record) []byte {
+	encoded := e[r.Name]
+	if encoded == nil {
+		if encoded, _ = json.Marshal(r); e != nil { // all fields can be encoded
+			e[r.Name] = encoded
+		}
+	}
+	return encoded
+}
 
 // An Op is the kind of a Change.
 type Op string
@@ -121,8 +134,8 @@ func owns(member, organisation string, r Record) bool {
 }
 
 // Apply performs a change. After an error the table is as before. The error wraps ErrDenied if the
-// member or the asking client lacks a right. work is the number of bytes that Apply has encoded.
-func (t Table) Apply(c Change, by Author) (work int, err error) {
+// member or the asking client lacks a right. work is the number of bytes that Apply has measured.
+func (t Table) Apply(c Change, by Author, known Encodings) (work int, err error) {
 	member, allowed := by.Member, by.Allowed
 	old, exists := t[c.Name]
 	if c.Name == AnonymousAt(member) && old.Member != member { // from the node's time as an observer
@@ -148,11 +161,12 @@ func (t Table) Apply(c Change, by Author) (work int, err error) {
 		if err := c.fill(&next, old); err != nil {
 			return maxRecordBytes, err
 		}
-		if work, err = t.admit(next); err != nil {
+		if work, err = t.admit(next, known); err != nil {
 			return work, err
 		}
 	}
 	t[c.Name] = next
+	delete(known, c.Name)
 	return work, nil
 }
 
@@ -199,13 +213,13 @@ func (c Change) fill(next *Record, old Record) error {
 }
 
 // admit checks a record against the others of its member, and returns their total size.
-func (t Table) admit(r Record) (size int, err error) {
+func (t Table) admit(r Record, known Encodings) (size int, err error) {
 	size, taken := r.size(), false
 	for _, other := range t {
 		if other.Name == r.Name || other.Member != r.Member {
 			continue
 		}
-		size += other.size()
+		size += len(known.Of(other))
 		for _, c := range r.Credentials {
 			taken = taken || c.Issuer != nil && slices.ContainsFunc(other.Credentials, c.replaces)
 		}

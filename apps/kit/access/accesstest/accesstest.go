@@ -29,7 +29,7 @@ func New(t testing.TB) *Clients {
 // Apply performs a change, which must be valid.
 func (c *Clients) Apply(change access.Change) {
 	c.t.Helper()
-	_, err := c.table.Apply(change, access.Author{Allowed: access.NodeRights(nil, "")})
+	_, err := c.table.Apply(change, access.Author{Allowed: access.NodeRights(nil, "")}, nil)
 	require.NoError(c.t, err)
 	c.Set(access.State{Enforced: true, Table: maps.Clone(c.table)})
 }
