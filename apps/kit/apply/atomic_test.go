@@ -298,6 +298,17 @@ func TestRecordsOfAByzantineMember(t *testing.T) {
 	require.Equal(t, pursed+1, all["b"].balance())
 }
 
+// TestNoWaitForABystander: an application that takes no part holds up no other, however busy it is.
+func TestNoWaitForABystander(t *testing.T) {
+	log, all, done := newConsortium(), allPurses(), make(chan struct{})
+	defer close(done)
+	h := all.dispatcher(t, log, apply.Options{})
+	add(t, h, "loner", &fragile{apply: func(string) (any, error) { <-done; return nil, nil }})
+	log.put(4, "loner", []byte{1, 1, 'x'})
+	require.NoError(t, applierOf(h, "a").WaitApplied(testenv.Context(t), log.move("a", "loner", 1)))
+	require.Equal(t, pursed, all["a"].balance())
+}
+
 // TestMissingVote: an application that passes over a vote stops, because that would count as a yes.
 func TestMissingVote(t *testing.T) {
 	log, all := newConsortium(), allPurses()

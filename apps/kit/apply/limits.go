@@ -21,9 +21,10 @@ type limits struct {
 	writers     *apps.Writers
 	restricted  map[string]bool // by node, as in Command
 
-	first        consensus.LSN // consensus.FirstOf the application
-	skips        int           // up to this epoch
-	refusesParts error         // why it takes no part in atomic commits, or nil
+	first        consensus.LSN      // consensus.FirstOf the application
+	skips        int                // up to this epoch
+	refusesParts error              // why it takes no part in atomic commits, or nil
+	others       map[string]*limits // of the other participants; see foresees
 }
 
 func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
@@ -36,7 +37,7 @@ func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin str
 func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
 	segments := p.dispatcher.log.Segments()
 	segments = segments[:min(epoch, consensus.Epoch(len(segments)))]
-	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(segments, p.name), restrictedIn(segments, p.name), consensus.FirstOf(segments, p.name), len(skipsOf(segments, p.name)), p.partsIn(segments)}
+	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(segments, p.name), restrictedIn(segments, p.name), consensus.FirstOf(segments, p.name), len(skipsOf(segments, p.name)), p.partsIn(segments), map[string]*limits{}}
 	s.writers.AnyOrigin = p.opts.Unbatched
 	params := consensus.Params(segments, p.name, epoch)
 	if sized, ok := p.app.(apps.Sized); ok {

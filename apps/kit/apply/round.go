@@ -60,6 +60,9 @@ func (b *pendingVote) Cast(refusal error) error {
 // AwaitOthers implements apps.Vote.
 func (b *pendingVote) AwaitOthers() (agree bool, err error) {
 	t := b.round
+	if t.doomed {
+		return false, nil
+	}
 	err = t.await(func() (missing []string) {
 		for i, app := range t.entry.Apps {
 			switch v, _ := t.applier.voteReader.votes(t.entry, i); {
@@ -89,6 +92,7 @@ type round struct {
 	entry   *votes.Entry
 	own     int // the application's place in entry.Apps
 	awaited bool
+	doomed  bool // another participant will refuse all parts unseen
 
 	// settled are the application's votes that others may have acted on. Another vote is a divergence,
 	// unless a skip has changed the state: then the round is lenient, and the settled vote stands.
@@ -140,6 +144,9 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 	if err := p.dispatcher.opts.Votes.Reach(p.name, t.entry, unapplied, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
 		return b, t, err
 	}
+	if t.doomed = slices.ContainsFunc(p.dispatcher.Appliers(), func(other *Applier) bool { return p.foresees(other, e) }); t.doomed {
+		return b, t, nil
+	}
 	err = t.await(func() (missing []string) {
 		for i, app := range t.entry.Apps {
 			if v, reached := p.voteReader.votes(t.entry, i); !reached && !v.Complete() && i != t.own {
@@ -150,6 +157,20 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 	})
 	t.settled = t.settled.Or(p.voteReader.decided(t.entry, t.own))
 	return b, t, err
+}
+
+// foresees reports whether an atomic entry names another application that takes no parts from its author. A hostile
+// member could otherwise make each application wait for any other.
+func (p *Applier) foresees(other *Applier, e *consensus.Entry) bool {
+	if other == p || !consensus.Names(e.Record.App, other.name) {
+		return false
+	}
+	if p.limits.others[other.name] == nil {
+		p.limits.others[other.name] = new(other.limitsIn(e.Epoch))
+	}
+	its := p.limits.others[other.name]
+	_, _, foreign := authorOf(its.writers, &e.Record, nil, nil)
+	return its.refusesParts != nil || foreign != nil
 }
 
 // settle finds the application's earlier votes, if it replays the entry for a verification or after a skip.
