@@ -77,7 +77,7 @@ func TestBudgetsHaltNothing(t *testing.T) {
 	a := &app{seg: seg, usage: usage.New(usage.Options{}), overBudget: map[string]int{}}
 	b := block{items: []store.Item{{Record: consensus.Record{App: "test", Author: 4}}}}
 	require.NoError(t, a.judgeBudgets([]byte("x"), b))
-	a.usage.Applied("test", &consensus.Entry{Epoch: 1, UnixMilli: uint64(time.Now().UnixMilli()), Record: b.items[0].Record}, time.Hour)
+	a.usage.Applied("test", &consensus.Entry{Epoch: 1, UnixMilli: uint64(time.Now().UnixMilli()), Record: b.items[0].Record}, time.Hour, 0)
 	require.ErrorIs(t, a.judgeBudgets([]byte("x"), b), consensus.ErrRefused)
 	require.ErrorIs(t, a.judgeBudgets([]byte("y"), b), consensus.ErrRefused)
 	require.NoError(t, a.judgeBudgets([]byte("x"), b))

@@ -174,8 +174,14 @@ func (a *Accounts) priceOf(c *account, r *consensus.Record) time.Duration {
 	return a.timeFor(c, int64(len(r.Payload)+recordBytes), rate)
 }
 
+// urgent reports whether a record may be ordered although the disk is scarce.
+func (a *Accounts) urgent(c *account, r *consensus.Record) bool {
+	return c.control != "" || a.opts.Urgent(*r)
+}
+
 // timeOf returns the time of an entry on this node's monotonic clock (invariant 1). It is never in the
-// future, because the log's clock may have jumped ahead.
+// future, because the log's clock may have jumped ahead. A proposer that backdates its block spends what it has saved
+// since the last honest block, and so gains one block at most.
 func timeOf(e *consensus.Entry, now time.Time) time.Time {
 	return now.Add(-min(max(now.Sub(time.UnixMilli(int64(e.UnixMilli))), 0), 24*time.Hour))
 }
@@ -194,7 +200,10 @@ func (a *Accounts) Ordered(seg consensus.Segment, entries []consensus.Entry) {
 		if a.mu.sealed = consensus.IsSeal(e.Record); c == nil {
 			continue
 		}
-		c.bytes.charge(timeOf(e, now), a.priceOf(c, &e.Record))
+		// The other members may have room, and go on at a rate at which the debt would grow for ever.
+		if !a.mu.scarce || a.urgent(c, &e.Record) && c.bytes.at(now) <= ofVoter.bytes {
+			c.bytes.charge(timeOf(e, now), a.priceOf(c, &e.Record))
+		}
 		t := a.firstLane(c, &e.Record).total
 		t.records, t.bytes = t.records+1, t.bytes+uint64(e.Record.Size())
 		for app := range strings.SplitSeq(e.Record.App, "+") {
@@ -237,8 +246,9 @@ func (a *Accounts) Follow(app string) (stop func()) {
 	}
 }
 
-// Applied charges the work that an application has metered for an entry.
-func (a *Accounts) Applied(app string, e *consensus.Entry, work time.Duration) {
+// Applied charges the work that an application has metered for an entry. stored is the number of bytes by which the
+// entry has grown the state and the audit trail. Those beyond its payload count as bytes of the record.
+func (a *Accounts) Applied(app string, e *consensus.Entry, work time.Duration, stored int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
@@ -250,6 +260,9 @@ func (a *Accounts) Applied(app string, e *consensus.Entry, work time.Duration) {
 		l := a.laneOf(c, app)
 		l.total.work += work + recordWork
 		l.work.charge(timeOf(e, now), a.timeFor(c, int64(work+recordWork), int64(a.mu.budget.Work)))
+		if more := stored - int64(len(e.Record.Payload)); more > 0 && c.control == "" { // the others have small states
+			c.bytes.charge(timeOf(e, now), a.timeFor(c, more, a.mu.budget.Bytes))
+		}
 	}
 }
 

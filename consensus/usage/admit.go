@@ -3,6 +3,7 @@ package usage
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,9 +12,11 @@ import (
 
 // window returns how many unapplied entries of one application an account may have. That bounds how
 // long a revocation waits in its application, and an observer has an account at each member.
-func (c *account) window(t tolerance) int {
-	switch {
-	case c.control != "":
+func (a *Accounts) window(c *account, app string, t tolerance) int {
+	switch control := slices.Contains(a.opts.Control, app); {
+	case control && c.observer != "":
+		return t.unapplied / 8
+	case control:
 		return t.unapplied / 4
 	case c.observer != "":
 		return t.unapplied / 2
@@ -37,7 +40,7 @@ func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time
 		if b := a.mu.backlogs[app]; b != nil && now.Sub(b.moved) < hangsAfter {
 			unapplied += l.unapplied
 		}
-		if unapplied >= c.window(t) {
+		if unapplied >= a.window(c, app, t) {
 			return "has too many entries that are not applied yet", time.Second
 		}
 	}
@@ -72,7 +75,7 @@ func (b *block) add(r *consensus.Record) (c *account, cause string) {
 	if cause, _ = a.excess(c, r, b.tolerance, b.now, c.bytes.at(b.now)+b.bytes[c], func(l *lane) int { return b.records[l] }); cause != "" {
 		return c, cause
 	}
-	if a.mu.scarce && c.control == "" && !a.opts.Urgent(*r) {
+	if a.mu.scarce && !a.urgent(c, r) {
 		return c, "adds data, and this node's disk is almost full"
 	}
 	b.bytes[c] += a.priceOf(c, r)

@@ -79,7 +79,7 @@ const MaxInFlight = 8
 // A tolerance is the state of an account up to which a check lets another record pass.
 type tolerance struct {
 	bytes, work time.Duration // of debt
-	unapplied   int           // entries of one application; see account.window
+	unapplied   int           // entries of one application; see Accounts.window
 }
 
 var (

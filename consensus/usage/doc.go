@@ -4,7 +4,7 @@
 // Every node keeps its own Accounts. Three parts of the node use them:
 //
 //	the store        Ordered     charges the bytes of each new entry
-//	the dispatcher   Applied     charges the work that an application has metered for an entry
+//	the dispatcher   Applied     charges the work that an application has metered for an entry, and what it has stored
 //	the engine       Acquire     makes this node's records wait until the others will take them
 //	                 Proposal    leaves the records of an author in debt out of this node's blocks
 //	                 Judge       refuses a block with such records, whoever has proposed it
@@ -20,7 +20,7 @@
 //
 //  1. A charge counts from the time of its entry. So a node that replays old entries, lags or has
 //     restarted knows at most the debt that the others know.
-//  2. No author pays for another. The records that a member forwards count for each observer apart.
+//  2. No author pays for another's records. The records that a member forwards count for each observer apart.
 //  3. A member's records of a control application, such as a revocation, have their own account. A
 //     Seal is free.
 //  4. An application that has stopped or hangs on this node holds up no record.

@@ -54,7 +54,7 @@ func (n *node) flood(r consensus.Record, work time.Duration) (ordered int) {
 	for range 10_000 {
 		if time.Sleep(10 * time.Millisecond); n.judge(r) == nil {
 			ordered++
-			n.Applied(consensus.AppsOf(r.App)[0], n.orderAt(time.Now(), r), work)
+			n.Applied(consensus.AppsOf(r.App)[0], n.orderAt(time.Now(), r), work, 0)
 		}
 	}
 	return ordered
@@ -88,6 +88,17 @@ func TestFloods(t *testing.T) {
 	}
 }
 
+// TestStoredBytes: a small record that copies a large value counts like a large one.
+func TestStoredBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, r, copies := newNode(Options{}), record("kv", 4, 100), 0
+		for ; n.judge(r) == nil && copies < 100; copies++ {
+			n.Applied("kv", n.orderAt(time.Now(), r), 0, 1<<20)
+		}
+		require.Equal(t, 40, copies)
+	})
+}
+
 // TestInventedOrigins: a member gains one account by all the observers that it makes up.
 func TestInventedOrigins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -102,10 +113,10 @@ func TestClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, r := newNode(Options{}), record("kv", 4, 1<<20)
 		for age := time.Hour; age > 0; age -= time.Second {
-			n.Applied("kv", n.orderAt(time.Now().Add(-age), r), 200*time.Millisecond)
+			n.Applied("kv", n.orderAt(time.Now().Add(-age), r), 200*time.Millisecond, 0)
 		}
 		require.NoError(t, n.judge(r))
-		n.Applied("kv", n.orderAt(time.Now().Add(time.Hour), r), time.Second)
+		n.Applied("kv", n.orderAt(time.Now().Add(time.Hour), r), time.Second, 0)
 		require.ErrorContains(t, n.judge(r), "m4 has used up its work")
 		time.Sleep(3 * time.Second)
 		require.NoError(t, n.judge(r))
@@ -120,6 +131,7 @@ func TestBacklog(t *testing.T) {
 		stop := n.Follow("access")
 		require.Error(t, n.judge(r, r, r, r, r))
 		require.NoError(t, n.judge(r, r, r, r))
+		require.Error(t, n.judge(from(5, r), from(5, r), from(5, r)))
 		first := n.orderAt(time.Now(), r)
 		for range 3 {
 			n.orderAt(time.Now(), r)
@@ -128,7 +140,7 @@ func TestBacklog(t *testing.T) {
 		require.NoError(t, n.judge(record("access", 1, 0)))
 		time.Sleep(hangsAfter)
 		require.NoError(t, n.judge(r, r))
-		n.Applied("access", first, 0)
+		n.Applied("access", first, 0, 0)
 		require.NoError(t, n.judge(r))
 		require.Error(t, n.judge(r, r))
 		stop()
@@ -172,6 +184,12 @@ func TestScarceDisk(t *testing.T) {
 		scarce := true
 		n := newNode(Options{Scarce: func() bool { return scarce }, Urgent: func(r consensus.Record) bool { return len(r.Payload) == 0 }})
 		require.ErrorContains(t, n.judge(record("kv", 4, 1)), "disk is almost full")
+		for range 1000 { // which the members with room have ordered
+			n.orderAt(time.Now(), record("kv", 1, 1<<20))
+			n.orderAt(time.Now(), record("kv", 2, 0))
+		}
+		time.Sleep(time.Second)
+		require.NoError(t, n.judge(record("kv", 1, 0), record("kv", 2, 0)))
 		require.InDelta(t, 2*110, n.flood(record("kv", 4, 0), 0), 1)
 		require.NoError(t, n.judge(record("access", 4, 1)))
 		scarce = false
@@ -196,7 +214,7 @@ func TestBudgetOf(t *testing.T) {
 	_, err = BudgetOf(*spec)
 	require.ErrorContains(t, err, "--upgrade")
 	r := record("kv", 4, 1000)
-	n.Applied("kv", n.orderAt(time.Now(), r), time.Hour)
+	n.Applied("kv", n.orderAt(time.Now(), r), time.Hour, 0)
 	require.NoError(t, n.judge(r))
 	require.Equal(t, []Use{{Member: "m4", Records: 1, Bytes: uint64(r.Size()), Work: time.Hour + recordWork}}, n.Uses())
 }

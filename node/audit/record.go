@@ -102,7 +102,7 @@ func (s *stream) Follow(applied func() consensus.LSN) {
 }
 
 // Record implements apply.Trail.
-func (s *stream) Record(commands []apps.Command, results []any) {
+func (s *stream) Record(commands []apps.Command, results []any) (bytes int) {
 	m := &s.mu
 	m.Lock()
 	defer m.Unlock()
@@ -122,11 +122,14 @@ func (s *stream) Record(commands []apps.Command, results []any) {
 			}
 		}
 		m.claim = access.Claim{Client: c.Client, Organisation: c.ClientOrganisation}
+		before := len(m.rows)
 		s.describe(c.Payload, result)
+		bytes += len(m.rows) - before
 	}
 	if idle && len(m.rows)+len(m.pending) > 0 {
 		wait.Notify(s.trail.dirty)
 	}
+	return bytes
 }
 
 func isRefusal(result any) bool {

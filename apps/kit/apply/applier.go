@@ -524,13 +524,9 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
-	if err := p.account(&b); err != nil {
+	if err := p.account(&b, results); err != nil {
 		return err
 	}
-	if p.opts.Trail != nil {
-		p.opts.Trail.Record(b.Commands, results)
-	}
-	p.noteSize()
 	p.commands.Add(uint64(len(b.Commands)))
 	p.reached(b.LSN())
 	if poll != nil {

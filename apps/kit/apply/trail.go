@@ -14,7 +14,8 @@ type Trail interface {
 	// Resume returns the LSN up to which the trail has the log, or false if there is no trail yet.
 	Resume() (through consensus.LSN, exists bool)
 	// Record notes the commands of whole entries, unless the trail has them. results is nil if it is lost.
-	Record(commands []apps.Command, results []any)
+	// It returns the number of bytes that it has added.
+	Record(commands []apps.Command, results []any) (bytes int)
 	// LeaveGap notes that the trail lacks everything up to and including an LSN.
 	LeaveGap(through consensus.LSN)
 	// Follow says that from now on Record has got all commands up to the result of applied.

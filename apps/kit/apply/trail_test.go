@@ -43,10 +43,11 @@ func (d *diary) LeaveGap(through consensus.LSN) {
 	}
 }
 
-func (d *diary) Record(commands []apps.Command, results []any) {
+func (d *diary) Record(commands []apps.Command, results []any) int {
 	for _, c := range commands {
 		d.lines = append(d.lines, fmt.Sprintf("%d %s %d", c.Entry.LSN, c.Client, len(results)))
 	}
+	return 0
 }
 
 func TestTrail(t *testing.T) {

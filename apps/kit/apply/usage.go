@@ -7,9 +7,18 @@ import (
 	"ledgerd/consensus/usage"
 )
 
-// account charges the authors of an applied batch for its work, and marks the entries that have changed nothing.
-// No author pays for Batch.Meter, because any entry may meet an expiry.
-func (p *Applier) account(b *apps.Batch) error {
+// account gives an applied batch to the audit trail, charges its authors for the work and the stored bytes, and marks
+// the entries that have changed nothing. No author pays for Batch.Meter, because any entry may meet an expiry.
+func (p *Applier) account(b *apps.Batch, results []any) error {
+	before := p.size.Load()
+	p.noteSize()
+	stored := max(p.size.Load()-before, 0)
+	if p.opts.Trail != nil {
+		stored += int64(p.opts.Trail.Record(b.Commands, results))
+	}
+	if p.opts.Unbatched { // its entries have several authors
+		stored = 0
+	}
 	for i := range b.Entries {
 		e := &b.Entries[i]
 		var cost apps.Cost
@@ -20,7 +29,7 @@ func (p *Applier) account(b *apps.Batch) error {
 				cost.Work += c.Meter.Work()
 			}
 		}
-		p.dispatcher.opts.Usage.Applied(p.name, e, cost.Work)
+		p.dispatcher.opts.Usage.Applied(p.name, e, cost.Work, stored)
 		// The first batch may be the rest of a group, whose beginning an entry has influenced.
 		ineffective := cost.Ineffective && p.Commands() > 0 || e.Record.Dropped != nil
 		if mark := p.dispatcher.opts.Ineffective; mark != nil && ineffective && p.doesWithout(e) {
