@@ -30,7 +30,7 @@ func Audit(command []byte, result any, note func(apps.Action)) {
 		return
 	}
 	var r etcdserverpb.InternalRaftRequest
-	if errors.Is(err, apps.ErrBudget) || proto.Unmarshal(command, &r) != nil {
+	if errors.Is(err, apps.ErrBudget) || answer == nil && !affordable(command, &r) || proto.Unmarshal(command, &r) != nil {
 		note(apps.Action{Kind: "write", Outcome: apps.Refused})
 		return
 	}
@@ -56,6 +56,13 @@ func Audit(command []byte, result any, note func(apps.Action)) {
 			auditOther(string(field.Name()), value.Message(), add)
 		}
 	}
+}
+
+// affordable reports whether Apply has paid for decoding a command into r.
+func affordable(command []byte, r proto.Message) bool {
+	b := apps.Batch{Commands: make([]apps.Command, 1)}
+	b.SetMeters(apps.NoQuota)
+	return chargeDecoding(b.Commands[0].Meter, command, r.ProtoReflect().Descriptor(), 0) == nil
 }
 
 // lastField returns the bytes at a path of fields in a valid message, or else found. The last occurrence

@@ -24,6 +24,9 @@ func TestAudit(t *testing.T) {
 	wide := encode(t, &request{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}})
 	require.Equal(t, []apps.Action{{Kind: "delete", Resource: "a", End: "m"}}, actions(wide, &apply.Result{Err: Unfinished{"m"}}))
 
+	unpaid := slices.Concat([]byte{0x7b, 0x7c}, put("k")) // Apply stops at the group, and Unmarshal would not
+	require.Equal(t, []apps.Action{{Kind: "write", Outcome: apps.Refused}}, actions(unpaid, &apply.Result{Err: errInvalid}))
+
 	user := encode(t, &request{AuthUserAdd: &pb.AuthUserAddRequest{Name: "eve", HashedPassword: "secret"}})
 	require.Equal(t, []apps.Action{{Kind: "auth-user-add", Resource: "eve"}}, actions(user, nil))
 }
