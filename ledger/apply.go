@@ -78,9 +78,10 @@ type preparation struct {
 	stretch   *stretch
 
 	// After the execution:
-	included           int    // number of txs in a block
-	usedGas, wastedGas uint64 // by all txs
-	draft              *Draft // nil if the entry's parts were refused unseen
+	included  int           // number of txs in a block
+	wastedGas uint64        // by all txs
+	work      time.Duration // of their gas
+	draft     *Draft        // nil if the entry's parts were refused unseen
 }
 
 // appendedHere reports whether this node has appended p.txs[i].

@@ -174,16 +174,18 @@ func (l *Ledger) blockOf(lsn consensus.LSN) *types.Header {
 // The prices of the ledger's work, which the author of an entry pays. Used gas is cheap, because its senders
 // and the chain have budgets of their own.
 const (
-	usedGasWork   = time.Nanosecond
-	wastedGasWork = 4 * time.Nanosecond
-	skipWork      = 100 * time.Microsecond // to recover the sender, and to store the reason
+	usedGasWork        = time.Nanosecond
+	wastedGasWork      = 4 * time.Nanosecond
+	precompiledGasWork = 25 * time.Nanosecond   // beside one of the above; ecrecover takes 3,000 gas
+	skipWork           = 100 * time.Microsecond // to recover the sender, and to store the reason
 )
 
 // divide gives each entry the gas that its transactions have spent.
 func (d *Draft) divide(spent []vm.Spent) {
 	for _, p := range d.prepared {
 		for _, s := range spent[:len(p.txs)] {
-			if p.usedGas, p.wastedGas = p.usedGas+s.Used, p.wastedGas+s.Wasted; s.Included {
+			p.work += time.Duration(s.Used)*usedGasWork + time.Duration(s.Wasted)*wastedGasWork + time.Duration(s.Precompiled)*precompiledGasWork
+			if p.wastedGas += s.Wasted; s.Included {
 				p.included++
 			}
 		}
@@ -206,7 +208,7 @@ func (g Group) setCosts() {
 		skipped := len(p.skipped) + len(p.txs) - p.included
 		beat := p.heartbeat && p.draft != nil && p.draft.done.block != nil && p.draft.done.block.GasUsed() == 0
 		g.Costs[i] = apps.Cost{
-			Work:        time.Duration(p.usedGas)*usedGasWork + time.Duration(p.wastedGas)*wastedGasWork + time.Duration(skipped)*skipWork,
+			Work:        p.work + time.Duration(skipped)*skipWork,
 			Ineffective: p.included == 0 && !beat && (len(p.txs) == 0 || !wasted && (!divided || !changed)),
 		}
 	}

@@ -2,11 +2,14 @@ package ledger_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
@@ -55,4 +58,18 @@ func TestOutcome(t *testing.T) {
 	defer l.Close()
 	check(l)
 	require.Nil(t, l.Outcome(consensus.Entry{LSN: records + 1, Record: consensus.Record{Payload: h.payload(0)}}).Block, "beyond the head")
+}
+
+// TestPrecompilesAreDear: an author pays about the time that a loop of ecrecover takes.
+func TestPrecompilesAreDear(t *testing.T) {
+	work := func(code string) time.Duration {
+		s := newScript(t, withPeriod)
+		s.send(1, sign(0, &types.LegacyTx{Gas: 1_000_000, Data: common.FromHex(code)}))
+		b := apps.Batch{Entries: s.entries, Costs: make([]apps.Cost, 1)}
+		_, err := s.fresh().Apply(t.Context(), b)
+		require.NoError(t, err)
+		return b.Costs[0].Work
+	}
+	require.Equal(t, time.Millisecond, work("fe"))
+	require.InEpsilon(t, 24*time.Millisecond, work("5b5f5f5f5f60015afa505f56"), 0.1)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
+	gethvm "github.com/ethereum/go-ethereum/core/vm"
 )
 
 // An OpenBlock is a block that gets its transactions in several steps. The outcome of a transaction is final
@@ -20,6 +21,19 @@ type OpenBlock struct {
 type Spent struct {
 	Used, Wasted uint64
 	Included     bool
+	Precompiled  uint64 // the gas of its calls of precompiles, which take far more time for their gas than a transfer
+}
+
+// A countedPrecompile adds the gas of its calls to a sum.
+type countedPrecompile struct {
+	gethvm.PrecompiledContract
+	sum *uint64
+}
+
+// Run implements go-ethereum's vm.PrecompiledContract.
+func (c countedPrecompile) Run(input []byte) ([]byte, error) {
+	*c.sum += c.RequiredGas(input)
+	return c.PrecompiledContract.Run(input)
 }
 
 // A Budget bounds the gas of transactions over time. Like a Referee, it only decides whether a transaction is
@@ -72,7 +86,8 @@ func (b *OpenBlock) Offer(txs []*types.Transaction, referee Referee, budget Budg
 		if err := r.offer(i, tx, referee); err != nil {
 			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", r.header.Number, i, tx.Hash(), err)
 		}
-		b.spent[i] = Spent{r.gas.Used() - used, r.wasted - wasted, len(r.txs) > included}
+		b.spent[i] = Spent{r.gas.Used() - used, r.wasted - wasted, len(r.txs) > included, r.precompiled}
+		r.precompiled = 0
 	}
 	return r.Skipped, nil
 }
