@@ -83,13 +83,14 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		head   = p.head.Load()
 		t      = new(taken)
 		unfit  []*sender
+		unpaid []*sender
 		open   = true
 		quota  = max(2*limits.Transactions, p.mu.waiting/2)
 		ration = p.rationOf(allowance)
 	)
 	defer p.noteFull(ration)
 	add := func(s *sender, e *entry) bool {
-		if !wanted(e.tx) {
+		if !wanted(e.tx) || p.unpaid(s, e) {
 			return false
 		}
 		expected, granted := ration.grant(s, e)
@@ -98,6 +99,7 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		}
 		if open = t.add(e, head.GasLimit, limits); open {
 			s.flightEnd, t.expected = e.nonce+1, t.expected+expected
+			p.chargeTakeover(s, e)
 		}
 		return open
 	}
@@ -113,6 +115,8 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		if add(s, e) {
 			t.senders = append(t.senders, s)
 			quota -= s.ready
+		} else if p.unpaid(s, e) {
+			unpaid = append(unpaid, s)
 		}
 	}
 	rest := slices.Clone(t.senders)
@@ -127,6 +131,10 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 	}
 	for _, s := range t.senders {
 		s.flight = t
+		p.refresh(s)
+	}
+	for _, s := range unpaid { // they wait for takeOver again
+		s.yielded = time.Time{}
 		p.refresh(s)
 	}
 	for _, s := range unfit {

@@ -235,13 +235,39 @@ func (p *Pool) takeOver(now time.Time) {
 	for s := p.mu.yielding.front; s != nil && now.Sub(s.yielded) >= absentWait; {
 		next, from := p.mu.yielding.next(s), s.list[0].room
 		present := from.relayed || slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == from.node && l.gives })
-		if !present || now.Sub(s.yielded) >= presentWait {
+		if (!present || now.Sub(s.yielded) >= presentWait) && !from.paid.After(now) {
 			s.overdue = true
 			p.refresh(s)
 		}
 		s = next
 	}
 	p.signal(false)
+}
+
+// This node is the author of the copies that it takes over, and pays for them from its budget in the log. So where
+// nodes may lie, all others together get only a small part of it: about 600 transfers a second.
+const (
+	takeoverRate  = 256 << 10 // bytes a second
+	takeoverBurst = 15 * time.Second
+	gasPerByte    = 64
+)
+
+// takesOver reports whether a transaction of a sender counts towards takeoverRate.
+func (p *Pool) takesOver(s *sender, e *entry) bool {
+	return p.mu.roster.MayLie > 0 && !e.own() && !s.list[0].own()
+}
+
+// unpaid reports whether a transaction must wait for its room's part of takeoverRate.
+func (p *Pool) unpaid(s *sender, e *entry) bool {
+	return p.takesOver(s, e) && e.room.paid.After(p.opts.Now())
+}
+
+// chargeTakeover charges a transaction of a batch to its room.
+func (p *Pool) chargeTakeover(s *sender, e *entry) {
+	if r := e.room; p.takesOver(s, e) {
+		bytes := (uint64(e.size) + e.gas/gasPerByte) * uint64(p.parts(r))
+		r.paid = later(r.paid, p.opts.Now().Add(-takeoverBurst)).Add(time.Duration(bytes) * (time.Second / takeoverRate))
+	}
 }
 
 // lastOwn returns the last own transaction of each sender among those that can be ordered now.

@@ -646,6 +646,34 @@ func TestFloodOfAMemberDisplacesNothing(t *testing.T) {
 	})
 }
 
+// TestTakeoversAreBounded: a member cannot spend the budgets of the others by leaving its transactions to them.
+func TestTakeoversAreBounded(t *testing.T) {
+	w := &town{members: 4, mayLie: 1}
+	inTown(t, w, 0, func(t *testing.T, n []*townNode) {
+		n[3].kill()
+		l := lie(t, n[0], n[3].key, 1)
+		for i := range 200 {
+			l.say(copiesOf(false, newUser(100+i).transfer(0, data(5000), gas(960_000)))) // counts as 20,000 bytes
+		}
+		l.conn.Close()
+		taken := 0
+		takeFor := func(seconds int) int {
+			for range seconds {
+				time.Sleep(time.Second)
+				for b := n[0].takeAll(); b != nil; b = n[0].takeAll() {
+					taken += len(b.txs)
+				}
+			}
+			return taken
+		}
+		require.InDelta(t, 72, takeFor(3), 8)
+		n[0].accepts(newUser(1).transfer(0))
+		require.NotNil(t, n[0].takeAll(), "own transactions do not wait")
+		require.InDelta(t, 115, takeFor(10), 8)
+		require.InDelta(t, 200, takeFor(30), 1)
+	})
+}
+
 func TestByzantineMemberCannotDrop(t *testing.T) {
 	w := &town{members: 4, mayLie: 1}
 	inTown(t, w, 1, func(t *testing.T, n []*townNode) {

@@ -32,6 +32,7 @@ type source struct {
 type room struct {
 	source
 	load
+	paid time.Time // when its copies that this node has taken over are paid for; see chargeTakeover
 }
 
 // custody is the part of an entry that changes while the pool holds it. Pool.mu guards it.
@@ -76,13 +77,17 @@ func (p *Pool) roomOf(from source) *room {
 }
 
 // holdsCopy reports whether the room of another node can take size more bytes in one transaction.
-// The other nodes share the pool's capacity equally.
 func (p *Pool) holdsCopy(r *room, size int) bool {
+	return r.count == 0 || load{r.count + 1, r.bytes + size}.within(p.capacity().part(p.parts(r)))
+}
+
+// parts returns the ratio of a limit to the share of another node's room. The other nodes have equal shares.
+func (p *Pool) parts(r *room) int {
 	parts := max(1, len(p.mu.roster.Members), len(p.mu.givers))
 	if r.relayed {
 		parts *= relayedPart
 	}
-	return r.count == 0 || load{r.count + 1, r.bytes + size}.within(p.capacity().part(parts))
+	return parts
 }
 
 // holdsEarly reports whether the pool can promise a transaction that follows a gap, in the place of
