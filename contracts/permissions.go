@@ -87,6 +87,17 @@ func FlagsOf(st StorageReader, account common.Address) uint64 {
 	return flags &^ FlagAdmin
 }
 
+// GroupOf returns the number of the group in which an organisation has listed an account, or 0, and how many groups
+// the chain has had. Each organisation gets a group when it joins. groups is 0 on a chain without organisations.
+func GroupOf(st StorageReader, account common.Address) (group, groups uint64) {
+	newest := st.GetState(PermissionsAddress, newestGroupSlot)
+	if groups = binary.BigEndian.Uint64(newest[24:]); groups > 0 {
+		record := st.GetState(PermissionsAddress, PermissionsSlot(account))
+		group = binary.BigEndian.Uint64(record[8:])
+	}
+	return group, groups
+}
+
 // An Organisation is one of several in a genesis block.
 type Organisation struct {
 	Name     string

@@ -57,10 +57,12 @@ type meters struct {
 type allowance struct {
 	meter       *budget.Meter // meters.used
 	rates       budget.Rates
-	timestamp   uint64 // of the block
-	limit, used uint64 // its gas
-	due, now    uint64 // the log's time from which it may end, and the present one, in milliseconds
-	overruled   bool   // it began before a change of the permissions, and so takes no more transactions
+	drawn       budget.Reserves
+	holderOf    func(common.Address) budget.Holder // reads the state
+	timestamp   uint64                             // of the block
+	limit, used uint64                             // its gas
+	due, now    uint64                             // the log's time from which it may end, and the present one, in milliseconds
+	overruled   bool                               // it began before a change of the permissions, and so takes no more transactions
 }
 
 // A stepBudget is the vm.Budget of one step of a block. All replicas must reach the same verdicts, so it has no
@@ -69,6 +71,7 @@ type stepBudget struct {
 	allowance
 	wasteOf map[common.Hash]uint64 // in this step
 	wasteBy map[common.Address]uint64
+	draws   budget.Holder // whose reserve pays for the admitted transaction; zero: none
 }
 
 // An estimate is the txpool.Allowance for an entry that this node appends now.
@@ -92,8 +95,9 @@ func (l *Ledger) budgetOf(b *openBlock, now uint64) *stepBudget {
 	a := allowance{
 		meter: &l.meters.Load().used, rates: p.rates(), timestamp: b.header.Time, limit: l.limitsOf(p).GasOf(p.GasLimit), used: b.GasUsed(),
 		due: max(b.due, b.first.UnixMilli), now: now, overruled: uint64(b.first.Epoch) < l.overruled.Load(),
+		drawn: b.drawn, holderOf: func(sender common.Address) budget.Holder { return budget.HolderOf(b.state, sender) },
 	}
-	return &stepBudget{a, make(map[common.Hash]uint64), make(map[common.Address]uint64)}
+	return &stepBudget{allowance: a, wasteOf: make(map[common.Hash]uint64), wasteBy: make(map[common.Address]uint64)}
 }
 
 // offer gives the transactions of a draft to the open block, under the budgets.
@@ -158,7 +162,10 @@ func (l *Ledger) checkRepetition(tx *types.Transaction) error {
 type admitted struct{ *stepBudget }
 
 // Admit implements vm.Budget.
-func (admitted) Admit(common.Address, uint64) error { return nil }
+func (a admitted) Admit(sender common.Address, gasLimit uint64) error {
+	_ = a.stepBudget.Admit(sender, gasLimit) // finds the reserve that has paid
+	return nil
+}
 
 // allowanceNow estimates the allowance for an entry that is ordered now, or returns nil if the chain is not Paced.
 func (l *Ledger) allowanceNow() *estimate {
@@ -168,8 +175,12 @@ func (l *Ledger) allowanceNow() *estimate {
 	}
 	now, meters := time.Now(), l.meters.Load()
 	a := allowance{meter: &meters.used, rates: p.rates(), limit: l.limitsOf(p).GasOf(p.GasLimit), now: uint64(now.UnixMilli())}
+	a.holderOf = func(sender common.Address) (h budget.Holder) { // an unreadable state shows no reserve
+		_ = poolChain{l}.ReadState(func(st txpool.StateReader) error { h = budget.HolderOf(st, sender); return nil })
+		return h
+	}
 	if v := l.openView(); v != nil {
-		a.timestamp, a.used, a.due = v.header.Time, v.gasUsed, v.due
+		a.timestamp, a.used, a.due, a.drawn = v.header.Time, v.gasUsed, v.due, v.drawn
 		a.overruled = uint64(v.span.First.Epoch) < l.overruled.Load()
 	} else {
 		a.timestamp, a.due = l.NextHeader(l.CurrentHeader(), now).Time, a.now
@@ -177,13 +188,19 @@ func (l *Ledger) allowanceNow() *estimate {
 	return &estimate{a, &meters.wasted}
 }
 
-// admit returns a deferral if a transaction must wait. own is its sender's balance.
-func (a *allowance) admit(own budget.Balance, gasLimit uint64) error {
+// admit returns a deferral if a transaction must wait. own is its sender's balance. draws is the holder whose
+// reserve replaces the chain's budget, or zero.
+func (a *allowance) admit(sender common.Address, own budget.Balance, gasLimit uint64) (draws budget.Holder, _ error) {
 	chain := a.meter.OfChain(a.rates, a.timestamp)
+	if chain.Left == 0 {
+		if h := a.holderOf(sender); a.drawn.Left(a.rates, h) >= max(gasLimit, 1) {
+			draws, chain = h, budget.Balance{Left: budget.Unlimited, From: a.timestamp}
+		}
+	}
 	var cause string
 	switch {
 	case gasLimit > a.limit: // no block has room for it, as the executor will say
-		return nil
+		return draws, nil
 	case a.overruled:
 		cause = "the permissions change with the next block"
 	case own.Left == 0:
@@ -195,27 +212,30 @@ func (a *allowance) admit(own budget.Balance, gasLimit uint64) error {
 	case a.now > a.due+maxOverdue:
 		cause = "the block is overdue"
 	default:
-		return nil
+		return draws, nil
 	}
 	at := a.due // the next block begins then, if this one has transactions
 	if ahead := max(chain.From, own.From) - a.timestamp; ahead > a.rates.Period || a.used == 0 {
 		at = (a.due/1000 + ahead) * 1000
 	}
-	return deferral{cause, time.Duration(at-min(at, a.now)) * time.Millisecond}
+	return draws, deferral{cause, time.Duration(at-min(at, a.now)) * time.Millisecond}
 }
 
 // Admit implements vm.Budget. The sender's waste in this step counts too.
-func (a *stepBudget) Admit(sender common.Address, gasLimit uint64) error {
+func (a *stepBudget) Admit(sender common.Address, gasLimit uint64) (err error) {
 	own := a.meter.OfSender(a.rates, a.timestamp, sender)
 	if own.Left > 0 && a.wasteBy[sender] >= own.Left {
 		own.Left, own.From = 0, a.timestamp+max(a.rates.Period, 1)
 	}
-	return a.admit(own, gasLimit)
+	a.draws, err = a.admit(sender, own, gasLimit)
+	return err
 }
 
 // Charge implements vm.Budget.
 func (a *stepBudget) Charge(sender common.Address, gas uint64) {
-	a.used += gas
+	if a.used += gas; a.draws != (budget.Holder{}) {
+		a.drawn[a.draws] += gas
+	}
 	a.meter.Charge(sender, a.timestamp, gas)
 }
 
@@ -252,11 +272,15 @@ func (a *estimate) OfSender(sender common.Address) (left, last uint64) {
 	return b.Left, b.Last
 }
 
+// OfReserve implements txpool.Allowance.
+func (a *estimate) OfReserve(h budget.Holder) uint64 { return a.drawn.Left(a.rates, h) }
+
 // mustWait returns the deferral that a transaction would get now, or nil if it need not wait.
 func (l *Ledger) mustWait(tx *types.Transaction) *deferral {
 	if a := l.allowanceNow(); a != nil {
 		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
-		if d, ok := errors.AsType[deferral](a.admit(a.balanceOf(sender), tx.Gas())); ok && d.wait > 0 {
+		_, err := a.admit(sender, a.balanceOf(sender), tx.Gas())
+		if d, ok := errors.AsType[deferral](err); ok && d.wait > 0 {
 			return &d
 		}
 	}
@@ -268,6 +292,9 @@ func (l *Ledger) deferred(tx *types.Transaction, earlier uint64) bool {
 	if a := l.allowanceNow(); a != nil && earlier > 0 {
 		sender, _ := types.Sender(l.executor.Signer(), tx) // the pool has checked the signature
 		block, chain := a.OfChain()
+		if chain/params.TxGas < earlier {
+			chain += a.OfReserve(a.holderOf(sender))
+		}
 		if min(block, chain, a.balanceOf(sender).Left)/params.TxGas < earlier {
 			return true
 		}

@@ -3,6 +3,7 @@ package ledger
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/ledger/budget"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
 )
@@ -32,6 +34,7 @@ type openBlock struct {
 	*vm.OpenBlock
 	state     *state.StateDB
 	first     anchor
+	drawn     budget.Reserves
 	latencies []time.Duration // see executed
 	*outline
 }
@@ -53,6 +56,11 @@ type openView struct {
 	*outline
 	span    *span
 	gasUsed uint64
+	drawn   budget.Reserves
+}
+
+func (b *openBlock) view(s *span) *openView {
+	return &openView{b.outline, s, b.GasUsed(), maps.Clone(b.drawn)}
 }
 
 // A Committer commits the state after a block, and returns that state's number.
@@ -96,7 +104,7 @@ func (d *Draft) Extend(commit Committer) (made bool, err error) {
 			s.Steps = append(s.Steps, step{at.LSN - b.first.LSN, uint64(len(included))})
 			b.overlay.Record(b.state, len(included))
 			b.latencies = append(b.latencies, latenciesOf(d.prepared)...)
-			l.exec.open, d.done.open, d.done.touched = b, &openView{b.outline, s, b.GasUsed()}, touched
+			l.exec.open, d.done.open, d.done.touched = b, b.view(s), touched
 		}
 		return &vm.Result{Skipped: skipped}, 0, b.state.Error()
 	})
@@ -105,7 +113,7 @@ func (d *Draft) Extend(commit Committer) (made bool, err error) {
 // begin begins the block after the newest one, at an entry. The caller holds exec.
 func (l *Ledger) begin(first anchor) (*openBlock, error) {
 	parent, env := l.exec.head, l.envAt(first)
-	b := &openBlock{first: first, outline: &outline{parent: parent, due: l.dueAfter(parent, l.exec.parameters)}}
+	b := &openBlock{first: first, drawn: budget.Reserves{}, outline: &outline{parent: parent, due: l.dueAfter(parent, l.exec.parameters)}}
 	if err := l.loadMeter(); err != nil {
 		return nil, err
 	}
@@ -178,7 +186,7 @@ func (l *Ledger) resume() error {
 		b.overlay.Record(b.state, len(included))
 	}
 	l.exec.open = b
-	return l.writer.hand(&executed{open: &openView{b.outline, s, b.GasUsed()}, touched: touched, published: make(chan struct{})})
+	return l.writer.hand(&executed{open: b.view(s), touched: touched, published: make(chan struct{})})
 }
 
 // showOpen publishes a step of the open block, and returns the step's transactions.

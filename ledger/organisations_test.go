@@ -201,3 +201,29 @@ func TestInvalidAccountsOfOrganisations(t *testing.T) {
 	spec.Apps, spec.Rules = nil, map[string]uint32{ledger.App: genesis.OldestRules}
 	require.ErrorContains(t, validate(spec, nil), "add --upgrade")
 }
+
+// TestReservesOfGas: an organisation that takes all gas first leaves the other its reserves, and no more. A restart
+// within the block changes nothing.
+func TestReservesOfGas(t *testing.T) {
+	c := newConsortium(t, "a=0 b=1")
+	c.set(0, 2, contracts.FlagSend)
+	c.set(1, 3, contracts.FlagSend)
+	c.become("a=0 b=1", `{"blockPeriod": "0x1", "gasPerSecond": "0x3d0900"}`) // 4,000,000
+	burn := func(from int, nonce, gas uint64) []byte {
+		return sign(from, &types.LegacyTx{Nonce: nonce, Gas: gas, Data: []byte{0xfe}})
+	}
+	nonces := func() []uint64 {
+		l := c.play(c.open(c.dir))
+		defer l.Close()
+		return []uint64{l.Pool().Nonce(address(2)), l.Pool().Nonce(address(3))}
+	}
+	c.send(1, burn(3, 0, 16_000_000), burn(3, 1, 16_000_000), burn(2, 0, 400_000))
+	require.Equal(t, []uint64{1, 1}, nonces())
+	c.send(1, burn(2, 1, 400_000), burn(2, 2, 400_000))
+	require.Equal(t, []uint64{2, 1}, nonces(), "a reserve has 1,000,000 gas")
+	c.send(1000)
+	c.send(1, burn(2, 2, 1_000_000))
+	require.Equal(t, []uint64{3, 1}, nonces())
+	c.set(0, 2, 0)
+	c.require("0sdo 1sdo 2 3s", "the administering accounts have their own reserve")
+}

@@ -10,7 +10,8 @@
 //  1. A verdict is a function of the blocks of the last Horizon seconds. So a budget has no state to store, to
 //     prove in a snapshot, or to roll back.
 //  2. For each n up to Horizon, the blocks whose timestamps lie within n seconds use less than
-//     rate × (n - 1 + period) gas, plus the gas of one transaction.
+//     rate × (n - 1 + period) gas, plus the gas of one transaction and of one block's Reserves. What a
+//     reserve gives is a debt too.
 package budget
 
 import (

@@ -7,6 +7,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
+
+	"ledgerd/ledger/budget"
 )
 
 // ErrDeferred is wrapped by the reason for skipping a transaction that a later block may include.
@@ -22,6 +24,8 @@ type Allowance interface {
 	OfChain() (block, left uint64)
 	// OfSender returns the gas that is left in a sender's budget, and the gas that its last transaction used.
 	OfSender(common.Address) (left, last uint64)
+	// OfReserve returns the gas that a holder has left once the chain's budget is used up.
+	OfReserve(budget.Holder) uint64
 }
 
 // waitsForGas reports whether no node can append a transaction now, or the pooled one with its nonce. The caller
@@ -44,6 +48,9 @@ type ration struct {
 	left    uint64
 	senders map[*sender]*senderRation
 	full    bool // the chain's gas has kept a transaction out
+
+	drawn    budget.Reserves // by this batch; nil unless only reserves are left
+	inFlight uint64          // gas that may draw on any of them
 }
 
 type senderRation struct{ left, last uint64 }
@@ -70,6 +77,9 @@ func (p *Pool) rationOf(a Allowance) *ration {
 		share := max(min(block, left)/uint64(len(p.mu.roster.Members)+1), 1)
 		r.left = share - min(share, p.mu.expected)
 	}
+	if left == 0 && block > 0 {
+		r.drawn, r.inFlight = budget.Reserves{}, p.mu.expected
+	}
 	return r
 }
 
@@ -80,7 +90,7 @@ func (p *Pool) noteFull(r *ration) {
 	}
 }
 
-func (r *ration) empty() bool { return r != nil && r.left == 0 }
+func (r *ration) empty() bool { return r != nil && r.left == 0 && r.drawn == nil }
 
 // grant returns the gas that e is expected to use, or false if e must wait. The gas limit alone would not do,
 // because web3j and other libraries give each transaction millions.
@@ -88,13 +98,20 @@ func (r *ration) grant(s *sender, e *entry) (expected uint64, ok bool) {
 	if r == nil {
 		return 0, true
 	}
+	holder := s.account.holder
+	if holder == (budget.Holder{}) { // so no other sender has a reserve
+		r.drawn = nil
+	}
+	if r.left == 0 && (r.drawn == nil || r.inFlight+r.drawn[holder]+e.gas > r.OfReserve(holder)) {
+		return 0, false
+	}
 	own := r.senders[s]
 	if own == nil {
 		own = new(senderRation)
 		own.left, own.last = r.OfSender(s.address)
 		r.senders[s] = own
 	}
-	if r.left == 0 || own.left == 0 {
+	if own.left == 0 {
 		return 0, false
 	}
 	if e.gas > r.block {
@@ -106,5 +123,8 @@ func (r *ration) grant(s *sender, e *entry) (expected uint64, ok bool) {
 		expected = min(e.gas, max(own.last, params.TxGas+params.TxCostFloorPerToken*uint64(e.size))) // EIP-7623
 	}
 	r.block, r.left, own.left = r.block-expected, r.left-min(r.left, expected), own.left-min(own.left, expected)
+	if r.drawn != nil {
+		r.drawn[holder] += expected
+	}
 	return expected, true
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/budget"
 )
 
 // gasLeft is an Allowance with fixed values.
@@ -16,6 +17,7 @@ type gasLeft struct{ timestamp, block, chain, sender uint64 }
 func (g gasLeft) Timestamp() uint64                           { return g.timestamp }
 func (g gasLeft) OfChain() (block, left uint64)               { return g.block, g.chain }
 func (g gasLeft) OfSender(common.Address) (left, last uint64) { return g.sender, 0 }
+func (gasLeft) OfReserve(budget.Holder) uint64                { return 0 }
 
 // After the gas of the whole chain has run out, atomic commits get the next gas first, unless they have had it all.
 func TestHeadStartOfAtomicCommits(t *testing.T) {
@@ -40,4 +42,22 @@ func TestHeadStartOfAtomicCommits(t *testing.T) {
 		}
 		require.NotNil(t, f.take(limits, next), name)
 	}
+}
+
+// reserved is an Allowance, and a state in which all accounts have one holder.
+type reserved struct{ gasLeft }
+
+func (reserved) OfReserve(budget.Holder) uint64                   { return 50_000 }
+func (reserved) GetState(common.Address, common.Hash) common.Hash { return common.Hash{31: 1} }
+
+// After the chain's gas has run out, the appends in flight together get an organisation's reserve.
+func TestReserve(t *testing.T) {
+	f, left, limits := newFixture(t, Options{}), reserved{gasLeft{1, 1 << 30, 0, 1 << 30}}, batch.Limits{Transactions: 10, Bytes: 1 << 20}
+	f.add(newUser(1).transfer(0), newUser(2).transfer(0), newUser(3).transfer(0))
+	require.Nil(t, f.take(limits, left), "a chain without organisations")
+	for address, s := range f.Pool.mu.senders {
+		s.account.holder = budget.HolderOf(left, address)
+	}
+	require.Len(t, f.take(limits, left).txs, 2)
+	require.Nil(t, f.take(limits, left))
 }

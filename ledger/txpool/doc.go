@@ -57,6 +57,7 @@
 // The node that owns a sender's first transaction appends all executable ones, copies included. So
 // nonces that arrive at different nodes share a batch, and only one node appends it. If that node
 // is gone for a second, or does nothing for 15, every node appends them; the log skips duplicates.
+// Where nodes may lie, such takeovers have a bounded rate.
 //
 // docs/adr/016-one-pool.md has the alternatives, and the powers of a lying member.
 //
@@ -82,7 +83,8 @@
 //  6. Work under the lock is proportional to the operation: a transaction, a batch, the
 //     transactions of a block, or the queued transactions of one expiring sender, but never the
 //     whole pool. The exceptions are Content, Inspect, a new link, a question for all transactions
-//     and a rewrite of the journal. Also, take visits every sender with a long backlog (all on a full disk), and
+//     and a rewrite of the journal. Also, take visits every sender with a long backlog (all on a full disk, or
+//     while only reserves of gas are left), and
 //     takeOver every sender that has waited a second for another node.
 //  7. Each other node has its own room for copies. So its flood displaces and blocks neither own
 //     transactions nor the copies of a third node.

@@ -13,6 +13,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/contracts"
+	"ledgerd/ledger/budget"
 	"ledgerd/ledger/keyhint"
 	"ledgerd/vm"
 )
@@ -151,6 +152,7 @@ type account struct {
 	maySend   bool
 	mayDeploy bool
 	judged    bool // the chain has a judge
+	holder    budget.Holder
 }
 
 // readAccounts reads the accounts at the head, in the order of addresses.
@@ -169,6 +171,7 @@ func (p *Pool) readAccounts(addresses ...common.Address) ([]account, error) {
 				maySend:   restrictions&contracts.RestrictSend == 0 || flags&contracts.FlagSend != 0,
 				mayDeploy: restrictions&contracts.RestrictDeploy == 0 || flags&contracts.FlagDeploy != 0,
 				judged:    vm.JudgeOf(st) != common.Address{},
+				holder:    budget.HolderOf(st, address),
 			}
 		}
 		return nil
