@@ -226,6 +226,8 @@ func (n audited) testMistake(t *testing.T) {
 	})
 	require.NoError(t, invoke("KV/Put", &pb.PutRequest{Key: []byte("/config/db")})(n.alice))
 	require.NoError(t, query(0, "postgres", "CREATE TABLE orders AS SELECT 1")(n.alice))
+	n.exec(t, "CREATE DATABASE gone STRATEGY file_copy") // after its checkpoint, the WAL has whole pages
+	n.exec(t, "DROP DATABASE gone")
 	require.NoError(t, query(1, "postgres", "DROP TABLE orders")(n.bob))
 	require.NoError(t, invoke("KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte("/config/"), RangeEnd: []byte("/config0")})(n.bob))
 	end := n.tail(t)
@@ -241,12 +243,23 @@ func (n audited) testMistake(t *testing.T) {
 	require.Len(t, drops, 1)
 	require.Equal(t, "bob/node1 at node0: postgres drop postgres.public.orders done", lineOf(drops[0]))
 
-	n.Must("restore", "--home", "look", "--copy", "--from", n.Path("backup"), "--until", fmt.Sprint(drops[0].LSN-1))
-	look, sql := exec.Command(n.Binary, "start", "--home", n.Path("look")), testenv.FreeAddress(t)
+	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "postgres"), "TABLE orders")
+
+	drops = n.audit(t, 2, "--kind", "drop", "--resource", "gone.*").Events
+	require.Len(t, drops, 1)
+	require.Equal(t, "postgres/node0 at node0: postgres drop gone.* done", lineOf(drops[0]))
+	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "gone"), "SELECT")
+}
+
+// copyBefore restores the backup without an LSN and all later ones, and connects to a database of the copy.
+func (n audited) copyBefore(t *testing.T, lsn consensus.LSN, database string) *pgx.Conn {
+	home := fmt.Sprint("look", lsn)
+	n.Must("restore", "--home", home, "--copy", "--from", n.Path("backup"), "--until", fmt.Sprint(lsn-1))
+	look, sql := exec.Command(n.Binary, "start", "--home", n.Path(home)), testenv.FreeAddress(t)
 	look.Env = slices.Concat(os.Environ(), n.Env, []string{"LEDGERD_SQL_LISTEN=" + sql})
 	for port := range strings.FieldsSeq("RPC APPS KV ZOOKEEPER TOPICS METRICS") {
 		look.Env = append(look.Env, fmt.Sprintf("LEDGERD_%s_LISTEN=%s", port, testenv.FreeAddress(t)))
 	}
 	process.Start(t, look)
-	postgres.Exec(t, postgres.Connect(t, fmt.Sprintf("postgres://alice:%s@%s/postgres", n.alice.token, sql)), "TABLE orders")
+	return postgres.Connect(t, fmt.Sprintf("postgres://alice:%s@%s/%s", n.alice.token, sql, database))
 }

@@ -12,6 +12,7 @@
 // # Invariants
 //
 //  1. The notes of a transaction are in the same command as the end of its COMMIT or PREPARE record.
+//     The drop of a database is noted earlier, with the record that makes the database invalid.
 //  2. A note names a client as certain only if the server shows the transaction in that client's process, or
 //     if no other client had a session in the database that could have ended it.
 //  3. A commit waits for the node, and may hold any lock meanwhile. So each query has a timeout, and a failed

@@ -17,6 +17,7 @@ type catalogue struct {
 	horizon       string    // the catalogue has the work of all transactions before this one; "": of none
 	loaded        time.Time // the last attempt
 	changed       time.Time // the last DDL
+	invalid       bool      // the drop of the database has its note
 }
 
 type relation struct {
@@ -86,6 +87,12 @@ type deed struct {
 
 // deeds returns what a transaction has done, perhaps with repetitions, and whether that includes DDL.
 func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, defines bool) {
+	if t.at.IsZero() {
+		for _, oid := range t.databases {
+			w.catalogue(oid).invalid = true
+		}
+		return []deed{{drop, t.invalid, ""}}, true
+	}
 	c := w.catalogue(t.database)
 	w.load(ctx, t.database, slices.ContainsFunc(t.changes, func(one change) bool { return one.verb == alter || c.byFile[one.id] == nil }))
 	name := c.name
@@ -130,7 +137,9 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		}
 	}
 	for _, oid := range t.databases {
-		all = append(all, deed{drop, cmp.Or(w.catalogue(oid).name, fmt.Sprint("#", oid)), ""})
+		if gone := w.catalogue(oid); !gone.invalid {
+			all = append(all, deed{drop, cmp.Or(gone.name, fmt.Sprint("#", oid)), ""})
+		}
 		delete(w.catalogues, oid)
 	}
 	if defines {

@@ -3,6 +3,7 @@ package witness
 import (
 	"encoding/binary"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -12,12 +13,14 @@ const (
 
 	opCommit, opPrepare, opAbort                             = 0x00, 0x10, 0x20
 	opInsert, opDelete, opUpdate, opHotUpdate, opMultiInsert = 0x00, 0x10, 0x20, 0x40, 0x50
-	opLock                                                   = 0x00
+	opLock, opInPlace                                        = 0x00, 0x70
+
+	hasImage, hasHole, compressed = 0x10, 0x01, 0x1C // of a block, and of its image
 
 	firstUserOID = 16384
 	epochMicros  = 946684800_000000 // PostgreSQL counts from the year 2000
 
-	maxRecordBytes = 32 << 20 // of a commit; of other records, startBytes are enough
+	maxRecordBytes = 32 << 20 // of a commit or an update in place; of other records, startBytes are enough
 	startBytes     = 64
 	maxChanges     = 1 << 18 // of all open transactions
 )
@@ -31,8 +34,9 @@ type change struct {
 
 // A transaction is what the WAL says about a transaction that is committed or prepared.
 type transaction struct {
-	xid, database uint32 // database 0: unknown
-	at            time.Time
+	xid, database uint32    // database 0: unknown
+	at            time.Time // zero: it has not ended, but has made a database invalid
+	invalid       string    // the name of that database; "": unknown
 	prepared      bool
 	replicated    bool // by a subscription
 	incomplete    bool // changes may be missing
@@ -88,7 +92,6 @@ func (r *reader) mainData() {
 
 // firstBlock returns the database and the file of a record's first block.
 func (r *reader) firstBlock() (database, file uint32) {
-	const hasImage, hasHole, compressed = 0x10, 0x01, 0x1C
 	if _, flags, _ := r.take(1), r.number(1), r.take(2); flags&hasImage != 0 {
 		if _, image := r.take(4), r.number(1); image&hasHole != 0 && image&compressed != 0 {
 			r.take(2)
@@ -104,7 +107,8 @@ func (w *Witness) Read(header []byte, offset int, b []byte) {
 	h := reader(header)
 	length, xid, _, info, manager := h.number(4)-len(header), h.id(), h.take(8), h.number(1), h.number(1)
 	most := startBytes
-	if manager == managerTransaction {
+	inPlace := manager == managerHeap && info&0x70 == opInPlace
+	if manager == managerTransaction || inPlace {
 		most = maxRecordBytes
 	}
 	if offset == 0 {
@@ -113,7 +117,7 @@ func (w *Witness) Read(header []byte, offset int, b []byte) {
 	if offset == len(w.record) {
 		w.record = append(w.record, b[:min(len(b), max(most-offset, 0))]...)
 	}
-	if offset+len(b) < length || len(w.record) != min(length, most) || xid == 0 {
+	if offset+len(b) < length || len(w.record) != min(length, most) {
 		return
 	}
 	r, op := reader(w.record), info&0x70
@@ -122,6 +126,11 @@ func (w *Witness) Read(header []byte, offset int, b []byte) {
 	}
 	var c change
 	switch {
+	case inPlace:
+		w.readInPlace(xid, r)
+		return
+	case xid == 0:
+		return
 	case manager == managerTransaction && op <= opAbort:
 		w.end(transaction{xid: xid, incomplete: length > most}, info, r)
 		return
@@ -141,6 +150,39 @@ func (w *Witness) Read(header []byte, offset int, b []byte) {
 	}
 	c.database, c.id = r.firstBlock()
 	w.add(xid, c)
+}
+
+// readInPlace finds the update with which DROP DATABASE marks its row of pg_database as invalid. The
+// database is lost from that record on, whether or not a commit follows. No other shared catalogue
+// is updated in place.
+func (w *Witness) readInPlace(xid uint32, r reader) {
+	const pageBytes, invalidLimit = 8192, -2
+	block := r
+	if database, _ := r.firstBlock(); database != 0 {
+		return
+	}
+	r.id() // the block's number
+	r.mainData()
+	t := transaction{xid: max(xid, 1)} // it may have no id yet, and no process has 1
+	if _, flags, _ := block.take(1), block.number(1), block.take(2); flags&hasImage != 0 {
+		page := r.take(block.number(2))
+		if block.take(2); block.number(1)&compressed != 0 {
+			if xid != 0 { // VACUUM has none
+				w.ended = append(w.ended, t)
+			}
+			return
+		}
+		item := page
+		item.take(20 + 4*r.number(2))
+		page.take(max(item.number(2)&0x7FFF-(pageBytes-len(page)), 0)) // the image lacks the page's free space
+		r = page
+		page.take(22)
+		r.take(page.number(1)) // the row's header
+	}
+	if oid, name, _, limit := r.id(), r.take(64), r.take(12), r.id(); int32(limit) == invalidLimit {
+		t.databases, t.invalid = []uint32{oid}, strings.TrimRight(string(name), "\x00")
+		w.ended = append(w.ended, t)
+	}
 }
 
 // add notes a change of a transaction or of a subtransaction.

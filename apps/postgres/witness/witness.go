@@ -237,7 +237,7 @@ func (w *Witness) suspects(t *transaction, running processes) (all []access.Clai
 	for s := range w.mu.sessions {
 		if p := running[s.pid]; p.xid == t.xid {
 			return []access.Claim{s.claim}
-		} else if !s.begun.After(t.at) && (p.idleSince.IsZero() || !p.idleSince.Before(t.at)) {
+		} else if t.at.IsZero() || !s.begun.After(t.at) && (p.idleSince.IsZero() || !p.idleSince.Before(t.at)) {
 			add(s.visit)
 		}
 	}
