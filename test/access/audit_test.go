@@ -171,6 +171,13 @@ func (n audited) testPostgres(t *testing.T) {
 	assert.ElementsMatch(t, prefixed("bob/node1 at node0: ", "postgres drop postgres.public.c prepared", "postgres ddl postgres.* prepared", "kv put sql done"),
 		n.during(t, func() { postgres.Exec(t, bob, "BEGIN; DROP TABLE c; SELECT kv.put('sql', 'v'); COMMIT") }))
 
+	postgres.Exec(t, alice, "CREATE TABLE e AS SELECT 1")
+	postgres.Exec(t, alice, "INSERT INTO e VALUES (2)")
+	assert.Contains(t, n.during(t, func() {
+		postgres.Exec(t, bob, "SET LOCAL synchronous_commit = off; DELETE FROM e; ALTER TABLE e RENAME TO f")
+		postgres.Exec(t, bob, "SELECT pg_logical_emit_message(true, '', '')")
+	}), "bob/node1 at node0: postgres delete postgres.public.e done")
+
 	n.exec(t, "VACUUM FULL pg_class") // its commit waits for the node, and blocks the node's query
 	n.exec(t, "CREATE DATABASE shop")
 	assert.Contains(t, n.during(t, func() { n.exec(t, "DROP DATABASE shop") }), "postgres/node0 at node0: postgres drop shop.* done")

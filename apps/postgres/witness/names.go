@@ -17,12 +17,19 @@ type catalogue struct {
 	horizon       string    // the catalogue has the work of all transactions before this one; "": of none
 	loaded        time.Time // the last attempt
 	changed       time.Time // the last DDL
+	definer       uint32    // the transaction of that DDL
 	invalid       bool      // the drop of the database has its note
 }
 
 type relation struct {
-	name  string // SCHEMA.NAME
-	class string // classTable, classSystem, or "" for an index and the like
+	name   string // SCHEMA.NAME
+	class  string // classTable, classSystem, or "" for an index and the like
+	schema string
+
+	// A query may see a rename before the WAL shows it. Transactions that have ended before that query
+	// may have known the relation by its former name, or by a name between the two.
+	former  string
+	renamed time.Time // the end of that query
 }
 
 const classTable, classSystem = "table", "system"
@@ -34,7 +41,7 @@ const settling = time.Second
 // only catalogues. The statistics are left out because autovacuum writes them.
 const listRelations = `SELECT c.oid, coalesce(nullif(relfilenode, 0), pg_relation_filenode(c.oid)), nspname || '.' || relname,
 	CASE WHEN relkind IN ('i', 'I', 't', 'c') OR c.oid IN (2619, 3429) THEN '' WHEN c.oid < 16384 AND c.oid NOT IN (2613, 2995) THEN 'system' ELSE 'table' END,
-	pg_snapshot_xmin(pg_current_snapshot())::xid
+	pg_snapshot_xmin(pg_current_snapshot())::xid, nspname, c.xmin
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relpersistence <> 't' AND ($1 = '' OR relfilenode = 0 AND relkind IN ('r', 't') OR least(age(c.xmin), age(n.xmin)) <= age(nullif($1, '')::xid))`
 
@@ -74,7 +81,10 @@ func (w *Witness) load(ctx context.Context, database uint32, misses bool) {
 	for _, row := range w.ask(ctx, database, listRelations, c.horizon) {
 		oid := parseID(row[0])
 		r := cmp.Or(c.byOID[oid], new(relation))
-		*r, c.horizon = relation{row[2], row[3]}, row[4]
+		if shown := r.schema == row[5] && parseID(row[6]) == c.definer; r.name != "" && r.name != row[2] && !shown {
+			r.former, r.renamed = r.name, time.Now()
+		}
+		r.name, r.class, c.horizon, r.schema = row[2], row[3], row[4], row[5]
 		c.byOID[oid], c.byFile[parseID(row[1])] = r, r
 	}
 }
@@ -94,15 +104,25 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		return []deed{{drop, t.invalid, ""}}, true
 	}
 	c := w.catalogue(t.database)
+	if t.reveals {
+		c.changed, w.catalogue(0).changed = time.Now(), time.Now()
+		return nil, false
+	}
 	w.load(ctx, t.database, slices.ContainsFunc(t.changes, func(one change) bool { return one.verb == alter || c.byFile[one.id] == nil }))
 	name := c.name
 	if name == "" && t.database != 0 {
 		name = fmt.Sprint("#", t.database)
 	}
+	touch := func(v verb, r *relation) {
+		if all = append(all, deed{v, name, r.name}); t.at.Before(r.renamed) {
+			all, t.incomplete = append(all, deed{v, name, r.former}), true
+		}
+	}
 	settled := make(map[*relation]bool) // a dropped table is not also truncated and altered
 	define := func(v verb, r *relation) {
 		if r != nil && r.class == classTable && !settled[r] {
-			all, settled[r] = append(all, deed{v, name, r.name}), true
+			touch(v, r)
+			settled[r] = true
 		}
 	}
 	for _, one := range t.changes {
@@ -111,11 +131,11 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		case one.database == 0:
 			defines, w.catalogue(0).changed = true, time.Now()
 		case r == nil && one.id < firstUserOID, r != nil && r.class == classSystem:
-			defines, c.changed = true, time.Now()
+			defines, c.changed, c.definer = true, time.Now(), t.xid
 		case r == nil: // the transaction has made the file itself
 			all = append(all, deed{one.verb, name, ""})
 		case r.class == classTable:
-			all = append(all, deed{one.verb, name, r.name})
+			touch(one.verb, r)
 		}
 	}
 	replaces := truncate

@@ -11,7 +11,7 @@ import (
 const (
 	managerTransaction, managerStandby, managerHeap2, managerHeap = 1, 8, 9, 10
 
-	opCommit, opPrepare, opAbort                             = 0x00, 0x10, 0x20
+	opCommit, opPrepare, opAbort, opCommitPrepared           = 0x00, 0x10, 0x20, 0x30
 	opInsert, opDelete, opUpdate, opHotUpdate, opMultiInsert = 0x00, 0x10, 0x20, 0x40, 0x50
 	opLock, opInPlace                                        = 0x00, 0x70
 
@@ -38,6 +38,7 @@ type transaction struct {
 	at            time.Time // zero: it has not ended, but has made a database invalid
 	invalid       string    // the name of that database; "": unknown
 	prepared      bool
+	reveals       bool // it is only the COMMIT PREPARED of a transaction with DDL
 	replicated    bool // by a subscription
 	incomplete    bool // changes may be missing
 	changes       []change
@@ -129,10 +130,10 @@ func (w *Witness) Read(header []byte, offset int, b []byte) {
 	case inPlace:
 		w.readInPlace(xid, r)
 		return
-	case xid == 0:
-		return
-	case manager == managerTransaction && op <= opAbort:
+	case manager == managerTransaction && op <= opCommitPrepared:
 		w.end(transaction{xid: xid, incomplete: length > most}, info, r)
+		return
+	case xid == 0:
 		return
 	case manager == managerStandby && op == opLock: // ACCESS EXCLUSIVE
 		r.mainData()
@@ -196,10 +197,10 @@ func (w *Witness) add(xid uint32, c change) {
 	}
 }
 
-// end reads the record of a COMMIT, a PREPARE or a ROLLBACK.
+// end reads the record of a COMMIT, a PREPARE, a COMMIT PREPARED or a ROLLBACK.
 func (w *Witness) end(t transaction, info int, r reader) {
 	const fileBytes, hasFlags = 12, 0x80
-	const hasDatabase, hasChildren, hasFiles, hasOrigin, hasStatistics = 1 << 0, 1 << 1, 1 << 2, 1 << 5, 1 << 8
+	const hasDatabase, hasChildren, hasFiles, hasInvalidations, hasOrigin, hasStatistics = 1 << 0, 1 << 1, 1 << 2, 1 << 3, 1 << 5, 1 << 8
 	itemBytes := 12 // of the statistics that the transaction drops, which every relation has
 	if w.major >= 18 {
 		itemBytes = 16
@@ -222,6 +223,12 @@ func (w *Witness) end(t transaction, info int, r reader) {
 		}
 		if t.replicated = flags&hasOrigin != 0; flags&hasDatabase != 0 {
 			t.database, _ = r.id(), r.id()
+		}
+		if info&0x70 == opCommitPrepared { // the PREPARE has got the notes
+			if t.reveals = flags&hasInvalidations != 0; t.reveals {
+				w.ended = append(w.ended, t)
+			}
+			return
 		}
 		children, files, statistics = list(hasChildren, 4), list(hasFiles, fileBytes), list(hasStatistics, itemBytes)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -42,6 +43,49 @@ func TestSuspects(t *testing.T) {
 
 	tx.at = tx.at.Add(time.Hour)
 	require.Equal(t, []access.Claim{alice}, w.suspects(&tx, nil))
+}
+
+// serving returns a witness whose server has the database shop, with one table.
+func serving(table, xmin *string) *Witness {
+	return New(15, func(_ context.Context, database, sql string, _ ...string) ([][]string, error) {
+		switch {
+		case strings.Contains(sql, "pg_database"):
+			return [][]string{{"5", "shop"}}, nil
+		case database == "":
+			return nil, nil
+		case *table == "":
+			return nil, errors.New("no connections")
+		}
+		return [][]string{{"16384", "16384", "s." + *table, classTable, "1", "s", *xmin}}, nil
+	}, slog.New(slog.DiscardHandler))
+}
+
+// commit ends a transaction with further changes, and returns the notes.
+func commit(t *testing.T, w *Witness, xid uint32, changes ...change) string {
+	for _, c := range changes {
+		w.add(xid, c)
+	}
+	w.end(transaction{xid: xid}, opCommit, nil)
+	w.ended[len(w.ended)-1].at = time.Now()
+	var lines []string
+	Actions(w.Notes(t.Context()), func(a apps.Action) { lines = append(lines, a.Kind+" "+a.Resource) })
+	return strings.Join(lines, ", ")
+}
+
+func TestRenames(t *testing.T) {
+	table, xmin := "a", "600"
+	w, deletion := serving(&table, &xmin), change{remove, 5, firstUserOID}
+	rename := []change{{alter, 5, firstUserOID}, {update, 5, 1259}}
+	w.Learn(t.Context(), "5")
+	table, xmin = "b", "700" // the commit has not waited
+	require.Equal(t, "delete shop.s.b, delete shop.s.a, alter shop.s.b, alter shop.s.a, ddl shop., write shop.", commit(t, w, 700, append(rename, deletion)...))
+	require.Equal(t, "delete shop.s.b", commit(t, w, 701, deletion))
+
+	require.Equal(t, "alter shop.s.b, ddl shop.", commit(t, w, 702, rename...))
+	w.catalogue(5).changed = time.Time{} // as if it had been prepared long ago
+	table, xmin = "c", "702"
+	w.Read([]byte{0: 24 + 22, 16: 0x80 | opCommitPrepared, 17: managerTransaction, 23: 0}, 0, []byte{0: 255, 1: 20, 10: 1 | 1<<3, 14: 5, 21: 0})
+	require.Equal(t, "delete shop.s.c", commit(t, w, 703, deletion))
 }
 
 func FuzzDecode(f *testing.F) {
