@@ -166,7 +166,7 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		all = append(all, deed{ddl, name, ""})
 	}
 	if t.incomplete {
-		all = append(all, deed{write, name, ""})
+		all, c.changed = append(all, deed{write, name, ""}), time.Now() // it may have had DDL
 	}
 	return all, defines
 }

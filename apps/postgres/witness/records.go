@@ -186,14 +186,20 @@ func (w *Witness) readInPlace(xid uint32, r reader) {
 	}
 }
 
-// add notes a change of a transaction or of a subtransaction.
+// add notes a change of a transaction or of a subtransaction. Without room, it forgets the changes of
+// the open transactions, so that a huge one cannot keep later ones out.
 func (w *Witness) add(xid uint32, c change) {
-	switch key := (openChange{xid, c}); {
-	case w.seen[key]:
-	case len(w.seen) < maxChanges:
+	if len(w.seen) == maxChanges {
+		for open := range w.open {
+			if w.overflow == 0 || int32(open-w.overflow) > 0 {
+				w.overflow = open
+			}
+		}
+		clear(w.open)
+		clear(w.seen)
+	}
+	if key := (openChange{xid, c}); !w.seen[key] {
 		w.seen[key], w.open[xid] = true, append(w.open[xid], c)
-	case w.overflow == 0 || int32(xid-w.overflow) > 0:
-		w.overflow = xid
 	}
 }
 

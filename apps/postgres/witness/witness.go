@@ -36,7 +36,7 @@ type Witness struct {
 	// Of Read and Notes.
 	open     map[uint32][]change // by transaction or subtransaction
 	seen     map[openChange]bool // the content of open
-	overflow uint32              // the newest transaction with a change that found no room; 0: none
+	overflow uint32              // the newest transaction with a forgotten change; 0: none
 	ended    []transaction       // since the last Notes
 
 	asking     sync.Mutex // guards the next four fields; locked before mu

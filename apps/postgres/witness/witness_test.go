@@ -88,6 +88,17 @@ func TestRenames(t *testing.T) {
 	require.Equal(t, "delete shop.s.c", commit(t, w, 703, deletion))
 }
 
+func TestHugeTransaction(t *testing.T) {
+	w, deletion := serving(new("a"), new("600")), change{remove, 5, firstUserOID}
+	w.add(700, deletion)
+	for child := range uint32(maxChanges + 1000) {
+		w.add(701+child, change{insert, 6, firstUserOID})
+	}
+	require.LessOrEqual(t, len(w.seen), maxChanges)
+	require.Equal(t, "delete shop.s.a", commit(t, w, 2*maxChanges, deletion))
+	require.Equal(t, "write ", commit(t, w, 700))
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add(byte(0x80), byte(managerTransaction), note{deed{drop, "shop", "public.t"}, access.Claim{Client: "alice"}, 0}.appendTo(nil))
 	f.Fuzz(func(t *testing.T, info, manager byte, b []byte) {
