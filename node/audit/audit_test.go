@@ -118,6 +118,17 @@ func TestSearch(t *testing.T) {
 	require.Equal(t, "5 * unknown", r.search(logapi.AuditQuery{Kind: "write"}))
 }
 
+func TestSearchFindsCoarseRows(t *testing.T) {
+	r := newRig(t)
+	r.apply(1, "write shop. shop/", "write other. other/", "write ")
+	require.Equal(t, "1 shop.*", r.search(logapi.AuditQuery{Kind: "delete", Resource: "shop.public.t"}))
+	nobody := r.commands(2, "")
+	nobody[0].Client = ""
+	r.kind.Audit = func(_ []byte, _ any, note func(apps.Action)) { note(apps.Action{Resource: "t", Uncertain: true}) }
+	r.Record(nobody, []any{nil})
+	require.Equal(t, "2 t", r.search(logapi.AuditQuery{Client: "bob", Organisation: "b"}))
+}
+
 func TestPages(t *testing.T) {
 	r := newRig(t)
 	var want []string

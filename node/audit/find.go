@@ -129,12 +129,15 @@ func (q *search) scan(f frame, before int) (rest int) {
 
 func timeOf(unixMilli uint64) time.Time { return time.UnixMilli(int64(unixMilli)).UTC() }
 
+// matches also accepts a coarse row that may stand for a matching action.
 func (q *search) matches(r *row) bool {
 	is := func(want string, text int) bool { return want == "" || want == r.text[text] }
 	below := func(name, end string) bool { return end == openEnd || name < end }
 	name, end, at := r.text[textResource], r.text[textEnd], timeOf(r.unixMilli)
-	return is(q.Client, textClient) && is(q.Kind, textKind) &&
-		(is(q.Organisation, textOrganisation) || is(q.Organisation, textNodeOrganisation)) && // no claim hides the signer
+	anyClient := r.text[textClient] == "" && r.text[textUncertain] != ""
+	anyKind := r.text[textKind] == "write" && end != "" // without a range, it is the kind of an application without names
+	return (anyClient || is(q.Client, textClient)) && (anyKind || is(q.Kind, textKind)) &&
+		(anyClient || is(q.Organisation, textOrganisation) || is(q.Organisation, textNodeOrganisation)) && // no claim hides the signer
 		!at.Before(q.Since) && (q.Until.IsZero() || !at.After(q.Until)) &&
 		(q.Resource == "" || below(name, q.end) && (name >= q.from || below(q.from, end)))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
@@ -231,6 +232,7 @@ func (n audited) testMistake(t *testing.T) {
 	testenv.Retry(t, "the backup has a snapshot", func() error {
 		return request(testnet.PortMetrics, "GET /metrics", "", `\nledgerd_backup_lsn [1-9]`)(n.root.at(1))
 	})
+	since := n.audit(t, 2, "--app", "postgres", "--limit", "1").Events[0].Time.Add(time.Millisecond).Format(time.RFC3339Nano) // after the coarse lines
 	require.NoError(t, invoke("KV/Put", &pb.PutRequest{Key: []byte("/config/db")})(n.alice))
 	require.NoError(t, query(0, "postgres", "CREATE TABLE orders AS SELECT 1")(n.alice))
 	n.exec(t, "CREATE DATABASE gone STRATEGY file_copy") // after its checkpoint, the WAL has whole pages
@@ -246,13 +248,14 @@ func (n audited) testMistake(t *testing.T) {
 	})
 
 	require.Regexp(t, `\n\d+ +\S+ +node1 \(node1\) +bob \(node1\) +kv +delete +done +/config/\*$`, n.run(t, 2, "", "audit", "--kind", "delete", "--resource", "/config/db"))
-	drops := n.audit(t, 2, "--kind", "drop", "--resource", "postgres.public.orders", "--since", "1h").Events
+	require.Contains(t, n.run(t, 2, "", "audit", "--app", "kv", "--kind", "Delete"), "No write matches.")
+	drops := n.audit(t, 2, "--kind", "drop", "--resource", "postgres.public.orders", "--since", since).Events
 	require.Len(t, drops, 1)
 	require.Equal(t, "bob/node1 at node0: postgres drop postgres.public.orders done", lineOf(drops[0]))
 
 	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "postgres"), "TABLE orders")
 
-	drops = n.audit(t, 2, "--kind", "drop", "--resource", "gone.*").Events
+	drops = n.audit(t, 2, "--kind", "drop", "--resource", "gone.*", "--since", since).Events
 	require.Len(t, drops, 1)
 	require.Equal(t, "postgres/node0 at node0: postgres drop gone.* done", lineOf(drops[0]))
 	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "gone"), "SELECT")

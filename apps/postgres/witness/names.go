@@ -3,7 +3,6 @@ package witness
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -16,6 +15,7 @@ type catalogue struct {
 	byOID, byFile map[uint32]*relation
 	horizon       string    // the catalogue has the work of all transactions before this one; "": of none
 	loaded        time.Time // the last attempt
+	failed        bool      // that attempt
 	changed       time.Time // the last DDL
 	definer       uint32    // the transaction of that DDL
 	invalid       bool      // the drop of the database has its note
@@ -109,10 +109,7 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		return nil, false
 	}
 	w.load(ctx, t.database, slices.ContainsFunc(t.changes, func(one change) bool { return one.verb == alter || c.byFile[one.id] == nil }))
-	name := c.name
-	if name == "" && t.database != 0 {
-		name = fmt.Sprint("#", t.database)
-	}
+	name := c.name // "" stands for any database
 	touch := func(v verb, r *relation) {
 		if all = append(all, deed{v, name, r.name}); t.at.Before(r.renamed) {
 			all, t.incomplete = append(all, deed{v, name, r.former}), true
@@ -158,14 +155,14 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 	}
 	for _, oid := range t.databases {
 		if gone := w.catalogue(oid); !gone.invalid {
-			all = append(all, deed{drop, cmp.Or(gone.name, fmt.Sprint("#", oid)), ""})
+			all = append(all, deed{drop, gone.name, ""})
 		}
 		delete(w.catalogues, oid)
 	}
 	if defines {
 		all = append(all, deed{ddl, name, ""})
 	}
-	if t.incomplete {
+	if t.incomplete || defines && (c.failed || name == "" && t.database != 0) { // it may have dropped an unknown table
 		all, c.changed = append(all, deed{write, name, ""}), time.Now() // it may have had DDL
 	}
 	return all, defines

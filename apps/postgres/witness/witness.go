@@ -15,7 +15,8 @@ const (
 	queryTimeout = 2 * time.Second
 	// After a query has failed, its database gets none for this many times as long as the query took.
 	restFactor = 10
-	// Beyond half of maxNoteBytes in one command, notes name only their databases.
+	// Beyond half of maxNoteBytes in one command, notes name only their databases. Beyond three
+	// quarters, one note stands for any write of any client.
 	maxNoteBytes = 1 << 20
 	// With more suspects than this, a transaction's notes name each only for the whole database.
 	maxSuspects = 4
@@ -118,7 +119,7 @@ func (w *Witness) Expect(xid uint32, claim access.Claim) (forget func()) {
 }
 
 // Notes returns the notes on the transactions that have ended in the WAL since the last call, in at most
-// 1 MiB and one note. The server must not have got a confirmation of that WAL yet.
+// 1 MiB. The server must not have got a confirmation of that WAL yet.
 func (w *Witness) Notes(ctx context.Context) (notes []byte) {
 	if len(w.ended) == 0 {
 		return nil
@@ -134,7 +135,10 @@ func (w *Witness) Notes(ctx context.Context) (notes []byte) {
 		if len(notes) > maxNoteBytes/2 {
 			n.relation = ""
 		}
-		if !noted[n] && len(notes) < maxNoteBytes {
+		if len(notes) > maxNoteBytes*3/4 {
+			n = note{flags: flagUncertain}
+		}
+		if !noted[n] {
 			noted[n], notes = true, n.appendTo(notes)
 		}
 	}
@@ -173,18 +177,20 @@ func (w *Witness) Notes(ctx context.Context) (notes []byte) {
 // ask returns the rows of a query in a database, or none (invariant 3). The caller holds asking.
 func (w *Witness) ask(ctx context.Context, database uint32, sql string, args ...string) [][]string {
 	begun, timeout := time.Now(), queryTimeout
-	if begun.Before(w.resting[database]) {
+	c := w.catalogue(database)
+	if c.failed = begun.Before(w.resting[database]); c.failed {
+		c.changed = begun // so it is still due
 		return nil
 	} else if w.blocked { // as during VACUUM FULL; the query may not need that catalogue
 		timeout /= 20
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	rows, err := w.query(limited, w.catalogue(database).name, sql, args...)
+	rows, err := w.query(limited, c.name, sql, args...)
 	if err == nil {
 		return rows
 	}
-	w.catalogue(database).changed = time.Now() // so it is still due
+	c.failed, c.changed = true, time.Now()
 	if !w.blocked {
 		w.resting[database] = time.Now().Add(restFactor * time.Since(begun))
 	}

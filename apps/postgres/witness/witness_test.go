@@ -37,8 +37,8 @@ func TestSuspects(t *testing.T) {
 	var got []apps.Action
 	Actions(w.Notes(t.Context()), func(a apps.Action) { got = append(got, a) })
 	require.Equal(t, []apps.Action{
-		{Kind: "delete", Resource: "#5.", End: "#5/", Client: alice, Uncertain: true},
-		{Kind: "delete", Resource: "#5.", End: "#5/", Client: bob, Uncertain: true},
+		{Kind: "delete", End: "\x00", Client: alice, Uncertain: true},
+		{Kind: "delete", End: "\x00", Client: bob, Uncertain: true},
 	}, got)
 
 	tx.at = tx.at.Add(time.Hour)
@@ -97,6 +97,10 @@ func TestHugeTransaction(t *testing.T) {
 	require.LessOrEqual(t, len(w.seen), maxChanges)
 	require.Equal(t, "delete shop.s.a", commit(t, w, 2*maxChanges, deletion))
 	require.Equal(t, "write ", commit(t, w, 700))
+}
+
+func TestDatabaseWithoutConnections(t *testing.T) {
+	require.Equal(t, "ddl shop., write shop.", commit(t, serving(new(""), nil), 700, change{remove, 5, 1259}))
 }
 
 func FuzzDecode(f *testing.F) {
