@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -156,7 +157,25 @@ func (w *writer) noted() bool { return w.writers().Spec.Rules[Name] >= notedRule
 // newWitness returns a witness with its own connections, because the node's other ones may wait for a commit.
 func (w *writer) newWitness() *witness.Witness {
 	own := &pool{slots: make(chan struct{}, 1)}
+	locked := make(map[string]bool) // by database; the witness runs one query at a time
 	return witness.New(w.server.major, func(ctx context.Context, database, sql string, args ...string) (found [][]string, err error) {
+		if locked[database] && w.catalogueLocked(ctx, database) { // each abandoned login keeps a process until the lock ends
+			return nil, errors.New("a catalogue is locked")
+		}
+		delete(locked, database)
+		// All commits wait for this query. A login waits for pg_class too, and ignores lock_timeout.
+		ctx, cancel := context.WithCancel(ctx)
+		var watch sync.WaitGroup
+		defer watch.Wait()
+		defer cancel()
+		watch.Go(func() {
+			for wait.Sleep(ctx, lockPatience) == nil {
+				if w.catalogueLocked(ctx, database) {
+					locked[database] = true
+					cancel()
+				}
+			}
+		})
 		for range 2 { // a superuser may have ended the idle connection
 			if err = own.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
 				found, err = rows(ctx, conn, sql, args...)
@@ -167,6 +186,22 @@ func (w *writer) newWitness() *witness.Witness {
 		}
 		return found, err
 	}, w.env.Logger)
+}
+
+// lockPatience is how long a query of the witness runs before the node looks for a lock in its way.
+const lockPatience = 100 * time.Millisecond
+
+// catalogueLocked reports whether a session has or awaits an exclusive lock on a catalogue of a
+// database. It asks in template1, where only superusers can take such locks.
+func (w *writer) catalogueLocked(ctx context.Context, database string) bool {
+	conn, err := w.server.connect(ctx, "template1")
+	if err != nil {
+		return false
+	}
+	defer conn.Close(ctx)
+	found, err := rows(ctx, conn, `SELECT 1 FROM pg_locks JOIN pg_database d ON d.oid = database
+		WHERE datname = $1::name AND relation < 16384 AND mode = 'AccessExclusiveLock'`, cmp.Or(database, "postgres"))
+	return err == nil && len(found) > 0
 }
 
 // append returns when the log has a piece of WAL. It repeats a command of unknown fate, which does no

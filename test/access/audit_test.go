@@ -52,6 +52,7 @@ func TestAudit(t *testing.T) {
 	t.Run("rights", n.testReaders)
 	t.Run("kill", n.testKill)
 	t.Run("a mistake", n.testMistake)
+	t.Run("a locked catalogue", n.testLockedCatalogue)
 }
 
 // audit returns the output of `ledgerd audit` at a node that has applied all earlier writes.
@@ -182,6 +183,28 @@ func (n audited) testPostgres(t *testing.T) {
 	n.exec(t, "VACUUM FULL pg_class") // its commit waits for the node, and blocks the node's query
 	n.exec(t, "CREATE DATABASE shop")
 	assert.Contains(t, n.during(t, func() { n.exec(t, "DROP DATABASE shop") }), "postgres/node0 at node0: postgres drop shop.* done")
+}
+
+// testLockedCatalogue commits while VACUUM FULL waits for a reader of pg_class, and blocks later readers.
+func (n audited) testLockedCatalogue(t *testing.T) {
+	connect := func() *pgx.Conn {
+		c, err := n.root.connect("postgres")
+		require.NoError(t, err)
+		t.Cleanup(func() { c.Close(t.Context()) })
+		return c
+	}
+	reader, vacuum, writer := connect(), connect(), connect()
+	postgres.Exec(t, writer, "BEGIN; CREATE TABLE fresh AS SELECT 1") // the node will ask for its name
+	postgres.Exec(t, reader, "BEGIN; LOCK pg_class IN ACCESS SHARE MODE")
+	queued := vacuum.PgConn().Exec(testenv.Context(t), "VACUUM FULL pg_class")
+	testenv.Retry(t, "VACUUM waits", func() error {
+		return reader.QueryRow(t.Context(), "SELECT FROM pg_locks WHERE NOT granted").Scan()
+	})
+	begun := time.Now()
+	postgres.Exec(t, writer, "COMMIT")
+	assert.Less(t, time.Since(begun), 2*time.Second, "the commit has waited for the timeout of the node's query")
+	postgres.Exec(t, reader, "ROLLBACK")
+	require.NoError(t, queued.Close())
 }
 
 func (n audited) testReaders(t *testing.T) {
