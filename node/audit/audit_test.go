@@ -165,9 +165,9 @@ func TestGaps(t *testing.T) {
 	require.Equal(t, "1 k, 2 k, 21 k, gap 11-20, gap 3-3", r.all(), "damage")
 
 	require.NoError(t, os.Chtimes(r.files.path(1), time.Time{}, time.Now().Add(-2*time.Hour)))
-	require.NoError(t, r.files.expire(time.Hour, 0))
+	require.NoError(t, r.expire(t.Context(), time.Hour, 0))
 	require.Equal(t, "2 k, 21 k, gap 11-20, gap 3-3, gap 1-1", r.all(), "the age")
-	require.NoError(t, r.files.expire(0, 1))
+	require.NoError(t, r.expire(t.Context(), 0, 1))
 	require.Equal(t, "21 k, gap 11-20, gap 1-3", r.all(), "the size")
 
 	require.NoError(t, os.Rename(r.dir, r.dir+".away"))
@@ -176,6 +176,43 @@ func TestGaps(t *testing.T) {
 	require.Error(t, r.flush(true))
 	require.NoError(t, errors.Join(os.Remove(r.dir), os.Rename(r.dir+".away", r.dir)))
 	require.Equal(t, "21 k, 22 k, gap 11-20, gap 1-3", r.all(), "a disk that fails for a while")
+}
+
+// TestFlood checks invariant 5.
+func TestFlood(t *testing.T) {
+	for name, blame := range map[string]func(*apps.Command){
+		"a node that blames the victim": func(c *apps.Command) { c.Entry.Record.Author, c.ClientOrganisation = 2, "a" },
+		"a client at the victim's node": func(c *apps.Command) { c.ClientOrganisation = "b" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			const limit = 5000
+			r, random := newRig(t), rand.New(rand.NewPCG(1, 1))
+			spec := &r.segments[0].Spec
+			spec.Members = append(spec.Members, consensus.Member{ID: 2, Name: "b1"})
+			spec.Organisations = append(spec.Organisations, consensus.Organisation{Name: "b", Nodes: []string{"b1"}})
+			var want string
+			for lsn := consensus.LSN(1); lsn < 20; lsn += 2 {
+				r.apply(lsn, "delete k")
+				want += fmt.Sprint(lsn, " k, ")
+				flood := r.commands(lsn+1, make([]string, 100)...)
+				for i := range flood {
+					flood[i].Payload = fmt.Append(nil, "put ", random.Uint64())
+					blame(&flood[i])
+				}
+				r.Record(flood, nil)
+				r.files.begun = time.Time{} // ends the file
+				r.trail.Sync()
+				r.trail.Sync()
+				require.NoError(t, r.expire(t.Context(), 0, limit))
+			}
+			numbers, err := r.files.list()
+			require.NoError(t, err)
+			require.Len(t, numbers, 3, "the newest, one of the flood, and one with the rest")
+			require.EqualValues(t, 20, r.restart())
+			require.Equal(t, want+"gap 1-18", r.search(logapi.AuditQuery{Kind: "delete"}))
+			require.Regexp(t, "^20 ", r.search(logapi.AuditQuery{Kind: "put"}))
+		})
+	}
 }
 
 // TestReplay checks invariant 2.

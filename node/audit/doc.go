@@ -15,4 +15,6 @@
 //     actions of the old entries stay, and are shown as abandoned.
 //  3. Apply never waits for the trail's disk, and no failure of the trail stops an application.
 //  4. The node of an action comes from the record's signature and the entry's segment, never from a payload.
+//  5. The limit of size takes rows only from the organisation whose nodes have signed the most bytes. The
+//     other rows stay, inside a gap.
 package audit

@@ -76,10 +76,13 @@ func (s *stream) find(q *search) error {
 		frames := s.read(number)
 		for at.frame = min(at.frame, len(frames)-1); at.frame >= 0; at.frame-- {
 			f := frames[at.frame]
-			q.gap(f.Through, at.covered)
 			if f.UnixMilli != 0 && timeOf(f.UnixMilli).Before(q.Since) {
+				q.gap(f.Through, at.covered)
 				return nil
+			} else if f.UnixMilli != 0 && f.After == f.Through { // see thin; the gap continues through this frame
+				f.After, f.Through = at.covered, at.covered
 			}
+			q.gap(f.Through, at.covered)
 			if read < pageFiles {
 				at.row = q.scan(f, at.row)
 			}

@@ -27,7 +27,7 @@ import (
 const (
 	flushPause = time.Second
 	syncPause  = time.Minute
-	// The retention deletes whole files, so a file ends at this size or age.
+	// The retention works on whole files, so a file ends at this size or age.
 	fileBytes = 1 << 20
 	fileAge   = 24 * time.Hour
 )
@@ -61,6 +61,8 @@ type files struct {
 	number       uint64 // of the file that is being written
 	size, synced int64
 	begun        time.Time
+
+	usage map[uint64]map[account]int // bytes in the closed files; only for expire, without the lock
 }
 
 // Open finds where the trail of each application ends. It writes nothing. The errors are the file system's.
@@ -70,7 +72,7 @@ func Open(opts Options) (*Trail, error) {
 		if kind.Name == consensus.AppAtomic { // its commands are the members' votes
 			continue
 		}
-		s := &stream{trail: t, kind: kind, files: files{dir: filepath.Join(opts.Dir, kind.Name), number: 1, begun: time.Now()}}
+		s := &stream{trail: t, kind: kind, files: files{dir: filepath.Join(opts.Dir, kind.Name), usage: make(map[uint64]map[account]int), number: 1, begun: time.Now()}}
 		t.streams[kind.Name], s.note = s, s.add
 		numbers, err := s.files.list()
 		if err != nil {
@@ -98,6 +100,16 @@ func (t *Trail) Of(app string) apply.Trail {
 
 // Run writes the trail and deletes its old files, until ctx ends.
 func (t *Trail) Run(ctx context.Context) {
+	var retention sync.WaitGroup
+	defer retention.Wait()
+	retention.Go(func() { // it may read the whole trail, and new rows must not wait for that
+		for wait.Sleep(ctx, syncPause) == nil {
+			age, bytes := t.opts.Retain()
+			for _, s := range t.streams {
+				t.complain(s.expire(ctx, age, bytes))
+			}
+		}
+	})
 	for chores := time.Tick(syncPause); ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
@@ -108,9 +120,6 @@ func (t *Trail) Run(ctx context.Context) {
 			}
 		case <-chores:
 			t.Sync()
-			for _, s := range t.streams {
-				t.complain(s.files.expire(t.opts.Retain()))
-			}
 		}
 	}
 }
@@ -207,20 +216,4 @@ func (s *stream) read(number uint64) []frame {
 		s.trail.complain(err)
 	}
 	return framesIn(b)
-}
-
-// expire deletes the files beyond an age or a total size. The newest stays, because it says where the trail ends.
-func (f *files) expire(age time.Duration, bytes int64) error {
-	numbers, err := f.list()
-	var total int64
-	for i, number := range numbers {
-		info, failure := os.Stat(f.path(number))
-		if failure == nil {
-			if total += info.Size(); i > 0 && (bytes > 0 && total > bytes || age > 0 && time.Since(info.ModTime()) > age) {
-				failure = os.Remove(f.path(number))
-			}
-		}
-		err = errors.Join(err, failure)
-	}
-	return err
 }
