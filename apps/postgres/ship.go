@@ -88,6 +88,8 @@ func (w *writer) stream(ctx context.Context, id int, at, end position) error {
 	send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %s PHYSICAL %v TIMELINE %d", slot, at, id)})
 	probes := time.NewTicker(probeEvery)
 	defer probes.Stop()
+	const refreshPause = 50 * time.Millisecond
+	var refresh <-chan time.Time
 	for silent := time.Duration(0); at < end; {
 		select {
 		case wal, open := <-pieces:
@@ -106,6 +108,13 @@ func (w *writer) stream(ctx context.Context, id int, at, end position) error {
 				}
 				at += position(len(wal))
 				send(streamMessage('r', []byte{0}, at, at, at))
+				if refresh == nil {
+					refresh = time.After(refreshPause)
+				}
+			}
+		case <-refresh:
+			if refresh = nil; w.witness.Refresh(ctx) {
+				refresh = time.After(refreshPause)
 			}
 		case <-probes.C:
 			if silent += probeEvery; silent > hangTimeout {

@@ -18,6 +18,7 @@ type catalogue struct {
 	failed        bool      // that attempt
 	changed       time.Time // the last DDL
 	definer       uint32    // the transaction of that DDL
+	countdown     int       // calls of Refresh until the query after that DDL
 	invalid       bool      // the drop of the database has its note
 }
 
@@ -105,7 +106,7 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 	}
 	c := w.catalogue(t.database)
 	if t.reveals {
-		c.changed, w.catalogue(0).changed = time.Now(), time.Now()
+		c.changed, w.catalogue(0).changed, c.countdown = time.Now(), time.Now(), 2
 		return nil, false
 	}
 	w.load(ctx, t.database, slices.ContainsFunc(t.changes, func(one change) bool { return one.verb == alter || c.byFile[one.id] == nil }))
@@ -128,7 +129,7 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 		case one.database == 0:
 			defines, w.catalogue(0).changed = true, time.Now()
 		case r == nil && one.id < firstUserOID, r != nil && r.class == classSystem:
-			defines, c.changed, c.definer = true, time.Now(), t.xid
+			defines, c.changed, c.definer, c.countdown = true, time.Now(), t.xid, 2
 		case r == nil: // the transaction has made the file itself
 			all = append(all, deed{one.verb, name, ""})
 		case r.class == classTable:

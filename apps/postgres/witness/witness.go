@@ -86,6 +86,23 @@ func (w *Witness) Learn(ctx context.Context, database string) {
 	w.load(context.WithoutCancel(ctx), parseID(database), false)
 }
 
+// Refresh reads the names that DDL has made, before an asynchronous commit can change them again. The
+// caller calls it a moment after it has confirmed WAL, and repeats that while the result is true. The
+// query comes with the second call, because the commit needs a moment to become visible.
+func (w *Witness) Refresh(ctx context.Context) (again bool) {
+	w.asking.Lock()
+	defer w.asking.Unlock()
+	w.round = time.Now()
+	for database, c := range w.catalogues {
+		if c.countdown == 1 && !c.invalid {
+			w.load(ctx, database, false)
+		}
+		c.countdown = max(c.countdown-1, 0)
+		again = again || c.countdown > 0
+	}
+	return again
+}
+
 // Enter notes a session before its first statement. database is an OID or "", and pid is its process or 0. The
 // caller calls leave afterwards, with running if the process has only been told to end.
 func (w *Witness) Enter(claim access.Claim, database string, pid int) (leave func(running bool)) {

@@ -86,6 +86,13 @@ func TestRenames(t *testing.T) {
 	table, xmin = "c", "702"
 	w.Read([]byte{0: 24 + 22, 16: 0x80 | opCommitPrepared, 17: managerTransaction, 23: 0}, 0, []byte{0: 255, 1: 20, 10: 1 | 1<<3, 14: 5, 21: 0})
 	require.Equal(t, "delete shop.s.c", commit(t, w, 703, deletion))
+
+	commit(t, w, 704, rename...)
+	table, xmin = "d", "704" // no commit or login follows under this name
+	require.True(t, w.Refresh(t.Context()))
+	require.False(t, w.Refresh(t.Context()))
+	table, xmin = "e", "705"
+	require.Contains(t, commit(t, w, 705, rename...), "alter shop.s.d")
 }
 
 func TestHugeTransaction(t *testing.T) {
