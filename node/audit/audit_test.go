@@ -102,7 +102,7 @@ func TestSearch(t *testing.T) {
 	r.Record(r.commands(4, "put "+long), nil)
 	for q, want := range map[logapi.AuditQuery]string{
 		{Resource: "/a/1"}:                               "1 /a/1, 2 /a/*",
-		{Resource: "/a/1", Kind: "delete"}:               "2 /a/*",
+		{Resource: "/a/1", Kind: "DELETE"}:               "2 /a/*",
 		{Resource: "/a0"}:                                "",
 		{Resource: "/b*"}:                                `1 "/b\xff"`,
 		{Resource: "z"}:                                  "3 from m refused",

@@ -45,6 +45,7 @@ func (t *Trail) Find(ctx context.Context, query logapi.AuditQuery) (logapi.Audit
 	if prefix, all := strings.CutSuffix(q.Resource, "*"); all {
 		q.from, q.end = prefix, prefixEnd(prefix)
 	}
+	q.Kind = strings.ToLower(q.Kind)
 	var err error
 	if s := t.streams[q.App]; s != nil {
 		err = s.find(q)

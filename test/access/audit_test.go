@@ -271,7 +271,7 @@ func (n audited) testMistake(t *testing.T) {
 	})
 
 	require.Regexp(t, `\n\d+ +\S+ +node1 \(node1\) +bob \(node1\) +kv +delete +done +/config/\*$`, n.run(t, 2, "", "audit", "--kind", "delete", "--resource", "/config/db"))
-	require.Contains(t, n.run(t, 2, "", "audit", "--app", "kv", "--kind", "Delete"), "No write matches.")
+	require.Contains(t, n.run(t, 2, "", "audit", "--app", "kv", "--kind", "remove"), "No write matches.")
 	drops := n.audit(t, 2, "--kind", "drop", "--resource", "postgres.public.orders", "--since", since).Events
 	require.Len(t, drops, 1)
 	require.Equal(t, "bob/node1 at node0: postgres drop postgres.public.orders done", lineOf(drops[0]))

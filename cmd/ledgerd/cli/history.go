@@ -200,7 +200,7 @@ func printAudit(w io.Writer, r auditReport) {
 		fmt.Fprintln(t)
 	}
 	t.Flush()
-	fmt.Fprint(w, when(len(r.Events) == 0, "No write matches. Kinds are in lower case, and a table is DATABASE.SCHEMA.TABLE; docs/audit.md lists what is recorded.\n"))
+	fmt.Fprint(w, when(len(r.Events) == 0, "No write matches. A table is named DATABASE.SCHEMA.TABLE, and docs/audit.md lists the kinds.\n"))
 	fmt.Fprint(w, when(r.More, "There are older writes; raise --limit, or narrow the search.\n"))
 	for _, g := range r.Gaps {
 		fmt.Fprintf(w, "gap: this node has no complete trail of %s from lsn %d to %d; another node may have it\n", printable(g.App), g.First, g.Last)
