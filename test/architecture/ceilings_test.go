@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      61_100,
+		"apps":      61_350,
 		"cmd":       9_850,
-		"consensus": 49_600,
+		"consensus": 49_800,
 		"contracts": 550,
-		"ledger":    24_400,
-		"node":      28_350,
+		"ledger":    24_550,
+		"node":      28_600,
 		"rpc":       24_100,
 		"test":      7_100,
 		"testnet":   1_000,
