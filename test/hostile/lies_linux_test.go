@@ -35,8 +35,6 @@ type forger struct {
 	calls  map[string]call
 	apps   []string
 	honest map[string][]consensus.Record // from the log, by Record.App
-
-	records, bytes atomic.Int64 // that the victim has acknowledged
 }
 
 func newForger(a *attacker) *forger {
@@ -69,12 +67,7 @@ func (f *forger) append(ctx context.Context, app string, payload []byte) error {
 	if err := f.ask(ctx, "Tail", &peerpb.TailRequest{}, &tail); err != nil {
 		return err
 	}
-	err := f.ask(ctx, "Append", &peerpb.AppendRequest{Record: f.record(consensus.LSN(tail.Lsn), app, payload)}, new(peerpb.AppendResponse))
-	if err == nil {
-		f.records.Add(1)
-		f.bytes.Add(int64(len(payload)))
-	}
-	return err
+	return f.ask(ctx, "Append", &peerpb.AppendRequest{Record: f.record(consensus.LSN(tail.Lsn), app, payload)}, new(peerpb.AppendResponse))
 }
 
 // commands returns the payload of a record with commands.

@@ -1,6 +1,7 @@
 package hostile
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"encoding/json"
@@ -132,9 +133,11 @@ func TestSiege(t *testing.T) {
 		}
 		testenv.Eventually(t, "the member is blamed", func() bool { return forgers[0].metric("blamed_total", `,reason="invalid"`) > 0 })
 		t.Logf("the member has given %d false answers", asked.Load())
-		for i, f := range forgers {
-			t.Logf("the %s has appended %d records with %d MiB", []string{"member", "observer"}[i], f.records.Load(), f.bytes.Load()>>20)
-			require.Less(t, f.bytes.Load(), budgetOf(time.Since(begun)))
+		hostile := slices.DeleteFunc(honest[0].Status().Authors, func(a logapi.AuthorUse) bool { return a.Member != member.Name && a.Observer != observer.Name })
+		require.GreaterOrEqual(t, len(hostile), 2)
+		for _, a := range hostile {
+			t.Logf("%s has appended %d records with %d MiB", cmp.Or(a.Observer, a.Member), a.Records, a.Bytes>>20)
+			require.Less(t, int64(a.Bytes), budgetOf(time.Since(begun)))
 		}
 	}))
 	t.Logf("quiet: %v", quiet)
