@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -203,6 +204,11 @@ func TestFlood(t *testing.T) {
 				r.files.begun = time.Time{} // ends the file
 				r.trail.Sync()
 				r.trail.Sync()
+				if path, aside := r.files.path(1), filepath.Join(t.TempDir(), "aside"); lsn == 1 { // unreadable for a moment
+					require.NoError(t, errors.Join(os.Rename(path, aside), os.Mkdir(path, 0o700)))
+					require.Error(t, r.expire(t.Context(), 0, 1))
+					require.NoError(t, errors.Join(os.Remove(path), os.Rename(aside, path)))
+				}
 				require.NoError(t, r.expire(t.Context(), 0, limit))
 			}
 			numbers, err := r.files.list()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/golang/snappy"
@@ -54,21 +55,31 @@ func (s *stream) expire(ctx context.Context, age time.Duration, bytes int64) err
 			known[o.Name] = true
 		}
 	}
+	var unread error // a passing error, such as a lack of file descriptors, must not cost a file's rows
+	read := func(number uint64) []frame {
+		b, err := os.ReadFile(f.path(number))
+		unread = cmp.Or(unread, err)
+		return framesIn(b)
+	}
 	for bytes > 0 && total > bytes {
-		largest := s.largest(ctx, kept, known)
+		largest := s.largest(ctx, kept, known, read)
 		if ctx.Err() != nil {
 			break
 		}
 		i := slices.IndexFunc(kept, func(c closedFile) bool { return len(f.usage[c.number]) == 0 || f.usage[c.number][largest] > 0 })
 		old, into, rest := kept[i], i, []byte(nil)
 		if len(f.usage[old.number]) > 1 {
-			rest = thin(s.read(old.number), func(r *row) bool { return known.accountOf(r) != largest })
+			rest = thin(read(old.number), func(r *row) bool { return known.accountOf(r) != largest })
 		}
-		if len(rest) > 0 {
-			// A flood must not leave a tiny file for each of its own.
-			if i > 0 && kept[i-1].Size() < frameBytes && old.ModTime().Sub(kept[i-1].ModTime()) < time.Hour {
-				into, rest = i-1, append(thin(s.read(kept[i-1].number), func(*row) bool { return true }), rest...)
-			}
+		// A flood must not leave a tiny file for each of its own.
+		if len(rest) > 0 && i > 0 && kept[i-1].Size() < frameBytes && old.ModTime().Sub(kept[i-1].ModTime()) < time.Hour {
+			into, rest = i-1, append(thin(read(kept[i-1].number), func(*row) bool { return true }), rest...)
+		}
+		if unread != nil && !errors.Is(unread, syscall.EIO) {
+			clear(f.usage)
+			return errors.Join(err, unread)
+		}
+		if err, unread = errors.Join(err, unread), nil; len(rest) > 0 {
 			total += int64(len(rest)) - kept[into].Size()
 			if failure := f.replace(&kept[into], rest); failure != nil {
 				return errors.Join(err, failure)
@@ -83,11 +94,11 @@ func (s *stream) expire(ctx context.Context, age time.Duration, bytes int64) err
 
 // largest returns the largest account of the organisation whose nodes have signed the most bytes. It
 // measures the files that it does not know yet, unless the network has only one organisation.
-func (s *stream) largest(ctx context.Context, files []closedFile, known organisations) (largest account) {
+func (s *stream) largest(ctx context.Context, files []closedFile, known organisations, read func(uint64) []frame) (largest account) {
 	usage, nodes, accounts := s.files.usage, make(map[string]int), make(map[account]int)
 	for _, file := range files {
 		if usage[file.number] == nil && len(known) > 1 && ctx.Err() == nil {
-			usage[file.number] = known.measure(s.read(file.number))
+			usage[file.number] = known.measure(read(file.number))
 		}
 		for a, bytes := range usage[file.number] {
 			nodes[a.node] += bytes
