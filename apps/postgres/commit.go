@@ -268,7 +268,7 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	if err == nil {
 		err = f(conn)
 	}
-	if err != nil {
+	if err != nil || conn.IsClosed() {
 		_ = conn.Close(ctx) // also ends its transaction
 		return err
 	}

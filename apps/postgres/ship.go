@@ -187,6 +187,9 @@ func (w *writer) newWitness() *witness.Witness {
 		})
 		for range 2 { // a superuser may have ended the idle connection
 			if err = own.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
+				if database != "" { // its owner could not end this session for DROP DATABASE … WITH (FORCE)
+					defer conn.Close(ctx)
+				}
 				found, err = rows(ctx, conn, sql, args...)
 				return err
 			}); err == nil {
@@ -200,16 +203,16 @@ func (w *writer) newWitness() *witness.Witness {
 // lockPatience is how long a query of the witness runs before the node looks for a lock in its way.
 const lockPatience = 100 * time.Millisecond
 
-// catalogueLocked reports whether a session has or awaits an exclusive lock on a catalogue of a
-// database. It asks in template1, where only superusers can take such locks.
+// catalogueLocked reports whether a session has or awaits an exclusive lock on a database or one of its
+// catalogues. It asks in template1, where only superusers can take such locks.
 func (w *writer) catalogueLocked(ctx context.Context, database string) bool {
 	conn, err := w.server.connect(ctx, "template1")
 	if err != nil {
 		return false
 	}
 	defer conn.Close(ctx)
-	found, err := rows(ctx, conn, `SELECT 1 FROM pg_locks JOIN pg_database d ON d.oid = database
-		WHERE datname = $1::name AND relation < 16384 AND mode = 'AccessExclusiveLock'`, cmp.Or(database, "postgres"))
+	found, err := rows(ctx, conn, `SELECT 1 FROM pg_locks JOIN pg_database d ON d.oid = database AND relation < 16384 OR d.oid = objid AND classid = d.tableoid
+		WHERE datname = $1::name AND mode = 'AccessExclusiveLock'`, cmp.Or(database, "postgres"))
 	return err == nil && len(found) > 0
 }
 
