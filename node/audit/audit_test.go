@@ -221,6 +221,15 @@ func TestFlood(t *testing.T) {
 	}
 }
 
+// TestSuspectsDoNotPay: a client of PostgreSQL can make each other session in its database a suspect.
+func TestSuspectsDoNotPay(t *testing.T) {
+	var certain row
+	certain.text[textOrganisation] = "a"
+	suspect, known := certain, organisations{"a": true}
+	suspect.text[textUncertain] = "?"
+	require.NotEqual(t, known.accountOf(&certain), known.accountOf(&suspect))
+}
+
 // TestReplay checks invariant 2.
 func TestReplay(t *testing.T) {
 	r := newRig(t)

@@ -21,8 +21,9 @@ type account struct{ node, client string }
 // organisations has the names of all present and former organisations.
 type organisations map[string]bool
 
+// accountOf ignores an invented name, which would fill the memory, and a client that is only a suspect.
 func (o organisations) accountOf(r *row) account {
-	if client := r.text[textOrganisation]; o[client] { // invented names would fill the memory
+	if client := r.text[textOrganisation]; o[client] && r.text[textUncertain] == "" {
 		return account{r.text[textNodeOrganisation], client}
 	}
 	return account{node: r.text[textNodeOrganisation]}
