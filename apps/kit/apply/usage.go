@@ -12,7 +12,7 @@ import (
 func (p *Applier) account(b *apps.Batch, results []any) error {
 	before := p.size.Load()
 	p.noteSize()
-	stored := max(p.size.Load()-before, 0)
+	stored := growthBy(b.Commands, p.size.Load()-before)
 	if p.opts.Trail != nil {
 		stored += int64(p.opts.Trail.Record(b.Commands, results))
 	}
@@ -39,6 +39,15 @@ func (p *Applier) account(b *apps.Batch, results []any) error {
 		}
 	}
 	return nil
+}
+
+// growthBy returns the part of a batch's growth, in bytes, that its commands can have caused. An expiry grows a
+// state too, by its tombstones.
+func growthBy(commands []apps.Command, growth int64) (charged int64) {
+	for _, c := range commands {
+		charged += int64(c.Meter.Used())
+	}
+	return max(min(growth, charged), 0)
 }
 
 // doesWithout reports whether the application takes an entry without a payload for one that has changed nothing
