@@ -63,7 +63,7 @@
 // needs the payload (Options.Needs). A slow node has Options.PayloadTimeout to answer.
 //
 // Honest nodes drop a needed payload only if it has changed nothing. The follower believes that once
-// more members have sent the entry without it than may lie. If too few do, and others have trimmed the entry, the
+// more members have sent the entry without it than may lie. If too few do, and as many have trimmed the entry, the
 // state is "trimmed" too.
 //
 // # What a switch does

@@ -390,7 +390,7 @@ func (l *loglet) askAll(ctx context.Context) []told {
 // not moved for a while. judge reports whether it made the follower leave its node.
 func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 	var best *told
-	ahead, level, heard := 0, 0, next
+	ahead, level, lacking, heard := 0, 0, 0, next
 	l.mu.Lock()
 	for i, t := range all {
 		heard = max(heard, t.tail)
@@ -400,13 +400,15 @@ func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 		if t.tail <= next {
 			continue
 		}
-		ahead++
+		if ahead++; l.mu.unconfirmed != 0 && t.trimmed >= l.mu.unconfirmed {
+			lacking++
+		}
 		if t.trimmed < next && !sameNode(t.from, l.mu.source) && (best == nil || t.tail > best.tail) {
 			best = &all[i]
 		}
 	}
 	gone := ahead > 0 && !slices.ContainsFunc(all, func(t told) bool { return t.tail > next && t.trimmed < next })
-	gone = gone || l.mu.unconfirmed != 0 && slices.ContainsFunc(all, func(t told) bool { return t.trimmed >= l.mu.unconfirmed })
+	gone = gone || lacking > l.seg.Spec.MaxByzantine()
 	if spec := l.seg.Spec; spec.MaxByzantine() > 0 && level >= len(spec.Members)-spec.MaxByzantine() {
 		gone = false // the network is idle, and the node that is ahead lies
 	}
