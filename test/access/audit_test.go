@@ -281,9 +281,7 @@ func (n audited) testMistake(t *testing.T) {
 	drops = n.audit(t, 2, "--kind", "drop", "--resource", "gone.*", "--since", since).Events
 	require.Len(t, drops, 1)
 	require.Equal(t, "postgres/node0 at node0: postgres drop gone.* done", lineOf(drops[0]))
-	if !testing.Short() { // a second copy takes ten seconds
-		postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "gone"), "SELECT")
-	}
+	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "gone"), "SELECT")
 }
 
 // copyBefore restores the backup without an LSN and all later ones, and connects to a database of the copy.
