@@ -187,7 +187,7 @@ func (w *writer) newWitness() *witness.Witness {
 		})
 		for range 2 { // a superuser may have ended the idle connection
 			if err = own.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
-				if database != "" { // its owner could not end this session for DROP DATABASE … WITH (FORCE)
+				if database != "" { // its owner could not end this connection for DROP DATABASE … WITH (FORCE)
 					defer conn.Close(ctx)
 				}
 				found, err = rows(ctx, conn, sql, args...)
