@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/ethclient"
 	"github.com/ethereum/go-ethereum/rpc"
+	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/testenv"
@@ -239,17 +241,37 @@ func removeAfterKill(t testing.TB, dir string) {
 	testenv.Retry(t, "remove "+dir, func() error { return os.RemoveAll(dir) })
 }
 
+// awaitServers waits for the end of PostgreSQL's programs in the home that a command names. They lock their
+// directory. A later node may have the home, so the wait has a bound and no result.
+func awaitServers(args []string) {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	at := slices.IndexFunc(args, func(arg string) bool { return arg == "--home" || arg == "--datadir" })
+	dirs, _ := filepath.Glob(filepath.Join(args[at+1], "data", "apps", "*", "*.server")) // none without such a flag
+	for _, dir := range dirs {
+		lock := flock.New(dir, flock.SetFlag(os.O_RDONLY))
+		_, _ = lock.TryLockContext(ctx, 10*time.Millisecond)
+		lock.Close()
+	}
+}
+
 // Spawn is TryStartOn without a first request. cmd.Stdout gets the output after the ready line.
 func Spawn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (*Node, error) {
 	t.Helper()
 	confineTemp(t, cmd)
+	var urls map[string]string
+	t.Cleanup(func() { // after the kill, and before the test removes its directories
+		if len(urls) > 0 { // otherwise the home may be another node's
+			awaitServers(cmd.Args)
+		}
+	})
 	later := cmp.Or(cmd.Stdout, io.Discard)
 	r, w := io.Pipe()
 	cmd.Stdout = w
 	n, stdout := &Node{Process: Launch(t, host, cmd)}, bufio.NewReader(r)
 	go func() { <-n.ended; _ = w.Close() }()
 	late := time.AfterFunc(timeout, n.Kill)
-	urls := n.readReady(stdout)
+	urls = n.readReady(stdout)
 	go io.Copy(later, stdout) //nolint:errcheck // it ends with the process
 	require.True(t, late.Stop(), "not ready after %v", timeout)
 	if len(urls) == 0 {
