@@ -221,6 +221,22 @@ func TestFlood(t *testing.T) {
 	}
 }
 
+// TestBurst checks invariant 3: more rows than may wait in memory leave no gap. Refused ones become coarse.
+func TestBurst(t *testing.T) {
+	r, random, texts := newRig(t), rand.NewChaCha8([32]byte{}), make([]string, 6000)
+	refusals, name := make([]any, len(texts)), make([]byte, maxNameBytes/2)
+	for i := range texts {
+		random.Read(name)
+		texts[i], refusals[i] = fmt.Sprintf("put %x", name), consensus.ErrRefused
+	}
+	for lsn := range consensus.LSN(8) {
+		r.apply(lsn+1, texts...)
+	}
+	r.apply(9, "delete k")
+	require.InEpsilon(t, maxRefusedBytes, r.Record(r.commands(10, texts...), refusals), 0.01)
+	require.Equal(t, "9 k, 10 * refused", r.search(logapi.AuditQuery{Resource: "k"}))
+}
+
 // TestSuspectsDoNotPay: a client of PostgreSQL can make each other session in its database a suspect.
 func TestSuspectsDoNotPay(t *testing.T) {
 	var certain row

@@ -13,7 +13,8 @@
 //     shows as a range that no sound frame names, whether a snapshot, damage or the retention has caused it.
 //  2. An entry that is applied again is not recorded again. A recovery gives LSNs to new entries; the
 //     actions of the old entries stay, and are shown as abandoned.
-//  3. Apply never waits for the trail's disk, and no failure of the trail stops an application.
+//  3. Apply waits for the trail's disk only while rows come faster than it writes them, so a flood leaves no
+//     gap. No error of the trail stops an application.
 //  4. The node of an action comes from the record's signature and the entry's segment, never from a payload.
 //  5. The limit of size takes rows only from the organisation whose nodes have signed the most bytes. The
 //     other rows stay, inside a gap.

@@ -17,6 +17,7 @@ const (
 	maxNameBytes    = 512
 	frameBytes      = 64 << 10 // of rows, after which the next entry begins a new frame
 	maxPendingBytes = 16 << 20 // of frames that wait for the disk; further frames become a gap
+	maxRefusedBytes = 1 << 20  // of a frame's rows, after which refused actions lose their names
 
 	unknown = "unknown" // the outcome of a command whose result is lost
 	openEnd = "\x00"    // as in apps.Action.End
@@ -35,6 +36,7 @@ type stream struct {
 		rows    []byte // of the open frame
 		last    row    // in rows
 		pending []byte // closed frames
+		failing bool   // the last write of frames has failed
 		exists  bool
 		applied func() consensus.LSN // see Follow; may be nil
 
@@ -103,6 +105,15 @@ func (s *stream) Follow(applied func() consensus.LSN) {
 
 // Record implements apply.Trail.
 func (s *stream) Record(commands []apps.Command, results []any) (bytes int) {
+	bytes, behind := s.record(commands, results)
+	if behind { // invariant 3
+		s.trail.complain(s.flush(false))
+	}
+	return bytes
+}
+
+// record adds the rows of some commands. behind says that a working disk has much to write.
+func (s *stream) record(commands []apps.Command, results []any) (bytes int, behind bool) {
 	m := &s.mu
 	m.Lock()
 	defer m.Unlock()
@@ -129,7 +140,7 @@ func (s *stream) Record(commands []apps.Command, results []any) (bytes int) {
 	if idle && len(m.rows)+len(m.pending) > 0 {
 		wait.Notify(s.trail.dirty)
 	}
-	return bytes
+	return bytes, len(m.pending)+len(m.rows) >= maxPendingBytes/2 && !m.failing
 }
 
 func isRefusal(result any) bool {
@@ -194,6 +205,9 @@ func (s *stream) describe(command []byte, result any) {
 // add adds a row. A long name becomes the range of all names with its beginning. The caller holds mu.
 func (s *stream) add(a apps.Action) {
 	m, text := &s.mu, &s.mu.next.text
+	if len(m.rows) >= maxRefusedBytes && cmp.Or(m.outcome, a.Outcome) == apps.Refused { // a short id may stand for a long name
+		a.Kind, a.Resource, a.End = "write", "", openEnd
+	}
 	if end := cmp.Or(a.End, a.Resource); len(end) > maxNameBytes {
 		a.End = prefixEnd(end[:maxNameBytes])
 	}

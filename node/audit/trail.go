@@ -103,7 +103,7 @@ func (t *Trail) Run(ctx context.Context) {
 	var retention sync.WaitGroup
 	defer retention.Wait()
 	retention.Go(func() { // it may read the whole trail, and new rows must not wait for that
-		for wait.Sleep(ctx, syncPause) == nil {
+		for pause := flushPause; wait.Sleep(ctx, pause) == nil; pause = syncPause { // a node may restart often
 			age, bytes := t.opts.Retain()
 			for _, s := range t.streams {
 				t.complain(s.expire(ctx, age, bytes))
@@ -154,14 +154,15 @@ func (s *stream) flush(durable bool) error {
 	frames := m.pending
 	m.Unlock()
 	full := f.size+int64(len(frames)) >= fileBytes || f.size > 0 && time.Since(f.begun) >= fileAge
-	if err := f.write(frames, durable || full); err != nil {
+	err := f.write(frames, durable || full)
+	m.Lock()
+	defer m.Unlock()
+	if m.failing = err != nil; m.failing {
 		return err
 	}
 	if full {
 		f.number, f.size, f.synced, f.begun = f.number+1, 0, 0, time.Now()
 	}
-	m.Lock()
-	defer m.Unlock()
 	m.pending = slices.Clone(m.pending[len(frames):])
 	return nil
 }
