@@ -12,6 +12,7 @@ import (
 // commit with synchronous_commit = off is visible before the node has its WAL.
 type catalogue struct {
 	name          string
+	renamed       time.Time // as in relation
 	byOID, byFile map[uint32]*relation
 	horizon       string    // the catalogue has the work of all transactions before this one; "": of none
 	loaded        time.Time // the last attempt
@@ -73,7 +74,11 @@ func (w *Witness) load(ctx context.Context, database uint32, misses bool) {
 	c := w.catalogue(database)
 	if w.due(w.catalogue(0), c.name == "" && database != 0) {
 		for _, row := range w.ask(ctx, 0, "SELECT oid, datname FROM pg_database") {
-			w.catalogue(parseID(row[0])).name = row[1]
+			listed := w.catalogue(parseID(row[0]))
+			if listed.name != "" && listed.name != row[1] {
+				listed.renamed = time.Now()
+			}
+			listed.name = row[1]
 		}
 	}
 	if c.name == "" || !w.due(c, misses || c.horizon == "") {
@@ -165,6 +170,9 @@ func (w *Witness) deeds(ctx context.Context, t *transaction) (all []deed, define
 	}
 	if t.incomplete || defines && (c.failed || name == "" && t.database != 0) { // it may have dropped an unknown table
 		all, c.changed = append(all, deed{write, name, ""}), time.Now() // it may have had DDL
+	}
+	if t.at.Before(c.renamed) && len(all) > 0 { // the database may have had any other name
+		all = append(all, deed{write, "", ""})
 	}
 	return all, defines
 }

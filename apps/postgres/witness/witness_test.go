@@ -95,6 +95,14 @@ func TestRenames(t *testing.T) {
 	require.Contains(t, commit(t, w, 705, rename...), "alter shop.s.d")
 }
 
+func TestRenamedDatabase(t *testing.T) {
+	w, deletion := serving(new("a"), new("600")), change{remove, 5, firstUserOID}
+	w.Learn(t.Context(), "5")
+	w.catalogue(5).name, w.catalogue(0).changed = "former", time.Now()
+	require.Equal(t, "delete shop.s.a, write ", commit(t, w, 700, deletion))
+	require.Equal(t, "delete shop.s.a", commit(t, w, 701, deletion))
+}
+
 func TestHugeTransaction(t *testing.T) {
 	w, deletion := serving(new("a"), new("600")), change{remove, 5, firstUserOID}
 	w.add(700, deletion)
