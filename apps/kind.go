@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
@@ -52,6 +53,10 @@ type Kind struct {
 	// Urgency says whether a command passes on an almost full disk. Any node may have written the
 	// command. The node bounds the bytes that pass. nil: all commands are consensus.Ordinary.
 	Urgency func(command []byte) consensus.Urgency
+	// MaxWork returns the most Cost.Work that a record may cause, for an application whose entries can take far longer
+	// than a Meter allows. An author may have fewer such records unapplied. The record may be an atomic one, and any
+	// node may have written it. The function runs before each vote, so it must be cheap. It may be nil.
+	MaxWork func(consensus.Record) time.Duration
 	// Outcome says in a few words how a command has ended, given its result. A dry run of new Rules
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.

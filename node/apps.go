@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"net"
+	"time"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
@@ -36,6 +37,14 @@ func (n *Node) newSupervisor() {
 func (n *Node) urgency(r consensus.Record) consensus.Urgency {
 	kind, _ := n.catalog.App(r.App)
 	return apply.UrgencyOf(kind, r.Payload)
+}
+
+// maxWork implements virtual.Options.MaxWork.
+func (n *Node) maxWork(app string, r consensus.Record) time.Duration {
+	if kind, _ := n.catalog.App(app); kind.MaxWork != nil {
+		return kind.MaxWork(r)
+	}
+	return 0
 }
 
 // openApps opens the applications of the last segment, and their tunnels.

@@ -318,6 +318,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Essential:    n.essentialNames(),
 		Damage:       n.opts.damage,
 		Urgency:      n.urgency,
+		MaxWork:      n.maxWork,
 		Control:      []string{access.App},
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },

@@ -23,6 +23,9 @@ type Options struct {
 	// block. nil: never.
 	Scarce func() bool
 	Urgent func(consensus.Record) bool
+	// MaxWork returns the most work that a record may cause in one of its applications, or 0 if a meter bounds
+	// it. It may be nil.
+	MaxWork func(app string, r consensus.Record) time.Duration
 }
 
 // Accounts are one node's accounts of all authors. The methods may be called concurrently. Accounts is a
@@ -59,8 +62,8 @@ type account struct {
 // A lane is an account's part of one application.
 type lane struct {
 	work      debt
-	unapplied int           // its entries in the backlog
-	inFlight  int           // records between Acquire and its release
+	unapplied int           // the weight of its entries in the backlog
+	inFlight  int           // the weight of the records between Acquire and its release
 	turn      chan struct{} // has a token while a caller of Acquire is the next one
 	total     *total
 }
@@ -74,16 +77,19 @@ type total struct {
 type backlog struct {
 	entries []waiting
 	moved   time.Time // when the application last took one, or the first one came
+	weight  int       // of the entries
 }
 
 type waiting struct {
-	lsn  consensus.LSN
-	lane *lane
+	lsn    consensus.LSN
+	lane   *lane
+	weight int
 }
 
 const (
-	maxBacklog = 4096             // entries; the others have long gone on without this node
-	hangsAfter = 10 * time.Second // see invariant 4
+	maxBacklog  = 4096             // entries; the others have long gone on without this node
+	hangsAfter  = 10 * time.Second // see invariant 4
+	maxPatience = 2 * time.Minute  // replaces hangsAfter if very many entries are heavy
 )
 
 // New returns accounts without any debt.
@@ -208,7 +214,7 @@ func (a *Accounts) Ordered(seg consensus.Segment, entries []consensus.Entry) {
 		t.records, t.bytes = t.records+1, t.bytes+uint64(e.Record.Size())
 		for app := range strings.SplitSeq(e.Record.App, "+") {
 			if b := a.mu.backlogs[app]; b != nil && len(b.entries) < maxBacklog && seg.Spec.Budgeted() {
-				b.add(waiting{e.LSN, a.laneOf(c, app)}, now)
+				b.add(waiting{e.LSN, a.laneOf(c, app), a.weightOf(app, &e.Record)}, now)
 			}
 		}
 	}
@@ -216,17 +222,23 @@ func (a *Accounts) Ordered(seg consensus.Segment, entries []consensus.Entry) {
 }
 
 func (b *backlog) add(w waiting, now time.Time) {
-	if w.lane.unapplied++; len(b.entries) == 0 {
+	if w.lane.unapplied += w.weight; len(b.entries) == 0 {
 		b.moved = now
 	}
-	b.entries = append(b.entries, w)
+	b.entries, b.weight = append(b.entries, w), b.weight+w.weight
+}
+
+// hangs reports whether the application takes longer than its entries explain. Slow entries must not count as
+// a hang, because their author could then add any number of them.
+func (b *backlog) hangs(now time.Time) bool {
+	return now.Sub(b.moved) >= min(hangsAfter+time.Duration(b.weight-len(b.entries))*time.Second, maxPatience)
 }
 
 // pass removes the entries up to lsn.
 func (b *backlog) pass(lsn consensus.LSN, now time.Time) {
 	for ; b != nil && len(b.entries) > 0 && b.entries[0].lsn <= lsn; b.entries = b.entries[1:] {
-		b.entries[0].lane.unapplied--
-		b.moved = now
+		b.entries[0].lane.unapplied -= b.entries[0].weight
+		b.moved, b.weight = now, b.weight-b.entries[0].weight
 	}
 }
 

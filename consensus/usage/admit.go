@@ -24,6 +24,18 @@ func (a *Accounts) window(c *account, app string, t tolerance) int {
 	return t.unapplied
 }
 
+// weightOf returns how many places of a window a record takes. Two records always fit, so that one is
+// ordered while the other is applied.
+func (a *Accounts) weightOf(app string, r *consensus.Record) int {
+	if a.opts.MaxWork == nil {
+		return 1
+	}
+	return int(min(1+a.opts.MaxWork(app, *r)/placeWork, MaxInFlight/2))
+}
+
+// placeWork is the work for which one place of a window stands.
+const placeWork = 125 * time.Millisecond
+
 // excess returns what keeps a record from passing a check, or "", and when to look again at the latest.
 // bytes is the account's debt. ahead counts the records of a lane that precede r but are not ordered
 // yet. The caller holds mu.
@@ -37,7 +49,7 @@ func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time
 			return "has used up its work (" + WorkParam + ")", work - t.work
 		}
 		unapplied := ahead(l)
-		if b := a.mu.backlogs[app]; b != nil && now.Sub(b.moved) < hangsAfter {
+		if b := a.mu.backlogs[app]; b != nil && !b.hangs(now) {
 			unapplied += l.unapplied
 		}
 		if unapplied >= a.window(c, app, t) {
@@ -80,7 +92,7 @@ func (b *block) add(r *consensus.Record) (c *account, cause string) {
 	}
 	b.bytes[c] += a.priceOf(c, r)
 	for app := range strings.SplitSeq(r.App, "+") {
-		b.records[a.laneOf(c, app)]++
+		b.records[a.laneOf(c, app)] += a.weightOf(app, r)
 	}
 	return c, ""
 }
@@ -171,9 +183,9 @@ func (a *Accounts) try(seg *consensus.Segment, r *consensus.Record) (release fun
 		return nil, pause, a.mu.changed
 	}
 	c.sent.charge(now, a.priceOf(c, r))
-	count := func(n int) {
+	count := func(sign int) {
 		for app := range strings.SplitSeq(r.App, "+") {
-			a.laneOf(c, app).inFlight += n
+			a.laneOf(c, app).inFlight += sign * a.weightOf(app, r)
 		}
 	}
 	count(1)

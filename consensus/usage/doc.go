@@ -14,7 +14,7 @@
 // before, so that honest nodes agree although their applications lag by different amounts.
 //
 // The work of an entry is known only after Apply, when later blocks may be ordered already. So an
-// author may also have only a few entries that an application has yet to apply.
+// author may also have only a few entries that an application has yet to apply, and fewer if they may take long.
 //
 // # Invariants
 //

@@ -148,6 +148,27 @@ func TestBacklog(t *testing.T) {
 	})
 }
 
+// TestHeavyRecords: fewer records fit if they may take long, and their time is no hang.
+func TestHeavyRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, r := newNode(Options{MaxWork: func(string, consensus.Record) time.Duration { return time.Hour }}), record("ledger", 4, 0)
+		defer n.Follow("ledger")()
+		require.NoError(t, n.judge(r, r, r, r))
+		require.Error(t, n.judge(r, r, r, r, r))
+		first := n.orderAt(time.Now(), r)
+		for range 3 {
+			n.orderAt(time.Now(), r)
+		}
+		time.Sleep(2 * hangsAfter)
+		require.ErrorContains(t, n.judge(r), "not applied yet")
+		n.Applied("ledger", first, 0, 0)
+		require.NoError(t, n.judge(r))
+		require.Error(t, n.judge(r, r))
+		time.Sleep(2 * hangsAfter)
+		require.NoError(t, n.judge(r, r))
+	})
+}
+
 // TestAcquire: a record that has waited at its author passes every proposer. Small records of another
 // application do not wait for a bulk load, and nothing waits after the Seal.
 func TestAcquire(t *testing.T) {

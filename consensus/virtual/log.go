@@ -77,7 +77,8 @@ type Options struct {
 	// Urgency is asked about each record that the reserve would refuse. The record may come from any
 	// node. nil: all records are ordinary.
 	Urgency func(consensus.Record) consensus.Urgency
-	Control []string // see usage.Options
+	Control []string                                           // see usage.Options
+	MaxWork func(app string, r consensus.Record) time.Duration // see usage.Options
 
 	Checkpoint consensus.Checkpoint // see store.Options
 	Segments   []consensus.Segment  // see store.Options
@@ -180,7 +181,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 		v.self = opts.Self.Public().(ed25519.PublicKey)
 	}
 	v.reports = newReports(v)
-	accounts := usage.New(usage.Options{Control: opts.Control, Scarce: v.scarce, Urgent: v.urgent})
+	accounts := usage.New(usage.Options{Control: opts.Control, Scarce: v.scarce, Urgent: v.urgent, MaxWork: opts.MaxWork})
 	set := metric.NewSet(opts.Registerer, "author")
 	if metric.Add(set, accounts); set.Err() != nil {
 		return nil, fmt.Errorf("open log: %w", set.Err())
