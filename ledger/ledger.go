@@ -140,6 +140,9 @@ type Ledger struct {
 		open    *openBlock  // its execution; nil also before resume
 		metered common.Hash // the newest block, if meters have the gas up to it
 
+		authorWork  time.Duration // usage.Budget.Work in authorEpoch
+		authorEpoch consensus.Epoch
+
 		parameters Parameters                 // of the next block
 		epoch      consensus.Epoch            // the epoch of parameters
 		segments   func() []consensus.Segment // of the log that Run applies; nil before Run

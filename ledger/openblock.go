@@ -84,7 +84,7 @@ func (d *Draft) Extend(commit Committer) (made bool, err error) {
 		} else if b, err = l.begin(at); err != nil {
 			return nil, 0, err
 		}
-		skipped, err := d.offer(b, txs, env.Referee)
+		skipped, err := d.offer(b, txs, d.guardWork(b, env.Referee))
 		if err != nil {
 			return nil, 0, err
 		}

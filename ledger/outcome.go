@@ -3,15 +3,18 @@ package ledger
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/consensus/usage"
 	"ledgerd/ledger/batch"
 	"ledgerd/vm"
 )
@@ -171,20 +174,70 @@ func (l *Ledger) blockOf(lsn consensus.LSN) *types.Header {
 	return l.HeaderByNumber(before.Number.Uint64() + 1)
 }
 
-// The prices of the ledger's work, which the author of an entry pays. Used gas is cheap, because its senders
+// The prices of the ledger's work, which the author of an entry pays. Gas for space is cheap, because its senders
 // and the chain have budgets of their own.
 const (
-	usedGasWork        = time.Nanosecond
-	wastedGasWork      = 4 * time.Nanosecond
-	precompiledGasWork = 25 * time.Nanosecond   // beside one of the above; ecrecover takes 3,000 gas
-	skipWork           = 100 * time.Microsecond // to recover the sender, and to store the reason
+	usedGasWork     = time.Nanosecond
+	computedGasWork = 25 * time.Nanosecond   // beside the above; about the time of ecrecover. It is part of the rules: see workGuard
+	skipWork        = 100 * time.Microsecond // to recover the sender, and to store the reason
 )
+
+// maxWork implements apps.Kind.MaxWork, from the gas limits.
+func maxWork(r consensus.Record) (work time.Duration) {
+	raws, _ := transactionsIn(r) // otherwise nothing runs
+	for _, raw := range raws {
+		work += time.Duration(min(max(batch.GasLimit(raw), params.TxGas)-params.TxGas, math.MaxUint32)) * computedGasWork
+	}
+	return work
+}
+
+// A workGuard is a vm.Referee that defers the rest of an entry once the entry has computed for as long as its author
+// may in a second. An author pays only afterwards, and one entry could otherwise run a whole block of slow code.
+type workGuard struct {
+	vm.Referee
+	block *openBlock
+	limit uint64 // of vm.Spent.Computed
+
+	later    []*preparation // the entries after the present one
+	end      int            // the index after the present entry's last transaction
+	computed uint64         // by the present entry
+}
+
+// guardWork adds a workGuard to a referee, if the draft's segment has budgets for authors.
+func (d *Draft) guardWork(b *openBlock, referee vm.Referee) vm.Referee {
+	exec := &d.ledger.exec
+	if epoch := d.Entry().Epoch; epoch != exec.authorEpoch && exec.segments != nil {
+		own, _ := usage.BudgetOf(exec.segments()[epoch-1].Spec) // the engine refuses an invalid spec
+		exec.authorWork, exec.authorEpoch = own.Work, epoch
+	}
+	if exec.authorWork == 0 || exec.parameters.Rules <= oldestRules {
+		return referee
+	}
+	return &workGuard{Referee: referee, block: b, limit: uint64(exec.authorWork / computedGasWork), later: d.prepared}
+}
+
+// Admit implements vm.Referee.
+func (g *workGuard) Admit(i int, tx *types.Transaction) (skip, err error) {
+	if i > 0 {
+		g.computed += g.block.Spent()[i-1].Computed
+	}
+	for i == g.end {
+		g.end, g.later, g.computed = i+len(g.later[0].txs), g.later[1:], 0
+	}
+	if skip, err = g.Referee.Admit(i, tx); skip == nil && g.computed >= g.limit {
+		skip = deferral{cause: "earlier transactions have used up the work of their entry (" + usage.WorkParam + ")"}
+	}
+	return skip, err
+}
 
 // divide gives each entry the gas that its transactions have spent.
 func (d *Draft) divide(spent []vm.Spent) {
 	for _, p := range d.prepared {
-		for _, s := range spent[:len(p.txs)] {
-			p.work += time.Duration(s.Used)*usedGasWork + time.Duration(s.Wasted)*wastedGasWork + time.Duration(s.Precompiled)*precompiledGasWork
+		for i, s := range spent[:len(p.txs)] {
+			p.work += time.Duration(s.Used)*usedGasWork + time.Duration(s.Computed)*computedGasWork
+			if p.awaited && s.Computed > 0 {
+				d.ledger.pool.Computed(p.txs[i].Hash(), s.Computed)
+			}
 			if p.wastedGas += s.Wasted; s.Included {
 				p.included++
 			}

@@ -1,6 +1,9 @@
 package ledger_test
 
 import (
+	"fmt"
+	"math/big"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/genesis"
 )
 
 // TestOutcome: every transaction of an entry is either in the entry's block or skipped, and the
@@ -60,16 +64,51 @@ func TestOutcome(t *testing.T) {
 	require.Nil(t, l.Outcome(consensus.Entry{LSN: records + 1, Record: consensus.Record{Payload: h.payload(0)}}).Block, "beyond the head")
 }
 
-// TestPrecompilesAreDear: an author pays about the time that a loop of ecrecover takes.
-func TestPrecompilesAreDear(t *testing.T) {
-	work := func(code string) time.Duration {
+// TestComputationIsDear: an author pays about the time that code takes, and little for gas that buys space.
+func TestComputationIsDear(t *testing.T) {
+	for name, tt := range map[string]struct {
+		to           *common.Address
+		code         string
+		milliseconds float64
+	}{
+		"ecrecover":         {nil, "5b5f5f5f5f60015afa505f56", 25.5},
+		"KECCAK256":         {nil, "5b5f5f20505f56", 25.5},
+		"one slot":          {nil, "5b5a5f555f56", 25},
+		"new slots":         {nil, "5b5a5a555f56", 4.5},
+		"a large contract":  {nil, "6110005ff3", 1.7},
+		"a large log":       {nil, "6180005fa0", 1.26},
+		"data without code": {new(address(1)), strings.Repeat("ff", 20_000), 0.82},
+	} {
 		s := newScript(t, withPeriod)
-		s.send(1, sign(0, &types.LegacyTx{Gas: 1_000_000, Data: common.FromHex(code)}))
+		s.send(1, sign(0, &types.LegacyTx{Gas: 1_000_000, To: tt.to, Data: common.FromHex(tt.code)}))
 		b := apps.Batch{Entries: s.entries, Costs: make([]apps.Cost, 1)}
 		_, err := s.fresh().Apply(t.Context(), b)
 		require.NoError(t, err)
-		return b.Costs[0].Work
+		require.InEpsilon(t, tt.milliseconds, b.Costs[0].Work.Seconds()*1000, 0.05, name)
+		require.Equal(t, 24_475*time.Microsecond, ledger.Kind().MaxWork(s.entries[0].Record))
 	}
-	require.Equal(t, time.Millisecond, work("fe"))
-	require.InEpsilon(t, 24*time.Millisecond, work("5b5f5f5f5f60015afa505f56"), 0.1)
+}
+
+// TestWorkOfOneEntry: where members may lie, an entry ends after a second of its author's work, also if the
+// permissions refuse its transactions after their run. The next entry of the group is not affected.
+func TestWorkOfOneEntry(t *testing.T) {
+	for name, code := range map[string]string{"included": "fe", "refused": "5f5f5ff0"} {
+		for faults, want := range map[consensus.FaultModel]int{consensus.CrashFaults: 0, consensus.ByzantineFaults: 2} {
+			slow := common.Address{0x51}
+			s := newScript(t, func(g *genesis.Genesis) {
+				g.Alloc[slow] = types.Account{Code: common.FromHex(code), Balance: new(big.Int)}
+				g.Ledger.Permissions = &genesis.Permissions{RestrictDeploy: true, Administrators: []common.Address{address(5)}}
+				g.Complete()
+			})
+			spec := &s.begin("{}").Spec
+			spec.Faults, spec.Organisations, spec.Params = faults, organisations("a=5"), map[string]string{"author_work": "10ms"}
+			call := func(from int) []byte { return sign(from, &types.LegacyTx{Gas: 300_000, To: &slow}) }
+			s.add(1, ledger.App, batch.Encode([][]byte{call(0), call(1), call(2), call(3)}), batch.Encode(nil), batch.Encode([][]byte{count(4, 0)}))
+			l := s.play(s.fresh())
+			out := l.Outcome(s.entries[0])
+			require.Equal(t, name == "refused", out.Transactions == 0)
+			require.Equal(t, want, strings.Count(fmt.Sprint(out.Skipped), "author_work"), name)
+			require.Equal(t, 1, l.Outcome(s.entries[2]).Transactions)
+		}
+	}
 }

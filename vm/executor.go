@@ -233,8 +233,7 @@ type blockRun struct {
 	budget Budget // nil: none
 	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped, and of the judge's gas
 
-	precompiled uint64                // see Spent
-	last        *core.ExecutionResult // of the last included transaction
+	last *core.ExecutionResult // of the last included transaction
 
 	accounts recorder // the EVM's view of st
 
@@ -264,11 +263,6 @@ func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Li
 func (r *blockRun) newEVM() {
 	r.evm = gethvm.NewEVM(r.ctx, r.x.paying(&r.accounts, r.header), r.x.config, gethvm.Config{})
 	r.evm.SetJumpDestCache(r.x.jumpDests)
-	precompiles := gethvm.ActivePrecompiledContracts(r.x.config.Rules(r.ctx.BlockNumber, r.ctx.Random != nil, r.ctx.Time)) // a copy
-	for address, contract := range precompiles {
-		precompiles[address] = countedPrecompile{contract, &r.precompiled}
-	}
-	r.evm.SetPrecompiles(precompiles)
 }
 
 func (r *blockRun) release() { r.evm.Release() }

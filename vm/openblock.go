@@ -1,13 +1,16 @@
 package vm
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
 )
 
 // An OpenBlock is a block that gets its transactions in several steps. The outcome of a transaction is final
@@ -21,19 +24,9 @@ type OpenBlock struct {
 type Spent struct {
 	Used, Wasted uint64
 	Included     bool
-	Precompiled  uint64 // the gas of its calls of precompiles, which take far more time for their gas than a transfer
-}
-
-// A countedPrecompile adds the gas of its calls to a sum.
-type countedPrecompile struct {
-	gethvm.PrecompiledContract
-	sum *uint64
-}
-
-// Run implements go-ethereum's vm.PrecompiledContract.
-func (c countedPrecompile) Run(input []byte) ([]byte, error) {
-	*c.sum += c.RequiredGas(input)
-	return c.PrecompiledContract.Run(input)
+	// Computed is the gas that has paid for time and not for space. It has all of Wasted, and Used before its refund,
+	// without the price of the transaction and of the slots, logs and code that it has written.
+	Computed uint64
 }
 
 // A Budget bounds the gas of transactions over time. Like a Referee, it only decides whether a transaction is
@@ -86,13 +79,29 @@ func (b *OpenBlock) Offer(txs []*types.Transaction, referee Referee, budget Budg
 		if err := r.offer(i, tx, referee); err != nil {
 			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", r.header.Number, i, tx.Hash(), err)
 		}
-		b.spent[i] = Spent{r.gas.Used() - used, r.wasted - wasted, len(r.txs) > included, r.precompiled}
-		r.precompiled = 0
+		b.spent[i] = Spent{r.gas.Used() - used, r.wasted - wasted, len(r.txs) > included, r.wasted - wasted}
+		if b.spent[i].Included {
+			b.spent[i].Computed += r.computed(tx)
+		}
 	}
 	return r.Skipped, nil
 }
 
-// Spent returns the gas of each transaction of the last Offer.
+// computed returns the part of Spent.Computed that the run of the last included transaction has caused.
+func (r *blockRun) computed(tx *types.Transaction) uint64 {
+	zeros := bytes.Count(tx.Data(), []byte{0})
+	space := params.TxGas + uint64(zeros)*params.TxDataZeroGas + uint64(len(tx.Data())-zeros)*params.TxDataNonZeroGasEIP2028 + r.accounts.storedGas
+	if r.last.MaxUsedGas <= space {
+		return 0
+	}
+	if to := tx.To(); to != nil && tx.Type() != types.SetCodeTxType && len(tx.AccessList()) == 0 &&
+		r.st.GetCodeSize(*to) == 0 && !slices.Contains(gethvm.ActivePrecompiles(r.rules), *to) {
+		return 0 // no code has run, so the rest is the floor price of the data (EIP-7623)
+	}
+	return r.last.MaxUsedGas - space
+}
+
+// Spent returns the gas of each transaction of the last Offer. A Referee sees that of the earlier transactions.
 func (b *OpenBlock) Spent() []Spent { return b.spent }
 
 // Included returns the transactions so far, with their part of Result.Touched. The elements never change.

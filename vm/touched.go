@@ -8,6 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 )
 
@@ -26,6 +27,8 @@ type recorder struct {
 	created  []Creation       // by the running transaction, even if undone later
 	written  *[]common.Hash   // receives the keys of SetState; nil: nobody needs them
 	observer Observer         // nil: none
+
+	storedGas uint64 // at most what the running transaction has paid for slots, logs and code
 }
 
 // A Creation is a contract that a transaction has created.
@@ -35,7 +38,7 @@ type Creation struct {
 	Creator     common.Address // the account or contract that executed the creation
 }
 
-func (r *recorder) begin() { r.touched, r.created = r.touched[:0], r.created[:0] }
+func (r *recorder) begin() { r.touched, r.created, r.storedGas = r.touched[:0], r.created[:0], 0 }
 
 // contracts adds those that the included transaction with an index has left behind.
 func (r *recorder) contracts(all []Creation, index int) []Creation {
@@ -130,7 +133,27 @@ func (r *recorder) SetState(account common.Address, key, value common.Hash) comm
 	if r.observer != nil {
 		r.observer.TouchSlot(account, key)
 	}
-	return r.StateDB.SetState(account, key, value)
+	previous := r.StateDB.SetState(account, key, value)
+	switch { // the cases of EIP-2200
+	case previous == value || previous != r.GetCommittedState(account, key):
+	case previous == common.Hash{}:
+		r.storedGas += params.SstoreSetGasEIP2200
+	default:
+		r.storedGas += params.SstoreResetGasEIP2200 - params.ColdSloadCostEIP2929
+	}
+	return previous
+}
+
+// AddLog implements go-ethereum's vm.StateDB.
+func (r *recorder) AddLog(l *types.Log) {
+	r.storedGas += uint64(len(l.Topics))*params.LogTopicGas + uint64(len(l.Data))*params.LogDataGas
+	r.StateDB.AddLog(l)
+}
+
+// SetCode implements go-ethereum's vm.StateDB.
+func (r *recorder) SetCode(a common.Address, code []byte, reason tracing.CodeChangeReason) []byte {
+	r.storedGas += uint64(len(code)) * params.CreateDataGas
+	return r.StateDB.SetCode(a, code, reason)
 }
 
 // AddBalance implements go-ethereum's vm.StateDB.

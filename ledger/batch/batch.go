@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/ethereum/go-ethereum/rlp"
 )
@@ -150,4 +151,22 @@ func onlyList(b []byte, what string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d bytes after the %s", errMalformed, len(rest), what)
 	}
 	return content, nil
+}
+
+// GasLimit returns the gas limit in the encoding of a transaction (EIP-2718), without decoding the rest. It returns
+// the largest number if it finds none.
+func GasLimit(tx []byte) uint64 {
+	before := 2 // fields: the nonce and the price
+	if len(tx) > 0 && tx[0] < 0x80 {
+		before, tx = before+min(int(tx[0]), 2), tx[1:] // type 1 adds the chain's id, and the later ones also a tip
+	}
+	fields, _, _ := rlp.SplitList(tx) // an error here or in the loop shows at the end
+	for range before {
+		_, _, fields, _ = rlp.Split(fields)
+	}
+	gas, _, err := rlp.SplitUint64(fields)
+	if err != nil {
+		return math.MaxUint64
+	}
+	return gas
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -140,6 +141,18 @@ func BenchmarkDecode(b *testing.B) {
 	for b.Loop() {
 		if _, err := Decode(payload, Limits{}); err != nil {
 			b.Fatal(err)
+		}
+	}
+}
+
+func TestGasLimit(t *testing.T) {
+	const gas = 123_456
+	for _, data := range []types.TxData{&types.LegacyTx{Gas: gas}, &types.AccessListTx{Gas: gas}, &types.DynamicFeeTx{Gas: gas}, &types.SetCodeTx{Gas: gas}} {
+		raw, err := types.NewTx(data).MarshalBinary()
+		require.NoError(t, err)
+		require.EqualValues(t, gas, GasLimit(raw))
+		for end := range raw {
+			require.Equal(t, ^uint64(0), GasLimit(raw[:end]))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
@@ -53,6 +54,27 @@ func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 	return true
 }
 
+// heavyGas is the expected gas above which a transaction's sender comes last in its batch, where nodes may lie.
+// The ledger then defers the rest of an entry after much computation, and the others would always be that rest.
+const heavyGas = 500_000
+
+// putLast moves the transactions of some senders to the end, in their order.
+func (t *taken) putLast(senders map[common.Address]bool) {
+	if len(senders) == 0 {
+		return
+	}
+	t.entries = moveLast(t.entries, func(e *entry) bool { return senders[e.from] })
+	for i, e := range t.entries {
+		t.txs[i], t.hints[i] = e.tx, e.hint
+	}
+}
+
+// moveLast moves some elements to the end, and keeps the order of both parts.
+func moveLast[E any](all []E, moves func(E) bool) []E {
+	last := slices.DeleteFunc(slices.Clone(all), func(e E) bool { return !moves(e) })
+	return append(slices.DeleteFunc(all, moves), last...)
+}
+
 // longBacklog is the number of executable transactions from which take may leave a sender out.
 const longBacklog = 64
 
@@ -87,6 +109,7 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		open   = true
 		quota  = max(2*limits.Transactions, p.mu.waiting/2)
 		ration = p.rationOf(allowance)
+		heavy  = make(map[common.Address]bool)
 	)
 	defer p.noteFull(ration)
 	add := func(s *sender, e *entry) bool {
@@ -100,6 +123,9 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		if open = t.add(e, head.GasLimit, limits); open {
 			s.flightEnd, t.expected = e.nonce+1, t.expected+expected
 			p.chargeTakeover(s, e)
+			if p.mu.roster.MayLie > 0 && cmp.Or(expected, e.gas) > heavyGas {
+				heavy[e.from] = true
+			}
 		}
 		return open
 	}
@@ -130,7 +156,7 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 		rest = more
 	}
 	for _, s := range t.senders {
-		s.flight = t
+		s.flight, s.flightFirst = t, s.list[0].hash
 		p.refresh(s)
 	}
 	for _, s := range unpaid { // they wait for takeOver again
@@ -144,6 +170,7 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 	if len(t.txs) == 0 {
 		return nil
 	}
+	t.putLast(heavy)
 	p.mu.expected += t.expected
 	if t.weight = fullWeight; open {
 		t.weigh(head.GasLimit, limits)
@@ -152,14 +179,20 @@ func (p *Pool) takeIf(limits batch.Limits, allowance Allowance, wanted func(*typ
 }
 
 // release ends the flight of t. Transactions still in the pool are executable again. Their senders
-// go to the front of the line after an error, where they were before, and otherwise to the back.
+// go to the front of the line after an error, where they were before, and otherwise to the back. There,
+// a sender whose first transaction the ledger has deferred precedes those that have had their turn.
 func (p *Pool) release(t *taken, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.expected -= t.expected
 	p.mu.noSpace = errors.Is(err, consensus.ErrNoSpace)
+	for i := 0; i < len(t.entries) && len(p.mu.takenOver) > 0; i++ {
+		delete(p.mu.takenOver, t.entries[i].hash)
+	}
 	if err != nil {
 		slices.Reverse(t.senders)
+	} else {
+		t.senders = moveLast(t.senders, func(s *sender) bool { return len(s.list) == 0 || s.list[0].hash != s.flightFirst })
 	}
 	for _, s := range t.senders {
 		s.flight, s.flightEnd = nil, 0

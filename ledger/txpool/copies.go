@@ -245,11 +245,13 @@ func (p *Pool) takeOver(now time.Time) {
 }
 
 // This node is the author of the copies that it takes over, and pays for them from its budget in the log. So where
-// nodes may lie, all others together get only a small part of it: about 600 transfers a second.
+// nodes may lie, all others together get only a small part of it: about 600 transfers a second, or 2,000,000
+// gas of computation.
 const (
-	takeoverRate  = 256 << 10 // bytes a second
-	takeoverBurst = 15 * time.Second
-	gasPerByte    = 64
+	takeoverRate    = 256 << 10 // bytes a second
+	takeoverBurst   = 15 * time.Second
+	gasPerByte      = 64 // of the gas limit
+	computedPerByte = 8  // see Computed
 )
 
 // takesOver reports whether a transaction of a sender counts towards takeoverRate.
@@ -264,9 +266,22 @@ func (p *Pool) unpaid(s *sender, e *entry) bool {
 
 // chargeTakeover charges a transaction of a batch to its room.
 func (p *Pool) chargeTakeover(s *sender, e *entry) {
-	if r := e.room; p.takesOver(s, e) {
-		bytes := (uint64(e.size) + e.gas/gasPerByte) * uint64(p.parts(r))
-		r.paid = later(r.paid, p.opts.Now().Add(-takeoverBurst)).Add(time.Duration(bytes) * (time.Second / takeoverRate))
+	if p.takesOver(s, e) {
+		p.mu.takenOver[e.hash] = e.room
+		p.chargeRoom(e.room, uint64(e.size)+e.gas/gasPerByte)
+	}
+}
+
+func (p *Pool) chargeRoom(r *room, bytes uint64) {
+	r.paid = later(r.paid, p.opts.Now().Add(-takeoverBurst)).Add(time.Duration(bytes*uint64(p.parts(r))) * (time.Second / takeoverRate))
+}
+
+// Computed gets the vm.Spent.Computed of a transaction that this node has appended. The ledger calls it before Applied.
+func (p *Pool) Computed(hash common.Hash, gas uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.mu.takenOver[hash]; r != nil {
+		p.chargeRoom(r, gas/computedPerByte)
 	}
 }
 

@@ -674,6 +674,37 @@ func TestTakeoversAreBounded(t *testing.T) {
 	})
 }
 
+func TestTakeoversPayForComputation(t *testing.T) {
+	inTown(t, &town{members: 4, mayLie: 1}, 0, func(t *testing.T, n []*townNode) {
+		n[3].kill()
+		l, tx := lie(t, n[0], n[3].key, 1), newUser(1).transfer(0)
+		l.say(copiesOf(false, tx))
+		l.conn.Close()
+		time.Sleep(3 * time.Second)
+		b := n[0].takeAll()
+		n[0].Computed(tx.Hash(), 16_000_000)
+		n[0].release(b, nil)
+		time.Sleep(5 * time.Second)
+		require.Nil(t, n[0].takeAll())
+		time.Sleep(10 * time.Second)
+		require.NotNil(t, n[0].takeAll())
+	})
+}
+
+// TestHeavySendersTakeTurns: the ledger may defer all that follows a heavy transaction, and no sender starves.
+func TestHeavySendersTakeTurns(t *testing.T) {
+	f := newFixture(t, Options{})
+	f.setRoster(Roster{MayLie: 1})
+	f.chain.header.GasLimit = 10 * heavyGas
+	a, b, light := newUser(1).transfers(0, 2, gas(2*heavyGas)), newUser(2).transfer(0, gas(2*heavyGas)), newUser(3).transfers(0, 2)
+	f.add(a[0], a[1], b, light[0], light[1])
+	first := f.takeAll()
+	require.Equal(t, []*types.Transaction{light[0], light[1], a[0], b, a[1]}, first.txs)
+	f.apply(first.txs[:3]...)
+	f.release(first, nil)
+	require.Equal(t, []*types.Transaction{b, a[1]}, f.takeAll().txs)
+}
+
 func TestByzantineMemberCannotDrop(t *testing.T) {
 	w := &town{members: 4, mayLie: 1}
 	inTown(t, w, 1, func(t *testing.T, n []*townNode) {

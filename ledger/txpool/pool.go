@@ -193,9 +193,11 @@ type Pool struct {
 
 		roster Roster
 		links  []*link
-		rooms  map[source]*room                              // of other nodes
-		givers map[nodeID]time.Time                          // when each node last had a link and the right to append
-		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
+		rooms  map[source]*room     // of other nodes
+		givers map[nodeID]time.Time // when each node last had a link and the right to append
+
+		takenOver map[common.Hash]*room                         // who pays for the copies in flight; see chargeTakeover
+		votes     map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
 
 		questions lru.BasicLRU[common.Address, questions]
 		contests  uint64 // the newest custody.contest
@@ -254,7 +256,7 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.mu.dropped = lru.NewBasicLRU[common.Hash, error](opts.DropHistory)
 	p.mu.questions = lru.NewBasicLRU[common.Address, questions](maxContested)
 	p.mu.unshared = make(map[*sender]struct{})
-	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]time.Time)
+	p.mu.rooms, p.mu.givers, p.mu.takenOver = make(map[source]*room), make(map[nodeID]time.Time), make(map[common.Hash]*room)
 	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
 	p.started, p.running = make(chan struct{}), make(chan struct{})
 	p.start = sync.OnceFunc(func() { close(p.started) })

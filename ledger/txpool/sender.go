@@ -27,8 +27,9 @@ type sender struct {
 
 	// flight is the append in flight with the transactions whose nonces are below flightEnd, or
 	// nil.
-	flight    *taken
-	flightEnd uint64
+	flight      *taken
+	flightEnd   uint64
+	flightFirst common.Hash // the first of them
 
 	// hold excludes the sender from batches until its state has been read again.
 	hold    hold

@@ -26,7 +26,7 @@ var (
 		"cmd":       9_850,
 		"consensus": 49_800,
 		"contracts": 550,
-		"ledger":    24_550,
+		"ledger":    24_700,
 		"node":      28_600,
 		"rpc":       24_100,
 		"test":      7_100,
