@@ -386,11 +386,21 @@ func (l *loglet) askAll(ctx context.Context) []told {
 	return all
 }
 
+// provenTrimmed reports whether more nodes have trimmed an LSN than may lie. Nodes outside the segment count only
+// if no quorum of its members answers, as when those have long been replaced.
+func provenTrimmed(spec consensus.Spec, all []told, lsn consensus.LSN) bool {
+	witnesses := slices.DeleteFunc(slices.Clone(all), func(t told) bool { _, member := spec.Member(t.from.NodeKey); return !member })
+	if len(witnesses) < len(spec.Members)-spec.MaxByzantine() {
+		witnesses = slices.Clone(all)
+	}
+	return len(slices.DeleteFunc(witnesses, func(t told) bool { return t.trimmed < lsn })) > spec.MaxByzantine()
+}
+
 // judge evaluates the nodes' reports while this node's tail is next. stuck says that the tail has
 // not moved for a while. judge reports whether it made the follower leave its node.
 func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 	var best *told
-	ahead, level, lacking, heard := 0, 0, 0, next
+	ahead, level, heard := 0, 0, next
 	l.mu.Lock()
 	for i, t := range all {
 		heard = max(heard, t.tail)
@@ -400,15 +410,12 @@ func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 		if t.tail <= next {
 			continue
 		}
-		if ahead++; l.mu.unconfirmed != 0 && t.trimmed >= l.mu.unconfirmed {
-			lacking++
-		}
-		if t.trimmed < next && !sameNode(t.from, l.mu.source) && (best == nil || t.tail > best.tail) {
+		if ahead++; t.trimmed < next && !sameNode(t.from, l.mu.source) && (best == nil || t.tail > best.tail) {
 			best = &all[i]
 		}
 	}
 	gone := ahead > 0 && !slices.ContainsFunc(all, func(t told) bool { return t.tail > next && t.trimmed < next })
-	gone = gone || lacking > l.seg.Spec.MaxByzantine()
+	gone = gone || l.mu.unconfirmed != 0 && provenTrimmed(l.seg.Spec, all, l.mu.unconfirmed)
 	if spec := l.seg.Spec; spec.MaxByzantine() > 0 && level >= len(spec.Members)-spec.MaxByzantine() {
 		gone = false // the network is idle, and the node that is ahead lies
 	}
