@@ -62,8 +62,8 @@ type account struct {
 // A lane is an account's part of one application.
 type lane struct {
 	work      debt
-	unapplied int           // the weight of its entries in the backlog
-	inFlight  int           // the weight of the records between Acquire and its release
+	unapplied int           // the places of its entries in the backlog
+	inFlight  int           // the places of the records between Acquire and its release
 	turn      chan struct{} // has a token while a caller of Acquire is the next one
 	total     *total
 }
@@ -75,21 +75,22 @@ type total struct {
 
 // A backlog has the entries that a running application has yet to apply, oldest first.
 type backlog struct {
-	entries []waiting
-	moved   time.Time // when the application last took one, or the first one came
-	weight  int       // of the entries
+	entries   []waiting
+	moved     time.Time     // when the application last took one, or the first one came
+	forwarded time.Duration // the risk of the observers' entries
 }
 
 type waiting struct {
-	lsn    consensus.LSN
-	lane   *lane
-	weight int
+	lsn       consensus.LSN
+	lane      *lane
+	risk      time.Duration // see riskOf
+	forwarded bool
 }
 
 const (
-	maxBacklog  = 4096             // entries; the others have long gone on without this node
-	hangsAfter  = 10 * time.Second // see invariant 4
-	maxPatience = 2 * time.Minute  // replaces hangsAfter if very many entries are heavy
+	maxBacklog     = 4096             // entries; the others have long gone on without this node
+	hangsAfter     = 10 * time.Second // see invariant 4
+	slowHangsAfter = 2 * time.Minute  // see passesHang
 )
 
 // New returns accounts without any debt.
@@ -214,7 +215,7 @@ func (a *Accounts) Ordered(seg consensus.Segment, entries []consensus.Entry) {
 		t.records, t.bytes = t.records+1, t.bytes+uint64(e.Record.Size())
 		for app := range strings.SplitSeq(e.Record.App, "+") {
 			if b := a.mu.backlogs[app]; b != nil && len(b.entries) < maxBacklog && seg.Spec.Budgeted() {
-				b.add(waiting{e.LSN, a.laneOf(c, app), a.weightOf(app, &e.Record)}, now)
+				b.add(waiting{e.LSN, a.laneOf(c, app), a.riskOf(app, &e.Record), c.observer != ""}, now)
 			}
 		}
 	}
@@ -222,23 +223,23 @@ func (a *Accounts) Ordered(seg consensus.Segment, entries []consensus.Entry) {
 }
 
 func (b *backlog) add(w waiting, now time.Time) {
-	if w.lane.unapplied += w.weight; len(b.entries) == 0 {
+	if b.count(w, 1); len(b.entries) == 0 {
 		b.moved = now
 	}
-	b.entries, b.weight = append(b.entries, w), b.weight+w.weight
-}
-
-// hangs reports whether the application takes longer than its entries explain. Slow entries must not count as
-// a hang, because their author could then add any number of them.
-func (b *backlog) hangs(now time.Time) bool {
-	return now.Sub(b.moved) >= min(hangsAfter+time.Duration(b.weight-len(b.entries))*time.Second, maxPatience)
+	b.entries = append(b.entries, w)
 }
 
 // pass removes the entries up to lsn.
 func (b *backlog) pass(lsn consensus.LSN, now time.Time) {
 	for ; b != nil && len(b.entries) > 0 && b.entries[0].lsn <= lsn; b.entries = b.entries[1:] {
-		b.entries[0].lane.unapplied -= b.entries[0].weight
-		b.moved, b.weight = now, b.weight-b.entries[0].weight
+		b.count(b.entries[0], -1)
+		b.moved = now
+	}
+}
+
+func (b *backlog) count(w waiting, sign int) {
+	if w.lane.unapplied += sign * placesOf(w.risk); w.forwarded {
+		b.forwarded += time.Duration(sign) * w.risk
 	}
 }
 
@@ -271,11 +272,27 @@ func (a *Accounts) Applied(app string, e *consensus.Entry, work time.Duration, s
 	if c := a.accountOf(&e.Record); c != nil {
 		l := a.laneOf(c, app)
 		l.total.work += work + recordWork
-		l.work.charge(timeOf(e, now), a.timeFor(c, int64(work+recordWork), int64(a.mu.budget.Work)))
+		at := timeOf(e, now)
+		l.work.charge(at, a.crowded(c, app, at, a.timeFor(c, int64(work+recordWork), int64(a.mu.budget.Work))))
 		if more := stored - int64(len(e.Record.Payload)); more > 0 && c.control == "" { // the others have small states
-			c.bytes.charge(timeOf(e, now), a.timeFor(c, more, a.mu.budget.Bytes))
+			c.bytes.charge(at, a.timeFor(c, more, a.mu.budget.Bytes))
 		}
 	}
+}
+
+// crowded raises the cost of an observer's work, so that all observers in debt at its member share the budgets
+// of two. Otherwise a few observers could take all time of an application. The caller holds mu.
+func (a *Accounts) crowded(c *account, app string, at time.Time, cost time.Duration) time.Duration {
+	if c.observer == "" {
+		return cost
+	}
+	busy := 1
+	for _, other := range a.mu.accounts {
+		if l := other.lanes[app]; l != nil && other != c && other.member == c.member && other.observer != "" && l.work.at(at) > 0 {
+			busy++
+		}
+	}
+	return cost * time.Duration(max(busy, 2)) / 2
 }
 
 // A Use is what the records of one author have caused since this node started.

@@ -24,22 +24,27 @@ func (a *Accounts) window(c *account, app string, t tolerance) int {
 	return t.unapplied
 }
 
-// weightOf returns how many places of a window a record takes. Two records always fit, so that one is
-// ordered while the other is applied.
-func (a *Accounts) weightOf(app string, r *consensus.Record) int {
+const (
+	placeWork = 125 * time.Millisecond      // for which one place of a window stands
+	heavyWork = MaxInFlight / 2 * placeWork // so two records always fit, and one is ordered while the other is applied
+	lightWork = 16 * time.Millisecond       // is assumed for any record
+)
+
+// riskOf returns the work that is assumed for a record until an application has applied it.
+func (a *Accounts) riskOf(app string, r *consensus.Record) time.Duration {
 	if a.opts.MaxWork == nil {
-		return 1
+		return lightWork
 	}
-	return int(min(1+a.opts.MaxWork(app, *r)/placeWork, MaxInFlight/2))
+	return min(max(a.opts.MaxWork(app, *r), lightWork), heavyWork)
 }
 
-// placeWork is the work for which one place of a window stands.
-const placeWork = 125 * time.Millisecond
+// placesOf returns how many places of a window a result of riskOf takes.
+func placesOf(risk time.Duration) int { return int((risk + placeWork - 1) / placeWork) }
 
 // excess returns what keeps a record from passing a check, or "", and when to look again at the latest.
-// bytes is the account's debt. ahead counts the records of a lane that precede r but are not ordered
-// yet. The caller holds mu.
-func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time.Time, bytes time.Duration, ahead func(*lane) int) (cause string, pause time.Duration) {
+// bytes is the account's debt. ahead returns what precedes r but is not ordered yet: the places in a lane, and
+// the risk of all observers' records. The caller holds mu.
+func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time.Time, bytes time.Duration, ahead func(string, *lane) (int, time.Duration)) (cause string, pause time.Duration) {
 	if bytes > t.bytes {
 		return "has used up its bytes (" + RateParam + ")", bytes - t.bytes
 	}
@@ -48,15 +53,24 @@ func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time
 		if work := l.work.at(now); work > t.work {
 			return "has used up its work (" + WorkParam + ")", work - t.work
 		}
-		unapplied := ahead(l)
-		if b := a.mu.backlogs[app]; b != nil && !b.hangs(now) {
-			unapplied += l.unapplied
+		unapplied, forwarded := ahead(app, l)
+		if b := a.mu.backlogs[app]; b != nil && !a.passesHang(app, r, now.Sub(b.moved)) {
+			unapplied, forwarded = unapplied+l.unapplied, forwarded+b.forwarded
+		}
+		if c.observer != "" && forwarded >= time.Duration(t.unapplied)*placeWork {
+			return "waits, because the observers have too many entries that are not applied yet", time.Second
 		}
 		if unapplied >= a.window(c, app, t) {
 			return "has too many entries that are not applied yet", time.Second
 		}
 	}
 	return "", 0
+}
+
+// passesHang reports whether a record no longer waits for an application that stands still (invariant 4). One that
+// may take long waits longer, because its author could otherwise turn a pause of seconds into one of hours.
+func (a *Accounts) passesHang(app string, r *consensus.Record, still time.Duration) bool {
+	return still >= slowHangsAfter || still >= hangsAfter && (a.opts.MaxWork == nil || a.opts.MaxWork(app, *r) == 0)
 }
 
 // A block has the charges of the records that a check has let pass so far.
@@ -66,11 +80,12 @@ type block struct {
 	tolerance tolerance
 	now       time.Time
 	bytes     map[*account]time.Duration
-	records   map[*lane]int
+	places    map[*lane]int
+	forwarded map[string]time.Duration // as in backlog, by application
 }
 
 func (a *Accounts) newBlock(seg consensus.Segment, t tolerance) *block {
-	return &block{a, seg, t, time.Now(), make(map[*account]time.Duration), make(map[*lane]int)}
+	return &block{a, seg, t, time.Now(), make(map[*account]time.Duration), make(map[*lane]int), make(map[string]time.Duration)}
 }
 
 // add adds a record to the block, or returns its account and why it must wait.
@@ -84,7 +99,8 @@ func (b *block) add(r *consensus.Record) (c *account, cause string) {
 	if c = a.accountOf(r); c == nil {
 		return nil, ""
 	}
-	if cause, _ = a.excess(c, r, b.tolerance, b.now, c.bytes.at(b.now)+b.bytes[c], func(l *lane) int { return b.records[l] }); cause != "" {
+	ahead := func(app string, l *lane) (int, time.Duration) { return b.places[l], b.forwarded[app] }
+	if cause, _ = a.excess(c, r, b.tolerance, b.now, c.bytes.at(b.now)+b.bytes[c], ahead); cause != "" {
 		return c, cause
 	}
 	if a.mu.scarce && !a.urgent(c, r) {
@@ -92,7 +108,10 @@ func (b *block) add(r *consensus.Record) (c *account, cause string) {
 	}
 	b.bytes[c] += a.priceOf(c, r)
 	for app := range strings.SplitSeq(r.App, "+") {
-		b.records[a.laneOf(c, app)] += a.weightOf(app, r)
+		risk := a.riskOf(app, r)
+		if b.places[a.laneOf(c, app)] += placesOf(risk); c.observer != "" {
+			b.forwarded[app] += risk
+		}
 	}
 	return c, ""
 }
@@ -176,7 +195,8 @@ func (a *Accounts) try(seg *consensus.Segment, r *consensus.Record) (release fun
 	if len(r.Payload) >= consensus.SmallRecordBytes {
 		t = ofLarge
 	}
-	if cause, pause := a.excess(c, r, t, now, max(c.bytes.at(now), c.sent.at(now)), func(l *lane) int { return l.inFlight }); cause != "" {
+	ahead := func(_ string, l *lane) (int, time.Duration) { return l.inFlight, 0 }
+	if cause, pause := a.excess(c, r, t, now, max(c.bytes.at(now), c.sent.at(now)), ahead); cause != "" {
 		if a.mu.changed == nil {
 			a.mu.changed = make(chan struct{})
 		}
@@ -185,7 +205,7 @@ func (a *Accounts) try(seg *consensus.Segment, r *consensus.Record) (release fun
 	c.sent.charge(now, a.priceOf(c, r))
 	count := func(sign int) {
 		for app := range strings.SplitSeq(r.App, "+") {
-			a.laneOf(c, app).inFlight += sign * a.weightOf(app, r)
+			a.laneOf(c, app).inFlight += sign * placesOf(a.riskOf(app, r))
 		}
 	}
 	count(1)

@@ -21,7 +21,8 @@
 //  1. A charge counts from the time of its entry. So a node that replays old entries, lags or has
 //     restarted knows at most the debt that the others know.
 //  2. No author pays for another's records. The records that a member forwards count for each observer apart.
+//     Only the work of all observers together has a further bound, which does not grow with their number.
 //  3. A member's records of a control application, such as a revocation, have their own account. A
 //     Seal is free.
-//  4. An application that has stopped or hangs on this node holds up no record.
+//  4. An application that has stopped on this node holds up no record, and one that hangs does so only for a time.
 package usage

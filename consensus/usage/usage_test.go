@@ -164,8 +164,33 @@ func TestHeavyRecords(t *testing.T) {
 		n.Applied("ledger", first, 0, 0)
 		require.NoError(t, n.judge(r))
 		require.Error(t, n.judge(r, r))
-		time.Sleep(2 * hangsAfter)
+		time.Sleep(slowHangsAfter)
 		require.NoError(t, n.judge(r, r))
+	})
+}
+
+// TestManyObservers: twenty observers get the window of one member, and the work of two observers (invariant 2).
+func TestManyObservers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(Options{MaxWork: func(string, consensus.Record) time.Duration { return time.Hour }})
+		defer n.Follow("ledger")()
+		var all []consensus.Record
+		for id := uint64(10); id < 30; id++ {
+			n.seg.Spec.Observers = append(n.seg.Spec.Observers, consensus.Member{ID: id, Name: fmt.Sprint("o", id), NodeKey: keyOf(id)})
+			all = append(all, from(id, record("ledger", 1, 0)))
+		}
+		require.NoError(t, n.judge(all[:4]...))
+		n.orderAt(time.Now(), from(5, record("ledger", 2, 0)))
+		require.ErrorContains(t, n.judge(all[:4]...), "the observers have too many")
+		require.NoError(t, n.judge(all[0], all[1], all[2], record("ledger", 1, 0)))
+		var work time.Duration
+		for i := range 10_000 {
+			if time.Sleep(10 * time.Millisecond); n.judge(all[i%len(all)]) == nil {
+				n.Applied("ledger", n.orderAt(time.Now(), all[i%len(all)]), 10*time.Millisecond, 0)
+				work += 10 * time.Millisecond
+			}
+		}
+		require.InEpsilon(t, 2*100*time.Second/16, work, 0.05)
 	})
 }
 
