@@ -186,7 +186,7 @@ const (
 func maxWork(r consensus.Record) (work time.Duration) {
 	raws, _ := transactionsIn(r) // otherwise nothing runs
 	for _, raw := range raws {
-		work += time.Duration(min(max(batch.GasLimit(raw), params.TxGas)-params.TxGas, math.MaxUint32)) * computedGasWork
+		work += skipWork + time.Duration(min(max(batch.GasLimit(raw), params.TxGas)-params.TxGas, math.MaxUint32))*computedGasWork
 	}
 	return work
 }

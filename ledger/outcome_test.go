@@ -85,7 +85,7 @@ func TestComputationIsDear(t *testing.T) {
 		_, err := s.fresh().Apply(t.Context(), b)
 		require.NoError(t, err)
 		require.InEpsilon(t, tt.milliseconds, b.Costs[0].Work.Seconds()*1000, 0.05, name)
-		require.Equal(t, 24_475*time.Microsecond, ledger.Kind().MaxWork(s.entries[0].Record))
+		require.Equal(t, 24_575*time.Microsecond, ledger.Kind().MaxWork(s.entries[0].Record))
 	}
 }
 
