@@ -107,8 +107,12 @@ var shards = []part{
 		folders: words("apps test/atomic"), before: words("client-programs"),
 	},
 	{
-		name: "faults", about: "bad input, greedy clients, hostile nodes, rights, damaged files, failing applications, and the size of a home",
-		folders: words("test/access test/badinput test/faults test/hostile test/ports test/repair"), before: words("etcd-programs"),
+		name: "faults", about: "bad input, greedy clients, rights, damaged files, failing applications, and the size of a home",
+		folders: words("test/access test/badinput test/faults test/ports test/repair"), before: words("etcd-programs"),
+	},
+	{
+		name: "hostile", about: "members and observers that attack the others; the siege needs both cores",
+		folders: words("test/hostile"),
 	},
 	{
 		name: "disks", about: "whole nodes under power cuts and damaged files, with each engine",
