@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	abcicli "github.com/cometbft/cometbft/abci/client"
@@ -43,7 +42,6 @@ type app struct {
 	signer         *signer
 	usage          *usage.Accounts
 	extensions     extensions
-	round          atomic.Int64   // see adjustTimeouts
 	overBudget     map[string]int // by a block's hash, how often this node has refused it at this height
 	byzantineHooks byzantineHooks // nil: this member is honest
 
@@ -85,7 +83,7 @@ func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposa
 	if !at.Started {
 		out = append(out, encodeRecord(consensus.SegmentStart(a.seg)))
 	}
-	good, bad, err := a.choose(h, a.backOff(req.Txs), min(req.MaxTxBytes, maxProposalBytes)-proposalOverhead)
+	good, bad, err := a.choose(h, req.Txs, min(req.MaxTxBytes, maxProposalBytes)-proposalOverhead)
 	if err != nil {
 		return nil, err
 	}

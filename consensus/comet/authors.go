@@ -17,30 +17,6 @@ func (a *app) admission() func(tx []byte) bool {
 	}
 }
 
-// backOff returns a proposal's transactions that fit into its round. Once more rounds have failed than bad proposers
-// explain, the members cannot handle the blocks in time, and each further full one would add to their load. So the room
-// falls to a quarter, and then to a sixteenth. The first record always fits, so a large one waits only for its sender's turn.
-func (a *app) backOff(txs [][]byte) (fit [][]byte) {
-	failed := a.round.Load() - int64(a.seg.Spec.MaxByzantine())
-	if failed <= 0 || !a.seg.Spec.Budgeted() {
-		return txs
-	}
-	room, first := maxProposalBytes>>(2*min(failed, 2)), true
-	for _, tx := range txs {
-		switch {
-		case isBarrier(tx):
-		case first:
-			first = false
-		case len(tx) > room:
-			continue
-		default:
-			room -= len(tx)
-		}
-		fit = append(fit, tx)
-	}
-	return fit
-}
-
 // judgeBudgets returns why this node does not vote for a valid block with a hash, or nil.
 //
 // Honest members may differ in this verdict, and one of them may be locked on the block. So this node gives in

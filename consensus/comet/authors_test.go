@@ -7,7 +7,6 @@ import (
 
 	"github.com/cometbft/cometbft/types"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
@@ -83,36 +82,4 @@ func TestBudgetsHaltNothing(t *testing.T) {
 	require.ErrorIs(t, a.judgeBudgets([]byte("y"), b), consensus.ErrRefused)
 	require.NoError(t, a.judgeBudgets([]byte("x"), b))
 	require.ErrorIs(t, a.judgeBudgets([]byte("x"), block{nonces: make([]nonce, 100)}), consensus.ErrTooLarge)
-}
-
-// A doubter spoils its proposals in the first rounds of a height, and notes the size of the later ones.
-type doubter struct {
-	types.PrivValidator
-	l       *loglet
-	largest *atomic.Int64
-}
-
-func (doubter) begin() {}
-
-func (d doubter) propose(_ int64, txs [][]byte) [][]byte {
-	if d.l.app.round.Load() < 3 {
-		return nil
-	}
-	d.largest.Store(max(d.largest.Load(), sizeOf(txs...)))
-	return txs
-}
-
-// TestBackOff: blocks shrink after failed rounds, and a record that is larger than such a block is still ordered.
-func TestBackOff(t *testing.T) {
-	const size = 150 << 10
-	largest := new(atomic.Int64)
-	c := startBudgeted(t, func(_ uint64, o *Options) {
-		o.byzantineHooks = func(l *loglet, honest types.PrivValidator) byzantineHooks { return doubter{honest, l, largest} }
-	})
-	var appends errgroup.Group
-	for _, id := range c.IDs() {
-		appends.Go(func() error { _, err := c.Loglet(id).Append(c.Context(), signedBy(c.Loglet(id), size)); return err })
-	}
-	require.NoError(t, appends.Wait())
-	require.InEpsilon(t, size, largest.Load(), 0.1)
 }

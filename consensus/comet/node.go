@@ -228,7 +228,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	exec := sm.NewBlockExecutor(n.states, log, apps.Consensus(), n.pool, n.evidence, n.blocks,
 		sm.BlockExecutorWithBlockTimeTolerance(conf.Consensus.BlockTimeTolerance))
 	n.consensus = cs.NewState(conf.Consensus, state.Copy(), exec, n.blocks, n.pool, n.evidence)
-	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend, &l.app.round))
+	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend))
 	n.consensus.SetLogger(log)
 	// If CometBFT's log is lost or damaged, the member may have signed a vote that is not in the
 	// log. It can sign no other vote for that round. If many members are in this state, the round

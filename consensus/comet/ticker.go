@@ -3,7 +3,6 @@ package comet
 import (
 	"reflect"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	cstypes "github.com/cometbft/cometbft/consensus/types"
@@ -28,7 +27,6 @@ type adjustedTicker[T any] struct {
 	ticker[T]
 	most    time.Duration
 	extend  extendFunc
-	round   *atomic.Int64
 	ended   chan T
 	stopped chan struct{}
 }
@@ -36,10 +34,9 @@ type adjustedTicker[T any] struct {
 // An extendFunc reports whether a round that has had some extensions waits once more for its proposal.
 type extendFunc func(height int64, round int32, had int) bool
 
-// adjustTimeouts limits a ticker's timeouts to most. Each extension adds half of a timeout. round gets the
-// number of each round before its proposal is made, which ABCI does not tell.
-func adjustTimeouts[T any](t ticker[T], most time.Duration, extend extendFunc, round *atomic.Int64) adjustedTicker[T] {
-	return adjustedTicker[T]{t, most, extend, round, make(chan T), make(chan struct{})}
+// adjustTimeouts limits a ticker's timeouts to most. Each extension adds half of a timeout.
+func adjustTimeouts[T any](t ticker[T], most time.Duration, extend extendFunc) adjustedTicker[T] {
+	return adjustedTicker[T]{t, most, extend, make(chan T), make(chan struct{})}
 }
 
 // Start implements CometBFT's consensus.TimeoutTicker.
@@ -65,9 +62,7 @@ func (t adjustedTicker[T]) Chan() <-chan T { return t.ended }
 
 // ScheduleTimeout implements CometBFT's consensus.TimeoutTicker.
 func (t adjustedTicker[T]) ScheduleTimeout(timeout T) {
-	field := reflect.ValueOf(&timeout).Elem().FieldByName
-	t.round.Store(field("Round").Int())
-	d := field("Duration")
+	d := reflect.ValueOf(&timeout).Elem().FieldByName("Duration")
 	d.SetInt(min(d.Int(), int64(t.most)))
 	t.ticker.ScheduleTimeout(timeout)
 }
