@@ -66,10 +66,19 @@ func TestGuardBlames(t *testing.T) {
 		"junk":               {ChannelID: gossipChannel, Message: &protomem.Txs{Txs: [][]byte{bytes.Repeat([]byte{9}, 99)}}},
 		"no evidence":        {ChannelID: evidence.EvidenceChannel, Message: &cmtproto.EvidenceList{Evidence: make([]cmtproto.Evidence, 2)}},
 	} {
-		var to p2p.Peer
-		c.Eventually("a connection", func() bool { to = liar.peers.Peers().Get(peerID(victim.self)); return to != nil && to.IsRunning() })
-		before := blamed(budget.Invalid)
-		c.Eventually(name, func() bool { to.TrySend(e); return blamed(budget.Invalid) > before && !to.IsRunning() })
+		// If both members dial at once, each may refuse the other's connection, and no message arrives.
+		for before, tries := blamed(budget.Invalid), 0; blamed(budget.Invalid) == before; tries++ {
+			require.Less(t, tries, 20, "%s: the connections end without blame", name)
+			var to, from p2p.Peer
+			c.Eventually("a connection", func() bool {
+				to, from = liar.peers.Peers().Get(peerID(victim.self)), victim.peers.Peers().Get(peerID(liar.self))
+				return to != nil && from != nil && to.IsRunning() && from.IsRunning()
+			})
+			c.Eventually(name, func() bool { // the switch forgets a peer after the blame
+				to.TrySend(e)
+				return !to.IsRunning() && victim.peers.Peers().Get(from.ID()) != from
+			})
+		}
 	}
 	c.Append(4, 1)
 	c.Agree(c.IDs()...)
