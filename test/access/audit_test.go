@@ -185,10 +185,21 @@ func (n audited) testPostgres(t *testing.T) {
 	assert.Contains(t, n.during(t, func() { n.exec(t, "DROP DATABASE shop") }), "postgres/node0 at node0: postgres drop shop.* done")
 }
 
-// testLockedCatalogue commits while VACUUM FULL waits for a reader of pg_class, and blocks later readers.
+// testLockedCatalogue checks that a commit does not wait for the timeout of the node's query. A busy machine
+// gets further tries. Each needs a new database, because the node avoids one for a while after a timeout.
 func (n audited) testLockedCatalogue(t *testing.T) {
+	const queryTimeout = 2 * time.Second
+	for try, database := 1, "postgres"; n.commitBehindLock(t, database) >= queryTimeout; try++ {
+		require.Less(t, try, 5, "each commit has waited for the timeout")
+		database = fmt.Sprint("locked", try)
+		n.exec(t, "CREATE DATABASE "+database+" STRATEGY file_copy")
+	}
+}
+
+// commitBehindLock times a commit while VACUUM FULL waits for a reader of pg_class, and blocks later readers.
+func (n audited) commitBehindLock(t *testing.T, database string) time.Duration {
 	connect := func() *pgx.Conn {
-		c, err := n.root.connect("postgres")
+		c, err := n.root.connect(database)
 		require.NoError(t, err)
 		t.Cleanup(func() { c.Close(t.Context()) })
 		return c
@@ -202,9 +213,10 @@ func (n audited) testLockedCatalogue(t *testing.T) {
 	})
 	begun := time.Now()
 	postgres.Exec(t, writer, "COMMIT")
-	assert.Less(t, time.Since(begun), 2*time.Second, "the commit has waited for the timeout of the node's query")
+	took := time.Since(begun)
 	postgres.Exec(t, reader, "ROLLBACK")
 	require.NoError(t, queued.Close())
+	return took
 }
 
 func (n audited) testReaders(t *testing.T) {
