@@ -72,7 +72,10 @@ func (s *session) command(command string) *exec.Cmd {
 		}
 	}
 	cmd := exec.Command(s.etcdctl, words...)
-	cmd.Env = append(cmd.Environ(), "ETCDCTL_ENDPOINTS="+s.address())
+	cmd.Env = append(cmd.Environ(), "ETCDCTL_ENDPOINTS="+s.address(), "ETCDCTL_DIAL_TIMEOUT=30s")
+	if !strings.Contains(command, "--command-timeout") { // etcdctl refuses a flag together with its variable
+		cmd.Env = append(cmd.Env, "ETCDCTL_COMMAND_TIMEOUT=30s")
+	}
 	return cmd
 }
 
