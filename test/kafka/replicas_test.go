@@ -172,17 +172,25 @@ func (c *cluster) testJoin(t *testing.T, joiner *node) {
 }
 
 // verify stops the nodes of an idle network. Their topics must have one state hash, which a replay
-// of the log has too.
+// of the log has too. The groups and transactions of former clients may expire while the nodes stop
+// one after the other. The nodes then start again, and catch up.
 func (c *cluster) verify(t *testing.T) {
-	for _, n := range c.nodes { // a node catches up before it answers
-		n.connect(t).call(&kmsg.OffsetFetchRequest{Version: 5, Group: "stream"})
+	for range 4 {
+		for _, n := range c.nodes { // a node catches up before it answers
+			n.connect(t).call(&kmsg.OffsetFetchRequest{Version: 5, Group: "stream"})
+		}
+		all, hashes := c.Verify(c.Nodes[:len(c.nodes)]...), make(map[string]bool)
+		for _, states := range all {
+			require.Equal(t, "topics", states[0].App)
+			hashes[states[0].Stored] = true
+		}
+		if len(hashes) == 1 {
+			return
+		}
+		t.Logf("the nodes have stopped at different positions: %v", all)
+		c.start()
 	}
-	var fingerprints []string
-	for _, states := range c.Verify(c.Nodes[:len(c.nodes)]...) {
-		require.Equal(t, "topics", states[0].App)
-		fingerprints = append(fingerprints, states[0].Stored)
-	}
-	require.Len(t, slices.Compact(fingerprints), 1)
+	t.Fatal("the nodes never have one state")
 }
 
 // TestHomeStaysSmall: with the default settings, a node's home stays below 2 GB while 5 GB pass

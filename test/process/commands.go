@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -69,18 +70,22 @@ type State struct {
 }
 
 // Verify stops running nodes and replays their logs. Each application must have the state hash of
-// the replay. It returns the states of each node, which the caller may compare.
+// the replay, and the same one on all nodes that have stopped at one LSN. It returns the states of each node.
 func (c *Cluster) Verify(nodes ...*Replica) (all [][]State) {
 	c.T.Helper()
 	for _, r := range c.orAll(nodes) {
 		r.Terminate(c.T)
 	}
+	hashes := make(map[State]string)
 	for _, r := range c.orAll(nodes) {
 		var states []State
 		out := c.Must("verify", "--home", r.Home, "--json")
 		require.NoError(c.T, json.Unmarshal([]byte(out), &states), out)
 		for _, s := range states {
 			require.True(c.T, s.Equal, out)
+			at := State{App: s.App, LSN: s.LSN}
+			hashes[at] = cmp.Or(hashes[at], s.Stored)
+			require.Equal(c.T, hashes[at], s.Stored, "%s at lsn %d on %s", s.App, s.LSN, r.Name)
 		}
 		all = append(all, states)
 	}
