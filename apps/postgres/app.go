@@ -29,7 +29,6 @@ type App struct {
 	service  string // of the Embedded
 	home     string // the server's directory, beside the store's
 
-	log      interface{ Sync() error }     // set by Attach; may be nil
 	applier  atomic.Pointer[apply.Applier] // set by Work
 	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
 	circle   atomic.Pointer[circle]        // see writers
@@ -61,7 +60,7 @@ func open(env apps.Env, service string) (apps.App, error) {
 
 // Attach implements apps.Worker.
 func (a *App) Attach(_ context.Context, log apps.LogReader) error {
-	a.log, _ = log.(interface{ Sync() error })
+	a.log, a.borrows = log, !a.env.Offline // a command may replay a backup, whose entries the log lacks
 	return nil
 }
 
@@ -122,8 +121,8 @@ func (a *App) keepSynced(ctx context.Context) error {
 			pause = syncPause
 		}
 		// The store syncs more often than the log, and should not be ahead of it after a crash.
-		if wait.Sleep(ctx, pause) == nil && len(a.dirty) == 0 && a.log != nil {
-			_ = a.log.Sync() // a failure ends the node
+		if log, syncs := a.log.(interface{ Sync() error }); wait.Sleep(ctx, pause) == nil && len(a.dirty) == 0 && syncs {
+			_ = log.Sync() // a failure ends the node
 		}
 	}
 }

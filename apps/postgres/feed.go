@@ -159,7 +159,7 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 			}
 		}
 		if at < end {
-			wal, err := f.store.readWAL(at, min(end, at+pieceBytes))
+			wal, err := f.store.readWAL(ctx, at, min(end, at+maxWALBytes))
 			if err != nil {
 				return err
 			}

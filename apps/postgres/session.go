@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/backlog"
 	"ledgerd/consensus"
 )
 
@@ -27,6 +28,7 @@ import (
 // with parts into an atomic commit. If it misses a COMMIT, the guard in atomic.sql refuses that.
 type session struct {
 	link
+	pace     backlog.Session
 	enqueued atomic.Bool // the transaction may have written to the outbox
 	role     string      // of the login; set before the first ReadyForQuery
 
@@ -144,6 +146,7 @@ func (s *session) answers(from *bufio.Reader) error {
 			return err
 		}
 		kind, body, hidden := m[0], m[headerBytes:], own != nil && own.hidden
+		s.pace.Observe(kind, body)
 		s.mu.Lock()
 		switch {
 		case kind == 'N':
@@ -219,6 +222,7 @@ func (s *session) requests(ctx context.Context, client io.Reader) error {
 			return 0, err
 		}
 		s.arrived = true
+		defer s.writer.backlog.Hold(ctx, &s.pace)
 		return client.Read(b)
 	}), 32<<10)
 	var err error

@@ -39,6 +39,7 @@ lc_time = 'C.UTF-8'
 default_text_search_config = 'pg_catalog.english'
 max_standby_streaming_delay = 5s
 backend_flush_after = 1MB
+wal_writer_delay = 20ms
 client_connection_check_interval = 1s
 `
 

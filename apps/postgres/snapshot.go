@@ -18,8 +18,8 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// A snapshot is a stream of zstd with checksums. It has the pairs of the store, and then a data
-// directory, unless the pairs include the first image:
+// A snapshot is a stream of zstd with checksums. It has the pairs of the store without references, and
+// then a data directory, unless the pairs include the first image:
 //
 //	length 4 | key | length 4 | value     for each pair
 //	0 4
@@ -120,7 +120,12 @@ func (a *App) Capture(ctx context.Context) (apps.Snapshot, error) {
 	err := a.use(func() error {
 		a.write.Lock()
 		defer a.write.Unlock()
-		s.status, s.pairs = a.status(), a.db.NewSnapshot()
+		s.status = a.status()
+		if err := a.flush(s.status); err != nil {
+			return err
+		}
+		a.reading.RLock() // until Release
+		s.pairs = a.db.NewSnapshot()
 		return nil
 	})
 	switch {
@@ -157,8 +162,14 @@ func (s *snapshot) Write(ctx context.Context, w io.Writer) error {
 		if s.copy != nil {
 			first, err = blockOf(s.pairs, s.Begin)
 		}
-		return errors.Join(err, each(s.pairs, first, []byte{keyHead}, pair))
+		return errors.Join(err, each(s.pairs, first, []byte{keyHead}, func(key, value []byte) error {
+			value, err := s.store.resolve(ctx, key, value)
+			return errors.Join(err, pair(key, value))
+		}))
 	})
+	for i, p := range s.Early {
+		err = errors.Join(err, pair(key(prefixEarly, uint64(i)), p.command))
+	}
 	if len(s.Pending) > 0 {
 		err = errors.Join(err, pair([]byte{keyPending}, encodeFixed(s.Pending)))
 	}
@@ -174,6 +185,8 @@ func (s *snapshot) Write(ctx context.Context, w io.Writer) error {
 func (s *snapshot) Release() {
 	if s.pairs != nil {
 		_ = s.store.use(s.pairs.Close) // closing the store has released it
+		s.pairs = nil
+		s.store.reading.RUnlock()
 	}
 	if s.copy != nil {
 		s.copy.file.Close()
@@ -225,9 +238,9 @@ func (s *store) restorePairs(ctx context.Context, r io.Reader) (restored status,
 	for k := field(); len(k) > 0 && err == nil; k = field() {
 		switch value := field(); {
 		case err != nil:
-		case len(k) == 1 && k[0] >= keyHead && k[0] <= keyPending:
+		case len(k) == 1 && k[0] >= keyHead && k[0] <= keyPending, k[0] == prefixEarly:
 			err = restored.load(k, value)
-		case len(k) == 9 && (k[0] == prefixImage || k[0] == prefixWAL):
+		case len(k) == 9 && (k[0] == prefixImage || k[0] == prefixWAL && referenceIn(value).lsn == 0):
 			err = errors.Join(ctx.Err(), s.use(func() error { return s.db.Set(k, value, pebble.NoSync) }))
 		default:
 			err = fmt.Errorf("the key %.20q", k)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/golang/snappy"
 
@@ -15,6 +17,10 @@ import (
 	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus"
 )
+
+// pipelinedRules is the version of the rules from which pieces of WAL may overtake each other, padding
+// is left out, and a store refers to the log for its WAL.
+const pipelinedRules = 4
 
 // A command is its kind, the term in 8 bytes, and a body. Numbers are big-endian.
 //
@@ -25,6 +31,7 @@ import (
 //	wal      timeline 4 | position 8 | bytes of WAL, as a block of Snappy
 //	part     only in atomic records (parts.go)
 //	noted    length 4 | notes of package witness | the body of wal; from notedRules on
+//	padding  timeline 4 | position 8: the rest of a segment after a switch; from pipelinedRules on
 const (
 	kindTakeover = iota + 1
 	kindResign
@@ -33,10 +40,14 @@ const (
 	kindWAL
 	kindPart
 	kindNoted
+	kindPadding
 
 	commandHeaderBytes = 1 + 8
 	walHeaderBytes     = 4 + 8
-	maxWALBytes        = 1 << 20 // in a command, before compression
+	maxWALBytes        = 1 << 20          // in a command, before compression
+	maxEarly           = 32               // commands in state.Early
+	maxEarlyWAL        = 256 << 10        // in each, before compression; with its notes it may be twice as large
+	paddingCost        = segmentBytes / 2 // for the meter, because each standby writes the zeros
 	maxImageParts      = 64
 	maxTimelines       = 1 << 14 // each entry encodes them all
 	maxClusterBytes    = 1 << 10
@@ -47,16 +58,41 @@ func newCommand(kind byte, term uint64, body []byte) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{kind}, term), body...)
 }
 
-func walCommand(term uint64, timeline int, at position, wal []byte) []byte {
-	b := binary.BigEndian.AppendUint32(newCommand(kindWAL, term, nil), uint32(timeline))
-	return append(binary.BigEndian.AppendUint64(b, uint64(at)), snappy.Encode(nil, wal)...)
+func commandAt(kind byte, term uint64, timeline int, at position) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(newCommand(kind, term, nil), uint32(timeline)), uint64(at))
 }
 
-// withNotes turns a walCommand into a command with notes, if there are any.
-func withNotes(command, notes []byte) []byte {
-	if len(notes) == 0 {
-		return command
+func walCommand(term uint64, timeline int, at position, wal []byte) []byte {
+	scratch := buffers.Get().(*[maxWALBytes]byte)
+	defer buffers.Put(scratch)
+	return append(commandAt(kindWAL, term, timeline, at), snappy.Encode(scratch[:], wal)...)
+}
+
+var buffers = sync.Pool{New: func() any { return new([maxWALBytes]byte) }}
+
+// A piece is a command of the kinds wal, noted or padding. Its other slices lie in command.
+type piece struct {
+	command      []byte
+	timeline     int64
+	at           position
+	padding      bool
+	block, notes []byte
+	source       reference // differs from node to node
+}
+
+func parsePiece(command []byte) (p piece, ok bool) {
+	kind, body, notes := cutNotes(command)
+	if kind != kindWAL && kind != kindPadding || len(body) < walHeaderBytes {
+		return p, false
 	}
+	return piece{
+		command: command, timeline: int64(binary.BigEndian.Uint32(body)), at: position(binary.BigEndian.Uint64(body[4:])),
+		padding: kind == kindPadding, block: body[walHeaderBytes:], notes: notes,
+	}, true
+}
+
+// withNotes turns a walCommand into a command with notes, which may be empty.
+func withNotes(command, notes []byte) []byte {
 	length := binary.BigEndian.AppendUint32(nil, uint32(len(notes)))
 	return slices.Concat([]byte{kindNoted}, command[1:commandHeaderBytes], length, notes, command[commandHeaderBytes:])
 }
@@ -74,30 +110,38 @@ func cutNotes(command []byte) (kind byte, body, notes []byte) {
 	return kind, body, nil
 }
 
+// joined is the result of a piece that has come early, or that early pieces have waited for. It has the
+// notes of each piece that the command has added to the WAL.
+type joined [][]byte
+
 // audit implements apps.Kind.Audit. It leaves out refused commands, which are repetitions and lost elections.
 func audit(command []byte, result any, note func(apps.Action)) {
+	all, _ := result.(joined)
 	switch kind, _, notes := cutNotes(command); {
 	case result != nil:
 	case kind == kindTakeover:
 		note(apps.Action{Kind: "takeover"})
 	default:
+		all = joined{notes}
+	}
+	for _, notes := range all {
 		witness.Actions(notes, note)
 	}
 }
 
 // describe implements apps.Kind.Describe.
 func describe(command []byte) string {
-	kind, body, _ := cutNotes(command)
-	if kind < kindTakeover || kind > kindWAL {
+	kind, _, _ := cutNotes(command)
+	text := map[byte]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[kind]
+	if p, ok := parsePiece(command); p.padding {
+		text = fmt.Sprintf("the end of a WAL file at %v on timeline %d", p.at, p.timeline)
+	} else if ok {
+		n, _ := snappy.DecodedLen(p.block)
+		text = fmt.Sprintf("%d bytes of WAL at %v on timeline %d", n, p.at, p.timeline)
+	} else if text == "" {
 		return "invalid command"
 	}
-	term := binary.BigEndian.Uint64(command[1:])
-	text := [...]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[kind]
-	if kind == kindWAL && len(body) >= walHeaderBytes {
-		n, _ := snappy.DecodedLen(body[walHeaderBytes:])
-		text = fmt.Sprintf("%d bytes of WAL at %v on timeline %d", n, position(binary.BigEndian.Uint64(body[4:])), binary.BigEndian.Uint32(body))
-	}
-	return fmt.Sprintf("term %d: %s", term, text)
+	return fmt.Sprintf("term %d: %s", binary.BigEndian.Uint64(command[1:]), text)
 }
 
 // state is the replicated state, without the bytes of the image and of the WAL.
@@ -105,6 +149,9 @@ type state struct {
 	head
 	progress
 	Pending []pending // in the order of the log
+	// Early has the pieces that have overtaken others, by ascending position. No engine promises to keep
+	// the order of concurrent appends.
+	Early []piece
 }
 
 // head is the part of the state that changes once or twice in a term.
@@ -159,8 +206,9 @@ func (s *state) history(id int) string {
 
 func historyFile(id int) string { return fmt.Sprintf("%08X.history", id) }
 
-func (s *state) digest() consensus.Digest {
-	return sha256.Sum256(slices.Concat(encodeFixed(&s.progress), s.head.encode(), withoutOutcomes(s.Pending)))
+// digest returns the state hash. head is s.head.encode(). History covers the early pieces.
+func (s *state) digest(head []byte) consensus.Digest {
+	return sha256.Sum256(slices.Concat(encodeFixed(&s.progress), head, withoutOutcomes(s.Pending)))
 }
 
 func (h *head) encode() []byte {
@@ -176,16 +224,20 @@ func encodeFixed(v any) []byte {
 // errDeposed is the result of a command from another author or term than the last takeover's.
 var errDeposed = errors.New("another writer has taken over")
 
+// errEarly is the result of a piece that can neither be added nor wait. The writer sends it again.
+var errEarly = errors.New("the WAL before the piece is missing")
+
 // files receives the bytes of accepted commands.
 type files interface {
 	clear()
 	putImage(part uint32, data []byte)
-	// putWAL adds a block of Snappy. cut means that it replaces the WAL from at on.
-	putWAL(at position, block []byte, cut bool)
+	// putWAL adds a piece. cut means that it replaces the WAL from its position on.
+	putWAL(p piece, cut bool)
 }
 
-// apply applies a command. A refused command changes nothing, and the error is its result.
-func (s *state) apply(c apps.Command, params map[string]string, to files) error {
+// apply applies a command, which lies at source. The result is nil, joined, or the error of a refused
+// command, which changes nothing.
+func (s *state) apply(c apps.Command, source reference, params map[string]string, to files) (result any) {
 	if err := c.Meter.Charge(8+len(s.Timelines)/4, 2*len(c.Payload)); err != nil {
 		return err
 	}
@@ -195,6 +247,9 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 	kind, term, body := c.Payload[0], binary.BigEndian.Uint64(c.Payload[1:]), c.Payload[commandHeaderBytes:]
 	if c.Rules >= notedRules {
 		kind, body, _ = cutNotes(c.Payload)
+	}
+	if c.Rules >= pipelinedRules && kind == kindPadding {
+		kind = kindWAL
 	}
 	switch {
 	case c.Origin != "": // its author has only passed it on for an observer
@@ -206,7 +261,7 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 	var err error
 	switch kind {
 	case kindTakeover:
-		s.Term, s.Writer, s.Resigned = term, c.Author, false
+		s.Term, s.Writer, s.Resigned, s.Early = term, c.Author, false, nil
 	case kindResign:
 		if s.Resigned = true; s.Leased != nil && *s.Leased == s.Writer {
 			s.Leased = nil
@@ -216,7 +271,7 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 	case kindImage:
 		err = s.addImage(body, to)
 	case kindWAL:
-		err = s.addWAL(body, c.Meter, to)
+		result, err = s.addPiece(c, source, to)
 	default:
 		err = fmt.Errorf("a command of kind %d", kind)
 	}
@@ -227,10 +282,14 @@ func (s *state) apply(c apps.Command, params map[string]string, to files) error 
 		s.Changed = c.Entry.LSN
 	}
 	h := sha256.New()
-	h.Write(s.History[:])
-	h.Write(c.Payload)
+	if h.Write(s.History[:]); c.Payload[0] == kindNoted { // the log has hashed these bytes already
+		h.Write(c.Entry.Digest[:])
+		h.Write(body[:walHeaderBytes])
+	} else {
+		h.Write(c.Payload)
+	}
 	h.Sum(s.History[:0])
-	return nil
+	return result
 }
 
 func (s *state) create(body []byte, params map[string]string, to files) error {
@@ -264,44 +323,92 @@ func (s *state) addImage(part []byte, to files) error {
 	return nil
 }
 
-func (s *state) addWAL(body []byte, m *apps.Meter, to files) error {
-	if len(body) < walHeaderBytes || !s.exists() && !s.creating() {
-		return errors.New("no WAL is due")
+// addPiece adds the piece of a command to the WAL, with the early pieces that follow it, or lets it wait.
+func (s *state) addPiece(c apps.Command, source reference, to files) (result any, _ error) {
+	p, ok := parsePiece(c.Payload)
+	if p.source = source; !ok || !s.exists() && !s.creating() {
+		return nil, errors.New("no WAL is due")
 	}
-	id, at, block := int64(binary.BigEndian.Uint32(body)), position(binary.BigEndian.Uint64(body[4:])), body[walHeaderBytes:]
-	next, steps := s.WAL, id-int64(len(s.Timelines))
+	if c.Rules >= pipelinedRules && p.timeline == int64(len(s.Timelines)) && p.at > s.WAL.End {
+		return joined{}, s.addEarly(p, c.Meter)
+	}
+	if err := s.addWAL(p, c.Meter, to); err != nil || len(s.Early) == 0 {
+		return nil, err
+	}
+	all := joined{p.notes}
+	for ; len(s.Early) > 0 && s.Early[0].at <= s.WAL.End; s.Early = s.Early[1:] {
+		if s.addWAL(s.Early[0], nil, to) == nil { // it has paid
+			all = append(all, s.Early[0].notes)
+		}
+	}
+	return all, nil
+}
+
+func (s *state) addEarly(p piece, m *apps.Meter) error {
+	n, _ := snappy.DecodedLen(p.block) // addWAL fails too
+	cost := 2 * n
+	if p.padding {
+		cost = paddingCost
+	}
+	i, repeated := slices.BinarySearchFunc(s.Early, p.at, func(other piece, at position) int { return cmp.Compare(other.at, at) })
+	if repeated || len(s.Early) == maxEarly || n > maxEarlyWAL || len(p.command) > 2*maxEarlyWAL {
+		return errEarly
+	}
+	if err := m.Charge(len(s.Early), cost); err != nil {
+		return err
+	}
+	s.Early = slices.Insert(slices.Clip(s.Early), i, p) // copies of s share the slice
+	return nil
+}
+
+func (s *state) addWAL(p piece, m *apps.Meter, to files) error {
+	next, steps := s.WAL, p.timeline-int64(len(s.Timelines))
 	if steps > 0 {
 		next = scannerAt(s.WAL.Whole)
 	}
-	if steps < 0 || steps > maxTimelineStep || at != next.End {
-		return fmt.Errorf("WAL at %v on timeline %d, but the log is at %v on timeline %d", at, id, next.End, len(s.Timelines))
+	if steps < 0 || steps > maxTimelineStep || p.at != next.End {
+		return fmt.Errorf("WAL at %v on timeline %d, but the log is at %v on timeline %d", p.at, p.timeline, next.End, len(s.Timelines))
 	}
-	if id > maxTimelines {
+	if p.timeline > maxTimelines {
 		return fmt.Errorf("a cluster has at most %d timelines", maxTimelines)
 	}
-	n, err := snappy.DecodedLen(block)
+	if err := p.scan(&next, m); err != nil {
+		return err
+	}
+	if steps > 0 && next.Whole == p.at { // standbys could not tell which timeline they are on
+		return fmt.Errorf("timeline %d begins without a whole record", p.timeline)
+	}
+	if next.End > p.at {
+		to.putWAL(p, p.at < s.WAL.End)
+	}
+	for range steps {
+		s.Timelines = append(slices.Clip(s.Timelines), timeline{p.at, s.Term}) // copies of s share the slice
+	}
+	s.WAL, s.Wrote, s.Leased = next, s.Term, new(s.Writer)
+	return nil
+}
+
+// scan moves a scanner to the end of the piece.
+func (p piece) scan(s *scanner, m *apps.Meter) error {
+	if p.padding {
+		if !s.inPadding() {
+			return fmt.Errorf("%w: padding without a switch", errNotWAL)
+		}
+		*s = scannerAt(p.at.segment() + segmentBytes)
+		return m.Charge(0, paddingCost)
+	}
+	n, err := snappy.DecodedLen(p.block)
 	if err != nil || n > maxWALBytes {
 		return fmt.Errorf("%w: too many for a command", errNotWAL)
 	}
 	if err := m.Charge(0, 2*n); err != nil {
 		return err
 	}
-	wal, err := snappy.Decode(nil, block)
-	if err == nil {
-		err = next.scan(wal)
-	}
+	scratch := buffers.Get().(*[maxWALBytes]byte)
+	defer buffers.Put(scratch)
+	wal, err := snappy.Decode(scratch[:], p.block)
 	if err != nil {
 		return err
 	}
-	if steps > 0 && next.Whole == at { // standbys could not tell which timeline they are on
-		return fmt.Errorf("timeline %d begins without a whole record", id)
-	}
-	if len(wal) > 0 {
-		to.putWAL(at, block, at < s.WAL.End)
-	}
-	for range steps {
-		s.Timelines = append(slices.Clip(s.Timelines), timeline{at, s.Term}) // copies of s share the slice
-	}
-	s.WAL, s.Wrote, s.Leased = next, s.Term, new(s.Writer)
-	return nil
+	return s.scan(wal)
 }

@@ -98,6 +98,7 @@ type replica struct {
 	t      testing.TB
 	params map[string]string
 	rules  uint32
+	kept   map[consensus.LSN][]byte // the commands in its log; nil: it has no log
 }
 
 func newReplica(t testing.TB) *replica {
@@ -115,6 +116,9 @@ func newReplica(t testing.TB) *replica {
 // apply returns the result of a command. The author "observer" stands for a forwarded record.
 func (r *replica) apply(author string, command []byte) any {
 	e := consensus.Entry{LSN: r.Applied() + 1}
+	if r.kept != nil {
+		r.kept[e.LSN] = command
+	}
 	origin := map[string]string{"observer": "branch"}[author]
 	results, err := r.Apply(r.t.Context(), apps.Batch{Entries: []consensus.Entry{e}, Commands: []apps.Command{{Entry: &e, Payload: command, Author: author, Origin: origin, Rules: r.rules}}})
 	require.NoError(r.t, err)
@@ -134,6 +138,11 @@ func (r *replica) refuses(author string, command []byte, reason string) {
 	refusal, _ := r.apply(author, command).(error)
 	require.ErrorContains(r.t, refusal, reason, describe(command))
 	require.Equal(r.t, before, r.status().state)
+}
+
+func (r *replica) read(from, to position) ([]byte, error) {
+	require.NoError(r.t, r.sync())
+	return r.readWAL(r.t.Context(), from, to)
 }
 
 // establish lets anna make a cluster with one record in term 1.
@@ -196,7 +205,7 @@ func TestTimelines(t *testing.T) {
 	now := r.status()
 	require.Equal(t, "1\t0/20000A8\tterm 2\n2\t0/20000A8\tterm 2\n", now.history(3))
 	for _, from := range []position{begin, fork, fork + pageBytes + 1} {
-		wal, err := r.readWAL(from, s.end())
+		wal, err := r.read(from, s.end())
 		require.NoError(t, err)
 		require.Equal(t, s.wal[from-begin:], wal)
 	}
@@ -232,9 +241,9 @@ func TestTrim(t *testing.T) {
 	require.NoError(t, r.trim(s.end()))
 	after, _ := r.StateHash()
 	require.Equal(t, before, after)
-	_, err := r.readWAL(begin, begin+100)
+	_, err := r.read(begin, begin+100)
 	require.ErrorIs(t, err, errTrimmed)
-	wal, err := r.readWAL(begin+segmentBytes, s.end())
+	wal, err := r.read(begin+segmentBytes, s.end())
 	require.NoError(t, err)
 	require.Equal(t, s.wal[segmentBytes:], wal)
 	_, err = r.Capture(t.Context())
@@ -274,6 +283,9 @@ func hostile(d apptest.Dice) []byte {
 	case !now.exists() && now.ImageParts == 0, d.Rarely(20):
 		return newCommand(apptest.Pick[byte](d, kindImage, kindImage, kindCreate, kindResign), now.Term, d.Text(2<<20))
 	}
+	if d.Rarely(3) {
+		return walCommand(now.Term, len(now.Timelines), now.WAL.End+position(8*d.Size(100)), d.Text(2*maxEarlyWAL))
+	}
 	s, id := stream{begin: now.WAL.Whole}, len(now.Timelines)
 	if now.exists() && (now.WAL.End != now.WAL.Whole || d.Rarely(2)) {
 		id += 1 + d.Size(maxTimelineStep-1)
@@ -290,15 +302,16 @@ func FuzzApply(f *testing.F) {
 	s.record(100, 0)
 	at := s.end()
 	next := s.record(20, 0)
-	for _, seed := range [][]byte{nil, {kindWAL}, walCommand(1, 1, at, next), walCommand(1, 2, at, next), createCommand(1, 0), newCommand(kindTakeover, 2, nil)} {
+	for _, seed := range [][]byte{nil, {kindWAL}, walCommand(1, 1, at, next), walCommand(1, 2, at, next), walCommand(1, 1, at+8, next), commandAt(kindPadding, 1, 1, at), createCommand(1, 0), newCommand(kindTakeover, 2, nil)} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, command []byte) {
 		r := newReplica(t)
 		r.establish()
+		r.rules = pipelinedRules
 		describe(command)
 		r.apply("anna", command)
-		_, err := r.readWAL(begin, r.status().WAL.Whole)
+		_, err := r.read(begin, r.status().WAL.Whole)
 		require.NoError(t, err)
 	})
 }

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/golang/snappy"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
@@ -23,10 +23,11 @@ import (
 // older WAL alone.
 const (
 	prefixImage = 'i' // and the part's number
-	prefixWAL   = 'w' // and the position of a block of Snappy. The next block may replace its end
+	prefixWAL   = 'w' // and the position of a block (blocks.go)
 	keyHead     = 'x' // head, in JSON
 	keyProgress = 'y' // progress and place, in encoding/binary
 	keyPending  = 'z' // state.Pending, likewise; absent before the first part
+	prefixEarly = '{' // and an index in state.Early: the command
 )
 
 func key(prefix byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{prefix}, n) }
@@ -47,7 +48,7 @@ type status struct {
 // hasImage reports whether the store has the first image, with all WAL after it.
 func (s *status) hasImage() bool { return s.Begin == s.Cluster.Begin }
 
-// A store keeps the state, the first image and the recent WAL. It has the methods of apps.App that
+// A store keeps the state, the first image and the blocks of the recent WAL. It has the methods of apps.App that
 // need no server. Package diskstate does not fit, because each node trims the WAL by itself.
 type store struct {
 	db     *pebble.DB
@@ -58,10 +59,19 @@ type store struct {
 	life   sync.RWMutex // held for reading while db is used
 	closed bool
 	write  sync.Mutex // held from reading mu.now to replacing it; taken after life
+	// Guarded by write. Apply only adds to batch, so that many entries share one write to pebble.
+	batch  *pebble.Batch
+	stored status // as in db, without batch
+
+	log       apps.LogReader // set by Attach, before the first Apply; may be nil
+	borrows   bool           // new blocks may refer to log
+	reading   sync.RWMutex   // held for reading while a reference from db is in use
+	returning sync.Mutex     // held during Return
 
 	mu struct {
 		sync.Mutex
 		now, synced status
+		head        []byte        // now.head.encode()
 		resynced    chan struct{} // closed when synced changes
 		termEnded   chan struct{} // closed at the next takeover or resignation
 	}
@@ -79,14 +89,19 @@ func openStore(env apps.Env) (*store, error) {
 	if err := s.use(func() error { return each(db, []byte{keyHead}, nil, s.mu.now.load) }); err != nil {
 		return nil, fmt.Errorf("open %s: %w", env.Dir, errors.Join(err, db.Close()))
 	}
-	s.mu.synced = s.mu.now
+	s.mu.synced, s.mu.head, s.stored, s.batch = s.mu.now, s.mu.now.head.encode(), s.mu.now, db.NewBatch()
 	return s, nil
 }
 
-// load reads the value of keyHead, keyProgress or keyPending.
+// load reads the value of keyHead or of a later key.
 func (s *status) load(key, value []byte) (err error) {
 	if key[0] == keyHead {
 		err = json.Unmarshal(value, &s.head)
+	} else if key[0] == prefixEarly {
+		p, ok := parsePiece(slices.Clone(value))
+		if s.Early = append(s.Early, p); !ok || len(s.Early) > maxEarly {
+			err = errNotWAL
+		}
 	} else if key[0] == keyPending {
 		s.Pending = make([]pending, len(value)/binary.Size(pending{}))
 		_, err = binary.Decode(value, binary.BigEndian, s.Pending)
@@ -121,18 +136,6 @@ func each(db pebble.Reader, from, to []byte, visit func(key, value []byte) error
 	return err
 }
 
-// blockOf returns the key of the block of WAL that has the byte at a position.
-func blockOf(db pebble.Reader, at position) (found []byte, err error) {
-	pairs, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{prefixWAL}})
-	if err != nil {
-		return nil, err
-	}
-	if found = key(prefixWAL, uint64(at)); pairs.SeekLT(key(prefixWAL, uint64(at)+1)) {
-		copy(found, pairs.Key())
-	}
-	return found, pairs.Close()
-}
-
 // use calls f while pebble is open. Pebble panics after a failed write or at a damaged block, and
 // most callers are outside the dispatcher's guard. So use reports a panic to the application's Work.
 func (s *store) use(f func() error) (err error) {
@@ -143,14 +146,20 @@ func (s *store) use(f func() error) (err error) {
 	}
 	defer func() {
 		if cause := recover(); cause != nil {
-			err = fmt.Errorf("%w: the store of the WAL: %v", consensus.ErrCorrupt, cause)
-			select {
-			case s.failed <- err:
-			default:
-			}
+			err = s.fail(cause)
 		}
 	}()
 	return f()
+}
+
+// fail ends the application with damage, which the node then repairs.
+func (s *store) fail(cause any) error {
+	err := fmt.Errorf("%w: the store of the WAL: %v", consensus.ErrCorrupt, cause)
+	select {
+	case s.failed <- err:
+	default:
+	}
+	return err
 }
 
 // A change collects the writes that lead to the status next.
@@ -168,36 +177,35 @@ func (c *change) delete(from, to []byte) {
 func (c *change) clear()                            { c.delete([]byte{0}, []byte{keyHead}) }
 func (c *change) putImage(part uint32, data []byte) { c.set(key(prefixImage, uint64(part)), data) }
 
-func (c *change) putWAL(at position, block []byte, cut bool) {
-	if cut {
-		c.delete(key(prefixWAL, uint64(at)), []byte{keyHead})
-	}
-	c.set(key(prefixWAL, uint64(at)), block)
-}
+// maxBatchBytes is the size at which Apply writes its changes to pebble before the next sync.
+const maxBatchBytes = 256 << 10
 
 // update stores a change, completely or not at all, without a sync.
-func (s *store) update(edit func(*change)) error {
+func (s *store) update(edit func(*change)) error { return s.change(edit, 0) }
+
+// change is update, but leaves up to a number of bytes in the batch.
+func (s *store) change(edit func(*change), leave int) error {
 	return s.use(func() error {
 		s.write.Lock()
 		defer s.write.Unlock()
 		before := s.status()
 		c := &change{batch: s.db.NewBatch(), next: before}
 		defer c.batch.Close()
-		edit(c)
-		if c.next.Changed != before.Changed {
-			c.set([]byte{keyHead}, c.next.head.encode())
-		}
-		if !slices.Equal(c.next.Pending, before.Pending) {
-			c.set([]byte{keyPending}, encodeFixed(c.next.Pending))
-		}
-		if c.set([]byte{keyProgress}, c.next.encodeProgress()); c.err != nil {
+		if edit(c); c.err != nil {
 			return c.err
 		}
-		if err := c.batch.Commit(pebble.NoSync); err != nil {
-			return err
+		err := s.batch.Apply(c.batch, nil)
+		if err == nil && s.batch.Len() >= leave {
+			err = s.flush(c.next)
+		}
+		if err != nil {
+			return s.fail(err)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		if c.next.Changed != before.Changed {
+			s.mu.head = c.next.head.encode()
+		}
 		if s.mu.now = c.next; c.next.Term != before.Term || c.next.Resigned != before.Resigned {
 			close(s.mu.termEnded)
 			s.mu.termEnded = make(chan struct{})
@@ -206,23 +214,50 @@ func (s *store) update(edit func(*change)) error {
 	})
 }
 
-// Apply implements apps.App. The result of a command is nil, or the reason for its refusal.
+// flush writes the batch to pebble, with the status to which it leads. The caller holds write.
+func (s *store) flush(next status) error {
+	c := &change{batch: s.batch}
+	if next.Changed != s.stored.Changed {
+		c.set([]byte{keyHead}, next.head.encode())
+	}
+	if !slices.Equal(next.Pending, s.stored.Pending) {
+		c.set([]byte{keyPending}, encodeFixed(next.Pending))
+	}
+	if !slices.EqualFunc(next.Early, s.stored.Early, func(a, b piece) bool { return bytes.Equal(a.command, b.command) }) {
+		c.delete([]byte{prefixEarly}, []byte{prefixEarly + 1})
+		for i, p := range next.Early {
+			c.set(key(prefixEarly, uint64(i)), p.command)
+		}
+	}
+	if c.set([]byte{keyProgress}, next.encodeProgress()); c.err != nil {
+		return c.err
+	}
+	if err := c.batch.Commit(pebble.NoSync); err != nil {
+		return err
+	}
+	s.stored, s.batch = next, s.db.NewBatch()
+	return c.batch.Close()
+}
+
+// Apply implements apps.App. The results are those of state.apply.
 func (s *store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	results, last := make([]any, len(b.Commands)), b.Entries[len(b.Entries)-1]
 	params := s.params(last.Epoch)
 	defer wait.Notify(s.dirty)
-	return results, s.update(func(c *change) {
+	return results, s.change(func(c *change) {
 		for i, command := range b.Commands {
+			var source reference
+			if s.borrows && command.Rules >= pipelinedRules { // ledgerd 1.0 can no longer open the store
+				source = reference{last.LSN, uint16(i)}
+			}
 			if command.Vote != nil {
 				c.err = errors.Join(c.err, command.Vote.Cast(c.next.vote(command, command.Vote.Index())))
-			} else if err := c.next.apply(command, params, c); err != nil {
-				results[i] = err
-			} else if command.Payload[0] == kindCreate {
+			} else if results[i] = c.next.apply(command, source, params, c); results[i] == nil && command.Payload[0] == kindCreate {
 				c.next.Begin = c.next.Cluster.Begin
 			}
 		}
 		c.next.Applied, c.next.LastEntry, c.next.LogDigest = last.LSN, last.LSN, last.Digest
-	})
+	}, maxBatchBytes)
 }
 
 // syncEvery is the number of other applications' entries after which Durable follows.
@@ -296,8 +331,10 @@ func (s *store) LastEntry() (consensus.LSN, consensus.Digest) {
 // StateHash implements apps.App. It covers the image and all WAL, but not the pages that a server has
 // made of them.
 func (s *store) StateHash() (consensus.Digest, error) {
-	now := s.status()
-	return now.digest(), nil
+	s.mu.Lock()
+	now, head := s.mu.now, s.mu.head
+	s.mu.Unlock()
+	return now.digest(head), nil
 }
 
 // Close implements apps.App.
@@ -311,36 +348,11 @@ func (s *store) Close() error {
 	return s.db.Close()
 }
 
-var errTrimmed = errors.New("this node has trimmed that WAL")
-
-// readWAL returns the WAL in [from, to), or errTrimmed. to must not be above WAL.Whole.
-func (s *store) readWAL(from, to position) (wal []byte, err error) {
-	err = s.use(func() error {
-		first, err := blockOf(s.db, from)
-		if err != nil {
-			return err
-		}
-		begin := position(binary.BigEndian.Uint64(first[1:]))
-		err = each(s.db, first, key(prefixWAL, uint64(to)), func(key, block []byte) error {
-			offset := binary.BigEndian.Uint64(key[1:]) - uint64(begin)
-			if offset > uint64(len(wal)) {
-				return errTrimmed
-			}
-			data, err := snappy.Decode(nil, block)
-			wal = append(wal[:offset], data...)
-			return err
-		})
-		if err != nil || begin+position(len(wal)) < to {
-			return errors.Join(errTrimmed, err)
-		}
-		wal = wal[from-begin : to-begin]
-		return nil
-	})
-	return wal, err
-}
-
 // image returns the first image. It is valid only if the status hasImage afterwards.
 func (s *store) image() (archive []byte, err error) {
+	if err := s.sync(); err != nil {
+		return nil, err
+	}
 	err = s.use(func() error {
 		return each(s.db, []byte{prefixImage}, []byte{prefixImage + 1}, func(_, part []byte) error {
 			archive = append(archive, part...)
@@ -357,6 +369,9 @@ func (s *store) trim(at position) error {
 		return nil
 	}
 	return s.update(func(c *change) {
+		if c.err = s.flush(c.next); c.err != nil {
+			return
+		}
 		var first []byte
 		if first, c.err = blockOf(s.db, at); c.err == nil && at > c.next.Begin {
 			c.delete([]byte{0}, first)

@@ -91,6 +91,14 @@ func (s *scanner) read(wal []byte, visit func(header []byte, offset int, part []
 func (s *scanner) length() uint64  { return uint64(binary.LittleEndian.Uint32(s.Header[:])) }
 func (s *scanner) aligned() uint64 { return (s.length() + 7) &^ 7 }
 
+// inPadding reports whether a switch of the WAL file has been read, but not the rest of its segment.
+func (s *scanner) inPadding() bool {
+	return s.Read >= max(recordHeaderBytes, s.aligned()) && s.Header[managerOffset] == 0 && s.Header[infoOffset]&0xF0 == infoSwitch && s.End%segmentBytes != 0
+}
+
+// xid returns the transaction of the record at End, or 0.
+func (s *scanner) xid() uint32 { return binary.LittleEndian.Uint32(s.Header[4:]) }
+
 // take reads the next part of the current record from the bytes of one page, and returns its size.
 func (s *scanner) take(wal []byte) int {
 	n := uint64(len(wal))
@@ -116,7 +124,7 @@ func (s *scanner) endRecord() error {
 		return fmt.Errorf("has a length of %d", s.length())
 	case crc32.Update(s.Checksum, castagnoli, s.Header[:checksumOffset]) != binary.LittleEndian.Uint32(s.Header[checksumOffset:]):
 		return errors.New("has a wrong checksum")
-	case s.Header[managerOffset] == 0 && s.Header[infoOffset]&0xF0 == infoSwitch && s.End%segmentBytes != 0:
+	case s.inPadding():
 		return nil
 	}
 	*s = scannerAt(s.End)

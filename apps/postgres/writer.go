@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/postgres/backlog"
 	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus/wait"
 )
@@ -48,6 +49,7 @@ type writer struct {
 	renew    chan struct{}                 // has a token when a client needs the lease
 	cleared  atomic.Uint64                 // the log has the commits of this many abandoned waits
 	clearing sync.Mutex
+	backlog  *backlog.Limiter
 
 	foreign importer
 	commits commits
@@ -58,7 +60,7 @@ type writer struct {
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	w.shipping.Store(new(make(chan struct{})))
-	w.witness = w.newWitness()
+	w.witness, w.backlog = w.newWitness(), backlog.New()
 	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
 		w.leaseEnd.Store(0)
@@ -231,6 +233,7 @@ func (t *attempt) create(ctx context.Context, w *writer) error {
 func (w *writer) serve(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return w.ship(ctx) })
+	g.Go(func() error { w.limitBacklog(ctx); return nil })
 	g.Go(func() error { return w.keepLease(ctx) })
 	g.Go(func() error {
 		ctx, stop := w.watch(ctx, w.check)

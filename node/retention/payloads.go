@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/node/config"
 	"ledgerd/node/snapshot"
@@ -48,6 +50,9 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		}
 	}
 	if point := p.point(k.spare(min(k.snapshots.Oldest(name), r.Applier.Durable()))); point > p.gone {
+		if err := recall(ctx, r.App, point); err != nil {
+			return err
+		}
 		k.opts.BeforeDrop()
 		if err := k.log.DropPayloads(ctx, name, point); err != nil {
 			return err
@@ -66,6 +71,14 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	}
 	_, err = k.snapshots.Make(ctx, name)
 	return err
+}
+
+// recall makes an application independent of the payloads up to an LSN.
+func recall(ctx context.Context, app apps.App, upTo consensus.LSN) error {
+	if b, borrows := app.(apply.Borrower); borrows {
+		return b.Return(ctx, upTo)
+	}
+	return nil
 }
 
 // boundIneffective returns the chore that drops the payloads of an essential application that have changed

@@ -58,6 +58,14 @@ func (k *Keeper) trim(ctx context.Context) error {
 	if point < trimmed+trimStep(k.opts.Config.Now().Log.Retain) {
 		return nil
 	}
+	for _, r := range k.apps.Running() {
+		if !r.Applier.Checked() && r.Applier.Err() == nil {
+			return nil // it has not got the log yet
+		}
+		if err := recall(ctx, r.App, point); err != nil {
+			return err
+		}
+	}
 	k.opts.BeforeDrop()
 	if err := k.log.Trim(ctx, point); err != nil {
 		return err

@@ -46,6 +46,14 @@ type SnapshotPreparer interface {
 	PrepareSnapshot(ctx context.Context) (release func(), err error)
 }
 
+// A Borrower is an App whose state refers to the payloads of applied entries (CommandAt), so that they are
+// not stored twice. The node calls Return before it trims the log or drops the application's payloads. After
+// success, the state needs no payload up to and including upTo, also after a power failure. The node does
+// not ask a failed application, so a missing payload is a consensus.ErrCorrupt.
+type Borrower interface {
+	Return(ctx context.Context, upTo consensus.LSN) error
+}
+
 // A Rollback is the error of an Essential Worker's Attach if a recovery has removed applied entries
 // from the log. The node calls Store, and opens the application again.
 type Rollback struct {

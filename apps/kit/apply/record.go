@@ -1,11 +1,15 @@
 package apply
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
+
+	"ledgerd/apps"
+	"ledgerd/consensus"
 )
 
 // The payload of a record with commands, without and with a reading (see Clock):
@@ -101,6 +105,20 @@ func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error)
 	default:
 		return nil, 0, fmt.Errorf("%w: kind %#x", errMalformed, kind)
 	}
+}
+
+// CommandAt returns the command with an index in the batch of an applied entry, which is not atomic. The
+// caller must not change it. Errors: consensus.ErrTrimmed if the log no longer has it, and those of FollowApp.
+func CommandAt(ctx context.Context, log apps.LogReader, app string, lsn consensus.LSN, index int) ([]byte, error) {
+	entries, err := log.FollowApp(ctx, app, lsn, 1)
+	if err != nil {
+		return nil, err
+	}
+	commands, _, _ := decodeRecord(entries[0].Record.Payload) // none if the payload was dropped
+	if index >= len(commands) {
+		return nil, fmt.Errorf("command %d at lsn %d: %w", index, lsn, consensus.ErrTrimmed)
+	}
+	return commands[index], nil
 }
 
 // appendReading adds an application to the payload of a tick.
