@@ -50,7 +50,7 @@ func runFranz(t *testing.T, seeds []string, records int, tests []string, env ...
 
 var (
 	franzFailure = regexp.MustCompile(`(?m)^\s*--- FAIL: \S+/`)
-	franzRefused = regexp.MustCompile(`_test.go:\d+: poll got unexpected errs: \[\{ 0 unable to join group session: unable to dial: `)
+	franzRefused = regexp.MustCompile(`_test.go:\d+: poll got unexpected errs: \[\{ 0 unable to join group session: (unable to dial: |the broker connection has died|broker closed the connection)`)
 )
 
 // runChains is runFranz for franzChains while nodes are killed. A subtest gives up before its checks if
