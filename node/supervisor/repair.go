@@ -54,6 +54,8 @@ type repairer struct {
 	sup  *Supervisor
 	kind apps.Kind
 	used map[repairSource]time.Time
+	// asked is true after an apply.ErrRebuild, until the application is ready.
+	asked bool
 }
 
 // A repairSource is a snapshot, or with a zero hash the empty state, as the start of a directory.
@@ -70,7 +72,11 @@ func (r *repairer) run(ctx context.Context) {
 	for range wait.Ticks(ctx, repairPoll) {
 		s.mu.Lock()
 		f, failed := s.mu.failed[r.kind.Name]
+		running, runs := s.mu.running[r.kind.Name]
 		s.mu.Unlock()
+		if runs {
+			r.stopForRebuild(running)
+		}
 		if f.dir != last.dir || f.seen != last.seen {
 			last, due, pause = f, time.Time{}, repairPoll
 		}
@@ -92,6 +98,40 @@ func (r *repairer) run(ctx context.Context) {
 	}
 }
 
+// stopForRebuild stops an application that asks for a new state, if this node has a source for one. A source
+// that has led to a ready application may serve again at once.
+func (r *repairer) stopForRebuild(in Instance) {
+	server, serves := in.App.(apply.ExternalServer)
+	if !serves || in.Applier.Err() != nil {
+		return
+	}
+	trouble := server.Trouble()
+	if standby, ok := in.App.(apply.Standby); r.asked && trouble == nil && ok && standby.Unready() == nil && in.Applier.Applied() >= in.caughtUp {
+		r.asked = false
+		clear(r.used)
+	}
+	if !errors.Is(trouble, apply.ErrRebuild) {
+		return
+	}
+	least, err := r.sup.replayableFrom(r.kind.Name)
+	if err == nil && (len(r.ownSnapshots(in.dir, least)) > 0 || least < in.From && r.unused(in.dir, consensus.Digest{})) {
+		r.asked = true
+		in.Applier.Fail(trouble)
+	}
+}
+
+func (r *repairer) unused(dir string, hash consensus.Digest) bool {
+	return time.Since(r.used[repairSource{dir, hash}]) > reuseAfter
+}
+
+// ownSnapshots returns this node's unused snapshots from an LSN on, newest first.
+func (r *repairer) ownSnapshots(dir string, least consensus.LSN) []snapshot.Info {
+	if r.sup.snapshots == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.sup.snapshots.Of(r.kind.Name)), func(own snapshot.Info) bool { return own.LSN < least || !r.unused(dir, own.SHA256) })
+}
+
 // repairFrom returns the least LSN of a state that would help after a failure. helps is false if the
 // cause is not in the state.
 func repairFrom(f failure) (least consensus.LSN, helps bool) {
@@ -103,7 +143,7 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 	switch {
 	case logDamaged:
 		return inLog.LSN, true
-	case is(errRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence):
+	case is(errRebuild, apply.ErrRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence):
 		return 0, true
 	case is(ErrWithout, consensus.ErrVersion, specs.ErrUnknown, fs.ErrPermission, syscall.ENOSPC, syscall.EMFILE):
 		return 0, false
@@ -131,18 +171,13 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 		return err
 	}
 	least = max(least, replayable)
-	unused := func(hash consensus.Digest) bool { return time.Since(r.used[repairSource{f.dir, hash}]) > reuseAfter }
-	if s.snapshots != nil {
-		for _, own := range s.snapshots.Of(name) {
-			if own.LSN >= least && unused(own.SHA256) {
-				if err = r.fromOwn(ctx, f, own); err == nil {
-					return nil
-				}
-				s.opts.Logger.Warn("cannot repair an application from a snapshot", "app", name, "lsn", uint64(own.LSN), "err", err)
-			}
+	for _, own := range r.ownSnapshots(f.dir, least) {
+		if err = r.fromOwn(ctx, f, own); err == nil {
+			return nil
 		}
+		s.opts.Logger.Warn("cannot repair an application from a snapshot", "app", name, "lsn", uint64(own.LSN), "err", err)
 	}
-	if least < f.from && unused(consensus.Digest{}) {
+	if least < f.from && r.unused(f.dir, consensus.Digest{}) {
 		return r.replace(ctx, f, nil)
 	}
 	if s.opts.Peers == nil || s.snapshots == nil {
@@ -150,7 +185,7 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 	}
 	segments, tail := s.log.Segments(), s.log.Status().Tail
 	suits := func(i snapshot.Info) bool {
-		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(segments, name, i.LSN) && unused(i.SHA256)
+		return i.Has(name) && i.LSN >= least && i.LSN < tail && apply.Continues(segments, name, i.LSN) && r.unused(f.dir, i.SHA256)
 	}
 	err = s.prover.FetchApp(ctx, name, segments, suits, func(file *snapshot.File) error { return r.replace(ctx, f, file) })
 	if errors.Is(err, peer.ErrNoSnapshot) {

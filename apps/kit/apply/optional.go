@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"errors"
 	"context"
 	"time"
 
@@ -31,6 +32,10 @@ type BatchInterval interface {
 type ExternalServer interface {
 	Trouble() error
 }
+
+// ErrRebuild is wrapped by a Trouble that only a new state can end. If the node has a snapshot of its own or the
+// whole log, it then stops the application and rebuilds its state. Otherwise the application goes on.
+var ErrRebuild = errors.New("it must be rebuilt from this node's snapshots and log")
 
 // A Standby is an App that one node serves at a time. Unready returns why this node neither serves it
 // nor could take over at once, or nil, and does not block. The node then does not count for the failures
