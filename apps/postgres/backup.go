@@ -63,6 +63,9 @@ func (e *endpoint) streamBackup(ctx context.Context, begin func(position) error,
 	defer cancel()
 	out := compress(to)
 	_, err := e.server.baseBackup(ctx, begin, out)
+	if err == nil {
+		err = e.server.check()
+	}
 	if err == nil && e.writer != nil {
 		err = e.writer.barrier(ctx)
 	}

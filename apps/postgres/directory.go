@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/disk"
 )
 
@@ -47,17 +48,35 @@ func readMarker(home *os.Root) (m writerMarker, err error) {
 
 func (s *server) writeMarker(m writerMarker) error {
 	text, _ := json.Marshal(m) // never fails
-	name := path.Join(dataDir, markerFile)
-	if err := errors.Join(s.writeFile(name+".new", string(text)), syncFile(s.home, name+".new")); err != nil {
+	return s.replaceFile(markerFile, text)
+}
+
+// replaceFile writes a file in the data directory, completely or not at all.
+func (s *server) replaceFile(name string, content []byte) error {
+	// A base backup fails at a file that the server cannot read yet, so the new one begins outside.
+	fresh := name + ".new"
+	if err := errors.Join(s.writeFile(fresh, string(content)), syncFile(s.home, fresh)); err != nil {
 		return err
 	}
-	return errors.Join(s.home.Rename(name+".new", name), syncFile(s.home, dataDir))
+	return errors.Join(s.home.Rename(fresh, path.Join(dataDir, name)), syncFile(s.home, dataDir))
 }
 
 // removeMarker makes a standby's directory of a writer's. It also drops the writer's replication slot,
 // which would keep all WAL.
 func removeMarker(home *os.Root, dir string) error {
 	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markerFile)), syncFile(home, dir))
+}
+
+// finishCopy makes a standby's directory of newDir, which has files of another server. It removes the WAL
+// files, so the server replays only what the log has. pg_rewind keeps those of the former timeline, and if
+// the writer has recycled its own, a server would follow them beyond the fork.
+func finishCopy(home *os.Root) error {
+	wal := path.Join(newDir, "pg_wal")
+	files, err := fs.Glob(home.FS(), path.Join(wal, strings.Repeat("[0-9A-F]", 24)))
+	for _, name := range append(files, path.Join(newDir, sums.File)) {
+		err = errors.Join(err, home.RemoveAll(name))
+	}
+	return errors.Join(err, syncFile(home, wal), removeMarker(home, newDir))
 }
 
 func syncFile(home *os.Root, name string) error {
@@ -135,7 +154,7 @@ func extract(ctx context.Context, home *os.Root, archive io.Reader) error {
 		return errors.New("the archive has no data directory")
 	}
 	if exists(dir, "backup_label") { // a base backup, which continues with the log's WAL
-		if err := removeMarker(home, newDir); err != nil {
+		if err := finishCopy(home); err != nil {
 			return err
 		}
 	}

@@ -3,11 +3,11 @@
 // Each node supervises a server. One server writes, and its node appends the write-ahead log (WAL)
 // to the shared log. The writer takes its node for a synchronous standby, so COMMIT returns when the
 // log has the transaction. The other servers are standbys, which their nodes feed from the log.
-// Neon has the same shape. ADR 013 has the reasons, and docs/postgres.md is the guide.
+// Neon has the same shape. ADRs 013 and 045 have the reasons, and docs/postgres.md is the guide.
 //
 //	client ─► any node ─ tunnel ─► the writer's node ─► its server        client.go
 //	                                      ▲                  │ WAL
-//	                          hold answers│                  ▼            writer.go
+//	                          hold answers│                  ▼            ship.go
 //	                                      └─────────── shared log
 //	                                                         │ Apply      state.go, wal.go
 //	                                                         ▼
@@ -20,6 +20,8 @@
 //	     ▲                               ▲                                                │
 //	     └─── pg_rewind fails ───────────┴─────── pg_rewind, or a clean stop ◄────────────┘
 //
+// A copy and pg_rewind need a writer. Without one, the node rebuilds the whole application (repair.go).
+//
 // A transaction may have parts for other applications (atomic.sql). The writer's node then turns its
 // COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
 //
@@ -28,7 +30,7 @@
 // # Invariants
 //
 //  1. Apply accepts WAL only from the author of the last takeover, in its term, at the end of the WAL.
-//     So a takeover fences the former writer.
+//     So a takeover fences the former writer. A piece that comes early waits, until a takeover drops it.
 //  2. Apply accepts only records with a valid checksum. A new timeline begins after the last whole
 //     record, so a takeover drops half a record at most.
 //  3. Apply never waits for a server, and a failing server never stops the application.
@@ -50,6 +52,7 @@
 //     snapshots keep the outcomes of pending transactions.
 //  12. Every program that reads a data directory is confined (confine.go), or the node reports why
 //     not. A node that has confined one server runs no unconfined server until it restarts.
+//  13. A server starts, is promoted and gives a full copy only if its files match their checksums (package sums).
 //
 // Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
 package postgres

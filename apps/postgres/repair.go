@@ -2,16 +2,80 @@ package postgres
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"time"
 
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/wait"
 )
 
-// This file makes a data directory that can follow the log.
+// This file finds damage in a data directory, and makes one that can follow the log.
+
+// scrubEvery is the time between two checks of a server that makes no checkpoints.
+const scrubEvery = time.Minute
+
+// check returns a sums.ErrDamaged if the server's files have changed behind its back (invariant 13).
+func (s *server) check() error {
+	data, err := s.home.OpenRoot(dataDir)
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	return sums.Check(data)
+}
+
+// scrub checks the files of a started server, and renews their checksums after each checkpoint. It returns
+// damage, or nil when the server has ended.
+func (s *server) scrub(ctx context.Context) error {
+	data, err := s.home.OpenRoot(dataDir)
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	var last string
+	var checked time.Time
+	for ended := false; !ended; {
+		select {
+		case <-time.After(heartbeat):
+		case <-s.exited:
+			ended = true
+		}
+		stopped := ended && s.exit == nil
+		checkpoint := sums.Checkpoint(data)
+		due := stopped || !ended && (checkpoint != last || time.Since(checked) > scrubEvery)
+		if !due || exists(data, "backup_label") { // pg_control of a copy is newer than its other files
+			continue
+		}
+		last, checked = checkpoint, time.Now()
+		if err := s.recordSums(ctx, data, stopped); errors.Is(err, sums.ErrDamaged) {
+			return err
+		} else if err != nil {
+			s.logger.Warn("cannot renew the checksums of the data directory", "err", err)
+		}
+	}
+	return nil
+}
+
+func (s *server) recordSums(ctx context.Context, data *os.Root, stopped bool) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	control, err := s.run(ctx, dataDir, "pg_controldata")
+	if err != nil || bytes.Contains(control, []byte("CRC checksum")) { // also if the server was writing the file
+		return cmp.Or(err, errors.New("pg_control has a wrong checksum"))
+	}
+	content, err := sums.Record(data, s.major, control, stopped && bytes.Contains(control, []byte(" shut down")))
+	if err != nil {
+		return err
+	}
+	return s.replaceFile(sums.File, content)
+}
 
 // replace makes a new data directory, of the first image or else of a copy of the writer's. The old
 // directory stays until then.
@@ -28,8 +92,10 @@ func (t *attempt) replace(ctx context.Context) error {
 	if now := t.status(); err == nil && now.hasImage() {
 		err = unpack(bytes.NewReader(image))
 	} else if err == nil {
-		t.env.Logger.Info("copying the writer's data directory", "writer", now.Writer)
-		_, err = t.copyWriter(ctx, unpack)
+		if err = t.awaitSource(ctx); err == nil {
+			t.env.Logger.Info("copying the writer's data directory", "writer", t.status().Writer)
+			_, err = t.copyWriter(ctx, unpack)
+		}
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("this node has no usable data directory: %w", err), t.server.home.RemoveAll(newDir))
@@ -44,8 +110,8 @@ func (t *attempt) rewind(ctx context.Context, m writerMarker) error {
 	if now := t.status(); now.hasImage() { // the cluster is small, and needs no writer
 		return t.replace(ctx)
 	}
-	if err := t.awaitWriter(ctx); err != nil {
-		return fmt.Errorf("this node's data directory is out of date, and needs a writer: %w", err)
+	if err := t.awaitSource(ctx); err != nil {
+		return fmt.Errorf("this node's data directory is out of date: %w", err)
 	}
 	// A timeline that the log never got has the number of another one, and would mislead pg_rewind.
 	if now, id := t.status(), t.server.timeline(); id <= len(now.Timelines) && now.Timelines[id-1].Term <= m.Term {
@@ -85,13 +151,34 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 		_, err = s.run(ctx, newDir, "pg_rewind", "--target-pgdata="+s.path(newDir), fmt.Sprintf("--source-server=host=%s port=%d user=%s dbname=postgres", s.sockets, portRewind, nodeRole))
 	}
 	if err == nil {
-		err = errors.Join(t.awaitWriter(ctx), t.sameTerm(now.Term), t.catchUp(ctx), removeMarker(s.home, newDir)) // invariant 8
+		err = errors.Join(t.awaitWriter(ctx), t.sameTerm(now.Term), t.catchUp(ctx), finishCopy(s.home)) // invariant 8
 	}
 	if err != nil {
 		return err
 	}
 	t.env.Logger.Info("rewound the data directory", "writer", now.Writer)
 	return replaceData(s.home)
+}
+
+// awaitSource is awaitWriter for a directory that needs a writer's files. If the log has a quorum, and no
+// member writes or takes over, the error is an apply.ErrRebuild.
+func (a *App) awaitSource(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout+quorumTimeout)
+	defer cancel()
+	if err := a.catchUp(ctx); err != nil {
+		return err
+	}
+	before, err := a.status(), errNoWriter
+	if !a.alone() {
+		err = a.awaitWriter(ctx)
+	}
+	if err == nil || !a.mayWrite() || a.catchUp(ctx) != nil {
+		return err
+	}
+	if now := a.status(); now.Wrote == before.Wrote && now.WAL == before.WAL && a.pingWriter(ctx, now) != nil {
+		return fmt.Errorf("no member writes, so %w", apply.ErrRebuild)
+	}
+	return err
 }
 
 // awaitWriter returns when the log has all WAL that the writer had at the call. It waits through a

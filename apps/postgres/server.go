@@ -63,6 +63,7 @@ type server struct {
 	exit     error // set before exited is closed
 
 	background sync.WaitGroup
+	scrubbing  sync.WaitGroup // ends before the guard, because it runs a program
 	listeners  []net.Listener
 }
 
@@ -129,6 +130,7 @@ func (s *server) close() {
 	}
 	if s.process != nil {
 		s.stop(syscall.SIGQUIT)
+		s.scrubbing.Wait()
 		s.messages.pipe.Close()
 		s.memory.Close()
 	}
@@ -310,6 +312,12 @@ func (s *server) start(ctx context.Context, standby *state) error {
 	s.memory, _ = os.Open(fmt.Sprintf("/proc/%d/statm", cmd.Process.Pid))
 	s.background.Go(messages.follow)
 	s.background.Go(func() { s.exit = awaitEnd(); close(s.exited) })
+	s.scrubbing.Go(func() {
+		if err := s.scrub(context.WithoutCancel(ctx)); err != nil {
+			s.logger.Error("stopping the server", "err", err)
+			s.stop(syscall.SIGQUIT)
+		}
+	})
 	return nil
 }
 

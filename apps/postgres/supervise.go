@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/wait"
 )
 
@@ -188,6 +190,10 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 
 	now := a.status()
 	m, damaged := readMarker(s.home)
+	if err := s.check(); errors.Is(err, sums.ErrDamaged) {
+		a.env.Logger.Error("replacing the data directory", "err", err)
+		damaged = err
+	}
 	switch usable := damaged == nil && exists(s.home, dataDir); {
 	case !now.exists():
 		return t.campaign(ctx, handicapNone, t.create, func(now status) bool { return !now.exists() })
@@ -196,7 +202,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	case usable && now.Wrote <= m.Term:
 		return t.campaign(ctx, func() bool { return true }, t.recover, func(now status) bool { return now.Wrote <= m.Term })
 	case !usable || run.useless || run.failures >= replaceAfter<<min(run.replacements, 16):
-		if err = t.replace(preparing); err != nil && usable && m.Term == 0 {
+		if err = t.replace(preparing); err != nil && usable && m.Term == 0 && !errors.Is(err, apply.ErrRebuild) {
 			a.env.Logger.Warn("cannot replace the data directory; trying the old one", "err", err)
 			err = nil
 		}

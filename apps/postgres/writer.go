@@ -148,7 +148,7 @@ func (t *attempt) recover(ctx context.Context, w *writer) error {
 // promote waits until the standby has replayed all WAL before the takeover, and makes it a primary.
 func (t *attempt) promote(ctx context.Context, w *writer) error {
 	t.feed.awaited.Store(true)
-	if err := t.sync(); err != nil {
+	if err := errors.Join(t.sync(), t.server.check()); err != nil {
 		return err
 	}
 	ctx, stop := t.watch(ctx, t.standbyCheck())

@@ -74,7 +74,7 @@ func TestFaults(t *testing.T) {
 	r := newRig(t, []string{"LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB"})
 	r.exec(t, 0, "CREATE TABLE IF NOT EXISTS acks (id bigint PRIMARY KEY); CREATE EXTENSION IF NOT EXISTS amcheck")
 	postgres.Run(t, "pgbench", "--initialize", "--init-steps=dtGp", r.url(0))
-	r.awaitTrimmed(t, r.writer(t)) // so the first writer returns by pg_rewind, not from the image
+	r.age(t)
 	w := startWorkload(t, r)
 	r.settle(t)
 	for n := range count {

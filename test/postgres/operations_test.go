@@ -179,7 +179,7 @@ func (r *rig) testJoin(t *testing.T) {
 
 // awaitTrimmed waits until a node has trimmed the first image and the WAL after it.
 func (r *rig) awaitTrimmed(t *testing.T, i int) {
-	r.exec(t, i, fillWAL)
+	r.exec(t, i, fillWAL+"; SELECT pg_logical_emit_message(true, 'test', '')") // so the log has the whole segment
 	testenv.Eventually(t, "the node trims its WAL", func() bool { return r.metric(t, i, "ledgerd_postgres_stored_wal_bytes") < 16<<20 })
 }
 
