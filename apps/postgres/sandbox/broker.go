@@ -36,6 +36,7 @@ type broker struct {
 	calls   int                 // the filter's file descriptor
 	stopped int                 // an eventfd that stop makes readable
 	serving sync.WaitGroup
+	relays  errgroup.Group
 	blind   error // for Try: why the broker cannot read the program's memory
 }
 
@@ -68,9 +69,13 @@ func (b *broker) stop() {
 // serve answers calls until stop, or until all confined processes have ended.
 func (b *broker) serve() {
 	defer unix.Close(b.calls)
+	b.relays.SetLimit(maxRelays)
+	defer b.relays.Wait() //nolint:errcheck // they have no errors
 	var connects errgroup.Group
 	connects.SetLimit(maxConnects)
 	defer connects.Wait() //nolint:errcheck // an answer fails only if its caller no longer waits
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	for {
 		events := []unix.PollFd{{Fd: int32(b.calls), Events: unix.POLLIN}, {Fd: int32(b.stopped), Events: unix.POLLIN}}
 		_, _ = unix.Poll(events, -1) // an interrupted call reports no events
@@ -81,7 +86,7 @@ func (b *broker) serve() {
 		case events[0].Revents&unix.POLLIN == 0 || b.ioctl(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) != nil:
 			// A signal has interrupted the broker or the caller.
 		case n.call == unix.SYS_CONNECT:
-			connects.Go(func() error { return b.answer(n, b.connect(n)) })
+			connects.Go(func() error { return b.answer(n, b.connect(ctx, n)) })
 		case n.call == unix.SYS_EXIT_GROUP:
 			b.blind = b.inspect(n, func(*os.File) error { return nil })
 			b.pass(n)
@@ -140,7 +145,7 @@ func (b *broker) inspect(n notification, read func(memory *os.File) error) error
 
 // connect replaces the caller's socket by a connected one (invariant 3). Using the caller's own
 // socket would need pidfd_getfd, which containers forbid.
-func (b *broker) connect(n notification) error {
+func (b *broker) connect(ctx context.Context, n notification) error {
 	var address [unix.SizeofSockaddrUnix]byte
 	target, flags := uint32(n.arguments[0]), uint32(0)
 	err := b.inspect(n, func(memory *os.File) error {
@@ -158,52 +163,52 @@ func (b *broker) connect(n notification) error {
 	if err != nil {
 		return err
 	}
-	family, to, listed := b.destination(address[:])
-	if !listed {
-		return unix.EACCES
-	}
-	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	fd, err := b.dial(ctx, n.pid, address[:])
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	if family == unix.AF_UNIX {
-		err = unix.Bind(fd, &unix.SockaddrUnix{Name: fmt.Sprintf(callerFormat, n.pid, rand.Text())})
-	} else { // the caller's options are lost, so the socket gets libpq's defaults
-		err = cmp.Or(unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1))
-	}
-	if err == nil {
-		err = unix.Connect(fd, to)
-	}
-	if err != nil && !errors.Is(err, unix.EINPROGRESS) {
-		return err
-	}
-	if flags&unix.O_NONBLOCK == 0 { // the first read or write waits for the handshake, not the broker
+	if flags&unix.O_NONBLOCK == 0 {
 		err = unix.SetNonblock(fd, false)
 	}
 	r := replacement{n.id, unix.SECCOMP_ADDFD_FLAG_SETFD, uint32(fd), target, flags & unix.O_CLOEXEC}
 	return cmp.Or(b.ioctl(unix.SECCOMP_IOCTL_NOTIF_ADDFD, unsafe.Pointer(&r)), err)
 }
 
-// destination decodes a struct sockaddr, padded with zeros, and reports whether the policy lists it.
-func (b *broker) destination(address []byte) (family int, to unix.Sockaddr, listed bool) {
-	family, port := int(binary.NativeEndian.Uint16(address)), int(binary.BigEndian.Uint16(address[2:]))
-	switch family {
+// dial returns a socket that is connected to a struct sockaddr, padded with zeros, if the policy lists it.
+func (b *broker) dial(ctx context.Context, caller uint32, address []byte) (fd int, err error) {
+	var ip netip.Addr
+	switch binary.NativeEndian.Uint16(address) {
 	case unix.AF_UNIX:
-		path := unix.ByteSliceToString(address[2:]) // "" for an abstract socket
-		return family, &unix.SockaddrUnix{Name: path}, slices.Contains(b.Sockets, path)
+		if path := unix.ByteSliceToString(address[2:]); slices.Contains(b.Sockets, path) { // "" for an abstract socket
+			return dialUnix(caller, path)
+		}
 	case unix.AF_INET:
-		ip := [4]byte(address[4:])
-		return family, &unix.SockaddrInet4{Addr: ip, Port: port}, b.lists(netip.AddrFrom4(ip), port)
+		ip = netip.AddrFrom4([4]byte(address[4:]))
 	case unix.AF_INET6:
-		ip := [16]byte(address[8:])
-		return family, &unix.SockaddrInet6{Addr: ip, Port: port}, b.lists(netip.AddrFrom16(ip), port)
+		ip = netip.AddrFrom16([16]byte(address[8:]))
 	}
-	return family, nil, false
+	if port := binary.BigEndian.Uint16(address[2:]); ip.IsValid() && b.lists(ctx, ip, int(port)) {
+		return b.relay(ctx, netip.AddrPortFrom(ip, port).String())
+	}
+	return -1, unix.EACCES
 }
 
-func (p *Policy) lists(ip netip.Addr, port int) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+func dialUnix(caller uint32, path string) (fd int, err error) {
+	if fd, err = unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {
+		return -1, err
+	}
+	if err = unix.Bind(fd, &unix.SockaddrUnix{Name: fmt.Sprintf(callerFormat, caller, rand.Text())}); err == nil {
+		err = unix.Connect(fd, &unix.SockaddrUnix{Name: path})
+	}
+	if err != nil {
+		unix.Close(fd)
+	}
+	return fd, err
+}
+
+func (p *Policy) lists(ctx context.Context, ip netip.Addr, port int) bool {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	hasIP := func(host string) bool {
 		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // an unknown host has no address

@@ -15,7 +15,8 @@
 //  2. It creates no symbolic link, named pipe or device, and changes no file's mode, owner or
 //     attributes. So its directories hold no trap for a process outside.
 //  3. The kernel never runs the program's connect. The broker copies the address, checks the copy
-//     and connects to it, so the program cannot change an address after the check.
+//     and connects to it, so the program cannot change an address after the check. TCP passes
+//     through the starting process (relay.go).
 //  4. The program has only TCP and Unix stream sockets, and listens on at most Policy.Listeners.
 //  5. It cannot trace another process. It signals only its own processes, unless Gaps says otherwise.
 //  6. No lasting thread of the starting process is restricted.

@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"context"
 	"fmt"
 	"net"
 )
@@ -16,6 +17,9 @@ type Policy struct {
 	// Addresses are the HOST:PORT of TCP servers. A host name is resolved at each connection, and
 	// also admits the machine's name servers.
 	Addresses []string
+	// Hold delays what the program sends to these servers, if it is not nil. The bytes leave after a
+	// call that has begun after they were sent. An error ends the connection.
+	Hold func(context.Context) error
 	// Listeners is the number of sockets on which the program listens. Their addresses are not
 	// checked, so the program must open them before it runs untrusted code.
 	Listeners int
