@@ -173,7 +173,12 @@ test/enterprise/programs/chain/node_modules/.ledgerd-installed: test/enterprise/
 	cd test/enterprise/programs/chain && $(NPM_CI)
 	touch $@
 
+.PHONY: debezium
+debezium: bin/debezium/.ledgerd-installed
+
 bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
+bin/debezium/.ledgerd-installed: test/postgres/programs/debezium/pom.xml
+bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed:
 	rm -rf $(@D)
 	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@
@@ -303,6 +308,15 @@ race: ## the packages with goroutines, and the node, under the race detector
 .PHONY: shard-tests
 shard-tests: build
 	@LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) run ./test/internal/tiers tests $(SHARD)
+
+# Tests use Debian's PostgreSQL. These repeat them with the newest version, from .ci/install --long.
+NEWEST_POSTGRES = $(or $(LEDGERD_CONDA),$(CURDIR)/bin/conda)-postgresql/bin
+ON_NEWEST_POSTGRES = LEDGERD_BIN=$(CURDIR)/bin/ledgerd POSTGRES_BIN=$(NEWEST_POSTGRES) PATH="$(NEWEST_POSTGRES):$$PATH"
+.PHONY: postgres-newest replication-newest
+postgres-newest: build postgres-programs client-programs
+	@$(ON_NEWEST_POSTGRES) $(GOTEST) -skip '^TestReplication' ./apps/postgres/... ./test/postgres
+replication-newest: build debezium
+	@$(ON_NEWEST_POSTGRES) $(GOTEST) -run '^TestReplication' ./test/postgres
 
 # These have the sizes of the gate, because single checks of CometBFT would take minutes at larger
 # ones. The simulation runs one step at a time, and most tests in test/ start nodes without the detector.

@@ -20,6 +20,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
+	"ledgerd/apps/postgres/replication"
 	"ledgerd/consensus/wait"
 )
 
@@ -54,9 +55,28 @@ func wantsStandby(params map[string]string) (standby, valid bool) {
 	return parseBool(params["ledger.standby"])
 }
 
+// staysHere reports whether postgres.direct keeps a session on this node's server. libpq does not send
+// target_session_attrs, but tries its hosts until it finds a server of the right kind.
+func (a *App) staysHere(params map[string]string) bool {
+	return a.settings.Direct && params["ledger.standby"] == "" && !standbyOption.MatchString(params["options"]) && params["replication"] != "database"
+}
+
+// serverSetting returns the value of one of PostgreSQL's settings in postgres.settings, in lower case.
+func (a *App) serverSetting(name string) string {
+	for _, line := range slices.Backward(a.settings.Server) {
+		if found, value := splitSetting(line); found == name {
+			return strings.ToLower(value)
+		}
+	}
+	return ""
+}
+
+func (a *App) logical() bool { return a.serverSetting("wal_level") == "logical" }
+
 // TrustsLogin reports whether the server of a session trusts this node to authenticate the client.
 func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
 	standby, _ := wantsStandby(startup.Parameters)
+	standby = standby || a.staysHere(startup.Parameters)
 	return a.mayWrite() || a.env.Copy || standby && a.enforced() || a.vouchesForOwn(a.env.NodeKey)
 }
 
@@ -71,12 +91,9 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	if standby {
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}
+	standby = standby || a.staysHere(params)
 	timeout := loginTimeout
 	physical, plain := parseBool(params["replication"])
-	logical := slices.ContainsFunc(a.settings.Server, func(line string) bool {
-		name, value := splitSetting(line)
-		return name == "wal_level" && value == "logical"
-	})
 	switch {
 	case denied != nil:
 		refuse(client, "42501", denied.Error())
@@ -87,7 +104,16 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	case r.User == nodeRole:
 		refuse(client, "28000", "the role "+nodeRole+" is for the node itself; log in as postgres")
 		return
-	case physical || !plain && !logical: // replication=database can stream WAL too
+	case !plain && !a.logical(): // replication=database can stream WAL too
+		refuse(client, "0A000", "logical replication needs wal_level=logical in postgres.settings, and physical replication is not supported")
+		return
+	case !plain && standby:
+		refuse(client, "0A000", "only the writer has replication slots; connect without ledger.standby, and with the right postgres:admin")
+		return
+	case !plain && strings.EqualFold(params["application_name"], slot): // the server would take it for its synchronous standby
+		refuse(client, "42939", "the name "+slot+" is for the node itself; choose another application_name, or another name for the subscription")
+		return
+	case physical:
 		refuse(client, "0A000", "physical replication is not supported; add a node to the network, or use `ledgerd snapshot`")
 		return
 	case who == nil && !standby && a.lostLogin(client):
@@ -332,6 +358,9 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 		}
 	}
 	l.Conn, err = e.server.dial(ctx, trusted)
+	if err == nil && e.writer != nil && r.Database != "" && e.writer.logical() {
+		l.Conn = replication.Gate(l.Conn, e.writer.awaitSlots)
+	}
 	return l, err
 }
 

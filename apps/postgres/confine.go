@@ -72,6 +72,7 @@ func (in *installation) confine(ctx context.Context, s options) {
 // confine decides whether the attempt's server is confined, and returns an error if it must not run.
 func (t *attempt) confine(ctx context.Context) error {
 	t.server.confine(ctx, t.settings)
+	t.server.policy.Hold = t.holdOutgoing
 	why, last := t.server.unconfined, t.unconfined.Load()
 	switch {
 	case ctx.Err() != nil:
@@ -117,6 +118,7 @@ func (s *server) launch(cmd *exec.Cmd, dir string, listeners int) (wait func() e
 		Write:     append([]string{filepath.Join(s.home.Name(), dir), s.ownSockets()}, s.policy.Write...),
 		Addresses: append([]string{s.address()}, s.policy.Addresses...),
 		Sockets:   []string{socketFile(s.ownSockets(), s.port)},
+		Hold:      s.policy.Hold,
 		Listeners: listeners,
 	}
 	for _, port := range []int{portFeed, portForeign, portQuestions} {

@@ -27,6 +27,9 @@
 //
 // With the WAL of a commit, the writer appends who has changed which tables (package witness).
 //
+// Logical slots are in the log too, so they follow the writer. Consumers of changes and the publishers
+// of subscriptions hear only of WAL that the log has (slots.go, package replication).
+//
 // # Invariants
 //
 //  1. Apply accepts WAL only from the author of the last takeover, in its term, at the end of the WAL.

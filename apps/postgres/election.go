@@ -15,7 +15,7 @@ import (
 // campaign waits until the writer is gone, takes the next term and leads it. start makes the server
 // a primary. campaign returns errAgain as soon as the state does not suit start.
 func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(context.Context, *writer) error, suits func(status) bool) error {
-	standby := t.standbyCheck()
+	standby := t.standbyCheck(ctx)
 	waiting, stop := t.watch(ctx, func() error {
 		if !suits(t.status()) {
 			return errAgain

@@ -2,9 +2,11 @@ package postgres
 
 import (
 	"context"
+	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/bits"
 	"net"
 	"strconv"
 	"strings"
@@ -13,6 +15,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+
+	"ledgerd/apps/postgres/replication"
+	"ledgerd/consensus/wait"
 )
 
 // The messages within the CopyData of streaming replication (PostgreSQL's manual, "Streaming
@@ -21,9 +27,11 @@ import (
 //	primary   'w' | position 8 | end of the WAL 8 | clock 8 | WAL
 //	          'k' | end of the WAL 8 | clock 8 | reply 1
 //	standby   'r' | written 8 | flushed 8 | replayed 8 | clock 8 | reply 1
+//	          'h' | clock 8 | xmin 4 | its epoch 4 | catalog_xmin 4 | its epoch 4
 const (
 	dataHeaderBytes = 1 + 3*8
 	replayedOffset  = 1 + 2*8
+	xminOffset      = 1 + 8
 )
 
 // streamMessage returns a message with positions and the clock, and then the rest.
@@ -50,7 +58,11 @@ type feed struct {
 	awaited  atomic.Bool               // the standby is about to be promoted
 	trimmed  atomic.Bool               // the standby needs WAL that the store lacks
 	follows  atomic.Bool               // the standby has caught up or advanced within stallNotice
+	xmin     atomic.Uint64             // of the standby's last feedback, with its epoch
+	reported chan struct{}             // has a token after a message of the standby
 }
+
+func newFeed(s *store) *feed { return &feed{store: s, reported: make(chan struct{}, 1)} }
 
 // alive reports whether the standby has just reported.
 func (f *feed) alive() bool {
@@ -138,7 +150,14 @@ func (f *feed) stream(ctx context.Context, conn net.Conn, b *pgproto3.Backend, i
 			if len(report.Data) >= replayedOffset+8 && report.Data[0] == 'r' {
 				f.replayed.Store(binary.BigEndian.Uint64(report.Data[replayedOffset:]))
 				f.heard.Store(new(time.Now()))
+			} else if len(report.Data) >= xminOffset+8 && report.Data[0] == 'h' {
+				xmin := bits.RotateLeft64(binary.BigEndian.Uint64(report.Data[xminOffset:]), 32)
+				if uint32(xmin) == 0 { // no transaction, whatever the epoch
+					xmin = 0
+				}
+				f.xmin.Store(xmin)
 			}
+			wait.Notify(f.reported)
 		}
 	})
 	g.Go(func() error { return f.send(ctx, b, id, at) })
@@ -179,4 +198,93 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 			return ctx.Err()
 		}
 	}
+}
+
+// replayWaits is true while a query holds up the replay, as max_standby_streaming_delay allows.
+const replayWaits = `EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup'
+	AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`
+
+// yieldsToQuery reports whether the standby waits for a query. During a takeover, it ends the queries.
+func (t *attempt) yieldsToQuery(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, stallNotice)
+	defer cancel()
+	sql := "SELECT 1 WHERE "
+	if t.feed.awaited.Load() {
+		sql = terminate + "usename IS DISTINCT FROM current_user AND "
+	}
+	found, _ := t.server.query(ctx, sql+replayWaits) // a server that does not answer has stalled
+	return len(found) > 0
+}
+
+// keepReporting passes the standby's reports on to each writer that needs them, until ctx ends.
+func (t *attempt) keepReporting(ctx context.Context) {
+	warning := rate.Sometimes{Interval: 10 * time.Minute}
+	for failures := 0; wait.Sleep(ctx, poll<<min(failures, 3)) == nil; {
+		feedback := t.feed.xmin.Load() != 0
+		if t.env.Copy || !t.feed.alive() || !feedback && !t.mayWrite() {
+			continue
+		}
+		const lasting = 20 // failures: longer than a takeover
+		if err := t.report(ctx); err == nil {
+			failures = 0
+		} else if failures++; feedback && failures > lasting {
+			warning.Do(func() { t.env.Logger.Warn("hot_standby_feedback has no effect", "err", err) })
+		}
+	}
+}
+
+// report sends reports until the term or the tunnel ends. It fails if the writer accepts none.
+func (t *attempt) report(ctx context.Context) error {
+	now, ended := t.term()
+	ctx, cancel := wait.Until(ctx, ended)
+	defer cancel()
+	dialing, stop := context.WithTimeout(ctx, suspicion)
+	defer stop()
+	conn, err := t.call(dialing, now, request{Kind: askReports})
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	for ctx.Err() == nil && binary.Write(conn, binary.BigEndian, replication.Report{Replayed: t.feed.replayed.Load(), Xmin: t.feed.xmin.Load()}) == nil {
+		select {
+		case <-t.feed.reported:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// expectStandbys lets remote_apply wait for the standbys that have not yet found the new writer.
+func (w *writer) expectStandbys() {
+	for _, m := range w.writers().Spec.Members {
+		if _, may := w.writerWith(m.NodeKey); may && !m.NodeKey.Equal(w.env.NodeKey) {
+			w.standbys.Note(string(m.NodeKey), replication.Report{})
+		}
+	}
+}
+
+// hearStandby takes the reports of a node. Unless that node may write, it cannot delay commits, and
+// holds VACUUM back only with the consent of this node's operator.
+func (e *endpoint) hearStandby(ctx context.Context, conn net.Conn, from ed25519.PublicKey, answer func(error) bool) {
+	w := e.writer
+	consent, _ := parseBool(w.serverSetting("hot_standby_feedback"))
+	if _, may := w.writerWith(from); !may && !consent {
+		answer(errors.New("it takes the feedback of a node outside postgres.writers only if its own postgres.settings have hot_standby_feedback=on"))
+		return
+	}
+	ctx, cancel := e.context(ctx)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	var r replication.Report
+	for ok := answer(nil); ok && binary.Read(timedConn{conn}, binary.BigEndian, &r) == nil; {
+		if _, may := w.writerWith(from); !may {
+			r.Replayed, ok = replication.Unawaited, consent && wait.Sleep(ctx, time.Millisecond) == nil // bounds its work
+		}
+		w.standbys.Note(string(from), r)
+	}
+}
+
+// replayed returns how much of the WAL before a position the standbys show, for remote_apply.
+func (w *writer) replayed(logged position) position {
+	return min(logged, position(w.standbys.Slowest().Replayed))
 }

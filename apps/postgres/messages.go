@@ -33,7 +33,7 @@ type messages struct {
 		buffer    [64 << 10]byte
 		line      []byte // the start of a line, or the end of a very long one
 		last      []string
-		abandoned uint64 // number of warnings with abandonedWait
+		abandoned uint64 // number of messages with abandonedWait or decodingBegins
 	}
 }
 
@@ -68,7 +68,7 @@ func (m *messages) drain(fd uintptr) (ended bool) {
 // add takes a line or a part of it. The caller holds mu.
 func (m *messages) add(part []byte) {
 	m.mu.line = append(m.mu.line, part...)
-	if bytes.Contains(m.mu.line, []byte(abandonedWait)) {
+	if bytes.Contains(m.mu.line, []byte(abandonedWait)) || bytes.Contains(m.mu.line, []byte(decodingBegins)) {
 		m.mu.abandoned++
 	}
 	if part[len(part)-1] == '\n' {

@@ -39,6 +39,7 @@ const (
 	askHeartbeats = "heartbeats" // a byte after each heartbeat, while the node holds the term
 	askBarrier    = "barrier"    // nothing; the answer comes after writer.barrier
 	askBackup     = "backup"     // a position of 8 bytes, and an archive (endpoint.streamBackup)
+	askReports    = "reports"    // a replication.Report of the caller after each report of its standby
 )
 
 var (
@@ -131,6 +132,8 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		ctx, cancel := e.context(ctx)
 		defer cancel()
 		answer(e.writer.barrier(ctx))
+	case r.Kind == askReports:
+		e.hearStandby(ctx, conn, from, answer)
 	case r.Kind == askBackup:
 		a.serveBackup(ctx, e, conn, from, answer)
 	case r.Kind != askSession || (r.Login != byWriter || r.Credential != "") && !trusted:

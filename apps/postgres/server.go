@@ -285,6 +285,11 @@ func (s *server) start(ctx context.Context, standby *state) error {
 	if err != nil {
 		return err
 	}
+	return s.spawn(ctx)
+}
+
+// spawn starts the server with the configuration that its data directory has.
+func (s *server) spawn(ctx context.Context) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return err

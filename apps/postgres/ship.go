@@ -154,6 +154,8 @@ func (p *pipeline) run(ctx context.Context, end position) error {
 		case wal, open = <-arrived:
 			p.unsent, silent = append(p.unsent, wal...), 0
 		case <-p.appended:
+		case <-p.standbys.Advanced:
+			p.confirm(0)
 		case <-refresh:
 			stale = true
 		case <-probes.C:
@@ -274,7 +276,7 @@ func (p *pipeline) confirm(reply byte) {
 	p.confirming.Lock()
 	defer p.confirming.Unlock()
 	at := p.confirmed()
-	p.tell(streamMessage('r', []byte{reply}, at, at, at))
+	p.tell(streamMessage('r', []byte{reply}, at, at, p.replayed(at)))
 }
 
 func (p *pipeline) tell(m pgproto3.FrontendMessage) {

@@ -133,7 +133,7 @@ func (a *App) Capture(ctx context.Context) (apps.Snapshot, error) {
 	case s.copy == nil && !s.hasImage(), s.copy != nil && s.copy.begin < s.Begin:
 		err = errTrimmed
 	case s.copy != nil:
-		s.Begin = s.copy.begin
+		s.Begin = min(s.copy.begin, s.slotsBegin())
 	}
 	if err != nil {
 		s.Release()

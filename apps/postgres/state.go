@@ -14,6 +14,7 @@ import (
 	"github.com/golang/snappy"
 
 	"ledgerd/apps"
+	"ledgerd/apps/postgres/replication"
 	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus"
 )
@@ -32,6 +33,7 @@ const pipelinedRules = 4
 //	part     only in atomic records (parts.go)
 //	noted    length 4 | notes of package witness | the body of wal; from notedRules on
 //	padding  timeline 4 | position 8: the rest of a segment after a switch; from pipelinedRules on
+//	slots    the next replication.Set, in JSON; from notedRules on
 const (
 	kindTakeover = iota + 1
 	kindResign
@@ -41,6 +43,7 @@ const (
 	kindPart
 	kindNoted
 	kindPadding
+	kindSlots = 10
 
 	commandHeaderBytes = 1 + 8
 	walHeaderBytes     = 4 + 8
@@ -132,7 +135,7 @@ func audit(command []byte, result any, note func(apps.Action)) {
 // describe implements apps.Kind.Describe.
 func describe(command []byte) string {
 	kind, _, _ := cutNotes(command)
-	text := map[byte]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL"}[kind]
+	text := map[byte]string{kindTakeover: "claim", kindResign: "resign", kindCreate: "create the cluster", kindImage: "a part of the first image", kindWAL: "WAL", kindSlots: "the replication slots"}[kind]
 	if p, ok := parsePiece(command); p.padding {
 		text = fmt.Sprintf("the end of a WAL file at %v on timeline %d", p.at, p.timeline)
 	} else if ok {
@@ -154,7 +157,7 @@ type state struct {
 	Early []piece
 }
 
-// head is the part of the state that changes once or twice in a term.
+// head is the part of the state that changes once or twice in a term, and when a slot moves.
 type head struct {
 	Term     uint64
 	Writer   string // the author of the last takeover; "" in a network without members
@@ -167,6 +170,8 @@ type head struct {
 	Cluster    cluster
 	ImageParts uint32
 	Timelines  []timeline // timeline 1 comes first
+
+	Slots replication.Set `json:",omitzero"`
 }
 
 // progress is the part of the state that changes with each command.
@@ -272,6 +277,10 @@ func (s *state) apply(c apps.Command, source reference, params map[string]string
 		err = s.addImage(body, to)
 	case kindWAL:
 		result, err = s.addPiece(c, source, to)
+	case kindSlots:
+		if err = fmt.Errorf("a command of kind %d", kind); c.Rules >= notedRules {
+			err = s.Slots.Replace(body)
+		}
 	default:
 		err = fmt.Errorf("a command of kind %d", kind)
 	}

@@ -181,6 +181,23 @@ func TestFencing(t *testing.T) {
 	require.Nil(t, r.status().Leased)
 }
 
+// TestSlotsInTheLog: only the writer replaces the slots, in order, and under the new rules.
+func TestSlotsInTheLog(t *testing.T) {
+	r := newReplica(t)
+	r.establish()
+	slots := func(text string) []byte { return newCommand(kindSlots, 1, []byte(text)) }
+	first := slots(`{"Serial":1,"Slots":[{"Name":"orders"}]}`)
+	r.refuses("anna", first, "a command of kind 10")
+	now := r.status()
+	require.NotContains(t, string(now.head.encode()), "Slots", "the state hash of version 1.0")
+	r.rules = notedRules
+	r.refuses("bert", first, "taken over")
+	r.refuses("anna", slots(`{"Serial":1,"Slots":[{"Name":"../base"}]}`), "invalid")
+	r.refuses("anna", slots(`{"Serial":1,"Slots":[{"Name":"orders","State":"AAAA"}]}`), "invalid")
+	r.accepts("anna", first, slots(`{"Serial":2}`))
+	r.refuses("anna", first, "but the log has set 2")
+}
+
 // TestTimelines checks invariant 2: a takeover replaces half a record, and nothing else.
 func TestTimelines(t *testing.T) {
 	r := newReplica(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/replication"
 	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/wait"
 )
@@ -176,7 +177,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	}
 	defer s.close()
 	defer cancel() // first, for the handlers of listen
-	t := &attempt{App: a, server: s, feed: &feed{store: a.store}, streak: run}
+	t := &attempt{App: a, server: s, feed: newFeed(a.store), streak: run}
 	if err := t.confine(preparing); err != nil {
 		return err
 	}
@@ -228,6 +229,9 @@ func (t *attempt) permitted() error {
 
 // follow runs a standby until it fails or has been the writer.
 func (t *attempt) follow(ctx context.Context) error {
+	if err := replication.Remove(t.server.home, dataDir); err != nil { // a former writer's slots would keep WAL
+		return fmt.Errorf("%w: %w", errServer, err)
+	}
 	synced, _ := t.synced()
 	if err := t.server.start(ctx, &synced.state); err != nil {
 		return err
@@ -241,8 +245,10 @@ func (t *attempt) follow(ctx context.Context) error {
 	background.Go(func() {
 		for range wait.Ticks(trimming, 5*probeEvery) {
 			_ = t.trimToCheckpoint(trimming) // a standby refuses connections until it is consistent
+			_ = t.boundSlots(trimming)
 		}
 	})
+	background.Go(func() { t.keepReporting(trimming) })
 	defer background.Wait()
 	defer stopTrimming()
 
@@ -250,6 +256,7 @@ func (t *attempt) follow(ctx context.Context) error {
 	err := t.campaign(ctx, slow, func(ctx context.Context, w *writer) error {
 		closeClients() // they must not become the writer's clients
 		stopTrimming()
+		background.Wait()
 		return t.promote(ctx, w)
 	}, func(status) bool { return true })
 	if errors.Is(err, errFinished) {
@@ -272,12 +279,13 @@ func (t *attempt) trimToCheckpoint(ctx context.Context) error {
 	if now := t.status(); err != nil || t.pins.Load() > 0 || checkpoint >= now.WAL.Whole { // pg_rewind starts at a checkpoint in the log
 		return err
 	}
-	return t.trim(redo)
+	now := t.status()
+	return t.trim(min(redo, now.slotsBegin()))
 }
 
 // standbyCheck returns a check that fails if a running standby has ended, needs trimmed WAL, or lags
 // without progress. It counts calls instead of time, so a pause of the whole machine does no harm.
-func (t *attempt) standbyCheck() func() error {
+func (t *attempt) standbyCheck(ctx context.Context) func() error {
 	var replayed uint64
 	stalled := time.Duration(0)
 	return func() error {
@@ -291,6 +299,10 @@ func (t *attempt) standbyCheck() func() error {
 		}
 		if stalled += poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, stalled = t.feed.replayed.Load(), 0
+		}
+		if stalled > 0 && (stalled%time.Second == 0 || t.feed.awaited.Load()) && t.feed.alive() && t.yieldsToQuery(ctx) {
+			stalled = 0
+			t.feed.follows.Store(true)
 		}
 		switch {
 		case t.feed.trimmed.Load():

@@ -54,6 +54,7 @@ type writer struct {
 	foreign importer
 	commits commits
 	witness *witness.Witness
+	followers
 }
 
 // lead runs a term that this node has just taken. start makes the server a primary.
@@ -61,6 +62,7 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	w.shipping.Store(new(make(chan struct{})))
 	w.witness, w.backlog = w.newWitness(), backlog.New()
+	w.followers = newFollowers(t.server)
 	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
 		w.leaseEnd.Store(0)
@@ -147,15 +149,25 @@ func (t *attempt) recover(ctx context.Context, w *writer) error {
 
 // promote waits until the standby has replayed all WAL before the takeover, and makes it a primary.
 func (t *attempt) promote(ctx context.Context, w *writer) error {
+	if err := t.endRecovery(ctx, w); err != nil {
+		return err
+	}
+	return w.installSlots(ctx)
+}
+
+func (t *attempt) endRecovery(ctx context.Context, w *writer) error {
 	t.feed.awaited.Store(true)
 	if err := errors.Join(t.sync(), t.server.check()); err != nil {
 		return err
 	}
-	ctx, stop := t.watch(ctx, t.standbyCheck())
+	ctx, stop := t.watch(ctx, t.standbyCheck(ctx))
 	defer stop()
 	// A server on a later timeline has been promoted before, and asks for no WAL.
 	ahead := t.server.timeline() > len(t.status().Timelines)
 	if err := until(ctx, takeoverPoll, func() bool { return ahead || t.feed.lag() == 0 }); err != nil {
+		return err
+	}
+	if err := w.guardSlots(ctx); err != nil {
 		return err
 	}
 	if err := w.markDirectory(); err != nil {
@@ -235,6 +247,10 @@ func (w *writer) serve(ctx context.Context) error {
 	g.Go(func() error { return w.ship(ctx) })
 	g.Go(func() error { w.limitBacklog(ctx); return nil })
 	g.Go(func() error { return w.keepLease(ctx) })
+	g.Go(func() error { return w.keepSlots(ctx) })
+	if w.server.unconfined != nil {
+		g.Go(func() error { w.synchroniseSubscriptions(ctx); return nil })
+	}
 	g.Go(func() error {
 		ctx, stop := w.watch(ctx, w.check)
 		defer stop()
@@ -274,6 +290,7 @@ func (w *writer) serveClients(ctx context.Context) error {
 	w.worked.Store(true)
 	g, ctx := errgroup.WithContext(ctx)
 	w.startCommits(ctx, g)
+	w.expectStandbys()
 	defer w.admit(w)()
 	g.Go(func() error { w.importEverywhere(ctx); return nil })
 	g.Go(func() error {

@@ -102,6 +102,11 @@ var shards = []part{
 		name: "postgres", about: "PostgreSQL under frameworks and faults; the database ledger against PostgreSQL",
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
 	},
+	{name: "postgres-newest", about: "the tests of the application postgres on the newest PostgreSQL", after: words("postgres-newest")},
+	{
+		name: "replication", about: "subscribers, publishers, Debezium and standbys through takeovers, on the oldest and the newest PostgreSQL",
+		before: words("debezium"), after: words("replication-newest"),
+	},
 	{
 		name: "atomic", about: "the runtime of applications; atomic commits under faults, snapshots, a restore and a recovery",
 		folders: words("apps test/atomic"), before: words("client-programs"),

@@ -1,0 +1,89 @@
+package postgres
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
+)
+
+// TestReplicationToStandbys checks the settings with which users of a plain server read at standbys.
+func TestReplicationToStandbys(t *testing.T) {
+	testenv.Shard(t, "replication")
+	const settings = "LEDGERD_POSTGRES_SETTINGS=max_standby_streaming_delay=-1,wal_receiver_status_interval=1s,client_connection_check_interval=0"
+	r := newRig(t, []string{settings}, "--observers", "1")
+	writer := r.writer(t)
+	others := []int{(writer + 1) % 3, (writer + 2) % 3}
+	c := postgres.Connect(t, r.url(writer))
+	postgres.Exec(t, c, "CREATE ROLE anna LOGIN SUPERUSER PASSWORD 'right'", "CREATE TABLE t AS SELECT 0 AS n")
+	r.settle(t)
+	standby := func(t *testing.T, i int) *pgx.Conn { return postgres.Connect(t, postgres.Standby(r.url(i))) }
+	beginReport := func(t *testing.T, i int) (report *pgx.Conn, n int) {
+		report = standby(t, i)
+		postgres.Exec(t, report, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+		return report, postgres.Value[int](t, report, "TABLE t")
+	}
+	const held = "EXISTS (SELECT FROM pg_replication_slots WHERE xmin IS NOT NULL)"
+
+	t.Run("remote_apply", func(t *testing.T) {
+		readers := []*pgx.Conn{standby(t, others[0]), standby(t, others[1])}
+		for n := range 20 {
+			postgres.Exec(t, c, fmt.Sprint("SET LOCAL synchronous_commit = remote_apply; UPDATE t SET n = ", n))
+			for _, reader := range readers {
+				require.Equal(t, n, postgres.Value[int](t, reader, "TABLE t"))
+			}
+		}
+		r.Stop(r.Nodes[others[0]])
+		r.exec(t, writer, "SET LOCAL synchronous_commit = remote_apply; UPDATE t SET n = 0")
+		r.Start(r.Nodes[others[0]])
+	})
+	t.Run("hot_standby_feedback", func(t *testing.T) {
+		r.Nodes[3].Start(settings + ",hot_standby_feedback=on")
+		admin := standby(t, others[1])
+		postgres.Exec(t, admin, "ALTER SYSTEM SET hot_standby_feedback = on", "SELECT pg_reload_conf()")
+		report, n := beginReport(t, others[1])
+		awaitTrue(t, c, held)
+		postgres.Exec(t, c, "UPDATE t SET n = n + 1", "VACUUM t")
+		r.settle(t) // a conflict would stop the replay
+		require.Equal(t, n, postgres.Value[int](t, report, "TABLE t"))
+		postgres.Exec(t, admin, "ALTER SYSTEM RESET hot_standby_feedback", "SELECT pg_reload_conf()")
+		awaitTrue(t, c, "NOT "+held)
+	})
+	t.Run("max_standby_streaming_delay", func(t *testing.T) {
+		first, n := beginReport(t, others[0])
+		second, _ := beginReport(t, others[1])
+		postgres.Exec(t, c, "UPDATE t SET n = n + 1", "VACUUM t")
+		awaitTrue(t, standby(t, others[0]), "'RecoveryConflictSnapshot' IN (SELECT wait_event FROM pg_stat_activity)")
+		require.Equal(t, n, postgres.Value[int](t, first, "SELECT n FROM t, pg_sleep(20)"), "a stalled standby is restarted after 15 s")
+		r.Nodes[3].AwaitMessage(t, "hot_standby_feedback has no effect") // the writer has not consented
+
+		for _, report := range []*pgx.Conn{first, second} { // no report may hold up a takeover
+			report.PgConn().Exec(t.Context(), "SELECT pg_sleep(3600)")
+		}
+		r.Stop(r.Nodes[writer])
+		r.exec(t, others[0], "UPDATE t SET n = 0")
+	})
+	t.Run("target_session_attrs", func(t *testing.T) {
+		r.Stop(r.Except(r.Nodes[writer])...)
+		r.Env = append(r.Env, "LEDGERD_POSTGRES_DIRECT=true")
+		r.Start(r.Nodes[:3]...)
+		for i := range 3 {
+			r.expect(t, i, "true")
+			testenv.Retry(t, "the option chooses the writer", func() error {
+				return once(t.Context(), r.url(i)+"&ledger.standby=off", "UPDATE t SET n = 0")
+			})
+		}
+		for i := range 3 {
+			hosts := strings.Join([]string{r.SQL[i], r.SQL[(i+1)%3], r.SQL[(i+2)%3]}, ",")
+			for kind, recovering := range map[string]string{"primary": "f", "read-write": "f", "standby": "t", "prefer-standby": "t", "read-only": "t"} {
+				url := postgres.URL(hosts, "postgres") + "&target_session_attrs=" + kind
+				require.Equal(t, recovering+"\n", postgres.Run(t, "psql", url, "-XAtc", "SELECT pg_is_in_recovery()"), url)
+			}
+		}
+	})
+}
