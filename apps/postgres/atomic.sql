@@ -1,6 +1,6 @@
 -- The functions for atomic commits (docs/postgres.md). planFunctions runs this text again whenever it
 -- changes, and users' objects may depend on the functions. A paragraph that begins with a function
--- outside the schema atomic may be left out.
+-- outside the schema atomic may be left out, and its schema may get another name. So no function calls it.
 --
 -- The parts of a transaction are lines in two local settings. So savepoints undo them, and SERIALIZABLE
 -- transactions share no rows. Users can change settings, so the transaction also has a row in atomic.armed,
@@ -209,7 +209,7 @@ DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extensi
     SELECT 'FUNCTION ', oid::regprocedure::text, tableoid, oid, pronamespace, proowner FROM pg_proc UNION ALL
     SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE ' ELSE 'TABLE ' END, oid::regclass::text, tableoid, oid, relnamespace, relowner FROM pg_class WHERE relkind IN ('r', 'S')
   ) AS o(kind, name, class, id, schema, owner)
-  WHERE schema::regnamespace::text IN ('atomic', 'kv', 'zookeeper', 'topics', 'chain') AND pg_get_userbyid(owner) = current_user
+  WHERE schema IN (SELECT objid FROM ({{members}}) AS m WHERE classid = 'pg_namespace'::regclass) AND pg_get_userbyid(owner) = current_user
     AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = class AND objid = id AND deptype = 'e')
   LOOP EXECUTE 'ALTER EXTENSION plpgsql ADD ' || object; END LOOP;
 END $$;

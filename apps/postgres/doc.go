@@ -22,6 +22,8 @@
 //
 // A copy and pg_rewind need a writer. Without one, the node rebuilds the whole application (repair.go).
 //
+// The owner of a database asks for the node's tables and functions (optin.go, foreign.go).
+//
 // A transaction may have parts for other applications (atomic.sql). The writer's node then turns its
 // COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
 //

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,7 +18,7 @@ import (
 	"ledgerd/apps/kit/access"
 )
 
-// Each database shows the tables of the embedded database:
+// A database whose owner has asked for them (optin.go) shows the tables of the embedded database:
 //
 //	chain.blocks ──► ledgerd.t_HASH ──► server ledgerd ──► Embedded.ServeForeign
 //	a view           a foreign table    postgres_fdw
@@ -57,7 +58,8 @@ const (
 // role replica turns event triggers off, whose functions may belong to users.
 const beginImport = `BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL ROLE NONE;
 SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL client_encoding = 'UTF8'; SET LOCAL statement_timeout = 0;
-SET LOCAL lock_timeout = '1s'; SET LOCAL session_replication_role = replica`
+SET LOCAL lock_timeout = '1s'; SET LOCAL session_replication_role = replica; SET LOCAL jit = off;
+` + lockObjects + " IN SHARE UPDATE EXCLUSIVE MODE"
 
 // The wrapper is made by hand, which leaves the extension postgres_fdw to users. Only the owner of
 // the views needs a mapping.
@@ -95,16 +97,20 @@ FOR f IN SELECT oid FROM pg_proc WHERE pronamespace = %[2]s::regnamespace AND pg
 	EXECUTE format('ALTER EXTENSION plpgsql DROP FUNCTION %%s; DROP FUNCTION %%1$s RESTRICT', f);
 END LOOP;
 ALTER EXTENSION plpgsql DROP SCHEMA %[1]s; DROP SCHEMA %[1]s RESTRICT;
-EXCEPTION WHEN dependent_objects_still_exist THEN END`
+EXCEPTION WHEN dependent_objects_still_exist OR object_not_in_prerequisite_state THEN END`
 
-// readInventory returns rows of a kind, two names and a truth; see inventory. An object is ours if
-// it is a member of the extension and the session's role owns it.
-const readInventory = `WITH member AS (
-	SELECT classid, objid FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid
-	WHERE d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND e.extname = 'plpgsql'
+// readMembers returns the rows of pg_depend for the extension's members ('e') and for the shared schemas
+// ('i', see share.sql). Only a superuser can make such a row.
+const readMembers = `SELECT * FROM pg_depend WHERE refclassid = 'pg_extension'::regclass AND deptype IN ('e', 'i')
+	AND refobjid = (SELECT oid FROM pg_extension WHERE extname = 'plpgsql')`
+
+// readInventory returns rows of a kind, two names and a truth; see inventory. An object is ours if it
+// is a member of the extension and the current role owns it. A shared schema has another owner, who
+// could give it the name of a private one.
+const readInventory = `WITH member AS (SELECT classid, objid FROM (` + readMembers + `) AS m
 ), me AS (SELECT oid FROM pg_roles WHERE rolname = current_user
 ), schemas AS (
-	SELECT oid, nspname, nspowner = (TABLE me) AND ('pg_namespace'::regclass::oid, oid) IN (TABLE member) AS ours FROM pg_namespace
+	SELECT *, (nspowner = (TABLE me) OR nspname NOT IN ('ledgerd', 'atomic')) AND (tableoid, oid) IN (TABLE member) AS ours FROM pg_namespace
 )
 SELECT 'database', pg_encoding_to_char(encoding)::text, '',
 	datlocprovider = 'b' OR datlocprovider = 'c' AND datcollate IN ('C', 'POSIX', 'C.UTF-8', 'C.utf8')
@@ -115,6 +121,10 @@ UNION ALL SELECT 'name', nspname::text, relname::text, true FROM pg_class JOIN s
 UNION ALL SELECT 'name', nspname::text, typname::text, true FROM pg_type JOIN schemas s ON s.oid = typnamespace WHERE ours AND typarray <> 0
 UNION ALL SELECT 'function', nspname::text, proname::text, true FROM pg_proc JOIN schemas s ON s.oid = pronamespace WHERE ours AND proowner <> (TABLE me)
 UNION ALL SELECT 'version', obj_description(oid, 'pg_namespace'), '', true FROM schemas WHERE nspname = 'atomic'
+UNION ALL SELECT 'names', obj_description(oid, 'pg_namespace'), '', true FROM schemas WHERE nspname = 'ledgerd' AND ours
+UNION ALL SELECT 'trigger', '', '', true FROM pg_event_trigger WHERE evtname = 'ledgerd'
+UNION ALL SELECT 'blank', nspname::text, '', true FROM schemas s WHERE nspacl IS NULL AND pg_has_role(session_user, nspowner, 'MEMBER')
+	AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = s.oid)
 UNION ALL SELECT 'view', f.relname::text, format('"%s"."%s"', replace(nspname, '"', '""'), replace(v.relname, '"', '""')), EXISTS (
 	SELECT FROM pg_depend u WHERE u.deptype = 'n' AND (u.classid, u.objid) <> ('pg_rewrite'::regclass, r.oid) AND (
 		u.refclassid = 'pg_class'::regclass AND u.refobjid IN (v.oid, f.oid) OR u.refclassid = 'pg_type'::regclass AND u.refobjid IN (t.oid, t.typarray)))
@@ -128,6 +138,9 @@ type inventory struct {
 	encoding string
 	bytewise bool            // the default collation orders texts as the embedded database does
 	schemas  map[string]bool // whether each one is ours
+	blank    map[string]bool // the schemas of the session's user without objects and grants
+	names    schemaNames
+	shares   bool // share.sql has run
 	roles    map[string]bool
 	taken    map[string]bool     // the paths of relations and types in our schemas, and with "()" of users' functions
 	version  string              // of the functions
@@ -139,17 +152,16 @@ type imported struct {
 	needed bool   // an object of a user depends on the view
 }
 
-// importTables makes the foreign tables of the connection's database equal to tables, in one
+// importTables makes the node's objects in the connection's database equal to an offer, in one
 // transaction. It writes nothing if they are equal. The connection is the bootstrap superuser's.
-// With atomic, it also installs the functions for atomic commits.
 //
 // It never changes an object of a user. So it leaves out a table whose schema or name is taken,
 // also by a role. It keeps an old table on which a user's object depends. It also leaves out what
 // PostgreSQL cannot hold: unusable names, tables beyond maxForeignTables, and all tables if the encoding is not UTF8.
-func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable, atomic bool) error {
+func importTables(ctx context.Context, conn *pgconn.PgConn, o offer) error {
 	err := conn.Exec(ctx, beginImport).Close()
 	if err == nil {
-		err = updateTables(ctx, conn, tables, atomic)
+		err = updateTables(ctx, conn, o)
 	}
 	if err != nil {
 		return errors.Join(err, conn.Exec(ctx, "ROLLBACK").Close())
@@ -157,13 +169,39 @@ func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 	return conn.Exec(ctx, "COMMIT").Close()
 }
 
-func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable, atomic bool) error {
+func updateTables(ctx context.Context, conn *pgconn.PgConn, o offer) (err error) {
+	unasked := true
+	if o.optIn {
+		if unasked, err = offerProcedures(ctx, conn); err != nil {
+			return err
+		}
+	}
 	found, err := rows(ctx, conn, readInventory)
 	if err != nil {
 		return err
 	}
-	have := &inventory{schemas: make(map[string]bool), roles: make(map[string]bool), taken: make(map[string]bool), views: make(map[string]imported)}
+	have := newInventory(found)
+	if ours, exists := have.schemas[foreignSchema]; !ours && !unasked || !have.holdsUTF8() {
+		return nil
+	} else if exists && !ours {
+		return fmt.Errorf("the schema %s belongs to a user", foreignSchema)
+	}
+	var script strings.Builder
+	have.planAll(&script, o)
+	return conn.Exec(ctx, script.String()).Close()
+}
+
+// newInventory reads the rows of readInventory.
+func newInventory(found [][]string) *inventory {
+	have := &inventory{
+		schemas: make(map[string]bool), blank: make(map[string]bool), names: make(schemaNames),
+		roles: make(map[string]bool), taken: make(map[string]bool), views: make(map[string]imported),
+	}
+	var names schemaNames
 	for _, row := range found {
+		if len(row) != 4 { // the server may be hostile
+			continue
+		}
 		switch kind, first, second, yes := row[0], row[1], row[2], row[3] == "t"; kind {
 		case "database":
 			have.encoding, have.bytewise = first, yes
@@ -177,23 +215,35 @@ func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 			have.taken[pathOf(first, second)+"()"] = true
 		case "version":
 			have.version = first
+		case "names":
+			_ = json.Unmarshal([]byte(first), &names) // without a comment, the schemas have their usual names
+		case "trigger":
+			have.shares = true
+		case "blank":
+			have.blank[first] = true
 		case "view":
 			have.views[first] = imported{second, yes}
 		}
 	}
-	if have.encoding != "UTF8" && have.encoding != "SQL_ASCII" { // SQL_ASCII takes any bytes
-		return nil
-	}
-	var script strings.Builder
-	if ours, exists := have.schemas[foreignSchema]; !exists {
+	have.choose(names)
+	return have
+}
+
+func (have *inventory) holdsUTF8() bool {
+	return have.encoding == "UTF8" || have.encoding == "SQL_ASCII" // SQL_ASCII takes any bytes
+}
+
+// planAll writes the statements that bring all objects up to date. No user has the schema ledgerd.
+func (have *inventory) planAll(script *strings.Builder, o offer) {
+	if !have.schemas[foreignSchema] {
 		script.WriteString(makeServer)
-	} else if !ours {
-		return fmt.Errorf("the schema %s belongs to a user", foreignSchema)
 	}
-	if have.plan(&script, tables); atomic {
-		have.planFunctions(&script)
+	if have.plan(script, o.tables); o.atomic {
+		have.planFunctions(script)
 	}
-	return conn.Exec(ctx, script.String()).Close()
+	if o.optIn && !have.shares { // a writer of 1.0 would take a shared schema for a user's
+		script.WriteString(fragments.Replace(sharing))
+	}
 }
 
 // plan writes the statements that drop the old tables and make the new ones.
@@ -201,12 +251,13 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 	var creations []func()
 	old, seen, count := maps.Clone(have.views), make(map[string]bool), make(map[string]int)
 	for _, t := range tables {
-		path := pathOf(t.Schema, t.Name)
-		if !t.usable() || have.roles[t.Schema] || seen[path] || count[t.Schema] == maxForeignTables {
+		schema := have.names.of(t.Schema)
+		path := pathOf(schema, t.Name)
+		if !t.usable() || schema == "" || have.roles[schema] || seen[path] || count[schema] == maxForeignTables {
 			continue
 		}
 		seen[path] = true
-		count[t.Schema]++
+		count[schema]++
 		definition, columns := t.definition(have.bytewise)
 		name := fmt.Sprintf("t_%.12x", sha256.Sum256([]byte(definition)))
 		if _, exists := have.views[name]; exists {
@@ -214,11 +265,11 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 			continue
 		}
 		creations = append(creations, func() {
-			if _, exists := have.schemas[t.Schema]; !exists {
-				fmt.Fprintf(script, makeSchema, quoteName(t.Schema))
-				have.schemas[t.Schema] = true
+			if _, exists := have.schemas[schema]; !exists {
+				fmt.Fprintf(script, makeSchema, quoteName(schema))
+				have.schemas[schema] = true
 			}
-			if have.schemas[t.Schema] && !have.taken[path] {
+			if have.schemas[schema] && !have.taken[path] {
 				fmt.Fprintf(script, makeTable, pathOf(foreignSchema, name), path, definition, columns)
 			}
 		})
@@ -230,7 +281,7 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 		}
 	}
 	for _, schema := range slices.Sorted(maps.Keys(have.schemas)) {
-		if have.schemas[schema] && have.roles[schema] && schema != foreignSchema && schema != atomicSchema {
+		if have.schemas[schema] && have.roles[schema] && !private(schema) {
 			fmt.Fprintf(script, "DO %s;\n", quoteText(fmt.Sprintf(dropSchema, quoteName(schema), quoteText(quoteName(schema)))))
 		}
 	}

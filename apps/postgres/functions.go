@@ -34,7 +34,7 @@ const (
 	maxPartsBytes = 2 * consensus.MaxRecordBytes
 )
 
-var functionName = regexp.MustCompile(`^CREATE OR REPLACE FUNCTION (\w+)\.(\w+)`)
+var functionName = regexp.MustCompile(`(?m)^CREATE OR REPLACE FUNCTION (\w+)\.(\w+)`)
 
 // planFunctions writes the statements that install the functions, unless the database has them. It
 // leaves out a function whose schema or name belongs to a user.
@@ -45,7 +45,7 @@ func (have *inventory) planFunctions(script *strings.Builder) {
 			if schema == atomicSchema { // pg_dump would show a later REVOKE
 				text = strings.Replace(text, grantCreate, "", 1)
 			}
-			fmt.Fprintf(script, text, schema)
+			fmt.Fprintf(script, text, quoteName(schema))
 			have.schemas[schema] = true
 		}
 		return have.schemas[schema] && (schema == atomicSchema || !have.roles[schema])
@@ -53,10 +53,18 @@ func (have *inventory) planFunctions(script *strings.Builder) {
 	if !free(atomicSchema) {
 		return
 	}
-	text := strings.Join(slices.DeleteFunc(strings.Split(functions, "\n\n"), func(paragraph string) bool {
-		m := functionName.FindStringSubmatch(paragraph)
-		return m != nil && (!free(m[1]) || have.taken[pathOf(m[1], m[2])+"()"])
-	}), "\n")
+	var paragraphs []string
+	for paragraph := range strings.SplitSeq(functions, "\n\n") {
+		if m := functionName.FindStringSubmatch(paragraph); m != nil && m[1] != atomicSchema {
+			schema := have.names.of(m[1])
+			if schema == "" || !free(schema) || have.taken[pathOf(schema, m[2])+"()"] {
+				continue
+			}
+			paragraph = strings.ReplaceAll(paragraph, "FUNCTION "+m[1]+".", "FUNCTION "+quoteName(schema)+".")
+		}
+		paragraphs = append(paragraphs, paragraph)
+	}
+	text := fragments.Replace(strings.Join(paragraphs, "\n"))
 	if version := fmt.Sprintf("%.12x", sha256.Sum256([]byte(text))); version != have.version {
 		fmt.Fprintf(script, "%sCOMMENT ON SCHEMA %s IS '%s';\n", text, atomicSchema, version)
 	}
@@ -169,13 +177,16 @@ func errorResponse(err error) *pgproto3.ErrorResponse {
 	return m
 }
 
-// A question is the argument of atomic.ask. It has Hash, Messages or Query.
+// A question is the argument of atomic.ask. It has Hash, Messages, Query or Inventory.
 type question struct {
 	Hash     []byte          // a signed transaction
 	Messages json.RawMessage // to check for the topics
 	Role     *string         // of the session that enqueues them; nil: check only their size
 	Query    string          // for the embedded database; each row becomes an object of texts
 	Args     [][]byte
+
+	Inventory [][]string      // of a database in which ledgerd_install runs
+	Schemas   json.RawMessage // the argument of that call
 }
 
 // questionTimeout bounds an answer, because a cancel does not interrupt dblink.
@@ -213,6 +224,12 @@ func (a *App) answer(ctx context.Context, client *access.Client, q question, yie
 		h := sha3.NewLegacyKeccak256()
 		h.Write(q.Hash)
 		return yield(fmt.Sprintf("%#x", h.Sum(nil)))
+	case q.Inventory != nil && has:
+		script, err := newInventory(q.Inventory).planInstall(a.offer(embedded), q.Schemas)
+		if err != nil {
+			return err
+		}
+		return yield(script)
 	case q.Messages != nil && e != nil && e.writer != nil:
 		if q.Role == nil {
 			client = nil

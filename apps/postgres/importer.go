@@ -2,32 +2,63 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
-// An importer remembers which databases have the foreign tables.
-type importer struct {
-	sync.Mutex
+// An offer is what the node has for the databases.
+type offer struct {
 	tables []ForeignTable
-	done   map[string]bool // by the databases' OIDs; false: the import has failed
-	turn   chan struct{}   // has a token during an import
+	atomic bool // the functions of atomic.sql too
+	optIn  bool // only for the databases that ask; false under the rules of 1.0
 }
 
-// due returns the map in which to note an import of these tables, or nil if it has been tried.
-func (f *importer) due(key string, tables []ForeignTable) map[string]bool {
+func (a *App) offer(embedded Embedded) offer {
+	spec, _ := a.rules()
+	_, atomic := spec.Apps[consensus.AppAtomic]
+	return offer{embedded.ForeignTables(), atomic, spec.Rules[Name] >= notedRules}
+}
+
+// schemas returns the usual names of the offer's schemas, sorted.
+func (o offer) schemas() []string {
+	all := map[string]bool{foreignSchema: true, "events": true} // the registry may still be empty
+	for _, t := range o.tables {
+		all[t.Schema] = true
+	}
+	if o.atomic {
+		for _, m := range functionNames() {
+			all[m[1]] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+var functionNames = sync.OnceValue(func() [][]string { return functionName.FindAllStringSubmatch(functions, -1) })
+
+// An importer remembers which databases are up to date.
+type importer struct {
+	sync.Mutex
+	offer offer
+	done  map[string]bool // by the databases' OIDs; false: the import has failed
+	turn  chan struct{}   // has a token during an import
+}
+
+// due returns the map in which to note an import of an offer, or nil if it has been tried.
+func (f *importer) due(key string, o offer) map[string]bool {
 	f.Lock()
 	defer f.Unlock()
-	if f.done == nil || !reflect.DeepEqual(tables, f.tables) {
-		f.tables, f.done = tables, make(map[string]bool)
+	if f.done == nil || !reflect.DeepEqual(o, f.offer) {
+		f.offer, f.done = o, make(map[string]bool)
 	}
 	if _, tried := f.done[key]; tried {
 		return nil
@@ -59,16 +90,20 @@ func (w *writer) importInto(ctx context.Context, oid, database, role string, tim
 	if !ok {
 		return
 	}
-	tables, f, key := embedded.ForeignTables(), &w.foreign, oid
-	spec, _ := w.rules()
-	_, atomic := spec.Apps[consensus.AppAtomic]
-	if atomic {
-		key += " atomic"
+	o, key := w.offer(embedded), oid
+	if o.optIn && role != "" { // just after an upgrade, the session must not copy the objects of 1.0
+		w.importOnce(ctx, "template1", "template1", o, timeout)
 	}
-	if slices.ContainsFunc(tables, func(t ForeignTable) bool { return t.Schema == role }) || atomic && strings.Contains(functions, "FUNCTION "+role+".") {
+	if slices.Contains(o.schemas(), role) {
 		key += " " + role // the role may be newer than the schema
 	}
-	done := f.due(key, tables)
+	w.importOnce(ctx, key, database, o, timeout)
+}
+
+// importOnce imports an offer into a database, unless that has been tried under the same key.
+func (w *writer) importOnce(ctx context.Context, key, database string, o offer, timeout time.Duration) {
+	f := &w.foreign
+	done := f.due(key, o)
 	if done == nil {
 		return
 	}
@@ -80,17 +115,17 @@ func (w *writer) importInto(ctx context.Context, oid, database, role string, tim
 	case <-ctx.Done():
 		return
 	}
-	if f.due(key, tables) == nil {
+	if f.due(key, o) == nil {
 		return
 	}
 	conn, err := w.server.connect(ctx, database)
 	if err == nil {
-		err = importTables(ctx, conn, tables, atomic)
+		err = importTables(ctx, conn, o)
 		_ = conn.Close(ctx) // the result is known
 	}
 	if ctx.Err() != nil {
 		return
-	} else if err != nil {
+	} else if gone := errors.As(err, new(*pgconn.ConnectError)) && (stateOf(err) == "3D000" || stateOf(err) == "55000"); err != nil && !gone {
 		w.env.Logger.Warn("cannot make the foreign tables", "database", database, "err", err)
 	}
 	f.Lock()

@@ -109,7 +109,15 @@ func (c *commits) blockedQueues() (n int) {
 // id of the first one.
 func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, oldest string, err error) {
 	var f *flight
-	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) error {
+	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) (err error) {
+		if _, err := rows(ctx, conn, "BEGIN; "+lockObjects+" IN ROW SHARE MODE"); err != nil {
+			return err
+		}
+		defer func() {
+			if err == nil && f == nil {
+				err = conn.Exec(ctx, "ROLLBACK").Close()
+			}
+		}()
 		found, err := rows(ctx, conn, hasOutbox)
 		if len(found) == 0 {
 			return err
@@ -126,13 +134,8 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 			}
 			return err
 		}
-		if _, err = rows(ctx, conn, "BEGIN"); err == nil {
-			found, err = rows(ctx, conn, takeOldest, q.topic, fmt.Sprint(limit))
-		}
-		if err != nil {
+		if found, err = rows(ctx, conn, takeOldest, q.topic, fmt.Sprint(limit)); err != nil || field(found, 0) == "" {
 			return err
-		} else if field(found, 0) == "" {
-			return conn.Exec(ctx, "ROLLBACK").Close()
 		}
 		count, _ = strconv.Atoi(field(found, 2)) // the server has made the number
 		oldest = field(found, 3)

@@ -108,7 +108,7 @@ func TestCancelledPrepare(t *testing.T) {
 	testenv.NotShort(t)
 	s := startSingle(t)
 	c := s.client(t)
-	require.NoError(t, importTables(t.Context(), c, nil, true))
+	require.NoError(t, importTables(t.Context(), c, offer{atomic: true}))
 	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
 	require.Empty(t, testenv.Receive(t, send(t, c, `BEGIN; INSERT INTO public.t VALUES (1); SELECT atomic.add('counter', '{"name": "n", "add": 1}')`)))
 	before := s.counted(t)
@@ -137,7 +137,7 @@ func TestUndecided(t *testing.T) {
 	testenv.NotShort(t)
 	s := startSingle(t)
 	c, other := s.client(t), s.client(t)
-	require.NoError(t, importTables(t.Context(), c, nil, true))
+	require.NoError(t, importTables(t.Context(), c, offer{atomic: true}))
 	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
 	before := s.counted(t)
 

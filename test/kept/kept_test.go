@@ -44,14 +44,34 @@ func TestGoOn(t *testing.T) {
 			})
 		}
 		t.Run(filepath.Base(release)+"/"+snapshotName, func(t *testing.T) {
-			n, _ := startFromSnapshot(t, dir)
+			n, home := startFromSnapshot(t, dir)
 			c := connect(t, n)
 			c.checkFirstRound()
 			require.Equal(t, "paid", postgres.Value[string](t, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")), "SELECT state FROM invoices WHERE id = 1"))
 			c.close()
+			if filepath.Base(release) == "v1.0" {
+				upgradeDatabases(t, n, home)
+			}
 			n.Terminate(t)
 		})
 	}
+}
+
+// upgradeDatabases upgrades a network of 1.0. Its databases keep the node's objects, and new ones are empty.
+func upgradeDatabases(t *testing.T, n node, home string) {
+	const schemas = "SELECT string_agg(nspname, ' ' ORDER BY nspname) FROM pg_namespace WHERE nspname !~ '^pg_|^information'"
+	url := func(database string) string { return postgres.URL(n.ports["sql"], database) }
+	postgres.Exec(t, postgres.Connect(t, url("postgres")), "CREATE DATABASE old")
+	postgres.Exec(t, postgres.Connect(t, url("old")), "CREATE TABLE log.mine ()")
+	require.Contains(t, postgres.Run(t, "psql", "-XAtc", schemas, url("template1")), "atomic chain")
+
+	n.reconfigure(t, home, "--upgrade")
+	postgres.Exec(t, postgres.Connect(t, url("postgres")), "CREATE DATABASE new", "SELECT 'chain.blocks'::regclass, 'kv.get'::regproc")
+	require.Equal(t, "public", postgres.Value[string](t, postgres.Connect(t, url("new")), schemas))
+	require.Contains(t, postgres.Run(t, "pg_dump", url("old")), "ALTER SCHEMA log OWNER TO pg_database_owner")
+	old := postgres.Connect(t, url("old"))
+	postgres.Exec(t, old, "TABLE chain.blocks", "CALL ledgerd_uninstall()", "TABLE log.mine")
+	require.Equal(t, "log public", postgres.Value[string](t, old, schemas))
 }
 
 // TestNewestRulesAreKept: a release has a kept log with the rules of a new network, under all engines.

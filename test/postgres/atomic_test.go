@@ -56,6 +56,10 @@ func TestAtomic(t *testing.T) {
 	t.Run("forgeries", r.testForgeries)
 	t.Run("visibility", r.testVisibility)
 	t.Run("objects", r.testObjects)
+	plain := &site{first: postgres.StartServer(t, "fsync=off").Address}
+	ours := &site{first: r.SQL[r.other]}
+	t.Run("empty", func(t *testing.T) { testEmpty(t, ours, plain) })
+	t.Run("install", func(t *testing.T) { testInstall(t, ours, plain) })
 	t.Run("outbox", r.testOutbox)
 	t.Run("limits", r.testOutboxLimits)
 	t.Run("roles", r.testRoles)
@@ -386,7 +390,7 @@ func (r *atomicRig) testObjects(t *testing.T) {
 	require.NotRegexp(t, `(?i)atomic|CREATE SCHEMA|FUNCTION (kv|topics|chain|zookeeper)`, dump(t, r.url(r.other)))
 	postgres.Exec(t, r.admin, "CREATE DATABASE fresh TEMPLATE template0")
 	c := postgres.Connect(t, postgres.URL(r.SQL[r.other], "fresh"))
-	postgres.Exec(t, c, "BEGIN; SELECT kv.put('fresh', ''), topics.enqueue('fresh', '', ''); COMMIT", "CREATE ROLE zookeeper LOGIN SUPERUSER")
+	postgres.Exec(t, c, "BEGIN; CALL ledgerd_install(); SELECT kv.put('fresh', ''), topics.enqueue('fresh', '', ''); COMMIT", "CREATE ROLE zookeeper LOGIN SUPERUSER")
 	own := postgres.Connect(t, strings.Replace(postgres.URL(r.SQL[r.other], "fresh"), "postgres@", "zookeeper@", 1))
 	require.Equal(t, "public", postgres.Value[string](t, own, "SELECT current_schema::text"))
 	require.NoError(t, errors.Join(c.Close(t.Context()), own.Close(t.Context())))

@@ -86,6 +86,15 @@ func startForeign(t *testing.T) *foreign {
 	return f
 }
 
+// newDatabase returns a database whose owner has asked for the node's objects.
+func (f *foreign) newDatabase(t *testing.T, options string) database {
+	d := f.site.newDatabase(t, options)
+	c := postgres.Connect(t, d.first)
+	postgres.Exec(t, c, "CALL ledgerd_install()")
+	require.NoError(t, c.Close(t.Context()))
+	return d
+}
+
 // send returns when a node that does not write has the receipt of a transaction.
 func (f *foreign) send(t *testing.T, to *common.Address, ether int64, data []byte) *types.Receipt {
 	tx := types.MustSignNewTx(f.network.Keys(t)[0], types.LatestSignerForChainID(big.NewInt(process.ChainID)), &types.DynamicFeeTx{
@@ -306,11 +315,12 @@ func (f *foreign) testRights(t *testing.T) {
 
 	// The import into a copy finds nothing to do.
 	const written = "SELECT max(xmin::text::bigint) FROM (SELECT xmin FROM pg_class UNION ALL SELECT xmin FROM pg_depend) AS catalogue"
+	original := f.newDatabase(t, "")
 	before := postgres.Value[int64](t, owner, "SELECT pg_current_xact_id()::text::bigint")
-	require.Less(t, postgres.Value[int64](t, postgres.Connect(t, f.newDatabase(t, "").first), written), before)
+	require.Less(t, postgres.Value[int64](t, postgres.Connect(t, f.newDatabase(t, "TEMPLATE "+original.name).first), written), before)
 
-	latin := postgres.Connect(t, f.newDatabase(t, "TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'").first)
-	requireState(t, latin, "42P01", "TABLE chain.blocks")
+	latin := postgres.Connect(t, f.site.newDatabase(t, "TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'").first)
+	requireState(t, latin, "0A000", "CALL ledgerd_install()")
 	ascii := postgres.Connect(t, f.newDatabase(t, "TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'").first)
 	require.Equal(t, "Wert ä", postgres.Value[string](t, ascii, "SELECT value FROM kv.current WHERE key = 'ä'"))
 }
@@ -318,13 +328,13 @@ func (f *foreign) testRights(t *testing.T) {
 // testForeignDump: a dump has the user's objects and none of ours, and an ordinary role restores it.
 func (f *foreign) testForeignDump(t *testing.T) {
 	from, to := f.newDatabase(t, ""), f.newDatabase(t, "TEMPLATE template0")
-	postgres.Exec(t, postgres.Connect(t, from.first), makeInvoices, "CREATE VIEW unpaid AS "+openInvoices, "CREATE SCHEMA IF NOT EXISTS log; CREATE TABLE log.audit AS SELECT 7 AS n")
+	postgres.Exec(t, postgres.Connect(t, from.first), makeInvoices, "CREATE VIEW unpaid AS "+openInvoices)
 	require.NotRegexp(t, `(?i)ledgerd|FOREIGN|CREATE SCHEMA|VIEW chain|GRANT|USER MAPPING`, dump(t, postgres.URL(f.first, from.name)))
 	archive := filepath.Join(t.TempDir(), "archive")
 	postgres.Run(t, "pg_dump", "--format=custom", "--file="+archive, "--dbname="+from.first)
 	postgres.Run(t, "pg_restore", "--exit-on-error", "--no-owner", "--dbname="+to.second, archive)
 	postgres.Run(t, "pg_restore", "--exit-on-error", "--no-owner", "--clean", "--dbname="+to.second, archive)
-	require.Equal(t, "(bert,7)", sortedRows(t, postgres.Connect(t, to.first), "SELECT customer, n FROM unpaid, log.audit"))
+	require.Equal(t, "(bert)", sortedRows(t, postgres.Connect(t, to.first), "SELECT customer FROM unpaid"))
 }
 
 // register adds a directory of artifacts to the registry of a node.
