@@ -19,7 +19,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION atomic.preparing() RETURNS boolean LANGUAGE sql
-RETURN starts_with(current_query(), 'SET LOCAL synchronous_commit = local; PREPARE TRANSACTION ''ledgerd:');
+RETURN starts_with(current_query(), 'PREPARE TRANSACTION ''ledgerd:') OR starts_with(current_query(), 'SET LOCAL synchronous_commit = local; PREPARE TRANSACTION ''ledgerd:');
 
 CREATE OR REPLACE FUNCTION atomic.place() RETURNS tid LANGUAGE sql STABLE
 RETURN CASE WHEN current_setting('ledgerd.token', true) ~ '^[(][0-9]{1,9},[0-9]{1,4}[)]$' THEN current_setting('ledgerd.token', true)::tid END;

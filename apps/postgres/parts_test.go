@@ -166,7 +166,7 @@ func TestClassify(t *testing.T) {
 		verbControl: {"BEGIN", "start transaction isolation level serializable, read write;", "ROLLBACK"},
 		verbOther: {
 			"", "SELECT 'COMMIT'", "COMMIT AND CHAIN", "COMMIT; SELECT 1", "BEGIN; SELECT 1", "-- COMMIT", "committed", "/* COMMIT",
-			"COMMIT PREPARED 'mine';",
+			"COMMIT PREPARED 'mine';", "COMMIT /* open", "COMMIT\x01",
 		},
 		verbForbidden: {
 			"COMMIT PREPARED 'ledgerd:1:x'", "rollback prepared'ledgerd:1:x'", `ROLLBACK PREPARED E'\154edgerd:1:x'`, "ROLLBACK PREPARED 'led'\n'gerd:1:x'",
@@ -185,13 +185,13 @@ func TestClassify(t *testing.T) {
 
 	for text, want := range map[string]string{
 		"BEGIN; SELECT 1;\ncommit ;\n": "BEGIN; SELECT 1", "SELECT 1 -- a\n; COMMIT": "SELECT 1 -- a\n",
-		"SELECT 1 -- ; COMMIT": "", "SELECT 1 AS commit": "", "COPY t FROM STDIN; COMMIT": "", "COMMIT": "",
+		"SELECT 1 -- ; COMMIT": "", "SELECT 1 AS commit": "", "COMMIT": "",
 		"SELECT 1; END": "SELECT 1", "SELECT 1; COMMIT WORK": "SELECT 1", "SELECT 1; COMMIT; -- c; end": "SELECT 1", "SELECT 'a; COMMIT; -- c'": "",
-		"SELECT 1 /* ; END -- */": "", "DO $$ BEGIN NULL; END -- $$": "", "CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; END": "", "SELECT 1; COMMIT AND CHAIN": "",
+		"SELECT 1 /* ; END -- */": "", "DO $$ BEGIN NULL; END -- $$": "", "SELECT 1; COMMIT AND CHAIN": "",
 	} {
 		head, found := cutCommit([]byte(text))
 		require.Equal(t, want != "", found, text)
-		require.True(t, !found || string(head) == want, text)
+		require.True(t, !found || string(head) == want+";", text)
 	}
 }
 

@@ -21,11 +21,13 @@ import (
 
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/postgres/backlog"
+	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus"
 )
 
 // A session relays the messages of a client at the writer's node. It turns the COMMIT of a transaction
 // with parts into an atomic commit. If it misses a COMMIT, the guard in atomic.sql refuses that.
+// Otherwise the client gets the answers of a plain server.
 type session struct {
 	link
 	pace     backlog.Session
@@ -36,7 +38,6 @@ type session struct {
 	toServer            *bufio.Writer
 	statements, portals map[string]verb // by name, without verbOther
 	arrived             bool            // bytes have come since the last awaitVisible
-	unsynced, executed  bool            // since the last Sync: any message of the extended protocol; an Execute that may be in a block
 	skipping            bool            // up to the next Sync, as the server does after an error
 	permitted, warned   bool
 
@@ -46,22 +47,30 @@ type session struct {
 	}
 	mu struct {
 		sync.Mutex
-		due    int       // ReadyForQuery messages that the server owes
-		own    *exchange // gets the last of them
-		status byte      // of the last one that has come
+		wire.Tracker
+		own    *exchange // ends when the tracker is settled
 		marked bool      // the transaction may have parts
 	}
 }
 
-// An exchange is a request of the node within a session. The client never sees its ReadyForQuery.
+// An exchange is a time in which the node waits for the server's answers.
 type exchange struct {
-	hidden bool // nor its results and errors
-	done   chan struct{}
+	hides hiding
+	done  chan struct{}
 
 	prepared bool
 	row      pgproto3.DataRow
 	failure  serverError
 }
+
+// hiding says which answers of an exchange the client does not get.
+type hiding int
+
+const (
+	hideNothing hiding = iota // the requests are the client's
+	hideReady                 // the last ReadyForQuery
+	hideAll                   // also the results and errors
+)
 
 // A serverError is an ErrorResponse. It is empty if the client has got the message already.
 type serverError []byte
@@ -84,7 +93,7 @@ func (f ioFunc) Write(b []byte) (int, error) { return f(b) }
 
 func (l link) newSession(ctx context.Context, client io.Writer) *session {
 	s := &session{link: l, toServer: bufio.NewWriterSize(l.Conn, 32<<10), statements: make(map[string]verb), portals: make(map[string]verb)}
-	s.mu.due = 1 // for the login
+	s.mu.Sent('S') // for the login
 	s.out.Writer = bufio.NewWriterSize(ioFunc(func(b []byte) (int, error) {
 		if err := l.writer.hold(ctx); err != nil {
 			return 0, err
@@ -126,16 +135,11 @@ func pass(to io.Writer, m []byte, from *bufio.Reader, rest int) (err error) {
 
 // answers passes the server's messages on, until an error.
 func (s *session) answers(from *bufio.Reader) error {
-	var own *exchange
-	var failed bool
 	defer s.wakeOutbox()
 	limit := func(kind byte) int {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if own = nil; s.mu.due == 1 {
-			own = s.mu.own
-		}
-		if own != nil && own.hidden && (kind == 'D' || kind == 'E') {
+		if own := s.mu.own; own != nil && own.hides == hideAll && (kind == 'D' || kind == 'E') {
 			return 8 * maxPartsBytes
 		}
 		return 128
@@ -145,43 +149,9 @@ func (s *session) answers(from *bufio.Reader) error {
 		if err != nil {
 			return err
 		}
-		kind, body, hidden := m[0], m[headerBytes:], own != nil && own.hidden
+		kind, body := m[0], m[headerBytes:]
 		s.pace.Observe(kind, body)
-		s.mu.Lock()
-		switch {
-		case kind == 'N':
-			parts, outbox := bytes.Contains(body, []byte(hintParts)), bytes.Contains(body, []byte(hintOutbox))
-			s.mu.marked, hidden = s.mu.marked || parts, parts || outbox
-			s.enqueued.CompareAndSwap(false, outbox)
-		case kind == 'S' || kind == 'A' || kind == 'E' && bytes.HasPrefix(body, []byte("SFATAL\x00")):
-			if name, value := cutName(body); kind == 'S' && string(name) == "session_authorization" && s.role == "" {
-				s.role = string(bytes.TrimSuffix(value, []byte{0}))
-			}
-			hidden = false
-		case kind == 'Z' && len(body) == 1:
-			s.mu.due, s.mu.status = max(s.mu.due-1, 0), body[0]
-			if s.mu.marked = s.mu.marked && body[0] != 'I'; body[0] == 'I' && !hidden {
-				s.wakeOutbox()
-			}
-			if hidden = own != nil; hidden {
-				if s.mu.own = nil; failed {
-					own.failure = serverError{}
-				}
-				close(own.done)
-			}
-			failed = false
-		case !hidden:
-			failed = failed || kind == 'E'
-		case rest > 0 && kind != 'T':
-			err = consensus.ErrTooLarge
-		case kind == 'E':
-			own.failure = bytes.Clone(m)
-		case kind == 'D':
-			err = own.row.Decode(bytes.Clone(body))
-		case kind == 'C':
-			own.prepared = own.prepared || string(body) == "PREPARE TRANSACTION\x00"
-		}
-		s.mu.Unlock()
+		hidden, err := s.answer(kind, body, rest == 0)
 		s.out.Lock()
 		if err == nil && hidden {
 			_, err = from.Discard(rest)
@@ -196,6 +166,50 @@ func (s *session) answers(from *bufio.Reader) error {
 			return err
 		}
 	}
+}
+
+// answer looks at the start of a server's message, and reports whether it is only for the node.
+func (s *session) answer(kind byte, body []byte, whole bool) (hidden bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.Received(kind, body)
+	own, hides := s.mu.own, hideNothing
+	if own != nil {
+		if hides = own.hides; s.mu.Settled() {
+			s.mu.own = nil
+			defer close(own.done)
+		}
+	}
+	switch {
+	case kind == 'N':
+		parts, outbox := bytes.Contains(body, []byte(hintParts)), bytes.Contains(body, []byte(hintOutbox))
+		s.mu.marked = s.mu.marked || parts
+		s.enqueued.CompareAndSwap(false, outbox)
+		return parts || outbox, nil
+	case kind == 'S' || kind == 'A' || kind == 'E' && bytes.HasPrefix(body, []byte("SFATAL\x00")):
+		if name, value := cutName(body); kind == 'S' && string(name) == "session_authorization" && s.role == "" {
+			s.role = string(bytes.TrimSuffix(value, []byte{0}))
+		}
+		return false, nil
+	case kind == 'Z':
+		idle := len(body) == 1 && body[0] == wire.Idle
+		if s.mu.marked = s.mu.marked && !idle; idle && hides != hideAll {
+			s.wakeOutbox()
+		}
+		return hides != hideNothing && s.mu.own == nil, nil
+	case kind == 'E' && hides == hideReady:
+		own.failure = serverError{}
+	case hides != hideAll:
+	case !whole && kind != 'T':
+		err = consensus.ErrTooLarge
+	case kind == 'E':
+		own.failure = append(binary.BigEndian.AppendUint32([]byte{kind}, uint32(4+len(body))), body...)
+	case kind == 'D':
+		err = own.row.Decode(bytes.Clone(body))
+	case kind == 'C':
+		own.prepared = own.prepared || string(body) == "PREPARE TRANSACTION\x00"
+	}
+	return hides == hideAll, err
 }
 
 func (s *session) wakeOutbox() {
@@ -240,20 +254,18 @@ func (s *session) requests(ctx context.Context, client io.Reader) error {
 		}
 		return 256 // for two names
 	}
-	for last := byte(0); err == nil; {
+	for err == nil {
 		var m []byte
 		var rest int
 		if m, rest, err = readStart(from, limit); err != nil {
 			break
 		}
-		if last == 'S' && (m[0] == 'd' || m[0] == 'c' || m[0] == 'f') { // COPY has swallowed that Sync
-			s.expect(-1, nil)
-		}
 		var forward bool
-		if last = m[0]; last == 'S' || !s.skipping {
+		if s.skipping = s.skipping && m[0] != 'S' && m[0] != 'X'; !s.skipping {
 			forward, err = s.request(ctx, m, rest == 0)
 		}
 		if err == nil && forward {
+			s.expect(m[0])
 			err = pass(s.toServer, m, from, rest)
 		} else if err == nil {
 			_, err = from.Discard(rest)
@@ -276,7 +288,6 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 	case 'P':
 		v = classify(second, whole || len(second) < len(rest))
 		if note(s.statements, name, v); refusals[v] != "" {
-			s.unsynced = true
 			return false, s.send(&pgproto3.Parse{Name: string(name), Query: refusals[v]})
 		}
 	case 'B':
@@ -289,19 +300,13 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 		return true, nil
 	case 'E':
 		v = s.portals[string(name)]
-		if delete(s.portals, string(name)); v == verbCommit && s.intercepts() {
-			return s.execute(ctx, bytes.Clone(name))
+		if delete(s.portals, string(name)); v == verbCommit {
+			return s.intercept(ctx, 'E', name)
 		}
-		busy, _, status := s.state()
-		s.unsynced, s.executed = true, s.executed || busy || status != 'I' || v == verbControl
-		return true, nil
-	case 'S', 'F':
-		s.expect(1, nil)
 		return true, nil
 	default:
 		return true, nil
 	}
-	s.unsynced = true
 	s.awaitVisible(v)
 	return true, nil
 }
@@ -319,40 +324,49 @@ func (s *session) awaitVisible(v verb) {
 	}
 }
 
-// expect notes that the server owes more or fewer ReadyForQuery messages.
-func (s *session) expect(more int, own *exchange) {
+// expect notes a message before the server gets it.
+func (s *session) expect(kind byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.due, s.mu.own = max(s.mu.due+more, 0), own
-	s.unsynced, s.executed, s.skipping = false, false, false
+	s.mu.Sent(kind)
 }
 
-// state reports whether the server owes answers, and what its last ones have said.
-func (s *session) state() (busy, marked bool, status byte) {
+// state returns the tracker's status, and whether the transaction may have parts or be about to get some.
+func (s *session) state() (status byte, marked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.due > 0, s.mu.marked, s.mu.status
+	return s.mu.Status(), s.mu.marked || s.mu.Running()
 }
 
-// intercepts reports whether a COMMIT might end a transaction with parts.
-func (s *session) intercepts() bool {
-	busy, marked, _ := s.state()
-	return (busy || marked || s.executed) && s.writer.dispatcher().Atomic() == nil
-}
-
+// send sends a message in place of the client's.
 func (s *session) send(m pgproto3.FrontendMessage) error {
 	b, err := m.Encode(nil)
 	if err == nil {
+		s.expect(b[0])
 		_, err = s.toServer.Write(b)
 	}
 	return err
 }
 
-// ask sends a Query or a Sync, and waits for all answers. The error may be a serverError.
-func (s *session) ask(ctx context.Context, m pgproto3.FrontendMessage, hidden bool) (*exchange, error) {
-	e := &exchange{hidden: hidden, done: make(chan struct{})}
-	s.expect(1, e)
-	if err := errors.Join(s.send(m), s.toServer.Flush()); err != nil {
+// ask sends messages, of which the last one makes the server flush, and waits for all answers. To hide
+// answers, the caller must settle first. The error may be a serverError.
+func (s *session) ask(ctx context.Context, hides hiding, messages ...pgproto3.FrontendMessage) (*exchange, error) {
+	e := &exchange{hides: hides, done: make(chan struct{})}
+	var b []byte
+	s.mu.Lock()
+	for _, m := range messages {
+		start := len(b)
+		b, _ = m.Encode(b) // fails only beyond a gigabyte
+		s.mu.Sent(b[start])
+	}
+	if s.mu.Settled() {
+		s.mu.Unlock()
+		return e, nil
+	}
+	s.mu.own = e
+	s.mu.Unlock()
+	_, _ = s.toServer.Write(b) // Flush has the error
+	if err := s.toServer.Flush(); err != nil {
 		return new(exchange), err
 	}
 	select {
@@ -364,6 +378,38 @@ func (s *session) ask(ctx context.Context, m pgproto3.FrontendMessage, hidden bo
 		return e, e.failure
 	}
 	return e, nil
+}
+
+// settle is state, after the server has dealt with the client's requests. The status is 0 if the session
+// has ended.
+func (s *session) settle(ctx context.Context) (status byte, marked bool) {
+	if _, err := s.ask(ctx, hideNothing, &pgproto3.Flush{}); err != nil {
+		return 0, false
+	}
+	return s.state()
+}
+
+// run runs statements of the node, which "; " separates, in place of a client's message. A Query would
+// destroy the unnamed statement and portal, so it takes the place only of another Query.
+func (s *session) run(ctx context.Context, replaced byte, text string) (*exchange, error) {
+	if replaced == 'Q' {
+		return s.ask(ctx, hideAll, &pgproto3.Query{String: text})
+	}
+	var messages []pgproto3.FrontendMessage
+	for statement := range strings.SplitSeq(text, "; ") {
+		messages = append(messages, execution(statement)...)
+	}
+	return s.ask(ctx, hideAll, append(messages, &pgproto3.Sync{})...)
+}
+
+// execution returns the messages that run a statement under a name of its own.
+func execution(text string, args ...[]byte) []pgproto3.FrontendMessage {
+	name := rand.Text()
+	return []pgproto3.FrontendMessage{
+		&pgproto3.Parse{Name: name, Query: text}, &pgproto3.Bind{DestinationPortal: name, PreparedStatement: name, Parameters: args},
+		&pgproto3.Close{ObjectType: 'S', Name: name}, // first, because an error skips the rest
+		&pgproto3.Execute{Portal: name}, &pgproto3.Close{ObjectType: 'P', Name: name},
+	}
 }
 
 // tell sends the client the node's own messages, after an error if there is one.
@@ -381,70 +427,83 @@ func (s *session) tell(failure error, messages ...pgproto3.BackendMessage) error
 	return s.out.Flush()
 }
 
+// conclude ends the answer to a message that the node has handled, as the server would.
+func (s *session) conclude(replaced byte, failure error) error {
+	if replaced == 'Q' || replaced == 'F' {
+		status, _ := s.state()
+		if status == 0 {
+			return errors.Join(errProtocol, failure)
+		}
+		return s.tell(failure, &pgproto3.ReadyForQuery{TxStatus: status})
+	}
+	s.skipping = failure != nil
+	return s.tell(failure)
+}
+
+var errProtocol = errors.New("the client has broken the protocol")
+
 // query handles a simple Query, and reports whether the server should get it.
 func (s *session) query(ctx context.Context, text []byte, whole bool) (forward bool, err error) {
 	v := classify(text, whole)
 	s.awaitVisible(v)
-	var before pgproto3.FrontendMessage
-	switch head, found := cutCommit(text); {
-	case refusals[v] != "":
-		s.expect(1, nil)
+	if refusals[v] != "" {
 		return false, s.send(&pgproto3.Query{String: refusals[v]})
-	case v == verbCommit && s.intercepts():
-		if busy, _, _ := s.state(); busy || s.unsynced {
-			before = &pgproto3.Sync{}
-		}
-	case v == verbOther && whole && found && s.writer.dispatcher().Atomic() == nil:
-		before = &pgproto3.Query{String: string(head)}
-	default:
-		s.expect(1, nil)
+	} else if v == verbCommit {
+		return s.intercept(ctx, 'Q', nil)
+	}
+	// The statements before a COMMIT may add parts, so they become a query of their own.
+	head, found := cutCommit(text)
+	if !found || !whole || s.writer.dispatcher().Atomic() != nil {
 		return true, nil
+	} else if status, marked := s.settle(ctx); status == 0 || !wire.EndsInBlock(head, status != wire.Idle && (status != wire.Unsure || marked)) {
+		return true, nil
+	} else if _, err = s.ask(ctx, hideReady, &pgproto3.Query{String: string(head)}); err != nil {
+		return false, s.conclude('Q', err)
 	}
-	if before != nil {
-		_, err = s.ask(ctx, before, false)
+	if forward, err = s.intercept(ctx, 'Q', nil); forward {
+		err = s.send(&pgproto3.Query{String: "COMMIT"})
 	}
-	if s.skipping = err != nil && v == verbCommit; s.skipping {
-		return false, ctx.Err()
-	} else if err == nil {
-		err = s.commit(ctx)
-	}
-	_, _, status := s.state()
-	return false, s.tell(err, &pgproto3.ReadyForQuery{TxStatus: status})
+	return false, err
 }
 
-// execute handles the Execute of what seems to be a COMMIT, and reports whether the server should get it.
-func (s *session) execute(ctx context.Context, portal []byte) (forward bool, err error) {
-	_, err = s.ask(ctx, &pgproto3.Sync{}, false)
-	_, marked, status := s.state()
-	ours := status == 'I' // otherwise the portal has outlived the Sync
-	if err == nil && marked && status == 'T' {
-		ours, err = s.isCommit(ctx, portal)
-	}
-	if err == nil && !ours {
-		s.unsynced = true
+// intercept handles what seems to be a COMMIT: a Query, or the Execute of a portal. It reports whether
+// the server should get the message, which is so unless the transaction has parts.
+func (s *session) intercept(ctx context.Context, kind byte, portal []byte) (forward bool, err error) {
+	if _, marked := s.state(); !marked || s.writer.dispatcher().Atomic() != nil {
 		return true, nil
-	} else if err == nil {
-		err = s.commit(ctx)
 	}
-	s.skipping = err != nil
-	return false, s.tell(err)
+	status, marked := s.settle(ctx)
+	if !marked || status != wire.InBlock && status != wire.Unsure {
+		return true, nil
+	}
+	if kind == 'E' || status == wire.Unsure {
+		err = s.confirm(ctx, portal)
+	}
+	if err == nil {
+		err = s.commit(ctx, kind)
+	}
+	if errors.Is(err, errOrdinary) {
+		return true, nil
+	}
+	return false, s.conclude(kind, err)
 }
 
-// isCommit asks the server whether a portal has a COMMIT. The noted verb is only a hint: a Parse may
-// have failed, and SQL can give a name to another statement. A Query would destroy the unnamed portal.
-func (s *session) isCommit(ctx context.Context, portal []byte) (bool, error) {
-	name := rand.Text()
-	if err := errors.Join(
-		s.send(&pgproto3.Parse{Name: name, Query: "SELECT statement FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) $1"}),
-		s.send(&pgproto3.Bind{DestinationPortal: name, PreparedStatement: name, Parameters: [][]byte{portal}}),
-		s.send(&pgproto3.Execute{Portal: name}),
-		s.send(&pgproto3.Close{ObjectType: 'P', Name: name}),
-		s.send(&pgproto3.Close{ObjectType: 'S', Name: name}),
-	); err != nil {
-		return false, err
+var errOrdinary = errors.New("this is no atomic commit")
+
+const readPortal = `SELECT pg_catalog.current_setting('ledgerd.token', true),
+(SELECT statement FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) $1)`
+
+// confirm returns errOrdinary unless the server says that the transaction has parts, and that the portal, if any,
+// has a COMMIT. The mark may be of an earlier transaction in the pipeline. The noted verb is only a hint
+// too: a Parse may have failed, and SQL can give a name to another statement.
+func (s *session) confirm(ctx context.Context, portal []byte) error {
+	e, err := s.ask(ctx, hideAll, append(execution(readPortal, portal), &pgproto3.Flush{})...)
+	if row := e.row.Values; err != nil {
+		_, _ = s.ask(ctx, hideAll, &pgproto3.Sync{}) // fails only with the session
+	} else if len(row) != 2 || len(row[0]) == 0 || portal != nil && classify(row[1], true) != verbCommit {
+		return errOrdinary
 	}
-	e, err := s.ask(ctx, &pgproto3.Sync{}, true)
-	return classify(bytes.Join(e.row.Values, nil), true) == verbCommit, err
+	return err
 }
 
 // readParts fires the deferred triggers, which may add parts. It calls nothing that a user could own.
@@ -454,32 +513,25 @@ pg_catalog.encode(pg_catalog.convert_to(pg_catalog.current_database(), pg_catalo
 pg_catalog.encode(pg_catalog.convert_to(pg_catalog.left(pg_catalog.concat(
 	pg_catalog.current_setting('ledgerd.older_parts', true), pg_catalog.current_setting('ledgerd.parts', true)), %d), 'UTF8'), 'base64')`
 
-// commit ends the transaction, after all earlier answers. After success, the client has CommandComplete.
-func (s *session) commit(ctx context.Context) error {
-	plain := func() error {
-		_, err := s.ask(ctx, &pgproto3.Query{String: "COMMIT"}, false)
-		return err
-	}
-	if _, marked, status := s.state(); !marked || status != 'T' {
-		return plain()
-	}
+// commit ends a transaction with parts, or returns errOrdinary. After success, the client has CommandComplete.
+func (s *session) commit(ctx context.Context, replaced byte) error {
 	nonce := rand.Text()
-	e, err := s.ask(ctx, &pgproto3.Query{String: fmt.Sprintf(readParts, nonce, maxPartsBytes+1)}, true)
+	e, err := s.run(ctx, replaced, fmt.Sprintf(readParts, nonce, maxPartsBytes+1))
 	var f *flight
 	switch row := e.row.Values; {
 	case err != nil:
 	case len(row) != 4 || string(row[0]) != nonce:
-		return errors.Join(errors.New("the client has broken the protocol"), s.Close())
+		return errors.Join(errProtocol, s.Close())
 	case row[1] == nil || len(row[3]) == 0: // a savepoint has dropped the parts, or the mark is forged
-		return plain()
+		return errOrdinary
 	default:
 		database, _ := base64.StdEncoding.DecodeString(string(row[2])) // the server has encoded both
 		lines, _ := base64.StdEncoding.DecodeString(string(row[3]))
-		f, err = s.prepare(ctx, string(database), string(row[1]), nonce, lines)
+		f, err = s.prepare(ctx, replaced, string(database), string(row[1]), nonce, lines)
 	}
 	if err != nil {
-		if _, _, status := s.state(); status != 'I' {
-			_, _ = s.ask(ctx, &pgproto3.Query{String: "ROLLBACK"}, true) // fails only with the session
+		if status, _ := s.state(); status != wire.Idle {
+			_, _ = s.run(ctx, replaced, "ROLLBACK") // fails only with the session
 		}
 		return err
 	}
@@ -505,7 +557,7 @@ func (s *session) commit(ctx context.Context) error {
 }
 
 // prepare checks the parts of the session's transaction, and launches its commit.
-func (s *session) prepare(ctx context.Context, database, xid, nonce string, lines []byte) (*flight, error) {
+func (s *session) prepare(ctx context.Context, replaced byte, database, xid, nonce string, lines []byte) (*flight, error) {
 	requests, err := mergeParts(lines)
 	if err == nil && (!s.permitted || s.writer.enforced()) { // the network may have got clients since
 		err = s.endpoint.permitParts(ctx, s.named, s.role)
@@ -519,7 +571,7 @@ func (s *session) prepare(ctx context.Context, database, xid, nonce string, line
 		return nil, err
 	}
 	return s.writer.launch(s.named, database, xid, nonce, parts, func(text string) (string, error) {
-		e, err := s.ask(ctx, &pgproto3.Query{String: text}, true)
+		e, err := s.run(ctx, replaced, text)
 		if !e.prepared {
 			return "", cmp.Or(err, errors.New("the transaction is not prepared"))
 		}
@@ -551,15 +603,14 @@ var (
 	controlWords = regexp.MustCompile(`^(begin|start|rollback) [a-z ,]*(; )*$`)
 	finishWords  = regexp.MustCompile(`^(commit|rollback) prepared `)
 	plainFinish  = regexp.MustCompile(`(?i)^\s*(commit|rollback)\s+prepared\s+'[^'\\]*'[\s;]*$`)
-	copiesIn     = regexp.MustCompile(`(?is)\bcopy\b.*\bstd(in|out)\b`)
-	beginsBody   = regexp.MustCompile(`(?i)\batomic\b[^.]`)
 )
 
 // classify returns the verb of a text, or of its start.
 func classify(text []byte, whole bool) verb {
 	var buffer [128]byte
-	words, rest, count := buffer[:0], skipBlanks(text), 0
-	for ; len(rest) > 0 && count < 16; rest = skipBlanks(rest) {
+	words, count := buffer[:0], 0
+	rest, closed := wire.SkipBlanks(text)
+	for ; len(rest) > 0 && count < 16; rest, closed = wire.SkipBlanks(rest) {
 		n := 0
 		for ; n < min(len(rest), 16) && 'a' <= rest[n]|0x20 && rest[n]|0x20 <= 'z'; n++ {
 			words = append(words, rest[n]|0x20)
@@ -580,7 +631,7 @@ func classify(text []byte, whole bool) verb {
 		return verbUnread
 	case finishWords.Match(words) && (!whole || !plainFinish.Match(text) || bytes.Contains(text, []byte(gidPrefix))):
 		return verbForbidden
-	case !whole || len(rest) > 0:
+	case !whole || !closed || len(rest) > 0:
 	case commitWords.Match(words):
 		return verbCommit
 	case controlWords.Match(words):
@@ -589,39 +640,16 @@ func classify(text []byte, whole bool) verb {
 	return verbOther
 }
 
-// skipBlanks removes the white space and comments from the start of a text.
-func skipBlanks(text []byte) []byte {
-	for depth := 0; len(text) > 0; text = text[1:] {
-		switch {
-		case bytes.HasPrefix(text, []byte("/*")):
-			depth, text = depth+1, text[1:]
-		case depth > 0 && bytes.HasPrefix(text, []byte("*/")):
-			depth, text = depth-1, text[1:]
-		case depth == 0 && bytes.HasPrefix(text, []byte("--")):
-			end := bytes.IndexAny(text, "\r\n")
-			if end < 0 {
-				return nil
-			}
-			text = text[end:]
-		case depth == 0 && text[0] > ' ':
-			return text
-		}
-	}
-	return nil
-}
-
-// cutCommit returns a text without its last statement, if that is a COMMIT. In a valid text, an end
-// without quotes and stars cannot lie in a string or a block comment. A text stays whole if it may need
-// the client's rows for COPY, or if its END may belong to BEGIN ATOMIC.
+// cutCommit returns a text without its last statement, if that looks like a COMMIT. In a valid text, an end
+// without quotes and stars cannot lie in a string or a block comment.
 func cutCommit(text []byte) (head []byte, found bool) {
 	text = bytes.TrimRight(text, "; \t\r\n")
 	for at := len(text) - 1; at >= max(len(text)-256, 0) && strings.IndexByte(`'"$*`, text[at]) < 0; at-- {
 		if text[at] != ';' || classify(text[at:], true) != verbCommit {
 			continue
 		}
-		if head = text[:at]; !bytes.Contains(head[bytes.LastIndexByte(head, '\n')+1:], []byte("--")) {
-			isEnd := bytes.Contains(bytes.ToLower(text[at:]), []byte("end"))
-			return head, !copiesIn.Match(head) && (!isEnd || !beginsBody.Match(head))
+		if head = text[:at+1]; !bytes.Contains(head[bytes.LastIndexByte(head, '\n')+1:], []byte("--")) {
+			return head, true
 		}
 	}
 	return nil, false

@@ -56,10 +56,11 @@ func TestAtomic(t *testing.T) {
 	t.Run("forgeries", r.testForgeries)
 	t.Run("visibility", r.testVisibility)
 	t.Run("objects", r.testObjects)
-	plain := &site{first: postgres.StartServer(t, "fsync=off").Address}
+	plain := &site{first: postgres.StartServer(t, "fsync=off", "log_min_messages=log").Address}
 	ours := &site{first: r.SQL[r.other]}
 	t.Run("empty", func(t *testing.T) { testEmpty(t, ours, plain) })
 	t.Run("install", func(t *testing.T) { testInstall(t, ours, plain) })
+	t.Run("protocol", func(t *testing.T) { testProtocol(t, ours, plain) })
 	t.Run("outbox", r.testOutbox)
 	t.Run("limits", r.testOutboxLimits)
 	t.Run("roles", r.testRoles)
