@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -138,6 +139,7 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 		return
 	}
 	l.login = client
+	l.fresh = a.freshness(l, params)
 	if first, err := startup.Encode(nil); err == nil {
 		_, _ = l.Write(first) // relay notices a failure
 	}
@@ -270,7 +272,8 @@ type endpoint struct {
 	feed    *feed
 	writer  *writer // nil: the server is a standby
 	closed  chan struct{}
-	clients sync.Map // the *access.Client of each named session, by the id of its server process
+	clients sync.Map                // the *access.Client of each named session, by the id of its server process
+	shown   atomic.Pointer[pending] // a standby has replayed the end of this transaction, and of all earlier ones
 
 	catalogue struct {
 		sync.Mutex
@@ -375,6 +378,7 @@ type link struct {
 	endpoint *endpoint
 	named    *access.Client // nil: the session has no named client
 	database string         // as the client's node says
+	fresh    *freshness     // nil unless a standby's client waits for atomic commits
 	oid      string         // of the database at the writer; "": unknown
 }
 
@@ -415,7 +419,7 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		if s != nil {
 			err = s.requests(ctx, client)
 		} else {
-			_, err = io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+			_, err = io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{l.fresh.requests(ctx, client)}) // splicing would cost a pipe for each session
 		}
 		if half, ok := l.Conn.(interface{ CloseWrite() error }); err != nil || !ok || half.CloseWrite() != nil {
 			l.Close()
@@ -430,9 +434,11 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	for {
 		if _, err := answers.Peek(1); err != nil {
 			running = !errors.Is(err, io.EOF)
+			l.fresh.explain(client)
 			return
 		}
 		answer, _ := answers.Peek(answers.Buffered())
+		l.fresh.observe(answer)
 		if _, err := client.Write(answer); err != nil {
 			return
 		}

@@ -34,8 +34,8 @@ const (
 	prepareText = "SET LOCAL synchronous_commit = local; PREPARE TRANSACTION '%s'; " + flushedText
 	flushedText = "SELECT pg_catalog.pg_current_wal_flush_lsn()"
 
-	// visibilityTimeout is how long a proposed commit holds up the statements of other sessions.
-	visibilityTimeout = time.Second
+	// slowCommit is how long a proposed commit holds up other statements, even if the log lacks its record.
+	slowCommit = time.Second
 )
 
 // A flight is a transaction that this writer is committing atomically.
@@ -43,7 +43,7 @@ type flight struct {
 	database, gid string
 	parts         apply.Transaction
 	part          part
-	deadline      time.Time // of visibilityTimeout
+	proposed      time.Time // first
 
 	done   chan struct{} // closed when the transaction is finished
 	result apply.Committed
@@ -153,7 +153,7 @@ func (c *commits) list(f *flight, proposed bool) {
 	list := slices.DeleteFunc(slices.Clone(c.unfinished()), func(other *flight) bool { return other == f })
 	if proposed {
 		if f.part.Serial == 0 { // afterwards, others read it without the lock
-			f.deadline = time.Now().Add(visibilityTimeout)
+			f.proposed = time.Now()
 		}
 		c.mu.serial++
 		f.part.Serial, list = c.mu.serial, append(list, f)
@@ -163,15 +163,31 @@ func (c *commits) list(f *flight, proposed bool) {
 	c.proposed.Store(&list)
 }
 
-// awaitVisible waits for the commits that are proposed now. A client may have seen their messages,
-// and must then see their rows.
-func (c *commits) awaitVisible() {
-	for _, f := range c.unfinished() {
-		select {
-		case <-f.done:
-		case <-time.After(time.Until(f.deadline)):
+// awaitVisible waits for the commits in a database that are proposed now. A client may have seen their
+// messages, and must then see their rows. It returns false if such a commit is older than quorumTimeout.
+func (w *writer) awaitVisible(ctx context.Context, database string) bool {
+	const maxName = 63 // the server cuts a longer name in a login
+	for _, f := range w.commits.unfinished() {
+		if database != "" && len(database) <= maxName && database != f.database || f.endsWithin(ctx, slowCommit) {
+			continue
+		}
+		unseen := w.confirmTerm(ctx, quorumTimeout) == nil && !slices.ContainsFunc(w.status().Pending, func(p pending) bool { return p.Xid == f.part.Xid })
+		if !unseen && !f.endsWithin(ctx, quorumTimeout) {
+			return false
 		}
 	}
+	return true
+}
+
+// endsWithin waits until the flight is finished or has an age, and reports whether it is finished.
+func (f *flight) endsWithin(ctx context.Context, age time.Duration) bool {
+	select {
+	case <-f.done:
+		return true
+	case <-time.After(time.Until(f.proposed.Add(age))):
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // finish commits a prepared transaction or rolls it back. It tries until ctx ends.

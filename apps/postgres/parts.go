@@ -1,19 +1,26 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"regexp"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
 // This file has the replicated state of atomic commits: the vote, and the list of pending transactions.
+// A standby's clients wait for the transactions in that list.
 
 // A part stands for a prepared transaction in an atomic record. It is kindPart, and then these
 // numbers, big-endian.
@@ -141,4 +148,101 @@ func (a *App) copyOutcomes(ctx context.Context) (missing error) {
 			c.next.Pending[i].Outcome = max(p.Outcome, found[p])
 		}
 	}))
+}
+
+// A freshness makes each transaction of a standby's client wait for the rows of the atomic commits that this
+// node has applied. Its later statements do not wait, because their snapshot may hold up the replay.
+// A nil freshness waits for nothing.
+type freshness struct {
+	app      *App
+	endpoint *endpoint
+	inBlock  atomic.Bool // the last answer has left a transaction open
+	failed   atomic.Bool
+}
+
+// replayTimeout bounds that wait. By default, a query can hold up the replay for half as long.
+const replayTimeout = 10 * time.Second
+
+var staleOption = regexp.MustCompile(`(?:-c\s*|--)ledger\.stale=(\S*)`)
+
+// freshness returns the freshness of a session with startup parameters. A restored copy has no writer
+// that could finish a commit.
+func (a *App) freshness(l link, params map[string]string) *freshness {
+	choice := params["ledger.stale"]
+	if m := staleOption.FindStringSubmatch(params["options"]); m != nil {
+		choice = m[1]
+	}
+	if stale, _ := parseBool(choice); stale || l.endpoint == nil || l.writer != nil || a.env.Copy {
+		return nil
+	}
+	return &freshness{app: a, endpoint: l.endpoint}
+}
+
+// requests returns the client's bytes, each when the server may have it.
+func (f *freshness) requests(ctx context.Context, client io.Reader) io.Reader {
+	if f == nil {
+		return client
+	}
+	const terminate = "X\x00\x00\x00\x04"
+	return ioFunc(func(b []byte) (int, error) {
+		n, err := client.Read(b)
+		if n > 0 && !f.inBlock.Load() && string(b[:n]) != terminate {
+			if err := f.await(ctx); err != nil {
+				f.failed.Store(true)
+				return 0, err
+			}
+		}
+		return n, err
+	})
+}
+
+// observe looks at the server's bytes before the client gets them.
+func (f *freshness) observe(answer []byte) {
+	const ready = "Z\x00\x00\x00\x05"
+	if last := len(answer) - 1; f != nil {
+		f.inBlock.Store(bytes.HasSuffix(answer[:last], []byte(ready)) && answer[last] != wire.Idle)
+	}
+}
+
+// explain tells the client if a wait has ended its session. A conflict with recovery has this code too.
+func (f *freshness) explain(client io.Writer) {
+	if f != nil && f.failed.Load() {
+		refuse(client, "40001", "this standby lacks the rows of an atomic commit; use the writer, or connect with ledger.stale=on")
+	}
+}
+
+// haveEnded asks about the transactions $2, which the server knows only from the position $1 on.
+const haveEnded = `SELECT CASE WHEN pg_last_wal_replay_lsn() >= $1::pg_lsn
+	THEN NOT EXISTS (SELECT FROM unnest($2::xid8[]) AS id WHERE pg_xact_status(id) = 'in progress') END`
+
+// await returns when the standby has replayed the ends of the pending transactions. The WAL before their
+// PREPAREs has the ends of all others (invariant 11).
+func (f *freshness) await(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
+	defer cancel()
+	if f.app.dispatcher().Atomic() == nil { // another application may be ahead of this one
+		if err := f.app.applier.Load().CatchUp(ctx); err != nil {
+			return err
+		}
+	}
+	now := f.app.status()
+	if len(now.Pending) == 0 {
+		return nil
+	}
+	newest := now.Pending[len(now.Pending)-1]
+	return until(ctx, poll/5, func() bool {
+		if p := f.endpoint.shown.Load(); p != nil && (p.LSN > newest.LSN || p.LSN == newest.LSN && p.Index >= newest.Index) {
+			return true
+		}
+		at, ids := position(0), make([]string, len(now.Pending))
+		for i, p := range now.Pending {
+			at, ids[i] = max(at, min(p.At, now.WAL.Whole)), fmt.Sprint(p.Xid)
+		}
+		found, _ := f.endpoint.ask(ctx, haveEnded, at.String(), "{"+strings.Join(ids, ",")+"}") // the next round tries again
+		ended := field(found, 0) == "t"
+		if ended {
+			f.endpoint.shown.Store(&newest)
+		}
+		return ended
+	})
 }

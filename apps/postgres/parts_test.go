@@ -131,7 +131,7 @@ func TestCancelledPrepare(t *testing.T) {
 	require.Equal(t, "1", s.direct(t, "SELECT count(*) FROM public.t"))
 }
 
-// TestUndecided: a commit without an outcome holds up other statements only briefly, and survives a
+// TestUndecided: a commit that the log lacks holds up other statements only briefly, and survives a
 // foreign ROLLBACK PREPARED and the loss of its client.
 func TestUndecided(t *testing.T) {
 	testenv.NotShort(t)
@@ -148,7 +148,7 @@ func TestUndecided(t *testing.T) {
 	testenv.Eventually(t, "the commit is proposed", func() bool { return len(w.commits.unfinished()) == 1 })
 	f := w.commits.unfinished()[0]
 	require.Equal(t, "2", testenv.Receive(t, send(t, other, "INSERT INTO public.t VALUES (2) RETURNING n")))
-	require.False(t, time.Now().Before(f.deadline), "the statement has not waited")
+	require.False(t, time.Now().Before(f.proposed.Add(slowCommit)), "the statement has not waited")
 	require.Contains(t, testenv.Receive(t, send(t, other, "ROLLBACK PREPARED "+quoteText(f.gid))), "only the node")
 	require.NoError(t, c.Conn().Close())
 	require.NotEmpty(t, testenv.Receive(t, answer))
@@ -158,6 +158,40 @@ func TestUndecided(t *testing.T) {
 	testenv.Eventually(t, "the node commits the row", func() bool { return s.direct(t, "SELECT count(*) FROM public.t") == "2" })
 	after := s.counted(t)
 	require.NotEqual(t, before, after)
+}
+
+// TestUnfinished: while a part is applied and its rows are not committed, statements in that database
+// wait, and later fail.
+func TestUnfinished(t *testing.T) {
+	testenv.NotShort(t)
+	s := startSingle(t)
+	c, reader := s.client(t), s.client(t)
+	require.NoError(t, importTables(t.Context(), c, offer{atomic: true}))
+	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
+	w := s.endpoint.Load().writer
+	for range cap(w.commits.pool.slots) { // no connection is left for COMMIT PREPARED
+		w.commits.pool.slots <- struct{}{}
+	}
+	answer := send(t, c, `BEGIN; INSERT INTO public.t VALUES (1); SELECT atomic.add('counter', '{}'); COMMIT`)
+	testenv.Eventually(t, "the part is applied", func() bool { return s.counted(t) == 1 })
+
+	f := w.commits.unfinished()[0]
+	f.proposed = time.Now().Add(-quorumTimeout)
+	require.True(t, w.awaitVisible(t.Context(), "another"))
+	require.Contains(t, testenv.Receive(t, send(t, reader, "TABLE public.t")), "57P03")
+	require.Empty(t, testenv.Receive(t, send(t, reader, "BEGIN")))
+	_, err := rows(t.Context(), reader, "SELECT FROM public.t WHERE n = $1", "1")
+	require.Equal(t, "57P03", stateOf(err))
+	require.EqualValues(t, 'E', reader.TxStatus())
+	require.Empty(t, testenv.Receive(t, send(t, reader, "ROLLBACK")))
+
+	f.proposed = time.Now().Add(-slowCommit)
+	read := send(t, reader, "TABLE public.t")
+	for range cap(w.commits.pool.slots) {
+		<-w.commits.pool.slots
+	}
+	require.Equal(t, "1", testenv.Receive(t, read))
+	require.Empty(t, testenv.Receive(t, answer))
 }
 
 func TestClassify(t *testing.T) {

@@ -303,12 +303,11 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 		if delete(s.portals, string(name)); v == verbCommit {
 			return s.intercept(ctx, 'E', name)
 		}
-		return true, nil
+	case 'F':
 	default:
 		return true, nil
 	}
-	s.awaitVisible(v)
-	return true, nil
+	return s.awaitVisible(ctx, m[0], v)
 }
 
 func note(verbs map[string]verb, name []byte, v verb) {
@@ -317,11 +316,24 @@ func note(verbs map[string]verb, name []byte, v verb) {
 	}
 }
 
-func (s *session) awaitVisible(v verb) {
-	if v == verbOther && s.arrived {
+// refuseStale makes the server fail, so that the transaction fails too.
+const refuseStale = `DO $$ BEGIN RAISE 'an atomic commit in this database is unfinished, so this statement might miss its rows'
+USING ERRCODE = '57P03', HINT = 'Try again later. "ledgerd log status" shows whether an application has stopped.';
+END $$`
+
+// awaitVisible holds a message up until the server shows the rows of all atomic commits that the client
+// may know of, or answers it with an error. It reports whether the server should get the message.
+func (s *session) awaitVisible(ctx context.Context, kind byte, v verb) (forward bool, err error) {
+	if v != verbOther || !s.arrived {
+		return true, nil
+	} else if s.writer.awaitVisible(ctx, s.database) {
 		s.arrived = false
-		s.writer.commits.awaitVisible()
+		return true, nil
+	} else if status, _ := s.settle(ctx); status == 0 { // the server will not run it
+		return true, ctx.Err()
 	}
+	_, err = s.run(ctx, kind, refuseStale)
+	return false, s.conclude(kind, err)
 }
 
 // expect notes a message before the server gets it.
@@ -445,8 +457,9 @@ var errProtocol = errors.New("the client has broken the protocol")
 // query handles a simple Query, and reports whether the server should get it.
 func (s *session) query(ctx context.Context, text []byte, whole bool) (forward bool, err error) {
 	v := classify(text, whole)
-	s.awaitVisible(v)
-	if refusals[v] != "" {
+	if forward, err = s.awaitVisible(ctx, 'Q', v); !forward {
+		return false, err
+	} else if refusals[v] != "" {
 		return false, s.send(&pgproto3.Query{String: refusals[v]})
 	} else if v == verbCommit {
 		return s.intercept(ctx, 'Q', nil)

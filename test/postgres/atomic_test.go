@@ -55,6 +55,7 @@ func TestAtomic(t *testing.T) {
 	t.Run("serializable", r.testSerializable)
 	t.Run("forgeries", r.testForgeries)
 	t.Run("visibility", r.testVisibility)
+	t.Run("standby", r.testStandbyVisibility)
 	t.Run("objects", r.testObjects)
 	plain := &site{first: postgres.StartServer(t, "fsync=off", "log_min_messages=log").Address}
 	ours := &site{first: r.SQL[r.other]}
@@ -384,6 +385,42 @@ func (r *atomicRig) testVisibility(t *testing.T) {
 		require.Equal(t, 1, postgres.Value[int](t, reader, "SELECT count(*) FROM paid WHERE id = $1", id))
 		require.NoError(t, testenv.Receive(t, done))
 	}
+}
+
+// testStandbyVisibility: a client that has read a key at a node finds the row on that node's standby, or gets an error.
+func (r *atomicRig) testStandbyVisibility(t *testing.T) {
+	store, err := clientv3.New(clientv3.Config{Endpoints: []string{r.Nodes[r.other].KV}, Logger: zap.NewNop()})
+	require.NoError(t, err)
+	defer store.Close()
+	seen := func() (count string) {
+		id, pay := r.payment()
+		postgres.Exec(t, r.admin, "BEGIN; "+pay+"; COMMIT")
+		got, err := store.Get(testenv.Context(t), fmt.Sprint("paid/", id))
+		require.NoError(t, err)
+		require.Len(t, got.Kvs, 1)
+		return fmt.Sprint("SELECT count(*) FROM paid WHERE id = ", id)
+	}
+	r.expect(t, r.other, "to_regclass('paid') IS NOT NULL")
+	url := postgres.Standby(r.url(r.other))
+	reader := postgres.Connect(t, url)
+	for range testenv.Size(5, 5, 100) {
+		require.Equal(t, "1", answer(t, reader, seen()))
+	}
+
+	t.Run("paused", func(t *testing.T) {
+		testenv.ShardOnly(t)
+		url += "%20-c%20ledger.stale%3Don"
+		stale := postgres.Connect(t, url)
+		postgres.Exec(t, reader, "BEGIN", "SELECT pg_wal_replay_pause()")
+		defer testenv.Retry(t, "the replay goes on", func() error { return once(t.Context(), url, "SELECT pg_wal_replay_resume()") })
+		testenv.Eventually(t, "the replay pauses", func() bool { return answer(t, stale, "SELECT pg_get_wal_replay_pause_state()") == "paused" })
+		count := seen()
+		require.Equal(t, "0", answer(t, stale, count))
+		postgres.Exec(t, reader, "SELECT 'an open transaction goes on'", "COMMIT")
+		_, err := reader.Exec(testenv.Context(t), count)
+		require.Error(t, err) // 40001, unless the node has restarted the stalled standby first
+		t.Log(err)
+	})
 }
 
 // testObjects: the functions stay out of dumps, and out of the way of users.
