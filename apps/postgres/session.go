@@ -95,7 +95,7 @@ func (l link) newSession(ctx context.Context, client io.Writer) *session {
 	s := &session{link: l, toServer: bufio.NewWriterSize(l.Conn, 32<<10), statements: make(map[string]verb), portals: make(map[string]verb)}
 	s.mu.Sent('S') // for the login
 	s.out.Writer = bufio.NewWriterSize(ioFunc(func(b []byte) (int, error) {
-		if err := l.writer.hold(ctx); err != nil {
+		if err := l.writer.hold(ctx, s); err != nil {
 			return 0, err
 		}
 		return client.Write(b)

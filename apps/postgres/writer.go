@@ -50,6 +50,10 @@ type writer struct {
 	cleared  atomic.Uint64                 // the log has the commits of this many abandoned waits
 	clearing sync.Mutex
 	backlog  *backlog.Limiter
+	looks    struct { // at the server, by checkServer
+		begun, passed atomic.Uint64           // their count; the number of one that has ended well
+		asker         atomic.Pointer[session] // the last one
+	}
 
 	foreign importer
 	commits commits
@@ -358,14 +362,8 @@ func (w *writer) confirmTerm(ctx context.Context, timeout time.Duration) error {
 // A commit normally becomes visible after the log has it. But a cancel or a termination ends the
 // wait, and PostgreSQL then reports success and shows the rows to everybody. After such an event,
 // all answers wait until the log has caught up. The death of the postmaster ends the wait too.
-func (w *writer) hold(ctx context.Context) error {
-	if w.server.dying() {
-		return errServer
-	}
-	abandoned, err := w.server.messages.abandoned()
-	if err == nil && abandoned > w.cleared.Load() {
-		err = w.clear(ctx, abandoned)
-	}
+func (w *writer) hold(ctx context.Context, s *session) error {
+	err := w.checkServer(ctx, s)
 	for ; err == nil; err = wait.Sleep(ctx, time.Millisecond) {
 		left := w.leaseLeft()
 		if left < lease/2 {
@@ -374,6 +372,35 @@ func (w *writer) hold(ctx context.Context) error {
 		if left > 0 {
 			return ctx.Err()
 		}
+	}
+	return err
+}
+
+// checkServer returns when the log has the commits of all waits that were abandoned before the call, or
+// an error if the postmaster had begun to end. A look at the server costs two system calls, and any
+// look that begins after the call will do. So sessions that take turns first let the others read their
+// answers, and then share one look.
+//
+// A pidfd in the poller would cost nothing, but it reports the postmaster's end after its sessions have
+// seen it.
+func (w *writer) checkServer(ctx context.Context, s *session) error {
+	before := w.looks.begun.Load()
+	if w.looks.asker.Swap(s) != s {
+		runtime.Gosched()
+	}
+	if w.looks.passed.Load() > before {
+		return nil
+	}
+	look := w.looks.begun.Add(1)
+	if w.server.dying() {
+		return errServer
+	}
+	abandoned, err := w.server.messages.abandoned()
+	if err == nil && abandoned > w.cleared.Load() {
+		err = w.clear(ctx, abandoned)
+	}
+	if err == nil {
+		w.looks.passed.Store(look)
 	}
 	return err
 }
