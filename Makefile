@@ -148,12 +148,22 @@ endif
 
 # The libraries that test/postgres uses have a Go module and an npm package of their own.
 .PHONY: postgres-programs
-postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed
+postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),$(addprefix bin/postgres/,python rails suites))
 	cd test/postgres/programs && $(GO) build -o $(CURDIR)/bin/postgres/ ./gorm ./goose
 
 test/postgres/programs/node_modules/.ledgerd-installed: test/postgres/programs/package-lock.json
 	cd test/postgres/programs && $(NPM_CI)
 	touch $@
+
+bin/postgres/python: test/postgres/programs/requirements.txt
+	rm -rf $@ && python3 -m venv --clear $@.env
+	$@.env/bin/pip install -q --no-deps --target $@ -r $<
+	rm -r $@.env
+
+# The suites belong to one minor version of PostgreSQL, so an update of its package fetches them again.
+bin/postgres/suites: $(wildcard /var/lib/dpkg/info/postgresql-[1-9][0-9].list)
+bin/postgres/rails bin/postgres/suites: test/postgres/programs/fetch
+	test/postgres/programs/fetch $(@F) $@
 
 # The clients of Kafka, and the tests of franz-go, have a Go module and an npm package of their own.
 .PHONY: kafka-programs

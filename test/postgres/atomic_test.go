@@ -62,6 +62,8 @@ func TestAtomic(t *testing.T) {
 	t.Run("empty", func(t *testing.T) { testEmpty(t, ours, plain) })
 	t.Run("install", func(t *testing.T) { testInstall(t, ours, plain) })
 	t.Run("protocol", func(t *testing.T) { testProtocol(t, ours, plain) })
+	t.Run("schema.rb", ours.testRailsSchema)
+	t.Run("PgBouncer", r.testPgBouncer)
 	t.Run("outbox", r.testOutbox)
 	t.Run("limits", r.testOutboxLimits)
 	t.Run("roles", r.testRoles)

@@ -27,12 +27,12 @@ type program struct {
 }
 
 var programs = []program{{
-	name: "Django", sample: true, command: python("django/main.py", "django"),
+	name: "Django", sample: true, command: django,
 	migrated: "applied admin auth contenttypes polls sessions\n", again: "applied\n",
 	tutorial: "admin\n(\"What's up?\", 1)\n",
 	query:    "SELECT choice_text, votes FROM polls_choice ORDER BY id", stored: "Not much | 0\nThe sky | 1",
 }, {
-	name: "ActiveRecord", command: ruby("activerecord.rb", "active_record", "pg"),
+	name: "ActiveRecord", command: activeRecord,
 	migrated: "applied 2\narticles comments\n", again: "applied 0\narticles comments\n",
 	tutorial: "[[\"Hello Rails\", 2]]\nnot unique\n",
 	query:    "SELECT title, tags, (SELECT count(*) FROM comments) FROM articles", stored: "Hello Rails | {ruby,rails} | 2",
@@ -77,11 +77,7 @@ func (s *site) testPrograms(t *testing.T) {
 				testenv.ShardOnly(t)
 			}
 			command, d := p.command(t), s.newDatabase(t, "")
-			run := func(url, step string) string {
-				cmd := exec.CommandContext(testenv.Context(t), command[0], slices.Concat(command[1:], []string{step})...)
-				cmd.Env = append(os.Environ(), "DATABASE_URL="+url, "PYTHONDONTWRITEBYTECODE=1")
-				return postgres.Output(t, cmd)
-			}
+			run := func(url, step string) string { return runProgram(t, command, url, step) }
 			require.Equal(t, p.migrated, run(d.first, "migrate"))
 			schema := dump(t, d.first, "--schema-only")
 			require.Equal(t, p.again, run(d.second, "migrate"))
@@ -92,22 +88,57 @@ func (s *site) testPrograms(t *testing.T) {
 	}
 }
 
+func runProgram(t *testing.T, command []string, url string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(testenv.Context(t), command[0], slices.Concat(command[1:], args)...)
+	cmd.Env = append(os.Environ(), "DATABASE_URL="+url, "PYTHONDONTWRITEBYTECODE=1")
+	return postgres.Output(t, cmd)
+}
+
+// testRailsSchema loads the schema.rb of one database into a new one, as Rails does before its tests.
+func (s *site) testRailsSchema(t *testing.T) {
+	testenv.ShardOnly(t)
+	rails, development := activeRecord(t), s.newDatabase(t, "")
+	runProgram(t, rails, development.first, "migrate")
+	reload := func() (schema string, test database) {
+		schema, test = runProgram(t, rails, development.first, "dump_schema"), s.newDatabase(t, "")
+		file := filepath.Join(t.TempDir(), "schema.rb")
+		require.NoError(t, os.WriteFile(file, []byte(schema), 0o600))
+		runProgram(t, rails, test.first, "load_schema", file)
+		require.Equal(t, schema, runProgram(t, rails, test.first, "dump_schema"))
+		return schema, test
+	}
+	schema, _ := reload()
+	require.Contains(t, schema, `create_table "articles"`)
+	require.NotContains(t, schema, "create_schema")
+
+	postgres.Exec(t, postgres.Connect(t, development.first), "CALL ledgerd_install()")
+	schema, test := reload()
+	require.Contains(t, schema, `create_schema "chain"`)
+	postgres.Exec(t, postgres.Connect(t, test.first), "CALL ledgerd_install()", "TABLE chain.blocks")
+}
+
+// django is Debian's version with psycopg2, and in the shard a current one with psycopg 3.
+func django(t *testing.T) []string {
+	command := python("django/main.py", "django")(t)
+	if testenv.Long() {
+		return append([]string{"env", "PYTHONPATH=" + needMade(t, process.Bin(t, "postgres/python"))}, command...)
+	}
+	return command
+}
+
 func python(script, module string) func(*testing.T) []string {
 	return func(t *testing.T) []string {
 		return []string{testenv.Python(t, module, "psycopg2"), filepath.Join("programs", script)}
 	}
 }
 
-func ruby(script string, libraries ...string) func(*testing.T) []string {
-	return func(t *testing.T) []string {
-		ruby := testenv.Need(t, "/usr/bin/ruby") // the system's Ruby has Debian's packages
-		for _, library := range libraries {
-			if exec.CommandContext(t.Context(), ruby, "-r", library, "-e", "").Run() != nil {
-				testenv.Missing(t, "the Ruby library %s", library)
-			}
-		}
-		return []string{ruby, filepath.Join("programs", script)}
+func activeRecord(t *testing.T) []string {
+	ruby := testenv.Need(t, "/usr/bin/ruby") // the system's Ruby has Debian's packages
+	if exec.CommandContext(t.Context(), ruby, "-r", "pg", "-e", "").Run() != nil {
+		testenv.Missing(t, "the Ruby library pg")
 	}
+	return []string{ruby, "-I", needMade(t, process.Bin(t, "postgres/rails")), filepath.Join("programs", "activerecord.rb")}
 }
 
 func node(name string) func(*testing.T) []string {
@@ -125,7 +156,7 @@ func built(name string) func(*testing.T) []string {
 
 func needMade(t *testing.T, path string) string {
 	if _, err := os.Stat(path); err != nil {
-		testenv.Missing(t, "%s; `make postgres-programs` makes it", path)
+		testenv.Missing(t, "%s; `LEDGERD_SCALE=shard make postgres-programs` makes it", path)
 	}
 	return path
 }

@@ -28,6 +28,7 @@ func TestAsPostgreSQL(t *testing.T) {
 	t.Run("pgbench", d.testPgbench)
 	t.Run("programs", s.testPrograms)
 	t.Run("dump", s.testDump)
+	t.Run("pg_repack", s.testRepack)
 }
 
 // A site is one PostgreSQL cluster that clients reach at two addresses.

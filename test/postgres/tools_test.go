@@ -3,12 +3,16 @@ package postgres
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/testenv"
@@ -84,4 +88,70 @@ func (d database) testPgbench(t *testing.T) {
 	c := postgres.Connect(t, d.second)
 	require.Equal(t, total, postgres.Value[int](t, c, "SELECT count(*) FROM pgbench_history"))
 	postgres.CheckBalances(t, c)
+}
+
+// testRepack rewrites a table through one node while a client changes it through another.
+func (s *site) testRepack(t *testing.T) {
+	testenv.ShardOnly(t)
+	repack, d := postgres.Program(t, "pg_repack"), s.newDatabase(t, "")
+	c, admin := postgres.Connect(t, d.second), postgres.URL(s.first, d.name)
+	postgres.Exec(t, postgres.Connect(t, admin), "CREATE EXTENSION pg_repack")
+	postgres.Exec(t, c, "CREATE TABLE bloated (id int PRIMARY KEY, n int); INSERT INTO bloated SELECT generate_series(0, 20000), 0", "DELETE FROM bloated WHERE id % 10 > 0")
+	const size = "SELECT pg_relation_size('bloated')"
+	before, updates := postgres.Value[int](t, c, size), 0
+	host, port, _ := strings.Cut(s.first, ":")
+	var ended atomic.Bool
+	var repacking errgroup.Group
+	var out []byte
+	repacking.Go(func() (err error) {
+		defer ended.Store(true)
+		out, err = exec.CommandContext(t.Context(), repack, "--table=bloated", "--host="+host, "--port="+port, "--username=postgres", d.name).CombinedOutput()
+		return err
+	})
+	for ; !ended.Load(); updates++ {
+		postgres.Exec(t, c, fmt.Sprint("UPDATE bloated SET n = n + 1 WHERE id = ", updates%2000*10))
+	}
+	require.NoError(t, repacking.Wait(), "%s", out)
+	require.Less(t, postgres.Value[int](t, c, size), before/2)
+	require.Equal(t, fmt.Sprint("2001 | ", updates), answer(t, c, "SELECT count(*), sum(n) FROM bloated"))
+}
+
+// testPgBouncer: six clients share two sessions, and each transaction keeps its own parts.
+func (r *atomicRig) testPgBouncer(t *testing.T) {
+	testenv.ShardOnly(t)
+	address, file := testenv.FreeAddress(t), filepath.Join(postgres.TempDir(t), "pgbouncer.ini")
+	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `[databases]
+postgres = host=%s user=postgres
+[pgbouncer]
+listen_addr = %s
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+default_pool_size = 2
+`, strings.Replace(r.SQL[r.other], ":", " port=", 1), strings.Replace(address, ":", "\nlisten_port = ", 1)), 0o644))
+	cmd := exec.CommandContext(t.Context(), testenv.Need(t, "/usr/sbin/pgbouncer"), file)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: postgres.Account(t)}
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { cmd.Wait() })
+
+	const clients, each = 6, 10
+	first := r.last.Load()
+	var paying errgroup.Group
+	for range clients {
+		c := postgres.Connect(t, postgres.URL(address, "postgres")).PgConn()
+		paying.Go(func() error {
+			for range each {
+				id, pay := r.payment()
+				for text := range strings.SplitSeq("BEGIN; "+pay+[]string{"; COMMIT", "; ROLLBACK"}[id%2], ";") {
+					if err := c.ExecParams(t.Context(), text, nil, nil, nil, nil).Read().Err; err != nil {
+						return err
+					}
+				}
+			}
+			return nil
+		})
+	}
+	require.NoError(t, paying.Wait())
+	require.Equal(t, fmt.Sprint(clients*each/2, " | 0"), answer(t, r.admin, fmt.Sprint("SELECT count(*), sum(id % 2) FROM paid WHERE id > ", first)))
+	requireWhole(t, r.admin)
 }

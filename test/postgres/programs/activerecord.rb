@@ -1,12 +1,13 @@
 # ActiveRecord: migrations, which take an advisory lock, and the steps of Rails' "Getting Started".
 
+require 'logger'
 require 'active_record'
 require 'stringio'
 
 ActiveRecord::Base.establish_connection(ENV.fetch('DATABASE_URL'))
 ActiveRecord::Migration.verbose = false
 
-class CreateArticles < ActiveRecord::Migration[6.1]
+class CreateArticles < ActiveRecord::Migration[7.2]
   def change
     create_table :articles do |t|
       t.string :title, null: false, index: { unique: true }
@@ -19,7 +20,7 @@ class CreateArticles < ActiveRecord::Migration[6.1]
   end
 end
 
-class AddTagsToArticles < ActiveRecord::Migration[6.1]
+class AddTagsToArticles < ActiveRecord::Migration[7.2]
   def change
     add_column :articles, :tags, :string, array: true, default: []
   end
@@ -35,10 +36,16 @@ end
 
 def migrate
   migrations = [CreateArticles.new('CreateArticles', 1), AddTagsToArticles.new('AddTagsToArticles', 2)]
-  puts "applied #{ActiveRecord::Migrator.new(:up, migrations, ActiveRecord::SchemaMigration).migrate.size}"
-  schema = ActiveRecord::SchemaDumper.dump(ActiveRecord::Base.connection, StringIO.new).string
-  puts schema.scan(/create_table "(.*?)"/).join(' ')
+  pool = ActiveRecord::Base.connection_pool
+  puts "applied #{ActiveRecord::Migrator.new(:up, migrations, pool.schema_migration, pool.internal_metadata).migrate.size}"
+  puts schema.scan(/create_(?:table|schema) "(.*?)"/).join(' ')
 end
+
+def schema = ActiveRecord::SchemaDumper.dump(ActiveRecord::Base.connection_pool, StringIO.new).string
+
+# As db:schema:dump and db:schema:load.
+def dump_schema = print(schema)
+def load_schema = load(ARGV.fetch(1))
 
 def tutorial
   hello, other = ['Hello Rails', 'Other'].map { |title| Article.create!(title: title) }
