@@ -245,7 +245,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		blocked = e.writer.commits.blockedQueues()
 	}
 	for desc, value := range map[*prometheus.Desc]float64{
-		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.applier.Load().Quorum() == nil), descStandby: metric.Bool(standby),
+		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.applier.Load().Quorum() == nil), descStandby: metric.Bool(standby && e.feed.follows.Load()),
 		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin), descBlocked: float64(blocked),
 	} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)

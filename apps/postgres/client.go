@@ -277,7 +277,7 @@ type endpoint struct {
 
 	catalogue struct {
 		sync.Mutex
-		conn *pgconn.PgConn // for lookups; closed soon after its use, so that its database can be dropped
+		conn *pgconn.PgConn // for lookups without a keptSession; closed soon after its use, so that its database can be dropped
 		idle *time.Timer
 	}
 }
@@ -320,6 +320,9 @@ func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password 
 
 // ask runs a query on the server's catalogue.
 func (e *endpoint) ask(ctx context.Context, sql string, args ...string) (_ [][]string, err error) {
+	if found, err := e.server.askKept(ctx, sql, args...); !errors.Is(err, errNoSession) {
+		return found, err
+	}
 	c := &e.catalogue
 	c.Lock()
 	defer c.Unlock()

@@ -220,7 +220,7 @@ func stateOf(err error) string {
 // sweep finishes each prepared transaction that has gidPrefix and no flight: by its outcome if it is
 // pending, and otherwise back. Former writers leave such transactions, and users can forge them.
 func (w *writer) sweep(ctx context.Context) error {
-	found, err := w.server.query(ctx, "SELECT database, gid, transaction FROM pg_prepared_xacts WHERE starts_with(gid, '"+gidPrefix+"')")
+	found, err := w.server.ask(ctx, "SELECT database, gid, transaction FROM pg_prepared_xacts WHERE starts_with(gid, '"+gidPrefix+"')")
 	for _, row := range found {
 		w.commits.mu.Lock()
 		flying := w.commits.mu.gids[row[1]]

@@ -138,7 +138,7 @@ func (w *writer) importOnce(ctx context.Context, key, database string, o offer, 
 func (w *writer) importEverywhere(ctx context.Context) {
 	const retryEvery = 30 // rounds
 	for round := 1; wait.Sleep(ctx, 2*probeEvery) == nil; round++ {
-		databases, _ := w.server.query(ctx, "SELECT oid, datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2") // -2: half dropped
+		databases, _ := w.server.ask(ctx, "SELECT oid, datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2") // -2: half dropped
 		w.foreign.Lock()
 		maps.DeleteFunc(w.foreign.done, func(_ string, done bool) bool { return !done && round%retryEvery == 0 })
 		w.foreign.Unlock()

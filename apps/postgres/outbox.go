@@ -49,7 +49,7 @@ var errOff = errors.New("atomic commits are off; turn them on, or end the captur
 func (w *writer) scanOutboxes(ctx context.Context) {
 	for scanned := false; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
 		if !scanned || w.dispatcher().Atomic() == nil {
-			databases, err := w.server.query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
+			databases, err := w.server.ask(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
 			scanned = err == nil
 			for _, row := range databases {
 				w.wake(queue{database: row[0]})

@@ -30,25 +30,39 @@ func (s *server) dial(ctx context.Context, trusted bool) (net.Conn, error) {
 
 // connect returns the node's connection to a database, or for database "" a replication connection.
 func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	return connect(ctx, database, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
+	params := sessionParams(database)
+	if s.major >= 17 {
+		params["transaction_timeout"] = "0"
+	}
+	return connectWith(ctx, database, params, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
 }
 
+// sessionParams override what the operator or the owner of a database has set for all sessions.
+func sessionParams(database string) map[string]string {
+	if database == "" {
+		return map[string]string{"application_name": slot, "replication": "true"}
+	}
+	return map[string]string{
+		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
+		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
+		"local_preload_libraries": "", "idle_session_timeout": "0", "exit_on_error": "off",
+	}
+}
+
+// connect is server.connect through dial. For embeddedDatabase, dial must lead to the node.
 func connect(ctx context.Context, database string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
+	if database == embeddedDatabase {
+		return connectWith(ctx, database, nil, dial)
+	}
+	return connectWith(ctx, database, sessionParams(database), dial)
+}
+
+func connectWith(ctx context.Context, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig("host=/ sslmode=disable target_session_attrs=any user=" + nodeRole)
 	if err != nil {
 		return nil, err
 	}
-	// These override what the owner of a database has set for all its sessions.
-	config.Database, config.RuntimeParams = database, map[string]string{
-		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
-		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
-		"local_preload_libraries": "",
-	}
-	if database == embeddedDatabase {
-		clear(config.RuntimeParams)
-	} else if database == "" {
-		config.RuntimeParams = map[string]string{"application_name": slot, "replication": "true"}
-	}
+	config.Database, config.RuntimeParams = database, params
 	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
 	return pgconn.ConnectConfig(ctx, config)
 }

@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -61,6 +62,9 @@ type server struct {
 	messages *messages
 	exited   chan struct{}
 	exit     error // set before exited is closed
+
+	health health
+	kept   atomic.Pointer[keptSession] // nil unless the server is the writer
 
 	background sync.WaitGroup
 	scrubbing  sync.WaitGroup // ends before the guard, because it runs a program
@@ -160,13 +164,13 @@ func (s *server) stop(signal os.Signal) {
 	}
 }
 
-// ended returns an error with the last messages if the server has ended.
+// ended returns an error with the last messages if the server has ended, or why it has failed.
 func (s *server) ended() error {
 	select {
 	case <-s.exited:
 		return fmt.Errorf("%w (%v):\n%s", errServer, cmp.Or(s.exit, errors.New("shut down")), s.messages.last())
 	default:
-		return nil
+		return s.health.failure()
 	}
 }
 
@@ -323,6 +327,7 @@ func (s *server) spawn(ctx context.Context) error {
 			s.stop(syscall.SIGQUIT)
 		}
 	})
+	s.background.Go(func() { s.watchLogins(context.WithoutCancel(ctx)) })
 	return nil
 }
 

@@ -89,7 +89,11 @@ func (a *App) supervise(ctx context.Context) {
 
 // Trouble implements apply.ExternalServer.
 func (a *App) Trouble() error {
-	if last := a.problem.Load(); last != nil && a.endpoint.Load() == nil {
+	if e := a.endpoint.Load(); e != nil {
+		if _, why := e.server.health.worst(); why != nil {
+			return fmt.Errorf("the server is not well: %w", why)
+		}
+	} else if last := a.problem.Load(); last != nil {
 		return fmt.Errorf("the server does not run: %w", *last)
 	}
 	return nil
@@ -270,7 +274,7 @@ func (t *attempt) follow(ctx context.Context) error {
 func (t *attempt) trimToCheckpoint(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
 	defer cancel()
-	control, err := t.server.query(ctx, "SELECT checkpoint_lsn, redo_lsn FROM pg_control_checkpoint()")
+	control, err := t.server.ask(ctx, "SELECT checkpoint_lsn, redo_lsn FROM pg_control_checkpoint()")
 	if err != nil {
 		return err
 	}

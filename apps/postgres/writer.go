@@ -16,7 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps/postgres/backlog"
@@ -28,7 +27,7 @@ const (
 	// lease is how long the writer answers after the log has confirmed its term. The next writer waits
 	// a tenth longer, for clocks of different speeds (Gray and Cheriton, SOSP '89).
 	lease = 3 * time.Second
-	// A server is probed at intervals, and counts as failed if it is silent for hangTimeout.
+	// A server is probed at intervals, and counts as failed if a symptom lasts for hangTimeout.
 	probeEvery  = time.Second
 	hangTimeout = 7 * time.Second
 	// quorumTimeout is how long the writer and its clients wait for the log.
@@ -104,7 +103,7 @@ func (w *writer) check() error {
 	if !w.mayWrite() {
 		return errors.New("this node may no longer write")
 	}
-	return cmp.Or(w.sameTerm(w.term), w.permitted())
+	return cmp.Or(w.sameTerm(w.term), w.permitted(), w.server.health.failure())
 }
 
 // markDirectory marks the data directory before the server writes to it (invariant 7). The store is
@@ -184,13 +183,15 @@ func (t *attempt) endRecovery(ctx context.Context, w *writer) error {
 }
 
 // setUp are the first statements of a cluster. The database of the embedded tables gets a placeholder
-// that nobody can open, so that its name is taken.
+// that no client can open, so that its name is taken.
 var setUp = []string{
 	"SET synchronous_commit = local",
 	"CREATE ROLE postgres LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION BYPASSRLS",
 	"ALTER DATABASE postgres OWNER TO postgres",
-	"CREATE DATABASE " + embeddedDatabase + " TEMPLATE template0 ALLOW_CONNECTIONS false STRATEGY file_copy",
+	createPlaceholder,
 }
+
+const createPlaceholder = "CREATE DATABASE " + embeddedDatabase + " TEMPLATE template0 ALLOW_CONNECTIONS false STRATEGY file_copy"
 
 // create makes the cluster, and appends its first image. The WAL does not cover the work of initdb.
 func (t *attempt) create(ctx context.Context, w *writer) error {
@@ -284,6 +285,12 @@ func (w *writer) serve(ctx context.Context) error {
 // serveClients admits clients once the log has all WAL and the former writers' atomic commits are
 // finished. It probes the server until ctx ends.
 func (w *writer) serveClients(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	_ = w.server.keepSession(ctx) // watchWAL tries again
+	watching.Go(func() { w.watchWAL(ctx) })
 	if err := w.barrier(ctx); err != nil {
 		return err
 	}
@@ -292,20 +299,15 @@ func (w *writer) serveClients(ctx context.Context) error {
 	}
 	w.env.Logger.Info("this node's server is the writer", "term", w.term, "version", w.server.major)
 	w.worked.Store(true)
-	g, ctx := errgroup.WithContext(ctx)
-	w.startCommits(ctx, g)
+	g, serving := errgroup.WithContext(ctx)
+	context.AfterFunc(serving, cancel) // ends a wait for the kept session
+	w.startCommits(serving, g)
 	w.expectStandbys()
 	defer w.admit(w)()
-	g.Go(func() error { w.importEverywhere(ctx); return nil })
+	g.Go(func() error { w.importEverywhere(serving); return nil })
 	g.Go(func() error {
-		for silent := time.Duration(0); wait.Sleep(ctx, probeEvery) == nil; {
-			begun := time.Now()
-			err := w.trimToCheckpoint(ctx)
-			if _, answered := errors.AsType[*pgconn.PgError](err); err == nil || answered {
-				silent = 0
-			} else if silent += probeEvery + time.Since(begun); silent >= hangTimeout && time.Since(begun) < 2*hangTimeout { // or the node was paused
-				return fmt.Errorf("%w, because it does not answer: %w", errServer, err)
-			}
+		for range wait.Ticks(serving, probeEvery) {
+			_ = w.trimToCheckpoint(serving) // the next round tries again
 		}
 		return nil
 	})

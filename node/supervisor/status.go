@@ -79,6 +79,10 @@ func (s *Supervisor) Ready(name string, tail consensus.LSN, redact bool) error {
 			return fmt.Errorf("the network does not have the application %.32q", name)
 		}
 		applied, all = all[i].Applied, all[i:i+1]
+		app, _ := s.App(name)
+		if standby, ok := app.(apply.Standby); ok && all[0].Err == nil {
+			all[0].Err = standby.Unready()
+		}
 	} else {
 		all = slices.DeleteFunc(all, func(a logapi.AppStatus) bool { return auxiliary(a.Name) })
 		for _, r := range s.essentials() {

@@ -39,7 +39,7 @@ var ErrRebuild = errors.New("it must be rebuilt from this node's snapshots and l
 
 // A Standby is an App that one node serves at a time. Unready returns why this node neither serves it
 // nor could take over at once, or nil, and does not block. The node then does not count for the failures
-// that the application survives. It stays ready for clients.
+// that the application survives, and /readyz/NAME shows the error to anybody.
 type Standby interface {
 	Unready() error
 }

@@ -1,0 +1,122 @@
+package postgres
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// TestHealth: a node ends a server that cannot commit, and no other server.
+func TestHealth(t *testing.T) {
+	testenv.Shard(t, "postgres")
+	r := newRig(t, nil)
+	r.awaitTrimmed(t, r.writer(t))
+	t.Run("locks", r.testLocks)
+	t.Run("stalled standby", r.testStalledStandby)
+	t.Run("full standby", r.testFullStandby)
+	t.Run("hung disk", r.testHungDisk)
+	t.Run("no logins", r.testNoLogins)
+}
+
+// awaitReadiness waits until /readyz/postgres of a node begins with a text.
+func (r *rig) awaitReadiness(t *testing.T, i int, want string) {
+	t.Helper()
+	testenv.Retry(t, "/readyz/postgres says "+want, func() error {
+		if page := r.Nodes[i].Page("/readyz/postgres"); !strings.HasPrefix(page, want) {
+			return fmt.Errorf("it says %s", page)
+		}
+		return nil
+	})
+}
+
+// testLocks: sessions outlive a lock that keeps everybody out of one database, as a long copy does, or out of all.
+func (r *rig) testLocks(t *testing.T) {
+	r.settle(t)
+	writer := r.writer(t)
+	r.exec(t, writer, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'ledger'")
+	c := postgres.Connect(t, postgres.URL(r.SQL[writer], "template1"))
+	testenv.Eventually(t, "the node has its session again, and the placeholder is closed", func() bool {
+		return postgres.Value[bool](t, c, "SELECT NOT datallowconn AND EXISTS (SELECT FROM pg_stat_activity WHERE datid = oid) FROM pg_database WHERE datname = 'ledger'")
+	})
+	postgres.Exec(t, c, "CREATE DATABASE copy TEMPLATE postgres", "BEGIN", "ALTER DATABASE postgres RENAME TO locked", "SELECT pg_sleep(12)")
+	postgres.Exec(t, postgres.Connect(t, postgres.URL(r.SQL[writer], "copy")), "INSERT INTO marks VALUES (0)")
+	r.awaitReadiness(t, writer, "ready")
+
+	postgres.Exec(t, c, "ROLLBACK", "BEGIN", "LOCK pg_authid")
+	r.awaitReadiness(t, writer, "the server is not well: its logins wait")
+	postgres.Exec(t, c, "SELECT pg_sleep(3)", "COMMIT")
+	r.awaitReadiness(t, writer, "ready")
+}
+
+func (r *rig) testStalledStandby(t *testing.T) {
+	r.settle(t)
+	standby := (r.writer(t) + 1) % 3
+	r.awaitReadiness(t, standby, "ready")
+	for _, pid := range postgres.Processes(t, r.Nodes[standby].Home) {
+		if title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); strings.Contains(string(title), "startup") {
+			defer postgres.Pause(pid)()
+		}
+	}
+	r.exec(t, standby, "INSERT INTO marks VALUES (0)")
+	r.awaitReadiness(t, standby, "the standby does not replay")
+	require.Zero(t, r.Nodes[standby].Metric("ledgerd_postgres_standby"))
+}
+
+// fillLocks takes advisory locks with a function until the server has no more.
+func fillLocks(function string) string {
+	return `DO $$ BEGIN FOR i IN 1..1000000 LOOP
+		BEGIN PERFORM ` + function + `(pg_backend_pid(), i); EXCEPTION WHEN out_of_memory THEN EXIT; END; END LOOP; END $$`
+}
+
+// testFullStandby: a reader cannot keep the others out of a standby.
+func (r *rig) testFullStandby(t *testing.T) {
+	r.settle(t)
+	standby := (r.writer(t) + 1) % 3
+	c := postgres.Connect(t, postgres.Standby(r.url(standby)))
+	testenv.Eventually(t, "the reader's session ends", func() bool { return try(t, c, fillLocks("pg_advisory_lock")) != nil && c.IsClosed() })
+	r.Nodes[standby].AwaitMessage(t, "it admits nobody")
+	r.settle(t)
+}
+
+// awaitSuccessor waits until another member than old commits.
+func (r *rig) awaitSuccessor(t *testing.T, old int) {
+	t.Helper()
+	begun, other := time.Now(), (old+1)%3
+	testenv.Eventually(t, "another member commits", func() bool {
+		return once(t.Context(), r.url(other), "INSERT INTO marks VALUES (0)") == nil && r.Writer(t, other) != old
+	})
+	t.Logf("another member commits after %v", time.Since(begun).Round(10*time.Millisecond))
+}
+
+func (r *rig) testHungDisk(t *testing.T) {
+	r.settle(t)
+	old := r.writer(t)
+	args := []string{"-f", "-o", os.DevNull, "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=1000s"}
+	for _, pid := range postgres.Processes(t, r.Nodes[old].Home) {
+		args = append(args, "-p", fmt.Sprint(pid))
+	}
+	tracer := process.Launch(t, nil, exec.Command(testenv.Need(t, "strace"), args...))
+	tracer.AwaitMessage(t, "attached")
+	r.awaitSuccessor(t, old)
+	tracer.Kill()
+	r.Nodes[old].AwaitMessage(t, "its disk does not finish a write")
+}
+
+// testNoLogins: only the postmaster hangs, so the node's open sessions still get answers.
+func (r *rig) testNoLogins(t *testing.T) {
+	r.settle(t)
+	old := r.writer(t)
+	postgres.Signal(syscall.SIGSTOP, postgres.Processes(t, r.Nodes[old].Home)[0])
+	r.awaitSuccessor(t, old)
+	r.settle(t)
+}
