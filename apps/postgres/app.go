@@ -36,6 +36,8 @@ type App struct {
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
+	echoes sync.Map // see echoesOf
+
 	unconfined atomic.Pointer[error] // installation.unconfined of the last server; nil before the first
 
 	staged     atomic.Pointer[staged]
@@ -78,6 +80,9 @@ func (a *App) Work(ctx context.Context, p apps.Log) error {
 	if !a.env.Offline {
 		if err := a.env.Metrics.Register(collector{a}); err == nil {
 			defer a.env.Metrics.Unregister(collector{a})
+		}
+		if !a.env.Copy {
+			g.Go(func() error { a.echo(ctx); return nil })
 		}
 		g.Go(func() error { a.supervise(ctx); return nil })
 		g.Go(func() error { return a.boundWAL(ctx) })

@@ -262,6 +262,7 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 	}
 	ctx, cancel := wait.Until(ctx, ended)
 	defer cancel()
+	r.Echoes = true
 	conn, err := a.call(ctx, now, r)
 	return link{Conn: conn, ended: ended}, err
 }

@@ -75,7 +75,7 @@ func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{})
 	self, _ := a.writerWith(a.env.NodeKey)
 	present := !now.vacant() && now.Writer != self
 	for heard := time.Now(); present && time.Since(heard) < suspicion && ctx.Err() == nil; _ = wait.Sleep(ctx, poll) {
-		present = !errors.Is(a.hearWriter(ctx, now, func() bool { heard = time.Now(); return true }), errNotWriter)
+		present = !errors.Is(a.hearWriter(ctx, now, false, func() bool { heard = time.Now(); return true }), errNotWriter)
 	}
 	// This node may be the one that was cut off or paused. So it asks the log, and then once more.
 	if _, err := a.applier.Load().Sync(ctx); err != nil || a.status().Term != now.Term {
@@ -88,23 +88,25 @@ func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{})
 func (a *App) pingWriter(ctx context.Context, now status) error {
 	ctx, cancel := context.WithTimeout(ctx, suspicion*3/4)
 	defer cancel()
-	return a.hearWriter(ctx, now, func() bool { return false })
+	return a.hearWriter(ctx, now, false, func() bool { return false })
 }
 
 // hearWriter calls heard for each heartbeat of the writer's node, until heard returns false or the
-// node is silent.
-func (a *App) hearWriter(ctx context.Context, now status, heard func() bool) error {
+// node is silent. With echo, it answers the heartbeats.
+func (a *App) hearWriter(ctx context.Context, now status, echo bool, heard func() bool) error {
 	dialing, cancel := context.WithTimeout(ctx, suspicion)
 	defer cancel()
-	conn, err := a.call(dialing, now, request{Kind: askHeartbeats})
+	conn, err := a.call(dialing, now, request{Kind: askHeartbeats, Echoes: echo})
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	for err == nil && heard() {
-		_ = conn.SetReadDeadline(time.Now().Add(suspicion)) // the read fails too
-		_, err = conn.Read(make([]byte, 16))
+		_ = conn.SetDeadline(time.Now().Add(suspicion)) // the read fails too
+		if _, err = conn.Read(make([]byte, 16)); err == nil && echo {
+			_, err = conn.Write([]byte{0})
+		}
 	}
 	return err
 }

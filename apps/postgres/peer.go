@@ -10,6 +10,8 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/apps/kit/access"
@@ -23,6 +25,9 @@ import (
 type request struct {
 	Kind string
 	Term uint64
+	// Echoes means that the node answers the heartbeats of this tunnel or, for a session, of another one.
+	// Version 1.0 does not.
+	Echoes bool
 
 	// Of a session.
 	Login          login
@@ -118,12 +123,23 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 	}
 	_, trusted := a.writerWith(from)
 	trusted = trusted || r.Credential != "" && a.vouchesForOwn(from) // sessionRequest checks whose client it is
+	if r.Kind == askSession && r.Echoes {
+		var stop func()
+		ctx, stop = a.whileEchoing(ctx, from)
+		defer stop()
+	}
 	switch e := a.endpoint.Load(); {
 	case r.Term == 0 || r.Term != a.leading.Load():
 		answer(errNotWriter)
 	case r.Kind == askHeartbeats:
 		for ok := answer(nil); ok && wait.Sleep(ctx, heartbeat) == nil && r.Term == a.leading.Load(); {
 			_, err := conn.Write([]byte{0})
+			if err == nil && r.Echoes {
+				_ = conn.SetReadDeadline(time.Now().Add(frozenAfter)) // the read fails too
+				if _, err = conn.Read(make([]byte, 1)); err == nil {
+					a.echoesOf(from).Add(1)
+				}
+			}
 			ok = err == nil
 		}
 	case e == nil || e.writer == nil || e.writer.term != r.Term:
@@ -152,6 +168,39 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 			l.Close()
 		}
 	}
+}
+
+// frozenAfter is how long a node may be silent before the writer ends its sessions, which may hold locks.
+// TCP would not notice, because the kernel of a frozen process still answers.
+const frozenAfter = 10 * time.Second
+
+// echo answers the heartbeats of each writer, until ctx ends.
+func (a *App) echo(ctx context.Context) {
+	for wait.Sleep(ctx, heartbeat) == nil {
+		_ = a.hearWriter(ctx, a.status(), true, func() bool { return true }) // the next round tries again
+	}
+}
+
+// echoesOf returns the number of heartbeats that a node has answered.
+func (a *App) echoesOf(node ed25519.PublicKey) *atomic.Uint64 {
+	count, _ := a.echoes.LoadOrStore(string(node), new(atomic.Uint64))
+	return count.(*atomic.Uint64)
+}
+
+// whileEchoing returns a context that also ends when a node is frozen. The caller calls stop.
+func (a *App) whileEchoing(ctx context.Context, node ed25519.PublicKey) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		defer cancel()
+		echoes, last := a.echoesOf(node), uint64(0)
+		for silent := time.Duration(0); silent < frozenAfter && wait.Sleep(ctx, probeEvery) == nil; silent += probeEvery {
+			if now := echoes.Load(); now != last {
+				last, silent = now, 0
+			}
+		}
+	})
+	return ctx, func() { cancel(); watching.Wait() }
 }
 
 // copySlot names the nodes that take turns with a node to copy the server: the nodes of its

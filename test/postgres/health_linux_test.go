@@ -24,6 +24,7 @@ func TestHealth(t *testing.T) {
 	t.Run("locks", r.testLocks)
 	t.Run("stalled standby", r.testStalledStandby)
 	t.Run("full standby", r.testFullStandby)
+	t.Run("frozen node", r.testFrozenNode)
 	t.Run("hung disk", r.testHungDisk)
 	t.Run("no logins", r.testNoLogins)
 }
@@ -86,6 +87,18 @@ func (r *rig) testFullStandby(t *testing.T) {
 	testenv.Eventually(t, "the reader's session ends", func() bool { return try(t, c, fillLocks("pg_advisory_lock")) != nil && c.IsClosed() })
 	r.Nodes[standby].AwaitMessage(t, "it admits nobody")
 	r.settle(t)
+}
+
+// testFrozenNode: the locks of a frozen node's clients end. An older idle session of another node stays.
+func (r *rig) testFrozenNode(t *testing.T) {
+	writer := r.writer(t)
+	idle, frozen := postgres.Connect(t, r.url((writer+1)%3)), (writer+2)%3
+	postgres.Exec(t, postgres.Connect(t, r.url(frozen)), "BEGIN", "LOCK marks")
+	defer postgres.Pause(r.Nodes[frozen].Cmd.Process.Pid)()
+	begun := time.Now()
+	r.exec(t, writer, "INSERT INTO marks VALUES (0)")
+	t.Logf("the lock ends after %v", time.Since(begun).Round(time.Second))
+	postgres.Exec(t, idle, "SELECT")
 }
 
 // awaitSuccessor waits until another member than old commits.
