@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"syscall"
 	"time"
 
 	"ledgerd/apps"
@@ -75,7 +76,10 @@ func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{})
 	self, _ := a.writerWith(a.env.NodeKey)
 	present := !now.vacant() && now.Writer != self
 	for heard := time.Now(); present && time.Since(heard) < suspicion && ctx.Err() == nil; _ = wait.Sleep(ctx, poll) {
-		present = !errors.Is(a.hearWriter(ctx, now, false, func() bool { heard = time.Now(); return true }), errNotWriter)
+		err := a.hearWriter(ctx, now, false, func() bool { heard = time.Now(); return true })
+		if present = !errors.Is(err, errNotWriter); errors.Is(err, syscall.ECONNREFUSED) { // its process has ended
+			break
+		}
 	}
 	// This node may be the one that was cut off or paused. So it asks the log, and then once more.
 	if _, err := a.applier.Load().Sync(ctx); err != nil || a.status().Term != now.Term {

@@ -27,6 +27,7 @@ func TestHealth(t *testing.T) {
 	t.Run("frozen node", r.testFrozenNode)
 	t.Run("hung disk", r.testHungDisk)
 	t.Run("no logins", r.testNoLogins)
+	t.Run("killed", r.testKilled)
 }
 
 // awaitReadiness waits until /readyz/postgres of a node begins with a text.
@@ -132,4 +133,15 @@ func (r *rig) testNoLogins(t *testing.T) {
 	postgres.Signal(syscall.SIGSTOP, postgres.Processes(t, r.Nodes[old].Home)[0])
 	r.awaitSuccessor(t, old)
 	r.settle(t)
+}
+
+func (r *rig) testKilled(t *testing.T) {
+	for range testenv.Full(2, 10) {
+		old := r.writer(t)
+		t.Log("the writer leads the log:", r.In(t).Leader() == r.Nodes[old])
+		r.Nodes[old].Kill()
+		r.awaitSuccessor(t, old)
+		r.Nodes[old].Start()
+		r.settle(t)
+	}
 }
