@@ -10,6 +10,7 @@ import (
 	"net"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -140,9 +141,7 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	}
 	l.login = client
 	l.fresh = a.freshness(l, params)
-	if first, err := startup.Encode(nil); err == nil {
-		_, _ = l.Write(first) // relay notices a failure
-	}
+	l.startup, _ = startup.Encode(nil) // it has just been decoded
 	if r.client != nil {
 		client = &loggedIn{Conn: client}
 	}
@@ -349,7 +348,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 	if err := e.permit(ctx, r); err != nil {
 		return l, err
 	}
-	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client, database: r.Database}
+	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client, database: r.Database, user: r.User}
 	trusted := r.Login == authenticated
 	if r.Login == local || r.Database != "" && e.writer != nil {
 		oid, password, err := e.lookUp(ctx, r)
@@ -378,11 +377,14 @@ type link struct {
 	writer *writer         // holds the answers; nil unless this node is the writer
 	login  port.Conn       // is held when the server accepts the login; may be nil
 
+	startup []byte // the client's first message; nil: it is still to be read
+
 	// Of a server on this node.
 	endpoint *endpoint
 	named    *access.Client // nil: the session has no named client
 	database string         // as the client's node says
 	fresh    *freshness     // nil unless a standby's client waits for atomic commits
+	user     string         // likewise
 	oid      string         // of the database at the writer; "": unknown
 }
 
@@ -395,6 +397,12 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	defer cancel()
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
+	vacate, err := l.begin(client)
+	if err != nil {
+		refuse(client, "53300", err.Error())
+		return
+	}
+	defer vacate()
 	answers, running := bufio.NewReaderSize(l.Conn, 32<<10), true
 	if l.writer != nil && l.database != "" { // not for a cancel request
 		pid := 0
@@ -448,6 +456,26 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		}
 		_, _ = answers.Discard(len(answer))
 	}
+}
+
+// begin takes a seat for a client of this node's server, and starts the login.
+func (l link) begin(client net.Conn) (vacate func(), err error) {
+	vacate = func() {}
+	if l.user != "" {
+		s := l.endpoint.server
+		granted := s.connections // only named clients have shares
+		if l.named != nil {
+			granted, _ = strconv.Atoi(l.named.Limit("sql", "max_connections")) // 0 without one
+		}
+		vacate, err = s.seats.Take(l.user, s.connections, granted)
+	}
+	if err == nil && l.startup != nil {
+		_, _ = l.Write(l.startup) // relay notices a failure
+	} else if err != nil && l.startup == nil { // unread bytes would reset the tunnel before the refusal arrives
+		_ = client.SetReadDeadline(time.Now().Add(suspicion))
+		_, _ = client.Read(make([]byte, 16<<10))
+	}
+	return vacate, err
 }
 
 // relayLogin passes the server's messages on until it accepts the login, and reports whether the port

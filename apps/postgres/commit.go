@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
@@ -56,6 +58,9 @@ type commits struct {
 	pool     pool
 	blocked  sync.Map // has each queue whose last commit has failed
 
+	finishing sync.Map // has an ending for each call of finish, by its gid
+	reopening sync.Mutex
+
 	mu struct {
 		sync.Mutex
 		start    func(job func(context.Context) error) // runs a job until the term ends; nil afterwards
@@ -70,6 +75,8 @@ func (a *App) dispatcher() *apply.Dispatcher { return a.applier.Load().Dispatche
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 	c := &w.commits
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.mu.start = func(job func(context.Context) error) { g.Go(func() error { return job(ctx) }) }
 	c.mu.gids, c.mu.draining = make(map[string]bool), make(map[queue]bool)
 	g.Go(func() error { w.scanOutboxes(ctx); return nil })
@@ -190,23 +197,69 @@ func (f *flight) endsWithin(ctx context.Context, age time.Duration) bool {
 	return false
 }
 
+// names returns the gids of the flights.
+func (c *commits) names() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.mu.gids))
+}
+
+type ending struct {
+	database string
+	begun    time.Time
+}
+
+// overdue returns the databases in which a call of finish has outlasted finishPatience.
+func (c *commits) overdue() map[string]bool {
+	databases := make(map[string]bool)
+	for _, e := range c.finishing.Range {
+		if e := e.(ending); time.Since(e.begun) > finishPatience {
+			databases[e.database] = true
+		}
+	}
+	return databases
+}
+
+// quoteBytes is quoteText for a text that is already in the encoding of the session's database.
+func quoteBytes(text string) string {
+	var quoted []byte
+	for _, b := range []byte(quoteText(text)) {
+		if b < utf8.RuneSelf {
+			quoted = append(quoted, b)
+		} else {
+			quoted = fmt.Appendf(quoted, `\x%x`, b)
+		}
+	}
+	return string(quoted)
+}
+
 // finish commits a prepared transaction or rolls it back. It tries until ctx ends.
 func (w *writer) finish(ctx context.Context, database, gid string, commit bool) error {
-	text := "ROLLBACK PREPARED " + quoteText(gid)
+	text := "ROLLBACK PREPARED " + quoteBytes(gid)
 	if commit {
-		text = "COMMIT PREPARED " + quoteText(gid)
+		text = "COMMIT PREPARED " + quoteBytes(gid)
 	}
+	w.commits.finishing.Store(gid, ending{database, time.Now()})
+	defer w.commits.finishing.Delete(gid)
 	for pause := poll / 10; ctx.Err() == nil; wait.Backoff(ctx, nil, &pause, time.Second) {
 		err := w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error { return conn.Exec(ctx, text).Close() })
 		if err == nil || stateOf(err) == "42704" { // an earlier try has lost its answer
 			return nil
 		} else if stateOf(err) == "55000" && errors.As(err, new(*pgconn.ConnectError)) { // its owner must not be able to stop a takeover
-			_, _ = w.server.query(ctx, "ALTER DATABASE "+quoteName(database)+" ALLOW_CONNECTIONS true") // the next try tells
+			w.reopen(ctx, database)
 		} else if pause >= time.Second {
 			w.env.Logger.Warn("cannot finish a prepared transaction; trying again", "database", database, "err", err)
 		}
 	}
 	return ctx.Err()
+}
+
+// reopen allows connections to a database. It uses one connection at most, because it may wait for a lock.
+func (w *writer) reopen(ctx context.Context, database string) {
+	if w.commits.reopening.TryLock() {
+		defer w.commits.reopening.Unlock()
+		_, _ = w.server.query(ctx, "ALTER DATABASE "+quoteName(database)+" ALLOW_CONNECTIONS true") // the next login tells
+	}
 }
 
 // stateOf returns the SQLSTATE of a server's error, or "".
@@ -248,9 +301,10 @@ func (w *writer) sweep(ctx context.Context) error {
 // A pool has the node's connections for prepared transactions. It closes a connection after an idle
 // second, because DROP DATABASE waits for all sessions.
 type pool struct {
-	slots chan struct{} // has a token for each connection in use
-	mu    sync.Mutex
-	idle  []pooled
+	slots  chan struct{} // has a token for each connection in the first second of its use
+	shares sync.Map      // by database, a channel with a token for each connection in use
+	mu     sync.Mutex
+	idle   []pooled
 }
 
 type pooled struct {
@@ -259,13 +313,24 @@ type pooled struct {
 	expiry   *time.Timer
 }
 
-const poolSize = 4
+// A database whose owner holds the node up gets only its share of the pool.
+const poolSize, poolShare = 6, 4
 
 // use calls f with a connection to a database, or for "" to any. Its commits do not wait for the log.
 func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgconn.PgConn) error) (err error) {
+	entry, _ := p.shares.LoadOrStore(database, make(chan struct{}, poolShare))
+	share := entry.(chan struct{})
+	select {
+	case share <- struct{}{}:
+		defer func() { <-share }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	select {
 	case p.slots <- struct{}{}:
-		defer func() { <-p.slots }()
+		free := sync.OnceFunc(func() { <-p.slots })
+		defer free()
+		defer time.AfterFunc(time.Second, free).Stop()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

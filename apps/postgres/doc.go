@@ -28,6 +28,7 @@
 // COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
 //
 // With the WAL of a commit, the writer appends who has changed which tables (package witness).
+// The node probes its server (health.go), and ends the work of a role that exhausts it (package sentry).
 //
 // Logical slots are in the log too, so they follow the writer. Consumers of changes and the publishers
 // of subscriptions hear only of WAL that the log has (slots.go, package replication).

@@ -40,6 +40,8 @@ type Embedded interface {
 	// ServeRelayed logs in a client that another node has passed on, and then calls App.Forward.
 	// authenticated is as in access.Proof, or "".
 	ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string)
+	// Client is access.Guard.Client.
+	Client(name string) (known, revoked bool)
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The

@@ -14,12 +14,14 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+	"golang.org/x/time/rate"
 
+	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
 
 // This file decides whether a running server is healthy. No probe waits for the shared log, writes WAL,
-// or counts a wait for a lock as a failure.
+// or counts a wait for a lock as a failure. Package sentry deals with roles that endanger the server.
 
 // A symptom is a kind of bad news about a server. It counts once it has lasted for hangTimeout.
 type symptom int
@@ -248,5 +250,41 @@ func (w *writer) watchWAL(ctx context.Context) {
 		}
 		s.health.note(stuckWAL, stuck)
 		flushed = field(found, 0)
+	}
+}
+
+// finishPatience is how long a lock may keep the node from finishing a prepared transaction.
+const finishPatience = 4 * time.Second
+
+// watchRoles runs a sentry until ctx ends.
+func (w *writer) watchRoles(ctx context.Context) {
+	var rollbacks sync.WaitGroup
+	defer rollbacks.Wait()
+	guard := sentry.Sentry{
+		Query: w.server.askKept, Prefix: gidPrefix, Seats: &w.server.seats, Logger: w.env.Logger,
+		Client: func(name string) (known, revoked bool) {
+			if e, ok := w.embedded(); ok {
+				return e.Client(name)
+			}
+			return false, false
+		},
+		RollBack: func(database, gid string) {
+			if _, begun := w.commits.finishing.Load(gid); !begun {
+				rollbacks.Go(func() { _ = w.finish(ctx, database, gid, false) }) // fails only with ctx
+			}
+		},
+	}
+	failed := rate.Sometimes{Interval: time.Minute}
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
+		urgent, err := guard.Round(ctx, w.commits.names())
+		for database := range w.commits.overdue() {
+			err = errors.Join(err, guard.Unblock(ctx, database))
+		}
+		if err != nil && !errors.Is(err, errNoSession) && ctx.Err() == nil {
+			failed.Do(func() { w.env.Logger.Warn("cannot check the roles' use of the server; trying again", "err", err) })
+		}
+		if pause = 2 * probeEvery; urgent {
+			pause = probeEvery
+		}
 	}
 }

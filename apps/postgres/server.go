@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
 
@@ -62,6 +63,9 @@ type server struct {
 	messages *messages
 	exited   chan struct{}
 	exit     error // set before exited is closed
+
+	connections int // its max_connections; set by configure
+	seats       sentry.Seats
 
 	health health
 	kept   atomic.Pointer[keptSession] // nil unless the server is the writer

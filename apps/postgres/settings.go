@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"ledgerd/apps/postgres/sentry"
 )
 
 // This file writes the configuration of a server.
@@ -79,6 +81,7 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 		return fmt.Errorf("%w: %w", errServer, err)
 	}
 	conf, own := defaultSettings, make(map[string]string)
+	conf += fmt.Sprintf("superuser_reserved_connections = %d\n", sentry.Reserved)
 	if s.unconfined == nil {
 		conf += sharedMemorySetting + " = mmap\n"
 	}
@@ -96,6 +99,9 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 			c.value = max(c.value, writers)
 		}
 		conf += fmt.Sprintf("%s = %d\n", c.name, c.value)
+		if c.name == "max_connections" {
+			s.connections = c.value
+		}
 	}
 	return errors.Join(s.writeFile(path.Join(dir, "postgresql.conf"), conf), s.writeFile(path.Join(dir, "postgresql.auto.conf"), ""),
 		s.writeFile(path.Join(dir, "pg_hba.conf"), hba), s.home.RemoveAll(path.Join(dir, "standby.signal")),

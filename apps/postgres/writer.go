@@ -291,6 +291,7 @@ func (w *writer) serveClients(ctx context.Context) error {
 	defer cancel()
 	_ = w.server.keepSession(ctx) // watchWAL tries again
 	watching.Go(func() { w.watchWAL(ctx) })
+	watching.Go(func() { w.watchRoles(ctx) })
 	if err := w.barrier(ctx); err != nil {
 		return err
 	}

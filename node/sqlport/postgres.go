@@ -87,4 +87,7 @@ func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, authent
 	s.server.ServeRelayed(ctx, conn, s.gate, node, authenticated)
 }
 
+// Client implements postgres.Embedded.
+func (s *service) Client(name string) (known, revoked bool) { return s.node.Guard().Client(name) }
+
 var _ postgres.Embedded = (*service)(nil)

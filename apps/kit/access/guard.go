@@ -213,3 +213,10 @@ func (g *Guard) enrol(r *roster, next *grant, rights Rights, s standing) *Client
 
 // Enforced reports whether the network has App.
 func (g *Guard) Enforced() bool { return g.roster.Load().Enforced }
+
+// Client reports whether the network has had a client with a name, and whether it is revoked now. It knows
+// none while the table is unknown (invariant 5).
+func (g *Guard) Client(name string) (known, revoked bool) {
+	record, known := g.roster.Load().Table[name]
+	return known, record.Revoked
+}

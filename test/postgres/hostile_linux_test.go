@@ -1,0 +1,157 @@
+package postgres
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
+)
+
+// A tenantRig has ordinary clients, which own a database each.
+type tenantRig struct {
+	*rig
+	passwords map[string]string
+	admin     *pgx.Conn
+}
+
+// TestHostileRoles: whatever a role exhausts, the others commit again, and keep their sessions and their
+// prepared transactions.
+func TestHostileRoles(t *testing.T) {
+	testenv.Shard(t, "postgres")
+	env := []string{"LEDGERD_POSTGRES_SETTINGS=max_connections=60,max_pred_locks_per_relation=1000000,max_pred_locks_per_page=1000"}
+	r := &tenantRig{rig: newRig(t, env, "--apps", "access,kv,atomic", "--chain=false"), passwords: make(map[string]string)}
+	r.addClient(t, "postgres", "*:admin")
+	r.addClient(t, "shop", "postgres:write", "kv:write")
+	r.admin = postgres.Connect(t, r.as("postgres", "postgres", 0))
+	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN")
+	shop := postgres.Connect(t, r.as("shop", "postgres", 1))
+	postgres.Exec(t, shop, "BEGIN; PREPARE TRANSACTION 'innocent'")
+
+	for _, attack := range []struct {
+		role string
+		run  func(t *testing.T, role string, c *pgx.Conn)
+	}{
+		{"locks", func(t *testing.T, _ string, c *pgx.Conn) { _ = try(t, c, fillLocks("pg_advisory_lock")) }},
+		{"prepared_locks", r.prepareLocks},
+		{"predicate_locks", r.fillPredicateLocks},
+		{"prepared", r.fillPrepared},
+		{"connections", r.fillConnections},
+		{"closed_database", r.closeDatabase},
+		{"locked_catalogue", r.lockCatalogue},
+	} {
+		t.Run(attack.role, func(t *testing.T) {
+			r.addClient(t, attack.role, "postgres:write")
+			postgres.Exec(t, r.admin, "CREATE ROLE "+attack.role+" LOGIN",
+				fmt.Sprintf("CREATE DATABASE %s OWNER %[1]s TEMPLATE template0 ENCODING LATIN1 LOCALE 'C' STRATEGY file_copy", attack.role))
+			attack.run(t, attack.role, postgres.Connect(t, r.as(attack.role, attack.role, 2)))
+			begun := time.Now()
+			testenv.Retry(t, "nothing of the role is left", func() error {
+				return try(t, r.admin, `DO $$ BEGIN ASSERT ARRAY(SELECT gid FROM pg_prepared_xacts) = '{innocent}';
+					ASSERT NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = '`+attack.role+`'); END $$`)
+			})
+			t.Logf("over after %v", time.Since(begun).Round(100*time.Millisecond))
+			r.pay(t)
+		})
+	}
+	postgres.Exec(t, shop, "COMMIT PREPARED 'innocent'")
+}
+
+func (r *tenantRig) addClient(t *testing.T, name string, rights ...string) {
+	r.passwords[name] = strings.TrimSpace(ledgerd(t, append([]string{"clients", "add", name, "--home", r.Nodes[0].Home}, rights...)...))
+}
+
+func (r *tenantRig) revoke(t *testing.T, name string) {
+	ledgerd(t, "clients", "revoke", name, "--home", r.Nodes[0].Home)
+}
+
+func (r *tenantRig) as(role, database string, i int) string {
+	return strings.Replace(postgres.URL(r.SQL[i], database), "postgres@", role+":"+r.passwords[role]+"@", 1)
+}
+
+// pay makes an atomic commit in a new session of the innocent client.
+func (r *tenantRig) pay(t *testing.T) {
+	postgres.Exec(t, postgres.Connect(t, r.as("shop", "postgres", 1)), "BEGIN", "SELECT kv.put('paid', '')", "COMMIT")
+}
+
+// prepareLocks hides behind another role, and leaves no lock for a login.
+func (r *tenantRig) prepareLocks(t *testing.T, role string, c *pgx.Conn) {
+	sessions := []*pgx.Conn{c, postgres.Connect(t, r.as(role, role, 0)), postgres.Connect(t, r.as(role, role, 1))}
+	for _, c := range sessions {
+		postgres.Exec(t, c, "SET ROLE pg_database_owner", "BEGIN", "SELECT pg_current_xact_id()", strings.Replace(fillLocks("pg_advisory_xact_lock"), "1000000", "1", 1))
+	}
+	for i, c := range sessions {
+		if _, err := c.Exec(t.Context(), fmt.Sprintf("%s; PREPARE TRANSACTION 'x%d'", fillLocks("pg_advisory_xact_lock"), i)); err != nil {
+			t.Log("the node has been faster:", err)
+		}
+	}
+}
+
+func (*tenantRig) fillPredicateLocks(t *testing.T, _ string, c *pgx.Conn) {
+	postgres.Exec(t, c, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 10000)",
+		"SET enable_seqscan = off; SET enable_bitmapscan = off", "BEGIN ISOLATION LEVEL SERIALIZABLE", "SAVEPOINT s")
+	require.Error(t, c.PgConn().Exec(t.Context(), "SELECT sum(n) FROM t WHERE id > 0").Close())
+}
+
+// fillPrepared uses names that are no UTF-8. It repeats its offence until it is refused.
+func (r *tenantRig) fillPrepared(t *testing.T, role string, _ *pgx.Conn) {
+	n := 0
+	testenv.Eventually(t, "the role is refused", func() bool {
+		c, err := pgx.Connect(t.Context(), r.as(role, role, 0))
+		if err != nil {
+			return strings.Contains(err.Error(), "may connect again in")
+		}
+		defer c.Close(t.Context())
+		for ; err == nil; n++ {
+			_, err = c.Exec(t.Context(), fmt.Sprintf(`BEGIN; PREPARE TRANSACTION E'\xe4 %d'`, n))
+		}
+		return false
+	})
+}
+
+func (r *tenantRig) fillConnections(t *testing.T, role string, _ *pgx.Conn) {
+	for i := 0; ; i++ {
+		c, err := pgx.Connect(t.Context(), r.as(role, role, i%3))
+		if err != nil {
+			requireCode(t, err, "53300", "too many connections for role")
+			break
+		}
+		defer c.Close(t.Context())
+	}
+	r.pay(t)
+	r.revoke(t, role)
+}
+
+// closeDatabase keeps the node from opening the database again, in which it must roll back a forged atomic commit.
+func (r *tenantRig) closeDatabase(t *testing.T, role string, c *pgx.Conn) {
+	postgres.Exec(t, postgres.Connect(t, r.as(role, "postgres", 0)), "ALTER DATABASE "+role+" ALLOW_CONNECTIONS false",
+		"BEGIN; ALTER DATABASE "+role+" CONNECTION LIMIT 5; PREPARE TRANSACTION 'bolt'")
+	postgres.Exec(t, c, "BEGIN; PREPARE TRANSACTION 'left'", "BEGIN; PREPARE TRANSACTION 'ledgerd:1:forged'")
+	r.awaitForgeriesGone(t)
+	r.revoke(t, role)
+}
+
+// lockCatalogue makes the node's logins wait behind a VACUUM, which waits for a prepared transaction.
+func (r *tenantRig) lockCatalogue(t *testing.T, role string, c *pgx.Conn) {
+	postgres.Exec(t, c, "BEGIN; SELECT FROM pg_class; PREPARE TRANSACTION 'bolt'")
+	vacuum := postgres.Connect(t, r.as(role, role, 0)).PgConn().Exec(t.Context(), "VACUUM FULL pg_class")
+	testenv.Eventually(t, "VACUUM waits", func() bool {
+		return postgres.Value[bool](t, r.admin, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND mode = 'AccessExclusiveLock')")
+	})
+	postgres.Exec(t, c, "BEGIN; PREPARE TRANSACTION 'ledgerd:1:forged'")
+	r.pay(t)
+	r.awaitForgeriesGone(t)
+	r.revoke(t, role)
+	require.Error(t, vacuum.Close())
+}
+
+func (r *tenantRig) awaitForgeriesGone(t *testing.T) {
+	testenv.Eventually(t, "the node rolls the forgery back", func() bool {
+		return postgres.Value[bool](t, r.admin, "SELECT NOT EXISTS (SELECT FROM pg_prepared_xacts WHERE gid LIKE 'ledgerd:%')")
+	})
+}
