@@ -36,7 +36,9 @@ type App struct {
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
-	echoes sync.Map // see echoesOf
+	echoes   sync.Map             // see echoesOf
+	released atomic.Pointer[head] // see releasedBy
+	called   chan struct{}        // has a token after released is set
 
 	unconfined atomic.Pointer[error] // installation.unconfined of the last server; nil before the first
 
@@ -57,6 +59,7 @@ func open(env apps.Env, service string) (apps.App, error) {
 	return &App{
 		store: s, env: env, settings: *env.Settings.(*options), service: service, home: env.Dir + ".server",
 		copyFailed: rate.Sometimes{Interval: time.Minute}, finishing: make(chan struct{}), supervised: make(chan struct{}),
+		called: make(chan struct{}, 1),
 	}, nil
 }
 

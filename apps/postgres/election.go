@@ -27,7 +27,7 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 	defer t.leading.Store(0)
 	for ; waiting.Err() == nil; _ = wait.Sleep(waiting, poll) {
 		now, ended := t.term()
-		if t.leading.Store(0); !t.mayWrite() || t.env.Copy || !t.writerGone(waiting, now, ended) {
+		if t.leading.Store(0); !t.mayWrite() || t.env.Copy || !t.writerGone(waiting, now, ended) && !t.releasedBy(now.Writer, now.Term) {
 			continue
 		}
 		for begun := time.Now(); slow() && !t.alone() && time.Since(begun) < handicap && waiting.Err() == nil; {
@@ -73,6 +73,8 @@ func (*App) Resigns(command []byte) bool { return len(command) > 0 && command[0]
 func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{}) bool {
 	ctx, cancel := wait.Until(ctx, ended)
 	defer cancel()
+	ctx, stop := wait.Until(ctx, a.called)
+	defer stop()
 	self, _ := a.writerWith(a.env.NodeKey)
 	present := !now.vacant() && now.Writer != self
 	for heard := time.Now(); present && time.Since(heard) < suspicion && ctx.Err() == nil; _ = wait.Sleep(ctx, poll) {

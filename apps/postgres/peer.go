@@ -45,6 +45,8 @@ const (
 	askBarrier    = "barrier"    // nothing; the answer comes after writer.barrier
 	askBackup     = "backup"     // a position of 8 bytes, and an archive (endpoint.streamBackup)
 	askReports    = "reports"    // a replication.Report of the caller after each report of its standby
+	askRelease    = "release"    // nothing; the answer comes after writer.release
+	askSucceed    = "succeed"    // nothing; it goes to a standby's node, whose answer comes after App.succeed
 )
 
 var (
@@ -81,13 +83,22 @@ func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error)
 	if now.vacant() || i < 0 || spec.Members[i].NodeKey.Equal(a.env.NodeKey) {
 		return nil, errNoWriter
 	}
-	conn, err := a.env.Dial(ctx, spec.Members[i])
+	r.Term = now.Term
+	conn, err := a.callMember(ctx, spec.Members[i], r)
 	if err != nil {
 		return nil, fmt.Errorf("the writer %s: %w", now.Writer, err)
 	}
+	return conn, nil
+}
+
+// callMember is call for any member.
+func (a *App) callMember(ctx context.Context, m consensus.Member, r request) (net.Conn, error) {
+	conn, err := a.env.Dial(ctx, m)
+	if err != nil {
+		return nil, err
+	}
 	interrupt := context.AfterFunc(ctx, func() { conn.Close() })
 	var answer string
-	r.Term = now.Term
 	if err = writeMessage(conn, r); err == nil {
 		err = readMessage(conn, &answer)
 	}
@@ -101,7 +112,7 @@ func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error)
 	}
 	if err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("the writer %s: %w", now.Writer, err)
+		return nil, err
 	}
 	return conn, nil
 }
@@ -121,14 +132,16 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		}
 		return writeMessage(conn, text) == nil && err == nil
 	}
-	_, trusted := a.writerWith(from)
-	trusted = trusted || r.Credential != "" && a.vouchesForOwn(from) // sessionRequest checks whose client it is
+	_, mayWrite := a.writerWith(from)
+	trusted := mayWrite || r.Credential != "" && a.vouchesForOwn(from) // sessionRequest checks whose client it is
 	if r.Kind == askSession && r.Echoes {
 		var stop func()
 		ctx, stop = a.whileEchoing(ctx, from)
 		defer stop()
 	}
 	switch e := a.endpoint.Load(); {
+	case r.Kind == askSucceed && mayWrite && r.Term != 0 && a.applier.Load() != nil:
+		answer(a.succeed(ctx, r.Term))
 	case r.Term == 0 || r.Term != a.leading.Load():
 		answer(errNotWriter)
 	case r.Kind == askHeartbeats:
@@ -150,6 +163,8 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		answer(e.writer.barrier(ctx))
 	case r.Kind == askReports:
 		e.hearStandby(ctx, conn, from, answer)
+	case r.Kind == askRelease && mayWrite:
+		answer(e.writer.release(ctx))
 	case r.Kind == askBackup:
 		a.serveBackup(ctx, e, conn, from, answer)
 	case r.Kind != askSession || (r.Login != byWriter || r.Credential != "") && !trusted:

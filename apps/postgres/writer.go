@@ -54,6 +54,10 @@ type writer struct {
 		asker         atomic.Pointer[session] // the last one
 	}
 
+	leave     chan struct{} // has a token when a successor asks for the term
+	left      chan struct{} // closed when the lease has ended for good
+	handsOver bool          // serve has taken that token
+
 	foreign importer
 	commits commits
 	witness *witness.Witness
@@ -63,12 +67,19 @@ type writer struct {
 // lead runs a term that this node has just taken. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, tookOver: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
+	w.leave, w.left = make(chan struct{}, 1), make(chan struct{})
 	w.shipping.Store(new(make(chan struct{})))
 	w.witness, w.backlog = w.newWitness(), backlog.New()
 	w.followers = newFollowers(t.server)
 	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
 		w.leaseEnd.Store(0)
+		close(w.left)
+		if w.handsOver { // the heartbeats go on, so the other standbys wait
+			waiting, cancel := context.WithTimeout(ctx, successorTimeout)
+			defer cancel()
+			_ = until(waiting, poll, func() bool { return t.sameTerm(term) != nil || t.finished() })
+		}
 		t.leading.Store(0)
 		if t.sameTerm(term) == nil {
 			ctx, cancel := context.WithTimeout(ctx, farewell)
@@ -82,7 +93,7 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 	starting, stop := t.watch(ctx, w.check)
 	defer stop()
 	err = start(starting, w)
-	if now := t.status(); err == nil && now.Leased != nil && *now.Leased != now.Writer { // invariant 6
+	if now := t.status(); err == nil && now.Leased != nil && *now.Leased != now.Writer && !t.releasedBy(*now.Leased, term-1) { // invariant 6
 		err = wait.Sleep(starting, lease+lease/10-time.Since(w.tookOver))
 	}
 	if err != nil {
@@ -245,8 +256,8 @@ func (t *attempt) create(ctx context.Context, w *writer) error {
 	return err
 }
 
-// serve ships the WAL and admits clients, until the term ends. After Finish, it shuts the server down
-// and returns errShutDown if the log has all WAL.
+// serve ships the WAL and admits clients, until the term ends. After Finish or release, it shuts the
+// server down and returns errShutDown if the log has all WAL.
 func (w *writer) serve(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return w.ship(ctx) })
@@ -256,8 +267,10 @@ func (w *writer) serve(ctx context.Context) error {
 	if w.server.unconfined != nil {
 		g.Go(func() error { w.synchroniseSubscriptions(ctx); return nil })
 	}
+	serving, dismiss := context.WithCancelCause(ctx)
+	defer dismiss(nil)
 	g.Go(func() error {
-		ctx, stop := w.watch(ctx, w.check)
+		ctx, stop := w.watch(serving, w.check)
 		defer stop()
 		err := w.serveClients(ctx)
 		if err = cmp.Or(context.Cause(ctx), err); errors.Is(err, errFinished) {
@@ -268,12 +281,16 @@ func (w *writer) serve(ctx context.Context) error {
 	g.Go(func() error {
 		select {
 		case <-w.finishing:
+		case <-w.leave:
+			w.handsOver = true
+			dismiss(errFinished)
+			_ = until(ctx, time.Millisecond, func() bool { return w.endpoint.Load() == nil }) // new clients wait for the successor
 		case <-ctx.Done():
 			return nil
 		}
 		_ = w.server.process.Signal(syscall.SIGINT) // a fast shutdown; ship notices its end
 		for range wait.Ticks(ctx, poll) {
-			if err := w.confirmTerm(ctx, farewell); err != nil { // the other members may be stopping too
+			if err := w.confirmTerm(ctx, farewell); err != nil && (w.finished() || errors.Is(err, errDeposed)) { // the other members may be stopping too
 				return err
 			}
 		}

@@ -221,6 +221,8 @@ func TestStrangeRequests(t *testing.T) {
 		{"bert", request{Kind: askSession, Term: 4, Login: authenticated}, consensus.ErrRefused},
 		{"bert", request{Kind: askSession, Term: 4, Credential: "password"}, consensus.ErrRefused},
 		{"observer", request{Kind: askSession, Term: 4, Login: local}, consensus.ErrRefused},
+		{"bert", request{Kind: askRelease, Term: 4}, consensus.ErrRefused},
+		{"bert", request{Kind: askSucceed, Term: 4}, consensus.ErrRefused},
 		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},
 		{"anna", request{Kind: askSession, Term: 3}, errNotWriter},
 	} {

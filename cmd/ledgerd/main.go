@@ -40,7 +40,7 @@ func program() node.Program {
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics"), {Commands: describe}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics"), {Commands: describe}, {Commands: addPostgres}}
 }
 
 func describe(_ cli.Console, root *cobra.Command) {

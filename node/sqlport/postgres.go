@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus/wait"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Postgres declares the application postgres, whose foreign tables come from Service.
@@ -58,6 +59,24 @@ func (s *service) writeHint() string {
 		return fmt.Sprintf("Tables of your own live in the database postgres, but %v.", err)
 	}
 	return "Tables of your own live in PostgreSQL: connect to the database postgres on this port, as the user postgres. It has these tables too."
+}
+
+// serveHandOver adds the method sql_handOver(member), which returns the name of the new writer.
+func (s *service) serveHandOver(rpc *jsonrpc.Server) {
+	rpc.Require(access.Right{Scope: postgres.Name, Level: access.Admin}, "sql_handOver")
+	rpc.RegisterFunc("sql_handOver", jsonrpc.Func1(func(ctx context.Context, to string) (string, error) {
+		d, runs := s.others().(databases)
+		if access.ClientOf(ctx).Visitor() { // as for a superuser's session
+			return "", jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "permission denied: postgres:admin holds only at the nodes of the client's organisation")
+		} else if !runs {
+			return "", jsonrpc.Errorf(jsonrpc.CodeDefault, "the application postgres does not run on this node")
+		}
+		member, err := d.HandOver(ctx, to)
+		if err != nil {
+			return "", jsonrpc.Errorf(jsonrpc.CodeDefault, "%v", err)
+		}
+		return member, nil
+	}))
 }
 
 // ForeignTables implements postgres.Embedded.

@@ -82,8 +82,9 @@ func open(n *node.Node, port port.Port) (node.Runner, error) {
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
 	s.server = server.New(opts)
+	rpc, _ := n.RPC()
+	s.serveHandOver(rpc)
 	if n.Options().Config.RPC.Explorer {
-		rpc, _ := n.RPC()
 		s.serveConsole(rpc)
 	}
 	return s, nil

@@ -59,6 +59,7 @@ func TestHostileRoles(t *testing.T) {
 			r.pay(t)
 		})
 	}
+	require.Contains(t, r.Refused("postgres", "handover", "--rpc", r.Nodes[0].HTTP, "--token", r.passwords["shop"]), "postgres:admin")
 	postgres.Exec(t, shop, "COMMIT PREPARED 'innocent'")
 }
 

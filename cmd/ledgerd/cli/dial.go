@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -165,6 +166,17 @@ func (f *RPCFlags) Add(cmd *cobra.Command) {
 func (f *RPCFlags) HTTPClient() (_ *http.Client, url string, err error) {
 	opts, err := f.resolve()
 	return opts.HTTPClient(), jsonrpc.HTTPURL(f.URL), err
+}
+
+// Call calls one method of the node.
+func (f *RPCFlags) Call(ctx context.Context, result any, method string, params ...any) error {
+	opts, err := f.resolve()
+	if err != nil {
+		return err
+	}
+	client := jsonrpc.NewClient(jsonrpc.HTTPURL(f.URL), opts)
+	defer client.Close()
+	return client.Call(ctx, result, method, params...)
 }
 
 func (f *RPCFlags) dial() (logapi.Client, error) {
