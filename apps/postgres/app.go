@@ -87,6 +87,7 @@ func (a *App) Work(ctx context.Context, p apps.Log) error {
 		if !a.env.Copy {
 			g.Go(func() error { a.echo(ctx); return nil })
 		}
+		g.Go(func() error { a.followSettings(ctx); return nil })
 		g.Go(func() error { a.supervise(ctx); return nil })
 		g.Go(func() error { return a.boundWAL(ctx) })
 	}

@@ -42,6 +42,8 @@ type Embedded interface {
 	ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string)
 	// Client is access.Guard.Client.
 	Client(name string) (known, revoked bool)
+	// Settings returns apps.Env.Settings as of the last reload.
+	Settings() any
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"ledgerd/apps"
+	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus"
 )
 
@@ -41,7 +42,7 @@ type options struct {
 	Bin      string   `setting:"bin,file" doc:"Directory with PostgreSQL's programs; \"\" for the PATH and the usual directories of Debian, Red Hat and Homebrew."`
 	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
 	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. Only the confinement then keeps a lying writer from this node's keys."`
-	Server   []string `setting:"settings" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
+	Server   []string `setting:"settings" reload:"yes" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
 	MaxWAL   int64    `setting:"max_wal,bytes" range:"32MiB..1024GiB" doc:"WAL that the node keeps for a server or a replication slot that is behind. Beyond it, the server starts again from a copy of the writer's, and the slot is lost."`
 	Direct   bool     `setting:"direct" doc:"Runs sessions on this node's own server, even if that is a standby. Clients then choose a node with target_session_attrs."`
 
@@ -51,6 +52,12 @@ type options struct {
 }
 
 var settingForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.]* *=[^\n\r]*$`)
+
+// The server would start with these settings, but not as the node needs it.
+var (
+	ownSetting    = regexp.MustCompile(`^(include\w*|data_directory|(config|hba|ident)_file|recovery_target\w*|promote_trigger_file|unix_socket_\w+)$`)
+	leastSettings = map[string]int{"max_connections": 2 * sentry.Reserved, "superuser_reserved_connections": sentry.Reserved, "max_wal_senders": 4, "max_replication_slots": 1}
+)
 
 // CheckSettings reports malformed values, and settings that the node must control.
 func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
@@ -66,11 +73,13 @@ func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
 		}
 	}
 	for _, line := range s.Server {
-		name, _ := splitSetting(line)
+		name, value := splitSetting(line)
 		if !settingForm.MatchString(line) {
 			bad("settings", "%q is not of the form NAME=VALUE", line)
-		} else if _, pinned := pinnedSettings(new(server))[name]; pinned || strings.HasPrefix(name, "include") {
+		} else if _, pinned := pinnedSettings(new(server))[name]; pinned || ownSetting.MatchString(name) {
 			bad("settings", "the node sets %s itself", name)
+		} else if n, err := strconv.Atoi(value); leastSettings[name] > 0 && (err != nil || n < leastSettings[name]) {
+			bad("settings", "%s must be a number of at least %d, because the node needs some for itself", name, leastSettings[name])
 		}
 	}
 }
@@ -120,6 +129,9 @@ func fit(ctx context.Context, segments []consensus.Segment, settings any, app ap
 	if err == nil {
 		in.confine(ctx, s)
 		err = in.isolated(s, next.Spec)
+	}
+	if err == nil && app == nil {
+		err = in.try(ctx, s.Server)
 	}
 	unchanged := maps.Equal(params, consensus.Params(segments, Name, next.Epoch-1))
 	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {

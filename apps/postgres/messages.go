@@ -86,7 +86,8 @@ func (m *messages) log(line string) {
 	level := slog.LevelDebug
 	switch {
 	case strings.HasPrefix(text, "STATEMENT:"):
-	case len(code) == 5 && slices.Contains([]string{"53", "58", "XX", "F0"}, code[:2]) && !strings.Contains(text, "WAL stream"), strings.HasPrefix(text, "PANIC:"):
+	case len(code) == 5 && slices.Contains([]string{"53", "58", "XX", "F0"}, code[:2]) && !strings.Contains(text, "WAL stream"), strings.HasPrefix(text, "PANIC:"),
+		strings.HasPrefix(line, "55P02 LOG:"): // a reloaded setting needs a restart
 		level = slog.LevelWarn
 	case strings.HasPrefix(text, "LOG:  duration:"):
 		level = slog.LevelInfo

@@ -64,7 +64,8 @@ type server struct {
 	exited   chan struct{}
 	exit     error // set before exited is closed
 
-	connections int // its max_connections; set by configure
+	capacities  string // the lines of postgresql.conf that a reload keeps; set by configure
+	connections int    // its max_connections; set by configure
 	seats       sentry.Seats
 
 	health health

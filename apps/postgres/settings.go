@@ -5,12 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path"
+	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"ledgerd/apps/postgres/sentry"
+	"ledgerd/consensus/wait"
 )
 
 // This file writes the configuration of a server.
@@ -32,7 +37,7 @@ func pinnedSettings(s *server) map[string]string {
 }
 
 // defaultSettings begin postgresql.conf. The operator's settings follow.
-const defaultSettings = `# The node writes this file at each start. Use postgres.settings in config.toml.
+const defaultSettings = `# The node writes this file at each start and reload. Use postgres.settings in config.toml.
 timezone = UTC
 log_timezone = UTC
 lc_monetary = 'C.UTF-8'
@@ -80,21 +85,28 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 	if err != nil {
 		return fmt.Errorf("%w: %w", errServer, err)
 	}
-	conf, own := defaultSettings, make(map[string]string)
-	conf += fmt.Sprintf("superuser_reserved_connections = %d\n", sentry.Reserved)
-	if s.unconfined == nil {
-		conf += sharedMemorySetting + " = mmap\n"
+	if !standby {
+		control = nil
 	}
+	s.size(control)
+	return errors.Join(s.writeSettings(dir, s.settings), s.writeFile(path.Join(dir, "pg_hba.conf"), hba), s.home.RemoveAll(path.Join(dir, "standby.signal")),
+		// CREATE TABLESPACE must fail, because the other nodes lack its directory.
+		s.home.Chmod(path.Join(dir, "pg_tblspc"), 0o500))
+}
+
+// size fixes the server's capacities. control is the output of pg_controldata for a standby, or nil.
+func (s *server) size(control []byte) {
+	conf, own := "", make(map[string]string)
 	for _, line := range s.settings {
 		name, value := splitSetting(line)
-		conf, own[name] = conf+fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value)), value
+		own[name] = value
 	}
 	own["max_prepared_transactions"] = cmp.Or(own["max_prepared_transactions"], own["max_connections"], strconv.Itoa(capacities[0].value))
 	for _, c := range capacities {
 		if value, err := strconv.Atoi(own[c.name]); err == nil {
 			c.value = value
 		}
-		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil && standby {
+		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil {
 			writers, _ := strconv.Atoi(string(m[1]))
 			c.value = max(c.value, writers)
 		}
@@ -103,8 +115,139 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 			s.connections = c.value
 		}
 	}
-	return errors.Join(s.writeFile(path.Join(dir, "postgresql.conf"), conf), s.writeFile(path.Join(dir, "postgresql.auto.conf"), ""),
-		s.writeFile(path.Join(dir, "pg_hba.conf"), hba), s.home.RemoveAll(path.Join(dir, "standby.signal")),
-		// CREATE TABLESPACE must fail, because the other nodes lack its directory.
-		s.home.Chmod(path.Join(dir, "pg_tblspc"), 0o500))
+	s.capacities = conf
+}
+
+// conf returns postgresql.conf with the operator's lines.
+func (s *server) conf(lines []string) string {
+	conf := defaultSettings + fmt.Sprintf("superuser_reserved_connections = %d\n", sentry.Reserved)
+	if s.unconfined == nil {
+		conf += sharedMemorySetting + " = mmap\n"
+	}
+	for _, line := range lines {
+		name, value := splitSetting(line)
+		conf += fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value))
+	}
+	return conf + s.capacities
+}
+
+func (s *server) writeSettings(dir string, lines []string) error {
+	return errors.Join(s.writeFile(path.Join(dir, "postgresql.conf"), s.conf(lines)), s.writeFile(path.Join(dir, "postgresql.auto.conf"), ""))
+}
+
+// serverSettings returns the operator's lines as of the last reload.
+func (a *App) serverSettings() []string {
+	if e, ok := a.embedded(); ok {
+		return e.Settings().(*options).Server
+	}
+	return a.settings.Server
+}
+
+// followSettings makes the running server read the operator's lines after each change, until ctx ends.
+func (a *App) followSettings(ctx context.Context) {
+	var running *server
+	var loaded []string
+	for range wait.Ticks(ctx, heartbeat) {
+		e := a.endpoint.Load()
+		if e == nil || !e.server.health.admitted.Load() { // the signal could end a server that is starting
+			continue
+		} else if e.server != running {
+			running, loaded = e.server, e.server.settings
+		}
+		if lines := a.serverSettings(); !slices.Equal(lines, loaded) {
+			err := running.writeSettings(dataDir, lines)
+			if loaded = lines; err == nil {
+				err = running.process.Signal(syscall.SIGHUP)
+			}
+			if err != nil {
+				a.env.Logger.Warn("cannot reload the server's settings; they apply from its next start on", "err", err)
+			}
+		}
+	}
+}
+
+// TrySettings returns why the server would not start with settings, a result of Kind.Settings.
+func (a *App) TrySettings(ctx context.Context, settings any, reload bool) error {
+	next := a.settings
+	if next.Server = settings.(*options).Server; len(next.Server) == 0 || reload && slices.Equal(next.Server, a.serverSettings()) {
+		return nil
+	}
+	in, err := a.installation(ctx)
+	if err != nil {
+		return ctx.Err() // the server does not run for another reason, which the supervisor reports
+	} else if !reload {
+		return in.try(ctx, next.Server)
+	}
+	before, after := in, in
+	before.confine(ctx, a.settings)
+	after.confine(ctx, next)
+	if before.unconfined == nil && (after.unconfined != nil || !reflect.DeepEqual(before.policy, after.policy)) {
+		return errors.New("the change affects the server's confinement, so it needs a restart of the node")
+	}
+	// The machine may lack the memory for a second server of the present size.
+	err = in.try(ctx, slices.DeleteFunc(slices.Clone(next.Server), func(line string) bool {
+		return strings.HasPrefix(line, "shared_buffers") && slices.Contains(a.settings.Server, line)
+	}))
+	for _, c := range capacities { // the server itself reports all other such settings
+		if err == nil && settingOf(next.Server, c.name) != settingOf(a.settings.Server, c.name) {
+			a.env.Logger.Warn("a setting of the server changes only with a restart", "setting", c.name)
+		}
+	}
+	return err
+}
+
+// settingOf returns the last value of a setting, or "".
+func settingOf(lines []string, wanted string) (last string) {
+	for _, line := range lines {
+		if name, value := splitSetting(line); name == wanted {
+			last = value
+		}
+	}
+	return last
+}
+
+// trialDirs are the directories that PostgreSQL needs to make an empty control file.
+var trialDirs = strings.Fields(`base/1 global pg_commit_ts pg_dynshmem pg_logical/mappings pg_logical/snapshots pg_multixact/members
+	pg_multixact/offsets pg_notify pg_replslot pg_serial pg_snapshots pg_stat pg_subtrans pg_tblspc pg_twophase pg_wal pg_xact`)
+
+// try lets PostgreSQL itself judge the operator's lines, in a temporary directory without a database. Like
+// initdb, it reads nothing of a server, and so needs no confinement.
+func (in installation) try(ctx context.Context, lines []string) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	home, err := os.MkdirTemp("", "ledgerd-settings-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(home) //nolint:errcheck // it is temporary
+	s := &server{installation: in, settings: lines}
+	s.unconfined = errWaived
+	s.size(nil)
+	defer s.close()
+	if err := s.open(ctx, home); err != nil {
+		return err
+	}
+	for _, dir := range trialDirs {
+		err = errors.Join(err, s.home.MkdirAll(path.Join(dataDir, dir), 0o700))
+	}
+	err = errors.Join(err, s.writeFile(path.Join(dataDir, "PG_VERSION"), fmt.Sprintln(in.major)), s.writeSettings(dataDir, lines), s.adopt(ctx, dataDir))
+	var libraries []string // without one of the sessions' libraries, nobody could log in
+	for _, kind := range []string{"shared", "session"} {
+		if list := settingOf(lines, kind+"_preload_libraries"); list != "" {
+			libraries = append(libraries, list)
+		}
+	}
+	for _, args := range [][]string{
+		{"--boot", "-F", "-X", strconv.Itoa(segmentBytes), "-c", "huge_pages=off"},                     // reads the values, and takes the memory
+		{"-C", "shared_memory_size", "-c", "shared_preload_libraries=" + strings.Join(libraries, ",")}, // compares the values, and loads the libraries
+	} {
+		if err == nil {
+			_, err = s.run(ctx, dataDir, "postgres", args...)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("the server would not start with these settings: %w", err)
+	}
+	return nil
 }

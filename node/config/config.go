@@ -42,6 +42,7 @@ type Config struct {
 
 	reloaded atomic.Pointer[Config]
 	onReload atomic.Pointer[func()]
+	onTry    atomic.Pointer[func(*Config) error]
 }
 
 // Node is the section of the process itself.

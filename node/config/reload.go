@@ -30,6 +30,17 @@ func (c *Config) Level() slog.Level {
 // OnReload makes Reload call f, in place of an earlier function.
 func (c *Config) OnReload(f func()) { c.onReload.Store(&f) }
 
+// OnTry makes Try call f, in place of an earlier function.
+func (c *Config) OnTry(f func(next *Config) error) { c.onTry.Store(&f) }
+
+// Try returns why the running process must not Reload next, although it is valid.
+func (c *Config) Try(next *Config) error {
+	if f := c.onTry.Load(); f != nil {
+		return (*f)(next)
+	}
+	return nil
+}
+
 // Reload makes next, which must be valid and have the keys of c, the result of Now. It returns the
 // keys that have changed by this call, and the keys whose new values need a restart.
 func (c *Config) Reload(next *Config) (applied, restart []string) {

@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/config"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -108,5 +109,20 @@ func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, authent
 
 // Client implements postgres.Embedded.
 func (s *service) Client(name string) (known, revoked bool) { return s.node.Guard().Client(name) }
+
+// Settings implements postgres.Embedded.
+func (s *service) Settings() any { return s.node.Options().Config.Now().Settings(postgres.Name) }
+
+// trySettings returns a *config.Error if PostgreSQL would not start with c.
+func (s *service) trySettings(c *config.Config) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if d, runs := s.others().(databases); runs {
+		if err := d.TrySettings(ctx, c.Settings(postgres.Name), c != s.node.Options().Config); err != nil {
+			return &config.Error{Key: "postgres.settings", Reason: err.Error()}
+		}
+	}
+	return nil
+}
 
 var _ postgres.Embedded = (*service)(nil)

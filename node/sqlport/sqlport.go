@@ -87,7 +87,8 @@ func open(n *node.Node, port port.Port) (node.Runner, error) {
 	if n.Options().Config.RPC.Explorer {
 		s.serveConsole(rpc)
 	}
-	return s, nil
+	n.Options().Config.OnTry(s.trySettings)
+	return s, s.trySettings(n.Options().Config)
 }
 
 // Run implements node.Runner.

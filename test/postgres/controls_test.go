@@ -2,6 +2,11 @@ package postgres
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,7 +21,56 @@ func TestControls(t *testing.T) {
 	testenv.Shard(t, "postgres")
 	r := newRig(t, nil)
 	r.settle(t)
+	t.Run("settings", r.testSettings)
 	t.Run("handover", r.testHandover)
+}
+
+// configure writes postgres.settings into a node's config.toml.
+func (r *rig) configure(t *testing.T, i int, lines ...string) {
+	name := filepath.Join(r.Nodes[i].Home, "config.toml")
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	key := regexp.MustCompile(`(?m)^#? ?settings = .*$`)
+	require.Len(t, key.FindAll(text, -1), 1)
+	require.NoError(t, os.WriteFile(name, key.ReplaceAllLiteral(text, []byte(`settings = ["`+strings.Join(lines, `", "`)+`"]`)), 0o600))
+}
+
+func (r *rig) reload(t *testing.T, i int, lines ...string) {
+	r.configure(t, i, lines...)
+	r.In(t).Signal(syscall.SIGHUP, r.Nodes[i])
+}
+
+// testSettings: a reload reaches the open sessions of a writer and a standby, and bad settings reach no server.
+func (r *rig) testSettings(t *testing.T) {
+	writer := r.writer(t)
+	standby := (writer + 1) % 3
+	for _, i := range []int{writer, standby} {
+		c := postgres.Connect(t, postgres.Standby(r.url(i)))
+		r.reload(t, i, "work_mem=7MB", "shared_buffers=64MB")
+		testenv.Eventually(t, "the session has the setting", func() bool { return postgres.Value[string](t, c, "SHOW work_mem") == "7MB" })
+		r.Nodes[i].AwaitMessage(t, "cannot be changed without restarting")
+	}
+	for line, reason := range map[string]string{
+		"wrok_mem=1MB":                   "unrecognized configuration parameter",
+		"jit=perhaps":                    "requires a Boolean value",
+		"shared_preload_libraries=lost":  `access file \"lost`,
+		"session_preload_libraries=gone": `access file \"gone`,
+		"wal_level=minimal":              "WAL streaming",
+		"max_wal_size=2MB":               "at least twice",
+		"max_wal_senders=0":              "at least 4",
+		"hba_file=/etc/hosts":            "the node sets hba_file itself",
+	} {
+		r.reload(t, standby, "work_mem=9MB", line)
+		r.Nodes[standby].AwaitMessage(t, reason)
+	}
+	require.Equal(t, 1, strings.Count(r.Nodes[standby].Stderr(), "settings reloaded"))
+	r.expect(t, standby, "current_setting('work_mem') = '7MB'")
+
+	r.Nodes[standby].Terminate(t)
+	r.configure(t, standby, "wrok_mem=1MB")
+	require.ErrorContains(t, r.Nodes[standby].TryStart(), "postgres.settings: the server would not start")
+	r.configure(t, standby, "work_mem=7MB")
+	r.Nodes[standby].Start()
 }
 
 // testHandover: the chosen member writes, no commit is lost, and the former writer needs no repair.

@@ -289,7 +289,7 @@ func TestSingleNode(t *testing.T) {
 	requireCode(t, once(t.Context(), url, "SELECT"), "0A000", " install postgresql")
 	node.Terminate(t)
 
-	node = start(filepath.Join(t.TempDir(), "broken"), "LEDGERD_POSTGRES_SETTINGS=shared_preload_libraries = missing")
+	node = start(filepath.Join(t.TempDir(), "broken"), "LEDGERD_POSTGRES_USER=root")
 	testenv.Eventually(t, "the node says that its server fails", func() bool {
 		asking, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

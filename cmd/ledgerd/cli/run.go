@@ -83,7 +83,11 @@ func (c Console) reloadOnHangup(opts node.Options, defaults func() *config.Confi
 
 // reload logs at the level of warnings, because the operator waits for the answer.
 func (c Console) reload(opts node.Options, next *config.Config) {
-	if err := next.Load(opts.Home.Config(), c.Getenv); err != nil {
+	err := next.Load(opts.Home.Config(), c.Getenv)
+	if err == nil {
+		err = opts.Config.Try(next)
+	}
+	if err != nil {
 		opts.Logger.Error("settings not reloaded; the previous ones stay", "err", err)
 		return
 	}
