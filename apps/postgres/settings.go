@@ -62,13 +62,22 @@ host all ` + nodeRole + ` 127.0.0.1/32 reject
 host all all 127.0.0.1/32 md5
 `
 
+// DefaultConnections is the default limit of both the server and the port for SQL.
+const DefaultConnections = 200
+
+// Connections returns the server's max_connections under a result of Kind.Settings.
+func Connections(settings any) int {
+	n, _ := strconv.Atoi(settingOf(settings.(*options).Server, "max_connections"))
+	return cmp.Or(n, DefaultConnections)
+}
+
 // capacities are the settings that a standby needs at least as high as the writer's, by their names
 // in the output of pg_controldata, with their defaults.
 var capacities = []struct {
 	name, control string
 	value         int
 }{
-	{"max_connections", "max_connections", 200},
+	{"max_connections", "max_connections", DefaultConnections},
 	{"max_worker_processes", "max_worker_processes", 8},
 	{"max_wal_senders", "max_wal_senders", 10},
 	{"max_prepared_transactions", "max_prepared_xacts", 0}, // max_connections

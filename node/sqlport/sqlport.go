@@ -26,6 +26,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/index"
 	"ledgerd/node"
+	"ledgerd/node/config"
 	"ledgerd/node/ethrpc"
 	"ledgerd/rpc/registry"
 )
@@ -46,6 +47,13 @@ func (o *Options) Ineffective(s consensus.Spec) map[string]string {
 	return nil
 }
 
+// CheckConfig raises the port's default limit to PostgreSQL's, so that the operator sets only one.
+func (*Options) CheckConfig(c *config.Config, _ func(key, format string, args ...any)) {
+	if p, server := c.Port(name), c.Settings(postgres.Name); server != nil && p.MaxConnections == postgres.DefaultConnections {
+		p.MaxConnections = max(p.MaxConnections, postgres.Connections(server))
+	}
+}
+
 // Develop lets local clients of a development network connect without a password.
 func (o *Options) Develop() { o.TrustLocal = true }
 
@@ -57,7 +65,7 @@ func Service() node.Service {
 	return node.Service{
 		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
 		Settings: func() any { return &Options{Options: server.DefaultOptions()} },
-		Port:     &apps.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, CheckLimit: server.CheckLimit, App: postgres.Name},
+		Port:     &apps.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: postgres.DefaultConnections, Authenticates: true, CheckLimit: server.CheckLimit, App: postgres.Name},
 		Open:     open,
 	}
 }

@@ -3,6 +3,7 @@ package postgres
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -10,9 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -23,6 +26,24 @@ func TestControls(t *testing.T) {
 	r.settle(t)
 	t.Run("settings", r.testSettings)
 	t.Run("handover", r.testHandover)
+}
+
+// TestOneLimit: max_connections of the server is the only limit that clients meet, and leaves the node its reserve.
+func TestOneLimit(t *testing.T) {
+	testenv.Shard(t, "postgres")
+	postgres.Program(t, "postgres")
+	address := testenv.FreeAddress(t)
+	cmd := exec.Command(process.Binary(t), "dev", "--datadir", filepath.Join(t.TempDir(), "dev"), "--http", "127.0.0.1:0", "--sql", address, "--silent")
+	cmd.Env = append(os.Environ(), "LEDGERD_POSTGRES_SETTINGS=max_connections=220")
+	process.Start(t, cmd)
+	url := postgres.URL(address, "postgres")
+	c := postgres.Connect(t, url)
+	for range 220 - 12 - 1 {
+		postgres.Connect(t, url)
+	}
+	_, err := pgx.Connect(t.Context(), url)
+	requireCode(t, err, "53300", "too many clients")
+	postgres.Exec(t, c, "BEGIN", "SELECT kv.put('full', '')", "COMMIT")
 }
 
 // configure writes postgres.settings into a node's config.toml.
