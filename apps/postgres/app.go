@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"iter"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/logfile"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
@@ -26,8 +28,9 @@ type App struct {
 	*store
 	env      apps.Env
 	settings options
-	service  string // of the Embedded
-	home     string // the server's directory, beside the store's
+	service  string        // of the Embedded
+	home     string        // the server's directory, beside the store's
+	logFile  *logfile.File // set by Work; nil on a node without a home
 
 	applier  atomic.Pointer[apply.Applier] // set by Work
 	endpoint atomic.Pointer[endpoint]      // nil: this node's server admits no clients
@@ -83,6 +86,10 @@ func (a *App) Work(ctx context.Context, p apps.Log) error {
 	if !a.env.Offline {
 		if err := a.env.Metrics.Register(collector{a}); err == nil {
 			defer a.env.Metrics.Unregister(collector{a})
+		}
+		if a.env.LocalDir != "" {
+			a.logFile = logfile.New(filepath.Join(a.env.LocalDir, "postgresql.log"), a.settings.MaxLog, a.env.Logger)
+			g.Go(func() error { a.logFile.Run(ctx); return nil })
 		}
 		if !a.env.Copy {
 			g.Go(func() error { a.echo(ctx); return nil })

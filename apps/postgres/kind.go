@@ -29,10 +29,11 @@ func Kind(service string) apps.Kind {
 		Name: Name, Rules: notedRules, OldestRules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, TrustsWriters: true,
 		DefaultPolicy: Name + ":admin", // for the writers; the other organisations only read
 
+		Local:    true,
 		Audit:    audit,
 		Parts:    &apps.PartKind{Casts: true, Describe: describePart},
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
-		Settings: func() any { return &options{MaxWAL: 4 << 30} },
+		Settings: func() any { return &options{MaxWAL: 4 << 30, MaxLog: 256 << 20} },
 		Open:     func(env apps.Env) (apps.App, error) { return open(env, service) },
 	}
 }
@@ -45,6 +46,7 @@ type options struct {
 	Server   []string `setting:"settings" reload:"yes" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
 	MaxWAL   int64    `setting:"max_wal,bytes" range:"32MiB..1024GiB" doc:"WAL that the node keeps for a server or a replication slot that is behind. Beyond it, the server starts again from a copy of the writer's, and the slot is lost."`
 	Direct   bool     `setting:"direct" doc:"Runs sessions on this node's own server, even if that is a standby. Clients then choose a node with target_session_attrs."`
+	MaxLog   int64    `setting:"max_log,bytes" range:"16MiB..1024GiB" doc:"Size of the server's own log, local/postgres/postgresql.log in the home, together with its predecessor."`
 
 	Connect    []string `setting:"connect" doc:"HOST:PORT of the other servers to which the confined server may connect, for subscriptions and foreign tables."`
 	Read       []string `setting:"read" doc:"Absolute paths of further files and directories that the confined server may read."`

@@ -5,10 +5,13 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
+
+	"ledgerd/apps/postgres/logfile"
 )
 
 // abandonedWait is in the two warnings of a server that stops waiting for the log, after a cancel or
@@ -27,6 +30,7 @@ type messages struct {
 	pipe   *os.File
 	raw    syscall.RawConn
 	logger *slog.Logger
+	file   *logfile.File // gets everything; may be nil
 
 	mu struct {
 		sync.Mutex
@@ -59,6 +63,7 @@ func (m *messages) drain(fd uintptr) (ended bool) {
 		if n <= 0 {
 			return n == 0
 		}
+		m.file.Add(m.mu.buffer[:n])
 		for part := range bytes.Lines(m.mu.buffer[:n]) {
 			m.add(part)
 		}
@@ -79,9 +84,15 @@ func (m *messages) add(part []byte) {
 	}
 }
 
-// log passes a line on, which begins with its SQLSTATE. Most lines are errors of clients, and may
-// quote their data. The operator sees slow statements, and errors of resources, files and pages.
+// linePrefix is the server's log_line_prefix, and lineStart finds the SQLSTATE and the severity after it.
+const linePrefix = "%m [%p] %e %q%u@%d "
+
+var lineStart = regexp.MustCompile(`^\S+ \S+ \S+ \[\d+\] (\w{5} ).*?([A-Z]+:  )`)
+
+// log passes a line on to the node's messages. Most lines are errors of clients, and may quote their
+// data. The operator sees slow statements, and errors of resources, files and pages.
 func (m *messages) log(line string) {
+	line = lineStart.ReplaceAllString(line, "$1$2")
 	code, text, _ := strings.Cut(line, " ")
 	level := slog.LevelDebug
 	switch {

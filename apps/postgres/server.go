@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"ledgerd/apps/postgres/logfile"
 	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
@@ -46,6 +47,7 @@ type server struct {
 	settings  []string
 	temporary bool // the node's data need not survive
 	logger    *slog.Logger
+	logFile   *logfile.File // may be nil
 
 	home    *os.Root
 	lock    *os.File // of home; held until the last process of the server has ended
@@ -317,7 +319,7 @@ func (s *server) spawn(ctx context.Context) error {
 		return err
 	}
 	defer stderr.Close()
-	cmd.Stderr = stderr
+	cmd.Stderr, messages.file = stderr, s.logFile
 	awaitEnd, err := s.launch(cmd, dataDir, 2) // the TCP port and the socket
 	if err != nil {
 		return errors.Join(err, messages.pipe.Close())

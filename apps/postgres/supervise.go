@@ -175,7 +175,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 		return err
 	}
 	_, temporary := a.env.FS.(*vfs.MemFS)
-	s := &server{settings: a.serverSettings(), temporary: temporary, logger: a.env.Logger}
+	s := &server{settings: a.serverSettings(), temporary: temporary, logger: a.env.Logger, logFile: a.logFile}
 	if s.installation, err = a.installation(preparing); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ func TestControls(t *testing.T) {
 	r.settle(t)
 	t.Run("settings", r.testSettings)
 	t.Run("handover", r.testHandover)
+	t.Run("log", r.testServerLog)
 }
 
 // TestOneLimit: max_connections of the server is the only limit that clients meet, and leaves the node its reserve.
@@ -150,4 +151,27 @@ func (r *rig) testHandover(t *testing.T) {
 	r.In(t).Refused(command(writer, "--to", fmt.Sprint("node", old))...)
 	postgres.Exec(t, c, "INSERT INTO marks VALUES (0)")
 	r.Nodes[old].Start()
+}
+
+// testServerLog: the server's log has whole messages with their roles, and none of the node's probes.
+func (r *rig) testServerLog(t *testing.T) {
+	writer := r.writer(t)
+	i := (writer + 1) % 3
+	libraries, want := "auto_explain", []string{`postgres@postgres LOG:  raised\n`, `statement: TABLE marks`, `plan:\n\tQuery Text: TABLE marks\n\tSeq Scan on marks`}
+	if os.Getenv("POSTGRES_BIN") == "" { // only Debian's installation has pgaudit
+		libraries, want = libraries+",pgaudit", append(want, `AUDIT: SESSION,.*READ,SELECT,.*TABLE marks`)
+	}
+	r.Nodes[i].Terminate(t)
+	r.configure(t, i, "shared_preload_libraries="+libraries, "auto_explain.log_min_duration=0", "pgaudit.log=read", "log_statement=all")
+	r.Nodes[i].Start()
+	r.settle(t)
+	postgres.Exec(t, postgres.Connect(t, postgres.Standby(r.url(i))), "TABLE marks", "DO $$ BEGIN RAISE LOG 'raised'; END $$")
+	var text []byte
+	for _, pattern := range want {
+		testenv.Eventually(t, "the log has "+pattern, func() bool {
+			text, _ = os.ReadFile(filepath.Join(r.Nodes[i].Home, "local", "postgres", "postgresql.log"))
+			return regexp.MustCompile(pattern).Match(text)
+		})
+	}
+	require.NotRegexp(t, `ledgerd@\w+ LOG:  (AUDIT|duration|statement|execute)`, string(text))
 }
