@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -33,6 +34,24 @@ func (c conn) TLS() *tls.ConnectionState {
 }
 
 func (c conn) StartTLS() (port.Conn, error) { return c.handshake(nil) }
+
+// ContinueTLS is StartTLS after the caller has read the first bytes of the handshake. The client must ask
+// for the protocol (ALPN).
+func (c conn) ContinueTLS(read []byte, protocol string) (port.Conn, error) {
+	c.Conn = rewound{c.Conn, io.MultiReader(bytes.NewReader(read), c.Conn)}
+	secure, err := c.handshake([]string{protocol})
+	if err == nil && secure.TLS().NegotiatedProtocol != protocol {
+		err = fmt.Errorf("the client has not asked for the protocol %s", protocol)
+	}
+	return secure, err
+}
+
+type rewound struct {
+	net.Conn
+	from io.Reader
+}
+
+func (r rewound) Read(p []byte) (int, error) { return r.from.Read(p) }
 
 // handshake starts TLS, and offers the protocols in the order of preference (ALPN).
 func (c conn) handshake(protocols []string) (conn, error) {

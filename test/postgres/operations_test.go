@@ -331,6 +331,7 @@ func TestSingleNode(t *testing.T) {
 	}
 	require.NoError(t, login("postgres", "require"))
 	require.NoError(t, login("anna:right", "require"))
+	require.NoError(t, login("anna:right", "require&sslnegotiation=direct"))
 	requireCode(t, login("postgres", "disable"), "28000", "TLS")
 	for _, user := range []string{"anna", "anna:wrong"} {
 		requireCode(t, login(user, "require"), "28P01", "password authentication failed")

@@ -1,11 +1,13 @@
 package server
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
 	"errors"
+	"io"
 	"log/slog"
 	"sync"
 	"time"
@@ -99,10 +101,26 @@ func (s *Server) handle(ctx context.Context, conn port.Conn, via entrance) {
 	}
 }
 
+// A directTLS is a port.Conn whose client may begin with TLS, as with libpq's sslnegotiation=direct.
+type directTLS interface {
+	ContinueTLS(read []byte, protocol string) (port.Conn, error)
+}
+
+// tlsHandshake is the first byte of TLS. No startup message is so long that it begins with it.
+const tlsHandshake = 0x16
+
 // open answers the first messages of a client, and then serves its session.
 func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn port.Conn, via entrance) error {
 	for {
-		message, err := receiveFirst(conn)
+		first := make([]byte, 1)
+		n, err := io.ReadFull(conn, first) // receiveFirst fails too
+		if direct, ok := conn.(directTLS); ok && err == nil && first[0] == tlsHandshake && via.offersTLS && conn.TLS() == nil {
+			if conn, err = direct.ContinueTLS(first, "postgresql"); err != nil {
+				return err
+			}
+			continue
+		}
+		message, err := receiveFirst(io.MultiReader(bytes.NewReader(first[:n]), conn))
 		if err != nil {
 			return refuse(newBackend(conn), dialect.Errorf(dialect.ProtocolViolation, "invalid startup packet: %v", err))
 		}
