@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"time"
 
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sandbox"
 	"ledgerd/consensus"
 )
@@ -81,7 +82,7 @@ func (in installation) program(ctx context.Context, group int, name string, args
 	cmd := exec.CommandContext(ctx, filepath.Join(in.bin, name), args...)
 	cmd.Dir, cmd.WaitDelay = "/", time.Second
 	cmd.Env = []string{"LC_ALL=C", "TZ=UTC", "PATH=" + os.Getenv("PATH"), "LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH")}
-	runAs(cmd, group, in.uid, in.gid)
+	process.RunAs(cmd, group, in.uid, in.gid)
 	return cmd
 }
 

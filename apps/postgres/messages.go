@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"ledgerd/apps/postgres/logfile"
+	"ledgerd/apps/postgres/process"
 )
 
 // abandonedWait is in the two warnings of a server that stops waiting for the log, after a cancel or
@@ -59,7 +60,7 @@ func (m *messages) drain(fd uintptr) (ended bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for {
-		n := readNow(fd, m.mu.buffer[:])
+		n := process.ReadNow(fd, m.mu.buffer[:])
 		if n <= 0 {
 			return n == 0
 		}

@@ -7,6 +7,8 @@ import (
 	"net"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"ledgerd/apps/postgres/process"
 )
 
 // This file has the node's own connections to a server.
@@ -21,7 +23,7 @@ func (s *server) dial(ctx context.Context, trusted bool) (net.Conn, error) {
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketFile(s.ownSockets(), s.port))
 	if err == nil && s.uid >= 0 {
-		if err = checkListener(conn.(*net.UnixConn), s.uid); err != nil {
+		if err = process.CheckListener(conn.(*net.UnixConn), s.uid); err != nil {
 			conn.Close()
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/postgres/process"
 	"ledgerd/consensus"
 )
 
@@ -181,7 +182,7 @@ func (a *App) clientOf(conn net.Conn) *access.Client {
 	if e == nil || !a.enforced() {
 		return nil
 	}
-	pid, err := peerProcess(conn.(*net.UnixConn))
+	pid, err := process.Peer(conn.(*net.UnixConn))
 	if err != nil {
 		a.env.Logger.Warn("cannot find the client of a foreign table; it counts as anonymous", "err", err)
 	}

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"ledgerd/apps/postgres/logfile"
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
@@ -91,7 +92,7 @@ func lockHome(ctx context.Context, dir string) (home *os.Root, lock *os.File, er
 	}
 	lock, err = home.Open(".")
 	for begun, locked := time.Now(), false; err == nil; err = wait.Sleep(ctx, 20*time.Millisecond) {
-		if locked, err = tryLock(lock); locked {
+		if locked, err = process.TryLock(lock); locked {
 			return home, lock, lock.Chmod(0o711) // whatever the umask
 		}
 		if err != nil || time.Since(begun) > stopTimeout {
@@ -113,7 +114,7 @@ func (s *server) open(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	guard := exec.Command("/bin/sh", "-c", guardScript, s.sockets) //nolint:noctx // close ends it
-	runAs(guard, 0, -1, -1)
+	process.RunAs(guard, 0, -1, -1)
 	if s.leash, err = guard.StdinPipe(); err == nil {
 		err = guard.Start()
 	}
@@ -159,7 +160,7 @@ func (s *server) close() {
 // stop sends a signal for a shutdown and waits for the end. It kills a server that does not obey.
 func (s *server) stop(signal os.Signal) {
 	_ = s.process.Signal(signal) // it may have ended
-	resume(s.process)
+	process.Resume(s.process)
 	select {
 	case <-s.exited:
 	case <-time.After(stopTimeout):
@@ -223,7 +224,7 @@ func (s *server) listen(ctx context.Context, port int, handle func(context.Conte
 func (s *server) path(dir string) string {
 	home, _ := filepath.Abs(s.home.Name()) // fails only without a working directory
 	if s.uid >= 0 {
-		home = cmp.Or(inheritedHome, home)
+		home = cmp.Or(process.InheritedHome, home)
 	}
 	return filepath.Join(home, dir)
 }
@@ -255,7 +256,7 @@ func (s *server) run(ctx context.Context, dir, program string, args ...string) (
 // ended. The directory itself comes last, so an interrupted call is repeated.
 func (s *server) adopt(ctx context.Context, dir string) error {
 	info, err := s.home.Stat(dir)
-	if err == nil && s.uid >= 0 && owner(info) != s.uid {
+	if err == nil && s.uid >= 0 && process.Owner(info) != s.uid {
 		err = walk(ctx, s.home, dir, func(name string, _ fs.DirEntry) error {
 			if name == dir {
 				return nil
@@ -346,7 +347,7 @@ func (s *server) askToPromote(ctx context.Context) bool {
 	}
 	control, err := s.run(ctx, dataDir, "pg_controldata")
 	return err == nil && bytes.Contains(control, []byte("in archive recovery")) &&
-		s.writeFile(path.Join(dataDir, "promote"), "") == nil && s.process.Signal(promoteSignal) == nil
+		s.writeFile(path.Join(dataDir, "promote"), "") == nil && s.process.Signal(process.PromoteSignal) == nil
 }
 
 // timeline returns the newest timeline of the data directory.

@@ -1,4 +1,4 @@
-package postgres
+package process
 
 import (
 	"cmp"
@@ -10,13 +10,13 @@ import (
 	"ledgerd/apps/postgres/sandbox"
 )
 
-// inheritedHome is the path of the directory that a child has as its file descriptor 3. It works for a
+// InheritedHome is the path of the directory that a child has as its file descriptor 3. It works for a
 // user who may not enter the directories above it, such as /root.
-const inheritedHome = "/proc/self/fd/3"
+const InheritedHome = "/proc/self/fd/3"
 
-// checkListener returns an error unless the user uid listens at the other end of conn. A hostile
+// CheckListener returns an error unless the user uid listens at the other end of conn. A hostile
 // server could replace its socket by a link to a socket of root.
-func checkListener(conn *net.UnixConn, uid int) error {
+func CheckListener(conn *net.UnixConn, uid int) error {
 	peer, err := peerOf(conn)
 	if err == nil && int(peer.Uid) != uid {
 		err = fmt.Errorf("the server's socket belongs to user %d", peer.Uid)
@@ -24,8 +24,8 @@ func checkListener(conn *net.UnixConn, uid int) error {
 	return err
 }
 
-// peerProcess returns the id of the process at the other end of conn.
-func peerProcess(conn *net.UnixConn) (int, error) {
+// Peer returns the id of the process at the other end of conn.
+func Peer(conn *net.UnixConn) (int, error) {
 	peer, err := peerOf(conn)
 	if err != nil {
 		return 0, err

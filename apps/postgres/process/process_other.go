@@ -1,0 +1,17 @@
+//go:build !linux
+
+package process
+
+import (
+	"errors"
+	"net"
+)
+
+// InheritedHome is empty, because only Linux has paths through a file descriptor.
+const InheritedHome = ""
+
+// CheckListener accepts every listener.
+func CheckListener(*net.UnixConn, int) error { return nil }
+
+// Peer returns errors.ErrUnsupported.
+func Peer(*net.UnixConn) (int, error) { return 0, errors.ErrUnsupported }
