@@ -63,17 +63,9 @@ func (a *App) staysHere(params map[string]string) bool {
 	return a.settings.Direct && params["ledger.standby"] == "" && !standbyOption.MatchString(params["options"]) && params["replication"] != "database"
 }
 
-// serverSetting returns the value of one of PostgreSQL's settings in postgres.settings, in lower case.
-func (a *App) serverSetting(name string) string {
-	for _, line := range slices.Backward(a.settings.Server) {
-		if found, value := splitSetting(line); found == name {
-			return strings.ToLower(value)
-		}
-	}
-	return ""
+func logical(settings []string) bool {
+	return strings.EqualFold(settingOf(settings, "wal_level"), "logical")
 }
-
-func (a *App) logical() bool { return a.serverSetting("wal_level") == "logical" }
 
 // TrustsLogin reports whether the server of a session trusts this node to authenticate the client.
 func (a *App) TrustsLogin(startup *pgproto3.StartupMessage) bool {
@@ -106,7 +98,7 @@ func (a *App) Forward(ctx context.Context, client port.Conn, startup *pgproto3.S
 	case r.User == nodeRole:
 		refuse(client, "28000", "the role "+nodeRole+" is for the node itself; log in as postgres")
 		return
-	case !plain && !a.logical(): // replication=database can stream WAL too
+	case !plain && !logical(a.serverSettings()): // replication=database can stream WAL too
 		refuse(client, "0A000", "logical replication needs wal_level=logical in postgres.settings, and physical replication is not supported")
 		return
 	case !plain && standby:
@@ -364,7 +356,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 		}
 	}
 	l.Conn, err = e.server.dial(ctx, trusted)
-	if err == nil && e.writer != nil && r.Database != "" && e.writer.logical() {
+	if err == nil && e.writer != nil && r.Database != "" && logical(e.server.settings) {
 		l.Conn = replication.Gate(l.Conn, e.writer.awaitSlots)
 	}
 	return l, err

@@ -39,7 +39,7 @@
 //     So a takeover fences the former writer. A piece that comes early waits, until a takeover drops it.
 //  2. Apply accepts only records with a valid checksum. A new timeline begins after the last whole
 //     record, so a takeover drops half a record at most.
-//  3. Apply never waits for a server, and a failing server never stops the application.
+//  3. Apply never waits for a server, and a failing server stops the application only for a rebuild.
 //  4. A standby gets only whole records, and only after the store has synced them. So a standby is
 //     never ahead of the store, also after a power failure.
 //  5. The writer's node confirms WAL after it is applied. It passes an answer to a client only while

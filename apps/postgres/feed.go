@@ -267,7 +267,7 @@ func (w *writer) expectStandbys() {
 // holds VACUUM back only with the consent of this node's operator.
 func (e *endpoint) hearStandby(ctx context.Context, conn net.Conn, from ed25519.PublicKey, answer func(error) bool) {
 	w := e.writer
-	consent, _ := parseBool(w.serverSetting("hot_standby_feedback"))
+	consent, _ := parseBool(settingOf(w.serverSettings(), "hot_standby_feedback"))
 	if _, may := w.writerWith(from); !may && !consent {
 		answer(errors.New("it takes the feedback of a node outside postgres.writers only if its own postgres.settings have hot_standby_feedback=on"))
 		return

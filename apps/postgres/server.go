@@ -75,7 +75,7 @@ type server struct {
 	kept   atomic.Pointer[keptSession] // nil unless the server is the writer
 
 	background sync.WaitGroup
-	scrubbing  sync.WaitGroup // ends before the guard, because it runs a program
+	checking   sync.WaitGroup // scrub and watchLogins, which end with the process
 	listeners  []net.Listener
 }
 
@@ -142,7 +142,7 @@ func (s *server) close() {
 	}
 	if s.process != nil {
 		s.stop(syscall.SIGQUIT)
-		s.scrubbing.Wait()
+		s.checking.Wait()
 		s.messages.pipe.Close()
 		s.memory.Close()
 	}
@@ -329,13 +329,14 @@ func (s *server) spawn(ctx context.Context) error {
 	s.memory, _ = os.Open(fmt.Sprintf("/proc/%d/statm", cmd.Process.Pid))
 	s.background.Go(messages.follow)
 	s.background.Go(func() { s.exit = awaitEnd(); close(s.exited) })
-	s.scrubbing.Go(func() {
+	s.checking.Go(func() {
 		if err := s.scrub(context.WithoutCancel(ctx)); err != nil {
 			s.logger.Error("stopping the server", "err", err)
 			s.stop(syscall.SIGQUIT)
 		}
 	})
-	s.background.Go(func() { s.watchLogins(context.WithoutCancel(ctx)) })
+	s.health.admitted.Store(false) // installSlots starts a server twice
+	s.checking.Go(func() { s.watchLogins(context.WithoutCancel(ctx)) })
 	return nil
 }
 

@@ -230,7 +230,7 @@ func (w *writer) installSlots(ctx context.Context) (err error) {
 	s, set := w.server, w.status().Slots
 	if files := set.Files(); len(files) > 0 {
 		s.stop(syscall.SIGINT)
-		s.scrubbing.Wait()
+		s.checking.Wait()
 		err = errors.Join(s.check(), replication.Remove(s.home, dataDir, ownSlots...))
 		for name, content := range files {
 			err = errors.Join(err, s.placeFile(path.Join(dataDir, name), content))

@@ -43,7 +43,7 @@ const (
 	kindPart
 	kindNoted
 	kindPadding
-	kindSlots = 10
+	kindSlots
 
 	commandHeaderBytes = 1 + 8
 	walHeaderBytes     = 4 + 8
