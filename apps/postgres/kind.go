@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"ledgerd/apps"
-	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus"
 )
 
@@ -56,10 +55,7 @@ type options struct {
 var settingForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.]* *=[^\n\r]*$`)
 
 // The server would start with these settings, but not as the node needs it.
-var (
-	ownSetting    = regexp.MustCompile(`^(include\w*|data_directory|(config|hba|ident)_file|recovery_target\w*|promote_trigger_file|unix_socket_\w+)$`)
-	leastSettings = map[string]int{"max_connections": 2 * sentry.Reserved, "superuser_reserved_connections": sentry.Reserved, "max_wal_senders": 4, "max_replication_slots": 1}
-)
+var ownSetting = regexp.MustCompile(`^(include\w*|data_directory|(config|hba|ident)_file|recovery_target\w*|promote_trigger_file|unix_socket_\w+)$`)
 
 // CheckSettings reports malformed values, and settings that the node must control.
 func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
@@ -75,13 +71,11 @@ func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
 		}
 	}
 	for _, line := range s.Server {
-		name, value := splitSetting(line)
+		name, _ := splitSetting(line)
 		if !settingForm.MatchString(line) {
 			bad("settings", "%q is not of the form NAME=VALUE", line)
 		} else if _, pinned := pinnedSettings(new(server))[name]; pinned || ownSetting.MatchString(name) {
 			bad("settings", "the node sets %s itself", name)
-		} else if n, err := strconv.Atoi(value); leastSettings[name] > 0 && (err != nil || n < leastSettings[name]) {
-			bad("settings", "%s must be a number of at least %d, because the node needs some for itself", name, leastSettings[name])
 		}
 	}
 }

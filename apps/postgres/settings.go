@@ -103,11 +103,24 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 		s.home.Chmod(path.Join(dir, "pg_tblspc"), 0o500))
 }
 
+// leastSettings leave room for the node's own connections and slots.
+var leastSettings = map[string]int{"max_connections": 2 * sentry.Reserved, "superuser_reserved_connections": sentry.Reserved, "max_wal_senders": 4, "max_replication_slots": len(ownSlots)}
+
+// raise returns an operator's line with at least the value in leastSettings. A refusal would stop a node
+// whose config.toml has worked with version 1.0.
+func raise(line string) string {
+	name, value := splitSetting(line)
+	if n, err := strconv.Atoi(value); err == nil && n >= 0 && n < leastSettings[name] {
+		return fmt.Sprint(name, "=", leastSettings[name])
+	}
+	return line
+}
+
 // size fixes the server's capacities. control is the output of pg_controldata for a standby, or nil.
 func (s *server) size(control []byte) {
 	conf, own := "", make(map[string]string)
 	for _, line := range s.settings {
-		name, value := splitSetting(line)
+		name, value := splitSetting(raise(line))
 		own[name] = value
 	}
 	own["max_prepared_transactions"] = cmp.Or(own["max_prepared_transactions"], own["max_connections"], strconv.Itoa(capacities[0].value))
@@ -134,7 +147,7 @@ func (s *server) conf(lines []string) string {
 		conf += sharedMemorySetting + " = mmap\n"
 	}
 	for _, line := range lines {
-		name, value := splitSetting(line)
+		name, value := splitSetting(raise(line))
 		conf += fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value))
 	}
 	return conf + s.capacities
@@ -180,6 +193,11 @@ func (a *App) TrySettings(ctx context.Context, settings any, reload bool) error 
 	next := a.settings
 	if next.Server = settings.(*options).Server; len(next.Server) == 0 || reload && slices.Equal(next.Server, a.serverSettings()) {
 		return nil
+	}
+	for _, line := range next.Server {
+		if raise(line) != line {
+			a.env.Logger.Warn("raising a setting of the server, because the node needs a part for itself", "from", line, "to", raise(line))
+		}
 	}
 	in, err := a.installation(ctx)
 	if err != nil {

@@ -320,3 +320,12 @@ func TestCopySlots(t *testing.T) {
 	spec.Organisations = []consensus.Organisation{{Name: "a", Nodes: []string{"a1", "a2"}}, {Name: "b", Nodes: []string{"b1", "b2"}}, {Name: "c", Nodes: []string{"c1"}}}
 	require.Equal(t, []string{"a1", "a1", "b1", "b1", "", ""}, slots())
 }
+
+func TestLowSettingsAreRaised(t *testing.T) {
+	s := &server{settings: []string{"max_connections = 20", "superuser_reserved_connections=3", "max_wal_senders=7"}}
+	s.size(nil)
+	lines := strings.Split(s.conf(s.settings), "\n")
+	for name, want := range map[string]string{"max_connections": "30", "superuser_reserved_connections": "15", "max_wal_senders": "7"} {
+		require.Equal(t, want, settingOf(lines, name))
+	}
+}

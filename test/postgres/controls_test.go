@@ -79,7 +79,6 @@ func (r *rig) testSettings(t *testing.T) {
 		"session_preload_libraries=gone": `access file \"gone`,
 		"wal_level=minimal":              "WAL streaming",
 		"max_wal_size=2MB":               "at least twice",
-		"max_wal_senders=0":              "at least 4",
 		"hba_file=/etc/hosts":            "the node sets hba_file itself",
 	} {
 		r.reload(t, standby, "work_mem=9MB", line)
