@@ -52,7 +52,7 @@ type Slot struct {
 	Name string
 	// State is the slot's file. It is empty if only the name follows the writer (invariant 4).
 	State []byte `json:",omitempty"`
-	// Snapshot lets decoding begin at Restart although transactions were open there. Without it, the
+	// Snapshot lets decoding begin at restart_lsn although transactions were open there. Without it, the
 	// server would skip commits. A slot that has not moved since its creation needs none.
 	Snapshot []byte `json:",omitempty"`
 }
@@ -70,15 +70,15 @@ func (s Slot) intact() bool {
 		s.number(checksumOffset) == crc32.Checksum(s.State[versionOffset:], crc32.MakeTable(crc32.Castagnoli))
 }
 
-// Restart returns the position of the first record of WAL that the slot needs, or 0.
-func (s Slot) Restart() uint64 {
+// restart returns the position of the first record of WAL that the slot needs, or 0.
+func (s Slot) restart() uint64 {
 	return uint64(s.number(restartOffset+4))<<32 | uint64(s.number(restartOffset))
 }
 
 func (s Slot) stateFile() string { return path.Join(slotsDir, s.Name, "state") }
 
 func (s Slot) snapshotFile() string {
-	return fmt.Sprintf("%s/%X-%X.snap", snapshotsDir, s.Restart()>>32, uint32(s.Restart()))
+	return fmt.Sprintf("%s/%X-%X.snap", snapshotsDir, s.restart()>>32, uint32(s.restart()))
 }
 
 // A Set has the slots of a server at one moment. Copies share memory, so nobody changes its slots.
@@ -121,10 +121,10 @@ func (s *Set) Same(other Set) bool {
 // From returns the set with only the names of the slots that need WAL before a position, and those names.
 func (s *Set) From(begin uint64) (rest Set, lost []string) {
 	for _, slot := range s.Slots {
-		if at := slot.Restart(); at != 0 && at < begin {
+		if at := slot.restart(); at != 0 && at < begin {
 			slot, lost = Slot{Name: slot.Name}, append(lost, slot.Name)
 		}
-		rest.Slots, rest.Keep = append(rest.Slots, slot), oldest(rest.Keep, slot.Restart())
+		rest.Slots, rest.Keep = append(rest.Slots, slot), oldest(rest.Keep, slot.restart())
 	}
 	return rest, lost
 }
@@ -164,7 +164,7 @@ func Read(root *os.Root, dir string, except ...string) (set Set, _ error) {
 		}
 		usable := s.intact() && s.number(versionOffset) <= newestVersion && s.number(invalidatedOffset) == 0
 		if usable {
-			set.Keep = oldest(set.Keep, s.Restart())
+			set.Keep = oldest(set.Keep, s.restart())
 		}
 		if s.State == nil || s.number(persistencyOffset) != 0 {
 			continue
