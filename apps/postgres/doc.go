@@ -46,7 +46,7 @@
 //     it holds a lease, and only if the log has every commit that the server has made visible
 //     (writer.hold). The exception is a commit with synchronous_commit = off or local.
 //  6. A new writer appends no WAL and admits no client before the former writer's lease has ended.
-//     A writer ends its lease early when it resigns or hands over (handover.go).
+//     A writer ends its lease early when it resigns or hands over (election.go).
 //  7. A directory that a writer has used is marked with its term. It may be ahead of the log, so it
 //     becomes a standby only after a clean stop or pg_rewind.
 //  8. A copy of the writer's directory is used only after the log has all WAL that the copy needs.
