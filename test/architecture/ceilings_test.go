@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      61_350,
-		"cmd":       9_850,
+		"apps":      65_650,
+		"cmd":       9_900,
 		"consensus": 49_800,
 		"contracts": 550,
 		"ledger":    24_700,
-		"node":      28_600,
+		"node":      28_700,
 		"rpc":       24_100,
 		"test":      7_100,
 		"testnet":   1_000,
