@@ -73,7 +73,7 @@ func (r *rig) testSettings(t *testing.T) {
 		r.Nodes[i].AwaitMessage(t, "cannot be changed without restarting")
 	}
 	for line, reason := range map[string]string{
-		"wrok_mem=1MB":                   "unrecognized configuration parameter",
+		"lost_mem=1MB":                   "unrecognized configuration parameter",
 		"jit=perhaps":                    "requires a Boolean value",
 		"shared_preload_libraries=lost":  `access file \"lost`,
 		"session_preload_libraries=gone": `access file \"gone`,
@@ -88,7 +88,7 @@ func (r *rig) testSettings(t *testing.T) {
 	r.expect(t, standby, "current_setting('work_mem') = '7MB'")
 
 	r.Nodes[standby].Terminate(t)
-	r.configure(t, standby, "wrok_mem=1MB")
+	r.configure(t, standby, "lost_mem=1MB")
 	require.ErrorContains(t, r.Nodes[standby].TryStart(), "postgres.settings: the server would not start")
 	r.configure(t, standby, "work_mem=7MB")
 	r.Nodes[standby].Start()

@@ -104,7 +104,7 @@ func (d *dialogue) execute(text string) {
 
 // run sends statements in a mix of the two protocols.
 func (d *dialogue) run(texts ...string) {
-	for n := 1; len(texts) > 0; texts = texts[n:] {
+	for n := 0; len(texts) > 0; texts = texts[n:] {
 		if n = 1; d.IntN(5) < 2 {
 			n += d.IntN(len(texts))
 			d.query(strings.Join(texts[:n], "; "))

@@ -5,11 +5,10 @@ import (
 	"strings"
 )
 
-// The states of a transaction. The first three are the values in ReadyForQuery.
+// The states of a transaction. ReadyForQuery has the first two, and 'E' for a failed one.
 const (
 	Idle    = 'I' // outside BEGIN and COMMIT; an implicit transaction may be open
 	InBlock = 'T'
-	Failed  = 'E'
 	Unsure  = '?' // Idle or InBlock: AND CHAIN and ROLLBACK TO have the tags of a transaction's end
 )
 
