@@ -187,7 +187,7 @@ func TestSlotsInTheLog(t *testing.T) {
 	r.establish()
 	slots := func(text string) []byte { return newCommand(kindSlots, 1, []byte(text)) }
 	first := slots(`{"Serial":1,"Slots":[{"Name":"orders"}]}`)
-	r.refuses("anna", first, "a command of kind 10")
+	r.refuses("anna", first, "a command of kind 9")
 	now := r.status()
 	require.NotContains(t, string(now.head.encode()), "Slots", "the state hash of version 1.0")
 	r.rules = notedRules
