@@ -48,10 +48,12 @@ func BenchmarkPgbench(b *testing.B) {
 		n, primary := postgres.StartNetwork(b, binary), postgres.StartServer(b)
 		about, writer, others := aboutLedgerd(b, binary, "testnet init --nodes 3 --apps postgres"), n.Writer(b, 0), n.Others(b)
 		standbys := []string{postgres.Standby(url(others[0])), postgres.Standby(url(others[1]))}
+		standby := []string{url(primary.StartStandby(b).Address)}
 		comparePgbench(b, &replicated,
 			database{"3 × raft, the writer's node", about, url(n.SQL[writer]), standbys, ""},
 			database{"3 × raft, another node", about, url(others[0]), standbys, ""},
-			database{"PostgreSQL and a standby", plain + ", `synchronous_standby_names='*'`", url(primary.Address), []string{url(primary.StartStandby(b).Address)}, ""})
+			database{"PostgreSQL and a standby", plain + ", `synchronous_standby_names='*'`", url(primary.Address), standby, ""},
+			database{"the same behind PgBouncer", firstLine(b, "/usr/sbin/pgbouncer", "--version") + "; `pool_mode=transaction`", url(postgres.StartPgBouncer(b, primary.Address, 20)), standby, ""})
 		require.Equal(b, writer, n.Writer(b, 0), "the writer has changed")
 	})
 	publish(b, rounds(b), &single, &replicated)
@@ -85,7 +87,7 @@ func comparePgbench(b *testing.B, r *report, all ...database) {
 // that their work does not slow the next run.
 func (d database) pgbench(b *testing.B) (perSecond float64, latencies []time.Duration) {
 	const history = "SELECT count(*) FROM pgbench_history"
-	c, prefix := postgres.Connect(b, d.url), filepath.Join(b.TempDir(), "log")
+	c, prefix := postgres.Connect(b, d.url+"&default_query_exec_mode=exec"), filepath.Join(b.TempDir(), "log") // PgBouncer keeps no named statements
 	before := postgres.Value[int](b, c, history)
 	args := []string{"--no-vacuum", "--client=8", "--jobs=2", "--log", "--log-prefix=" + prefix, fmt.Sprint("--time=", testenv.Number(b, "LEDGERD_PGBENCH_SECONDS", 20))}
 	if d.script != "" { // pgbench finds the scale only for its own scripts

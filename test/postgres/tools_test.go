@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -119,20 +118,7 @@ func (s *site) testRepack(t *testing.T) {
 // testPgBouncer: six clients share two sessions, and each transaction keeps its own parts.
 func (r *atomicRig) testPgBouncer(t *testing.T) {
 	testenv.ShardOnly(t)
-	address, file := testenv.FreeAddress(t), filepath.Join(postgres.TempDir(t), "pgbouncer.ini")
-	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `[databases]
-postgres = host=%s user=postgres
-[pgbouncer]
-listen_addr = %s
-unix_socket_dir =
-auth_type = any
-pool_mode = transaction
-default_pool_size = 2
-`, strings.Replace(r.SQL[r.other], ":", " port=", 1), strings.Replace(address, ":", "\nlisten_port = ", 1)), 0o644))
-	cmd := exec.CommandContext(t.Context(), testenv.Need(t, "/usr/sbin/pgbouncer"), file)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: postgres.Account(t)}
-	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { cmd.Wait() })
+	address := postgres.StartPgBouncer(t, r.SQL[r.other], 2)
 
 	const clients, each = 6, 10
 	first := r.last.Load()

@@ -199,3 +199,25 @@ func (s *Server) run(t testing.TB, name string, args ...string) {
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.dir, []string{"PGDATA=data"}, &syscall.SysProcAttr{Credential: s.account}
 	Output(t, cmd)
 }
+
+// StartPgBouncer pools the transactions for the database postgres at host:port in a number of sessions,
+// until the test ends. It returns its own host:port once it serves.
+func StartPgBouncer(t testing.TB, server string, sessions int) string {
+	t.Helper()
+	address, file := testenv.FreeAddress(t), filepath.Join(TempDir(t), "pgbouncer.ini")
+	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `[databases]
+postgres = host=%s user=postgres
+[pgbouncer]
+listen_addr = %s
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+default_pool_size = %d
+`, strings.Replace(server, ":", " port=", 1), strings.Replace(address, ":", "\nlisten_port = ", 1), sessions), 0o644))
+	cmd := exec.CommandContext(t.Context(), testenv.Need(t, "/usr/sbin/pgbouncer"), file)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: Account(t)}
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test has killed it
+	Connect(t, URL(address, "postgres"))
+	return address
+}
