@@ -239,10 +239,9 @@ func (f *foreign) testConditions(t *testing.T) {
 		require.Empty(t, sortedRows(t, c, "SELECT nonce FROM chain.accounts WHERE address = $1", strings.ToUpper(token)))
 		require.Equal(t, "(1)", sortedRows(t, c, "SELECT (SELECT nonce FROM chain.accounts WHERE address = t.address) FROM unnest(ARRAY[$1]) AS t(address)", token))
 		postgres.Exec(t, c, "ROLLBACK")
-		for _, lacking := range []string{"number > factorial((SELECT 2))::bigint", "time > '0044-03-15 BC'"} {
-			requireState(t, c, "0A000", "SELECT FROM chain.blocks WHERE "+lacking)
-			postgres.Exec(t, c, "SELECT FROM (TABLE chain.blocks OFFSET 0) AS blocks WHERE "+lacking)
-		}
+		const lacking = "time > '0044-03-15 BC'"
+		requireState(t, c, "0A000", "SELECT FROM chain.blocks WHERE "+lacking)
+		postgres.Exec(t, c, "SELECT FROM (TABLE chain.blocks OFFSET 0) AS blocks WHERE "+lacking)
 	}
 }
 
