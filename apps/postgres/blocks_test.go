@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 )
@@ -53,24 +54,19 @@ func (r *replica) has(s *stream) {
 	require.True(r.t, bytes.Equal(s.wal, wal))
 }
 
-// TestEarlyPieces: any order of the pieces gives the same WAL and the same notes, also if a snapshot or a
+// TestEarlyPieces: any order of the pieces gives the same WAL, also if a snapshot or a
 // trim of the log comes in between.
 func TestEarlyPieces(t *testing.T) {
 	for seed := range uint64(6) {
 		r := newBorrower(t)
 		s := r.establish()
 		at := s.end()
-		var commands, want, got [][]byte
+		var commands [][]byte
 		for part := range slices.Chunk(s.record(maxEarly*1000, 0), 1000) {
-			want = append(want, []byte(at.String()))
-			commands, at = append(commands, withNotes(walCommand(1, 1, at, part), []byte(at.String()))), at+position(len(part))
+			commands, at = append(commands, withNotes(walCommand(1, 1, at, part), nil)), at+position(len(part))
 		}
 		for n, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(commands)) {
-			if result := r.apply("anna", commands[i]); result == nil {
-				got = append(got, want[i])
-			} else {
-				got = append(got, result.(joined)...)
-			}
+			r.accepts("anna", commands[i])
 			r.refuses("anna", commands[i], "WAL")
 			if n == 8 {
 				r = r.restored(t)
@@ -80,7 +76,6 @@ func TestEarlyPieces(t *testing.T) {
 			}
 		}
 		r.has(s)
-		require.Equal(t, want, got)
 	}
 }
 
@@ -92,13 +87,18 @@ func TestEarlyPiecesAreBounded(t *testing.T) {
 	r.refuses("anna", second, "but the log is at")
 	r.rules = pipelinedRules
 	r.refuses("anna", walCommand(1, 1, s.end(), make([]byte, maxEarlyWAL+1)), errEarly.Error())
-	require.Equal(t, joined{}, r.apply("anna", second))
+	r.accepts("anna", withNotes(second, append(access.Claim{Client: "shop"}.Append([]byte{0}), 1, 't')))
 	for i := range position(maxEarly - 1) {
-		require.Equal(t, joined{}, r.apply("anna", walCommand(1, 1, at+1000+i, nil)))
+		r.accepts("anna", walCommand(1, 1, at+1000+i, nil))
 	}
 	r.refuses("anna", walCommand(1, 1, at+2000, nil), errEarly.Error())
 
-	r.accepts("bert", newCommand(kindTakeover, 2, nil), walCommand(2, 1, at, first))
+	var lines []apps.Action
+	takeover := newCommand(kindTakeover, 2, nil)
+	audit(takeover, r.apply("bert", takeover), func(a apps.Action) { lines = append(lines, a) })
+	require.Len(t, lines, 2)
+	require.Equal(t, []string{"t", apps.Refused, "takeover"}, []string{lines[0].Resource, lines[0].Outcome, lines[1].Kind})
+	r.accepts("bert", walCommand(2, 1, at, first))
 	r.has(s) // without anna's second piece
 }
 

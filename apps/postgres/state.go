@@ -113,21 +113,21 @@ func cutNotes(command []byte) (kind byte, body, notes []byte) {
 	return kind, body, nil
 }
 
-// joined is the result of a piece that has come early, or that early pieces have waited for. It has the
-// notes of each piece that the command has added to the WAL.
-type joined [][]byte
+// dropped is the result of a takeover that has dropped early pieces.
+type dropped []piece
 
 // audit implements apps.Kind.Audit. It leaves out refused commands, which are repetitions and lost elections.
+// An early piece counts at its own entry, because a node that has lost the results must find the same lines.
 func audit(command []byte, result any, note func(apps.Action)) {
-	all, _ := result.(joined)
+	lost, _ := result.(dropped)
+	for _, p := range lost {
+		witness.Actions(p.notes, func(a apps.Action) { note(a.RefusedIf(true)) })
+	}
 	switch kind, _, notes := cutNotes(command); {
-	case result != nil:
+	case result != nil && lost == nil:
 	case kind == kindTakeover:
 		note(apps.Action{Kind: "takeover"})
 	default:
-		all = joined{notes}
-	}
-	for _, notes := range all {
 		witness.Actions(notes, note)
 	}
 }
@@ -240,7 +240,7 @@ type files interface {
 	putWAL(p piece, cut bool)
 }
 
-// apply applies a command, which lies at source. The result is nil, joined, or the error of a refused
+// apply applies a command, which lies at source. The result is nil, dropped, or the error of a refused
 // command, which changes nothing.
 func (s *state) apply(c apps.Command, source reference, params map[string]string, to files) (result any) {
 	if err := c.Meter.Charge(8+len(s.Timelines)/4, 2*len(c.Payload)); err != nil {
@@ -266,6 +266,9 @@ func (s *state) apply(c apps.Command, source reference, params map[string]string
 	var err error
 	switch kind {
 	case kindTakeover:
+		if len(s.Early) > 0 {
+			result = dropped(s.Early)
+		}
 		s.Term, s.Writer, s.Resigned, s.Early = term, c.Author, false, nil
 	case kindResign:
 		if s.Resigned = true; s.Leased != nil && *s.Leased == s.Writer {
@@ -276,7 +279,7 @@ func (s *state) apply(c apps.Command, source reference, params map[string]string
 	case kindImage:
 		err = s.addImage(body, to)
 	case kindWAL:
-		result, err = s.addPiece(c, source, to)
+		err = s.addPiece(c, source, to)
 	case kindSlots:
 		if err = fmt.Errorf("a command of kind %d", kind); c.Rules >= notedRules {
 			err = s.Slots.Replace(body)
@@ -333,24 +336,21 @@ func (s *state) addImage(part []byte, to files) error {
 }
 
 // addPiece adds the piece of a command to the WAL, with the early pieces that follow it, or lets it wait.
-func (s *state) addPiece(c apps.Command, source reference, to files) (result any, _ error) {
+func (s *state) addPiece(c apps.Command, source reference, to files) error {
 	p, ok := parsePiece(c.Payload)
 	if p.source = source; !ok || !s.exists() && !s.creating() {
-		return nil, errors.New("no WAL is due")
+		return errors.New("no WAL is due")
 	}
 	if c.Rules >= pipelinedRules && p.timeline == int64(len(s.Timelines)) && p.at > s.WAL.End {
-		return joined{}, s.addEarly(p, c.Meter)
+		return s.addEarly(p, c.Meter)
 	}
-	if err := s.addWAL(p, c.Meter, to); err != nil || len(s.Early) == 0 {
-		return nil, err
+	if err := s.addWAL(p, c.Meter, to); err != nil {
+		return err
 	}
-	all := joined{p.notes}
 	for ; len(s.Early) > 0 && s.Early[0].at <= s.WAL.End; s.Early = s.Early[1:] {
-		if s.addWAL(s.Early[0], nil, to) == nil { // it has paid
-			all = append(all, s.Early[0].notes)
-		}
+		_ = s.addWAL(s.Early[0], nil, to) // it has paid, and only a lying writer's piece fails
 	}
-	return all, nil
+	return nil
 }
 
 func (s *state) addEarly(p piece, m *apps.Meter) error {
