@@ -242,9 +242,6 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 		if r.Login != authenticated && r.User != "" && a.enforced() { // this node has become the writer since
 			return link{}, errNotWriter
 		}
-		if a.env.Copy && e.feed.lag() > 0 { // it would show an earlier position than the restored one
-			return link{}, errors.New("the copy's server still replays its WAL")
-		}
 		return e.open(ctx, r)
 	} else if standby {
 		return link{}, errors.New("this node's standby does not run")

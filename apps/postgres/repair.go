@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"os"
+	"path"
+	"syscall"
 	"time"
 
 	"ledgerd/apps/kit/apply"
@@ -139,13 +141,13 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 	if _, err := rows(ctx, source, "CHECKPOINT"); err != nil { // pg_rewind 15 reads the timeline from pg_control
 		return err
 	}
-	err = errors.Join(s.home.Rename(dataDir, newDir), syncFile(s.home, "."), s.configure(ctx, newDir, false), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
+	err = errors.Join(s.home.Rename(dataDir, newDir), syncFile(s.home, "."), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
 		if conn, err := dial(ctx); err == nil {
 			link{Conn: conn}.relay(ctx, client)
 		}
 	}))
-	if err == nil { // crash recovery, which must keep the WAL that pg_rewind reads
-		_, err = s.run(ctx, newDir, "postgres", "--single", "-c", "wal_keep_size=1TB", "template1")
+	if err == nil {
+		err = s.recoverFromCrash(ctx, newDir)
 	}
 	if err == nil {
 		_, err = s.run(ctx, newDir, "pg_rewind", "--target-pgdata="+s.path(newDir), fmt.Sprintf("--source-server=host=%s port=%d user=%s dbname=postgres", s.sockets, portRewind, nodeRole))
@@ -158,6 +160,43 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 	}
 	t.env.Logger.Info("rewound the data directory", "writer", now.Writer)
 	return replaceData(s.home)
+}
+
+// recoverFromCrash replays the WAL files of a stopped server, aborts its open transactions, and makes a
+// checkpoint on the same timeline. It keeps the WAL, which pg_rewind reads.
+func (s *server) recoverFromCrash(ctx context.Context, dir string) error {
+	err := errors.Join(s.configure(ctx, dir, true), s.home.RemoveAll(path.Join(dir, sums.File)))
+	if err == nil {
+		_, err = s.run(ctx, dir, "postgres", "--single", "-c", "wal_keep_size=1TB", "template1")
+	}
+	return err
+}
+
+// abortUnfinished returns when the standby of a restored copy has replayed all WAL. No writer will end the
+// transactions that were open at that point, and a standby keeps their exclusive locks. So if there are
+// such locks, it ends the transactions as a crash would, and returns errAgain.
+func (t *attempt) abortUnfinished(ctx context.Context) error {
+	replaying, stop := t.watch(ctx, t.standbyCheck(ctx))
+	defer stop()
+	if err := t.catchUp(replaying); err != nil {
+		return err
+	}
+	if err := until(replaying, poll, func() bool { return t.feed.lag() == 0 }); err != nil {
+		return err
+	}
+	stop()
+	if position(t.feed.replayed.Load()) > t.status().WAL.Whole { // by the checkpoint of an earlier call
+		return nil
+	}
+	asking, cancel := context.WithTimeout(ctx, stallNotice) // a locked catalogue holds up the login
+	defer cancel()
+	if locks, err := t.server.query(asking, "SELECT 1 FROM pg_locks WHERE mode = 'AccessExclusiveLock' LIMIT 1"); err == nil && len(locks) == 0 {
+		return nil
+	}
+	t.env.Logger.Info("aborting the transactions that were open at the copy's position")
+	t.server.stop(syscall.SIGINT)
+	t.server.checking.Wait()
+	return cmp.Or(t.server.recoverFromCrash(ctx, dataDir), errAgain)
 }
 
 // awaitSource is awaitWriter for a directory that needs a writer's files. If the log has a quorum, and no

@@ -241,6 +241,11 @@ func (t *attempt) follow(ctx context.Context) error {
 		return err
 	}
 	t.env.Logger.Info("this node's server is a standby")
+	if t.env.Copy {
+		if err := t.abortUnfinished(ctx); err != nil {
+			return err
+		}
+	}
 	closeClients := t.admit(nil)
 	defer closeClients()
 

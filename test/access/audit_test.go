@@ -257,6 +257,9 @@ func (n audited) testKill(t *testing.T) {
 	}
 }
 
+// dropSlowly lets the log get the lock of the table in an earlier entry than the commit.
+const dropSlowly = `DO $$ BEGIN LOCK orders; FOR i IN 1..10 LOOP PERFORM pg_logical_emit_message(true, '', repeat('x', 60000)); END LOOP; DROP TABLE orders; END $$`
+
 // testMistake finds two deletions at a node without their payloads, and restores the data from before them.
 func (n audited) testMistake(t *testing.T) {
 	n.Stop(n.Nodes[2])
@@ -272,7 +275,7 @@ func (n audited) testMistake(t *testing.T) {
 	require.NoError(t, query(0, "postgres", "CREATE TABLE orders AS SELECT 1")(n.alice))
 	n.exec(t, "CREATE DATABASE gone STRATEGY file_copy") // after its checkpoint, the WAL has whole pages
 	n.exec(t, "DROP DATABASE gone")
-	require.NoError(t, query(1, "postgres", "DROP TABLE orders")(n.bob))
+	require.NoError(t, query(1, "postgres", dropSlowly)(n.bob))
 	require.NoError(t, invoke("KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte("/config/"), RangeEnd: []byte("/config0")})(n.bob))
 	end := n.tail(t)
 	require.NoError(t, invoke("KV/Put", &pb.PutRequest{Key: []byte("later")})(n.alice.at(2)))
@@ -288,7 +291,7 @@ func (n audited) testMistake(t *testing.T) {
 	require.Len(t, drops, 1)
 	require.Equal(t, "bob/node1 at node0: postgres drop postgres.public.orders done", lineOf(drops[0]))
 
-	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "postgres"), "TABLE orders")
+	postgres.Exec(t, n.copyBefore(t, drops[0].LSN, "postgres"), "SET lock_timeout = '10s'", "TABLE orders")
 
 	drops = n.audit(t, 2, "--kind", "drop", "--resource", "gone.*", "--since", since).Events
 	require.Len(t, drops, 1)
