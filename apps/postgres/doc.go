@@ -60,7 +60,7 @@
 //     snapshots keep the outcomes of pending transactions.
 //  12. Every program that reads a data directory is confined (confine.go), or the node reports why
 //     not. A node that has confined one server runs no unconfined server until it restarts.
-//  13. A server starts, is promoted and gives a full copy only if its files match their checksums (package sums).
+//  13. A server starts, is promoted and is copied only if its files match their checksums (package sums).
 //
 // Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
 package postgres

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/budget"
 	"ledgerd/consensus/wait"
@@ -160,7 +161,11 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 	case r.Kind == askBarrier:
 		ctx, cancel := e.context(ctx)
 		defer cancel()
-		answer(e.writer.barrier(ctx))
+		if mayWrite && e.server.check() != nil { // pg_rewind may have copied the damage
+			answer(sums.ErrDamaged)
+		} else {
+			answer(e.writer.barrier(ctx))
+		}
 	case r.Kind == askReports:
 		e.hearStandby(ctx, conn, from, answer)
 	case r.Kind == askRelease && mayWrite:
