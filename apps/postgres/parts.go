@@ -150,8 +150,8 @@ func (a *App) copyOutcomes(ctx context.Context) (missing error) {
 	}))
 }
 
-// A freshness makes each transaction of a standby's client wait for the rows of the atomic commits that this
-// node has applied. Its later statements do not wait, because their snapshot may hold up the replay.
+// A freshness makes each transaction of a standby's client wait for the rows of the atomic commits in the
+// log. Its later statements do not wait, because their snapshot may hold up the replay.
 // A nil freshness waits for nothing.
 type freshness struct {
 	app      *App
@@ -207,7 +207,7 @@ func (f *freshness) observe(answer []byte) {
 // explain tells the client if a wait has ended its session. A conflict with recovery has this code too.
 func (f *freshness) explain(client io.Writer) {
 	if f != nil && f.failed.Load() {
-		refuse(client, "40001", "this standby lacks the rows of an atomic commit; use the writer, or connect with ledger.stale=on")
+		refuse(client, "40001", "this standby lags or has no quorum, so it may lack the rows of an atomic commit; use the writer, or connect with ledger.stale=on")
 	}
 }
 
@@ -215,15 +215,26 @@ func (f *freshness) explain(client io.Writer) {
 const haveEnded = `SELECT CASE WHEN pg_last_wal_replay_lsn() >= $1::pg_lsn
 	THEN NOT EXISTS (SELECT FROM unnest($2::xid8[]) AS id WHERE pg_xact_status(id) = 'in progress') END`
 
+// learnCommits applies the atomic commits that a client may have seen in another application. It asks the
+// other nodes only once such a commit has had rows, so other networks keep their local reads.
+func (a *App) learnCommits(ctx context.Context) error {
+	if a.dispatcher().Atomic() != nil {
+		return nil
+	}
+	err := a.applier.Load().CatchUp(ctx)
+	if err == nil && len(a.status().Pending) > 0 { // the newest one is never dropped
+		_, err = a.applier.Load().Sync(ctx)
+	}
+	return err
+}
+
 // await returns when the standby has replayed the ends of the pending transactions. The WAL before their
 // PREPAREs has the ends of all others (invariant 11).
 func (f *freshness) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	if f.app.dispatcher().Atomic() == nil { // another application may be ahead of this one
-		if err := f.app.applier.Load().CatchUp(ctx); err != nil {
-			return err
-		}
+	if err := f.app.learnCommits(ctx); err != nil {
+		return err
 	}
 	now := f.app.status()
 	if len(now.Pending) == 0 {

@@ -409,6 +409,18 @@ func (r *atomicRig) testStandbyVisibility(t *testing.T) {
 		require.Equal(t, "1", answer(t, reader, seen()))
 	}
 
+	t.Run("seen at another node", func(t *testing.T) {
+		testenv.ShardOnly(t)
+		payer := postgres.Connect(t, r.url(r.writer(t)))
+		for range 10 {
+			id, pay := r.payment()
+			resume := postgres.Pause(r.Nodes[r.other].Cmd.Process.Pid)
+			err := try(t, payer, "BEGIN; "+pay+"; COMMIT")
+			asked := reader.PgConn().Exec(testenv.Context(t), fmt.Sprintf("DO $$ BEGIN ASSERT %d IN (SELECT id FROM paid); END $$", id))
+			resume()
+			require.NoError(t, errors.Join(err, asked.Close()))
+		}
+	})
 	t.Run("paused", func(t *testing.T) {
 		testenv.ShardOnly(t)
 		url += "%20-c%20ledger.stale%3Don"
