@@ -429,7 +429,7 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	if l.login != nil && !l.relayLogin(answers) {
 		return
 	} else if s != nil {
-		running = !errors.Is(s.answers(answers), io.EOF)
+		running = !errors.Is(s.answers(ctx, answers), io.EOF)
 		return
 	}
 	for {

@@ -34,6 +34,8 @@ type session struct {
 	enqueued atomic.Bool // the transaction may have written to the outbox
 	role     string      // of the login; set before the first ReadyForQuery
 
+	subscribed bool // of guardSubscription
+
 	// Of the goroutine in requests.
 	toServer            *bufio.Writer
 	statements, portals map[string]verb // by name, without verbOther
@@ -134,7 +136,7 @@ func pass(to io.Writer, m []byte, from *bufio.Reader, rest int) (err error) {
 }
 
 // answers passes the server's messages on, until an error.
-func (s *session) answers(from *bufio.Reader) error {
+func (s *session) answers(ctx context.Context, from *bufio.Reader) error {
 	defer s.wakeOutbox()
 	limit := func(kind byte) int {
 		s.mu.Lock()
@@ -151,6 +153,9 @@ func (s *session) answers(from *bufio.Reader) error {
 		}
 		kind, body := m[0], m[headerBytes:]
 		s.pace.Observe(kind, body)
+		if err := s.guardSubscription(ctx, kind, body); err != nil {
+			return err
+		}
 		hidden, err := s.answer(kind, body, rest == 0)
 		s.out.Lock()
 		if err == nil && hidden {
@@ -166,6 +171,18 @@ func (s *session) answers(from *bufio.Reader) error {
 			return err
 		}
 	}
+}
+
+// guardSubscription holds up the end of a transaction that has made or changed a subscription of an
+// unconfined server, until the subscription waits for the log.
+func (s *session) guardSubscription(ctx context.Context, kind byte, body []byte) error {
+	if kind == 'C' && bytes.HasSuffix(body, []byte(" SUBSCRIPTION\x00")) {
+		s.subscribed = s.writer.server.unconfined != nil
+	} else if kind == 'Z' && s.subscribed && string(body) == string(wire.Idle) {
+		s.subscribed = false
+		return s.writer.synchroniseSubscriptions(ctx)
+	}
+	return nil
 }
 
 // answer looks at the start of a server's message, and reports whether it is only for the node.

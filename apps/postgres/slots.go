@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -36,6 +37,8 @@ type followers struct {
 	guard    *replication.Guard
 	horizon  *replication.Horizon // of the guard; nil: unknown. Only keepSlots uses it
 	asked    chan chan<- error    // each gets the result of the next recordSlots
+
+	synchronising sync.Mutex // held during synchroniseSubscriptions
 }
 
 func newFollowers(s *server) followers {
@@ -313,18 +316,22 @@ func (a *App) holdOutgoing(ctx context.Context) error {
 	return e.writer.awaitFlushed(ctx)
 }
 
-// synchroniseSubscriptions makes the subscriptions wait for the log at each commit, until ctx ends.
-// It replaces holdOutgoing for an unconfined server, whose connections bypass the node.
-func (w *writer) synchroniseSubscriptions(ctx context.Context) {
-	for range wait.Ticks(ctx, probeEvery) {
-		found, _ := w.server.query(ctx, `SELECT datname, format('ALTER SUBSCRIPTION %I SET (synchronous_commit = on)', subname)
-			FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datallowconn AND subsynccommit !~* '^(on|remote)'`) // the next round tries again
-		for ; len(found) > 0; found = found[1:] {
-			conn, err := w.server.connect(ctx, field(found, 0))
-			if err == nil {
-				err = errors.Join(conn.Exec(ctx, field(found, 1)).Close(), conn.Close(ctx))
-			}
-			w.env.Logger.Info("making a subscription wait for the log", "database", field(found, 0), "statement", field(found, 1), "err", err)
+// synchroniseSubscriptions makes the subscriptions wait for the log at each commit. It replaces
+// holdOutgoing for an unconfined server, whose connections bypass the node.
+func (w *writer) synchroniseSubscriptions(ctx context.Context) error {
+	w.synchronising.Lock()
+	defer w.synchronising.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	found, failed := w.server.ask(ctx, `SELECT datname, format('ALTER SUBSCRIPTION %I SET (synchronous_commit = on)', subname)
+		FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datallowconn AND subsynccommit !~* '^(on|remote)'`)
+	for ; len(found) > 0; found = found[1:] {
+		conn, err := w.server.connect(ctx, field(found, 0))
+		if err == nil {
+			err = errors.Join(conn.Exec(ctx, field(found, 1)).Close(), conn.Close(ctx))
 		}
+		w.env.Logger.Info("making a subscription wait for the log", "database", field(found, 0), "statement", field(found, 1), "err", err)
+		failed = cmp.Or(failed, err)
 	}
+	return failed
 }

@@ -265,7 +265,12 @@ func (w *writer) serve(ctx context.Context) error {
 	g.Go(func() error { return w.keepLease(ctx) })
 	g.Go(func() error { return w.keepSlots(ctx) })
 	if w.server.unconfined != nil {
-		g.Go(func() error { w.synchroniseSubscriptions(ctx); return nil })
+		g.Go(func() error {
+			for range wait.Ticks(ctx, probeEvery) { // for the statements within functions, which no session sees
+				_ = w.synchroniseSubscriptions(ctx) // the next round tries again
+			}
+			return nil
+		})
 	}
 	serving, dismiss := context.WithCancelCause(ctx)
 	defer dismiss(nil)

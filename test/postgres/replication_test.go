@@ -269,9 +269,10 @@ func TestReplicationWithoutQuorum(t *testing.T) {
 			subscriber, writer := r.startSubscriber(t), r.writer(t)
 			setUp, c := postgres.Connect(t, r.url(writer)), postgres.Connect(t, r.url(writer))
 			postgres.Exec(t, setUp, "CREATE TABLE imported (n int)", fmt.Sprintf("CREATE SUBSCRIPTION s CONNECTION '%s' PUBLICATION p", postgres.URL(source, "postgres")),
+				fmt.Sprintf("DO $$ BEGIN ASSERT (SELECT subsynccommit = 'on' FROM pg_subscription) = %t; END $$", unconfined),
 				"SELECT pg_create_logical_replication_slot('polled', 'test_decoding')",
 				"CREATE FUNCTION peek() RETURNS text RETURN (SELECT string_agg(data, ' ') FROM pg_logical_slot_peek_changes('polled', NULL, NULL))")
-			awaitTrue(t, c, "SELECT srsubstate = 'r' AND (subsynccommit = 'on') = $1 FROM pg_subscription_rel, pg_subscription", unconfined)
+			awaitTrue(t, c, "SELECT srsubstate = 'r' FROM pg_subscription_rel")
 			r.settle(t)
 
 			others := r.Except(r.Nodes[writer])
