@@ -184,7 +184,7 @@ func (s *server) keepSession(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, allow(false))
 	}
-	if err := errors.Join(allow(false), conn.Exec(ctx, "SET lock_timeout = '1s'; SET jit = off").Close()); err != nil {
+	if err := errors.Join(allow(false), conn.Exec(ctx, "SET lock_timeout = '1s'").Close()); err != nil {
 		return errors.Join(err, conn.Close(ctx))
 	}
 	context.AfterFunc(ctx, func() { conn.Conn().Close() })
@@ -283,8 +283,33 @@ func (w *writer) watchRoles(ctx context.Context) {
 		if err != nil && !errors.Is(err, errNoSession) && ctx.Err() == nil {
 			failed.Do(func() { w.env.Logger.Warn("cannot check the roles' use of the server; trying again", "err", err) })
 		}
-		if pause = 2 * probeEvery; urgent {
-			pause = probeEvery
+		pause = roundPause(urgent)
+	}
+}
+
+// roundPause returns the time between two rounds of a sentry.
+func roundPause(urgent bool) time.Duration {
+	if urgent {
+		return probeEvery
+	}
+	return 2 * probeEvery
+}
+
+// watchReaders runs a sentry on a standby until ctx ends. A standby cannot open the placeholder of a
+// keptSession, so the session lives in template1.
+func (t *attempt) watchReaders(ctx context.Context) {
+	for wait.Sleep(ctx, probeEvery) == nil {
+		conn, err := t.server.connect(ctx, "template1")
+		if err != nil { // watchLogins reports it
+			continue
 		}
+		guard := sentry.Sentry{Seats: &t.server.seats, Logger: t.env.Logger, Query: func(ctx context.Context, sql string, args ...string) ([][]string, error) {
+			return rows(ctx, conn, sql, args...)
+		}}
+		for pause := time.Duration(0); !conn.IsClosed() && wait.Sleep(ctx, pause) == nil; {
+			urgent, _ := guard.Round(ctx, nil) // the replay may cancel a query, and the next round tries again
+			pause = roundPause(urgent)
+		}
+		_ = conn.Close(ctx) // nothing depends on it
 	}
 }

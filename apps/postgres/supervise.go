@@ -258,6 +258,7 @@ func (t *attempt) follow(ctx context.Context) error {
 		}
 	})
 	background.Go(func() { t.keepReporting(trimming) })
+	background.Go(func() { t.watchReaders(trimming) })
 	defer background.Wait()
 	defer stopTrimming()
 

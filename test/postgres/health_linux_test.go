@@ -85,9 +85,10 @@ func fillLocks(function string) string {
 func (r *rig) testFullStandby(t *testing.T) {
 	r.settle(t)
 	standby := (r.writer(t) + 1) % 3
+	r.expect(t, standby, "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory')") // the node's reserve
 	c := postgres.Connect(t, postgres.Standby(r.url(standby)))
 	testenv.Eventually(t, "the reader's session ends", func() bool { return try(t, c, fillLocks("pg_advisory_lock")) != nil && c.IsClosed() })
-	r.Nodes[standby].AwaitMessage(t, "it admits nobody")
+	r.Nodes[standby].AwaitMessage(t, "a role that exhausts a table")
 	r.settle(t)
 }
 

@@ -1,4 +1,4 @@
-// Package sentry keeps one role from shutting the others out of PostgreSQL's writer.
+// Package sentry keeps one role from shutting the others out of a server of PostgreSQL.
 //
 // All roles share the server's connections, and its tables of locks, predicate locks and prepared
 // transactions. With a full table of locks nobody can log in, and prepared transactions keep their locks

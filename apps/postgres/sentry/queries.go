@@ -7,9 +7,10 @@ const (
 	places = `(current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)`
 
 	// tryLocks fails if few locks are left. Counting would not tell, because the table grows into spare memory.
-	tryLocks = `SELECT pg_backend_pid(), count(pg_advisory_xact_lock(0, i))
+	// The keys are random, because a standby's clients can take locks in the same database.
+	tryLocks = `SELECT pg_backend_pid(), count(pg_try_advisory_xact_lock((random() * 1e15)::bigint))
 FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')::int * ` + places + ` / 16)) i`
-	takeSpare   = `SELECT count(pg_advisory_lock(1, i)) FROM generate_series(1, 64) i`
+	takeSpare   = `SELECT count(pg_try_advisory_lock(1, i)) FROM generate_series(1, 64) i`
 	releaseSome = `SELECT count(pg_advisory_unlock(1, i)) FROM generate_series(1, 16) i`
 	releaseAll  = `SELECT pg_advisory_unlock_all()`
 

@@ -24,11 +24,11 @@ const (
 	memory = time.Minute
 )
 
-// A Sentry watches one writer. The caller sets the exported fields, and calls one method at a time.
+// A Sentry watches one server. The caller sets the exported fields, and calls one method at a time.
 type Sentry struct {
-	// Query runs a statement in a lasting session of the node, in a database that no client can enter.
+	// Query runs a statement in a lasting session of the node, in a database whose catalogues no client can lock.
 	Query func(ctx context.Context, sql string, args ...string) ([][]string, error)
-	// RollBack begins to roll a prepared transaction back, and does not wait.
+	// RollBack begins to roll a prepared transaction back, and does not wait. It is nil on a standby.
 	RollBack func(database, gid string)
 	// Client reports whether the network has a client with the name of a role, and whether it is revoked.
 	Client func(name string) (known, revoked bool)
@@ -71,8 +71,9 @@ func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ er
 		}
 	}
 	if err == nil && !scarce {
-		_, err = s.Query(ctx, endLogins)
-		err = errors.Join(err, s.endRevoked(ctx))
+		if _, err = s.Query(ctx, endLogins); s.RollBack != nil {
+			err = errors.Join(err, s.endRevoked(ctx))
+		}
 	}
 	return scarce || len(found) > 0, err
 }
@@ -114,7 +115,7 @@ func (s *Sentry) evict(ctx context.Context, h holder, table string, prepared boo
 		}
 		err = errors.Join(err, s.end(ctx, role[0]))
 	}
-	if err = errors.Join(err, run(releaseAll)); err != nil || !prepared {
+	if err = errors.Join(err, run(releaseAll)); err != nil || !prepared || s.RollBack == nil {
 		return err
 	}
 	return s.rollBack(ctx, "its role exhausts the server's "+table, preparedBy, h.role, h.database)
