@@ -3,6 +3,7 @@ package postgres
 import (
 	"archive/tar"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/disk"
 )
@@ -21,9 +23,10 @@ import (
 // The names in the home of a server. The server may run as another user and may be hostile, so the
 // node touches its files only through an os.Root.
 const (
-	dataDir = "data"     // PGDATA
-	newDir  = "data.new" // becomes dataDir when it is complete
-	oldDir  = "data.old" // the former dataDir, until it is deleted
+	dataDir  = "data"     // PGDATA
+	newDir   = "data.new" // becomes dataDir when it is complete
+	oldDir   = "data.old" // the former dataDir, until it is deleted
+	stageDir = "staged"   // of replaceFile
 
 	markerFile = "ledgerd.term" // in a data directory
 )
@@ -36,14 +39,13 @@ type writerMarker struct {
 }
 
 func readMarker(home *os.Root) (m writerMarker, err error) {
-	f, err := home.Open(path.Join(dataDir, markerFile))
+	text, err := process.ReadFile(home, path.Join(dataDir, markerFile), 1<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	} else if err != nil {
 		return m, err
 	}
-	defer f.Close()
-	return m, json.NewDecoder(io.LimitReader(f, 1<<10)).Decode(&m)
+	return m, json.Unmarshal(text, &m)
 }
 
 func (s *server) writeMarker(m writerMarker) error {
@@ -51,20 +53,26 @@ func (s *server) writeMarker(m writerMarker) error {
 	return s.replaceFile(markerFile, text)
 }
 
-// replaceFile writes a file in the data directory, completely or not at all.
+// replaceFile writes a file in the data directory, completely or not at all. A missing parent appears with
+// the file, because a server does not start with an empty slot.
 func (s *server) replaceFile(name string, content []byte) error {
 	// A base backup fails at a file that the server cannot read yet, so the new one begins outside.
-	fresh := name + ".new"
-	if err := errors.Join(s.writeFile(fresh, string(content)), syncFile(s.home, fresh)); err != nil {
-		return err
+	stage, name := path.Join(stageDir, rand.Text()), path.Join(dataDir, name)
+	fresh := path.Join(stage, path.Base(name))
+	err := errors.Join(s.home.MkdirAll(stage, 0o700), s.writeFile(fresh, string(content)), process.SyncFile(s.home, fresh))
+	if !exists(s.home, path.Dir(name)) {
+		fresh, name, err = stage, path.Dir(name), errors.Join(err, process.SyncFile(s.home, stage), s.home.Lchown(stage, s.uid, s.gid))
 	}
-	return errors.Join(s.home.Rename(fresh, path.Join(dataDir, name)), syncFile(s.home, dataDir))
+	if err == nil {
+		err = errors.Join(s.home.Rename(fresh, name), process.SyncFile(s.home, path.Dir(name)))
+	}
+	return errors.Join(err, s.home.RemoveAll(stage))
 }
 
 // removeMarker makes a standby's directory of a writer's. It also drops the writer's replication slot,
 // which would keep all WAL.
 func removeMarker(home *os.Root, dir string) error {
-	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markerFile)), syncFile(home, dir))
+	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markerFile)), process.SyncFile(home, dir))
 }
 
 // finishCopy makes a standby's directory of newDir, which has files of another server. It removes the WAL
@@ -76,15 +84,7 @@ func finishCopy(home *os.Root) error {
 	for _, name := range append(files, path.Join(newDir, sums.File)) {
 		err = errors.Join(err, home.RemoveAll(name))
 	}
-	return errors.Join(err, syncFile(home, wal), removeMarker(home, newDir))
-}
-
-func syncFile(home *os.Root, name string) error {
-	f, err := home.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(err, process.SyncFile(home, wal), removeMarker(home, newDir))
 }
 
 func exists(home *os.Root, name string) bool {
@@ -110,7 +110,7 @@ func replaceData(home *os.Root) error {
 	if err := home.Rename(dataDir, oldDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := errors.Join(home.Rename(newDir, dataDir), syncFile(home, ".")); err != nil {
+	if err := errors.Join(home.Rename(newDir, dataDir), process.SyncFile(home, ".")); err != nil {
 		return err
 	}
 	return home.RemoveAll(oldDir)
@@ -158,7 +158,7 @@ func extract(ctx context.Context, home *os.Root, archive io.Reader) error {
 			return err
 		}
 	}
-	return walk(ctx, home, newDir, func(name string, _ fs.DirEntry) error { return syncFile(home, name) })
+	return walk(ctx, home, newDir, func(name string, _ fs.DirEntry) error { return process.SyncFile(home, name) })
 }
 
 func extractFile(dir *os.Root, h *tar.Header, content io.Reader) error {

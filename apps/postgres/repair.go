@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus/wait"
 )
@@ -141,7 +142,7 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 	if _, err := rows(ctx, source, "CHECKPOINT"); err != nil { // pg_rewind 15 reads the timeline from pg_control
 		return err
 	}
-	err = errors.Join(s.home.Rename(dataDir, newDir), syncFile(s.home, "."), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
+	err = errors.Join(s.home.Rename(dataDir, newDir), process.SyncFile(s.home, "."), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
 		if conn, err := dial(ctx); err == nil {
 			link{Conn: conn}.relay(ctx, client)
 		}

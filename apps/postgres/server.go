@@ -125,7 +125,7 @@ func (s *server) open(ctx context.Context, dir string) (err error) {
 	service := fmt.Sprintf("[ledgerd]\nhost=%s\nport=%d\ndbname=%s\nuser=%s\n", s.sockets, portForeign, embeddedDatabase, nodeRole)
 	return errors.Join(os.Chmod(s.sockets, 0o711), os.Mkdir(s.ownSockets(), 0o700), os.Chown(s.ownSockets(), s.uid, s.gid),
 		os.WriteFile(s.serviceFile(), []byte(service), 0o600), os.Chown(s.serviceFile(), s.uid, s.gid),
-		s.home.RemoveAll(newDir), s.home.RemoveAll(oldDir))
+		s.home.RemoveAll(newDir), s.home.RemoveAll(oldDir), s.home.RemoveAll(stageDir))
 }
 
 func (s *server) ownSockets() string  { return filepath.Join(s.sockets, "server") }
@@ -290,7 +290,7 @@ func (s *server) start(ctx context.Context, standby *state) error {
 		err = errors.Join(err, s.writeFile(path.Join(dataDir, "standby.signal"), ""))
 		for id := 2; id <= len(standby.Timelines) && err == nil; id++ {
 			if name := path.Join(dataDir, "pg_wal", historyFile(id)); !exists(s.home, name) {
-				err = errors.Join(s.writeFile(name, standby.history(id)), syncFile(s.home, name))
+				err = errors.Join(s.writeFile(name, standby.history(id)), process.SyncFile(s.home, name))
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/time/rate"
 
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/replication"
 	"ledgerd/consensus/wait"
 )
@@ -46,19 +47,9 @@ func newFollowers(s *server) followers {
 	return followers{standbys: replication.NewStandbys(), guard: guard, asked: make(chan chan<- error, 64)}
 }
 
-// awaitFlushed is barrier without a new connection.
-func (w *writer) awaitFlushed(ctx context.Context) error {
-	text, err := w.guard.Flushed(ctx)
-	flushed, invalid := parsePosition(text)
-	if err = cmp.Or(err, invalid); err != nil {
-		return err
-	}
-	return w.awaitShipped(ctx, flushed)
-}
-
 // awaitSlots returns when the log has the WAL and the slots that the server had at the call.
 func (w *writer) awaitSlots(ctx context.Context) error {
-	if err := w.awaitFlushed(ctx); err != nil {
+	if err := w.barrier(ctx); err != nil {
 		return err
 	}
 	for asked, result := w.asked, make(chan error, 1); ; asked = nil {
@@ -74,7 +65,6 @@ func (w *writer) awaitSlots(ctx context.Context) error {
 
 // keepSlots keeps the log's slots and the guard up to date, until the term ends.
 func (w *writer) keepSlots(ctx context.Context) error {
-	defer w.guard.Close(ctx)
 	warning := rate.Sometimes{Interval: time.Minute}
 	warn := func(err error) {
 		if err != nil && ctx.Err() == nil && !w.finished() {
@@ -127,7 +117,7 @@ func (w *writer) recordSlots(ctx context.Context) error {
 		// guard if the slot has not moved.
 		guarded := set
 		if set, err = w.server.slots(); err == nil && set.Same(guarded) {
-			if err = w.awaitFlushed(ctx); err == nil { // invariant 2
+			if err = w.barrier(ctx); err == nil { // invariant 2
 				return w.appendSlots(ctx, set)
 			}
 		}
@@ -236,7 +226,7 @@ func (w *writer) installSlots(ctx context.Context) (err error) {
 		s.checking.Wait()
 		err = errors.Join(s.check(), replication.Remove(s.home, dataDir, ownSlots...))
 		for name, content := range files {
-			err = errors.Join(err, s.placeFile(path.Join(dataDir, name), content))
+			err = errors.Join(err, s.replaceFile(name, content))
 		}
 		if err == nil {
 			s.messages.pipe.Close()
@@ -254,20 +244,6 @@ func (w *writer) installSlots(ctx context.Context) (err error) {
 		}
 	}
 	return err
-}
-
-// placeFile replaces a file atomically. A new directory appears with the file, because a server
-// does not start with an empty slot.
-func (s *server) placeFile(name string, content []byte) error {
-	staged := path.Join(newDir, path.Base(name))
-	err := errors.Join(s.home.MkdirAll(newDir, 0o700), s.writeFile(staged, string(content)), syncFile(s.home, staged))
-	if !exists(s.home, path.Dir(name)) {
-		staged, name, err = newDir, path.Dir(name), errors.Join(err, syncFile(s.home, newDir), s.home.Lchown(newDir, s.uid, s.gid))
-	}
-	if err != nil {
-		return err
-	}
-	return errors.Join(s.home.Rename(staged, name), syncFile(s.home, path.Dir(name)), s.home.RemoveAll(newDir))
 }
 
 // restoreWAL gives the server the files of WAL and of mappings that the slots need. It has deleted
@@ -298,9 +274,9 @@ func (w *writer) restoreWAL(ctx context.Context) error {
 		}
 		// The server reads a segment from the last timeline that has a part of it.
 		id, _ := slices.BinarySearchFunc(now.Timelines, records.End, func(t timeline, end position) int { return cmp.Compare(t.Begin, end) })
-		name := fmt.Sprintf("%s/pg_wal/%08X%08X%08X", dataDir, id, uint32(at>>32), uint32(at)/segmentBytes)
-		if own, _ := replication.ReadFile(s.home, name, segmentBytes); !bytes.Equal(own, wal) {
-			failed = cmp.Or(failed, s.placeFile(name, wal))
+		name := fmt.Sprintf("pg_wal/%08X%08X%08X", id, uint32(at>>32), uint32(at)/segmentBytes)
+		if own, _ := process.ReadFile(s.home, path.Join(dataDir, name), segmentBytes); !bytes.Equal(own, wal) {
+			failed = cmp.Or(failed, s.replaceFile(name, wal))
 		}
 	}
 	return failed
@@ -313,7 +289,7 @@ func (a *App) holdOutgoing(ctx context.Context) error {
 	if err := until(ctx, poll, func() bool { e = a.endpoint.Load(); return e != nil }); err != nil || e.writer == nil {
 		return err
 	}
-	return e.writer.awaitFlushed(ctx)
+	return e.writer.barrier(ctx)
 }
 
 // synchroniseSubscriptions makes the subscriptions wait for the log at each commit. It replaces

@@ -259,6 +259,7 @@ func (t *attempt) create(ctx context.Context, w *writer) error {
 // serve ships the WAL and admits clients, until the term ends. After Finish or release, it shuts the
 // server down and returns errShutDown if the log has all WAL.
 func (w *writer) serve(ctx context.Context) error {
+	defer w.guard.Close(ctx)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return w.ship(ctx) })
 	g.Go(func() error { w.limitBacklog(ctx); return nil })
@@ -446,12 +447,9 @@ func (w *writer) clear(ctx context.Context, abandoned uint64) error {
 
 // barrier returns when the log has all WAL that the server has flushed before the call.
 func (w *writer) barrier(ctx context.Context) error {
-	identity, err := w.server.replicate(ctx, "IDENTIFY_SYSTEM")
-	if err != nil {
-		return err
-	}
-	flushed, err := parsePosition(field(identity, 2))
-	if err != nil {
+	text, err := w.guard.Flushed(ctx)
+	flushed, invalid := parsePosition(text)
+	if err = cmp.Or(err, invalid); err != nil {
 		return err
 	}
 	return w.awaitShipped(ctx, flushed)

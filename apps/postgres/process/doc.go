@@ -1,3 +1,3 @@
 // Package process has the calls of the operating system with which a node runs a server as another user,
-// and tells its processes from others. Only Linux has all of them.
+// tells its processes from others, and reads its files. Only Linux has all of them.
 package process

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"io/fs"
 	"os"
 	"path"
 	"regexp"
 	"slices"
-	"syscall"
+
+	"ledgerd/apps/postgres/process"
 )
 
 // The directories of slots and of their snapshots, in a data directory.
@@ -159,7 +159,7 @@ func Read(root *os.Root, dir string, except ...string) (set Set, _ error) {
 		if !slotName.MatchString(s.Name) || slices.Contains(except, s.Name) { // NAME.tmp comes or goes
 			continue
 		}
-		if s.State, err = ReadFile(root, path.Join(dir, s.stateFile()), maxStateBytes); err != nil {
+		if s.State, err = process.ReadFile(root, path.Join(dir, s.stateFile()), maxStateBytes); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return set, err
 		}
 		usable := s.intact() && s.number(versionOffset) <= newestVersion && s.number(invalidatedOffset) == 0
@@ -169,7 +169,7 @@ func Read(root *os.Root, dir string, except ...string) (set Set, _ error) {
 		if s.State == nil || s.number(persistencyOffset) != 0 {
 			continue
 		}
-		if s.Snapshot, err = ReadFile(root, path.Join(dir, s.snapshotFile()), room+1); err != nil {
+		if s.Snapshot, err = process.ReadFile(root, path.Join(dir, s.snapshotFile()), room+1); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return set, err
 		}
 		if !usable || s.number(databaseOffset) == 0 || len(s.Snapshot) > room {
@@ -180,18 +180,6 @@ func Read(root *os.Root, dir string, except ...string) (set Set, _ error) {
 		}
 	}
 	return set, nil
-}
-
-// ReadFile returns the first bytes of a server's file, or nil if there is no such file.
-func ReadFile(root *os.Root, name string, limit int) ([]byte, error) {
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be a pipe
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.NewSectionReader(f, 0, int64(limit)))
 }
 
 // Remove removes the slots of a stopped server, except for some. It removes their snapshots too,

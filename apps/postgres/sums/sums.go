@@ -12,7 +12,8 @@ import (
 	"os"
 	"regexp"
 	"strconv"
-	"syscall"
+
+	"ledgerd/apps/postgres/process"
 )
 
 // File is the name of the checksums in a data directory.
@@ -147,30 +148,16 @@ func Checkpoint(data *os.Root) string {
 }
 
 func readControl(data *os.Root) []byte {
-	b, _ := read(data, "global/pg_control", 512, false) // the server reports the error
+	b, _ := process.ReadFile(data, "global/pg_control", 512) // the server reports the error
 	return b
 }
 
 // before compares numbers that wrap around.
 func before(a, b uint32) bool { return int32(a-b) < 0 }
 
-// read returns the start of a file. A hostile server may have replaced it by a pipe.
-func read(data *os.Root, name string, limit int64, sync bool) ([]byte, error) {
-	f, err := data.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.NewSectionReader(f, 0, limit))
-	if err == nil && sync {
-		err = f.Sync()
-	}
-	return b, err
-}
-
 func load(data *os.Root) (*record, error) {
 	r := new(record)
-	content, err := read(data, File, maxFileBytes, false)
+	content, err := process.ReadFile(data, File, maxFileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	} else if err != nil {
@@ -219,7 +206,10 @@ func (r *record) compareLog(data *os.Root, i int, next *record) error {
 			continue
 		}
 		name, first := l.dir+"/"+file.Name(), uint32(segment)*segmentPages
-		content, err := read(data, name, segmentPages*pageBytes, next != nil && before(next.Settled[i], (first+segmentPages)*l.entries))
+		content, err := process.ReadFile(data, name, segmentPages*pageBytes)
+		if err == nil && next != nil && before(next.Settled[i], (first+segmentPages)*l.entries) {
+			err = process.SyncFile(data, name)
+		}
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {
