@@ -55,4 +55,11 @@ func TestWALPath(t *testing.T) {
 		b.check(t, postgres.Connect(t, postgres.Standby(r.url(other))))
 		require.NotContains(t, node.Stderr(), "application restored")
 	})
+	t.Run("a snapshot", func(t *testing.T) { // its copy switches the WAL file twice, which took 128 appends in a row
+		r.age(t)
+		node := r.Nodes[r.writer(t)]
+		before := node.Last()
+		makeSnapshot(t, node.Node, testenv.Timeout)
+		require.Less(t, int(node.Last()-before), 32)
+	})
 }
