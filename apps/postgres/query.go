@@ -42,7 +42,7 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 // sessionParams override what the operator or the owner of a database has set for all sessions.
 func sessionParams(database string) map[string]string {
 	if database == "" {
-		return map[string]string{"application_name": slot, "replication": "true"}
+		return map[string]string{"application_name": slot, "replication": "true", "wal_sender_timeout": "0"}
 	}
 	return map[string]string{
 		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",

@@ -335,7 +335,7 @@ func (s *server) spawn(ctx context.Context) error {
 			s.stop(syscall.SIGQUIT)
 		}
 	})
-	s.health.admitted.Store(false) // installSlots starts a server twice
+	s.health.admitted.Store(false) // whileStopped starts a server twice
 	s.checking.Go(func() { s.watchLogins(context.WithoutCancel(ctx)) })
 	return nil
 }

@@ -28,10 +28,9 @@ func pinnedSettings(s *server) map[string]string {
 		"fsync": strconv.FormatBool(!s.temporary), "full_page_writes": "on", "max_slot_wal_keep_size": "-1",
 		// The node reads the warnings (abandonedWait).
 		"log_destination": "stderr", "logging_collector": "off", "log_min_messages": "warning", "log_line_prefix": linePrefix, "lc_messages": "C",
-		// The node is the primary of a standby, and notices by itself when either side hangs.
+		// The node is the primary of a standby.
 		"primary_conninfo": fmt.Sprintf("host=%s port=%d user=%s", s.sockets, portFeed, nodeRole), "primary_slot_name": "",
 		"hot_standby": "on", "recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": "100ms",
-		"wal_sender_timeout": "0", "wal_receiver_timeout": "0",
 		"listen_addresses": "127.0.0.1", "port": strconv.Itoa(s.port), "unix_socket_directories": s.ownSockets(), "ssl": "off",
 	}
 }
@@ -47,6 +46,7 @@ default_text_search_config = 'pg_catalog.english'
 max_standby_streaming_delay = 5s
 backend_flush_after = 1MB
 wal_writer_delay = 20ms
+wal_receiver_status_interval = 1s
 client_connection_check_interval = 1s
 `
 

@@ -11,7 +11,6 @@ import (
 	"path"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -222,27 +221,26 @@ func (w *writer) holdAtStandby(ctx context.Context, set replication.Set) error {
 func (w *writer) installSlots(ctx context.Context) (err error) {
 	s, set := w.server, w.status().Slots
 	if files := set.Files(); len(files) > 0 {
-		s.stop(syscall.SIGINT)
-		s.checking.Wait()
-		err = errors.Join(s.check(), replication.Remove(s.home, dataDir, ownSlots...))
-		for name, content := range files {
-			err = errors.Join(err, s.replaceFile(name, content))
-		}
-		if err == nil {
-			s.messages.pipe.Close()
-			s.memory.Close()
-			err = s.spawn(ctx)
-		}
-		if err == nil {
-			err = w.awaitPrimary(ctx, func() {})
-		}
+		err = w.whileStopped(ctx, func() error {
+			err := replication.Remove(s.home, dataDir, ownSlots...)
+			for name, content := range files {
+				err = errors.Join(err, s.replaceFile(name, content))
+			}
+			return err
+		})
 	}
 	for _, lost := range set.Slots {
 		if len(lost.State) == 0 && err == nil { // invariant 4
-			_, err = s.query(ctx, fmt.Sprintf(`SELECT pg_create_physical_replication_slot('%s') FROM pg_replication_slots
-				HAVING every(slot_name <> '%[1]s') AND count(*) < current_setting('max_replication_slots')::int`, lost.Name))
+			err = s.reserveSlot(ctx, lost.Name)
 		}
 	}
+	return err
+}
+
+// reserveSlot makes a physical slot without WAL, unless the name is taken or the server has no room.
+func (s *server) reserveSlot(ctx context.Context, name string) error {
+	_, err := s.query(ctx, fmt.Sprintf(`SELECT pg_create_physical_replication_slot('%s') FROM pg_replication_slots
+		HAVING every(slot_name <> '%[1]s') AND count(*) < current_setting('max_replication_slots')::int`, name))
 	return err
 }
 

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps/postgres/backlog"
+	"ledgerd/apps/postgres/replication"
 	"ledgerd/apps/postgres/witness"
 	"ledgerd/consensus/wait"
 )
@@ -136,7 +137,29 @@ func (w *writer) awaitPrimary(ctx context.Context, before func()) error {
 		_, err = w.server.query(ctx, fmt.Sprintf(
 			"SELECT pg_create_physical_replication_slot('%s', true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%[1]s')", slot))
 	}
+	if err == nil && logical(w.server.settings) { // before clients can take its place
+		err = w.server.reserveSlot(ctx, replication.GuardSlot)
+	}
 	return err
+}
+
+// whileStopped shuts down a primary that ships no WAL yet, calls change, and starts the server again.
+func (w *writer) whileStopped(ctx context.Context, change func() error) error {
+	s := w.server
+	s.stop(syscall.SIGINT)
+	s.checking.Wait()
+	if err := s.check(); err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	s.messages.pipe.Close()
+	s.memory.Close()
+	if err := s.spawn(ctx); err != nil {
+		return err
+	}
+	return w.awaitPrimary(ctx, func() {})
 }
 
 // resume starts a server that has shut down at the end of the log's WAL. It stays on its timeline,

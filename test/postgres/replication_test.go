@@ -86,7 +86,8 @@ const (
 
 // startSubscriber makes the table orders, and returns a plain server that follows it.
 func (r *rig) startSubscriber(t *testing.T) *pgx.Conn {
-	postgres.Exec(t, postgres.Connect(t, r.url(r.writer(t))), makeOrders, "INSERT INTO orders VALUES (0)", "CREATE PUBLICATION p FOR TABLE orders")
+	postgres.Exec(t, postgres.Connect(t, r.url(r.writer(t))), makeOrders, "INSERT INTO orders VALUES (0)", "CREATE PUBLICATION p FOR TABLE orders",
+		"DO $$ BEGIN ASSERT 'ledgerd_xmin' IN (SELECT slot_name FROM pg_replication_slots) AND current_setting('wal_sender_timeout') = '1min'; END $$")
 	c := postgres.Connect(t, postgres.URL(postgres.StartServer(t, "wal_retrieve_retry_interval=500ms").Address, "postgres"))
 	postgres.Exec(t, c, makeOrders, fmt.Sprintf("CREATE SUBSCRIPTION s CONNECTION '%s' PUBLICATION p", r.everyMember("postgres")))
 	awaitTrue(t, c, "SELECT every(srsubstate = 'r') FROM pg_subscription_rel")
