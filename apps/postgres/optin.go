@@ -120,7 +120,9 @@ func (have *inventory) planInstall(o offer, choice json.RawMessage) (string, err
 			fmt.Fprintf(&script, "DROP SCHEMA %s RESTRICT;\n", quoteName(name))
 			delete(have.schemas, name)
 		}
-		used[name] = true
+		if used[name] = true; !private(name) && !have.roles[name] {
+			have.names[usual] = name // as if it were chosen, so that a later role does not take it away
+		}
 	}
 	have.planAll(&script, o)
 	names, _ := json.Marshal(have.names) // never fails for texts

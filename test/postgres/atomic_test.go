@@ -444,7 +444,7 @@ func (r *atomicRig) testObjects(t *testing.T) {
 	c := postgres.Connect(t, postgres.URL(r.SQL[r.other], "fresh"))
 	postgres.Exec(t, c, "BEGIN; CALL ledgerd_install(); SELECT kv.put('fresh', ''), topics.enqueue('fresh', '', ''); COMMIT", "CREATE ROLE zookeeper LOGIN SUPERUSER")
 	own := postgres.Connect(t, strings.Replace(postgres.URL(r.SQL[r.other], "fresh"), "postgres@", "zookeeper@", 1))
-	require.Equal(t, "public", postgres.Value[string](t, own, "SELECT current_schema::text"))
+	postgres.Exec(t, own, "SELECT 'zookeeper.get'::regproc") // the owner has asked for it
 	require.NoError(t, errors.Join(c.Close(t.Context()), own.Close(t.Context())))
 	r.awaitMessages(t, "fresh", 1)
 	postgres.Exec(t, r.admin, "DROP DATABASE fresh", "DROP ROLE zookeeper")
