@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -32,6 +33,7 @@ type session struct {
 	link
 	pace     backlog.Session
 	enqueued atomic.Bool // the transaction may have written to the outbox
+	escapes  atomic.Bool // a backslash is special in all strings
 	role     string      // of the login; set before the first ReadyForQuery
 
 	subscribed bool // of guardSubscription
@@ -206,6 +208,8 @@ func (s *session) answer(kind byte, body []byte, whole bool) (hidden bool, err e
 	case kind == 'S' || kind == 'A' || kind == 'E' && bytes.HasPrefix(body, []byte("SFATAL\x00")):
 		if name, value := cutName(body); kind == 'S' && string(name) == "session_authorization" && s.role == "" {
 			s.role = string(bytes.TrimSuffix(value, []byte{0}))
+		} else if kind == 'S' && string(name) == "standard_conforming_strings" {
+			s.escapes.Store(string(value) == "off\x00")
 		}
 		return false, nil
 	case kind == 'Z':
@@ -487,6 +491,8 @@ func (s *session) query(ctx context.Context, text []byte, whole bool) (forward b
 		return true, nil
 	} else if status, marked := s.settle(ctx); status == 0 || !wire.EndsInBlock(head, status != wire.Idle && (status != wire.Unsure || marked)) {
 		return true, nil
+	} else if s.escapes.Load() && bytes.Contains(head, []byte(`\'`)) { // EndsInBlock has misread it
+		return true, nil
 	} else if _, err = s.ask(ctx, hideReady, &pgproto3.Query{String: string(head)}); err != nil {
 		return false, s.conclude('Q', err)
 	}
@@ -623,7 +629,7 @@ const (
 // refusals has the texts that the server gets in place of a statement.
 var refusals = map[verb]string{
 	verbForbidden: `DO $$ BEGIN RAISE 'only the node may finish a prepared transaction whose name begins with "` + gidPrefix + `"'
-USING ERRCODE = '42501', HINT = 'Give the name of any other one as a plain literal, without comments.'; END $$`,
+USING ERRCODE = '42501', HINT = 'Give the name of any other one as a plain literal.'; END $$`,
 	verbUnread: `DO $$ BEGIN RAISE 'the first words of a query must lie within its first MiB'
 USING ERRCODE = '54000', HINT = 'Shorten the comments and white space at its start.'; END $$`,
 }
@@ -632,8 +638,19 @@ var (
 	commitWords  = regexp.MustCompile(`^(commit|end) (work |transaction )?(and no chain )?(; )*$`)
 	controlWords = regexp.MustCompile(`^(begin|start|rollback) [a-z ,]*(; )*$`)
 	finishWords  = regexp.MustCompile(`^(commit|rollback) prepared `)
-	plainFinish  = regexp.MustCompile(`(?i)^\s*(commit|rollback)\s+prepared\s+'[^'\\]*'[\s;]*$`)
+	plainFinish  = regexp.MustCompile(`(?i)^(?:commit|rollback)\s+prepared\s+'((?:[^'\\]|'')*)'[\s;]*`)
 )
+
+// finishesOwn reports whether a text plainly finishes a prepared transaction that is not the node's.
+func finishesOwn(text []byte) bool {
+	text, _ = wire.SkipBlanks(text)
+	m := plainFinish.FindSubmatch(text)
+	if m == nil {
+		return false
+	}
+	rest, _ := wire.SkipBlanks(text[len(m[0]):]) // another literal would continue the name
+	return len(bytes.Trim(rest, "; \t\r\n")) == 0 && !bytes.HasPrefix(m[1], []byte(gidPrefix))
+}
 
 // classify returns the verb of a text, or of its start.
 func classify(text []byte, whole bool) verb {
@@ -659,7 +676,7 @@ func classify(text []byte, whole bool) verb {
 	switch {
 	case !whole && len(rest) == 0 && count <= 3:
 		return verbUnread
-	case finishWords.Match(words) && (!whole || !plainFinish.Match(text) || bytes.Contains(text, []byte(gidPrefix))):
+	case finishWords.Match(words) && (!whole || !finishesOwn(text)):
 		return verbForbidden
 	case !whole || !closed || len(rest) > 0:
 	case commitWords.Match(words):
@@ -675,7 +692,7 @@ func classify(text []byte, whole bool) verb {
 func cutCommit(text []byte) (head []byte, found bool) {
 	text = bytes.TrimRight(text, "; \t\r\n")
 	for at := len(text) - 1; at >= max(len(text)-256, 0) && strings.IndexByte(`'"$*`, text[at]) < 0; at-- {
-		if text[at] != ';' || classify(text[at:], true) != verbCommit {
+		if text[at] != ';' || classify(text[at:], true) != verbCommit || !utf8.Valid(text[at:]) {
 			continue
 		}
 		if head = text[:at+1]; !bytes.Contains(head[bytes.LastIndexByte(head, '\n')+1:], []byte("--")) {

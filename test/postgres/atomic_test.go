@@ -360,10 +360,11 @@ func (r *atomicRig) testForgeries(t *testing.T) {
 	// The guard takes this for the node's PREPARE.
 	id, pay := r.payment()
 	postgres.Exec(t, c, "BEGIN", pay, "SET LOCAL synchronous_commit = local; PREPARE TRANSACTION 'ledgerd:1:forged'")
-	for _, text := range []string{"COMMIT PREPARED 'ledgerd:1:forged'", `ROLLBACK PREPARED E'\154edgerd:1:forged'`} {
+	for _, text := range []string{"COMMIT PREPARED 'ledgerd:1:forged'", `ROLLBACK PREPARED E'\154edgerd:1:forged'`, "COMMIT PREPARED 'led' --\n'gerd:1:forged'"} {
 		requireCode(t, try(t, c, text), "42501", "only the node")
 		requireCode(t, c.PgConn().ExecParams(t.Context(), text, nil, nil, nil, nil).Read().Err, "42501", "only the node")
 	}
+	postgres.Exec(t, c, "BEGIN; PREPARE TRANSACTION 'my''ledgerd:'", "/* a */ COMMIT PREPARED 'my''ledgerd:' /* b */;")
 	long := strings.Repeat(" ", 2<<20) + "COMMIT PREPARED 'ledgerd:1:forged'"
 	requireCode(t, try(t, c, long), "54000", "first MiB")
 	requireCode(t, c.PgConn().ExecParams(t.Context(), long, nil, nil, nil, nil).Read().Err, "54000", "first MiB")
