@@ -261,17 +261,19 @@ func (w *writer) watchRoles(ctx context.Context) {
 	var rollbacks sync.WaitGroup
 	defer rollbacks.Wait()
 	guard := sentry.Sentry{
-		Query: w.server.askKept, Prefix: gidPrefix, Seats: &w.server.seats, Logger: w.env.Logger,
+		Query: w.server.askKept, Terminate: w.server.terminate, Prefix: gidPrefix, Seats: &w.server.seats, Logger: w.env.Logger,
 		Client: func(name string) (known, revoked bool) {
 			if e, ok := w.embedded(); ok {
 				return e.Client(name)
 			}
 			return false, false
 		},
-		RollBack: func(database, gid string) {
-			if _, begun := w.commits.finishing.Load(gid); !begun {
+		RollBack: func(database, gid string) bool {
+			_, begun := w.commits.finishing.Load(gid)
+			if !begun {
 				rollbacks.Go(func() { _ = w.finish(ctx, database, gid, false) }) // fails only with ctx
 			}
+			return !begun
 		},
 	}
 	failed := rate.Sometimes{Interval: time.Minute}
@@ -303,9 +305,12 @@ func (t *attempt) watchReaders(ctx context.Context) {
 		if err != nil { // watchLogins reports it
 			continue
 		}
-		guard := sentry.Sentry{Seats: &t.server.seats, Logger: t.env.Logger, Query: func(ctx context.Context, sql string, args ...string) ([][]string, error) {
-			return rows(ctx, conn, sql, args...)
-		}}
+		guard := sentry.Sentry{
+			Query: func(ctx context.Context, sql string, args ...string) ([][]string, error) {
+				return rows(ctx, conn, sql, args...)
+			},
+			Terminate: t.server.terminate, Seats: &t.server.seats, Logger: t.env.Logger,
+		}
 		for pause := time.Duration(0); !conn.IsClosed() && wait.Sleep(ctx, pause) == nil; {
 			urgent, _ := guard.Round(ctx, nil) // the replay may cancel a query, and the next round tries again
 			pause = roundPause(urgent)

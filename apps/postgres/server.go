@@ -172,6 +172,9 @@ func (s *server) stop(signal os.Signal) {
 	}
 }
 
+// terminate ends a session's process, and reports whether it could.
+func (s *server) terminate(pid int) bool { return process.TerminateChild(s.process.Pid, pid) }
+
 // ended returns an error with the last messages if the server has ended, or why it has failed.
 func (s *server) ended() error {
 	select {

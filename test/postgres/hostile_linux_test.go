@@ -41,6 +41,8 @@ func TestHostileRoles(t *testing.T) {
 		{"prepared_locks", r.prepareLocks},
 		{"predicate_locks", r.fillPredicateLocks},
 		{"prepared", r.fillPrepared},
+		{"two_names", r.prepareUnderTwoNames},
+		{"intruder", r.intrude},
 		{"connections", r.fillConnections},
 		{"closed_database", r.closeDatabase},
 		{"locked_catalogue", r.lockCatalogue},
@@ -113,6 +115,35 @@ func (r *tenantRig) fillPrepared(t *testing.T, role string, _ *pgx.Conn) {
 		}
 		return false
 	})
+}
+
+// prepareUnderTwoNames has less than the innocent client under each name, and leaves a few places free.
+func (r *tenantRig) prepareUnderTwoNames(t *testing.T, role string, c *pgx.Conn) {
+	shop := postgres.Connect(t, r.as("shop", "postgres", 1))
+	for i := range 18 {
+		postgres.Exec(t, shop, fmt.Sprintf("BEGIN; PREPARE TRANSACTION 'shop%d'", i))
+	}
+	var text strings.Builder
+	for i := range 32 {
+		fmt.Fprintf(&text, "BEGIN; SET LOCAL ROLE %s; PREPARE TRANSACTION '%d';", []string{role, "pg_database_owner"}[i%2], i)
+	}
+	_ = try(t, c, text.String()) // the node may be faster
+	awaitTrue(t, r.admin, "SELECT count(*) < 33 FROM pg_prepared_xacts")
+	for i := range 18 {
+		postgres.Exec(t, shop, fmt.Sprintf("COMMIT PREPARED 'shop%d'", i))
+	}
+}
+
+// intrude queues for catalogues behind its own reader. The new password drops the role from the sentry's cache.
+func (r *tenantRig) intrude(t *testing.T, role string, _ *pgx.Conn) {
+	postgres.Exec(t, postgres.Connect(t, r.as(role, "postgres", 0)), "BEGIN; SELECT FROM pg_roles, pg_class LIMIT 1; PREPARE TRANSACTION 'reader'")
+	for _, catalogue := range []string{"pg_authid", "pg_class"} {
+		c := postgres.Connect(t, r.as(role, "postgres", 0))
+		postgres.Exec(t, c, "ALTER ROLE "+role+" PASSWORD 'new'")
+		_, err := c.Exec(testenv.Context(t), "CREATE RULE r AS ON INSERT TO "+catalogue+" DO NOTHING")
+		requireCode(t, err, "57P01", "terminating")
+	}
+	r.revoke(t, role)
 }
 
 func (r *tenantRig) fillConnections(t *testing.T, role string, _ *pgx.Conn) {

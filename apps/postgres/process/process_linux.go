@@ -1,6 +1,7 @@
 package process
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"net"
@@ -45,4 +46,15 @@ func peerOf(conn *net.UnixConn) (peer *syscall.Ucred, _ error) {
 		peer, err = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
 	})
 	return peer, cmp.Or(failed, err)
+}
+
+// TerminateChild sends SIGTERM to a process if it is a child of parent, and reports whether it has.
+func TerminateChild(parent, pid int) bool {
+	child, err := os.FindProcess(pid) // its pidfd guards against a reuse of the number
+	if err != nil {
+		return false
+	}
+	defer child.Release() //nolint:errcheck // it only closes the pidfd
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return bytes.Contains(status, fmt.Appendf(nil, "\nPPid:\t%d\n", parent)) && child.Signal(syscall.SIGTERM) == nil
 }

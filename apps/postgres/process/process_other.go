@@ -15,3 +15,6 @@ func CheckListener(*net.UnixConn, int) error { return nil }
 
 // Peer returns errors.ErrUnsupported.
 func Peer(*net.UnixConn) (int, error) { return 0, errors.ErrUnsupported }
+
+// TerminateChild reports false, because only Linux shows the parent of a process.
+func TerminateChild(_, _ int) bool { return false }

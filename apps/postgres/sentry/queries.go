@@ -1,7 +1,7 @@
 package sentry
 
 // The node's role has the OID 10. A prepared transaction belongs to the role of SET ROLE, which may be a
-// group, or pg_database_owner with the OID 6171. So a holder is a role and, for 6171 alone, a database.
+// group, or pg_database_owner with the OID 6171. That one stands for the owner of the transaction's database.
 const (
 	// places is the factor from the settings "per transaction" to the sizes of the tables.
 	places = `(current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)`
@@ -14,24 +14,41 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	releaseSome = `SELECT count(pg_advisory_unlock(1, i)) FROM generate_series(1, 16) i`
 	releaseAll  = `SELECT pg_advisory_unlock_all()`
 
+	// survey reads what the sentry must know when it can read no shared catalogue: the owner of each
+	// database in JSON, and the array of the roles that can become a superuser.
+	survey = `SELECT (SELECT jsonb_object_agg(oid, datdba) FROM pg_database), ARRAY(WITH RECURSIVE r AS (
+	SELECT oid FROM pg_authid WHERE rolsuper UNION SELECT member FROM pg_auth_members JOIN r ON roleid = r.oid) TABLE r)`
+	// preparer is the role of a row of pg_prepared_xact. $3 has the owners of survey.
+	preparer = `coalesce(CASE ownerid WHEN 6171 THEN ($3::jsonb ->> dbid::text)::oid END, ownerid)`
+
+	// intruders returns the process and the role of each session that queues for a catalogue that it may not
+	// change. Some statements lock before they check rights, and all logins then wait behind them. $1 and $2
+	// are of survey. The shared catalogues come first, because pg_has_role reads them.
+	intruders = `WITH queued AS (SELECT pid, usesysid, database FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
+	WHERE NOT granted AND locktype = 'relation' AND relation < 16384 AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($2::oid[]))
+SELECT pid, usesysid FROM queued WHERE CASE WHEN 0 IN (SELECT database FROM queued) THEN database = 0
+	ELSE NOT pg_has_role(usesysid, ($1::jsonb ->> database::text)::oid, 'MEMBER') END`
+
 	// census returns the largest holder of each exhausted table, the table, and whether the holder's prepared
 	// transactions are a cause. $1 says that tryLocks has failed, and $2 lists the node's atomic commits.
 	// Predicate locks of finished transactions count for nobody, because another role may pin them.
+	// Prepared transactions that linger must leave a quarter of their table for the atomic commits.
 	census = `WITH locks AS (SELECT * FROM pg_lock_status() WHERE NOT fastpath OR locktype = 'virtualxid'),
-prepared AS (SELECT transaction, ownerid AS role, CASE ownerid WHEN 6171 THEN dbid ELSE 0 END AS db FROM pg_prepared_xact()
+prepared AS (SELECT transaction, prepared, ` + preparer + ` AS role FROM pg_prepared_xact()
 	WHERE ownerid <> 10 AND gid <> ALL (string_to_array($2, ' '))),
-holders AS (SELECT virtualtransaction, usesysid AS role, 0::oid AS db, 0 AS lasting FROM locks JOIN pg_stat_get_activity(NULL) USING (pid)
+holders AS (SELECT virtualtransaction, usesysid AS role, 0 AS lasting FROM locks JOIN pg_stat_get_activity(NULL) USING (pid)
 		WHERE usesysid <> 10 AND mode <> 'SIReadLock'
-	UNION SELECT virtualtransaction, role, db, 1 FROM locks JOIN prepared ON transactionid = transaction WHERE pid IS NULL),
+	UNION SELECT virtualtransaction, role, 1 FROM locks JOIN prepared ON transactionid = transaction WHERE pid IS NULL),
 held AS (SELECT * FROM locks JOIN holders USING (virtualtransaction) WHERE $1 OR mode = 'SIReadLock')
-(SELECT role, db, 'locks', sum(lasting) * 8 > count(*) FROM held WHERE mode <> 'SIReadLock' GROUP BY 1, 2 HAVING count(*) > 64 ORDER BY count(*) DESC LIMIT 1)
-UNION ALL (SELECT role, db, 'predicate locks', sum(lasting) * 8 > count(*) FROM held WHERE mode = 'SIReadLock' GROUP BY 1, 2
+(SELECT role, 'locks', sum(lasting) * 8 > count(*) FROM held WHERE mode <> 'SIReadLock' GROUP BY 1 HAVING count(*) > 64 ORDER BY count(*) DESC LIMIT 1)
+UNION ALL (SELECT role, 'predicate locks', sum(lasting) * 8 > count(*) FROM held WHERE mode = 'SIReadLock' GROUP BY 1
 	HAVING greatest(count(DISTINCT concat_ws(' ', database, relation, page, tuple)), count(*) / 2) > current_setting('max_pred_locks_per_transaction')::int * ` + places + ` / 16 * 15)
-UNION ALL (SELECT role, db, 'prepared transactions', true FROM prepared
-	WHERE (SELECT count(*) FROM prepared) > current_setting('max_prepared_transactions')::int * 15 / 16 GROUP BY 1, 2 ORDER BY count(*) DESC LIMIT 1)`
+UNION ALL (SELECT role, 'prepared transactions', true FROM prepared
+	WHERE (SELECT greatest(count(*) * 16 / 15.0, count(*) FILTER (WHERE prepared < now() - interval '1 s') * 4 / 3.0) FROM prepared)
+		> current_setting('max_prepared_transactions')::int GROUP BY 1 ORDER BY count(*) DESC LIMIT 1)`
 
-	// endSessions ends the sessions of the role $1, or for 0 of all clients. It returns a row for each.
-	endSessions = `SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE usesysid <> 10 AND $1::oid IN (0, usesysid)`
+	// sessionsOf returns the processes of the role $1, or for 0 of all clients.
+	sessionsOf = `SELECT pid FROM pg_stat_get_activity(NULL) WHERE usesysid <> 10 AND $1::oid IN (0, usesysid)`
 
 	// endLogins ends the logins that wait for a lock, if they fill the server. They outlive their clients.
 	endLogins = `WITH sessions AS (SELECT pid FROM pg_stat_get_activity(NULL) WHERE usesysid IS NOT NULL),
@@ -39,17 +56,16 @@ logins AS (SELECT pid FROM pg_lock_status() WHERE NOT granted EXCEPT TABLE sessi
 SELECT pg_terminate_backend(pid) FROM logins WHERE (SELECT count(*) FROM sessions) + (SELECT count(*) FROM logins)
 	>= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`
 
-	// rolesOf returns the role of a holder and, if that is a group, its members.
+	// rolesOf returns the role $1 and, if that is a group, its members.
 	rolesOf = `SELECT r.oid, r.rolname, r.rolsuper FROM pg_authid r, pg_authid o
-WHERE o.oid = coalesce((SELECT datdba FROM pg_database WHERE oid = $2::oid), $1::oid)
-AND (r.oid = o.oid OR NOT o.rolcanlogin AND NOT r.rolsuper AND pg_has_role(r.oid, o.oid, 'MEMBER'))`
+WHERE o.oid = $1::oid AND (r.oid = o.oid OR NOT o.rolcanlogin AND NOT r.rolsuper AND pg_has_role(r.oid, o.oid, 'MEMBER'))`
 
-	preparers = `SELECT DISTINCT ownerid, CASE ownerid WHEN 6171 THEN dbid ELSE 0 END FROM pg_prepared_xact() WHERE NOT starts_with(gid, $1)`
+	preparers = `SELECT DISTINCT CASE ownerid WHEN 6171 THEN datdba ELSE ownerid END FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE NOT starts_with(gid, $1)`
 
 	// ofClients begins a query for prepared transactions, without those of invariant 3. $1 is Sentry.Prefix.
 	ofClients = `SELECT datname, gid FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE NOT starts_with(gid, $1)
 AND NOT EXISTS (SELECT FROM pg_subscription s WHERE subowner = ownerid AND starts_with(gid, 'pg_gid_' || s.oid || '_')) AND `
-	preparedBy = ofClients + `ownerid = $2::oid AND $3::oid IN (0, dbid)`
+	preparedBy = ofClients + preparer + ` = $2::oid`
 
 	// The node finishes a prepared transaction in its database, and may first have to allow connections to it.
 	awaitedByNode = `(SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usesysid = 10 AND query LIKE 'ALTER DATABASE%')`

@@ -1,6 +1,7 @@
 package sentry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,19 +29,22 @@ const (
 type Sentry struct {
 	// Query runs a statement in a lasting session of the node, in a database whose catalogues no client can lock.
 	Query func(ctx context.Context, sql string, args ...string) ([][]string, error)
-	// RollBack begins to roll a prepared transaction back, and does not wait. It is nil on a standby.
-	RollBack func(database, gid string)
+	// RollBack begins to roll a prepared transaction back, and does not wait. It reports false if that has
+	// begun before. It is nil on a standby.
+	RollBack func(database, gid string) bool
+	// Terminate signals a process of the server as pg_terminate_backend does, which needs a shared catalogue.
+	// It reports false if it cannot.
+	Terminate func(pid int) bool
 	// Client reports whether the network has a client with the name of a role, and whether it is revoked.
 	Client func(name string) (known, revoked bool)
 	Prefix string // begins the names of the node's prepared transactions
 	Seats  *Seats
 	Logger *slog.Logger
 
-	spareAt string // the process that has the spare locks
-	records map[holder]record
+	spareAt            string            // the process that has the spare locks
+	owners, superusers string            // of the last survey
+	records            map[string]record // by the OID of a role
 }
-
-type holder struct{ role, database string } // OIDs
 
 type record struct {
 	sightings int
@@ -50,62 +54,102 @@ type record struct {
 // Round looks at the server once, and acts. It reports whether the next round is urgent. commits has the
 // names of the node's unfinished atomic commits.
 func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ error) {
+	urgent, failed := s.endIntruders(ctx)
 	own, err := s.query(ctx, 2, tryLocks)
 	scarce := exhausted(err)
-	if len(own) > 0 && own[0][0] != s.spareAt {
-		if _, err = s.Query(ctx, takeSpare); err == nil {
-			s.spareAt = own[0][0]
-		}
-	}
 	if err != nil && !scarce {
-		return false, err
+		return urgent, err
 	}
-	found, err := s.query(ctx, 4, census, strconv.FormatBool(scarce), strings.Join(commits, " "))
+	found, err := s.query(ctx, 3, census, strconv.FormatBool(scarce), strings.Join(commits, " "), cmp.Or(s.owners, "{}"))
 	if exhausted(err) { // the session's caches were cold, in spite of invariant 2
 		_, err = s.Query(ctx, releaseSome)
 	}
 	for _, row := range found {
-		h := holder{row[0], row[1]}
-		if bar := s.sight(h); bar > 0 {
-			err = errors.Join(err, s.evict(ctx, h, row[2], row[3] == "t", bar))
+		if bar := s.sight(row[0]); bar > 0 {
+			err = errors.Join(err, s.evict(ctx, row[0], row[1], row[2] == "t", bar))
 		}
 	}
-	if err == nil && !scarce {
-		if _, err = s.Query(ctx, endLogins); s.RollBack != nil {
-			err = errors.Join(err, s.endRevoked(ctx))
+	if err == nil && len(own) > 0 {
+		err = s.tidy(ctx, own[0][0])
+	}
+	return urgent || scarce || len(found) > 0, errors.Join(failed, err)
+}
+
+// tidy does the work of a round that needs free locks. pid is the process of Query.
+func (s *Sentry) tidy(ctx context.Context, pid string) error {
+	if _, err := s.Query(ctx, endLogins); err != nil {
+		return err
+	}
+	found, err := s.query(ctx, 2, survey)
+	for _, row := range found {
+		s.owners, s.superusers = row[0], row[1]
+	}
+	if err == nil && pid != s.spareAt {
+		if _, err = s.Query(ctx, takeSpare); err == nil {
+			s.spareAt = pid
 		}
 	}
-	return scarce || len(found) > 0, err
+	if err != nil || s.RollBack == nil {
+		return err
+	}
+	return s.endRevoked(ctx)
+}
+
+// endIntruders ends each such session at once, and reports whether there was one.
+func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
+	if s.owners == "" {
+		return false, nil
+	}
+	found, err := s.query(ctx, 2, intruders, s.owners, s.superusers)
+	roles := make(map[string]bool)
+	for _, row := range found {
+		roles[row[1]], err = true, errors.Join(err, s.terminate(ctx, row[0]))
+	}
+	for role := range roles {
+		s.Logger.Warn("ending a session that queues for a catalogue without the right to change it", "role_oid", role)
+		if bar := s.sight(role); bar > 0 {
+			err = errors.Join(err, s.evict(ctx, role, "catalogues", false, bar))
+		}
+	}
+	return len(found) > 0, err
+}
+
+func (s *Sentry) terminate(ctx context.Context, pid string) error {
+	n, err := strconv.Atoi(pid)
+	if err == nil && !s.Terminate(n) {
+		_, err = s.Query(ctx, "SELECT pg_terminate_backend($1::int)", pid)
+	}
+	return err
 }
 
 // sight notes that a holder exhausts a table, and returns for how long it is barred, or 0.
-func (s *Sentry) sight(h holder) (bar time.Duration) {
+func (s *Sentry) sight(holder string) (bar time.Duration) {
 	if s.records == nil {
-		s.records = make(map[holder]record)
+		s.records = make(map[string]record)
 	}
 	count := 1
-	if last := s.records[h]; time.Now().Before(last.expires) {
+	if last := s.records[holder]; time.Now().Before(last.expires) {
 		count += last.sightings
 	}
 	if count >= sightings {
 		bar = firstBar << min(count-sightings, 5)
 	}
-	s.records[h] = record{count, time.Now().Add(bar + memory)}
+	s.records[holder] = record{count, time.Now().Add(bar + memory)}
 	return bar
 }
 
 // evict frees what a holder has. Its sessions end first, because they could take the spare locks.
-func (s *Sentry) evict(ctx context.Context, h holder, table string, prepared bool, bar time.Duration) error {
+func (s *Sentry) evict(ctx context.Context, holder, table string, prepared bool, bar time.Duration) error {
 	run := func(sql string) error { _, err := s.Query(ctx, sql); return err }
 	s.spareAt = ""
-	if err := errors.Join(s.end(ctx, h.role), run(releaseSome)); err != nil {
+	if err := errors.Join(s.end(ctx, holder), run(releaseSome)); err != nil {
 		return err
 	}
-	roles, err := s.query(ctx, 3, rolesOf, h.role, h.database)
+	roles, err := s.query(ctx, 3, rolesOf, holder)
 	if exhausted(err) {
 		s.Logger.Warn("ending all sessions, because one of them takes every lock that becomes free")
 		if err = errors.Join(s.end(ctx, "0"), run(releaseAll)); err == nil {
-			roles, err = s.query(ctx, 3, rolesOf, h.role, h.database)
+			roles, err = s.query(ctx, 3, rolesOf, holder)
 		}
 	}
 	for _, role := range roles {
@@ -118,13 +162,17 @@ func (s *Sentry) evict(ctx context.Context, h holder, table string, prepared boo
 	if err = errors.Join(err, run(releaseAll)); err != nil || !prepared || s.RollBack == nil {
 		return err
 	}
-	return s.rollBack(ctx, "its role exhausts the server's "+table, preparedBy, h.role, h.database)
+	return s.rollBack(ctx, "its role exhausts the server's "+table, preparedBy, holder, cmp.Or(s.owners, "{}"))
 }
 
 // end ends the sessions of a role, and gives them half a second to go.
 func (s *Sentry) end(ctx context.Context, role string) error {
 	for range 25 {
-		if left, err := s.Query(ctx, endSessions, role); len(left) == 0 || wait.Sleep(ctx, 20*time.Millisecond) != nil {
+		left, err := s.query(ctx, 1, sessionsOf, role)
+		for _, row := range left {
+			err = errors.Join(err, s.terminate(ctx, row[0]))
+		}
+		if len(left) == 0 || wait.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err
 		}
 	}
@@ -133,7 +181,7 @@ func (s *Sentry) end(ctx context.Context, role string) error {
 
 // endRevoked rolls back the prepared transactions that only revoked clients can have made.
 func (s *Sentry) endRevoked(ctx context.Context) error {
-	holders, err := s.query(ctx, 2, preparers, s.Prefix)
+	holders, err := s.query(ctx, 1, preparers, s.Prefix)
 	for _, h := range holders {
 		roles, err := s.query(ctx, 3, rolesOf, h...)
 		some, all := false, true
@@ -143,7 +191,7 @@ func (s *Sentry) endRevoked(ctx context.Context) error {
 			}
 		}
 		if some && all {
-			err = s.rollBack(ctx, "its client is revoked", preparedBy, h...)
+			err = s.rollBack(ctx, "its client is revoked", preparedBy, h[0], s.owners)
 		}
 		if err != nil {
 			return err
@@ -165,8 +213,9 @@ func (s *Sentry) Unblock(ctx context.Context, database string) error {
 func (s *Sentry) rollBack(ctx context.Context, reason, sql string, args ...string) error {
 	found, err := s.query(ctx, 2, sql, append([]string{s.Prefix}, args...)...)
 	for _, row := range found {
-		s.Logger.Warn("rolling back a prepared transaction", "database", row[0], "gid", row[1], "reason", reason)
-		s.RollBack(row[0], row[1])
+		if s.RollBack(row[0], row[1]) {
+			s.Logger.Warn("rolling back a prepared transaction", "database", row[0], "gid", row[1], "reason", reason)
+		}
 	}
 	return err
 }
