@@ -220,25 +220,30 @@ func (c *commits) overdue() map[string]bool {
 	return databases
 }
 
-// quoteBytes is quoteText for a text that is already in the encoding of the session's database.
+// quoteBytes is quoteText for a text that is already in the encoding of the session's database. The result
+// has one line.
 func quoteBytes(text string) string {
 	var quoted []byte
 	for _, b := range []byte(quoteText(text)) {
-		if b < utf8.RuneSelf {
+		if b >= ' ' && b < utf8.RuneSelf {
 			quoted = append(quoted, b)
 		} else {
-			quoted = fmt.Appendf(quoted, `\x%x`, b)
+			quoted = fmt.Appendf(quoted, `\x%02x`, b)
 		}
 	}
 	return string(quoted)
 }
 
+func finishText(gid string, commit bool) string {
+	if commit {
+		return "COMMIT PREPARED " + quoteBytes(gid)
+	}
+	return "ROLLBACK PREPARED " + quoteBytes(gid)
+}
+
 // finish commits a prepared transaction or rolls it back. It tries until ctx ends.
 func (w *writer) finish(ctx context.Context, database, gid string, commit bool) error {
-	text := "ROLLBACK PREPARED " + quoteBytes(gid)
-	if commit {
-		text = "COMMIT PREPARED " + quoteBytes(gid)
-	}
+	text := finishText(gid, commit)
 	w.commits.finishing.Store(gid, ending{database, time.Now()})
 	defer w.commits.finishing.Delete(gid)
 	for pause := poll / 10; ctx.Err() == nil; wait.Backoff(ctx, nil, &pause, time.Second) {
@@ -281,13 +286,7 @@ func (w *writer) sweep(ctx context.Context) error {
 		if flying {
 			continue
 		}
-		last := pending{Outcome: refused}
-		for _, p := range w.status().Pending {
-			if row[2] == fmt.Sprint(uint32(p.Xid)) && strings.HasPrefix(row[1], fmt.Sprint(gidPrefix, p.Xid, ":")) {
-				last = p
-			}
-		}
-		o, err := w.outcomeOf(ctx, last)
+		o, err := w.outcomeOfPrepared(ctx, row[1], row[2])
 		if err == nil {
 			err = w.finish(ctx, row[0], row[1], o == committed)
 		}
@@ -296,6 +295,59 @@ func (w *writer) sweep(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// outcomeOfPrepared returns the outcome of a prepared transaction without a flight: refused, unless it is pending.
+func (w *writer) outcomeOfPrepared(ctx context.Context, gid, xid string) (outcome, error) {
+	last := pending{Outcome: refused}
+	for _, p := range w.status().Pending {
+		if xid == fmt.Sprint(uint32(p.Xid)) && strings.HasPrefix(gid, fmt.Sprint(gidPrefix, p.Xid, ":")) {
+			last = p
+		}
+	}
+	return w.outcomeOf(ctx, last)
+}
+
+// preparedBehindBolts returns the prepared transactions in each closed database whose row in pg_database is
+// locked. Before the first client, only a prepared transaction can have that lock.
+const preparedBehindBolts = `SELECT datname, gid, transaction, datdba FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid
+WHERE CASE WHEN NOT datallowconn THEN NOT EXISTS (SELECT FROM pg_database WHERE oid = dbid FOR UPDATE SKIP LOCKED) END; ROLLBACK`
+
+// barOwner takes the login from a role and its members, except for superusers.
+const barOwner = `SET synchronous_commit = local; SET lock_timeout = '100ms'; DO $$ DECLARE r name; BEGIN
+FOR r IN SELECT rolname FROM pg_authid WHERE NOT rolsuper AND pg_has_role(oid, %s::oid, 'MEMBER') LOOP EXECUTE format('ALTER ROLE %%I NOLOGIN', r); END LOOP; END $$`
+
+// breakIn finishes the prepared transactions in the databases that reopen cannot open. It uses single-user
+// mode, which ignores ALLOW_CONNECTIONS. That costs everybody a restart, so the databases' owners lose their login.
+func (w *writer) breakIn(ctx context.Context) error {
+	s, scripts, owners := w.server, make(map[string]string), make(map[string]string)
+	found, _ := s.query(ctx, preparedBehindBolts) // the sentry ends this term too, if it must
+	for ; len(found) > 0; found = found[1:] {
+		database, gid := field(found, 0), field(found, 1)
+		o, err := w.outcomeOfPrepared(ctx, gid, field(found, 2))
+		if err != nil {
+			return err
+		}
+		w.env.Logger.Warn("finishing a prepared transaction in single-user mode", "database", database, "gid", gid, "commit", o == committed)
+		scripts[database] += finishText(gid, o == committed) + "\n"
+		owners[database] = field(found, 3)
+	}
+	if len(scripts) == 0 {
+		return nil
+	}
+	if err := w.whileStopped(ctx, func() (err error) {
+		for database, script := range scripts {
+			err = errors.Join(err, s.runSingleUser(ctx, dataDir, database, script))
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	for database, owner := range owners {
+		_, err := s.query(ctx, fmt.Sprintf(barOwner, quoteText(owner)))
+		w.env.Logger.Warn("setting NOLOGIN for the owner of a database, who has locked the node out", "database", database, "err", err)
+	}
+	return nil
 }
 
 // A pool has the node's connections for prepared transactions. It closes a connection after an idle

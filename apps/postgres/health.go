@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -282,7 +283,11 @@ func (w *writer) watchRoles(ctx context.Context) {
 		for database := range w.commits.overdue() {
 			err = errors.Join(err, guard.Unblock(ctx, database))
 		}
-		if err != nil && !errors.Is(err, errNoSession) && ctx.Err() == nil {
+		if errors.Is(err, sentry.ErrLockedOut) { // the next term begins with breakIn
+			w.env.Logger.Warn("shutting the server down", "err", err)
+			_ = w.server.process.Signal(syscall.SIGINT) // it may have ended
+			return
+		} else if err != nil && !errors.Is(err, errNoSession) && ctx.Err() == nil {
 			failed.Do(func() { w.env.Logger.Warn("cannot check the roles' use of the server; trying again", "err", err) })
 		}
 		pause = roundPause(urgent)

@@ -164,11 +164,11 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 }
 
 // recoverFromCrash replays the WAL files of a stopped server, aborts its open transactions, and makes a
-// checkpoint on the same timeline. It keeps the WAL, which pg_rewind reads.
+// checkpoint on the same timeline.
 func (s *server) recoverFromCrash(ctx context.Context, dir string) error {
 	err := errors.Join(s.configure(ctx, dir, true), s.home.RemoveAll(path.Join(dir, sums.File)))
 	if err == nil {
-		_, err = s.run(ctx, dir, "postgres", "--single", "-c", "wal_keep_size=1TB", "template1")
+		err = s.runSingleUser(ctx, dir, "template1", "")
 	}
 	return err
 }

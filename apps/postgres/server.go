@@ -16,6 +16,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -241,8 +242,20 @@ func (s *server) command(ctx context.Context, dir, program string, args ...strin
 
 // run runs a program that ends by itself, and returns its output.
 func (s *server) run(ctx context.Context, dir, program string, args ...string) ([]byte, error) {
+	return s.output(s.command(ctx, dir, program, args...), dir)
+}
+
+// runSingleUser runs a statement for each line of a script, while the server is stopped. It keeps all WAL,
+// which pg_rewind or the log may need.
+func (s *server) runSingleUser(ctx context.Context, dir, database, script string) error {
+	cmd := s.command(ctx, dir, "postgres", "--single", "-c", "wal_keep_size=1TB", "--", database)
+	cmd.Stdin = strings.NewReader(script)
+	_, err := s.output(cmd, dir)
+	return err
+}
+
+func (s *server) output(cmd *exec.Cmd, dir string) ([]byte, error) {
 	var output bytes.Buffer
-	cmd := s.command(ctx, dir, program, args...)
 	cmd.Stdout, cmd.Stderr = &output, &output
 	awaitEnd, err := s.launch(cmd, dir, 0)
 	if err == nil {
@@ -250,7 +263,7 @@ func (s *server) run(ctx context.Context, dir, program string, args ...string) (
 	}
 	out := output.Bytes()
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(out[max(len(out)-1000, 0):]))
+		return nil, fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, bytes.TrimSpace(out[max(len(out)-1000, 0):]))
 	}
 	return out, nil
 }

@@ -93,7 +93,9 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 	}()
 	starting, stop := t.watch(ctx, w.check)
 	defer stop()
-	err = start(starting, w)
+	if err = start(starting, w); err == nil {
+		err = w.breakIn(starting)
+	}
 	if now := t.status(); err == nil && now.Leased != nil && *now.Leased != now.Writer && !t.releasedBy(*now.Leased, term-1) { // invariant 6
 		err = wait.Sleep(starting, lease+lease/10-time.Since(w.tookOver))
 	}

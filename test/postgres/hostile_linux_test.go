@@ -62,7 +62,25 @@ func TestHostileRoles(t *testing.T) {
 		})
 	}
 	require.Contains(t, r.Refused("postgres", "handover", "--rpc", r.Nodes[0].HTTP, "--token", r.passwords["shop"]), "postgres:admin")
-	postgres.Exec(t, shop, "COMMIT PREPARED 'innocent'")
+	postgres.Exec(t, shop, "SELECT 'the session has survived'")
+	t.Run("bolted from within", r.testBolt)
+	postgres.Exec(t, postgres.Connect(t, r.as("shop", "postgres", 1)), "COMMIT PREPARED 'innocent'")
+}
+
+// testBolt: an atomic commit in a closed database keeps the node from opening it. It is committed all the same.
+func (r *tenantRig) testBolt(t *testing.T) {
+	r.addClient(t, "bolt", "postgres:write", "kv:write")
+	postgres.Exec(t, r.admin, "CREATE ROLE bolt LOGIN", `CREATE DATABASE "-b" OWNER bolt STRATEGY file_copy`)
+	c := postgres.Connect(t, r.as("bolt", "-b", 0))
+	postgres.Exec(t, c, "CALL ledgerd_install()", `BEGIN; PREPARE TRANSACTION E'two\nlines'`)
+	postgres.Exec(t, postgres.Connect(t, r.as("bolt", "postgres", 0)), `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`)
+	awaitTrue(t, r.admin, "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = '-b'")
+	require.Error(t, try(t, c, `BEGIN; SAVEPOINT s; ALTER DATABASE "-b" CONNECTION LIMIT 5; SELECT kv.put('bolt', 'shot'); COMMIT`))
+	testenv.Retry(t, "the next writer has broken in", func() error {
+		return once(t.Context(), r.as("postgres", "postgres", 0), `DO $$ BEGIN ASSERT ARRAY(SELECT gid FROM pg_prepared_xacts) = '{innocent}' AND kv.get('bolt') = 'shot';
+			ASSERT (SELECT datconnlimit = 5 AND NOT rolcanlogin FROM pg_database, pg_roles WHERE datname = '-b' AND rolname = 'bolt'); END $$`)
+	})
+	r.pay(t)
 }
 
 func (r *tenantRig) addClient(t *testing.T, name string, rights ...string) {

@@ -70,7 +70,9 @@ AND NOT EXISTS (SELECT FROM pg_subscription s WHERE subowner = ownerid AND start
 	// The node finishes a prepared transaction in its database, and may first have to allow connections to it.
 	awaitedByNode = `(SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usesysid = 10 AND query LIKE 'ALTER DATABASE%')`
 	preparedInWay = ofClients + `transaction IN ` + awaitedByNode
-	endInWay      = `SELECT pg_terminate_backend(pid), usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
+	// lockedIn finds one that only a session in a closed database could finish, or that Unblock may not touch.
+	lockedIn = `SELECT gid FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE (NOT datallowconn OR starts_with(gid, $1)) AND transaction IN ` + awaitedByNode
+	endInWay = `SELECT pg_terminate_backend(pid), usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
 WHERE d.datname = $1::name AND (mode = 'AccessExclusiveLock' AND (d.oid = database AND relation < 16384 OR d.oid = objid AND classid = d.tableoid)
 	OR transactionid IN ` + awaitedByNode + `))`
 )

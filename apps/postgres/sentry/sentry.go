@@ -200,9 +200,16 @@ func (s *Sentry) endRevoked(ctx context.Context) error {
 	return err
 }
 
+// ErrLockedOut means that only single-user mode can finish the prepared transactions of a database.
+var ErrLockedOut = errors.New("a prepared transaction keeps a database closed, and cannot be finished from outside")
+
 // Unblock ends the sessions and prepared transactions that keep the node out of a database. They may
 // themselves wait for the transaction that the node must finish there, and the server sees no deadlock.
+// The error may be ErrLockedOut.
 func (s *Sentry) Unblock(ctx context.Context, database string) error {
+	if found, _ := s.Query(ctx, lockedIn, s.Prefix); len(found) > 0 { // the next query fails too
+		return ErrLockedOut
+	}
 	ended, err := s.query(ctx, 2, endInWay, database)
 	for _, row := range ended {
 		s.Logger.Warn("ending a session that keeps the node out of a database", "role", row[1], "database", database)
