@@ -111,7 +111,8 @@ func newBank(t *testing.T, places ...place) *bank {
 		require.NoError(t, err)
 	}
 	if b.hasRows() {
-		postgres.Exec(t, postgres.Connect(t, b.url(0)), "CREATE TABLE accounts (number int PRIMARY KEY, balance bigint)",
+		postgres.Exec(t, postgres.Connect(t, b.url(0)), "SELECT pg_switch_wal()", "CHECKPOINT", // so the writer drops the first image, which would repair anything
+			"CREATE TABLE accounts (number int PRIMARY KEY, balance bigint)",
 			fmt.Sprintf("INSERT INTO accounts SELECT generate_series(0, %d), %d", tellers-1, opening))
 	}
 	if testenv.Size(0, 0, 1) > 0 { // the gate has a chain without a period
