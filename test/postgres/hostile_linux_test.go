@@ -51,6 +51,7 @@ func TestHostileRoles(t *testing.T) {
 			r.addClient(t, attack.role, "postgres:write")
 			postgres.Exec(t, r.admin, "CREATE ROLE "+attack.role+" LOGIN",
 				fmt.Sprintf("CREATE DATABASE %s OWNER %[1]s TEMPLATE template0 ENCODING LATIN1 LOCALE 'C' STRATEGY file_copy", attack.role))
+			awaitTrue(t, r.admin, "SELECT count(*) >= 64 FROM pg_locks WHERE locktype = 'advisory'") // without its reserve, the node needs a takeover
 			attack.run(t, attack.role, postgres.Connect(t, r.as(attack.role, attack.role, 2)))
 			begun := time.Now()
 			testenv.Retry(t, "nothing of the role is left", func() error {

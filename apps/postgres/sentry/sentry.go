@@ -84,15 +84,23 @@ func (s *Sentry) tidy(ctx context.Context, pid string) error {
 	for _, row := range found {
 		s.owners, s.superusers = row[0], row[1]
 	}
-	if err == nil && pid != s.spareAt {
-		if _, err = s.Query(ctx, takeSpare); err == nil {
-			s.spareAt = pid
-		}
+	if err == nil {
+		err = s.reserve(ctx, pid)
 	}
 	if err != nil || s.RollBack == nil {
 		return err
 	}
 	return s.endRevoked(ctx)
+}
+
+// reserve takes the spare locks, unless the process pid has them.
+func (s *Sentry) reserve(ctx context.Context, pid string) (err error) {
+	if pid != s.spareAt {
+		if _, err = s.Query(ctx, takeSpare); err == nil {
+			s.spareAt = pid
+		}
+	}
+	return err
 }
 
 // endIntruders ends each such session at once, and reports whether there was one.
@@ -141,6 +149,7 @@ func (s *Sentry) sight(holder string) (bar time.Duration) {
 // evict frees what a holder has. Its sessions end first, because they could take the spare locks.
 func (s *Sentry) evict(ctx context.Context, holder, table string, prepared bool, bar time.Duration) error {
 	run := func(sql string) error { _, err := s.Query(ctx, sql); return err }
+	own := s.spareAt
 	s.spareAt = ""
 	if err := errors.Join(s.end(ctx, holder), run(releaseSome)); err != nil {
 		return err
@@ -159,8 +168,10 @@ func (s *Sentry) evict(ctx context.Context, holder, table string, prepared bool,
 		}
 		err = errors.Join(err, s.end(ctx, role[0]))
 	}
-	if err = errors.Join(err, run(releaseAll)); err != nil || !prepared || s.RollBack == nil {
+	if err = errors.Join(err, run(releaseAll)); err != nil {
 		return err
+	} else if !prepared || s.RollBack == nil {
+		return s.reserve(ctx, own) // before the next offender
 	}
 	return s.rollBack(ctx, "its role exhausts the server's "+table, preparedBy, holder, cmp.Or(s.owners, "{}"))
 }
