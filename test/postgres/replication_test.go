@@ -310,7 +310,7 @@ func TestReplicationMovesIn(t *testing.T) {
 		postgres.Exec(t, postgres.Connect(t, postgres.URL(address, "postgres")), "CREATE ROLE shop LOGIN PASSWORD 'secret'", "CREATE DATABASE shop OWNER shop")
 	}
 	asShop := func(address string) string { return "postgres://shop:secret@" + address + "/shop" }
-	postgres.Exec(t, postgres.Connect(t, asShop(old)), makeOrders, "INSERT INTO orders SELECT FROM generate_series(1, 10000)")
+	postgres.Exec(t, postgres.Connect(t, asShop(old)), makeOrders, "INSERT INTO orders SELECT FROM generate_series(1, 10000)", `CREATE SEQUENCE "Reset"; ALTER SEQUENCE "Reset" RESTART 77`)
 	follow := func(step string) {
 		begun := time.Now()
 		cmd := exec.CommandContext(testenv.Context(t), "bash", "-euo", "pipefail", "-c", guide.Block(t, "docs/postgres-replication.md", step))
@@ -320,10 +320,12 @@ func TestReplicationMovesIn(t *testing.T) {
 	}
 	stop := keepInserting(t, asShop(old))
 	follow("CREATE PUBLICATION")
+	r.settle(t) // the end of the copy is an asynchronous commit
 	r.replaceWriter(t, r.Kill)
 	follow("DROP SUBSCRIPTION")
 	require.NotEmpty(t, stop())
 	moved := postgres.Connect(t, asShop(r.SQL[0]))
 	require.Equal(t, postgres.Value[[]int](t, postgres.Connect(t, postgres.URL(old, "shop")), "SELECT "+allOrders), postgres.Value[[]int](t, moved, "SELECT "+allOrders))
+	require.Equal(t, 77, postgres.Value[int](t, moved, `SELECT nextval('"Reset"')`))
 	postgres.Exec(t, moved, "INSERT INTO orders DEFAULT VALUES")
 }

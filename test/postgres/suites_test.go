@@ -23,6 +23,8 @@ var knownDifferences = map[string]string{
 	"opr_sanity": "ledgerd_install",      // it expects no procedure with SECURITY DEFINER
 	"sequence":   "must have same owner", // the role ledgerd owns the catalogues
 
+	"tablespace-dependency-locking": `could not create directory "pg_tblspc/`,
+
 	// The confined server writes no files outside its directory.
 	"copy":        "for writing: Permission denied",
 	"misc":        "for writing: Permission denied",
