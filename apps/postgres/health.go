@@ -166,11 +166,9 @@ func (s *server) keepSession(ctx context.Context) error {
 	if s.kept.Load() != nil {
 		return nil
 	}
-	door, err := s.connect(ctx, "template1")
+	door, err := s.connectAny(ctx)
 	if err != nil {
-		if door, err = s.connect(ctx, "postgres"); err != nil {
-			return err
-		}
+		return err
 	}
 	defer door.Close(ctx)
 	allow := func(on bool) error {
@@ -306,7 +304,7 @@ func roundPause(urgent bool) time.Duration {
 // keptSession, so the session lives in template1.
 func (t *attempt) watchReaders(ctx context.Context) {
 	for wait.Sleep(ctx, probeEvery) == nil {
-		conn, err := t.server.connect(ctx, "template1")
+		conn, err := t.server.connectAny(ctx)
 		if err != nil { // watchLogins reports it
 			continue
 		}

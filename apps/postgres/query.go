@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 
@@ -70,11 +69,16 @@ func connectWith(ctx context.Context, database string, params map[string]string,
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// connectAny connects to a database that users have not dropped.
+// connectAny connects to a database that users have not dropped. It prefers template1, where hardly anybody
+// locks a catalogue, unless the server may have clients whose CREATE DATABASE would wait for the session.
 func (s *server) connectAny(ctx context.Context) (*pgconn.PgConn, error) {
-	conn, err := s.connect(ctx, "postgres")
-	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (refusal.Code == "3D000" || refusal.Code == "55000") {
-		return s.connect(ctx, "template1")
+	first, second := "template1", "postgres"
+	if s.kept.Load() != nil {
+		first, second = second, first
+	}
+	conn, err := s.connect(ctx, first)
+	if state := stateOf(err); state == "3D000" || state == "55000" {
+		return s.connect(ctx, second)
 	}
 	return conn, err
 }

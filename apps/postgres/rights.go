@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/postgres/process"
@@ -139,7 +137,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 		if e.clients.CompareAndDelete(pid, client); !running {
 			return
 		}
-		// After the endpoint has closed, the server stops, or clientsGone ends the process.
+		// After the endpoint has closed, the server stops, or dismissClients ends the process.
 		ctx, cancel := e.context(context.WithoutCancel(ctx))
 		defer cancel()
 		defer time.AfterFunc(hangTimeout, cancel).Stop()
@@ -164,15 +162,18 @@ func backendOf(answers *bufio.Reader) (pid int, _ error) {
 	}
 }
 
-// clientsGone ends the sessions on a standby, and reports whether none was left. After the promotion,
-// a session of a client that may only read could write.
-func (t *attempt) clientsGone(ctx context.Context) bool {
-	if !t.enforced() {
-		return true
+// dismissClients ends the sessions on a standby. After the promotion, a session of a client that may only
+// read could write. If the former writer's lock on a catalogue keeps the node out, it restarts the server.
+func (t *attempt) dismissClients(ctx context.Context) error {
+	asking, cancel := context.WithTimeout(ctx, stallNotice)
+	defer cancel()
+	if !t.enforced() || until(asking, poll/5, func() bool {
+		found, err := t.server.query(asking, terminate+"usename IS DISTINCT FROM current_user")
+		return err == nil && len(found) == 0
+	}) == nil || ctx.Err() != nil {
+		return ctx.Err()
 	}
-	found, err := t.server.query(ctx, terminate+"usename IS DISTINCT FROM current_user")
-	refusal, refused := errors.AsType[*pgconn.PgError](err)
-	return err == nil && len(found) == 0 || refused && refusal.Code == "57P03" // the server has admitted nobody yet
+	return t.server.restart(ctx, func() error { t.feed.replayed.Store(0); t.feed.heard.Store(nil); return nil })
 }
 
 // clientOf returns the named client behind a connection of postgres_fdw, or nil. It asks the kernel for

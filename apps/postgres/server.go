@@ -351,9 +351,24 @@ func (s *server) spawn(ctx context.Context) error {
 			s.stop(syscall.SIGQUIT)
 		}
 	})
-	s.health.admitted.Store(false) // whileStopped starts a server twice
+	s.health.admitted.Store(false) // after a restart
 	s.checking.Go(func() { s.watchLogins(context.WithoutCancel(ctx)) })
 	return nil
+}
+
+// restart shuts the server down, calls change, and starts the server again.
+func (s *server) restart(ctx context.Context, change func() error) error {
+	s.stop(syscall.SIGINT)
+	s.checking.Wait()
+	if err := s.check(); err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	s.messages.pipe.Close()
+	s.memory.Close()
+	return s.spawn(ctx)
 }
 
 // askToPromote does the work of `pg_ctl promote`, which could not signal the server from its own

@@ -42,7 +42,7 @@ type followers struct {
 }
 
 func newFollowers(s *server) followers {
-	guard := &replication.Guard{Query: s.query, Connect: func(ctx context.Context) (*pgconn.PgConn, error) { return s.connect(ctx, "") }}
+	guard := &replication.Guard{Query: s.ask, Connect: func(ctx context.Context) (*pgconn.PgConn, error) { return s.connect(ctx, "") }}
 	return followers{standbys: replication.NewStandbys(), guard: guard, asked: make(chan chan<- error, 64)}
 }
 
@@ -203,14 +203,16 @@ func (w *writer) guardSlots(ctx context.Context) error {
 }
 
 func (w *writer) holdAtStandby(ctx context.Context, set replication.Set) error {
-	for count, failing := len(set.Slots)+len(ownSlots), time.Duration(0); ; failing += poll {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout) // the former writer may have locked a shared catalogue
+	defer cancel()
+	for count := len(set.Slots) + len(ownSlots); ; {
 		fits, err := w.server.query(ctx, fmt.Sprint("SELECT current_setting('wal_level') = 'logical' AND current_setting('max_replication_slots')::int >= ", count))
 		if field(fits, 0) == "f" {
 			return fmt.Errorf("this node's postgres.settings need wal_level=logical and max_replication_slots=%d", count)
 		} else if err == nil {
 			err = w.guard.Hold(ctx, replication.Horizon{CatalogXmin: replication.CatalogXmin(set)})
 		}
-		if err == nil || failing > stallTimeout || wait.Sleep(ctx, poll) != nil {
+		if err == nil || wait.Sleep(ctx, poll) != nil {
 			return err
 		}
 	}

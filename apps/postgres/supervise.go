@@ -267,6 +267,9 @@ func (t *attempt) follow(ctx context.Context) error {
 		closeClients() // they must not become the writer's clients
 		stopTrimming()
 		background.Wait()
+		if err := t.dismissClients(ctx); err != nil {
+			return err
+		}
 		return t.promote(ctx, w)
 	}, func(status) bool { return true })
 	if errors.Is(err, errFinished) {

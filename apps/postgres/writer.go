@@ -145,20 +145,9 @@ func (w *writer) awaitPrimary(ctx context.Context, before func()) error {
 	return err
 }
 
-// whileStopped shuts down a primary that ships no WAL yet, calls change, and starts the server again.
+// whileStopped is server.restart for a primary that ships no WAL yet.
 func (w *writer) whileStopped(ctx context.Context, change func() error) error {
-	s := w.server
-	s.stop(syscall.SIGINT)
-	s.checking.Wait()
-	if err := s.check(); err != nil {
-		return err
-	}
-	if err := change(); err != nil {
-		return err
-	}
-	s.messages.pipe.Close()
-	s.memory.Close()
-	if err := s.spawn(ctx); err != nil {
+	if err := w.server.restart(ctx, change); err != nil {
 		return err
 	}
 	return w.awaitPrimary(ctx, func() {})
@@ -214,7 +203,7 @@ func (t *attempt) endRecovery(ctx context.Context, w *writer) error {
 	}
 	asked := false
 	return w.awaitPrimary(ctx, func() {
-		asked = asked || t.clientsGone(ctx) && t.server.askToPromote(ctx)
+		asked = asked || t.server.askToPromote(ctx)
 	})
 }
 

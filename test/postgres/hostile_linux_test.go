@@ -65,7 +65,26 @@ func TestHostileRoles(t *testing.T) {
 	require.Contains(t, r.Refused("postgres", "handover", "--rpc", r.Nodes[0].HTTP, "--token", r.passwords["shop"]), "postgres:admin")
 	postgres.Exec(t, shop, "SELECT 'the session has survived'")
 	t.Run("bolted from within", r.testBolt)
+	t.Run("a takeover with locked catalogues", r.testLockedTakeover)
 	postgres.Exec(t, postgres.Connect(t, r.as("shop", "postgres", 1)), "COMMIT PREPARED 'innocent'")
+}
+
+// testLockedTakeover: the standbys keep the writer's locks until one is promoted, so no login works there before.
+func (r *tenantRig) testLockedTakeover(t *testing.T) {
+	for _, catalogue := range []string{"pg_class", "pg_authid"} {
+		c := postgres.Connect(t, r.as("postgres", "postgres", 0))
+		var old int
+		_, err := fmt.Sscanf(postgres.Value[string](t, postgres.Connect(t, r.as("postgres", "ledger", 0)), "SELECT member FROM postgres.writer"), "node%d", &old)
+		require.NoError(t, err)
+		postgres.Exec(t, c, "BEGIN", "LOCK "+catalogue)
+		locked := postgres.Value[string](t, c, "SELECT pg_switch_wal()::text")
+		awaitTrue(t, c, "SELECT restart_lsn >= $1::pg_lsn FROM pg_replication_slots WHERE slot_name = 'ledgerd'", locked)
+		r.Nodes[old].Kill()
+		testenv.Retry(t, "another member writes", func() error {
+			return once(t.Context(), r.as("postgres", "postgres", (old+1)%3), "SELECT pg_logical_emit_message(true, 'test', '')")
+		})
+		r.Nodes[old].Start()
+	}
 }
 
 // testBolt: an atomic commit in a closed database keeps the node from opening it. It is committed all the same.
