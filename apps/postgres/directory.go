@@ -23,10 +23,11 @@ import (
 // The names in the home of a server. The server may run as another user and may be hostile, so the
 // node touches its files only through an os.Root.
 const (
-	dataDir  = "data"     // PGDATA
-	newDir   = "data.new" // becomes dataDir when it is complete
-	oldDir   = "data.old" // the former dataDir, until it is deleted
-	stageDir = "staged"   // of replaceFile
+	dataDir   = "data"     // PGDATA
+	newDir    = "data.new" // becomes dataDir when it is complete
+	oldDir    = "data.old" // the former dataDir, until it is deleted
+	stageDir  = "staged"   // of replaceFile
+	probeFile = "probe"    // of awaitDisk
 
 	markerFile = "ledgerd.term" // in a data directory
 )

@@ -35,6 +35,7 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 		for begun := time.Now(); slow() && !t.alone() && time.Since(begun) < handicap && waiting.Err() == nil; {
 			_ = wait.Sleep(waiting, poll/4)
 		}
+		t.server.awaitDisk()
 		if t.server.process != nil && !t.feed.alive() || t.status().Term != now.Term {
 			continue
 		}
@@ -191,6 +192,8 @@ func (a *App) succeed(ctx context.Context, term uint64) error {
 			return err
 		} else if e := a.endpoint.Load(); e == nil || e.server.check() != nil {
 			return errors.New("its data directory does not pass the check")
+		} else if e.server.awaitDisk() > hangTimeout {
+			return errors.New("its disk is too slow")
 		}
 		// The writer may already shut down when the client gives up.
 		releasing, stop := a.watch(context.WithoutCancel(ctx), func() error { return a.sameTerm(term) })
@@ -222,8 +225,8 @@ func (a *App) releasedBy(member string, term uint64) bool {
 
 // release shuts the server down. It returns when the lease has ended.
 func (w *writer) release(ctx context.Context) error {
-	if _, err := w.server.query(ctx, "CHECKPOINT"); err != nil { // so the shutdown has little to write
-		return fmt.Errorf("make a checkpoint: %w", err)
+	if err := w.prepareShutdown(ctx); err != nil {
+		return err
 	}
 	wait.Notify(w.leave)
 	select {
@@ -232,4 +235,22 @@ func (w *writer) release(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// prepareShutdown leaves little for a shutdown to write and to ship, because clients wait during it.
+func (w *writer) prepareShutdown(ctx context.Context) error {
+	connecting, cancel := context.WithTimeout(ctx, stallNotice)
+	defer cancel()
+	if conn, err := w.server.connectAny(connecting); err == nil { // a lock must not prevent the handover
+		defer conn.Close(ctx)
+		if _, err := rows(ctx, conn, "CHECKPOINT"); err != nil {
+			return fmt.Errorf("make a checkpoint: %w", err)
+		}
+	}
+	ctx, stop := context.WithTimeout(ctx, quorumTimeout)
+	defer stop()
+	if err := w.barrier(ctx); err != nil {
+		return fmt.Errorf("the log still lacks WAL of the writer; try again later: %w", err)
+	}
+	return nil
 }

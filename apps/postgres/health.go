@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"golang.org/x/time/rate"
 
+	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
@@ -90,6 +91,14 @@ func (h *health) failure() error {
 		return fmt.Errorf("%w, because %w", errServer, why)
 	}
 	return nil
+}
+
+// awaitDisk syncs a small file, and returns the time that it has taken. An idle standby does not notice a hung
+// disk, and must not hold a term while it waits for one.
+func (s *server) awaitDisk() time.Duration {
+	begun := time.Now()
+	_ = errors.Join(s.writeFile(probeFile, "\n"), process.SyncFile(s.home, probeFile)) // an error ends a term by itself
+	return time.Since(begun)
 }
 
 // loginEvery is the pause after a good probeLogin, which costs the server a process.

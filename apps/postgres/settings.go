@@ -140,6 +140,14 @@ func (s *server) size(control []byte) {
 	s.capacities = conf
 }
 
+// outgrown reports whether a restart would change a standby's capacities. Its replay pauses when the writer's rise.
+func (s *server) outgrown(ctx context.Context) bool {
+	control, err := s.run(ctx, dataDir, "pg_controldata")
+	next := &server{settings: s.settings}
+	next.size(control)
+	return err == nil && next.capacities != s.capacities
+}
+
 // conf returns postgresql.conf with the operator's lines.
 func (s *server) conf(lines []string) string {
 	conf := defaultSettings + fmt.Sprintf("superuser_reserved_connections = %d\n", sentry.Reserved)

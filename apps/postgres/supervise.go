@@ -23,7 +23,7 @@ const (
 	// suspicion is how long the writer's node may be silent before another member takes over.
 	suspicion = 2 * time.Second
 	// A member that would be slow to take over begins after a handicap: a former writer that has
-	// crashed, or a standby with more than maxLag bytes to replay.
+	// crashed, or a standby that is not ready, as with more than maxLag bytes to replay.
 	handicap = 2 * time.Second
 	maxLag   = 64 << 20
 
@@ -262,7 +262,7 @@ func (t *attempt) follow(ctx context.Context) error {
 	defer background.Wait()
 	defer stopTrimming()
 
-	slow := func() bool { return !t.feed.alive() || t.feed.lag() > maxLag }
+	slow := func() bool { return t.Unready() != nil || t.Trouble() != nil }
 	err := t.campaign(ctx, slow, func(ctx context.Context, w *writer) error {
 		closeClients() // they must not become the writer's clients
 		stopTrimming()
@@ -322,6 +322,8 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 			return fmt.Errorf("the standby is too far behind: %w", errTrimmed)
 		case !t.feed.awaited.Load() && t.server.timeline() > len(t.status().Timelines):
 			return errPromoted
+		case stalled == time.Second && t.server.outgrown(ctx):
+			return errAgain
 		case stalled > stallTimeout<<min(t.failures, 8):
 			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.last())
 		}

@@ -27,6 +27,7 @@ func TestControls(t *testing.T) {
 	t.Run("settings", r.testSettings)
 	t.Run("handover", r.testHandover)
 	t.Run("log", r.testServerLog)
+	t.Run("more connections", r.testMoreConnections)
 }
 
 // TestOneLimit: max_connections of the server is the only limit that clients meet, and leaves the node its reserve.
@@ -92,6 +93,19 @@ func (r *rig) testSettings(t *testing.T) {
 	require.ErrorContains(t, r.Nodes[standby].TryStart(), "postgres.settings: the server would not start")
 	r.configure(t, standby, "work_mem=7MB")
 	r.Nodes[standby].Start()
+}
+
+// testMoreConnections: the standbys follow a writer with higher limits, without waiting for a stall.
+func (r *rig) testMoreConnections(t *testing.T) {
+	old := r.writer(t)
+	next, third := (old+1)%3, r.Nodes[(old+2)%3]
+	r.Nodes[next].Terminate(t)
+	r.configure(t, next, "max_connections=250")
+	r.Nodes[next].Start()
+	r.settle(t)
+	r.Reconfigure("--app-param", "postgres.writers="+r.Nodes[next].Name)
+	r.expect(t, (old+2)%3, "current_setting('max_connections') = '250'")
+	require.NotContains(t, third.Stderr(), "has replayed nothing")
 }
 
 // testHandover: the chosen member writes, no commit is lost, and the former writer needs no repair.
