@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -37,7 +38,10 @@ const (
 type writerMarker struct {
 	Term  uint64 // 0: the directory is a standby's
 	Clean bool   // the server has shut down, and the log has all its WAL
+	Sum   uint32 // of the fields above; 0 in a marker of version 1.0
 }
+
+func (m writerMarker) sum() uint32 { return crc32.ChecksumIEEE(fmt.Append(nil, m.Term, m.Clean)) }
 
 func readMarker(home *os.Root) (m writerMarker, err error) {
 	text, err := process.ReadFile(home, path.Join(dataDir, markerFile), 1<<10)
@@ -46,10 +50,14 @@ func readMarker(home *os.Root) (m writerMarker, err error) {
 	} else if err != nil {
 		return m, err
 	}
-	return m, json.Unmarshal(text, &m)
+	if json.Unmarshal(text, &m) != nil || m.Sum != 0 && m.Sum != m.sum() {
+		return m, fmt.Errorf("%w: %s has changed", sums.ErrDamaged, markerFile)
+	}
+	return m, nil
 }
 
 func (s *server) writeMarker(m writerMarker) error {
+	m.Sum = m.sum()
 	text, _ := json.Marshal(m) // never fails
 	return s.replaceFile(markerFile, text)
 }

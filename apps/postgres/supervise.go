@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -195,7 +196,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 
 	now := a.status()
 	m, damaged := readMarker(s.home)
-	if err := s.check(); errors.Is(err, sums.ErrDamaged) {
+	if err := cmp.Or(damaged, s.check()); errors.Is(err, sums.ErrDamaged) {
 		a.env.Logger.Error("replacing the data directory", "err", err)
 		damaged = err
 	}

@@ -127,6 +127,9 @@ func TestDamageWithoutChecksums(t *testing.T) {
 		{"stopped", "pg_xact/0000", r.Stop, uncommit},
 		{"killed", "pg_multixact/members/0000", r.Kill, func(name string) { flip(t, name, 12, 1) }},
 		{"running", "pg_xact/0000", nil, uncommit},
+		{"version", "base/5/PG_VERSION", r.Kill, func(name string) { flip(t, name, 1, 1) }},
+		{"map", "base/5/pg_filenode.map", nil, func(name string) { flip(t, name, 20, 1) }},
+		{"marker", "ledgerd.term", r.Stop, func(name string) { require.NoError(t, os.WriteFile(name, []byte(`{"Term":99,"Sum":1}`), 0o600)) }},
 		{"cut off", table, r.Stop, func(name string) { require.NoError(t, os.Truncate(name, 0)) }},
 	} {
 		t.Log(c.name)

@@ -3,6 +3,7 @@ package sums
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/binary"
 	"encoding/gob"
 	"errors"
 	"fmt"
@@ -183,8 +184,8 @@ func (r *record) compare(data *os.Root, next *record) error {
 			return err
 		}
 	}
-	if r.Control == nil || !bytes.Equal(r.Control, readControl(data)) {
-		return nil
+	if err := checkDatabases(data); err != nil || r.Control == nil || !bytes.Equal(r.Control, readControl(data)) {
+		return err
 	}
 	for name, size := range r.Sizes {
 		if info, err := data.Lstat(name); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() < size {
@@ -262,13 +263,41 @@ func (l log) sum(content []byte, count uint32, open []uint16) uint32 {
 	return crc32.ChecksumIEEE(page)
 }
 
-// mainFork matches the files with the rows of tables and indexes.
-var mainFork = regexp.MustCompile(`^(global|base/\d+)/\d+(\.\d+)?$`)
+// checkDatabases checks the two small files without which nobody can log in to a database. A file that the
+// server is just making, or that a crash has left to the replay, is short or begins with zeros.
+func checkDatabases(data *os.Root) error {
+	version, _ := process.ReadFile(data, "PG_VERSION", pageBytes) // the server checks this one when it starts
+	dirs, _ := fs.Glob(data.FS(), "base/*")                       // the pattern is valid
+	for file, sound := range map[string]func([]byte) bool{
+		"/PG_VERSION":      func(b []byte) bool { return len(b) != len(version) || bytes.Equal(b, version) },
+		"/pg_filenode.map": soundMap,
+	} {
+		for _, dir := range append(dirs, "global") {
+			b, _ := process.ReadFile(data, dir+file, pageBytes)
+			if len(b) == 0 || b[0] == 0 || sound(b) {
+				continue
+			}
+			if again, _ := process.ReadFile(data, dir+file, pageBytes); bytes.Equal(b, again) { // no torn read
+				return fmt.Errorf("%w: %q has changed", ErrDamaged, dir+file)
+			}
+		}
+	}
+	return nil
+}
+
+// soundMap checks the CRC of a pg_filenode.map (utils/cache/relmapper.c), which has grown with PostgreSQL 16.
+func soundMap(b []byte) bool {
+	at, known := map[int]int{512: 504, 524: 520}[len(b)]
+	return !known || crc32.Checksum(b[:at], crc32.MakeTable(crc32.Castagnoli)) == binary.NativeEndian.Uint32(b[at:])
+}
+
+// needed matches the files of tables and indexes, of databases, and of prepared transactions.
+var needed = regexp.MustCompile(`^(global|base/\d+)/(\d+(\.\d+)?|PG_VERSION|pg_filenode\.map)$|^pg_twophase/`)
 
 func (r *record) measure(data *os.Root) error {
 	r.Control, r.Sizes = readControl(data), make(map[string]int64)
 	return fs.WalkDir(data.FS(), ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || !mainFork.MatchString(name) {
+		if err != nil || !needed.MatchString(name) {
 			return err
 		}
 		info, err := data.Lstat(name)
