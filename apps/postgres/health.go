@@ -39,6 +39,7 @@ const (
 	stuckSoleWAL // no other member may write
 	delayedLogins
 	noSession
+	badLibraries
 
 	symptoms
 )

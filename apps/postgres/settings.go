@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path"
 	"reflect"
@@ -183,8 +184,10 @@ func (a *App) followSettings(ctx context.Context) {
 			continue
 		} else if e.server != running {
 			running, loaded = e.server, e.server.settings
+			running.health.note(badLibraries, running.tryLibraries(ctx, loaded))
 		}
 		if lines := a.serverSettings(); !slices.Equal(lines, loaded) {
+			running.health.note(badLibraries, running.tryLibraries(ctx, lines))
 			err := running.writeSettings(dataDir, lines)
 			if loaded = lines; err == nil {
 				err = running.process.Signal(syscall.SIGHUP)
@@ -194,6 +197,24 @@ func (a *App) followSettings(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// tryLibraries returns an error if the libraries that the operator's lines load into each session make its login fail.
+func (s *server) tryLibraries(ctx context.Context, lines []string) error {
+	const session, local = "session_preload_libraries", "local_preload_libraries"
+	params := sessionParams("template1")
+	if params[session], params[local] = settingOf(lines, session), settingOf(lines, local); params[session]+params[local] == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
+	defer cancel()
+	conn, err := connectWith(ctx, "template1", params, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
+	if err == nil {
+		return conn.Close(ctx)
+	} else if conn, other := s.connect(ctx, "template1"); other == nil { // so the libraries are the cause
+		return errors.Join(fmt.Errorf("no session can load its libraries: %w", err), conn.Close(ctx))
+	}
+	return nil
 }
 
 // TrySettings returns why the server would not start with settings, a result of Kind.Settings.
@@ -223,6 +244,9 @@ func (a *App) TrySettings(ctx context.Context, settings any, reload bool) error 
 	err = in.try(ctx, slices.DeleteFunc(slices.Clone(next.Server), func(line string) bool {
 		return strings.HasPrefix(line, "shared_buffers") && slices.Contains(a.settings.Server, line)
 	}))
+	if e := a.endpoint.Load(); err == nil && e != nil {
+		err = e.server.tryLibraries(ctx, next.Server)
+	}
 	for _, c := range capacities { // the server itself reports all other such settings
 		if err == nil && settingOf(next.Server, c.name) != settingOf(a.settings.Server, c.name) {
 			a.env.Logger.Warn("a setting of the server changes only with a restart", "setting", c.name)

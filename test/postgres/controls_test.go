@@ -74,13 +74,14 @@ func (r *rig) testSettings(t *testing.T) {
 		r.Nodes[i].AwaitMessage(t, "cannot be changed without restarting")
 	}
 	for line, reason := range map[string]string{
-		"lost_mem=1MB":                   "unrecognized configuration parameter",
-		"jit=perhaps":                    "requires a Boolean value",
-		"shared_preload_libraries=lost":  `access file \"lost`,
-		"session_preload_libraries=gone": `access file \"gone`,
-		"wal_level=minimal":              "WAL streaming",
-		"max_wal_size=2MB":               "at least twice",
-		"hba_file=/etc/hosts":            "the node sets hba_file itself",
+		"lost_mem=1MB":                         "unrecognized configuration parameter",
+		"jit=perhaps":                          "requires a Boolean value",
+		"shared_preload_libraries=lost":        `access file \"lost`,
+		"session_preload_libraries=gone":       `access file \"gone`,
+		"local_preload_libraries=auto_explain": "no session can load",
+		"wal_level=minimal":                    "WAL streaming",
+		"max_wal_size=2MB":                     "at least twice",
+		"hba_file=/etc/hosts":                  "the node sets hba_file itself",
 	} {
 		r.reload(t, standby, "work_mem=9MB", line)
 		r.Nodes[standby].AwaitMessage(t, reason)
