@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 
+	"golang.org/x/time/rate"
+
 	"ledgerd/apps/postgres/logfile"
 	"ledgerd/apps/postgres/process"
 )
@@ -32,6 +34,7 @@ type messages struct {
 	raw    syscall.RawConn
 	logger *slog.Logger
 	file   *logfile.File // gets everything; may be nil
+	loud   *rate.Limiter // of the lines above the level debug, which any role can forge
 
 	mu struct {
 		sync.Mutex
@@ -49,7 +52,7 @@ func newMessages(logger *slog.Logger) (*messages, *os.File, error) {
 		return nil, nil, err
 	}
 	raw, _ := r.SyscallConn() // fails only for nil
-	return &messages{pipe: r, raw: raw, logger: logger}, w, nil
+	return &messages{pipe: r, raw: raw, logger: logger, loud: rate.NewLimiter(1, 100)}, w, nil
 }
 
 // follow reads until the pipe ends or is closed.
@@ -103,6 +106,9 @@ func (m *messages) log(line string) {
 		level = slog.LevelWarn
 	case strings.HasPrefix(text, "LOG:  duration:"):
 		level = slog.LevelInfo
+	}
+	if level > slog.LevelDebug && !m.loud.Allow() {
+		level = slog.LevelDebug
 	}
 	m.logger.Log(context.Background(), level, "server", "message", line)
 	m.mu.last = append(m.mu.last[max(len(m.mu.last)-keptLines+1, 0):], line)
