@@ -3,6 +3,8 @@ package sentry
 // The node's role has the OID 10. A prepared transaction belongs to the role of SET ROLE, which may be a
 // group, or pg_database_owner with the OID 6171. That one stands for the owner of the transaction's database.
 const (
+	databaseOwner = "6171"
+
 	// places is the factor from the settings "per transaction" to the sizes of the tables.
 	places = `(current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)`
 

@@ -65,6 +65,10 @@ func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ er
 		_, err = s.Query(ctx, releaseSome)
 	}
 	for _, row := range found {
+		if row[0] == databaseOwner { // of a database that is newer than the survey
+			_, freed := s.Query(ctx, releaseSome)
+			err = errors.Join(err, freed, s.survey(ctx))
+		}
 		if bar := s.sight(row[0]); bar > 0 {
 			err = errors.Join(err, s.evict(ctx, row[0], row[1], row[2] == "t", bar))
 		}
@@ -80,10 +84,7 @@ func (s *Sentry) tidy(ctx context.Context, pid string) error {
 	if _, err := s.Query(ctx, endLogins); err != nil {
 		return err
 	}
-	found, err := s.query(ctx, 2, survey)
-	for _, row := range found {
-		s.owners, s.superusers = row[0], row[1]
-	}
+	err := s.survey(ctx)
 	if err == nil {
 		err = s.reserve(ctx, pid)
 	}
@@ -91,6 +92,14 @@ func (s *Sentry) tidy(ctx context.Context, pid string) error {
 		return err
 	}
 	return s.endRevoked(ctx)
+}
+
+func (s *Sentry) survey(ctx context.Context) error {
+	found, err := s.query(ctx, 2, survey)
+	for _, row := range found {
+		s.owners, s.superusers = row[0], row[1]
+	}
+	return err
 }
 
 // reserve takes the spare locks, unless the process pid has them.
