@@ -96,6 +96,14 @@ func (r *rig) testSettings(t *testing.T) {
 	r.Nodes[standby].Start()
 }
 
+// handOver makes a member the writer, as soon as it is ready.
+func (r *rig) handOver(t *testing.T, to int) {
+	testenv.Eventually(t, "the handover", func() bool {
+		_, _, code := r.In(t).Run("postgres", "handover", "--home", r.Nodes[to].Home, "--to", r.Nodes[to].Name)
+		return code == 0
+	})
+}
+
 // testMoreConnections: the standbys follow a writer with higher limits, without waiting for a stall.
 func (r *rig) testMoreConnections(t *testing.T) {
 	old := r.writer(t)
@@ -104,7 +112,7 @@ func (r *rig) testMoreConnections(t *testing.T) {
 	r.configure(t, next, "max_connections=250")
 	r.Nodes[next].Start()
 	r.settle(t)
-	r.Reconfigure("--app-param", "postgres.writers="+r.Nodes[next].Name)
+	r.handOver(t, next)
 	r.expect(t, (old+2)%3, "current_setting('max_connections') = '250'")
 	require.NotContains(t, third.Stderr(), "has replayed nothing")
 }

@@ -140,10 +140,7 @@ func (r *rig) testNoLogins(t *testing.T) {
 func (r *rig) testKilled(t *testing.T) {
 	for range testenv.Full(2, 10) {
 		old := slices.Index(r.Nodes, r.In(t).Leader()) // the worst case, because the log needs an election too
-		testenv.Eventually(t, "the log's leader is the writer", func() bool {
-			_, _, code := r.In(t).Run("postgres", "handover", "--home", r.Nodes[old].Home, "--to", fmt.Sprint("node", old))
-			return code == 0
-		})
+		r.handOver(t, old)
 		r.settle(t)
 		r.Nodes[old].Kill()
 		r.awaitSuccessor(t, old)
