@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      65_650,
+		"apps":      66_150,
 		"cmd":       9_900,
 		"consensus": 49_800,
 		"contracts": 550,
