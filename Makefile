@@ -320,12 +320,12 @@ shard-tests: build
 	@LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) run ./test/internal/tiers tests $(SHARD)
 
 # Tests use Debian's PostgreSQL. These repeat them with the newest version, from .ci/install --long.
-# Its package lacks the sources of PostgreSQL's own suites.
+# conda-forge lacks pg_repack and the sources of PostgreSQL's own suites.
 NEWEST_POSTGRES = $(or $(LEDGERD_CONDA),$(CURDIR)/bin/conda)-postgresql/bin
 ON_NEWEST_POSTGRES = LEDGERD_BIN=$(CURDIR)/bin/ledgerd POSTGRES_BIN=$(NEWEST_POSTGRES) PATH="$(NEWEST_POSTGRES):$$PATH"
 .PHONY: postgres-newest replication-newest
 postgres-newest: build postgres-programs client-programs
-	@$(ON_NEWEST_POSTGRES) $(GOTEST) -skip '^Test(Replication|Suites)' ./apps/postgres/... ./test/postgres
+	@$(ON_NEWEST_POSTGRES) $(GOTEST) -skip '^TestReplication|^TestSuites|^TestAsPostgreSQL/pg_repack' ./apps/postgres/... ./test/postgres
 replication-newest: build debezium
 	@$(ON_NEWEST_POSTGRES) $(GOTEST) -run '^TestReplication' ./test/postgres
 
