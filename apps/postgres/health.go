@@ -182,7 +182,8 @@ func (s *server) keepSession(ctx context.Context) error {
 	}
 	defer door.Close(ctx)
 	allow := func(on bool) error {
-		return door.Exec(ctx, fmt.Sprintf("SET synchronous_commit = off; SET lock_timeout = '1s'; ALTER DATABASE %s ALLOW_CONNECTIONS %t CONNECTION LIMIT 0", embeddedDatabase, on)).Close()
+		return door.Exec(ctx, fmt.Sprintf("SET synchronous_commit = off; SET lock_timeout = '1s'; ALTER DATABASE %s ALLOW_CONNECTIONS %t CONNECTION LIMIT 0;"+
+			"REVOKE ALL ON DATABASE %[1]s FROM PUBLIC", embeddedDatabase, on)).Close() // with any right, a role could lock the row by an empty GRANT
 	}
 	if err := allow(true); stateOf(err) == "3D000" { // a superuser has dropped it
 		return errors.Join(err, door.Exec(ctx, setUp[0]).Close(), door.Exec(ctx, createPlaceholder).Close())

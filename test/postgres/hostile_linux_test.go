@@ -32,6 +32,7 @@ func TestHostileRoles(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN")
 	shop := postgres.Connect(t, r.as("shop", "postgres", 1))
 	postgres.Exec(t, shop, "BEGIN; PREPARE TRANSACTION 'innocent'")
+	requireCode(t, try(t, shop, "GRANT CONNECT ON DATABASE ledger TO shop"), "42501", "permission denied")
 
 	for _, attack := range []struct {
 		role string
