@@ -69,16 +69,21 @@ func connectWith(ctx context.Context, database string, params map[string]string,
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// connectAny connects to a database that users have not dropped. It prefers template1, where hardly anybody
-// locks a catalogue, unless the server may have clients whose CREATE DATABASE would wait for the session.
+// connectAny connects to a database that users have not dropped or locked. It prefers template1,
+// unless the server may have clients whose CREATE DATABASE would wait for the session.
 func (s *server) connectAny(ctx context.Context) (*pgconn.PgConn, error) {
 	first, second := "template1", "postgres"
 	if s.kept.Load() != nil {
 		first, second = second, first
 	}
-	conn, err := s.connect(ctx, first)
-	if state := stateOf(err); state == "3D000" || state == "55000" {
-		return s.connect(ctx, second)
+	brief, cancel := context.WithTimeout(ctx, probeEvery)
+	defer cancel()
+	gone := func(err error) bool { return stateOf(err) == "3D000" || stateOf(err) == "55000" }
+	conn, err := s.connect(brief, first)
+	if gone(err) || err != nil && brief.Err() != nil {
+		if conn, err = s.connect(ctx, second); gone(err) {
+			return s.connect(ctx, first)
+		}
 	}
 	return conn, err
 }

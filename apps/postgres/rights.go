@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"ledgerd/apps"
@@ -163,7 +164,8 @@ func backendOf(answers *bufio.Reader) (pid int, _ error) {
 }
 
 // dismissClients ends the sessions on a standby. After the promotion, a session of a client that may only
-// read could write. If the former writer's lock on a catalogue keeps the node out, it restarts the server.
+// read could write. If the former writer's lock on a catalogue keeps the node out, or a query ignores its
+// termination, it restarts the server.
 func (t *attempt) dismissClients(ctx context.Context) error {
 	asking, cancel := context.WithTimeout(ctx, stallNotice)
 	defer cancel()
@@ -173,7 +175,7 @@ func (t *attempt) dismissClients(ctx context.Context) error {
 	}) == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return t.server.restart(ctx, func() error { t.feed.replayed.Store(0); t.feed.heard.Store(nil); return nil })
+	return t.server.restart(ctx, syscall.SIGQUIT, func() error { t.feed.replayed.Store(0); t.feed.heard.Store(nil); return nil })
 }
 
 // clientOf returns the named client behind a connection of postgres_fdw, or nil. It asks the kernel for

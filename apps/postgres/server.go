@@ -357,8 +357,8 @@ func (s *server) spawn(ctx context.Context) error {
 }
 
 // restart shuts the server down, calls change, and starts the server again.
-func (s *server) restart(ctx context.Context, change func() error) error {
-	s.stop(syscall.SIGINT)
+func (s *server) restart(ctx context.Context, signal os.Signal, change func() error) error {
+	s.stop(signal)
 	s.checking.Wait()
 	if err := s.check(); err != nil {
 		return err

@@ -147,7 +147,7 @@ func (w *writer) awaitPrimary(ctx context.Context, before func()) error {
 
 // whileStopped is server.restart for a primary that ships no WAL yet.
 func (w *writer) whileStopped(ctx context.Context, change func() error) error {
-	if err := w.server.restart(ctx, change); err != nil {
+	if err := w.server.restart(ctx, syscall.SIGINT, change); err != nil {
 		return err
 	}
 	return w.awaitPrimary(ctx, func() {})
