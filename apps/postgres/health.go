@@ -289,6 +289,9 @@ func (w *writer) watchRoles(ctx context.Context) {
 	failed := rate.Sometimes{Interval: time.Minute}
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
 		urgent, err := guard.Round(ctx, w.commits.names())
+		if e := w.endpoint.Load(); e != nil && errors.Is(err, sentry.ErrBlind) {
+			e.endWaiters()
+		}
 		for database := range w.commits.overdue() {
 			err = errors.Join(err, guard.Unblock(ctx, database))
 		}

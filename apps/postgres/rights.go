@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -135,7 +136,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 	e.clients.Store(pid, client)
 	begun := time.Now().Add(time.Second).Format(time.RFC3339Nano) // tells a later process with this pid apart; a role can be renamed
 	return func(running bool) {
-		if e.clients.CompareAndDelete(pid, client); !running {
+		if e.clients.CompareAndDelete(pid, client); !running || e.server.terminate(pid) {
 			return
 		}
 		// After the endpoint has closed, the server stops, or dismissClients ends the process.
@@ -144,6 +145,16 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 		defer time.AfterFunc(hangTimeout, cancel).Stop()
 		_, _ = e.ask(ctx, terminate+"pid = $1::int AND backend_start <= $2::timestamptz", strconv.Itoa(pid), begun) // a server that does not answer is replaced
 	}, nil
+}
+
+// endWaiters ends the sessions of ordinary named clients that wait for a lock. It needs no answer of the server.
+func (e *endpoint) endWaiters() {
+	for pid, client := range e.clients.Range {
+		pid, client := pid.(int), client.(*access.Client)
+		if title := process.Title(pid); strings.HasSuffix(title, " waiting") && client.Check(Name, access.Admin) != nil && e.server.terminate(pid) {
+			e.server.logger.Warn("ending a session that may keep a shared catalogue locked", "process", title)
+		}
+	}
 }
 
 const terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND "

@@ -174,7 +174,7 @@ func (r *tenantRig) prepareUnderTwoNames(t *testing.T, role string, c *pgx.Conn)
 }
 
 // intrude queues for catalogues behind its own reader. The new password drops the role from the sentry's cache.
-func (r *tenantRig) intrude(t *testing.T, role string, _ *pgx.Conn) {
+func (r *tenantRig) intrude(t *testing.T, role string, own *pgx.Conn) {
 	postgres.Exec(t, postgres.Connect(t, r.as(role, "postgres", 0)), "BEGIN; SELECT FROM pg_roles, pg_class LIMIT 1; PREPARE TRANSACTION 'reader'")
 	for _, catalogue := range []string{"pg_authid", "pg_class"} {
 		c := postgres.Connect(t, r.as(role, "postgres", 0))
@@ -182,6 +182,11 @@ func (r *tenantRig) intrude(t *testing.T, role string, _ *pgx.Conn) {
 		_, err := c.Exec(testenv.Context(t), "CREATE RULE r AS ON INSERT TO "+catalogue+" DO NOTHING")
 		requireCode(t, err, "57P01", "terminating")
 	}
+	// So many changes at once empty all caches, and the sentry's own queries wait.
+	_, err := own.Exec(testenv.Context(t), `DO $$ BEGIN FOR i IN 1..12 LOOP
+		EXECUTE format('CREATE TABLE w%s (%s)', i, (SELECT string_agg('c' || n || ' int', ',') FROM generate_series(1, 1000) n));
+		END LOOP; COMMIT; CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING; END $$`)
+	requireCode(t, err, "57P01", "terminating")
 	r.revoke(t, role)
 }
 

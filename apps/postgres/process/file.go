@@ -2,8 +2,10 @@ package process
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
+	"strings"
 	"syscall"
 )
 
@@ -30,4 +32,10 @@ func SyncFile(root *os.Root, name string) error {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
+}
+
+// Title returns the text that ps shows for a process, or "" if the system has no /proc.
+func Title(pid int) string {
+	title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	return strings.TrimRight(string(title), " \x00")
 }

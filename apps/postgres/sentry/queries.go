@@ -17,9 +17,9 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	releaseAll  = `SELECT pg_advisory_unlock_all()`
 
 	// survey reads what the sentry must know when it can read no shared catalogue: the owner of each
-	// database in JSON, and the array of the roles that can become a superuser.
+	// database in JSON, and the array of the roles that may lock any catalogue.
 	survey = `SELECT (SELECT jsonb_object_agg(oid, datdba) FROM pg_database), ARRAY(WITH RECURSIVE r AS (
-	SELECT oid FROM pg_authid WHERE rolsuper UNION SELECT member FROM pg_auth_members JOIN r ON roleid = r.oid) TABLE r)`
+	SELECT oid FROM pg_authid WHERE rolsuper OR rolname = 'pg_maintain' UNION SELECT member FROM pg_auth_members JOIN r ON roleid = r.oid) TABLE r)`
 	// preparer is the role of a row of pg_prepared_xact. $3 has the owners of survey.
 	preparer = `coalesce(CASE ownerid WHEN 6171 THEN ($3::jsonb ->> dbid::text)::oid END, ownerid)`
 

@@ -18,7 +18,8 @@ import (
 const (
 	// sightings is the number of rounds in which a role must exhaust a table. A statement that merely
 	// overflows it fails, and frees its locks by itself.
-	sightings = 3
+	sightings   = 3
+	blindRounds = 3 // before ErrBlind
 	// An offender is refused for firstBar. That doubles with each offence, up to five times.
 	firstBar = 10 * time.Second
 	// memory is how long a sighting counts, from the end of the role's bar on.
@@ -41,9 +42,10 @@ type Sentry struct {
 	Seats  *Seats
 	Logger *slog.Logger
 
-	spareAt            string            // the process that has the spare locks
-	owners, superusers string            // of the last survey
-	records            map[string]record // by the OID of a role
+	spareAt             string            // the process that has the spare locks
+	owners, maintainers string            // of the last survey
+	records             map[string]record // by the OID of a role
+	blind               int               // rounds in a row in which a lock has kept the sentry from looking
 }
 
 type record struct {
@@ -51,10 +53,17 @@ type record struct {
 	expires   time.Time
 }
 
+// ErrBlind means that a lock keeps the sentry from finding who is behind it. A role can empty the caches of
+// all sessions, and even a function then needs pg_authid.
+var ErrBlind = errors.New("a shared catalogue is locked")
+
 // Round looks at the server once, and acts. It reports whether the next round is urgent. commits has the
-// names of the node's unfinished atomic commits.
+// names of the node's unfinished atomic commits. The error may be ErrBlind.
 func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ error) {
 	urgent, failed := s.endIntruders(ctx)
+	if s.blind > 0 {
+		return true, failed
+	}
 	own, err := s.query(ctx, 2, tryLocks)
 	scarce := exhausted(err)
 	if err != nil && !scarce {
@@ -97,7 +106,7 @@ func (s *Sentry) tidy(ctx context.Context, pid string) error {
 func (s *Sentry) survey(ctx context.Context) error {
 	found, err := s.query(ctx, 2, survey)
 	for _, row := range found {
-		s.owners, s.superusers = row[0], row[1]
+		s.owners, s.maintainers = row[0], row[1]
 	}
 	return err
 }
@@ -117,7 +126,12 @@ func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
 	if s.owners == "" {
 		return false, nil
 	}
-	found, err := s.query(ctx, 2, intruders, s.owners, s.superusers)
+	found, err := s.query(ctx, 2, intruders, s.owners, s.maintainers)
+	if !hasState(err, "55P03") {
+		s.blind = 0
+	} else if s.blind++; s.blind >= blindRounds {
+		return true, ErrBlind
+	}
 	roles := make(map[string]bool)
 	for _, row := range found {
 		roles[row[1]], err = true, errors.Join(err, s.terminate(ctx, row[0]))
@@ -128,7 +142,7 @@ func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
 			err = errors.Join(err, s.evict(ctx, role, "catalogues", false, bar))
 		}
 	}
-	return len(found) > 0, err
+	return len(found) > 0 || s.blind > 0, err
 }
 
 func (s *Sentry) terminate(ctx context.Context, pid string) error {
@@ -261,7 +275,9 @@ func (s *Sentry) query(ctx context.Context, columns int, sql string, args ...str
 	return found, nil
 }
 
-func exhausted(err error) bool {
+func exhausted(err error) bool { return hasState(err, "53200") }
+
+func hasState(err error, code string) bool {
 	refusal, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && refusal.Code == "53200"
+	return ok && refusal.Code == code
 }
