@@ -20,6 +20,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -58,8 +59,10 @@ type commits struct {
 	pool     pool
 	blocked  sync.Map // has each queue whose last commit has failed
 
-	finishing sync.Map // has an ending for each call of finish, by its gid
-	reopening sync.Mutex
+	finishing  sync.Map // has an ending for each call of finish, by its gid
+	reopening  sync.Mutex
+	background sync.WaitGroup // of finishSoon
+	bolters    []string       // the OIDs of the roles that have made breakIn necessary
 
 	mu struct {
 		sync.Mutex
@@ -263,7 +266,7 @@ func (w *writer) finish(ctx context.Context, database, gid string, commit bool) 
 func (w *writer) reopen(ctx context.Context, database string) {
 	if w.commits.reopening.TryLock() {
 		defer w.commits.reopening.Unlock()
-		_, _ = w.server.query(ctx, "ALTER DATABASE "+quoteName(database)+" ALLOW_CONNECTIONS true") // the next login tells
+		_, _ = w.server.query(ctx, fmt.Sprintf(sentry.Reopen, database)) // the next login tells
 	}
 }
 
@@ -275,26 +278,50 @@ func stateOf(err error) string {
 	return ""
 }
 
+// finishSoon runs finish in the background, until ctx ends. It returns a channel that is closed afterwards,
+// or nil if another call is under way.
+func (w *writer) finishSoon(ctx context.Context, database, gid string, commit bool) <-chan struct{} {
+	if _, begun := w.commits.finishing.LoadOrStore(gid, ending{database, time.Now()}); begun {
+		return nil
+	}
+	done := make(chan struct{})
+	w.commits.background.Go(func() { _ = w.finish(ctx, database, gid, commit); close(done) }) // fails only with ctx
+	return done
+}
+
 // sweep finishes each prepared transaction that has gidPrefix and no flight: by its outcome if it is
-// pending, and otherwise back. Former writers leave such transactions, and users can forge them.
+// pending, and otherwise back. Former writers leave such transactions, and users can forge them. So it waits
+// for the rollbacks only briefly, because the node may be unable to enter a forger's database.
 func (w *writer) sweep(ctx context.Context) error {
 	found, err := w.server.ask(ctx, "SELECT database, gid, transaction FROM pg_prepared_xacts WHERE starts_with(gid, '"+gidPrefix+"')")
-	for _, row := range found {
+	begun := make(map[<-chan struct{}]outcome)
+	for ; len(found) > 0; found = found[1:] {
+		gid := field(found, 1)
 		w.commits.mu.Lock()
-		flying := w.commits.mu.gids[row[1]]
+		flying := w.commits.mu.gids[gid]
 		w.commits.mu.Unlock()
 		if flying {
 			continue
 		}
-		o, err := w.outcomeOfPrepared(ctx, row[1], row[2])
-		if err == nil {
-			err = w.finish(ctx, row[0], row[1], o == committed)
-		}
+		o, err := w.outcomeOfPrepared(ctx, gid, field(found, 2))
 		if err != nil {
 			return err
+		} else if done := w.finishSoon(ctx, field(found, 0), gid, o == committed); done != nil {
+			begun[done] = o
 		}
 	}
-	return err
+	brief, cancel := context.WithTimeout(ctx, finishPatience)
+	defer cancel()
+	for done, o := range begun {
+		if o == committed {
+			<-done
+		}
+		select {
+		case <-done:
+		case <-brief.Done():
+		}
+	}
+	return cmp.Or(err, ctx.Err())
 }
 
 // outcomeOfPrepared returns the outcome of a prepared transaction without a flight: refused, unless it is pending.
@@ -308,46 +335,64 @@ func (w *writer) outcomeOfPrepared(ctx context.Context, gid, xid string) (outcom
 	return w.outcomeOf(ctx, last)
 }
 
-// preparedBehindBolts returns the prepared transactions in each closed database whose row in pg_database is
-// locked. Before the first client, only a prepared transaction can have that lock.
-const preparedBehindBolts = `SELECT datname, gid, transaction, datdba FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid
-WHERE CASE WHEN NOT datallowconn THEN NOT EXISTS (SELECT FROM pg_database WHERE oid = dbid FOR UPDATE SKIP LOCKED) END; ROLLBACK`
+// A bolt is a prepared transaction that has locked the row of a closed database, and so holds up reopen. bolted
+// returns the databases with a bolt and with prepared transactions, on a server without clients.
+const bolted = `SELECT datname FROM pg_database d WHERE CASE WHEN NOT datallowconn AND oid IN (SELECT dbid FROM pg_prepared_xact())
+THEN NOT EXISTS (SELECT FROM pg_database WHERE oid = d.oid FOR UPDATE SKIP LOCKED) END; ROLLBACK`
 
-// barOwner takes the login from a role and its members, except for superusers.
-const barOwner = `SET synchronous_commit = local; SET lock_timeout = '100ms'; DO $$ DECLARE r name; BEGIN
-FOR r IN SELECT rolname FROM pg_authid WHERE NOT rolsuper AND pg_has_role(oid, %s::oid, 'MEMBER') LOOP EXECUTE format('ALTER ROLE %%I NOLOGIN', r); END LOOP; END $$`
+// findBolts returns the rows of sentry.Bolts for such a database. The row's xmax may be a subtransaction, so only
+// a wait shows the bolt.
+func (s *server) findBolts(ctx context.Context, database string) (found [][]string) {
+	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
+	defer cancel()
+	conn, err := s.connectAny(ctx)
+	if err != nil {
+		return nil
+	}
+	waiting := conn.Exec(ctx, fmt.Sprintf(sentry.Reopen+"; ROLLBACK", database))
+	_ = until(ctx, takeoverPoll, func() bool { found, _ = s.query(ctx, sentry.Bolts); return len(found) > 0 })
+	_, _ = s.query(ctx, fmt.Sprintf("SELECT pg_terminate_backend(%d)", conn.PID()))
+	_ = errors.Join(waiting.Close(), conn.Close(ctx)) // it has been terminated
+	return found
+}
 
-// breakIn finishes the prepared transactions in the databases that reopen cannot open. It uses single-user
-// mode, which ignores ALLOW_CONNECTIONS. That costs everybody a restart, so the databases' owners lose their login.
+// breakIn finishes the bolts whose own databases are closed. It uses single-user mode, which ignores
+// ALLOW_CONNECTIONS. If it misses one, the sentry ends this term too.
 func (w *writer) breakIn(ctx context.Context) error {
-	s, scripts, owners := w.server, make(map[string]string), make(map[string]string)
-	found, _ := s.query(ctx, preparedBehindBolts) // the sentry ends this term too, if it must
-	for ; len(found) > 0; found = found[1:] {
-		database, gid := field(found, 0), field(found, 1)
-		o, err := w.outcomeOfPrepared(ctx, gid, field(found, 2))
+	s, scripts := w.server, make(map[string]string)
+	for closed, _ := s.query(ctx, bolted); len(closed) > 0; closed = closed[1:] {
+		bolt := s.findBolts(ctx, field(closed, 0))
+		if field(bolt, 0) != "t" {
+			continue
+		}
+		database, gid := field(bolt, 1), field(bolt, 2)
+		o, err := w.outcomeOfPrepared(ctx, gid, field(bolt, 3))
 		if err != nil {
 			return err
 		}
 		w.env.Logger.Warn("finishing a prepared transaction in single-user mode", "database", database, "gid", gid, "commit", o == committed)
 		scripts[database] += finishText(gid, o == committed) + "\n"
-		owners[database] = field(found, 3)
+		w.commits.bolters = append(w.commits.bolters, field(bolt, 4))
 	}
 	if len(scripts) == 0 {
 		return nil
 	}
-	if err := w.whileStopped(ctx, func() (err error) {
+	return w.whileStopped(ctx, func() (err error) {
 		for database, script := range scripts {
 			err = errors.Join(err, s.runSingleUser(ctx, dataDir, database, script))
 		}
 		return err
-	}); err != nil {
-		return err
+	})
+}
+
+// barBolters takes the login from the roles whose bolts have cost everybody a restart.
+func (w *writer) barBolters(ctx context.Context) {
+	defer w.commits.finishing.Delete(w)
+	for _, role := range w.commits.bolters {
+		w.commits.finishing.Store(w, ending{}) // overdue, so the sentry removes what is in the way
+		_, err := w.server.query(ctx, fmt.Sprintf(sentry.NoLogin, quoteText(role)))
+		w.env.Logger.Warn("setting NOLOGIN for a role that has locked the node out of a database", "role_oid", role, "err", err)
 	}
-	for database, owner := range owners {
-		_, err := s.query(ctx, fmt.Sprintf(barOwner, quoteText(owner)))
-		w.env.Logger.Warn("setting NOLOGIN for the owner of a database, who has locked the node out", "database", database, "err", err)
-	}
-	return nil
 }
 
 // A pool has the node's connections for prepared transactions. It closes a connection after an idle

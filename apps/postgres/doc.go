@@ -53,7 +53,7 @@
 //  9. Apply votes yes on a part only if the writer of the last takeover has sent it, for the first time,
 //     and the log has the WAL of its PREPARE. So every later writer has the prepared transaction.
 //  10. A transaction with parts ends only through the node. The node commits it if the log's outcome
-//     is yes, and rolls it back only if no record can still commit it. A new writer finishes all
+//     is yes, and rolls it back only if no record can still commit it. A new writer commits
 //     such transactions before it admits clients. While the log has the record of an unfinished one, the
 //     writer passes on no new statement in its database (writer.awaitVisible).
 //  11. A transaction is pending until the log has the WAL that finishes it. The store and its

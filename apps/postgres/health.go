@@ -268,8 +268,6 @@ const finishPatience = 4 * time.Second
 
 // watchRoles runs a sentry until ctx ends.
 func (w *writer) watchRoles(ctx context.Context) {
-	var rollbacks sync.WaitGroup
-	defer rollbacks.Wait()
 	guard := sentry.Sentry{
 		Query: w.server.askKept, Terminate: w.server.terminate, Prefix: gidPrefix, Seats: &w.server.seats, Logger: w.env.Logger,
 		Client: func(name string) (known, revoked bool) {
@@ -278,13 +276,7 @@ func (w *writer) watchRoles(ctx context.Context) {
 			}
 			return false, false
 		},
-		RollBack: func(database, gid string) bool {
-			_, begun := w.commits.finishing.Load(gid)
-			if !begun {
-				rollbacks.Go(func() { _ = w.finish(ctx, database, gid, false) }) // fails only with ctx
-			}
-			return !begun
-		},
+		RollBack: func(database, gid string) bool { return w.finishSoon(ctx, database, gid, false) != nil },
 	}
 	failed := rate.Sometimes{Interval: time.Minute}
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {

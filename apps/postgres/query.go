@@ -35,7 +35,13 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 	if s.major >= 17 {
 		params["transaction_timeout"] = "0"
 	}
-	return connectWith(ctx, database, params, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
+	dial := func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) }
+	conn, err := connectWith(ctx, database, params, dial)
+	if stateOf(err) == "0A000" { // MULE_INTERNAL has no conversion to UTF8
+		params["client_encoding"] = "SQL_ASCII"
+		return connectWith(ctx, database, params, dial)
+	}
+	return conn, err
 }
 
 // sessionParams override what the operator or the owner of a database has set for all sessions.

@@ -324,11 +324,13 @@ func (w *writer) serve(ctx context.Context) error {
 func (w *writer) serveClients(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
+	defer w.commits.background.Wait()
 	defer watching.Wait()
 	defer cancel()
 	_ = w.server.keepSession(ctx) // watchWAL tries again
 	watching.Go(func() { w.watchWAL(ctx) })
 	watching.Go(func() { w.watchRoles(ctx) })
+	watching.Go(func() { w.barBolters(ctx) })
 	if err := w.barrier(ctx); err != nil {
 		return err
 	}

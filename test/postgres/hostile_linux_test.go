@@ -44,6 +44,7 @@ func TestHostileRoles(t *testing.T) {
 		{"prepared", r.fillPrepared},
 		{"two_names", r.prepareUnderTwoNames},
 		{"intruder", r.intrude},
+		{"odd_databases", r.forgeInOddDatabases},
 		{"connections", r.fillConnections},
 		{"closed_database", r.closeDatabase},
 		{"locked_catalogue", r.lockCatalogue},
@@ -93,8 +94,9 @@ func (r *tenantRig) testBolt(t *testing.T) {
 	r.addClient(t, "bolt", "postgres:write", "kv:write")
 	postgres.Exec(t, r.admin, "CREATE ROLE bolt LOGIN", `CREATE DATABASE "-b" OWNER bolt STRATEGY file_copy`)
 	c := postgres.Connect(t, r.as("bolt", "-b", 0))
-	postgres.Exec(t, c, "CALL ledgerd_install()", `BEGIN; PREPARE TRANSACTION E'two\nlines'`)
-	postgres.Exec(t, postgres.Connect(t, r.as("bolt", "postgres", 0)), `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`)
+	postgres.Exec(t, c, "CALL ledgerd_install()")
+	postgres.Exec(t, postgres.Connect(t, r.as("bolt", "postgres", 0)), `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`,
+		"BEGIN; ALTER ROLE bolt PASSWORD 'x'; PREPARE TRANSACTION 'against NOLOGIN'")
 	awaitTrue(t, r.admin, "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = '-b'")
 	require.Error(t, try(t, c, `BEGIN; SAVEPOINT s; ALTER DATABASE "-b" CONNECTION LIMIT 5; SELECT kv.put('bolt', 'shot'); COMMIT`))
 	testenv.Retry(t, "the next writer has broken in", func() error {
@@ -187,6 +189,17 @@ func (r *tenantRig) intrude(t *testing.T, role string, own *pgx.Conn) {
 		EXECUTE format('CREATE TABLE w%s (%s)', i, (SELECT string_agg('c' || n || ' int', ',') FROM generate_series(1, 1000) n));
 		END LOOP; COMMIT; CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING; END $$`)
 	requireCode(t, err, "57P01", "terminating")
+	r.revoke(t, role)
+}
+
+// forgeInOddDatabases uses a closed database whose name is no UTF-8, and whose encoding has no conversion to it.
+func (r *tenantRig) forgeInOddDatabases(t *testing.T, role string, c *pgx.Conn) {
+	postgres.Exec(t, r.admin, "ALTER ROLE "+role+" CREATEDB")
+	postgres.Exec(t, c, "SET client_encoding = UTF8", `CREATE DATABASE "é" TEMPLATE template0 ENCODING MULE_INTERNAL LOCALE 'C' STRATEGY file_copy`)
+	inside := postgres.Connect(t, r.as(role, "%E9", 0))
+	postgres.Exec(t, c, `ALTER DATABASE "é" ALLOW_CONNECTIONS false`)
+	postgres.Exec(t, inside, "BEGIN; PREPARE TRANSACTION 'ledgerd:1:forged'")
+	r.awaitForgeriesGone(t)
 	r.revoke(t, role)
 }
 

@@ -69,12 +69,25 @@ WHERE o.oid = $1::oid AND (r.oid = o.oid OR NOT o.rolcanlogin AND NOT r.rolsuper
 AND NOT EXISTS (SELECT FROM pg_subscription s WHERE subowner = ownerid AND starts_with(gid, 'pg_gid_' || s.oid || '_')) AND `
 	preparedBy = ofClients + preparer + ` = $2::oid`
 
-	// The node finishes a prepared transaction in its database, and may first have to allow connections to it.
-	awaitedByNode = `(SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usesysid = 10 AND query LIKE 'ALTER DATABASE%')`
+	// awaitedByNode has the transactions that hold up Reopen or NoLogin.
+	awaitedByNode = `(SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usesysid = 10 AND query LIKE 'UPDATE pg\_%')`
 	preparedInWay = ofClients + `transaction IN ` + awaitedByNode
-	// lockedIn finds one that only a session in a closed database could finish, or that Unblock may not touch.
-	lockedIn = `SELECT gid FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE (NOT datallowconn OR starts_with(gid, $1)) AND transaction IN ` + awaitedByNode
-	endInWay = `SELECT pg_terminate_backend(pid), usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
-WHERE d.datname = $1::name AND (mode = 'AccessExclusiveLock' AND (d.oid = database AND relation < 16384 OR d.oid = objid AND classid = d.tableoid)
+	endInWay      = `SELECT pg_terminate_backend(pid), usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
+WHERE namesend(d.datname) = decode($1, 'hex') AND (mode = 'AccessExclusiveLock' AND (d.oid = database AND relation < 16384 OR d.oid = objid AND classid = d.tableoid)
 	OR transactionid IN ` + awaitedByNode + `))`
+)
+
+// These are the statements with which the node gets into a database to finish a prepared transaction.
+// [Sentry.Unblock] removes what is in the way of the first two.
+const (
+	// Reopen is a format for the name of a database, which need not be UTF-8. It allows connections to it.
+	Reopen = `UPDATE pg_database SET datallowconn = true WHERE namesend(datname) = '\x%x'`
+	// NoLogin is a format for the quoted OID of a role. It bars the role or, of a group, the members, except for superusers.
+	NoLogin = `UPDATE pg_authid r SET rolcanlogin = false FROM pg_authid o WHERE o.oid = %s::oid AND NOT r.rolsuper
+AND (r.oid = o.oid OR NOT o.rolcanlogin AND NOT o.rolsuper AND pg_has_role(r.oid, o.oid, 'MEMBER'))`
+	// Bolts returns the prepared transactions that hold up a Reopen: whether their own database is closed too,
+	// its name, their gid, their xid and their role.
+	Bolts = `SELECT NOT datallowconn, datname, gid, transaction, CASE ownerid WHEN 6171 THEN datdba ELSE ownerid END
+FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE transaction IN (SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid)
+	WHERE NOT granted AND usesysid = 10 AND query LIKE 'UPDATE pg\_database%')`
 )

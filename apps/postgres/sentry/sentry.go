@@ -241,10 +241,10 @@ var ErrLockedOut = errors.New("a prepared transaction keeps a database closed, a
 // themselves wait for the transaction that the node must finish there, and the server sees no deadlock.
 // The error may be ErrLockedOut.
 func (s *Sentry) Unblock(ctx context.Context, database string) error {
-	if found, _ := s.Query(ctx, lockedIn, s.Prefix); len(found) > 0 { // the next query fails too
+	if found, _ := s.Query(ctx, Bolts+" AND NOT datallowconn"); len(found) > 0 { // the next query fails too
 		return ErrLockedOut
 	}
-	ended, err := s.query(ctx, 2, endInWay, database)
+	ended, err := s.query(ctx, 2, endInWay, fmt.Sprintf("%x", database))
 	for _, row := range ended {
 		s.Logger.Warn("ending a session that keeps the node out of a database", "role", row[1], "database", database)
 	}
