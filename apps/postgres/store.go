@@ -368,7 +368,7 @@ func (s *store) trim(at position) error {
 	if at = min(at, now.WAL.Whole).segment(); at <= now.Begin || !now.exists() {
 		return nil
 	}
-	return s.update(func(c *change) {
+	err := s.update(func(c *change) {
 		if c.err = s.flush(c.next); c.err != nil {
 			return
 		}
@@ -378,4 +378,8 @@ func (s *store) trim(at position) error {
 			c.next.Begin = at
 		}
 	})
+	if err != nil {
+		return err
+	}
+	return s.sync()
 }

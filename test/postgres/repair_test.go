@@ -45,6 +45,7 @@ func TestFormerWriterAlone(t *testing.T) {
 	first := r.writer(t)
 	second := (first + 1) % 3
 	r.Reconfigure("--app-param", fmt.Sprintf("postgres.writers=node%d,node%d", first, second))
+	r.awaitTrimmed(t, first) // this trim is on the disk before the next one shows
 	for round := range 3 {
 		r.awaitTrimmed(t, first)
 		if round == 1 {
