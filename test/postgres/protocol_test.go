@@ -46,10 +46,14 @@ type dialogue struct {
 	seed   uint64
 	bursts [][]pgproto3.FrontendMessage
 	serial int
+
+	// From version 18 on, PostgreSQL itself loses track of its transaction ("unexpected state STARTED") if a
+	// simple request follows an Execute without a Sync. So a strict dialogue sends one.
+	strict, unsynced bool
 }
 
-func newDialogue(seed uint64) *dialogue {
-	d := &dialogue{Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed, bursts: make([][]pgproto3.FrontendMessage, 1)}
+func newDialogue(seed uint64, strict bool) *dialogue {
+	d := &dialogue{Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed, strict: strict, bursts: make([][]pgproto3.FrontendMessage, 1)}
 	d.query("DISCARD ALL")
 	d.query("DELETE FROM t; DELETE FROM late; LISTEN c")
 	for range 12 {
@@ -87,7 +91,17 @@ func (d *dialogue) pick(texts ...string) string {
 
 func (d *dialogue) add(messages ...pgproto3.FrontendMessage) {
 	last := &d.bursts[len(d.bursts)-1]
-	*last = append(*last, messages...)
+	for _, m := range messages {
+		switch m.(type) {
+		case *pgproto3.Execute:
+			d.unsynced = true
+		case *pgproto3.Query, *pgproto3.FunctionCall:
+			if d.strict && d.unsynced {
+				*last, d.unsynced = append(*last, &pgproto3.Sync{}), false
+			}
+		}
+		*last = append(*last, m)
+	}
 }
 
 func (d *dialogue) query(text string) { d.add(&pgproto3.Query{String: text}) }
@@ -244,7 +258,7 @@ func testProtocol(t *testing.T, ours, plain *site) {
 	relayed, direct := open(ours, "CALL ledgerd_install()"), open(plain, plainKeys)
 	first := testenv.Number[uint64](t, "LEDGERD_PROTOCOL_SEED", 1)
 	for n := range testenv.Size[uint64](40, 40, 1000) {
-		d := newDialogue(first + n)
+		d := newDialogue(first+n, direct.ParameterStatuses["server_version"] >= "18")
 		require.Equal(t, d.play(t, direct), d.play(t, relayed), "LEDGERD_PROTOCOL_SEED=%d:\n%v", d.seed, d)
 	}
 }
