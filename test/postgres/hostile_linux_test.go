@@ -44,6 +44,7 @@ func TestHostileRoles(t *testing.T) {
 		{"prepared", r.fillPrepared},
 		{"two_names", r.prepareUnderTwoNames},
 		{"intruder", r.intrude},
+		{"dropper", r.dropForeignDatabase},
 		{"odd_databases", r.forgeInOddDatabases},
 		{"connections", r.fillConnections},
 		{"closed_database", r.closeDatabase},
@@ -189,6 +190,13 @@ func (r *tenantRig) intrude(t *testing.T, role string, own *pgx.Conn) {
 		EXECUTE format('CREATE TABLE w%s (%s)', i, (SELECT string_agg('c' || n || ' int', ',') FROM generate_series(1, 1000) n));
 		END LOOP; COMMIT; CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING; END $$`)
 	requireCode(t, err, "57P01", "terminating")
+	r.revoke(t, role)
+}
+
+// dropForeignDatabase queues for a database behind its own weak lock.
+func (r *tenantRig) dropForeignDatabase(t *testing.T, role string, c *pgx.Conn) {
+	postgres.Exec(t, c, "BEGIN; ALTER ROLE "+role+" IN DATABASE postgres SET work_mem = '5MB'; PREPARE TRANSACTION 'weak'")
+	requireCode(t, try(t, c, "DROP DATABASE postgres"), "57P01", "terminating")
 	r.revoke(t, role)
 }
 

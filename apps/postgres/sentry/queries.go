@@ -23,11 +23,12 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	// preparer is the role of a row of pg_prepared_xact. $3 has the owners of survey.
 	preparer = `coalesce(CASE ownerid WHEN 6171 THEN ($3::jsonb ->> dbid::text)::oid END, ownerid)`
 
-	// intruders returns the process and the role of each session that queues for a catalogue that it may not
-	// change. Some statements lock before they check rights, and all logins then wait behind them. $1 and $2
+	// intruders returns the process and the role of each session that queues for a catalogue or a database that it
+	// may not change. Some statements lock before they check rights, and all logins then wait behind them. $1 and $2
 	// are of survey. The shared catalogues come first, because pg_has_role reads them.
-	intruders = `WITH queued AS (SELECT pid, usesysid, database FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
-	WHERE NOT granted AND locktype = 'relation' AND relation < 16384 AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($2::oid[]))
+	intruders = `WITH queued AS (SELECT pid, usesysid, coalesce(objid, database) AS database FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
+	WHERE NOT granted AND (locktype = 'relation' AND relation < 16384 OR locktype = 'object' AND classid = 1262)
+	AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($2::oid[]))
 SELECT pid, usesysid FROM queued WHERE CASE WHEN 0 IN (SELECT database FROM queued) THEN database = 0
 	ELSE NOT pg_has_role(usesysid, ($1::jsonb ->> database::text)::oid, 'MEMBER') END`
 

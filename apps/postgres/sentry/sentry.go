@@ -19,7 +19,7 @@ const (
 	// sightings is the number of rounds in which a role must exhaust a table. A statement that merely
 	// overflows it fails, and frees its locks by itself.
 	sightings   = 3
-	blindRounds = 3 // before ErrBlind
+	blindRounds = 2 // before ErrBlind
 	// An offender is refused for firstBar. That doubles with each offence, up to five times.
 	firstBar = 10 * time.Second
 	// memory is how long a sighting counts, from the end of the role's bar on.
@@ -137,7 +137,7 @@ func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
 		roles[row[1]], err = true, errors.Join(err, s.terminate(ctx, row[0]))
 	}
 	for role := range roles {
-		s.Logger.Warn("ending a session that queues for a catalogue without the right to change it", "role_oid", role)
+		s.Logger.Warn("ending a session that queues for a catalogue or a database without the right to change it", "role_oid", role)
 		if bar := s.sight(role); bar > 0 {
 			err = errors.Join(err, s.evict(ctx, role, "catalogues", false, bar))
 		}
