@@ -62,7 +62,7 @@ type commits struct {
 	finishing  sync.Map // has an ending for each call of finish, by its gid
 	reopening  sync.Mutex
 	background sync.WaitGroup // of finishSoon
-	bolters    []string       // the OIDs of the roles that have made breakIn necessary
+	bolters    []string       // for sentry.NoLogin, of each bolt that breakIn has finished
 
 	mu struct {
 		sync.Mutex
@@ -251,7 +251,7 @@ func (w *writer) finish(ctx context.Context, database, gid string, commit bool) 
 	defer w.commits.finishing.Delete(gid)
 	for pause := poll / 10; ctx.Err() == nil; wait.Backoff(ctx, nil, &pause, time.Second) {
 		err := w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error { return conn.Exec(ctx, text).Close() })
-		if err == nil || stateOf(err) == "42704" { // an earlier try has lost its answer
+		if err == nil || stateOf(err) == "42704" || stateOf(err) == "3D000" && !commit { // an earlier try or its role has finished it
 			return nil
 		} else if stateOf(err) == "55000" && errors.As(err, new(*pgconn.ConnectError)) { // its owner must not be able to stop a takeover
 			w.reopen(ctx, database)
@@ -388,10 +388,10 @@ func (w *writer) breakIn(ctx context.Context) error {
 // barBolters takes the login from the roles whose bolts have cost everybody a restart.
 func (w *writer) barBolters(ctx context.Context) {
 	defer w.commits.finishing.Delete(w)
-	for _, role := range w.commits.bolters {
+	for _, roles := range w.commits.bolters {
 		w.commits.finishing.Store(w, ending{}) // overdue, so the sentry removes what is in the way
-		_, err := w.server.query(ctx, fmt.Sprintf(sentry.NoLogin, quoteText(role)))
-		w.env.Logger.Warn("setting NOLOGIN for a role that has locked the node out of a database", "role_oid", role, "err", err)
+		barred, err := w.server.query(ctx, fmt.Sprintf(sentry.NoLogin+" RETURNING rolname", quoteText(roles)))
+		w.env.Logger.Warn("setting NOLOGIN for a role that has locked the node out of a database", "roles", slices.Concat(barred...), "err", err)
 	}
 }
 

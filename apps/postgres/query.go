@@ -52,7 +52,7 @@ func sessionParams(database string) map[string]string {
 	return map[string]string{
 		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
 		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
-		"local_preload_libraries": "", "session_preload_libraries": "", "idle_session_timeout": "0", "exit_on_error": "off", "jit": "off",
+		"local_preload_libraries": "", "session_preload_libraries": "", "idle_session_timeout": "0", "exit_on_error": "off", "jit": "off", "track_activities": "on",
 		"log_statement": "none", "log_duration": "off", "log_min_duration_statement": "-1", "auto_explain.log_min_duration": "-1", "pgaudit.log": "none",
 	}
 }

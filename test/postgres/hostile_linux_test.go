@@ -24,7 +24,7 @@ type tenantRig struct {
 // prepared transactions.
 func TestHostileRoles(t *testing.T) {
 	testenv.Shard(t, "postgres")
-	env := []string{"LEDGERD_POSTGRES_SETTINGS=max_connections=60,max_pred_locks_per_relation=1000000,max_pred_locks_per_page=1000"}
+	env := []string{"LEDGERD_POSTGRES_SETTINGS=max_connections=60,track_activities=off,max_pred_locks_per_relation=1000000,max_pred_locks_per_page=1000"}
 	r := &tenantRig{rig: newRig(t, env, "--apps", "access,kv,atomic", "--chain=false"), passwords: make(map[string]string)}
 	r.addClient(t, "postgres", "*:admin")
 	r.addClient(t, "shop", "postgres:write", "kv:write")
@@ -93,13 +93,13 @@ func (r *tenantRig) testLockedTakeover(t *testing.T) {
 // testBolt: an atomic commit in a closed database keeps the node from opening it. It is committed all the same.
 func (r *tenantRig) testBolt(t *testing.T) {
 	r.addClient(t, "bolt", "postgres:write", "kv:write")
-	postgres.Exec(t, r.admin, "CREATE ROLE bolt LOGIN", `CREATE DATABASE "-b" OWNER bolt STRATEGY file_copy`)
+	postgres.Exec(t, r.admin, "CREATE ROLE bolt LOGIN; CREATE ROLE team ROLE bolt, shop", `CREATE DATABASE "-b" OWNER bolt STRATEGY file_copy`)
 	c := postgres.Connect(t, r.as("bolt", "-b", 0))
 	postgres.Exec(t, c, "CALL ledgerd_install()")
 	postgres.Exec(t, postgres.Connect(t, r.as("bolt", "postgres", 0)), `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`,
 		"BEGIN; ALTER ROLE bolt PASSWORD 'x'; PREPARE TRANSACTION 'against NOLOGIN'")
 	awaitTrue(t, r.admin, "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = '-b'")
-	require.Error(t, try(t, c, `BEGIN; SAVEPOINT s; ALTER DATABASE "-b" CONNECTION LIMIT 5; SELECT kv.put('bolt', 'shot'); COMMIT`))
+	require.Error(t, try(t, c, `BEGIN; SAVEPOINT s; ALTER DATABASE "-b" CONNECTION LIMIT 5; SELECT kv.put('bolt', 'shot'); SET ROLE team; COMMIT`))
 	testenv.Retry(t, "the next writer has broken in", func() error {
 		return once(t.Context(), r.as("postgres", "postgres", 0), `DO $$ BEGIN ASSERT ARRAY(SELECT gid FROM pg_prepared_xacts) = '{innocent}' AND kv.get('bolt') = 'shot';
 			ASSERT (SELECT datconnlimit = 5 AND NOT rolcanlogin FROM pg_database, pg_roles WHERE datname = '-b' AND rolname = 'bolt'); END $$`)

@@ -83,12 +83,11 @@ WHERE namesend(d.datname) = decode($1, 'hex') AND (mode = 'AccessExclusiveLock' 
 const (
 	// Reopen is a format for the name of a database, which need not be UTF-8. It allows connections to it.
 	Reopen = `UPDATE pg_database SET datallowconn = true WHERE namesend(datname) = '\x%x'`
-	// NoLogin is a format for the quoted OID of a role. It bars the role or, of a group, the members, except for superusers.
-	NoLogin = `UPDATE pg_authid r SET rolcanlogin = false FROM pg_authid o WHERE o.oid = %s::oid AND NOT r.rolsuper
-AND (r.oid = o.oid OR NOT o.rolcanlogin AND NOT o.rolsuper AND pg_has_role(r.oid, o.oid, 'MEMBER'))`
+	// NoLogin is a format for a quoted array of roles. It bars those who can act as all of them, except for superusers.
+	NoLogin = `UPDATE pg_authid SET rolcanlogin = false WHERE NOT rolsuper AND (SELECT every(pg_has_role(oid, r, 'MEMBER')) FROM unnest(%s::oid[]) r)`
 	// Bolts returns the prepared transactions that hold up a Reopen: whether their own database is closed too,
-	// its name, their gid, their xid and their role.
-	Bolts = `SELECT NOT datallowconn, datname, gid, transaction, CASE ownerid WHEN 6171 THEN datdba ELSE ownerid END
+	// its name, their gid, their xid, and an array of their role and that database's owner.
+	Bolts = `SELECT NOT datallowconn, datname, gid, transaction, array_remove(ARRAY[ownerid, datdba], 6171::oid)
 FROM pg_prepared_xact() JOIN pg_database d ON d.oid = dbid WHERE transaction IN (SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid)
 	WHERE NOT granted AND usesysid = 10 AND query LIKE 'UPDATE pg\_database%')`
 )
