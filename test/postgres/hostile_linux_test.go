@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
@@ -67,9 +68,26 @@ func TestHostileRoles(t *testing.T) {
 	}
 	require.Contains(t, r.Refused("postgres", "handover", "--rpc", r.Nodes[0].HTTP, "--token", r.passwords["shop"]), "postgres:admin")
 	postgres.Exec(t, shop, "SELECT 'the session has survived'")
+	t.Run("honest waiters", r.testHonestWaiters)
 	t.Run("bolted from within", r.testBolt)
 	t.Run("a takeover with locked catalogues", r.testLockedTakeover)
 	postgres.Exec(t, postgres.Connect(t, r.as("shop", "postgres", 1)), "COMMIT PREPARED 'innocent'")
+}
+
+// testHonestWaiters: an owner waits for its database, and commits with NOTIFY wait for each other, through some
+// rounds of the sentry.
+func (r *tenantRig) testHonestWaiters(t *testing.T) {
+	postgres.Exec(t, r.admin, "CREATE DATABASE own OWNER shop STRATEGY file_copy", "BEGIN", "COMMENT ON DATABASE own IS 'locked'")
+	const notify = `DO $$ BEGIN WHILE clock_timestamp() < statement_timestamp() + '5 s' LOOP
+		PERFORM pg_logical_emit_message(true, '', ''); NOTIFY jobs; COMMIT; END LOOP; END $$`
+	var running []*pgconn.MultiResultReader
+	for _, sql := range []string{"DROP DATABASE own", notify, notify, notify} {
+		running = append(running, postgres.Connect(t, r.as("shop", "postgres", 1)).PgConn().Exec(testenv.Context(t), sql))
+	}
+	postgres.Exec(t, r.admin, "SELECT pg_sleep(5)", "ROLLBACK")
+	for _, statement := range running {
+		require.NoError(t, statement.Close())
+	}
 }
 
 // testLockedTakeover: the standbys keep the writer's locks until one is promoted, so no login works there before.

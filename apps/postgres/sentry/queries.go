@@ -23,14 +23,16 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	// preparer is the role of a row of pg_prepared_xact. $3 has the owners of survey.
 	preparer = `coalesce(CASE ownerid WHEN 6171 THEN ($3::jsonb ->> dbid::text)::oid END, ownerid)`
 
-	// intruders returns the process and the role of each session that queues for a catalogue or a database that it
-	// may not change. Some statements lock before they check rights, and all logins then wait behind them. $1 and $2
-	// are of survey. The shared catalogues come first, because pg_has_role reads them.
-	intruders = `WITH queued AS (SELECT pid, usesysid, coalesce(objid, database) AS database FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
-	WHERE NOT granted AND (locktype = 'relation' AND relation < 16384 OR locktype = 'object' AND classid = 1262)
-	AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($2::oid[]))
-SELECT pid, usesysid FROM queued WHERE CASE WHEN 0 IN (SELECT database FROM queued) THEN database = 0
-	ELSE NOT pg_has_role(usesysid, ($1::jsonb ->> database::text)::oid, 'MEMBER') END`
+	// An intruder is a session that queues for a lock on something that it may not change. Some statements lock
+	// before they check rights, and logins then wait behind them. Both queries return processes and roles, and $1
+	// has the roles of survey. sharedIntruders is for the shared catalogues, and reads none of them.
+	queued          = `SELECT pid, usesysid FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid) `
+	forCatalogue    = `locktype = 'relation' AND relation < 16384 AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($1::oid[])`
+	sharedIntruders = queued + `WHERE NOT granted AND database = 0 AND ` + forCatalogue
+	// otherIntruders is for a database and its catalogues. The join leaves out NOTIFY, which locks the database 0.
+	otherIntruders = queued + `JOIN pg_database d ON d.oid = coalesce(objid, database) WHERE NOT granted AND usesysid IS NOT NULL
+AND (` + forCatalogue + ` OR locktype = 'object' AND classid = d.tableoid AND (mode = 'AccessExclusiveLock' OR mode = 'ShareLock' AND NOT datistemplate))
+AND NOT EXISTS (SELECT FROM pg_authid r WHERE (r.oid = datdba OR rolsuper) AND pg_has_role(usesysid, r.oid, 'MEMBER'))`
 
 	// census returns the largest holder of each exhausted table, the table, and whether the holder's prepared
 	// transactions are a cause. $1 says that tryLocks has failed, and $2 lists the node's atomic commits.

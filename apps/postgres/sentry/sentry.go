@@ -60,9 +60,13 @@ var ErrBlind = errors.New("a shared catalogue is locked")
 // Round looks at the server once, and acts. It reports whether the next round is urgent. commits has the
 // names of the node's unfinished atomic commits. The error may be ErrBlind.
 func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ error) {
-	urgent, failed := s.endIntruders(ctx)
-	if s.blind > 0 {
+	urgent, failed := s.endIntruders(ctx, sharedIntruders)
+	if urgent || !hasState(failed, "55P03") {
+		s.blind = 0
+	} else if s.blind++; s.blind < blindRounds {
 		return true, failed
+	} else {
+		return true, ErrBlind
 	}
 	own, err := s.query(ctx, 2, tryLocks)
 	scarce := exhausted(err)
@@ -95,6 +99,9 @@ func (s *Sentry) tidy(ctx context.Context, pid string) error {
 	}
 	err := s.survey(ctx)
 	if err == nil {
+		_, err = s.endIntruders(ctx, otherIntruders)
+	}
+	if err == nil {
 		err = s.reserve(ctx, pid)
 	}
 	if err != nil || s.RollBack == nil {
@@ -121,17 +128,12 @@ func (s *Sentry) reserve(ctx context.Context, pid string) (err error) {
 	return err
 }
 
-// endIntruders ends each such session at once, and reports whether there was one.
-func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
+// endIntruders ends the sessions that a query finds, and reports whether there was one.
+func (s *Sentry) endIntruders(ctx context.Context, sql string) (bool, error) {
 	if s.owners == "" {
 		return false, nil
 	}
-	found, err := s.query(ctx, 2, intruders, s.owners, s.maintainers)
-	if !hasState(err, "55P03") {
-		s.blind = 0
-	} else if s.blind++; s.blind >= blindRounds {
-		return true, ErrBlind
-	}
+	found, err := s.query(ctx, 2, sql, s.maintainers)
 	roles := make(map[string]bool)
 	for _, row := range found {
 		roles[row[1]], err = true, errors.Join(err, s.terminate(ctx, row[0]))
@@ -142,7 +144,7 @@ func (s *Sentry) endIntruders(ctx context.Context) (bool, error) {
 			err = errors.Join(err, s.evict(ctx, role, "catalogues", false, bar))
 		}
 	}
-	return len(found) > 0 || s.blind > 0, err
+	return len(found) > 0, err
 }
 
 func (s *Sentry) terminate(ctx context.Context, pid string) error {
