@@ -33,7 +33,7 @@ var knownDifferences = map[string]string{
 
 // TestSuites runs PostgreSQL's regression and isolation suites through a node that is not the writer's.
 func TestSuites(t *testing.T) {
-	testenv.Shard(t, "postgres")
+	testenv.Shard(t, "postgres-suites")
 	dir, bin := postgres.TempDir(t), filepath.Dir(postgres.Program(t, "postgres"))
 	r := newRig(t, []string{"LEDGERD_POSTGRES_READ=" + dir}, "--apps", "atomic,kv")
 	other := (r.writer(t) + 1) % 3
