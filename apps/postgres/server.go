@@ -64,7 +64,7 @@ type server struct {
 	port     int
 	process  *os.Process
 	memory   *os.File // the postmaster's statm in /proc; nil on other systems than Linux
-	messages *messages
+	messages *logfile.Pipe
 	exited   chan struct{}
 	exit     error // set before exited is closed
 
@@ -144,7 +144,7 @@ func (s *server) close() {
 	if s.process != nil {
 		s.stop(syscall.SIGQUIT)
 		s.checking.Wait()
-		s.messages.pipe.Close()
+		s.messages.Close()
 		s.memory.Close()
 	}
 	if s.guard != nil {
@@ -180,7 +180,7 @@ func (s *server) terminate(pid int) bool { return process.TerminateChild(s.proce
 func (s *server) ended() error {
 	select {
 	case <-s.exited:
-		return fmt.Errorf("%w (%v):\n%s", errServer, cmp.Or(s.exit, errors.New("shut down")), s.messages.last())
+		return fmt.Errorf("%w (%v):\n%s", errServer, cmp.Or(s.exit, errors.New("shut down")), s.messages.Last())
 	default:
 		return s.health.failure()
 	}
@@ -331,19 +331,19 @@ func (s *server) spawn(ctx context.Context) error {
 		args = append(args, "-c", name+"="+pinned[name])
 	}
 	cmd := s.command(context.WithoutCancel(ctx), dataDir, "postgres", args...) // stop ends it
-	messages, stderr, err := newMessages(s.logger)
+	messages, stderr, err := logfile.NewPipe(s.logger, s.logFile, abandonedWait, decodingBegins)
 	if err != nil {
 		return err
 	}
 	defer stderr.Close()
-	cmd.Stderr, messages.file = stderr, s.logFile
+	cmd.Stderr = stderr
 	awaitEnd, err := s.launch(cmd, dataDir, 2) // the TCP port and the socket
 	if err != nil {
-		return errors.Join(err, messages.pipe.Close())
+		return errors.Join(err, messages.Close())
 	}
 	s.process, s.messages, s.exited = cmd.Process, messages, make(chan struct{})
 	s.memory, _ = os.Open(fmt.Sprintf("/proc/%d/statm", cmd.Process.Pid))
-	s.background.Go(messages.follow)
+	s.background.Go(messages.Follow)
 	s.background.Go(func() { s.exit = awaitEnd(); close(s.exited) })
 	s.checking.Go(func() {
 		if err := s.scrub(context.WithoutCancel(ctx)); err != nil {
@@ -366,7 +366,7 @@ func (s *server) restart(ctx context.Context, signal os.Signal, change func() er
 	if err := change(); err != nil {
 		return err
 	}
-	s.messages.pipe.Close()
+	s.messages.Close()
 	s.memory.Close()
 	return s.spawn(ctx)
 }

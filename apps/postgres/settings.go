@@ -15,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 
+	"ledgerd/apps/postgres/logfile"
 	"ledgerd/apps/postgres/sentry"
 	"ledgerd/consensus/wait"
 )
@@ -28,7 +29,7 @@ func pinnedSettings(s *server) map[string]string {
 		"synchronous_standby_names": slot, "synchronous_commit": "on", "restart_after_crash": "off",
 		"fsync": strconv.FormatBool(!s.temporary), "full_page_writes": "on", "max_slot_wal_keep_size": "-1",
 		// The node reads the warnings (abandonedWait).
-		"log_destination": "stderr", "logging_collector": "off", "log_min_messages": "warning", "log_line_prefix": linePrefix, "lc_messages": "C",
+		"log_destination": "stderr", "logging_collector": "off", "log_min_messages": "warning", "log_line_prefix": logfile.LinePrefix, "lc_messages": "C",
 		// The node is the primary of a standby.
 		"primary_conninfo": fmt.Sprintf("host=%s port=%d user=%s", s.sockets, portFeed, nodeRole), "primary_slot_name": "",
 		"hot_standby": "on", "recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": "100ms",

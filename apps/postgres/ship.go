@@ -133,7 +133,7 @@ func (p *pipeline) run(ctx context.Context, end position) error {
 		case !open && errors.Is(p.lost, errShutDown):
 			return p.lost
 		case !open:
-			return cmp.Or(context.Cause(ctx), fmt.Errorf("%w its stream of WAL: %w\n%s", errServer, p.lost, p.server.messages.last()))
+			return cmp.Or(context.Cause(ctx), fmt.Errorf("%w its stream of WAL: %w\n%s", errServer, p.lost, p.server.messages.Last()))
 		case stale:
 			if stale, refresh = false, nil; p.witness.Refresh(ctx) {
 				refresh = time.After(refreshPause)

@@ -326,7 +326,7 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		case stalled == time.Second && t.server.outgrown(ctx):
 			return errAgain
 		case stalled > stallTimeout<<min(t.failures, 8):
-			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.last())
+			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.Last())
 		}
 		return t.server.ended()
 	}

@@ -37,6 +37,12 @@ const (
 	farewell = 2 * time.Second
 )
 
+// abandonedWait is in the two warnings of a server that stops waiting for the log, after a cancel or
+// a termination of the session (replication/syncrep.c). The commit becomes visible after the warning
+// is written. So a node that reads the pipe before it passes an answer on knows of every such commit
+// that the answer can show.
+const abandonedWait = "wait for synchronous replication"
+
 // A writer is this node during one of its terms.
 type writer struct {
 	*attempt
@@ -437,7 +443,7 @@ func (w *writer) checkServer(ctx context.Context, s *session) error {
 	if w.server.dying() {
 		return errServer
 	}
-	abandoned, err := w.server.messages.abandoned()
+	abandoned, err := w.server.messages.Count()
 	if err == nil && abandoned > w.cleared.Load() {
 		err = w.clear(ctx, abandoned)
 	}
@@ -454,7 +460,7 @@ func (w *writer) clear(ctx context.Context, abandoned uint64) error {
 	if abandoned <= w.cleared.Load() {
 		return nil
 	}
-	abandoned, err := w.server.messages.abandoned() // one barrier serves all that have come since
+	abandoned, err := w.server.messages.Count() // one barrier serves all that have come since
 	if err = cmp.Or(err, w.barrier(ctx)); err == nil {
 		w.cleared.Store(abandoned)
 	}
