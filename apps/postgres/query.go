@@ -2,8 +2,12 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -144,4 +148,91 @@ func (s *server) replicate(ctx context.Context, command string) ([][]string, err
 	}
 	defer conn.Close(ctx)
 	return rows(ctx, conn, command)
+}
+
+// stateOf returns the SQLSTATE of a server's error, or "".
+func stateOf(err error) string {
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refusal.Code
+	}
+	return ""
+}
+
+// A pool has the node's connections for prepared transactions. It closes a connection after an idle
+// second, because DROP DATABASE waits for all sessions.
+type pool struct {
+	slots  chan struct{} // has a token for each connection in the first second of its use
+	shares sync.Map      // by database, a channel with a token for each connection in use
+	mu     sync.Mutex
+	idle   []pooled
+}
+
+type pooled struct {
+	database string
+	conn     *pgconn.PgConn
+	expiry   *time.Timer
+}
+
+// A database whose owner holds the node up gets only its share of the pool.
+const poolSize, poolShare = 6, 4
+
+// use calls f with a connection to a database, or for "" to any. Its commits do not wait for the log.
+func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgconn.PgConn) error) (err error) {
+	entry, _ := p.shares.LoadOrStore(database, make(chan struct{}, poolShare))
+	share := entry.(chan struct{})
+	select {
+	case share <- struct{}{}:
+		defer func() { <-share }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case p.slots <- struct{}{}:
+		free := sync.OnceFunc(func() { <-p.slots })
+		defer free()
+		defer time.AfterFunc(time.Second, free).Stop()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	conn := p.take(func(one pooled) bool { return one.database == database })
+	if conn == nil {
+		if database == "" {
+			conn, err = s.connectAny(ctx)
+		} else {
+			conn, err = s.connect(ctx, database)
+		}
+		if err != nil {
+			return err
+		}
+		err = conn.Exec(ctx, "SET synchronous_commit = local; SET lock_timeout = '1s'; SET idle_in_transaction_session_timeout = 0").Close()
+	}
+	if err == nil {
+		err = f(conn)
+	}
+	if err != nil || conn.IsClosed() {
+		_ = conn.Close(ctx) // also ends its transaction
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, pooled{database, conn, time.AfterFunc(time.Second, func() {
+		if p.take(func(one pooled) bool { return one.conn == conn }) != nil {
+			_ = conn.Close(context.WithoutCancel(ctx)) // nothing depends on it
+		}
+	})})
+	return nil
+}
+
+// take removes the newest idle connection that matches, and returns it or nil.
+func (p *pool) take(matches func(pooled) bool) *pgconn.PgConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, one := range slices.Backward(p.idle) {
+		if matches(one) {
+			one.expiry.Stop()
+			p.idle = slices.Delete(p.idle, i, i+1)
+			return one.conn
+		}
+	}
+	return nil
 }
