@@ -29,6 +29,7 @@ import (
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 	"ledgerd/test/testenv"
+	"ledgerd/apps/postgres/sums"
 )
 
 // A stallingLog is a log whose appends, or whose consistent reads, a test can hold up.
@@ -226,12 +227,7 @@ func TestStrangeRequests(t *testing.T) {
 		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},
 		{"anna", request{Kind: askSession, Term: 3}, errNotWriter},
 	} {
-		near, far := net.Pipe()
-		go func() { r.ServePeer(t.Context(), far, []byte(c.from)); far.Close() }()
-		require.NoError(t, writeMessage(near, c.ask))
-		var answer string
-		require.NoError(t, readMessage(near, &answer))
-		require.Equal(t, c.want.Error(), answer, c)
+		require.Equal(t, c.want.Error(), answerOf(t, r.App, c.from, c.ask), c)
 	}
 }
 
@@ -328,4 +324,29 @@ func TestLowSettingsAreRaised(t *testing.T) {
 	for name, want := range map[string]string{"max_connections": "30", "superuser_reserved_connections": "15", "max_wal_senders": "7"} {
 		require.Equal(t, want, settingOf(lines, name))
 	}
+}
+
+// TestDamagedSource: pg_rewind copies files without checksums, so its result counts only if the writer's
+// files still pass their check.
+func TestDamagedSource(t *testing.T) {
+	r := newReplica(t)
+	anna := consensus.Member{ID: 1, Name: "anna", NodeKey: []byte("anna")}
+	r.env.Segments = func() []consensus.Segment {
+		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: []consensus.Member{anna}, Apps: map[string][]byte{Name: nil}}}}
+	}
+	home, err := os.OpenRoot(t.TempDir())
+	require.NoError(t, err)
+	defer home.Close()
+	require.NoError(t, errors.Join(home.Mkdir(dataDir, 0o700), home.WriteFile(dataDir+"/"+sums.File, []byte("damaged"), 0o600)))
+	r.leading.Store(4)
+	r.endpoint.Store(&endpoint{server: &server{home: home}, writer: &writer{term: 4}})
+	require.Equal(t, sums.ErrDamaged.Error(), answerOf(t, r.App, "anna", request{Kind: askBarrier, Term: 4}))
+}
+
+func answerOf(t *testing.T, a *App, from string, r request) (answer string) {
+	near, far := net.Pipe()
+	go func() { a.ServePeer(t.Context(), far, []byte(from)); far.Close() }()
+	require.NoError(t, writeMessage(near, r))
+	require.NoError(t, readMessage(near, &answer))
+	return answer
 }

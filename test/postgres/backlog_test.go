@@ -62,4 +62,10 @@ func TestWALPath(t *testing.T) {
 		makeSnapshot(t, node.Node, testenv.Timeout)
 		require.Less(t, int(node.Last()-before), 32)
 	})
+	t.Run("a handover", func(t *testing.T) { // the backlog would outlast the shutdown
+		old := r.writer(t)
+		postgres.Exec(t, postgres.Connect(t, r.url(old)), "SET synchronous_commit = local; CREATE TABLE late AS TABLE blobs")
+		r.handOver(t, (old+1)%3)
+		r.expect(t, (old+1)%3, "(SELECT count(*) FROM late) = (SELECT count(*) FROM blobs)")
+	})
 }

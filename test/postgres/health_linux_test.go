@@ -27,6 +27,7 @@ func TestHealth(t *testing.T) {
 	t.Run("full standby", r.testFullStandby)
 	t.Run("frozen node", r.testFrozenNode)
 	t.Run("hung disk", r.testHungDisk)
+	t.Run("hung disk of a standby", r.testHungSuccessor)
 	t.Run("no logins", r.testNoLogins)
 	t.Run("killed", r.testKilled)
 }
@@ -126,6 +127,21 @@ func (r *rig) testHungDisk(t *testing.T) {
 	r.awaitSuccessor(t, old)
 	tracer.Kill()
 	r.Nodes[old].AwaitMessage(t, "its disk does not finish a write")
+}
+
+// testHungSuccessor: an idle standby does not notice its disk. The writer must not shut down for it.
+func (r *rig) testHungSuccessor(t *testing.T) {
+	r.settle(t)
+	writer := r.writer(t)
+	c, next := postgres.Connect(t, r.url(writer)), r.Nodes[(writer+1)%3]
+	tracer := process.Launch(t, nil, exec.Command(testenv.Need(t, "strace"), "-f", "-o", os.DevNull, "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=8s",
+		"-P", postgres.ServerHome(t, next.Home)+"/probe", "-p", fmt.Sprint(next.Cmd.Process.Pid)))
+	defer tracer.Kill()
+	tracer.AwaitMessage(t, "attached")
+	testenv.Eventually(t, "the refusal names the disk", func() bool {
+		return strings.Contains(r.In(t).Refused("postgres", "handover", "--home", next.Home, "--to", next.Name), "its disk")
+	})
+	postgres.Exec(t, c, "INSERT INTO marks VALUES (0)")
 }
 
 // testNoLogins: only the postmaster hangs, so the node's open sessions still get answers.
