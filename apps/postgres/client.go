@@ -392,7 +392,9 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		return
 	}
 	defer vacate()
-	answers, running := bufio.NewReaderSize(l.Conn, 32<<10), true
+	from, forget := l.watched(cancel)
+	defer forget()
+	answers, running := bufio.NewReaderSize(from, 32<<10), true
 	if l.writer != nil && l.database != "" { // not for a cancel request
 		pid := 0
 		if l.named != nil {
@@ -445,6 +447,14 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		}
 		_, _ = answers.Discard(len(answer))
 	}
+}
+
+// watched is Backends.Watch if the server is on this node.
+func (l link) watched(hangUp func()) (answers io.Reader, forget func()) {
+	if l.endpoint == nil {
+		return l.Conn, func() {}
+	}
+	return l.endpoint.server.backends.Watch(l.Conn, hangUp)
 }
 
 // begin takes a seat for a client of this node's server, and starts the login.

@@ -147,11 +147,15 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 	}, nil
 }
 
-// endWaiters ends the sessions of ordinary named clients that wait for a lock. It needs no answer of the server.
+// endWaiters ends the sessions of ordinary named clients that wait for a lock or for their client.
+// It needs no answer of the server.
 func (e *endpoint) endWaiters() {
 	for pid, client := range e.clients.Range {
 		pid, client := pid.(int), client.(*access.Client)
-		if title := process.Title(pid); strings.HasSuffix(title, " waiting") && client.Check(Name, access.Admin) != nil && e.server.terminate(pid) {
+		if client.Check(Name, access.Admin) == nil {
+			continue
+		}
+		if title := process.Title(pid); e.server.backends.HangUpIfBlocked(pid) || strings.HasSuffix(title, " waiting") && e.server.terminate(pid) {
 			e.server.logger.Warn("ending a session that may keep a shared catalogue locked", "process", title)
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"ledgerd/apps/postgres/logfile"
 	"ledgerd/apps/postgres/process"
 	"ledgerd/apps/postgres/sentry"
+	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus/wait"
 )
 
@@ -71,6 +72,7 @@ type server struct {
 	capacities  string // the lines of postgresql.conf that a reload keeps; set by configure
 	connections int    // its max_connections; set by configure
 	seats       sentry.Seats
+	backends    wire.Backends
 
 	health health
 	kept   atomic.Pointer[keptSession] // nil unless the server is the writer
@@ -174,7 +176,10 @@ func (s *server) stop(signal os.Signal) {
 }
 
 // terminate ends a session's process, and reports whether it could.
-func (s *server) terminate(pid int) bool { return process.TerminateChild(s.process.Pid, pid) }
+func (s *server) terminate(pid int) bool {
+	s.backends.HangUpIfBlocked(pid)
+	return process.TerminateChild(s.process.Pid, pid)
+}
 
 // ended returns an error with the last messages if the server has ended, or why it has failed.
 func (s *server) ended() error {

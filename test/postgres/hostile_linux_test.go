@@ -45,6 +45,9 @@ func TestHostileRoles(t *testing.T) {
 		{"prepared", r.fillPrepared},
 		{"two_names", r.prepareUnderTwoNames},
 		{"intruder", r.intrude},
+		{"deaf_in_catalogue", r.ignoreError("", "CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING")},
+		{"deaf_in_database", r.ignoreError("", "ALTER DATABASE postgres RENAME TO x")},
+		{"deaf_unseen", r.ignoreError(emptyCaches, "CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING")},
 		{"dropper", r.dropForeignDatabase},
 		{"odd_databases", r.forgeInOddDatabases},
 		{"connections", r.fillConnections},
@@ -203,12 +206,23 @@ func (r *tenantRig) intrude(t *testing.T, role string, own *pgx.Conn) {
 		_, err := c.Exec(testenv.Context(t), "CREATE RULE r AS ON INSERT TO "+catalogue+" DO NOTHING")
 		requireCode(t, err, "57P01", "terminating")
 	}
-	// So many changes at once empty all caches, and the sentry's own queries wait.
-	_, err := own.Exec(testenv.Context(t), `DO $$ BEGIN FOR i IN 1..12 LOOP
-		EXECUTE format('CREATE TABLE w%s (%s)', i, (SELECT string_agg('c' || n || ' int', ',') FROM generate_series(1, 1000) n));
-		END LOOP; COMMIT; CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING; END $$`)
+	_, err := own.Exec(testenv.Context(t), "DO $$ BEGIN "+emptyCaches+"CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING; END $$")
 	requireCode(t, err, "57P01", "terminating")
 	r.revoke(t, role)
+}
+
+// emptyCaches makes so many changes at once that all sessions lose their caches, and the sentry's own queries need locks.
+const emptyCaches = `FOR i IN 1..12 LOOP
+	EXECUTE format('CREATE TABLE w%s (%s)', i, (SELECT string_agg('c' || n || ' int', ',') FROM generate_series(1, 1000) n));
+	END LOOP; COMMIT;`
+
+// ignoreError gets a lock by a statement that then fails, and never reads the long error.
+func (*tenantRig) ignoreError(before, statement string) func(*testing.T, string, *pgx.Conn) {
+	return func(t *testing.T, _ string, c *pgx.Conn) {
+		pid := postgres.Value[int](t, c, "SELECT pg_backend_pid()")
+		c.PgConn().Exec(t.Context(), fmt.Sprintf("DO $$ BEGIN %s EXECUTE '%s --' || repeat('x', 32000000); END $$", before, statement))
+		awaitEnd(t, []int{pid})
+	}
 }
 
 // dropForeignDatabase queues for a database behind its own weak lock.

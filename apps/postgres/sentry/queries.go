@@ -24,14 +24,16 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	preparer = `coalesce(CASE ownerid WHEN 6171 THEN ($3::jsonb ->> dbid::text)::oid END, ownerid)`
 
 	// An intruder is a session that queues for a lock on something that it may not change. Some statements lock
-	// before they check rights, and logins then wait behind them. Both queries return processes and roles, and $1
+	// before they check rights, and logins then wait behind them. A failed statement also keeps its lock until
+	// the client has read the error. Both queries return processes and roles, and $1
 	// has the roles of survey. sharedIntruders is for the shared catalogues, and reads none of them.
 	queued          = `SELECT pid, usesysid FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid) `
+	lingers         = `(NOT granted OR wait_event = 'ClientWrite')`
 	forCatalogue    = `locktype = 'relation' AND relation < 16384 AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($1::oid[])`
-	sharedIntruders = queued + `WHERE NOT granted AND database = 0 AND ` + forCatalogue
+	sharedIntruders = queued + `WHERE ` + lingers + ` AND database = 0 AND ` + forCatalogue
 	// otherIntruders is for a database and its catalogues. The join leaves out NOTIFY, which locks the database 0.
-	otherIntruders = queued + `JOIN pg_database d ON d.oid = coalesce(objid, database) WHERE NOT granted AND usesysid IS NOT NULL
-AND (` + forCatalogue + ` OR locktype = 'object' AND classid = d.tableoid AND (mode = 'AccessExclusiveLock' OR mode = 'ShareLock' AND NOT datistemplate))
+	otherIntruders = queued + `JOIN pg_database d ON d.oid = coalesce(objid, database) WHERE ` + lingers + ` AND usesysid IS NOT NULL
+AND (` + forCatalogue + ` OR locktype = 'object' AND classid = d.tableoid AND (mode = 'AccessExclusiveLock' OR mode = 'ShareLock' AND NOT datistemplate OR granted AND mode LIKE 'Share%'))
 AND NOT EXISTS (SELECT FROM pg_authid r WHERE (r.oid = datdba OR rolsuper) AND pg_has_role(usesysid, r.oid, 'MEMBER'))`
 
 	// census returns the largest holder of each exhausted table, the table, and whether the holder's prepared
@@ -75,7 +77,7 @@ AND NOT EXISTS (SELECT FROM pg_subscription s WHERE subowner = ownerid AND start
 	// awaitedByNode has the transactions that hold up Reopen or NoLogin.
 	awaitedByNode = `(SELECT transactionid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND usesysid = 10 AND query LIKE 'UPDATE pg\_%')`
 	preparedInWay = ofClients + `transaction IN ` + awaitedByNode
-	endInWay      = `SELECT pg_terminate_backend(pid), usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
+	endInWay      = `SELECT pid, usename FROM pg_stat_activity WHERE usesysid <> 10 AND pid IN (SELECT pid FROM pg_locks, pg_database d
 WHERE namesend(d.datname) = decode($1, 'hex') AND (mode = 'AccessExclusiveLock' AND (d.oid = database AND relation < 16384 OR d.oid = objid AND classid = d.tableoid)
 	OR transactionid IN ` + awaitedByNode + `))`
 )

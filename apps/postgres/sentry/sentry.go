@@ -249,6 +249,7 @@ func (s *Sentry) Unblock(ctx context.Context, database string) error {
 	ended, err := s.query(ctx, 2, endInWay, fmt.Sprintf("%x", database))
 	for _, row := range ended {
 		s.Logger.Warn("ending a session that keeps the node out of a database", "role", row[1], "database", database)
+		err = errors.Join(err, s.terminate(ctx, row[0]))
 	}
 	return errors.Join(err, s.rollBack(ctx, "it keeps the node out of a database", preparedInWay))
 }

@@ -1,0 +1,67 @@
+package wire
+
+import (
+	"encoding/binary"
+	"io"
+	"sync"
+	"sync/atomic"
+)
+
+// Backends knows the relayed sessions of a server by the ids of their processes. A process that sends an
+// error ignores SIGTERM and keeps its locks until the client has read it, so only its relay can end it.
+// The zero value is ready, and safe for concurrent use.
+type Backends struct{ byPID sync.Map }
+
+// Watch returns the reader through which a relay reads a server's answers, from their start. hangUp closes the
+// connection. The relay calls forget after its last read.
+func (b *Backends) Watch(answers io.Reader, hangUp func()) (_ io.Reader, forget func()) {
+	one := &backend{all: b, answers: answers, hangUp: hangUp}
+	return one, func() { b.byPID.CompareAndDelete(one.pid, one) }
+}
+
+// HangUpIfBlocked closes the connection of a process if its relay is not ready for more answers, and reports
+// whether it has.
+func (b *Backends) HangUpIfBlocked(pid int) bool {
+	found, _ := b.byPID.Load(pid)
+	one, ok := found.(*backend)
+	if ok = ok && !one.reading.Load(); ok {
+		one.hangUp()
+	}
+	return ok
+}
+
+type backend struct {
+	all     *Backends
+	answers io.Reader
+	hangUp  func()
+	reading atomic.Bool
+
+	pid   int    // 0 before BackendKeyData
+	start []byte // of the current message: its type, its length and 4 more bytes, which each message of a login has
+	left  int64  // its bytes after those
+}
+
+func (b *backend) Read(p []byte) (int, error) {
+	b.reading.Store(true)
+	n, err := b.answers.Read(p)
+	b.reading.Store(false)
+	for i := 0; i < n && b.pid == 0; i++ {
+		b.scan(p[i])
+	}
+	return n, err
+}
+
+func (b *backend) scan(next byte) {
+	if b.left > 0 {
+		b.left--
+		return
+	}
+	if b.start = append(b.start, next); len(b.start) < 1+4+4 {
+		return
+	}
+	if b.start[0] == 'K' {
+		b.pid = int(binary.BigEndian.Uint32(b.start[1+4:]))
+		b.all.byPID.Store(b.pid, b)
+	}
+	b.left, b.start = int64(binary.BigEndian.Uint32(b.start[1:]))-4-4, b.start[:0]
+}
