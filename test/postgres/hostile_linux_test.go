@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -49,6 +51,8 @@ func TestHostileRoles(t *testing.T) {
 		{"deaf_in_database", r.ignoreError("", "ALTER DATABASE postgres RENAME TO x")},
 		{"deaf_unseen", r.ignoreError(emptyCaches, "CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING")},
 		{"dropper", r.dropForeignDatabase},
+		{"dodger", r.dodge},
+		{"slow_login", r.delayLogin},
 		{"odd_databases", r.forgeInOddDatabases},
 		{"connections", r.fillConnections},
 		{"closed_database", r.closeDatabase},
@@ -229,6 +233,24 @@ func (*tenantRig) ignoreError(before, statement string) func(*testing.T, string,
 func (r *tenantRig) dropForeignDatabase(t *testing.T, role string, c *pgx.Conn) {
 	postgres.Exec(t, c, "BEGIN; ALTER ROLE "+role+" IN DATABASE postgres SET work_mem = '5MB'; PREPARE TRANSACTION 'weak'")
 	requireCode(t, try(t, c, "DROP DATABASE postgres"), "57P01", "terminating")
+	r.revoke(t, role)
+}
+
+// dodge queues for a catalogue only when it sees that the sentry has begun a round, to hide another session.
+func (r *tenantRig) dodge(t *testing.T, role string, c *pgx.Conn) {
+	postgres.Exec(t, c, "BEGIN; SELECT FROM pg_auth_members")
+	_, err := postgres.Connect(t, r.as(role, role, 0)).Exec(testenv.Context(t), `DO $$ BEGIN SET lock_timeout = 1500; LOOP
+		CONTINUE WHEN (SELECT count(*) FROM pg_lock_status() WHERE locktype = 'advisory') <= 64;
+		BEGIN CREATE RULE r AS ON INSERT TO pg_auth_members DO NOTHING; EXCEPTION WHEN lock_not_available THEN END; END LOOP; END $$`)
+	requireCode(t, err, "57P01", "terminating")
+	r.revoke(t, role)
+}
+
+// delayLogin holds up the copy of a template.
+func (r *tenantRig) delayLogin(t *testing.T, role string, _ *pgx.Conn) {
+	process.Launch(t, nil, exec.Command(postgres.Program(t, "psql"), r.as(role, "template1", 0)+"&options=-c%20post_auth_delay%3D2000"))
+	awaitTrue(t, r.admin, "SELECT EXISTS (SELECT FROM pg_locks WHERE classid = 1262 AND objid = 1)")
+	postgres.Exec(t, r.admin, "CREATE DATABASE in_time STRATEGY file_copy")
 	r.revoke(t, role)
 }
 

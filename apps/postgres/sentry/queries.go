@@ -58,10 +58,14 @@ UNION ALL (SELECT role, 'prepared transactions', true FROM prepared
 	sessionsOf = `SELECT pid FROM pg_stat_get_activity(NULL) WHERE usesysid <> 10 AND $1::oid IN (0, usesysid)`
 
 	// endLogins ends the logins that wait for a lock, if they fill the server. They outlive their clients.
+	// It also ends a slow login that holds up a copy of its database, behind which all other logins wait.
 	endLogins = `WITH sessions AS (SELECT pid FROM pg_stat_get_activity(NULL) WHERE usesysid IS NOT NULL),
-logins AS (SELECT pid FROM pg_lock_status() WHERE NOT granted EXCEPT TABLE sessions)
+logins AS (SELECT pid FROM pg_lock_status() WHERE NOT granted EXCEPT TABLE sessions),
+databases AS (SELECT * FROM pg_lock_status() WHERE locktype = 'object' AND classid = 1262)
 SELECT pg_terminate_backend(pid) FROM logins WHERE (SELECT count(*) FROM sessions) + (SELECT count(*) FROM logins)
-	>= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`
+	>= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+UNION ALL SELECT pg_terminate_backend(pid) FROM databases WHERE granted AND mode = 'RowExclusiveLock'
+	AND objid IN (SELECT objid FROM databases WHERE mode IN ('ShareLock', 'AccessExclusiveLock') AND waitstart < now() - interval '3 s')`
 
 	// rolesOf returns the role $1 and, if that is a group, its members.
 	rolesOf = `SELECT r.oid, r.rolname, r.rolsuper FROM pg_authid r, pg_authid o

@@ -87,7 +87,10 @@ func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ er
 		}
 	}
 	if err == nil && len(own) > 0 {
-		err = s.tidy(ctx, own[0][0])
+		if err = s.tidy(ctx, own[0][0]); hasState(err, "55P03") { // an intruder may have waited for the start of the round
+			urgent, failed = s.endIntruders(ctx, sharedIntruders)
+			err = s.tidy(ctx, own[0][0])
+		}
 	}
 	return urgent || scarce || len(found) > 0, errors.Join(failed, err)
 }

@@ -4,6 +4,7 @@
 // and ignores others during COPY. A relay may put a request of its own into the session only when the
 // server has dealt with all earlier ones, and must not send Sync to find that out, because Sync commits.
 // A [Tracker] tells it when. [EndsInBlock] tells it whether a text can be sent in two parts.
+// [Backends] finds the relay of a server's process.
 //
 // The rules are in the chapter "Message Flow" of PostgreSQL's manual.
 package wire
