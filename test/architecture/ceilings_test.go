@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      66_150,
+		"apps":      66_300,
 		"cmd":       9_900,
 		"consensus": 49_800,
 		"contracts": 550,

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// patience is how long Add waits for a slow disk.
+// patience is how long add waits for a slow disk.
 const patience = time.Second
 
 // A File has the newest messages, and the file with the suffix ".1" has those before.
@@ -30,8 +30,8 @@ func New(name string, limit int64, logger *slog.Logger) *File {
 	return &File{name: name, limit: limit, logger: logger, queue: make(chan []byte, 128), warn: rate.Sometimes{Interval: time.Minute}}
 }
 
-// Add appends a copy of text. It may be called concurrently, and does nothing on a nil File.
-func (f *File) Add(text []byte) {
+// add appends a copy of text. It may be called concurrently, and does nothing on a nil File.
+func (f *File) add(text []byte) {
 	if f == nil || f.hangs.Load() && len(f.queue) == cap(f.queue) {
 		return
 	}

@@ -18,7 +18,7 @@ func TestRotation(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, b := range []byte("abcde") {
-		f.Add([]byte{b})
+		f.add([]byte{b})
 		f.Run(ended)
 	}
 	for suffix, want := range map[string]string{"": "e", ".1": "cd"} {
@@ -33,7 +33,7 @@ func TestHungDisk(t *testing.T) {
 		var warnings strings.Builder
 		f, begun := New("log", 4, slog.New(slog.NewTextHandler(&warnings, nil))), time.Now()
 		for range 1000 {
-			f.Add(nil)
+			f.add(nil)
 		}
 		require.Equal(t, patience, time.Since(begun))
 		require.Contains(t, warnings.String(), "losing messages")

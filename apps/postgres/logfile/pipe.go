@@ -66,7 +66,7 @@ func (p *Pipe) drain(fd uintptr) (ended bool) {
 		if n <= 0 {
 			return n == 0
 		}
-		p.file.Add(p.mu.buffer[:n])
+		p.file.add(p.mu.buffer[:n])
 		for part := range bytes.Lines(p.mu.buffer[:n]) {
 			p.add(part)
 		}
