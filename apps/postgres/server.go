@@ -177,7 +177,7 @@ func (s *server) stop(signal os.Signal) {
 
 // terminate ends a session's process, and reports whether it could.
 func (s *server) terminate(pid int) bool {
-	s.backends.HangUpIfBlocked(pid)
+	s.backends.HangUpSoon(pid)
 	return process.TerminateChild(s.process.Pid, pid)
 }
 

@@ -314,6 +314,7 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		if stalled += poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, stalled = t.feed.replayed.Load(), 0
 		}
+		t.endBlockedReaders(stalled)
 		if stalled > 0 && (stalled%time.Second == 0 || t.feed.awaited.Load()) && t.feed.alive() && t.yieldsToQuery(ctx) {
 			stalled = 0
 			t.feed.follows.Store(true)
@@ -329,6 +330,16 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.Last())
 		}
 		return t.server.ended()
+	}
+}
+
+// endBlockedReaders helps a stalled replay. The server cannot interrupt a process whose client does not read.
+func (t *attempt) endBlockedReaders(stalled time.Duration) {
+	if stalled == 0 || stalled < 2*stallNotice && !t.feed.awaited.Load() {
+		return
+	}
+	if ended := t.server.backends.HangUpAllBlocked(); ended > 0 {
+		t.env.Logger.Warn("ending sessions whose clients do not read, because the standby does not replay", "sessions", ended)
 	}
 }
 

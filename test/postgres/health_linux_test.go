@@ -25,6 +25,7 @@ func TestHealth(t *testing.T) {
 	t.Run("locks", r.testLocks)
 	t.Run("stalled standby", r.testStalledStandby)
 	t.Run("full standby", r.testFullStandby)
+	t.Run("paused reader", r.testPausedReader)
 	t.Run("frozen node", r.testFrozenNode)
 	t.Run("hung disk", r.testHungDisk)
 	t.Run("hung disk of a standby", r.testHungSuccessor)
@@ -91,6 +92,20 @@ func (r *rig) testFullStandby(t *testing.T) {
 	testenv.Eventually(t, "the reader's session ends", func() bool { return try(t, c, fillLocks("pg_advisory_lock")) != nil && c.IsClosed() })
 	r.Nodes[standby].AwaitMessage(t, "a role that exhausts a table")
 	r.settle(t)
+}
+
+// testPausedReader: the replay of DROP DATABASE waits for every process. The standby keeps its other sessions.
+func (r *rig) testPausedReader(t *testing.T) {
+	writer := r.writer(t)
+	c, url := postgres.Connect(t, r.url(writer)), postgres.Standby(r.url((writer+1)%3))
+	postgres.Exec(t, c, "CREATE DATABASE brief STRATEGY file_copy")
+	r.settle(t)
+	other := postgres.Connect(t, url)
+	postgres.Connect(t, url).PgConn().Exec(t.Context(), "SELECT repeat('x', 32000000)")
+	awaitTrue(t, other, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'ClientWrite')")
+	postgres.Exec(t, c, "DROP DATABASE brief")
+	r.settle(t)
+	postgres.Exec(t, other, "SELECT")
 }
 
 // testFrozenNode: the locks of a frozen node's clients end. An older idle session of another node stays.

@@ -49,6 +49,12 @@ func TestHostileRoles(t *testing.T) {
 		{"intruder", r.intrude},
 		{"deaf_in_catalogue", r.ignoreError("", "CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING")},
 		{"deaf_in_database", r.ignoreError("", "ALTER DATABASE postgres RENAME TO x")},
+		{"deaf_with_trigger", r.ignoreError("", "CREATE TRIGGER g BEFORE UPDATE ON pg_shdepend EXECUTE FUNCTION f()")},
+		{"deaf_in_queue", func(t *testing.T, role string, c *pgx.Conn) {
+			postgres.Exec(t, r.admin, "BEGIN; COMMENT ON DATABASE postgres IS NULL")
+			defer postgres.Exec(t, r.admin, "ROLLBACK")
+			r.ignoreError("", "ALTER DATABASE postgres RENAME TO x")(t, role, c)
+		}},
 		{"deaf_unseen", r.ignoreError(emptyCaches, "CREATE RULE r AS ON INSERT TO pg_authid DO NOTHING")},
 		{"dropper", r.dropForeignDatabase},
 		{"dodger", r.dodge},

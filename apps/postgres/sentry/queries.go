@@ -29,7 +29,7 @@ FROM generate_series(1, least(1024, current_setting('max_locks_per_transaction')
 	// has the roles of survey. sharedIntruders is for the shared catalogues, and reads none of them.
 	queued          = `SELECT pid, usesysid FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid) `
 	lingers         = `(NOT granted OR wait_event = 'ClientWrite')`
-	forCatalogue    = `locktype = 'relation' AND relation < 16384 AND mode = 'AccessExclusiveLock' AND usesysid <> ALL ($1::oid[])`
+	forCatalogue    = `locktype = 'relation' AND relation < 16384 AND mode IN ('AccessExclusiveLock', 'ShareRowExclusiveLock') AND usesysid <> ALL ($1::oid[])`
 	sharedIntruders = queued + `WHERE ` + lingers + ` AND database = 0 AND ` + forCatalogue
 	// otherIntruders is for a database and its catalogues. The join leaves out NOTIFY, which locks the database 0.
 	otherIntruders = queued + `JOIN pg_database d ON d.oid = coalesce(objid, database) WHERE ` + lingers + ` AND usesysid IS NOT NULL

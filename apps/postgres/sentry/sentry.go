@@ -97,8 +97,10 @@ func (s *Sentry) Round(ctx context.Context, commits []string) (urgent bool, _ er
 
 // tidy does the work of a round that needs free locks. pid is the process of Query.
 func (s *Sentry) tidy(ctx context.Context, pid string) error {
-	if _, err := s.Query(ctx, endLogins); err != nil {
+	if ended, err := s.Query(ctx, endLogins); err != nil {
 		return err
+	} else if len(ended) > 0 {
+		s.Logger.Warn("ending logins that hold up the others", "logins", len(ended))
 	}
 	err := s.survey(ctx)
 	if err == nil {

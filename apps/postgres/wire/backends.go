@@ -5,6 +5,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Backends knows the relayed sessions of a server by the ids of their processes. A process that sends an
@@ -28,6 +29,24 @@ func (b *Backends) HangUpIfBlocked(pid int) bool {
 		one.hangUp()
 	}
 	return ok
+}
+
+// HangUpAllBlocked is HangUpIfBlocked for all processes. It returns the number of closed connections.
+func (b *Backends) HangUpAllBlocked() (closed int) {
+	for pid := range b.byPID.Range {
+		if b.HangUpIfBlocked(pid.(int)) {
+			closed++
+		}
+	}
+	return closed
+}
+
+// HangUpSoon is HangUpIfBlocked, and closes the connection in any case when the client has had some seconds
+// to read its last message.
+func (b *Backends) HangUpSoon(pid int) {
+	if one, ok := b.byPID.Load(pid); ok && !b.HangUpIfBlocked(pid) {
+		time.AfterFunc(3*time.Second, one.(*backend).hangUp)
+	}
 }
 
 type backend struct {
