@@ -200,15 +200,16 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 	}
 }
 
-// replayWaits is true while a query holds up the replay, as max_standby_streaming_delay allows.
+// replayWaits is true while a query holds up the replay.
 const replayWaits = `EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup'
 	AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`
 
-// yieldsToQuery reports whether the standby waits for a query. During a takeover, it ends the queries.
-func (t *attempt) yieldsToQuery(ctx context.Context) bool {
+// yieldsToQuery reports whether the standby waits for a query, and max_standby_streaming_delay still allows
+// that. During a takeover, it ends the queries.
+func (t *attempt) yieldsToQuery(ctx context.Context, waited time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, stallNotice)
 	defer cancel()
-	sql := "SELECT 1 WHERE "
+	sql := fmt.Sprintf("SELECT 1 FROM pg_settings WHERE CASE name WHEN 'max_standby_streaming_delay' THEN setting::int NOT BETWEEN 0 AND %d END AND ", waited.Milliseconds())
 	if t.feed.awaited.Load() {
 		sql = terminate + "usename IS DISTINCT FROM current_user AND "
 	}

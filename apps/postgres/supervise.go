@@ -301,7 +301,7 @@ func (t *attempt) trimToCheckpoint(ctx context.Context) error {
 // without progress. It counts calls instead of time, so a pause of the whole machine does no harm.
 func (t *attempt) standbyCheck(ctx context.Context) func() error {
 	var replayed uint64
-	stalled := time.Duration(0)
+	var waited, stalled time.Duration // since the last progress; of that, the time that no query excuses
 	return func() error {
 		if t.server.process == nil {
 			return nil
@@ -311,11 +311,11 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		if advanced := caughtUp || replayed != 0 && t.feed.replayed.Load() > replayed; advanced || stalled > stallNotice {
 			t.feed.follows.Store(advanced)
 		}
-		if stalled += poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
-			replayed, stalled = t.feed.replayed.Load(), 0
+		if waited, stalled = waited+poll, stalled+poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
+			replayed, waited, stalled = t.feed.replayed.Load(), 0, 0
 		}
 		t.endBlockedReaders(stalled)
-		if stalled > 0 && (stalled%time.Second == 0 || t.feed.awaited.Load()) && t.feed.alive() && t.yieldsToQuery(ctx) {
+		if stalled > 0 && (stalled%time.Second == 0 || t.feed.awaited.Load()) && t.feed.alive() && t.yieldsToQuery(ctx, waited) {
 			stalled = 0
 			t.feed.follows.Store(true)
 		}
@@ -334,11 +334,15 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 }
 
 // endBlockedReaders helps a stalled replay. The server cannot interrupt a process whose client does not read.
+// Those that have been blocked longest go first, which spares clients that merely read slowly.
 func (t *attempt) endBlockedReaders(stalled time.Duration) {
-	if stalled == 0 || stalled < 2*stallNotice && !t.feed.awaited.Load() {
+	least := stallTimeout - stallNotice - stalled
+	if stalled > 0 && t.feed.awaited.Load() {
+		least = 0
+	} else if stalled < 2*stallNotice {
 		return
 	}
-	if ended := t.server.backends.HangUpAllBlocked(); ended > 0 {
+	if ended := t.server.backends.HangUpBlockedFor(least); ended > 0 {
 		t.env.Logger.Warn("ending sessions whose clients do not read, because the standby does not replay", "sessions", ended)
 	}
 }

@@ -94,18 +94,22 @@ func (r *rig) testFullStandby(t *testing.T) {
 	r.settle(t)
 }
 
-// testPausedReader: the replay of DROP DATABASE waits for every process. The standby keeps its other sessions.
+// testPausedReader: the replay of DROP DATABASE waits for every process, and that of VACUUM for the readers of
+// a page. The standby keeps its other sessions.
 func (r *rig) testPausedReader(t *testing.T) {
 	writer := r.writer(t)
 	c, url := postgres.Connect(t, r.url(writer)), postgres.Standby(r.url((writer+1)%3))
-	postgres.Exec(t, c, "CREATE DATABASE brief STRATEGY file_copy")
+	postgres.Exec(t, c, "CREATE DATABASE brief STRATEGY file_copy", "CREATE TABLE pinned AS SELECT 32000000 n", "BEGIN; INSERT INTO pinned VALUES (0); ROLLBACK")
 	r.settle(t)
 	other := postgres.Connect(t, url)
-	postgres.Connect(t, url).PgConn().Exec(t.Context(), "SELECT repeat('x', 32000000)")
-	awaitTrue(t, other, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'ClientWrite')")
-	postgres.Exec(t, c, "DROP DATABASE brief")
-	r.settle(t)
-	postgres.Exec(t, other, "SELECT")
+	for _, conflict := range []string{"DROP DATABASE brief", "VACUUM pinned"} {
+		reader := postgres.Connect(t, url).PgConn()
+		reader.Exec(t.Context(), "SELECT repeat('x', n) FROM pinned")
+		awaitTrue(t, other, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'ClientWrite' AND pid = $1)", reader.PID())
+		postgres.Exec(t, c, conflict)
+		r.settle(t)
+		postgres.Exec(t, other, "SELECT")
+	}
 }
 
 // testFrozenNode: the locks of a frozen node's clients end. An older idle session of another node stays.

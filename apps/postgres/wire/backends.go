@@ -16,7 +16,7 @@ type Backends struct{ byPID sync.Map }
 // Watch returns the reader through which a relay reads a server's answers, from their start. hangUp closes the
 // connection. The relay calls forget after its last read.
 func (b *Backends) Watch(answers io.Reader, hangUp func()) (_ io.Reader, forget func()) {
-	one := &backend{all: b, answers: answers, hangUp: hangUp}
+	one := &backend{all: b, answers: answers, hangUp: hangUp, begun: time.Now()}
 	return one, func() { b.byPID.CompareAndDelete(one.pid, one) }
 }
 
@@ -25,16 +25,14 @@ func (b *Backends) Watch(answers io.Reader, hangUp func()) (_ io.Reader, forget 
 func (b *Backends) HangUpIfBlocked(pid int) bool {
 	found, _ := b.byPID.Load(pid)
 	one, ok := found.(*backend)
-	if ok = ok && !one.reading.Load(); ok {
-		one.hangUp()
-	}
-	return ok
+	return ok && one.hangUpIfBlocked(0)
 }
 
-// HangUpAllBlocked is HangUpIfBlocked for all processes. It returns the number of closed connections.
-func (b *Backends) HangUpAllBlocked() (closed int) {
-	for pid := range b.byPID.Range {
-		if b.HangUpIfBlocked(pid.(int)) {
+// HangUpBlockedFor closes the connections whose relays have been blocked for at least some time, and returns
+// their number.
+func (b *Backends) HangUpBlockedFor(least time.Duration) (closed int) {
+	for _, one := range b.byPID.Range {
+		if one.(*backend).hangUpIfBlocked(least) {
 			closed++
 		}
 	}
@@ -53,17 +51,27 @@ type backend struct {
 	all     *Backends
 	answers io.Reader
 	hangUp  func()
-	reading atomic.Bool
+	begun   time.Time
+	blocked atomic.Int64 // when the last Read has returned, in nanoseconds after begun; -1 during a Read
 
 	pid   int    // 0 before BackendKeyData
 	start []byte // of the current message: its type, its length and 4 more bytes, which each message of a login has
 	left  int64  // its bytes after those
 }
 
+func (b *backend) hangUpIfBlocked(least time.Duration) bool {
+	since := time.Duration(b.blocked.Load())
+	if since < 0 || time.Since(b.begun)-since < least {
+		return false
+	}
+	b.hangUp()
+	return true
+}
+
 func (b *backend) Read(p []byte) (int, error) {
-	b.reading.Store(true)
+	b.blocked.Store(-1)
 	n, err := b.answers.Read(p)
-	b.reading.Store(false)
+	b.blocked.Store(int64(time.Since(b.begun)))
 	for i := 0; i < n && b.pid == 0; i++ {
 		b.scan(p[i])
 	}
