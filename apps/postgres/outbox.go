@@ -52,10 +52,23 @@ func (w *writer) scanOutboxes(ctx context.Context) {
 			databases, err := w.server.ask(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
 			scanned = err == nil
 			for _, row := range databases {
-				w.wake(queue{database: row[0]})
+				w.visit(ctx, queue{database: row[0]})
 			}
 		}
 	}
+}
+
+// visit is wake, and waits briefly for the end. So a scan of many databases leaves the connections to the clients.
+func (w *writer) visit(ctx context.Context, q queue) {
+	ctx, cancel := context.WithTimeout(ctx, 5*poll)
+	defer cancel()
+	w.wake(q)
+	_ = until(ctx, poll/20, func() bool {
+		w.commits.mu.Lock()
+		defer w.commits.mu.Unlock()
+		_, running := w.commits.mu.draining[q]
+		return !running
+	})
 }
 
 // wake drains a queue in the background. Each queue has its own goroutine, so a full topic holds up no other.
@@ -114,13 +127,13 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 			return err
 		}
 		defer func() {
-			if err == nil && f == nil {
+			if err == nil && f == nil && !conn.IsClosed() {
 				err = conn.Exec(ctx, "ROLLBACK").Close()
 			}
 		}()
 		found, err := rows(ctx, conn, hasOutbox)
 		if len(found) == 0 {
-			return err
+			return errors.Join(err, conn.Close(ctx)) // nobody needs it again
 		} else if q.topic == "" {
 			found, err = rows(ctx, conn, listTopics)
 			for _, row := range found {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
@@ -240,4 +241,16 @@ func TestMergeParts(t *testing.T) {
 		_, err := mergeParts([]byte(lines))
 		require.ErrorIs(t, err, consensus.ErrInvalid, lines)
 	}
+}
+
+// TestPoolIsBounded: idle connections to many databases must not take the places of the clients.
+func TestPoolIsBounded(t *testing.T) {
+	testenv.NotShort(t)
+	s := startSingle(t)
+	s.client(t)
+	p := &pool{slots: make(chan struct{}, 1)}
+	for _, database := range []string{"postgres", "template1"} {
+		require.NoError(t, p.use(t.Context(), s.endpoint.Load().server, database, func(*pgconn.PgConn) error { return nil }))
+	}
+	require.Nil(t, p.take(func(one pooled) bool { return one.database == "postgres" }))
 }

@@ -196,6 +196,7 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	}
 	conn := p.take(func(one pooled) bool { return one.database == database })
 	if conn == nil {
+		p.makeRoom(ctx)
 		if database == "" {
 			conn, err = s.connectAny(ctx)
 		} else {
@@ -223,7 +224,14 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	return nil
 }
 
-// take removes the newest idle connection that matches, and returns it or nil.
+// makeRoom closes the oldest idle connection if the pool has more connections than slots.
+func (p *pool) makeRoom(ctx context.Context) {
+	if conn := p.take(func(one pooled) bool { return one == p.idle[0] && len(p.idle)+len(p.slots) > cap(p.slots) }); conn != nil {
+		_ = conn.Close(ctx) // nothing depends on it
+	}
+}
+
+// take removes the newest idle connection that matches, and returns it or nil. matches runs under mu.
 func (p *pool) take(matches func(pooled) bool) *pgconn.PgConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
