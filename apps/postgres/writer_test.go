@@ -27,9 +27,9 @@ import (
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/kit/memstate"
 	"ledgerd/apps/kit/port"
+	"ledgerd/apps/postgres/sums"
 	"ledgerd/consensus"
 	"ledgerd/test/testenv"
-	"ledgerd/apps/postgres/sums"
 )
 
 // A stallingLog is a log whose appends, or whose consistent reads, a test can hold up.
