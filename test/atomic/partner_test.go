@@ -51,8 +51,8 @@ func (p pausing) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	return p.Counter.Apply(ctx, b)
 }
 
-// TestPausedPartner: while an application of a commit pauses on all nodes, the commit keeps its row
-// locked, and commits on other rows go on after 1 s.
+// TestPausedPartner: while an application of a commit pauses on all nodes, statements in its database
+// wait and then fail, because the writer cannot know whether another node shows a part. Other databases go on.
 func TestPausedPartner(t *testing.T) {
 	testenv.Shard(t, "atomic")
 	self, err := os.Executable()
@@ -60,9 +60,12 @@ func TestPausedPartner(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "pausing")
 	require.NoError(t, os.Symlink(self, binary))
 	r := newRig(t, binary, "atomic,counter,kv,postgres")
-	held, other := postgres.Connect(t, r.url(0)), postgres.Connect(t, r.url(1))
-	postgres.Exec(t, held, "CREATE TABLE tallies AS SELECT generate_series(1, 2) AS id, 0 AS n", "BEGIN",
-		"UPDATE tallies SET n = 1 WHERE id = 1", `SELECT atomic.add('counter', '{"name": "c", "add": 1}')`)
+	const create = "CREATE TABLE tallies AS SELECT generate_series(1, 2) AS id, 0 AS n"
+	held, reader := postgres.Connect(t, r.url(0)), postgres.Connect(t, r.url(1))
+	postgres.Exec(t, held, "CREATE DATABASE other")
+	other := postgres.Connect(t, r.url(1)+"&dbname=other")
+	postgres.Exec(t, other, "CALL ledgerd_install()", create)
+	postgres.Exec(t, held, create, "BEGIN", "UPDATE tallies SET n = 1 WHERE id = 1", `SELECT atomic.add('counter', '{"name": "c", "add": 1}')`)
 
 	require.NoError(t, os.WriteFile(binary+".pause", nil, 0o600))
 	begun, ended := time.Now(), make(chan error, 1)
@@ -74,21 +77,19 @@ func TestPausedPartner(t *testing.T) {
 			sent := time.Now()
 			_, err := other.Exec(testenv.Context(t), sql)
 			require.NoError(t, err, sql)
-			if sent.Sub(begun) < time.Second {
-				require.Less(t, time.Since(begun), testenv.Full(10*time.Second, 2*time.Second), "the first second's wait")
-			} else {
-				longest = max(longest, time.Since(sent))
-			}
+			longest = max(longest, time.Since(sent))
 		}
 	}
-	t.Logf("the longest commit after the first second took %v", longest)
+	t.Logf("the longest commit in the other database took %v", longest)
 	require.Less(t, longest, testenv.Full(10*time.Second, time.Second), "only the soak has an idle machine")
-	_, err = other.Exec(t.Context(), "SELECT FROM tallies WHERE id = 1 FOR UPDATE NOWAIT")
-	require.ErrorContains(t, err, "55P03")
+	_, err = reader.Exec(t.Context(), "TABLE tallies")
+	require.ErrorContains(t, err, "57P03")
 
 	require.NoError(t, os.Remove(binary+".pause"))
 	if err := testenv.Receive(t, ended); err != nil { // the node may have given up waiting
 		require.ErrorContains(t, err, "40003")
 	}
-	require.Equal(t, 1, postgres.Value[int](t, other, "SELECT n FROM tallies WHERE id = 1 FOR UPDATE"))
+	var n int
+	testenv.Retry(t, "the commit is finished", func() error { return reader.QueryRow(t.Context(), "SELECT n FROM tallies WHERE id = 1").Scan(&n) })
+	require.Equal(t, 1, n)
 }
