@@ -79,6 +79,7 @@ func TestSmallCopysets(t *testing.T) {
 		c.stands(5)
 		c.Start(3)
 		c.append(1, 1, 10)
+		time.Sleep(5 * time.Second) // another member may win the election, until the preferred one takes the lead back
 		require.EqualValues(c, 5, c.leaderAt(1))
 	})
 }
