@@ -57,6 +57,10 @@ type Kind struct {
 	// than a Meter allows. An author may have fewer such records unapplied. The record may be an atomic one, and any
 	// node may have written it. The function runs before each vote, so it must be cheap. It may be nil.
 	MaxWork func(consensus.Record) time.Duration
+	// Large reports whether Apply may call Meter.Extend for a command. A node proposes such commands one at a time,
+	// and pauses after each that has exceeded Budget. Any node may have written the command. The function runs before
+	// each vote, so it must be cheap. nil: no command is large.
+	Large func(command []byte) bool
 	// Outcome says in a few words how a command has ended, given its result. A dry run of new Rules
 	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
 	// as a revision. They must not show data. nil: see OutcomeOf.
@@ -199,6 +203,18 @@ type Env struct {
 	Fatal   func(error)
 	Metrics prometheus.Registerer // of the node
 	Logger  *slog.Logger
+}
+
+// NewestRules returns the version of an application's rules under which the log orders new commands. It is 0
+// if the log names none, as in tests. Apply must follow Batch.Rules instead.
+func (e *Env) NewestRules(app string) uint32 {
+	if e.Segments == nil {
+		return 0
+	}
+	if segments := e.Segments(); len(segments) > 0 {
+		return segments[len(segments)-1].Spec.Rules[app]
+	}
+	return 0
 }
 
 // A RegistryBlock has the changes that a block of the ledger made to the Registry contract.

@@ -36,6 +36,10 @@ type Log interface {
 	// Quota returns the quota for new commands in bytes, so that a node can refuse a command before it
 	// proposes it.
 	Quota() int64
+	// Refused reports that the network interface has refused a request of the client in ctx because of a limit.
+	// setting is the constant name of the parameter or setting that raises the limit, such as "quota". The node
+	// counts the refusal in a metric, and logs it at most every ten seconds.
+	Refused(ctx context.Context, setting string)
 	// Now returns the time that the application's Clock would show after an entry at this moment. It
 	// differs from node to node, so Apply must not use it.
 	Now() time.Duration

@@ -48,6 +48,7 @@ type Meter struct {
 	index       int // of the command in its batch
 	used, limit int
 	err         error
+	refusedBy   string
 }
 
 // An entryUsage is what the meters of an entry share.
@@ -58,7 +59,7 @@ type entryUsage struct {
 }
 
 // SetMeters gives the batch and each of its commands a new Meter, as the dispatcher does before Apply.
-// The commands use less than two Budgets together, and the batch's own Meter has half a Budget.
+// The commands use less than two Budgets together, apart from one Extend, and the batch's own Meter has half a Budget.
 func (b *Batch) SetMeters(quota int64) {
 	meters, accounts := make([]Meter, len(b.Commands)+1), &[2]entryUsage{{quota: quota}, {quota: quota}}
 	meters[0] = Meter{entry: &accounts[0], limit: Budget / 2}
@@ -83,13 +84,37 @@ func (m *Meter) Charge(steps, bytes int) error {
 			return m.err
 		}
 	}
-	cost := max(min(steps, Budget/StepBytes+1)*StepBytes+min(bytes, Budget+1), 1)
+	cost := max(min(steps, m.limit/StepBytes+1)*StepBytes+min(bytes, m.limit+1), 1)
 	if cost > m.limit-m.used {
 		cost, m.err = m.limit-m.used, ErrBudget
 	}
 	m.used += cost
 	m.entry.used += cost
 	return m.err
+}
+
+// Extend raises the command's budget to a number of bytes. Apply may call it only for a command that Kind.Large
+// reports, and not for a part of an atomic commit. The commands after one that has exceeded Budget are postponed.
+func (m *Meter) Extend(bytes int) {
+	if m != nil {
+		m.limit = max(m.limit, bytes)
+	}
+}
+
+// Refuse notes that Apply refuses the command because of a parameter of the application, such as QuotaParam.
+// The node that has proposed the command then does what Log.Refused does.
+func (m *Meter) Refuse(param string) {
+	if m != nil {
+		m.refusedBy = param
+	}
+}
+
+// RefusedBy returns the last argument of Refuse, or "".
+func (m *Meter) RefusedBy() string {
+	if m == nil {
+		return ""
+	}
+	return m.refusedBy
 }
 
 // Err returns the error of the last Charge.
@@ -134,6 +159,7 @@ func (m *Meter) Quota() int64 {
 // above its quota may still shrink.
 func (m *Meter) Resize(from, to int64) error {
 	if to > from && to > m.Quota() {
+		m.Refuse(QuotaParam)
 		return ErrQuota
 	}
 	return nil

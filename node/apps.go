@@ -41,10 +41,8 @@ func (n *Node) urgency(r consensus.Record) consensus.Urgency {
 
 // maxWork implements virtual.Options.MaxWork.
 func (n *Node) maxWork(app string, r consensus.Record) time.Duration {
-	if kind, _ := n.catalog.App(app); kind.MaxWork != nil {
-		return kind.MaxWork(r)
-	}
-	return 0
+	kind, _ := n.catalog.App(app)
+	return apply.MaxWorkOf(kind, r)
 }
 
 // openApps opens the applications of the last segment, and their tunnels.

@@ -74,6 +74,11 @@ func (n *Node) status() consensus.Status {
 	if err := n.opts.damage.Err(); err != nil {
 		warnings = append(warnings, jsonrpc.Shorten("its log is damaged: "+err.Error(), maxReason))
 	}
+	for _, app := range s.Health.Apps {
+		if _, p := n.App(app.Name); p != nil {
+			warnings = append(warnings, p.Shortages()...)
+		}
+	}
 	if w := n.logTime.Warning(); w != "" {
 		warnings = slices.Insert(warnings, 0, w)
 	}

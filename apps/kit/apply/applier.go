@@ -50,9 +50,10 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. It has no writers, so its commands must carry signatures if members may lie.
 	Unbatched bool
-	// Essential, Urgency, Resources, WriteResources and Parts are as in Kind.
+	// Essential, Urgency, Large, Resources, WriteResources and Parts are as in Kind.
 	Essential      bool
 	Urgency        func(command []byte) consensus.Urgency
+	Large          func(command []byte) bool
 	Resources      []string
 	WriteResources []string
 	Parts          *apps.PartKind
@@ -93,6 +94,8 @@ type Applier struct {
 	newest   atomic.Pointer[limits] // in the last segment
 	schedule atomic.Pointer[schedule]
 	size     atomic.Int64 // Sized.Size after the last batch, so that metrics never wait for Apply
+	pools    atomic.Pointer[[]apps.Pool]
+	refusals sync.Map // of *refusals, by setting
 	commands atomic.Uint64
 	applied  atomic.Uint64
 	durable  atomic.Uint64  // the last result of App.Durable
@@ -138,8 +141,8 @@ func newApplier(h *Dispatcher, name string, app apps.App, opts AppOptions, sessi
 	p.first, p.skips, p.voteReader = consensus.FirstOf(segments, name), skipsOf(segments, name), h.newVoteReader()
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
-	p.renewLimits()
 	p.renewSchedule()
+	p.renewLimits()
 	p.noteSize()
 	if timed, ok := app.(apps.Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
@@ -404,8 +407,8 @@ func (p *Applier) own(entries []consensus.Entry) group {
 	last := entries[len(entries)-1]
 	own := group{first: max(entries[0].LSN, seen+1), last: last.LSN, seals: consensus.IsSeal(last.Record)}
 	if own.seals {
-		p.renewLimits()
 		p.renewSchedule()
+		p.renewLimits()
 	}
 	prefetcher, _ := p.app.(Prefetcher)
 	var ahead []consensus.Entry
@@ -454,6 +457,9 @@ func (p *Applier) applyGroup(g group) error {
 			return err
 		}
 	}
+	if g.seals { // the limits of the pools may have changed
+		p.noteSize()
+	}
 	return p.advance(g.last)
 }
 
@@ -500,6 +506,7 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 		p.opts.Applying(p.applying)
 		defer func() { p.applying = 0; p.opts.Applying(0) }()
 	}
+	began := time.Now()
 	err := p.step(b.LSN(), b.Commands, func() (err error) {
 		results, err = p.app.Apply(p.running, b)
 		if err == nil && len(results) != len(b.Commands) {
@@ -524,6 +531,7 @@ func (p *Applier) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
+	p.proposer.large.applied(b.Commands, began)
 	if err := p.account(&b, results); err != nil {
 		return err
 	}
@@ -703,5 +711,5 @@ func (p *Applier) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 
 // OptionsOf returns the options with which a Dispatcher runs an application.
 func OptionsOf(k apps.Kind) AppOptions {
-	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Urgency: k.Urgency, Resources: k.Resources, WriteResources: k.WriteResources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
+	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Urgency: k.Urgency, Large: k.Large, Resources: k.Resources, WriteResources: k.WriteResources, Describe: k.Describe, Parts: k.Parts, Rules: RulesOf(k)}
 }

@@ -25,6 +25,9 @@ type limits struct {
 	skips        int                // up to this epoch
 	refusesParts error              // why it takes no part in atomic commits, or nil
 	others       map[string]*limits // of the other participants; see foresees
+
+	rules  uint32
+	params map[string]string
 }
 
 func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
@@ -37,9 +40,9 @@ func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin str
 func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
 	segments := p.dispatcher.log.Segments()
 	segments = segments[:min(epoch, consensus.Epoch(len(segments)))]
-	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(segments, p.name), restrictedIn(segments, p.name), consensus.FirstOf(segments, p.name), len(skipsOf(segments, p.name)), p.partsIn(segments), map[string]*limits{}}
-	s.writers.AnyOrigin = p.opts.Unbatched
 	params := consensus.Params(segments, p.name, epoch)
+	s := limits{epoch, defaultRate, apps.NoQuota, apps.WritersOf(segments, p.name), restrictedIn(segments, p.name), consensus.FirstOf(segments, p.name), len(skipsOf(segments, p.name)), p.partsIn(segments), map[string]*limits{}, p.rulesIn(consensus.Epoch(len(segments))), params}
+	s.writers.AnyOrigin = p.opts.Unbatched
 	if sized, ok := p.app.(apps.Sized); ok {
 		s.quota = sized.DefaultQuota()
 	}
@@ -56,12 +59,6 @@ func (p *Applier) limitsIn(epoch consensus.Epoch) limits {
 func (p *Applier) renewLimits() {
 	p.newest.Store(new(p.limitsIn(math.MaxUint64)))
 	p.dispatcher.atomicOff.Store(new(atomicIn(p.dispatcher.log.Segments())))
-}
-
-func (p *Applier) noteSize() {
-	if sized, ok := p.app.(apps.Sized); ok {
-		p.size.Store(sized.Size())
-	}
 }
 
 // Size returns Sized.Size after the last batch, if the application is Sized. It does not block.

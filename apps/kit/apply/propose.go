@@ -18,6 +18,7 @@ type proposer struct {
 	shaper   *shaper
 	throttle throttle
 	batcher  batcher
+	large    largeLane
 	senders  sync.Map // of *sender, by the client's name
 
 	mu struct {
@@ -38,7 +39,7 @@ type sent struct {
 func (q *proposer) init(p *Applier, session uint64) {
 	q.applier, q.session, q.shaper = p, session, newShaper()
 	q.batcher = q.newBatcher(q.sendCommon)
-	q.throttle.begin = time.Now()
+	q.throttle.begin, q.large.turn = time.Now(), make(chan struct{}, 1)
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
 
@@ -64,6 +65,13 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, e
 	}
 	if len(payload) > apps.MaxCommandBytes {
 		return apps.Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), apps.MaxCommandBytes)
+	}
+	if large := q.applier.opts.Large; large != nil && large(payload) {
+		leave, err := q.enterLarge(ctx)
+		if err != nil {
+			return apps.Outcome{}, err
+		}
+		defer leave()
 	}
 	answered, err := q.admit(ctx, len(payload))
 	if err != nil {

@@ -29,6 +29,7 @@ const (
 type sender struct {
 	throttle throttle
 	turns    [3]chan struct{} // by size, as the lanes of the shaper; full while a command has the turn
+	large    chan struct{}    // the same for the largeLane
 	batcher  batcher
 	common   atomic.Int64 // load in the proposer's batcher
 	apart    atomic.Int64 // commands in its own batcher
@@ -42,7 +43,7 @@ func (q *proposer) senderOf(c *access.Client) *sender {
 	}
 	known, found := q.senders.Load(c.Name())
 	if !found {
-		s := new(sender)
+		s := &sender{large: make(chan struct{}, 1)}
 		s.throttle.begin, s.batcher = q.throttle.begin, q.newBatcher(q.sendRecord)
 		for i := range s.turns {
 			s.turns[i] = make(chan struct{}, 1)

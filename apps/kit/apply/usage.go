@@ -27,6 +27,9 @@ func (p *Applier) account(b *apps.Batch, results []any) error {
 		} else {
 			for _, c := range b.Commands {
 				cost.Work += c.Meter.Work()
+				if param := c.Meter.RefusedBy(); param != "" && c.Awaited {
+					p.noteRefusal(c.Client, param)
+				}
 			}
 		}
 		p.dispatcher.opts.Usage.Applied(p.name, e, cost.Work, stored)
