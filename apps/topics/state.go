@@ -166,6 +166,7 @@ type machine struct {
 
 	now, unix       int64 // milliseconds on the apps.Clock, and of the entry
 	offsetRetention int64 // in milliseconds
+	old             bool  // the entry has OldestRules
 	meter           *apps.Meter
 	restricted      bool           // as in apps.Command
 	policy          *access.Policy // of the command

@@ -14,9 +14,10 @@ import (
 
 // The name and the versions of the application, for its apps.Kind.
 const (
-	App    = "topics"
-	Rules  = 2
-	Format = 2
+	App         = "topics"
+	Rules       = 3
+	OldestRules = 2 // of ledgerd 1.0
+	Format      = 2
 )
 
 // The parameter for how long a group without members keeps its offsets (offsets.retention.minutes).
@@ -85,6 +86,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
 	s.enter(entry.Epoch)
 	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), offsetRetention: s.epoch.offsetRetention.Milliseconds()}
+	m.old = b.Rules == OldestRules
 	results := make([]any, len(b.Commands))
 	err := s.Update(b, func(tx *diskstate.Tx) {
 		s.mu.Lock()
@@ -165,3 +167,7 @@ func (s *Store) notify(keys []string) {
 		}
 	}
 }
+
+// Upgraded reports whether new commands are ordered under newer rules than OldestRules. Until then, a node
+// must not propose what only these rules know.
+func (s *Store) Upgraded() bool { return s.env.NewestRules(App) != OldestRules }

@@ -40,7 +40,7 @@ func (o *settings) Develop() { o.Brokers = []string{allMembers} }
 // node's optional topics.Sources service.
 func Kind(sources string) apps.Kind {
 	return apps.Kind{
-		Name: topics.App, Rules: topics.Rules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
+		Name: topics.App, Rules: topics.Rules, OldestRules: topics.OldestRules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
 		Resources:     []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
 		DefaultPolicy: topics.DefaultPolicy,
 		Doc:           "Topics for clients of Kafka (docs/topics.md).",
