@@ -94,7 +94,8 @@ func (m *Meter) Charge(steps, bytes int) error {
 }
 
 // Extend raises the command's budget to a number of bytes. Apply may call it only for a command that Kind.Large
-// reports, and not for a part of an atomic commit. The commands after one that has exceeded Budget are postponed.
+// reports, and not for a part of an atomic commit; or for Batch.Meter, to finish one expiry.
+// The commands after one that has exceeded Budget are postponed.
 func (m *Meter) Extend(bytes int) {
 	if m != nil {
 		m.limit = max(m.limit, bytes)

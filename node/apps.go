@@ -41,8 +41,16 @@ func (n *Node) urgency(r consensus.Record) consensus.Urgency {
 
 // maxWork implements virtual.Options.MaxWork.
 func (n *Node) maxWork(app string, r consensus.Record) time.Duration {
-	kind, _ := n.catalog.App(app)
-	return apply.MaxWorkOf(kind, r)
+	if kind, _ := n.catalog.App(app); kind.MaxWork != nil {
+		return kind.MaxWork(r)
+	}
+	return 0
+}
+
+// large implements virtual.Options.Large.
+func (n *Node) large(r consensus.Record) bool {
+	kind, _ := n.catalog.App(r.App)
+	return apply.HasLarge(kind, r.Payload)
 }
 
 // openApps opens the applications of the last segment, and their tunnels.

@@ -319,6 +319,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		Damage:       n.opts.damage,
 		Urgency:      n.urgency,
 		MaxWork:      n.maxWork,
+		Large:        n.large,
 		Control:      []string{access.App},
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },

@@ -26,6 +26,8 @@ type Options struct {
 	// MaxWork returns the most work that a record may cause in one of its applications, or 0 if a meter bounds
 	// it. It may be nil.
 	MaxWork func(app string, r consensus.Record) time.Duration
+	// Large reports whether a record has a command that may exceed the ordinary budget of its meter (invariant 5). It may be nil.
+	Large func(r consensus.Record) bool
 }
 
 // Accounts are one node's accounts of all authors. The methods may be called concurrently. Accounts is a
@@ -61,11 +63,26 @@ type account struct {
 
 // A lane is an account's part of one application.
 type lane struct {
-	work      debt
-	unapplied int           // the places of its entries in the backlog
-	inFlight  int           // the places of the records between Acquire and its release
-	turn      chan struct{} // has a token while a caller of Acquire is the next one
+	queue     // of the ordinary records
+	large     queue
+	unapplied int // the places of its entries in the backlog
+	inFlight  int // the places of the records between Acquire and its release
 	total     *total
+}
+
+// A queue has the records of a lane that wait for the same debt.
+type queue struct {
+	work debt
+	turn chan struct{} // has a token while a caller of Acquire is the next one
+}
+
+func (a *Accounts) isLarge(r *consensus.Record) bool { return a.opts.Large != nil && a.opts.Large(*r) }
+
+func (a *Accounts) queueOf(l *lane, r *consensus.Record) *queue {
+	if a.isLarge(r) {
+		return &l.large
+	}
+	return &l.queue
 }
 
 type total struct {
@@ -149,7 +166,7 @@ func (a *Accounts) laneOf(c *account, app string) *lane {
 	if c.lanes[app] == nil {
 		name := [3]string{c.member, c.observer, app}
 		a.mu.totals[name] = cmp.Or(a.mu.totals[name], new(total))
-		c.lanes[app] = &lane{turn: make(chan struct{}, 1), total: a.mu.totals[name]}
+		c.lanes[app] = &lane{queue: queue{turn: make(chan struct{}, 1)}, large: queue{turn: make(chan struct{}, 1)}, total: a.mu.totals[name]}
 	}
 	return c.lanes[app]
 }
@@ -273,7 +290,7 @@ func (a *Accounts) Applied(app string, e *consensus.Entry, work time.Duration, s
 		l := a.laneOf(c, app)
 		l.total.work += work + recordWork
 		at := timeOf(e, now)
-		l.work.charge(at, a.crowded(c, app, at, a.timeFor(c, int64(work+recordWork), int64(a.mu.budget.Work))))
+		a.queueOf(l, &e.Record).work.charge(at, a.crowded(c, app, at, a.timeFor(c, int64(work+recordWork), int64(a.mu.budget.Work))))
 		if more := stored - int64(len(e.Record.Payload)); more > 0 && c.control == "" { // the others have small states
 			c.bytes.charge(at, a.timeFor(c, more, a.mu.budget.Bytes))
 		}
@@ -288,7 +305,7 @@ func (a *Accounts) crowded(c *account, app string, at time.Time, cost time.Durat
 	}
 	busy := 1
 	for _, other := range a.mu.accounts {
-		if l := other.lanes[app]; l != nil && other != c && other.member == c.member && other.observer != "" && l.work.at(at) > 0 {
+		if l := other.lanes[app]; l != nil && other != c && other.member == c.member && other.observer != "" && max(l.work.at(at), l.large.work.at(at)) > 0 {
 			busy++
 		}
 	}

@@ -32,7 +32,9 @@ const (
 
 // riskOf returns the work that is assumed for a record until an application has applied it.
 func (a *Accounts) riskOf(app string, r *consensus.Record) time.Duration {
-	if a.opts.MaxWork == nil {
+	if a.isLarge(r) {
+		return heavyWork
+	} else if a.opts.MaxWork == nil {
 		return lightWork
 	}
 	return min(max(a.opts.MaxWork(app, *r), lightWork), heavyWork)
@@ -50,7 +52,7 @@ func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time
 	}
 	for app := range strings.SplitSeq(r.App, "+") {
 		l := a.laneOf(c, app)
-		if work := l.work.at(now); work > t.work {
+		if work := a.queueOf(l, r).work.at(now); work > t.work {
 			return "has used up its work (" + WorkParam + ")", work - t.work
 		}
 		unapplied, forwarded := ahead(app, l)
@@ -70,7 +72,7 @@ func (a *Accounts) excess(c *account, r *consensus.Record, t tolerance, now time
 // passesHang reports whether a record no longer waits for an application that stands still (invariant 4). One that
 // may take long waits longer, because its author could otherwise turn a pause of seconds into one of hours.
 func (a *Accounts) passesHang(app string, r *consensus.Record, still time.Duration) bool {
-	return still >= slowHangsAfter || still >= hangsAfter && (a.opts.MaxWork == nil || a.opts.MaxWork(app, *r) == 0)
+	return still >= slowHangsAfter || still >= hangsAfter && !a.isLarge(r) && (a.opts.MaxWork == nil || a.opts.MaxWork(app, *r) == 0)
 }
 
 // A block has the charges of the records that a check has let pass so far.
@@ -172,13 +174,13 @@ func (a *Accounts) Acquire(ctx context.Context, closing <-chan struct{}, seg con
 	}
 }
 
-// turnOf returns the lane.turn of a record, or nil if the record need not wait.
+// turnOf returns the queue.turn of a record, or nil if the record need not wait.
 func (a *Accounts) turnOf(seg *consensus.Segment, r *consensus.Record) chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if seg.Spec.Budgeted() && a.enter(seg) {
 		if c := a.accountOf(r); c != nil {
-			return a.firstLane(c, r).turn
+			return a.queueOf(a.firstLane(c, r), r).turn
 		}
 	}
 	return nil

@@ -25,4 +25,6 @@
 //  3. A member's records of a control application, such as a revocation, have their own account. A
 //     Seal is free.
 //  4. An application that has stopped on this node holds up no record, and one that hangs does so only for a time.
+//  5. The work of an author's large records is a debt of its own, with the same rate. So one large deletion
+//     delays the next one, and not the leases of the author's other clients.
 package usage

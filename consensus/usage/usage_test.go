@@ -264,3 +264,15 @@ func TestBudgetOf(t *testing.T) {
 	require.NoError(t, n.judge(r))
 	require.Equal(t, []Use{{Member: "m4", Records: 1, Bytes: uint64(r.Size()), Work: time.Hour + recordWork}}, n.Uses())
 }
+
+// TestLargeRecords: a large record's work delays only its author's next large record (invariant 5).
+func TestLargeRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(Options{Large: func(r consensus.Record) bool { return len(r.Payload) == 2 }})
+		small, large := record("kv", 1, 1), record("kv", 1, 2)
+		n.Applied("kv", n.orderAt(time.Now(), large), time.Second, 0)
+		require.ErrorIs(t, n.judge(large), consensus.ErrRefused)
+		require.NoError(t, n.judge(small, record("kv", 2, 2)))
+		require.InDelta(t, 25, n.flood(large, time.Second), 1, "a quarter of 100 s")
+	})
+}

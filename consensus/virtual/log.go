@@ -79,6 +79,7 @@ type Options struct {
 	Urgency func(consensus.Record) consensus.Urgency
 	Control []string                                           // see usage.Options
 	MaxWork func(app string, r consensus.Record) time.Duration // see usage.Options
+	Large   func(r consensus.Record) bool                      // see usage.Options
 
 	Checkpoint consensus.Checkpoint // see store.Options
 	Segments   []consensus.Segment  // see store.Options
@@ -181,7 +182,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 		v.self = opts.Self.Public().(ed25519.PublicKey)
 	}
 	v.reports = newReports(v)
-	accounts := usage.New(usage.Options{Control: opts.Control, Scarce: v.scarce, Urgent: v.urgent, MaxWork: opts.MaxWork})
+	accounts := usage.New(usage.Options{Control: opts.Control, Scarce: v.scarce, Urgent: v.urgent, MaxWork: opts.MaxWork, Large: opts.Large})
 	set := metric.NewSet(opts.Registerer, "author")
 	if metric.Add(set, accounts); set.Err() != nil {
 		return nil, fmt.Errorf("open log: %w", set.Err())

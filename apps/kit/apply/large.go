@@ -8,7 +8,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
-	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
@@ -16,8 +15,9 @@ import (
 // any node has exceeded apps.Budget, the lane rests, so that ordinary commands have most of the time. These never
 // wait here, because the author's leases and sessions depend on them.
 type largeLane struct {
-	turn   chan struct{}             // full while a command is in the lane
-	rested atomic.Pointer[time.Time] // the end of the rest; nil: there was none
+	batcher batcher                   // a large command has its own record, which the log may hold back
+	turn    chan struct{}             // full while a command is in the lane
+	rested  atomic.Pointer[time.Time] // the end of the rest; nil: there was none
 }
 
 // enterLarge waits until the client in ctx may propose a large command. Named clients take turns. Unless
@@ -57,16 +57,11 @@ func (l *largeLane) applied(commands []apps.Command, began time.Time) {
 	}
 }
 
-// MaxWorkOf returns Kind.MaxWork of a record, or a second if the record has a large command. Any node may have
-// written the record. The result 0 means that apps.Budget bounds the work.
-func MaxWorkOf(k apps.Kind, r consensus.Record) time.Duration {
-	if k.MaxWork != nil {
-		return k.MaxWork(r)
+// HasLarge reports whether the payload of an application's record has a large command. Any node may have written it.
+func HasLarge(k apps.Kind, payload []byte) bool {
+	if k.Large == nil {
+		return false
 	}
-	if k.Large != nil && r.App == k.Name {
-		if commands, _, _ := decodeRecord(r.Payload); slices.ContainsFunc(commands, k.Large) { // none after an error
-			return time.Second
-		}
-	}
-	return 0
+	commands, _, _ := decodeRecord(payload) // none after an error
+	return slices.ContainsFunc(commands, k.Large)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	nearlyFull       = 0.9              // of a pool or the quota, as in the alert rules
+	nearlyFull       = 0.8              // of a pool or the quota; a named client's share ends at seven eighths
 	refusalLogPeriod = 10 * time.Second // between two lines about one setting
 )
 

@@ -38,7 +38,7 @@ type sent struct {
 
 func (q *proposer) init(p *Applier, session uint64) {
 	q.applier, q.session, q.shaper = p, session, newShaper()
-	q.batcher = q.newBatcher(q.sendCommon)
+	q.batcher, q.large.batcher = q.newBatcher(q.sendCommon), q.newBatcher(q.sendRecord)
 	q.throttle.begin, q.large.turn = time.Now(), make(chan struct{}, 1)
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
@@ -66,19 +66,21 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, e
 	if len(payload) > apps.MaxCommandBytes {
 		return apps.Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), apps.MaxCommandBytes)
 	}
+	submit := q.submit
 	if large := q.applier.opts.Large; large != nil && large(payload) {
 		leave, err := q.enterLarge(ctx)
 		if err != nil {
 			return apps.Outcome{}, err
 		}
 		defer leave()
+		submit = q.large.batcher.submit
 	}
 	answered, err := q.admit(ctx, len(payload))
 	if err != nil {
 		return apps.Outcome{}, err
 	}
 	defer answered()
-	return q.submit(ctx, payload)
+	return submit(ctx, payload)
 }
 
 // admit waits until the application's rate and pace allow a command with a size in bytes. The caller calls
