@@ -295,7 +295,7 @@ groups:
             another node.
 
       - alert: LedgerdQuotaAlmostUsed
-        expr: max by (job, app) (ledgerd_app_state_bytes / ledgerd_app_quota_bytes) > 0.9
+        expr: max by (job, app) (ledgerd_app_state_bytes / ledgerd_app_quota_bytes) > 0.8
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -303,6 +303,16 @@ groups:
           action: >-
             Delete or compact data, or raise the quota with `ledgerd log reconfigure --app-param NAME.quota=SIZE`. At the
             quota, the application refuses writes that add to its state.
+
+      - alert: LedgerdPoolAlmostFull
+        expr: max by (job, app, param) (ledgerd_app_pool_used / ledgerd_app_pool_limit) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The application {{ $labels.app }} has used {{ $value | humanizePercentage }} of {{ $labels.param }}."
+          action: >-
+            Find the program that makes so many sessions, groups or producers, or raise the parameter with
+            `ledgerd log reconfigure --app-param NAME.PARAMETER=VALUE`. A full pool refuses new ones.
 
       - alert: LedgerdLinkRelayed
         expr: ledgerd_peer_relayed_links > 0

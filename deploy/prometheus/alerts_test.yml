@@ -285,14 +285,23 @@ tests:
       - {expr: *firing, eval_time: 14m, exp_samples: []}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="LedgerdMemberBehind", job="ledgerd", member="a"}', value: 1}]}
 
-  - name: "LedgerdQuotaAlmostUsed: from 90 % on"
+  - name: "LedgerdQuotaAlmostUsed: from 80 % on"
     interval: 1m
     input_series:
-      - {series: 'ledgerd_app_state_bytes{job="ledgerd", instance="a", app="kv"}', values: 90 91x20}
+      - {series: 'ledgerd_app_state_bytes{job="ledgerd", instance="a", app="kv"}', values: 80 81x20}
       - {series: 'ledgerd_app_quota_bytes{job="ledgerd", instance="a", app="kv"}', values: 100x21}
     promql_expr_test:
       - {expr: *firing, eval_time: 15m, exp_samples: []}
       - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="LedgerdQuotaAlmostUsed", job="ledgerd", app="kv"}', value: 1}]}
+
+  - name: "LedgerdPoolAlmostFull: from 80 % on"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_app_pool_used{job="ledgerd", instance="a", app="zookeeper", param="max_sessions"}', values: 80 81x10}
+      - {series: 'ledgerd_app_pool_limit{job="ledgerd", instance="a", app="zookeeper", param="max_sessions"}', values: 100x11}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdPoolAlmostFull", job="ledgerd", app="zookeeper", param="max_sessions"}', value: 1}]}
 
   - name: "LedgerdLinkRelayed: for a quarter of an hour"
     interval: 1m
