@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -37,6 +38,41 @@ func CheckParams(app string, raw []byte, own map[string]func(value string) error
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %s.%s: %w", consensus.ErrInvalid, app, name, err)
+		}
+	}
+	return nil
+}
+
+// NumberParam returns a check for CheckParams that stores a whole number from least to most.
+func NumberParam(to *int, least, most int) func(value string) error {
+	return func(value string) error {
+		n, err := strconv.Atoi(value)
+		if err != nil || n < least || n > most {
+			return fmt.Errorf("want a number from %d to %d, have %q", least, most, value)
+		}
+		*to = n
+		return nil
+	}
+}
+
+// DurationParam returns a check for CheckParams that stores a duration from least on.
+func DurationParam(to *time.Duration, least time.Duration) func(value string) error {
+	return func(value string) error {
+		d, err := time.ParseDuration(value)
+		if err != nil || d < least {
+			return fmt.Errorf("want a duration of at least %v, such as 24h; have %q", least, value)
+		}
+		*to = d
+		return nil
+	}
+}
+
+// NeedRules is for Kind.ValidateSpec. It returns a consensus.ErrInvalid if params has one of some names, although
+// the Spec runs the application under rules before a version, which would ignore that parameter.
+func NeedRules(s consensus.Spec, app string, version uint32, params map[string]string, names ...string) error {
+	for _, name := range names {
+		if value, set := params[name]; set && s.Rules[app] != 0 && s.Rules[app] < version {
+			return fmt.Errorf("%w: %s.%s=%s needs newer rules; add --upgrade", consensus.ErrInvalid, app, name, value)
 		}
 	}
 	return nil

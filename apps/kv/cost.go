@@ -2,8 +2,8 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"iter"
 	"math"
 	"slices"
 
@@ -21,6 +21,9 @@ import (
 
 // etcd's applier can neither stop half-way nor undo a command. So this file charges a command in
 // advance for the most that it can cost, from the index.
+//
+// Two fields that etcd's applier ignores have a meaning after OldestRules. InternalRaftRequest.ID marks a large
+// command, and RequestHeader.ID has the revision at which a deletion in steps began.
 
 // Costs in steps, beside the bytes.
 const (
@@ -37,12 +40,39 @@ const (
 // Costs in bytes.
 const (
 	visitCost     = 768 // of a key in a range
-	tombstoneCost = 128 // of a deleted key in a range, which etcd visits until a compaction
+	tombstoneCost = 128 // of a deleted key in a range, under OldestRules
+	graveCost     = 16  // of a deletion since the old revision that a range reads
 	putCost       = 5   // of each byte
 	deleteCost    = 3   // of each byte of a key
 )
 
 const maxAlarms = 1024
+
+// decodingBudget bounds the decoding of a large command. It is enough for maxTxnOps operations.
+const decodingBudget = 3 * apps.Budget
+
+// Enlarge makes a command large, so that Limits.WriteKeys bounds it in place of apps.Budget.
+func Enlarge(r *etcdserverpb.InternalRaftRequest) { r.ID = 1 }
+
+// Large implements apps.Kind.Large.
+func Large(command []byte) bool { return bytes.HasPrefix(command, []byte{1 << 3, 1}) } // field 1 comes first
+
+func isLarge(c apps.Command) bool { return c.Rules != OldestRules && c.Vote == nil && Large(c.Payload) }
+
+// largeBudget returns the budget of a large command, which is enough to compare, read and delete each of its keys.
+func (l Limits) largeBudget() int { return decodingBudget + l.WriteKeys*12<<10 }
+
+// largeLoad returns the most load of a command. No ordinary budget pays for as much.
+func (l Limits) largeLoad() load { return load{l.WriteKeys, apps.Budget + l.WriteKeys*1280} }
+
+// A load has the keys that a command deletes, and the bytes of keys and values that it holds in memory.
+type load struct{ keys, bytes int }
+
+// take subtracts from the room for a load, and reports whether the room is still enough.
+func (room *load) take(keys, bytes int) bool {
+	room.keys, room.bytes = room.keys-keys, room.bytes-bytes
+	return room.keys >= 0 && room.bytes >= 0
+}
 
 // Unfinished is the error of a command that has deleted as many keys as its budget allows, and not
 // all. A DeleteRange continues at Next. The revocation of a lease continues by itself, or faster if
@@ -50,6 +80,14 @@ const maxAlarms = 1024
 type Unfinished struct{ Next string }
 
 func (Unfinished) Error() string { return "ledgerd: more keys are left to delete" }
+
+// Continue returns the next step of a DeleteRange with an end. began is the revision of the first step's answer, and the
+// step spares the keys that were written after it.
+func (u Unfinished) Continue(end []byte, began int64) *etcdserverpb.InternalRaftRequest {
+	return &etcdserverpb.InternalRaftRequest{
+		Header: &etcdserverpb.RequestHeader{ID: uint64(began)}, DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte(u.Next), RangeEnd: end},
+	}
+}
 
 // chargeDecoding pays for Unmarshal and Check. Check copies the keys of an inner transaction for
 // each transaction around it.
@@ -74,41 +112,41 @@ func chargeDecoding(m *apps.Meter, message []byte, of protoreflect.MessageDescri
 	return m.Err()
 }
 
-// indexed is a key with the size of its newest version.
-type indexed struct {
-	key  []byte
-	size int
-}
-
 // A bill adds up the costs of a command. The meter keeps its first error, so the methods return none.
 type bill struct {
 	*apps.Meter
 	keys    mvcc.KV
 	index   *index
 	holder  share.Holder
-	shorten bool      // the command may do a part of its range
-	check   int       // cost of a check of the user's permissions, in bytes
-	unswept int       // cost of the compacted tombstones in a range, in bytes
-	puts    []indexed // of the transaction so far
-	deletes bool      // the transaction has a deletion so far
-	growth  int64     // of the state
-	total   int       // of all costs so far, in bytes
-	credit  int       // bytes that the other branch of a transaction has paid already
+	old     bool    // the command has OldestRules
+	room    load    // what is left of Limits.largeLoad
+	shorten bool    // the command may do a part of its range
+	check   int     // cost of a check of the user's permissions, in bytes
+	unswept int     // cost of the compacted tombstones in a range, in bytes
+	puts    []sized // of the transaction so far
+	deletes bool    // the transaction has a deletion so far
+	growth  int64   // of the state
+	total   int     // of all costs so far, in bytes
+	credit  int     // bytes that the other branch of a transaction has paid already
 }
 
 // charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
 // that is too large, and rest is then an Unfinished. After a shortened compaction, rest is ErrYoungHistory.
-func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest, limits Limits) (rest, err error) {
 	m, sender := c.Meter, share.SenderOf(c.Policy, c.Client)
-	s.holder = sender.Holder
+	s.holder, s.began = sender.Holder, 0
 	b := bill{Meter: m, holder: sender.Holder, keys: s.keys, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
 	b.unswept = int(min(s.db.tx.next.Unswept, apps.Budget/4/tombstoneCost)) * tombstoneCost
+	b.old, b.room = c.Rules == OldestRules, limits.largeLoad()
 	b.pay(0, b.check)
 	switch { // in the order of etcd's applier
 	case r.Put != nil:
 		b.put(r.Put)
 	case r.DeleteRange != nil:
-		b.shorten = !r.DeleteRange.PrevKv
+		if !b.old {
+			s.began = int64(r.Header.GetID())
+		}
+		b.shorten = !r.DeleteRange.PrevKv && (b.old || isLarge(c) || s.began != 0)
 		if next := b.delete(r.DeleteRange); next != nil && b.shorten {
 			if err := s.permitted(r); err != nil { // etcd checks only the shortened range
 				return nil, err
@@ -120,7 +158,7 @@ func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (res
 		b.txn(r.Txn)
 	case r.Compaction != nil:
 		if !c.Policy.Whole() {
-			if rest, err = s.spareHistory(r.Compaction); err != nil {
+			if rest, err = s.spareHistory(r.Compaction, int64(c.Entry.UnixMilli)); err != nil {
 				return nil, err
 			}
 		}
@@ -131,7 +169,8 @@ func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (res
 		b.pay(leaseSteps, 0)
 		b.growth = leaseOverhead
 	case r.LeaseRevoke != nil:
-		return s.chargeRevocation(m, r, b.check)
+		b.shorten = b.old || isLarge(c)
+		return s.chargeRevocation(&b, r)
 	case r.LeaseCheckpoint != nil:
 		b.pay(leaseSteps, 0)
 	case r.Alarm != nil:
@@ -142,7 +181,14 @@ func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (res
 	case r.Authenticate != nil:
 		b.pay(loginSteps, s.checkCost(r.Authenticate.Name))
 	default:
-		return nil, s.chargeUsers(m, r)
+		most := maxUsersCost
+		if !b.old {
+			most = max(most, limits.largeBudget()/16)
+		}
+		return nil, s.chargeUsers(m, r, most)
+	}
+	if !b.room.take(0, 0) {
+		return nil, cmp.Or(m.Err(), apps.ErrBudget)
 	}
 	if err := s.leasesPermitted(m, r, b.check); err != nil {
 		return nil, err
@@ -153,12 +199,12 @@ func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest) (res
 	return rest, nil
 }
 
-func (s *Store) chargeRevocation(m *apps.Meter, r *etcdserverpb.InternalRaftRequest, check int) (rest, err error) {
-	if err := s.leasesPermitted(m, r, check); err != nil {
+func (s *Store) chargeRevocation(b *bill, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+	if err := s.leasesPermitted(b.Meter, r, b.check); err != nil {
 		return nil, err
 	}
-	if !s.leases.plan(lease.LeaseID(r.LeaseRevoke.ID), m) {
-		return nil, m.Err()
+	if !s.leases.plan(lease.LeaseID(r.LeaseRevoke.ID), b.Meter, b.room) || !s.leases.planned.all && !b.shorten {
+		return nil, cmp.Or(b.Err(), apps.ErrBudget)
 	}
 	if !s.leases.planned.all {
 		return Unfinished{}, nil
@@ -176,21 +222,22 @@ func (b *bill) pay(steps, bytes int) bool {
 func (b *bill) put(r *etcdserverpb.PutRequest) {
 	size := len(r.Key) + len(r.Value)
 	if r.PrevKv || r.IgnoreValue || r.IgnoreLease {
-		b.each(r.Key, nil, func(old indexed) bool {
+		b.each(r.Key, nil, func(old sized) bool {
 			if r.IgnoreValue {
 				size = old.size
 			}
-			return b.pay(2*readSteps, 2*old.size)
+			return b.pay(2*readSteps, 2*old.size) && b.room.take(0, old.size)
 		})
 	}
 	b.pay(putSteps, 2*b.check+putCost*size)
+	b.room.take(0, putCost*size)
 	b.growth += int64(size + len(b.holder) + versionOverhead)
 }
 
 // each pays for a walk over a range, and calls visit for the keys that have a value or may have got
 // one in this transaction. visit reports whether it could pay. If only a first part of the range is
 // paid for, each returns the end of that part.
-func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
+func (b *bill) each(key, end []byte, visit func(sized) bool) (next []byte) {
 	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) {
 		return nil
 	}
@@ -200,69 +247,78 @@ func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
 		}
 	}
 	if len(end) == 0 {
-		if newest, found := b.index.sizes[string(key)]; found {
-			visit(indexed{key, newest.size})
+		if newest, found := b.index.live.Get(sized{key: key}); found {
+			visit(newest)
 		}
 		return nil
 	}
-	skipped := 0
-	b.index.eachDeleted(key, end, func(deleted []byte) bool {
-		if b.shorten && skipped > apps.Budget/4 {
-			end, next = deleted, deleted
-			return false
+	if b.old {
+		if next = b.payTombstones(key, end); b.Err() != nil {
+			return nil
+		} else if next != nil {
+			end = next
 		}
-		skipped += tombstoneCost + len(deleted)/8
-		return skipped <= apps.Budget
-	})
-	if !b.pay(0, b.unswept+skipped) {
-		return nil
 	}
-	for live := range b.live(key, end) {
-		if !b.pay(0, visitCost+len(live)/4) || !visit(indexed{live, b.index.sizes[string(live)].size}) {
-			if bytes.Equal(live, key) {
+	for live := range b.index.each(key, end) {
+		if !b.pay(0, visitCost+len(live.key)/4) || !visit(live) {
+			if bytes.Equal(live.key, key) {
 				return nil
 			}
-			return live
+			return live.key
 		}
 	}
 	return next
 }
 
-// live yields the keys with a value in a range of a request. It reads only etcd's index.
-func (b *bill) live(key, end []byte) iter.Seq[[]byte] {
-	if bytes.Equal(end, []byte{0}) { // no end
-		end = []byte{}
-	}
-	return func(yield func([]byte) bool) {
-		tx := b.keys.Read(mvcc.SharedBufReadTxMode, traceutil.TODO())
-		defer tx.End()
-		for from, page := key, 16; ; page = min(2*page, 1024) {
-			found, _ := tx.Range(context.Background(), from, end, mvcc.RangeOptions{FastKeysOnly: true, Limit: int64(page)}) // the newest revision exists
-			for _, kv := range found.KVs {
-				if !yield(kv.Key) {
-					return
-				}
-			}
-			if len(found.KVs) < page {
-				return
-			}
-			from = append(slices.Clip(found.KVs[page-1].Key), 0)
+// payTombstones pays for the deleted keys in a range, as OldestRules demand. Its result is as in each.
+func (b *bill) payTombstones(key, end []byte) (next []byte) {
+	skipped := 0
+	b.index.eachDeleted(key, end, func(deleted []byte) bool {
+		if b.shorten && skipped > apps.Budget/4 {
+			next = deleted
+			return false
 		}
-	}
+		skipped += tombstoneCost + len(deleted)/8
+		return skipped <= apps.Budget
+	})
+	b.pay(0, b.unswept+skipped)
+	return next
 }
 
-func (b *bill) read(one indexed) bool { return b.pay(readSteps, 2*one.size) }
+func (b *bill) read(one sized) bool { return b.pay(readSteps, 2*one.size) && b.room.take(0, one.size) }
 
 func (b *bill) delete(r *etcdserverpb.DeleteRangeRequest) (next []byte) {
-	return b.each(r.Key, r.RangeEnd, func(one indexed) bool {
-		return b.pay(deleteSteps, deleteCost*len(one.key)) && (!r.PrevKv || b.read(one))
+	return b.each(r.Key, r.RangeEnd, func(one sized) bool {
+		return b.pay(deleteSteps, deleteCost*len(one.key)) && b.room.take(1, deleteCost*len(one.key)) && (!r.PrevKv || b.read(one))
 	})
+}
+
+// readPast pays for the versions in a range at an old revision that have been replaced since. The index lacks
+// their sizes, so it reads them.
+func (b *bill) readPast(r *etcdserverpb.RangeRequest) {
+	tx := b.keys.Read(mvcc.SharedBufReadTxMode, traceutil.TODO())
+	defer tx.End()
+	read := func(key []byte) bool {
+		found, err := tx.Range(context.Background(), key, nil, mvcc.RangeOptions{Rev: r.Revision})
+		return err == nil && b.pay(0, 2*visitCost+len(key)) && (len(found.KVs) == 0 || b.read(sized{size: len(key) + len(found.KVs[0].Value)}))
+	}
+	if b.Err() != nil || !read(r.Key) || len(r.RangeEnd) == 0 || !b.pay(0, len(b.index.gravesAfter(r.Revision))*(graveCost+(len(r.Key)+len(r.RangeEnd))/32)) {
+		return
+	}
+	for _, key := range b.index.deletedAfter(r.Revision, r.Key, r.RangeEnd) {
+		if !read(key) {
+			return
+		}
+	}
+	b.each(r.Key, r.RangeEnd, func(one sized) bool { return one.revision <= r.Revision || read(one.key) })
 }
 
 // get pays for a read in a transaction, although only the client's node performs it.
 func (b *bill) get(r *etcdserverpb.RangeRequest) {
 	reads := int64(math.MaxInt64)
 	switch {
+	case r.Revision > 0 && !b.old:
+		b.readPast(r)
 	case r.Revision > 0: // the index has only the newest sizes
 		b.pay(0, 4*b.index.replacedSince(r.Revision))
 	case r.CountOnly:
@@ -273,7 +329,7 @@ func (b *bill) get(r *etcdserverpb.RangeRequest) {
 			reads = min(r.Limit, math.MaxInt32) + 1 + int64(len(b.puts))
 		}
 	}
-	b.each(r.Key, r.RangeEnd, func(one indexed) bool {
+	b.each(r.Key, r.RangeEnd, func(one sized) bool {
 		if reads--; r.KeysOnly && r.SortTarget != etcdserverpb.RangeRequest_VALUE {
 			one.size = len(one.key)
 		}
@@ -290,7 +346,9 @@ func (b *bill) txn(r *etcdserverpb.TxnRequest) {
 	b.branch(r.Success)
 	first := *b
 	b.puts, b.deletes, b.credit = slices.Clip(before.puts), before.deletes, first.credit+first.total-before.total
+	b.room = before.room
 	b.branch(r.Failure)
+	b.room = load{min(b.room.keys, first.room.keys), min(b.room.bytes, first.room.bytes)}
 	b.total = max(first.total, before.total+b.total-first.total)
 	b.puts = append(first.puts, b.puts[len(before.puts):]...)
 	b.deletes, b.credit = b.deletes || first.deletes, min(b.credit, first.credit)
@@ -304,7 +362,7 @@ func (b *bill) branch(ops []*etcdserverpb.RequestOp) {
 		case *etcdserverpb.RequestOp_RequestPut:
 			before := b.growth
 			b.put(one.RequestPut)
-			b.puts = append(b.puts, indexed{key: one.RequestPut.Key, size: int(b.growth - before)})
+			b.puts = append(b.puts, sized{key: one.RequestPut.Key, size: int(b.growth - before)})
 		case *etcdserverpb.RequestOp_RequestDeleteRange:
 			b.deletes = true
 			b.delete(one.RequestDeleteRange)

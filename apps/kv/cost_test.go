@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apptest"
+	"ledgerd/consensus"
 	"ledgerd/test/testenv"
 )
 
@@ -174,14 +174,19 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	fill(t, s, "gone", 20, nil, 0)
 	perform(t, s, &request{DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}}})
 	overTombstones := &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}})}
-	refused("reads of deleted keys", overTombstones)
-	results := perform(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: s.Keys().Rev()}}, &request{Txn: overTombstones})
-	require.ErrorIs(t, results[1].Err, apps.ErrBudget, "the indexes still have the tombstones")
 	require.NoError(t, perform(t, s, &request{Txn: overTombstones})[0].Err)
+	require.ErrorIs(t, performOld(t, s, &request{Txn: overTombstones})[0].Err, apps.ErrBudget)
+	results := performOld(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: s.Keys().Rev()}}, &request{Txn: overTombstones})
+	require.ErrorIs(t, results[1].Err, apps.ErrBudget, "the indexes still have the tombstones")
+	require.NoError(t, performOld(t, s, &request{Txn: overTombstones})[0].Err)
 	require.Zero(t, s.Size())
 }
 
-// TestDeletionPassesTombstones: a deletion gets past more deleted keys than a command may visit.
+func performOld(t *testing.T, s *Store, requests ...*request) []*apply.Result {
+	return performBatch(t, s, under(OldestRules, record(t, s, requests...)))
+}
+
+// TestDeletionPassesTombstones: under OldestRules, a deletion gets past more deleted keys than a command may visit.
 func TestDeletionPassesTombstones(t *testing.T) {
 	testenv.NotShort(t)
 	s := open(t, t.TempDir())
@@ -192,7 +197,7 @@ func TestDeletionPassesTombstones(t *testing.T) {
 	}
 	deletion := &etcdserverpb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 	for commands := 1; ; commands++ {
-		result := perform(t, s, &request{DeleteRange: deletion})[0]
+		result := performOld(t, s, &request{DeleteRange: deletion})[0]
 		if rest, unfinished := errors.AsType[Unfinished](result.Err); unfinished {
 			deletion.Key = []byte(rest.Next)
 			continue
@@ -212,15 +217,15 @@ func TestUsersStayRemovable(t *testing.T) {
 	perform(t, s, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "wide"}},
 		&request{AuthRoleGrantPermission: &etcdserverpb.AuthRoleGrantPermissionRequest{Name: "wide", Perm: permission}})
 	var err error
-	for i := 0; err == nil && i < 20; i++ {
-		perform(t, s, &request{AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: fmt.Sprint(i)}})
-		err = perform(t, s, &request{AuthUserGrantRole: &etcdserverpb.AuthUserGrantRoleRequest{User: fmt.Sprint(i), Role: "wide"}})[0].Err
+	for i := 0; err == nil && i < 50; i++ {
+		perform(t, s, &request{ID: 1, AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: fmt.Sprint(i)}})
+		err = perform(t, s, &request{ID: 1, AuthUserGrantRole: &etcdserverpb.AuthUserGrantRoleRequest{User: fmt.Sprint(i), Role: "wide"}})[0].Err
 	}
 	require.ErrorIs(t, err, errTooManyUsers)
-	require.NoError(t, perform(t, s, &request{AuthRoleDelete: &etcdserverpb.AuthRoleDeleteRequest{Role: "wide"}})[0].Err)
+	require.NoError(t, perform(t, s, &request{ID: 1, AuthRoleDelete: &etcdserverpb.AuthRoleDeleteRequest{Role: "wide"}})[0].Err)
 }
 
-// TestExpiryTakesSeveralEntries: each entry deletes a bounded number of keys. A replica that crashes
+// TestExpiryTakesSeveralEntries: under OldestRules, each entry deletes a bounded number of keys. A replica that crashes
 // within an entry deletes the same keys, and postpones the same commands.
 func TestExpiryTakesSeveralEntries(t *testing.T) {
 	testenv.NotShort(t)
@@ -232,11 +237,7 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 	}
 	large := &request{Put: &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}}
 	late := func(s *Store) apps.Batch {
-		b := record(t, s, large, large, large, large)
-		clock := make([]byte, apps.ClockBytes)
-		binary.BigEndian.PutUint64(clock, uint64(time.Hour.Milliseconds()))
-		require.NoError(t, b.Clock.UnmarshalBinary(clock))
-		return b
+		return under(OldestRules, at(time.Hour, record(t, s, large, large, large, large)))
 	}
 	entries := 0
 	for ; len(steady.leases.leases) > 0; entries++ {
@@ -278,4 +279,50 @@ func TestLargestUpdate(t *testing.T) {
 	}}
 	require.NoError(t, perform(t, s, &request{Put: put})[0].Err)
 	require.NoError(t, perform(t, s, update)[0].Err)
+}
+
+// TestLargeWrites: up to max_write_keys, a write is one revision. A larger one is refused whole, unless it is a
+// plain deletion, whose steps spare what is written after the first.
+func TestLargeWrites(t *testing.T) {
+	const transactions, most = 40, 40 * defaultTxnOps
+	s, err := Open(t.TempDir(), Options{Segments: func() []consensus.Segment {
+		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Apps: map[string][]byte{App: fmt.Appendf(nil, `{"max_write_keys":"%d"}`, most)}}}}
+	}})
+	require.NoError(t, err)
+	defer s.Close()
+	var now time.Duration
+	do := func(r *request, revisions, keysLeft int64) error {
+		t.Helper()
+		before, b := s.Keys().Rev(), at(now, record(t, s, r))
+		b.Entries[0].Epoch = 1
+		result := performBatch(t, s, b)[0]
+		require.Equal(t, [2]int64{revisions, keysLeft}, [2]int64{s.Keys().Rev() - before, s.KeyCount()})
+		return result.Err
+	}
+	all := &etcdserverpb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}
+	withValues := &etcdserverpb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, PrevKv: true}
+	guarded := &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{{Key: all.Key, RangeEnd: all.RangeEnd}}, Success: ops{opDelete(all)}, Failure: ops{opDelete(withValues)}}
+	perform(t, s, grant(1, 5), grant(2, 5))
+	for _, r := range []*request{{DeleteRange: all}, {Txn: guarded}, {LeaseRevoke: &etcdserverpb.LeaseRevokeRequest{ID: 1}}} {
+		fill(t, s, "a", transactions, nil, 1)
+		require.ErrorIs(t, do(r, 0, most), apps.ErrBudget)
+		Enlarge(r)
+		require.True(t, Large(encode(t, r)))
+		require.NoError(t, do(r, 1, 0))
+	}
+	fill(t, s, "a", transactions, nil, 2)
+	now = time.Minute
+	require.NoError(t, do(grant(3, 5), 1, 0), "an expiry")
+
+	fill(t, s, "a", transactions+1, nil, 0)
+	require.ErrorIs(t, do(&request{ID: 1, Txn: guarded}, 0, most+defaultTxnOps), apps.ErrBudget)
+	require.ErrorIs(t, do(&request{ID: 1, DeleteRange: withValues}, 0, most+defaultTxnOps), apps.ErrBudget)
+	var rest Unfinished
+	require.ErrorAs(t, do(&request{ID: 1, DeleteRange: all}, 1, defaultTxnOps), &rest)
+	step := rest.Continue(all.RangeEnd, s.Keys().Rev())
+	perform(t, s, putting("anew", "v"), putting(rest.Next, "again"))
+	require.NoError(t, do(step, 1, 2))
+
+	perform(t, s, putting("large", strings.Repeat("v", 1<<20)))
+	require.ErrorIs(t, do(&request{ID: 1, Txn: &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte("large")}}, 30)}}, 0, 3), apps.ErrBudget, "too much memory")
 }

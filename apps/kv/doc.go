@@ -14,7 +14,8 @@
 //     deadline.
 //   - Each replica checks each command again (Check), because a faulty member may have put anything
 //     into the log.
-//   - A command pays in advance (apps.Meter), and a deletion beyond its budget takes several commands.
+//   - A command pays in advance (apps.Meter), and one beyond the budget is refused and sent again as a large
+//     one. Only a deletion without a guard that exceeds Limits.WriteKeys takes several commands.
 //     The quota counts the versions of the keys and not the file, so all replicas refuse alike.
 //
 // # Storage
@@ -36,7 +37,9 @@
 //	rights.go     who may send a command, and what users cost
 //	access.go     named clients as users, and members that may not administer
 //	policy.go     organisations and clients that may write only some keys
-//	shares.go     the holders of the versions, and the history that an organisation must leave
+//	shares.go     the holders of the versions
+//	history.go    the ages of the revisions, and which of them are compacted
+//	keys.go       ranges without tombstones, and the changes for watches
 //	index.go      the sizes of the keys, for the meter and the quota
 //	evm.go        entries of the ledger's Registry contract, as keys
 //	lessor.go     leases

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 
 	"ledgerd/consensus"
 	"ledgerd/test/testenv"
@@ -86,8 +87,10 @@ func TestDamageWhileOpen(t *testing.T) {
 			require.Empty(t, found.KVs[0].Value)
 		},
 		"watch": func(s *Store) {
-			_, err := s.Keys().NewWatchStream().Watch(t.Context(), 0, []byte("limit"), nil, 1)
-			require.NoError(t, err)
+			tx := s.Backend().ConcurrentReadTx()
+			defer tx.RUnlock()
+			found, _ := tx.UnsafeRange(schema.Key, []byte{0}, []byte{0xff}, 0)
+			require.Empty(t, found)
 		},
 		"compaction": func(s *Store) {
 			_, _ = s.Apply(t.Context(), record(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: 100}}))

@@ -54,7 +54,7 @@ func readEtcd(ctx context.Context, paths []string, add func(item []byte) error) 
 		return nil, fmt.Errorf("%s: %w", paths[0], err)
 	}
 	facts = []apps.Fact{
-		{Name: "revision", Value: max(in.versions.last.Main, in.versions.compacted)}, {Name: "keys", Value: len(in.sizes.sizes)},
+		{Name: "revision", Value: max(in.versions.last.Main, in.versions.compacted)}, {Name: "keys", Value: in.sizes.live.Len()},
 		{Name: "leases", Value: len(in.leases)}, {Name: "users", Value: len(in.users)}, {Name: "roles", Value: len(in.roles)},
 	}
 	if in.AuthEnabled {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"iter"
 	"sort"
 	"unique"
 
@@ -14,7 +15,7 @@ import (
 // index has no sizes. Its content and the size of the file also depend on the progress of a
 // compaction, whereas the answers of this index depend only on the commands.
 type index struct {
-	sizes     map[string]sized         // of the newest version of each key with a value
+	live      *btree.BTreeG[sized]     // the newest version of each key with a value
 	deleted   *btree.BTreeG[tombstone] // the last deletion of each key
 	compacted int64                    // revision
 
@@ -29,8 +30,10 @@ type index struct {
 
 // sized describes a version. A tombstone counts for the holder of the version that it deletes.
 type sized struct {
-	size   int
-	holder holder
+	key      []byte
+	revision int64
+	size     int
+	holder   holder
 }
 
 // A holder is a share.Holder in one word. The zero value stands for none.
@@ -60,7 +63,10 @@ const (
 )
 
 func newIndex() *index {
-	return &index{sizes: make(map[string]sized), deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 })}
+	return &index{
+		live:    btree.NewG(16, func(a, b sized) bool { return bytes.Compare(a.key, b.key) < 0 }),
+		deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 }),
+	}
 }
 
 // size returns the bytes of all versions that are not compacted.
@@ -68,13 +74,13 @@ func (x *index) size() int64 { return x.written - x.dropped }
 
 // add notes a new version of a key.
 func (x *index) add(w change) {
-	old := x.sizes[string(w.key)]
-	size, retires := len(w.value)+versionOverhead, old.size
+	var old sized
+	size, retires := len(w.value)+versionOverhead, 0
 	if w.value == nil {
 		size += len(w.key)
-		retires += size
+		retires = size
+		old, _ = x.live.Delete(sized{key: w.key})
 		x.count(old.holder, int64(size))
-		delete(x.sizes, string(w.key))
 		x.graves = append(x.graves, tombstone{w.key, w.revision})
 		x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
 	} else {
@@ -83,8 +89,9 @@ func (x *index) add(w change) {
 			h = unique.Make(string(name))
 		}
 		x.count(h, int64(size))
-		x.sizes[string(w.key)] = sized{size, h}
+		old, _ = x.live.ReplaceOrInsert(sized{w.key, w.revision, size, h})
 	}
+	retires += old.size
 	if x.written += int64(size); retires > 0 {
 		x.obsolete += int64(retires)
 		x.history = append(x.history, retired{w.revision, x.obsolete, old.holder})
@@ -108,10 +115,32 @@ func (x *index) replacedSince(revision int64) int {
 
 // tombstonesUpTo returns the number of tombstones that a compaction at a revision removes.
 func (x *index) tombstonesUpTo(revision int64) int {
-	upTo := func(revision int64) int {
-		return sort.Search(len(x.graves), func(i int) bool { return x.graves[i].revision > revision })
+	return max(len(x.gravesAfter(x.compacted))-len(x.gravesAfter(revision)), 0)
+}
+
+func (x *index) gravesAfter(revision int64) []tombstone {
+	return x.graves[sort.Search(len(x.graves), func(i int) bool { return x.graves[i].revision > revision }):]
+}
+
+// deletedAfter returns the keys in a range of a request that were deleted after a revision, once for each deletion.
+// The revision is not compacted, or else it is not positive and stands for the newest one.
+func (x *index) deletedAfter(revision int64, key, end []byte) (all [][]byte) {
+	if revision <= 0 {
+		return nil
 	}
-	return max(upTo(revision)-upTo(x.compacted), 0)
+	for _, one := range x.gravesAfter(revision) {
+		if bytes.Compare(one.key, key) >= 0 && inRange(one.key, key, end) {
+			all = append(all, one.key)
+		}
+	}
+	return all
+}
+
+// each yields the keys with a value in a range of a request.
+func (x *index) each(key, end []byte) iter.Seq[sized] {
+	return func(yield func(sized) bool) {
+		x.live.AscendGreaterOrEqual(sized{key: key}, func(one sized) bool { return inRange(one.key, key, end) && yield(one) })
+	}
 }
 
 // compact forgets the history up to a revision.

@@ -246,13 +246,15 @@ func (l *lessor) keysOf(id lease.LeaseID, wanted func(key string) bool) (keys []
 	return keys, all
 }
 
-// plan pays for the next Revoke, with as many keys as the meter allows. It returns false if the meter
+// plan pays for the next Revoke, with as many keys as the meter and the room allow. It returns false if the meter
 // allows no progress.
-func (l *lessor) plan(id lease.LeaseID, m *apps.Meter) bool {
+func (l *lessor) plan(id lease.LeaseID, m *apps.Meter, room load) bool {
 	if m.Charge(leaseSteps, 0) != nil {
 		return false
 	}
-	l.planned.keys, l.planned.all = l.keysOf(id, func(key string) bool { return m.Charge(deleteSteps+4, deleteCost*len(key)) == nil })
+	l.planned.keys, l.planned.all = l.keysOf(id, func(key string) bool {
+		return room.take(1, deleteCost*len(key)) && m.Charge(deleteSteps+4, deleteCost*len(key)) == nil
+	})
 	return l.planned.all || len(l.planned.keys) > 0
 }
 
@@ -284,20 +286,22 @@ func (l *lessor) Revoke(id lease.LeaseID) error {
 	return nil
 }
 
-// expire sets the clock and revokes the leases whose deadlines have passed, as far as the meter
-// allows.
-func (l *lessor) expire(now time.Duration, m *apps.Meter) {
+func (l *lessor) setClock(now time.Duration) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.now = now
-	l.mu.Unlock()
-	for {
+}
+
+// expire revokes the leases whose deadlines have passed, until it has used the ordinary budget of a batch. m and room are as in plan.
+func (l *lessor) expire(m *apps.Meter, room load) {
+	for m.Used() < apps.Budget/2 {
 		l.mu.RLock()
 		var id lease.LeaseID
-		if len(l.byTime) > 0 && l.byTime[0].deadline <= now {
+		if len(l.byTime) > 0 && l.byTime[0].deadline <= l.now {
 			id = l.byTime[0].lease.ID
 		}
 		l.mu.RUnlock()
-		progress := id != lease.NoLease && l.plan(id, m)
+		progress := id != lease.NoLease && l.plan(id, m, room)
 		if l.db.tx.next.Expired = uint64(m.Used()); !progress {
 			return
 		}

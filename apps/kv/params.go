@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
@@ -12,8 +13,8 @@ import (
 // The parameters for etcd's flags --max-txn-ops and --max-request-bytes. They are in the log, because
 // all replicas must refuse the same commands.
 const (
-	txnOpsParam       = "max_txn_ops"
-	requestBytesParam = "max_request_bytes"
+	TxnOpsParam       = "max_txn_ops"
+	RequestBytesParam = "max_request_bytes"
 )
 
 // etcd's defaults.
@@ -22,43 +23,67 @@ const (
 	defaultRequestBytes = 3 << 19
 )
 
-// maxTxnOps is about the number of small puts that the budget of a command pays for.
-const maxTxnOps = 2048
+// The parameters that OldestRules lack. Limits has their meanings.
+const (
+	WriteKeysParam  = "max_write_keys"
+	minHistoryParam = "min_history"
+	maxHistoryParam = "max_history"
+)
+
+const (
+	maxTxnOps    = 1 << 14 // the port decodes no more
+	oldMaxTxnOps = 2048    // under OldestRules
+	// Apply takes about a second for 100,000 keys, and a node must not take that for a hang.
+	minWriteKeys, maxWriteKeys = 5000, 1_000_000
+)
 
 // ValidateParams implements apps.Kind.ValidateParams.
 func ValidateParams(raw []byte) error {
-	var l Limits
-	return apps.CheckParams(App, raw, map[string]func(string) error{
-		txnOpsParam: l.setTxnOps, requestBytesParam: l.setRequestBytes,
+	return apps.CheckParams(App, raw, new(Limits).setters())
+}
+
+// ValidateSpec implements apps.Kind.ValidateSpec.
+func ValidateSpec(s consensus.Spec, params map[string]string) error {
+	newer := []string{WriteKeysParam, minHistoryParam, maxHistoryParam}
+	if n, _ := strconv.Atoi(params[TxnOpsParam]); n > oldMaxTxnOps { // ValidateParams reports another text
+		newer = append(newer, TxnOpsParam)
+	}
+	return apps.NeedRules(s, App, Rules, params, newer...)
+}
+
+// Limits bound a request, and the history.
+type Limits struct {
+	TxnOps       int // comparisons of a transaction, or operations in one of its branches
+	RequestBytes int // of an encoded command
+	WriteKeys    int // that one revision deletes; the other bounds of a large command grow with it
+	// The store compacts revisions above the age MaxHistory, and above MinHistory if it lacks room.
+	MinHistory, MaxHistory time.Duration
+}
+
+// LimitsIn returns the limits in an epoch of a segment list.
+func LimitsIn(segments []consensus.Segment, epoch consensus.Epoch) Limits {
+	l := Limits{defaultTxnOps, defaultRequestBytes, 100_000, time.Hour, 72 * time.Hour}
+	setters := l.setters()
+	for name, value := range consensus.Params(segments, App, epoch) {
+		if set := setters[name]; set != nil {
+			_ = set(value) // ValidateParams has accepted it
+		}
+	}
+	return l
+}
+
+func (l *Limits) setters() map[string]func(value string) error {
+	return map[string]func(string) error{
+		TxnOpsParam: apps.NumberParam(&l.TxnOps, 1, maxTxnOps), WriteKeysParam: apps.NumberParam(&l.WriteKeys, minWriteKeys, maxWriteKeys),
+		minHistoryParam: apps.DurationParam(&l.MinHistory, keptHistory), maxHistoryParam: apps.DurationParam(&l.MaxHistory, keptHistory),
+		RequestBytesParam: l.setRequestBytes,
 		evmParam: func(value string) error {
 			if value != "true" {
 				return errors.New("must be true; to turn it off, remove the application and add it again")
 			}
 			return nil
 		},
-	})
-}
-
-// Limits bound a request.
-type Limits struct {
-	TxnOps       int // comparisons of a transaction, or operations in one of its branches
-	RequestBytes int // of an encoded command
-}
-
-// LimitsIn returns the limits in an epoch of a segment list.
-func LimitsIn(segments []consensus.Segment, epoch consensus.Epoch) Limits {
-	l, params := Limits{defaultTxnOps, defaultRequestBytes}, consensus.Params(segments, App, epoch)
-	_, _ = l.setTxnOps(params[txnOpsParam]), l.setRequestBytes(params[requestBytesParam]) // absent: the default stays
-	return l
-}
-
-func (l *Limits) setTxnOps(value string) error {
-	n, err := strconv.Atoi(value)
-	if err != nil || n < 1 || n > maxTxnOps {
-		return fmt.Errorf("want a number from 1 to %d, have %q", maxTxnOps, value)
 	}
-	l.TxnOps = n
-	return nil
 }
 
 func (l *Limits) setRequestBytes(value string) error {

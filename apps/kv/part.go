@@ -10,7 +10,6 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
@@ -59,7 +58,14 @@ func (s *Store) MakePart(ctx context.Context, p apps.Log, request []byte) ([]byt
 		if _, err := p.Sync(ctx); err != nil {
 			return nil, err
 		}
-		if err := s.admitPart(ctx, r, p.Quota()); err != nil {
+		err := s.admitPart(ctx, r, p.Quota())
+		if errors.Is(err, apps.ErrQuota) && s.MakeRoom(ctx, p) {
+			err = s.admitPart(ctx, r, p.Quota())
+		}
+		if errors.Is(err, apps.ErrQuota) {
+			p.Refused(ctx, apps.QuotaParam)
+		}
+		if err != nil {
 			return nil, classify(err)
 		}
 	}
@@ -176,19 +182,6 @@ func classify(err error) error {
 		class = access.ErrDenied
 	}
 	return apps.Classify(class, errors.New(status.Convert(err).Message()))
-}
-
-// trialKeys are the keys as etcd's applier sees them.
-type trialKeys struct {
-	mvcc.WatchableKV
-	trying *bool
-}
-
-func (k trialKeys) Write(trace *traceutil.Trace) mvcc.TxnWrite {
-	if *k.trying {
-		return noWrites{k.Read(mvcc.SharedBufReadTxMode, trace)}
-	}
-	return k.WatchableKV.Write(trace)
 }
 
 type noWrites struct{ mvcc.TxnRead }

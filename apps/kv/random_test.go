@@ -2,7 +2,6 @@ package kv
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -38,13 +37,14 @@ func FuzzCommands(f *testing.F) {
 			requests := make([]*request, 1+d.IntN(8))
 			for i := range requests {
 				requests[i] = d.request(steady)
+				requests[i].ID = d.Uint64N(2)
 			}
 			b := record(t, steady, requests...)
 			for i := range b.Commands {
 				b.Commands[i].Client = []string{"", "x", "a/y"}[i%3]
 			}
 			millis += d.Uint64N(700)
-			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, apps.ClockBytes-8)...)))
+			b = under(OldestRules+uint32(seed%2), at(time.Duration(millis)*time.Millisecond, b))
 			batches = append(batches, b)
 			b.SetMeters(quota)
 			got, err := shaky.store.Apply(t.Context(), b)

@@ -58,4 +58,5 @@ func (s *Store) reloadKeys() {
 	}
 	s.count()
 	s.sizes.sweep(math.MaxInt)
+	s.notify(s.keys.Rev(), nil)
 }

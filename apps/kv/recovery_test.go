@@ -6,11 +6,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
-	"ledgerd/test/testenv"
 )
 
 // TestRecoverySkipsRevisions: each recovery skips revisions once, also on a store that crashes and
@@ -24,9 +24,12 @@ func TestRecoverySkipsRevisions(t *testing.T) {
 		_, err := s.Apply(t.Context(), b)
 		require.NoError(t, err)
 	}
-	watch := steady.Keys().NewWatchStream()
-	_, err := watch.Watch(t.Context(), 0, []byte("other"), nil, 1)
-	require.NoError(t, err)
+	var skipped []int64
+	steady.Observe(func(revision int64, changes []*mvccpb.KeyValue) {
+		if changes == nil {
+			skipped = append(skipped, revision)
+		}
+	})
 
 	history := []uint64{0, 1, 1, 3}
 	for i, recovery := range history {
@@ -41,10 +44,9 @@ func TestRecoverySkipsRevisions(t *testing.T) {
 		require.Equal(t, steady.Keys().Rev(), crashing.store.Keys().Rev())
 		require.Equal(t, digestOf(t, steady), digestOf(t, crashing.store))
 	}
-	require.GreaterOrEqual(t, testenv.Receive(t, watch.Chan()).CompactRevision, int64(apps.RecoveryGap))
-	_, err = steady.Keys().Range(t.Context(), []byte("k"), nil, mvcc.RangeOptions{Rev: apps.RecoveryGap + 4})
+	require.Equal(t, []int64{apps.RecoveryGap + 2, 3*apps.RecoveryGap + 4}, skipped)
+	_, err := steady.Keys().Range(t.Context(), []byte("k"), nil, mvcc.RangeOptions{Rev: apps.RecoveryGap + 4})
 	require.ErrorIs(t, err, mvcc.ErrCompacted)
-	watch.Close()
 	require.NoError(t, errors.Join(steady.Close(), crashing.store.Close()))
 }
 

@@ -128,7 +128,8 @@ func (s *Store) leasesPermitted(m *apps.Meter, r *etcdserverpb.InternalRaftReque
 	return nil
 }
 
-// maxUsersCost bounds userCosts.all. The rest of the budget is for a command that deletes a user.
+// maxUsersCost bounds userCosts.all in an import and under OldestRules.
+// The rest of the budget is for a command that deletes a user.
 const maxUsersCost = apps.Budget * 5 / 8
 
 var errTooManyUsers = status.Error(codes.ResourceExhausted, "ledgerd: too many users, roles and permissions")
@@ -187,8 +188,8 @@ func (s *Store) checkCost(user string) int {
 }
 
 // chargeUsers pays for a command about users or roles. These commands cost more with each user and
-// role. It refuses a command that would make later ones too expensive for their budget.
-func (s *Store) chargeUsers(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) error {
+// role. It refuses a command that would make later ones too expensive for their budget, by a limit for userCosts.all.
+func (s *Store) chargeUsers(m *apps.Meter, r *etcdserverpb.InternalRaftRequest, limit int) error {
 	c, size, growth := s.costOfUsers(), 2*proto.Size(r), 0
 	if r.AuthUserAdd != nil || r.AuthRoleAdd != nil || r.AuthUserChangePassword != nil {
 		growth += userCost + size
@@ -202,11 +203,11 @@ func (s *Store) chargeUsers(m *apps.Meter, r *etcdserverpb.InternalRaftRequest) 
 	if err := m.Charge(commitSteps, c.all); err != nil {
 		return err
 	}
-	limit := maxUsersCost
 	if r.AuthUserChangePassword != nil { // a full store can still replace a password
 		limit += apps.Budget / 16
 	}
 	if growth > 0 && c.all+growth > limit {
+		m.Refuse(WriteKeysParam)
 		return errTooManyUsers
 	}
 	return m.Charge(0, growth/2)

@@ -1,16 +1,8 @@
 package kv
 
 import (
-	"encoding/binary"
-	"slices"
-	"time"
-
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"ledgerd/apps"
 	"ledgerd/apps/kit/share"
 )
 
@@ -37,48 +29,4 @@ func cutHolder(stored []byte) (value, holder []byte) {
 		at += n
 	}
 	return stored, nil
-}
-
-// keptHistory is the age below which a confined organisation compacts no revision. A compaction is for all
-// keys, so it could otherwise fail every list in pages and every resumed watch of the others.
-const keptHistory = time.Minute
-
-// ErrYoungHistory is the result of a compaction that has stopped before its revision, because of a policy.
-var ErrYoungHistory = status.Error(codes.FailedPrecondition,
-	"ledgerd: under a policy, a compaction leaves the newest history to the other organisations; repeat it in a minute")
-
-// agesKey has the ages in the bucket own. It is absent before the first command of a confined organisation.
-var agesKey = []byte("ages")
-
-// ages say which revisions are older than keptHistory.
-type ages struct {
-	Old       int64 // this revision and all before it
-	Next      int64 // the newest revision at UnixMilli, which becomes Old
-	UnixMilli int64 // on the log's time
-}
-
-// noteAges renews the ages before a batch's commands. A second call for the batch, after a crash, changes
-// nothing. Parts do not count, because a refused part must leave no trace.
-func (s *Store) noteAges(b apps.Batch) {
-	now, confined := int64(b.Entries[0].UnixMilli), func(c apps.Command) bool { return c.Vote == nil && !c.Policy.Whole() }
-	if now < s.ages.UnixMilli+keptHistory.Milliseconds() || !slices.ContainsFunc(b.Commands, confined) {
-		return
-	}
-	s.ages = ages{s.ages.Next, s.keys.Rev(), now}
-	value, _ := binary.Append(nil, binary.BigEndian, s.ages) // its size is fixed
-	s.db.tx.LockInsideApply()
-	defer s.db.tx.Unlock()
-	s.db.tx.UnsafePut(own, agesKey, value)
-}
-
-// spareHistory lowers the revision of a confined organisation's compaction. The results are as in charge.
-func (s *Store) spareHistory(r *etcdserverpb.CompactionRequest) (rest, err error) {
-	switch {
-	case r.Revision <= max(s.ages.Old, s.keys.FirstRev()) || r.Revision > s.keys.Rev():
-		return nil, nil
-	case s.ages.Old <= max(s.keys.FirstRev(), 0):
-		return nil, ErrYoungHistory
-	}
-	r.Revision = s.ages.Old
-	return ErrYoungHistory, nil
 }

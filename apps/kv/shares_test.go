@@ -64,14 +64,14 @@ func TestShares(t *testing.T) {
 	require.NoError(t, as("a", "shop", &request{LeaseRevoke: &pb.LeaseRevokeRequest{ID: -1}}))
 	require.NoError(t, as("b", "", &request{DeleteRange: &pb.DeleteRangeRequest{Key: put.Put.Key}}))
 	restart()
-	now += 59_999
+	now += 9_999
 	require.ErrorIs(t, compact(), ErrYoungHistory)
 	require.EqualValues(t, 1, s.Keys().FirstRev())
 	now++
 	require.ErrorIs(t, compact(), ErrYoungHistory)
 	require.Equal(t, old, s.Keys().FirstRev())
 	require.Positive(t, s.sizes.shares.Of("a/shop"))
-	now += 60_000
+	now += 70_000
 	require.NoError(t, compact())
 	require.Zero(t, s.sizes.shares.Of("a/shop"))
 	require.EqualValues(t, leaseOverhead, s.sizes.shares.Of("b/1"))

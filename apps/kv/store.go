@@ -44,8 +44,9 @@ const App = "kv"
 
 // The versions of apps.Kind.
 const (
-	Rules  = 6 // of what Apply does with a command
-	Format = 4 // of the file and of snapshots
+	Rules       = 7 // of what Apply does with a command
+	OldestRules = 6 // of ledgerd 1.0
+	Format      = 4 // of the file and of snapshots
 )
 
 const (
@@ -83,10 +84,13 @@ type Store struct {
 	etcd                    // replaced by Restore
 	applied   wait.WaitTime // wakes the requests with a token from the LSN that made it
 	index     cindex.ConsistentIndexer
-	sizes     *index                      // only Apply uses it
-	userCosts *userCosts                  // only Apply uses it; nil after a change
-	recovery  uint64                      // see recoveryKey; only Apply uses it
-	ages      ages                        // only Apply uses them
+	sizes     *index     // only Apply uses it
+	userCosts *userCosts // only Apply uses it; nil after a change
+	recovery  uint64     // see recoveryKey; only Apply uses it
+	ages      atomic.Pointer[ages]
+	expired   atomic.Int64 // see Expired
+	observer  atomic.Pointer[Observer]
+	began     int64                       // of the deletion that the current command continues, or 0; only Apply uses it
 	holder    share.Holder                // of the command that was charged last; only Apply uses it
 	shares    atomic.Pointer[share.Table] // of sizes, for Admit
 	trying    bool                        // a part runs without its writes; only Apply uses it
@@ -120,7 +124,7 @@ type Store struct {
 // with Apply.
 type etcd struct {
 	db      *database
-	keys    mvcc.WatchableKV
+	keys    mvcc.KV
 	leases  *lessor
 	members *directory
 	users   auth.AuthStore
@@ -178,11 +182,13 @@ func (s *Store) load() (err error) {
 	if err != nil {
 		return errors.Join(err, db.Close())
 	}
-	s.recovery, s.ages, leases.now = readOwn[uint64](db, recoveryKey), readOwn[ages](db, agesKey), clock.Now()
+	s.recovery, leases.now = readOwn[uint64](db, recoveryKey), clock.Now()
+	s.ages.Store(new(readAges(db)))
 	leases.count = func(h share.Holder, n int64) { s.sizes.shares.Add(h, n*leaseOverhead) }
 	leases.load(db)
 	members := loadDirectory(db)
-	keys := mvcc.New(s.log, db, leases, mvcc.StoreConfig{})
+	keys := observedKeys{mvcc.NewStore(s.log, db, leases, mvcc.StoreConfig{}), s}
+	leases.SetRangeDeleter(func() lease.TxnDelete { return keys.Write(traceutil.TODO()) })
 	alarms, err := v3alarm.NewAlarmStore(s.log, schema.NewAlarmBackend(s.log, db))
 	if err != nil {
 		return errors.Join(err, keys.Close(), db.Close())
@@ -196,7 +202,7 @@ func (s *Store) load() (err error) {
 	db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
 	quiet := zap.NewNop() // the applier logs each refused command
 	applier := apply.NewUberApplier(apply.ApplierOptions{
-		Logger: quiet, KV: trialKeys{keys, &s.trying}, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
+		Logger: quiet, KV: commandKeys{keys, s}, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
 		Cluster: membership.NewCluster(quiet), RaftStatus: noRaft{}, ConsistentIndex: s.index,
 		TxnModeWriteWithSharedBuffer: true,
 		QuotaBackendBytesCfg:         -1, // the size of the file differs from replica to replica
@@ -250,7 +256,7 @@ func (noRaft) AppliedIndex() uint64   { return 0 }
 func (noRaft) Term() uint64           { return 0 }
 
 // Keys returns the keys with their history.
-func (s *Store) Keys() mvcc.WatchableKV { return s.keys }
+func (s *Store) Keys() mvcc.KV { return s.keys }
 
 // Leases returns the leases, without their keys. The caller must not change them.
 func (s *Store) Leases() lease.Lessor { return s.leases }
@@ -296,14 +302,12 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 	}
 	s.skipRevisions(b.Recovery, b.Entries[0].LSN, b.Entries[0].Digest)
 	s.noteAges(b)
-	// After a crash within the batch, the meters continue as on the other replicas.
-	if next := &s.db.tx.next; next.Expired > 0 {
-		_ = b.Meter.Charge(0, int(next.Expired))
-	}
-	if done > 0 && len(b.Commands) > 0 {
+	s.leases.setClock(b.Clock.Now())
+	if done == 0 {
+		s.expire(b)
+	} else if len(b.Commands) > 0 { // after a crash within the batch, the meters continue as on the other replicas
 		_ = b.Commands[0].Meter.Charge(0, int(s.db.tx.next.Spent))
 	}
-	s.leases.expire(b.Clock.Now(), b.Meter)
 	results = make([]any, len(b.Commands))
 	for i := done; i < uint64(len(b.Commands)); i++ {
 		c := b.Commands[i]
@@ -331,7 +335,20 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 		return nil, err
 	}
 	s.sizes.sweep(sweepEach)
+	s.noteExpired(b)
 	return results, nil
+}
+
+// expire revokes the leases that are due before a batch's commands.
+func (s *Store) expire(b apps.Batch) {
+	limits := s.limitsIn(b.Entries[0].Epoch)
+	if b.Rules != OldestRules { // so the keys of a lease vanish together
+		b.Meter.Extend(limits.largeBudget())
+	}
+	if spent := s.db.tx.next.Expired; spent > 0 { // before a crash
+		_ = b.Meter.Charge(0, int(spent))
+	}
+	s.leases.expire(b.Meter, limits.largeLoad())
 }
 
 // perform performs any command. done is its number in the batch, from 1 on.
@@ -394,6 +411,10 @@ func (s *Store) execute(c apps.Command, r *etcdserverpb.InternalRaftRequest) *ap
 
 // prepare decodes a command into r, checks it and pays for it. The results are as in charge.
 func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+	limits := s.limitsIn(c.Entry.Epoch)
+	if isLarge(c) {
+		c.Meter.Extend(decodingBudget)
+	}
 	if err := cmp.Or(c.Meter.Charge(commandSteps, 0), chargeDecoding(c.Meter, c.Payload, r.ProtoReflect().Descriptor(), 0)); err != nil {
 		return nil, err
 	}
@@ -406,7 +427,9 @@ func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (re
 	if r.ClusterMemberAttrSet != nil {
 		return nil, c.Meter.Charge(putSteps+len(r.ClusterMemberAttrSet.GetMemberAttributes().GetClientUrls()), 0)
 	}
-	limits := s.limitsIn(c.Entry.Epoch)
+	if isLarge(c) {
+		c.Meter.Extend(limits.largeBudget())
+	}
 	if len(c.Payload) > limits.RequestBytes {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
@@ -425,11 +448,11 @@ func (s *Store) prepare(c apps.Command, r *etcdserverpb.InternalRaftRequest) (re
 	if err := s.checkPolicy(c.Meter, c.Policy, r); err != nil {
 		return nil, err
 	}
-	return s.charge(c, r)
+	return s.charge(c, r, limits)
 }
 
 // sweepEach is the number of compacted tombstones that a batch removes from the index. Until
-// then they slow down ranges, also in etcd's index, which is compacted in the background. A replica
+// then, ranges pay for them under OldestRules. A replica
 // that has restarted has none left, so the charge comes from position.Unswept.
 const sweepEach = 4096
 
@@ -455,7 +478,7 @@ func (s *Store) stateSize() int64 { return s.sizes.size() + leaseOverhead*int64(
 func (s *Store) noteSize() {
 	s.shares.Store(&s.sizes.shares)
 	s.size.Store(s.stateSize())
-	s.keyCount.Store(int64(len(s.sizes.sizes)))
+	s.keyCount.Store(int64(s.sizes.live.Len()))
 }
 
 // Revisions returns the revision of the last compaction and the newest one, after the last batch.

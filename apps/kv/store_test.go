@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -160,6 +161,7 @@ func TestCrashInBatch(t *testing.T) {
 		i := &instance{dir: t.TempDir()}
 		i.Open(t)
 		i.store.db.begin()
+		i.store.noteAges(batch)
 		for n, c := range commands[:crashed] {
 			i.store.db.tx.next.Done = uint64(n + 1)
 			i.store.applyCommand(c)
@@ -223,8 +225,30 @@ func record(t testing.TB, s *Store, requests ...*request) apps.Batch {
 }
 
 // perform applies one record with commands.
-func perform(t testing.TB, s *Store, requests ...*request) (results []*apply.Result) {
-	all, err := s.Apply(t.Context(), record(t, s, requests...))
+func perform(t testing.TB, s *Store, requests ...*request) []*apply.Result {
+	return performBatch(t, s, record(t, s, requests...))
+}
+
+// under gives a batch a version of the rules.
+func under(rules uint32, b apps.Batch) apps.Batch {
+	b.Rules = rules
+	for i := range b.Commands {
+		b.Commands[i].Rules = rules
+	}
+	return b
+}
+
+// at moves a batch to a time after the store's beginning, on the clock of the leases and on the log's.
+func at(since time.Duration, b apps.Batch) apps.Batch {
+	clock := make([]byte, apps.ClockBytes)
+	binary.BigEndian.PutUint64(clock, uint64(since.Milliseconds()))
+	_ = b.Clock.UnmarshalBinary(clock)
+	b.Entries[0].UnixMilli = 1e12 + uint64(since.Milliseconds())
+	return b
+}
+
+func performBatch(t testing.TB, s *Store, b apps.Batch) (results []*apply.Result) {
+	all, err := s.Apply(t.Context(), b)
 	require.NoError(t, err)
 	for _, r := range all {
 		results = append(results, r.(*apply.Result))

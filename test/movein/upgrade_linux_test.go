@@ -38,9 +38,9 @@ var nextReleases = map[string][]string{
 		"type lessor struct {", "type lessor struct {\nrules uint32",
 		"max(ttl, minTTL)", "max(ttl, minTTL+2*int64(l.rules-Rules))",
 	},
-	"apps/kv/store.go": {"s.leases.expire(b.Clock.Now(), b.Meter)", "s.leases.rules = b.Rules\ns.leases.expire(b.Clock.Now(), b.Meter)"},
+	"apps/kv/store.go": {"s.leases.setClock(b.Clock.Now())", "s.leases.rules = b.Rules\ns.leases.setClock(b.Clock.Now())"},
 	"apps/kv/etcd/app.go": {
-		"Rules: kv.Rules,", `OldestRules: kv.Rules, Rules: kv.Rules + uint32(later.Getenv("LATER_RULES")[0]-'0'),`,
+		"Rules: kv.Rules,", `Rules: kv.Rules + uint32(later.Getenv("LATER_RULES")[0]-'0'),`,
 		"import (", "import (\nlater \"os\"",
 	},
 }

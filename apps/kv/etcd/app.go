@@ -14,11 +14,11 @@ type settings struct {
 	CommitInterval          time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
 	ProgressInterval        time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
 	AutoCompactionMode      string        `setting:"auto_compaction_mode" range:"periodic|revision" doc:"What auto_compaction_retention counts, as in etcd: \"periodic\" for time, \"revision\" for revisions."`
-	AutoCompactionRetention string        `setting:"auto_compaction_retention" doc:"History that this node keeps when it compacts the store of all nodes: a duration such as \"30m\" or a number of hours, or a number of revisions. \"0\" for no automatic compaction."`
+	AutoCompactionRetention string        `setting:"auto_compaction_retention" doc:"History that this node keeps when it compacts the store of all nodes: a duration such as \"30m\" or a number of hours, or a number of revisions. With \"0\", only the parameters kv.max_history and kv.min_history cause compactions."`
 	AutoDefragment          bool          `setting:"auto_defragment" doc:"Rewrite the database after a compaction, if it is small or three quarters of it are free. Requests wait meanwhile."`
 	MaxClientStreams        int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
 	MaxClientWatches        int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
-	MaxOverlappingWatches   int           `setting:"max_overlapping_watches" range:"1..1000000" doc:"Watches of ranges that cover one key, of all clients together. Each slows down the changes of that key."`
+	MaxOverlappingWatches   int           `setting:"max_overlapping_watches" range:"1..1000000" doc:"Watches of ranges that cover one key, of all clients together. Each gets a copy of every change of that key."`
 }
 
 // defaultSettings returns the defaults. ProgressInterval is etcd's.
@@ -26,7 +26,7 @@ func defaultSettings() settings {
 	return settings{
 		CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
 		AutoCompactionMode: "periodic", AutoCompactionRetention: "0", AutoDefragment: true,
-		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxOverlappingWatches: 1024,
+		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxOverlappingWatches: 100_000,
 	}
 }
 
@@ -35,7 +35,7 @@ func Kind() apps.Kind {
 	return apps.Kind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
 		Import: kv.Import(), Outcome: kv.Outcome, Urgency: kv.Urgency, WriteResources: []string{kv.KeyResource}, DefaultPolicy: kv.DefaultPolicy,
-		Audit: kv.Audit, Shares: true,
+		OldestRules: kv.OldestRules, ValidateSpec: kv.ValidateSpec, Large: kv.Large, Audit: kv.Audit, Shares: true,
 		Parts: &apps.PartKind{Make: func(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]byte, error) {
 			return a.(app).MakePart(ctx, p, request)
 		}, Describe: kv.DescribePart},

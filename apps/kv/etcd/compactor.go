@@ -7,11 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/apply"
-	"go.etcd.io/etcd/server/v3/storage/mvcc"
-	"google.golang.org/protobuf/proto"
-
 	"ledgerd/apps"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus/wait"
@@ -88,7 +83,7 @@ func (c *compactor) due(now time.Time, first, last int64) int64 {
 // Attach implements apps.Worker.
 func (app) Attach(context.Context, apps.LogReader) error { return nil }
 
-// Work implements apps.Worker. It compacts the store and shrinks its file, as the settings say.
+// Work implements apps.Worker. It compacts the store and shrinks its file, as the settings and the parameters say.
 func (a app) Work(ctx context.Context, p apps.Log) error {
 	if a.site.Offline {
 		return nil
@@ -97,11 +92,18 @@ func (a app) Work(ctx context.Context, p apps.Log) error {
 	if a.opts.AutoCompactionMode == "revision" && c.revisions == 0 {
 		a.site.Logger.Warn("a setting does not have its full effect", "setting", "kv.auto_compaction_mode", "reason", "kv.auto_compaction_retention is 0")
 	}
+	if segments := a.site.Segments(); a.site.NewestRules(kv.App) == kv.Rules && c.age > kv.LimitsIn(segments, segments[len(segments)-1].Epoch).MaxHistory {
+		a.site.Logger.Warn("a setting does not have its full effect", "setting", "kv.auto_compaction_retention", "reason", "the parameter kv.max_history is shorter")
+	}
 	var shrunk int64
 	for pause := compactorPoll; wait.Sleep(ctx, pause) == nil; {
 		var err error
 		if revision := c.due(time.Now(), a.Keys().FirstRev(), a.Keys().Rev()); revision > 0 {
 			err = a.compact(ctx, p, revision)
+		} else if revision := a.Expired(); revision > 0 {
+			if err = a.compact(ctx, p, revision); errors.Is(err, apps.ErrNotWriter) { // a writer compacts
+				err = nil
+			}
 		}
 		begun, least := time.Now(), compactorPoll
 		if errors.Is(err, kv.ErrYoungHistory) {
@@ -118,29 +120,16 @@ func (a app) Work(ctx context.Context, p apps.Log) error {
 	return nil
 }
 
-// compact compacts the store of all nodes as the user root, and waits until this node has finished.
+// compact compacts the store of all nodes, and waits until this node has finished.
 func (a app) compact(ctx context.Context, p apps.Log, revision int64) error {
-	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{
-		Header:     &etcdserverpb.RequestHeader{Username: "root", AuthRevision: a.Users().Revision()},
-		Compaction: &etcdserverpb.CompactionRequest{Revision: revision},
-	})
-	if err != nil {
-		return err
-	}
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	out, err := p.Propose(limited, command)
-	if err != nil {
+	removed, err := a.CompactAll(limited, p, revision)
+	if removed == nil || err != nil {
 		return err
 	}
-	result := out.Result.(*apply.Result)
-	if errors.Is(result.Err, mvcc.ErrCompacted) { // another node was faster
-		return nil
-	} else if result.Err != nil {
-		return result.Err
-	}
 	select {
-	case <-result.Physc:
+	case <-removed:
 	case <-ctx.Done():
 	}
 	return nil

@@ -20,6 +20,7 @@
 //	interceptor.go   clients that need a leader
 //	limits.go        streams and watches of each client
 //	memory.go        reservations for ranges and answers; intake.go for incomplete requests
+//	feed.go          new revisions for the watches
 //	history.go       watches that are far behind
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd

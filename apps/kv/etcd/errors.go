@@ -29,7 +29,7 @@ var answers = map[error]error{
 
 	apps.ErrQuota: rpctypes.ErrGRPCNoSpace,
 	apps.ErrBudget: status.Error(codes.ResourceExhausted,
-		"ledgerd: the request reads or deletes too much for one command; use smaller ranges, or compact if they have many deleted keys"),
+		"ledgerd: the request reads or deletes too much for one command; use smaller ranges, or raise the parameter kv.max_write_keys"),
 
 	lease.ErrLeaseNotFound:    rpctypes.ErrGRPCLeaseNotFound,
 	lease.ErrLeaseExists:      rpctypes.ErrGRPCLeaseExist,

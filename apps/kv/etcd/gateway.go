@@ -85,6 +85,7 @@ func (s *server) serve(ctx context.Context) error {
 	running.Go(func() error { return s.port.ServeWeb(connected, web, rpc.Serve) })
 	running.Go(func() error { _ = rpc.Serve(inner); return nil }) // only Stop ends it
 	running.Go(func() error { s.announce(ctx); return nil })
+	running.Go(func() error { s.feed.run(ctx); return nil })
 	running.Go(func() error { s.keepLooking(ctx); return nil })
 	<-ctx.Done()
 	draining, drained := wait.Until(connected, s.log.Done())

@@ -3,114 +3,128 @@ package etcd
 import (
 	"bytes"
 	"cmp"
-	"slices"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/pkg/v3/adt"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
-// For a watch that is behind, etcd loads all missing events at once, which may be the whole database.
-// So a new watch gets a long history from here, in parts. A stream that has fallen far behind ends,
-// and its client resumes with new watches.
+// A watch that is behind may lack the whole database. So it gets its events from the file in parts.
 const (
-	shortHistory  = 4 << 20  // bytes that etcd may load for a new watch
-	maxBacklog    = 32 << 20 // the same for a stream that has fallen behind
-	pageRevisions = 8
+	pageRevisions = 8       // are read before their size is known
 	partBytes     = 1 << 20 // after which the events so far are sent
 )
 
-// A replay is the part of a watch that lies in the past.
-type replay struct {
-	key, end    []byte // as for mvcc.ReadView.Range
-	filters     []mvcc.FilterFunc
-	first, last int64 // revisions
-}
-
-func (r *replay) wants(e *mvccpb.Event) bool {
-	within := bytes.Equal(e.Kv.Key, r.key)
-	if r.end != nil {
-		within = bytes.Compare(e.Kv.Key, r.key) >= 0 && (len(r.end) == 0 || bytes.Compare(e.Kv.Key, r.end) < 0)
-	}
-	return within && !slices.ContainsFunc(r.filters, func(drops mvcc.FilterFunc) bool { return drops(e) })
-}
-
-// readHistory calls f with the stored changes of pageRevisions from first on, but none after last.
-// The arguments are valid only during the call.
-func (s *server) readHistory(first, last int64, f func(revision, pair []byte)) {
+// readPage returns the changes in some ranges from the revision first to the revision last, and their memory in bytes.
+func (s *server) readPage(first, last int64, wanted adt.IntervalTree) (page []*revision, size int, err error) {
 	keyOf := func(revision int64) []byte { return mvcc.RevToBytes(mvcc.Revision{Main: revision}, mvcc.NewRevBytes()) }
+	s.paging <- struct{}{}
+	defer func() { <-s.paging }()
 	tx := s.Backend().ConcurrentReadTx()
 	tx.RLock()
 	defer tx.RUnlock()
-	revisions, pairs := tx.UnsafeRange(schema.Key, keyOf(first), keyOf(min(first+pageRevisions, last+1)), 0)
+	places, pairs := tx.UnsafeRange(schema.Key, keyOf(first), keyOf(last+1), 0)
+	if s.Failed() { // a damaged file looks empty
+		return nil, 0, errFailed
+	}
 	var before []byte
-	for i, revision := range revisions {
-		if bytes.Compare(revision, before) > 0 { // etcd returns some twice: from its buffer and from the file
-			f(revision, pairs[i])
-			before = revision
+	for i, place := range places {
+		if bytes.Compare(place, before) <= 0 { // etcd returns some twice: from its buffer and from the file
+			continue
 		}
+		before = place
+		if key, _ := protowire.ConsumeBytes(pairs[i][1:]); !wanted.Intersects(adt.NewBytesAffinePoint(key)) { // the first field
+			continue
+		}
+		kv := new(mvccpb.KeyValue)
+		if err := proto.Unmarshal(pairs[i], kv); err != nil {
+			return nil, 0, answer(err)
+		}
+		if number := mvcc.BytesToRev(place).Main; len(page) == 0 || page[len(page)-1].number != number {
+			page = append(page, &revision{number: number})
+		}
+		r := page[len(page)-1]
+		r.changes, size = append(r.changes, kv), size+pairBytes+len(pairs[i])
 	}
+	return page, size, nil
 }
 
-// historyExceeds reports whether the events of some revisions need more memory than most bytes.
-func (s *server) historyExceeds(first, last int64, most int) bool {
-	for ; first <= last && most >= 0; first += pageRevisions {
-		s.readHistory(first, last, func(_, pair []byte) { most -= pairBytes + len(pair) })
-	}
-	return most < 0
-}
-
-// replay sends the past events of a watch. The stream's new events wait meanwhile.
-func (s *watchStream) replay(id mvcc.WatchID, r *replay) (err error) {
+// readPart reads the changes in some ranges from the revision first on, up to last or partBytes, and calls send
+// with them. It returns the first revision that it has not read, which is first itself if that is compacted.
+func (s *watchStream) readPart(first, last int64, wanted adt.IntervalTree, send func([]*revision) error) (next int64, err error) {
 	reservation := s.reservation.Another()
 	defer reservation.Close()
-	var events []*mvccpb.Event
-	for first := r.first; first <= r.last && err == nil; first += pageRevisions {
-		size := 0
-		s.paging <- struct{}{}
-		s.readHistory(first, r.last, func(revision, pair []byte) {
-			e := &mvccpb.Event{Kv: new(mvccpb.KeyValue)}
-			if failed := proto.Unmarshal(pair, e.Kv); failed != nil {
-				err = answer(failed)
-			}
-			if mvcc.IsTombstone(revision) {
-				e.Type, e.Kv.ModRevision = mvccpb.Event_DELETE, mvcc.BytesToRev(revision).Main
-			}
-			if r.wants(e) {
-				events, size = append(events, e), size+pairBytes+len(pair)
-			}
-		})
-		<-s.paging
-		if compacted := s.Keys().FirstRev(); compacted > first {
-			return s.send(mvcc.WatchResponse{WatchID: id, CompactRevision: compacted})
+	var part []*revision
+	for total := 0; first <= last && total < partBytes; {
+		end := min(first+pageRevisions-1, last)
+		page, size, err := s.readPage(first, end, wanted)
+		if err := cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size))); err != nil {
+			return 0, err
 		}
-		err = cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size)))
-		if err == nil && len(events) > 0 && (reservation.Size() >= partBytes || first+pageRevisions > r.last) {
-			reservation.BeginWait()
-			err = s.send(mvcc.WatchResponse{WatchID: id, Events: events, Revision: r.last})
-			reservation.EndWait()
-			reservation.Release(reservation.Size())
-			events = nil
+		if s.Keys().FirstRev() > first {
+			break
 		}
+		part, total, first = append(part, page...), total+size, end+1
 	}
-	return err
+	reservation.BeginWait()
+	defer reservation.EndWait()
+	return first, send(part)
 }
 
-// errBacklog has a code after which clients resume their watches.
-var errBacklog = status.Error(codes.Unavailable, "ledgerd: the client reads its events too slowly; resume the watches")
-
-// checkBacklog returns errBacklog if the stream's queue has overflowed, and the history after the
-// events of a revision is long.
-func (s *watchStream) checkBacklog(revision int64) error {
-	if queue := s.events.Chan(); len(queue) < cap(queue)-1 || revision == 0 || time.Since(s.checked) < 100*time.Millisecond {
-		return nil
-	}
-	if s.checked = time.Now(); s.historyExceeds(revision, s.Keys().Rev(), maxBacklog) {
-		return errBacklog
+// replay sends the past events of a new watch, up to a revision. The stream's new events wait meanwhile.
+func (s *watchStream) replay(w *watching, last int64) error {
+	wanted := adt.NewIntervalTree()
+	for wanted.Insert(w.keys, nil); w.first <= last; {
+		next, err := s.readPart(w.first, last, wanted, func(part []*revision) error {
+			var events []*mvccpb.Event
+			for _, r := range part {
+				r.prepare()
+				events = append(events, r.events...)
+			}
+			return s.send(w, last, events)
+		})
+		if err != nil {
+			return err
+		} else if next == w.first {
+			return s.sendCompacted(w, s.Keys().FirstRev())
+		}
+		w.first = next
 	}
 	return nil
+}
+
+// catchUp sends the new events of all watches, and returns the revision up to which they have all events. newest is
+// as in feed.take.
+func (s *watchStream) catchUp(newest bool) (last int64, err error) {
+	first, last := s.feed.take(s, newest)
+	for next := first; first > 0 && first <= last && err == nil; first = next {
+		if r := s.feed.get(first); r != nil {
+			next, err = first+1, s.sendRevisions([]*revision{r})
+		} else if next, err = s.readPart(first, last, s.byRange, s.sendRevisions); next == first {
+			next = s.Keys().FirstRev()
+			for _, w := range s.watches {
+				if w.first < next && err == nil {
+					err = s.sendCompacted(w, next)
+				}
+			}
+		}
+	}
+	return last, err
+}
+
+func (s *watchStream) sendRevisions(all []*revision) (err error) {
+	for _, r := range all {
+		s.byRange.match(r, func(watches map[*watching]int, indexes []int) {
+			events := r.pick(indexes)
+			for w := range watches {
+				if w.first <= r.number && err == nil {
+					err = s.send(w, r.number, events)
+				}
+			}
+		})
+	}
+	return err
 }

@@ -122,10 +122,11 @@ func (s keys) Put(ctx context.Context, r *etcdserverpb.PutRequest) (*etcdserverp
 }
 
 // DeleteRange implements etcdserverpb.KVServer. A range with too many keys for one command takes
-// several, each with its own revision.
+// several, each with its own revision. These spare the keys that are written after the first one.
 func (s keys) DeleteRange(ctx context.Context, r *etcdserverpb.DeleteRangeRequest) (*etcdserverpb.DeleteRangeResponse, error) {
-	for deleted := int64(0); ; {
-		result, err := s.propose(ctx, &etcdserverpb.InternalRaftRequest{DeleteRange: r})
+	step := &etcdserverpb.InternalRaftRequest{DeleteRange: r}
+	for deleted, began := int64(0), int64(0); ; {
+		result, err := s.propose(ctx, step)
 		rest, unfinished := errors.AsType[kv.Unfinished](err)
 		if err != nil && !unfinished {
 			return nil, err
@@ -135,7 +136,8 @@ func (s keys) DeleteRange(ctx context.Context, r *etcdserverpb.DeleteRangeReques
 			resp.Deleted, resp.Header = deleted, s.header(resp.Header)
 			return resp, nil
 		}
-		r = &etcdserverpb.DeleteRangeRequest{Key: []byte(rest.Next), RangeEnd: r.RangeEnd}
+		began = cmp.Or(began, resp.Header.Revision)
+		step = rest.Continue(r.RangeEnd, began)
 	}
 }
 

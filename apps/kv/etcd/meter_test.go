@@ -3,7 +3,9 @@ package etcd
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -63,8 +65,10 @@ func TestRefusedWritesTakeNoRecord(t *testing.T) {
 // TestLargeDeletions: clients remove in one call what is too much for one command.
 func TestLargeDeletions(t *testing.T) {
 	const txnOps = 128
-	const keys = 36 * txnOps
-	c, ctx := node(t, newLog(), settings{}), t.Context()
+	const keys = 40 * txnOps
+	log := newLog()
+	log.Apps = map[string][]byte{kv.App: []byte(`{"max_write_keys":"5000"}`)}
+	c, ctx := node(t, log, settings{}), t.Context()
 	granted, err := c.Grant(ctx, 3600)
 	require.NoError(t, err)
 	for prefix, id := range map[string]clientv3.LeaseID{"a": clientv3.NoLease, "b": granted.ID} {
@@ -76,7 +80,7 @@ func TestLargeDeletions(t *testing.T) {
 			require.NoError(t, second(c.Txn(ctx).Then(puts...).Commit()))
 		}
 	}
-	require.ErrorContains(t, second(c.Txn(ctx).Then(clientv3.OpDelete("a", clientv3.WithPrefix())).Commit()), "too much for one command")
+	require.ErrorContains(t, second(c.Txn(ctx).Then(clientv3.OpDelete("a", clientv3.WithPrefix())).Commit()), "kv.max_write_keys")
 	deleted, err := c.Delete(ctx, "a", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.EqualValues(t, keys, deleted.Deleted)
@@ -84,4 +88,23 @@ func TestLargeDeletions(t *testing.T) {
 	left, err := c.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	require.NoError(t, err)
 	require.Zero(t, left.Count)
+}
+
+// TestOldHistoryMakesRoom: a write that the quota would refuse compacts the revisions above min_history.
+func TestOldHistoryMakesRoom(t *testing.T) {
+	log, ctx, value := newLog(), t.Context(), strings.Repeat("x", 300_000)
+	log.Apps = map[string][]byte{kv.App: []byte(`{"quota":"1MiB"}`)}
+	var age atomic.Int64
+	age.Store(int64(2 * time.Hour))
+	log.Now = func() uint64 { return uint64(time.Now().Add(-time.Duration(age.Load())).UnixMilli()) }
+	c := node(t, log, settings{})
+	for i := range 5 {
+		if i == 3 {
+			age.Store(0)
+		}
+		require.NoError(t, second(c.Put(ctx, "k", value)))
+	}
+	require.ErrorIs(t, second(c.Put(ctx, "k", value)), rpctypes.ErrNoSpace, "the rest is young")
+	require.ErrorIs(t, second(c.Get(ctx, "k", clientv3.WithRev(3))), rpctypes.ErrCompacted)
+	require.NoError(t, second(c.Get(ctx, "k", clientv3.WithRev(4))))
 }

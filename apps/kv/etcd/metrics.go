@@ -33,10 +33,16 @@ const (
 	readsMetric     = "etcd_mvcc_db_open_read_transactions"
 	keysMetric      = "etcd_debugging_mvcc_keys_total"
 	revisionMetric  = "etcd_debugging_mvcc_current_revision"
+	watchesMetric   = "etcd_debugging_mvcc_watcher_total"
+	streamsMetric   = "etcd_debugging_mvcc_watch_stream_total"
+	eventsMetric    = "etcd_debugging_mvcc_events_total"
 	compactedMetric = "etcd_debugging_mvcc_compact_revision"
 )
 
-var replaced = []string{quotaMetric, sizeMetric, inUseMetric, readsMetric, keysMetric, revisionMetric, compactedMetric}
+var replaced = []string{
+	quotaMetric, sizeMetric, inUseMetric, readsMetric, keysMetric, revisionMetric, compactedMetric, watchesMetric, streamsMetric, eventsMetric,
+	"etcd_debugging_mvcc_slow_watcher_total", "etcd_debugging_mvcc_pending_events_total", // the feed has no such queues
+}
 
 // metrics are the metrics of etcd's server that dashboards show, under the same names.
 type metrics struct {
@@ -66,6 +72,9 @@ func (s *server) newMetrics() metrics {
 		gauge(keysMetric, "Keys with a value.", func() float64 { return float64(s.KeyCount()) }),
 		gauge(revisionMetric, "The newest revision.", func() float64 { _, last := s.Revisions(); return float64(last) }),
 		gauge(compactedMetric, "The revision of the last compaction.", func() float64 { first, _ := s.Revisions(); return float64(first) }),
+		gauge(watchesMetric, "Watches.", s.feed.watches),
+		gauge(streamsMetric, "Streams of watches.", func() float64 { return float64(s.watchStreams.Load()) }),
+		counter(eventsMetric, "Events that watches have got.", s.events.Load),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
 		gauge("etcd_server_proposals_applied_total", "Last LSN that the key-value store has applied.", func() float64 { return float64(s.Applied()) }),
 		gauge("etcd_server_proposals_pending", "Commands of clients that wait for the log.", func() float64 { return float64(s.pending.Load()) }),

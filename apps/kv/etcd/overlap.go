@@ -8,8 +8,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/adt"
 )
 
-// overlaps bounds the watches of ranges that cover one key. etcd's store copies each event for each
-// such watch, inside Apply, where no meter can count it: the watches differ from node to node.
+// overlaps bounds the watches of ranges that cover one key. The node sends each change of the key to each of them.
 type overlaps struct {
 	limit int
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +28,8 @@ import (
 const (
 	// requestTimeout is the time until a client is told that the log does not answer, as in etcd.
 	requestTimeout = 7 * time.Second
+	// largeTimeout replaces it for a large command, which also waits for the large commands before it.
+	largeTimeout = time.Minute
 	// maxRequest is the number of bytes of a request by default, and of a fragment of an answer.
 	maxRequest = 3 << 19
 	// maxMessage is the number of bytes of a message that gRPC receives. No kv.Limits exceed it.
@@ -39,6 +43,8 @@ type server struct {
 	port     port.Port
 	clients  *clients
 	paging   chan struct{} // has a token for each page of a range that is being read
+	pace     chan struct{} // has a token for each recent answer with manyEvents
+	feed     feed
 	info     atomic.Pointer[clusterInfo]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
 	localKey []byte         // signs the tokens of an observer
@@ -47,15 +53,20 @@ type server struct {
 	streaming context.Context // ends when the stop begins
 
 	// For the metrics:
-	lastLeader      atomic.Uint64
-	leaderChanges   atomic.Int64
-	pending, failed atomic.Int64 // proposals
-	received, sent  atomic.Int64 // bytes of all calls
+	lastLeader           atomic.Uint64
+	watchStreams, events atomic.Int64
+	leaderChanges        atomic.Int64
+	pending, failed      atomic.Int64 // proposals
+	received, sent       atomic.Int64 // bytes of all calls
 }
 
 func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, log: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
 	s.paging = make(chan struct{}, pageReaders())
+	s.pace = make(chan struct{}, runtime.GOMAXPROCS(0))
+	s.feed.added, s.feed.mu.streams = make(chan struct{}, 1), newRanges[*watchStream]()
+	s.Observe(s.feed.add)
+	s.feed.add(s.Keys().Rev(), nil)
 	s.look()
 	return s
 }
@@ -102,27 +113,53 @@ func (s *server) look() {
 }
 
 // propose sends a command through the log, and returns what Apply returned for it. The error is one
-// for the client.
+// for the client. A command that exceeds the ordinary budget goes again as a large one, and one that exceeds
+// the quota goes again after a compaction.
 func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*apply.Result, error) {
 	if err := s.limits().Check(r); err != nil {
+		if errors.Is(err, rpctypes.ErrGRPCTooManyOps) {
+			s.log.Refused(ctx, kv.TxnOpsParam)
+		}
 		return nil, err
 	}
+	for timeout, compacted := requestTimeout, false; ; {
+		result, err := s.proposeOnce(ctx, r, timeout)
+		switch {
+		case errors.Is(err, apps.ErrBudget) && timeout != largeTimeout:
+			kv.Enlarge(r)
+			timeout = largeTimeout
+			continue
+		case errors.Is(err, apps.ErrBudget):
+			s.log.Refused(ctx, kv.WriteKeysParam)
+		case errors.Is(err, apps.ErrQuota) && !compacted && s.MakeRoom(ctx, s.log):
+			compacted = true
+			continue
+		case errors.Is(err, apps.ErrQuota):
+			s.log.Refused(ctx, apps.QuotaParam)
+		}
+		return result, answer(err)
+	}
+}
+
+// proposeOnce is one attempt of propose. Its error has yet to pass answer.
+func (s *server) proposeOnce(ctx context.Context, r *etcdserverpb.InternalRaftRequest, timeout time.Duration) (*apply.Result, error) {
 	if s.admit(ctx, r) != nil { // another node may have granted a right, or freed space, a moment ago
 		if err := s.sync(ctx); err != nil {
 			return nil, err
 		}
 		if err := s.admit(ctx, r); err != nil {
-			return nil, answer(err)
+			return nil, err
 		}
 	}
 	payload, err := proto.Marshal(r)
 	if err != nil {
-		return nil, answer(err)
+		return nil, err
 	}
 	if len(payload) > s.limits().RequestBytes {
+		s.log.Refused(ctx, kv.RequestBytesParam)
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	limited, cancel := context.WithTimeout(ctx, requestTimeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s.pending.Add(1)
 	out, err := s.log.Propose(limited, payload)
@@ -132,12 +169,12 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 		return nil, unavailable(ctx, err)
 	}
 	result := out.Result.(*apply.Result)
-	return result, answer(result.Err)
+	return result, result.Err
 }
 
 // admit puts the client's user into a command, and checks the user's rights and the quota.
 func (s *server) admit(ctx context.Context, r *etcdserverpb.InternalRaftRequest) error {
-	r.Header = &etcdserverpb.RequestHeader{}
+	r.Header = &etcdserverpb.RequestHeader{ID: r.Header.GetID()}
 	if r.Authenticate == nil {
 		user, err := s.user(ctx)
 		if err != nil {

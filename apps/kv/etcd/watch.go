@@ -1,10 +1,13 @@
 package etcd
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +26,11 @@ import (
 const noWatch = -1 // the id of an answer that concerns no watch, or all
 
 // watchBytes is the memory of a watch beside its keys.
-const watchBytes = 512
+const watchBytes = 1024
+
+// Answers with manyEvents or more pass at eventRate in a second for each core. Otherwise thousands of streams would
+// encode a large deletion at once, and leave the rest of the node no time.
+const manyEvents, eventRate = 512, 500_000
 
 // watch is the service Watch.
 type watch struct {
@@ -36,21 +43,28 @@ type watchStream struct {
 	*server
 	to          etcdserverpb.Watch_WatchServer
 	client      *client
-	reservation *port.Reservation // of the watches
-	checked     time.Time         // when checkBacklog has last read the history
-	events      mvcc.WatchStream
-	watches     map[mvcc.WatchID]*watching
+	reservation *port.Reservation   // of the watches
+	watches     map[int64]*watching // by id
+	byRange     ranges[*watching]
+	nextID      int64
+
+	wake   chan struct{}
+	unread int64 // the first new revision that concerns a watch, or 0; guarded by feed.mu
 }
 
 // watching is what a client has asked for.
 type watching struct {
-	previous bool          // send the pair before each change
-	fragment bool          // split large answers
-	progress bool          // tell the revision now and then
-	quiet    bool          // no event since the last time
-	bytes    int           // of memory, with the keys
-	keys     *adt.Interval // nil unless the watch has a range
-	past     *replay       // nil unless the watch begins with a long history
+	id                  int64
+	keys                adt.Interval
+	start               int64 // the request's revision, or the store's at that time
+	first               int64 // no earlier revision is left to send
+	noPuts, noDeletions bool
+	previous            bool // send the pair before each change
+	fragment            bool // split large answers
+	progress            bool // tell the revision now and then
+	quiet               bool // no event since the last time
+	bytes               int  // of memory, with the keys
+	overlaps            bool // it counts in clients.overlaps
 }
 
 // Watch implements etcdserverpb.WatchServer.
@@ -59,7 +73,9 @@ func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
 		return unavailable(to.Context(), err)
 	}
 	from := s.clients.origin(to.Context())
-	stream := &watchStream{server: s.server, to: to, client: from.client, reservation: from.reservation.Lasting(), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
+	stream := &watchStream{server: s.server, to: to, client: from.client, reservation: from.reservation.Lasting()}
+	stream.watches, stream.byRange, stream.wake = make(map[int64]*watching), newRanges[*watching](), make(chan struct{}, 1)
+	s.watchStreams.Add(1)
 	defer stream.close()
 	ctx, cancel := context.WithCancel(to.Context())
 	defer cancel()
@@ -99,17 +115,10 @@ func (s *watchStream) run(requests <-chan *etcdserverpb.WatchRequest, ended <-ch
 		select {
 		case r := <-requests:
 			err = s.request(r)
-		case e := <-s.events.Chan():
-			if err = s.checkBacklog(e.Revision); err == nil {
-				err = s.send(e)
-			}
+		case <-s.wake:
+			_, err = s.catchUp(false)
 		case <-progress.C:
-			for id, w := range s.watches {
-				if w.progress && w.quiet {
-					s.events.RequestProgress(id)
-				}
-				w.quiet = true
-			}
+			err = s.tellQuiet()
 		case <-s.log.Done():
 			return rpctypes.ErrGRPCStopped
 		case <-s.to.Context().Done():
@@ -127,34 +136,71 @@ func (s *watchStream) request(r *etcdserverpb.WatchRequest) error {
 	case r.GetCreateRequest() != nil:
 		return s.create(r.GetCreateRequest())
 	case r.GetCancelRequest() != nil:
-		id := mvcc.WatchID(r.GetCancelRequest().WatchId)
-		if !s.cancel(id) {
-			return nil // unknown: etcd does not answer either
+		if w := s.watches[r.GetCancelRequest().WatchId]; w != nil { // etcd does not answer for an unknown id either
+			s.cancel(w)
+			return s.to.Send(&etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: w.id, Canceled: true})
 		}
-		return s.to.Send(&etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: int64(id), Canceled: true})
 	case r.GetProgressRequest() != nil:
-		s.events.RequestProgressAll()
+		return s.tellAll()
 	}
 	return nil
 }
 
-func (s *watchStream) create(r *etcdserverpb.WatchCreateRequest) error {
-	id, err := s.begin(r)
-	resp := &etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: int64(id), Created: true}
-	if err != nil {
-		resp.WatchId, resp.Canceled, resp.CancelReason = noWatch, true, err.Error()
-		return s.to.Send(resp)
+// tellQuiet sends the revision to the watches that ask for it, and have had no event since the last call.
+func (s *watchStream) tellQuiet() error {
+	last, err := s.catchUp(true)
+	for _, w := range s.watches {
+		if w.progress && w.quiet && w.start <= last && err == nil {
+			err = s.to.Send(s.response(w.id, last))
+		}
+		w.quiet = true
 	}
-	if err := s.to.Send(resp); err != nil || s.watches[id].past == nil {
-		return err
-	}
-	return s.replay(id, s.watches[id].past)
+	return err
 }
 
-// begin starts a watch. The error is the reason to cancel it.
-func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, error) {
+// tellAll sends the revision once for all watches. As in etcd, it is silent while a watch begins in the future.
+func (s *watchStream) tellAll() error {
+	last, err := s.catchUp(true)
+	if err != nil || len(s.watches) == 0 {
+		return err
+	}
+	for _, w := range s.watches {
+		if w.start > last {
+			return nil
+		}
+	}
+	return s.to.Send(s.response(noWatch, last))
+}
+
+func (s *watchStream) response(id, revision int64) *etcdserverpb.WatchResponse {
+	return &etcdserverpb.WatchResponse{Header: s.header(&etcdserverpb.ResponseHeader{Revision: revision}), WatchId: id}
+}
+
+func (s *watchStream) create(r *etcdserverpb.WatchCreateRequest) error {
+	w, err := s.admitWatch(r)
+	if err != nil {
+		return s.to.Send(&etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: noWatch, Created: true, Canceled: true, CancelReason: err.Error()})
+	}
+	for taken := w.id == 0; taken; s.nextID++ {
+		w.id, taken = s.nextID, s.watches[s.nextID] != nil
+	}
+	s.watches[w.id] = w
+	s.byRange.count(w.keys, w, 1)
+	past := s.feed.subscribe(s, w.keys, 1)
+	now := s.Keys().Rev()
+	w.start, w.first = cmp.Or(r.StartRevision, now), cmp.Or(r.StartRevision, now+1)
+	resp := s.response(w.id, now)
+	resp.Created = true
+	if err := s.to.Send(resp); err != nil {
+		return err
+	}
+	return s.replay(w, past)
+}
+
+// admitWatch checks a watch, and counts it towards the limits. The error is the reason to cancel it.
+func (s *watchStream) admitWatch(r *etcdserverpb.WatchCreateRequest) (*watching, error) {
 	if r.StartRevision < 0 {
-		return 0, rpctypes.ErrCompacted
+		return nil, rpctypes.ErrCompacted
 	}
 	key, end := r.Key, r.RangeEnd
 	if len(key) == 0 {
@@ -162,48 +208,45 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 	}
 	user, err := s.user(s.to.Context())
 	if err != nil {
-		return 0, answer(err)
+		return nil, answer(err)
 	}
 	if err := s.Users().IsRangePermitted(user, key, end); err != nil {
-		return 0, refusal(err)
+		return nil, refusal(err)
+	}
+	w := &watching{
+		id: r.WatchId, keys: adt.NewBytesAffineInterval(key, end), overlaps: len(end) > 0, bytes: watchBytes + 2*(len(key)+len(end)),
+		previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true,
+		noPuts: slices.Contains(r.Filters, etcdserverpb.WatchCreateRequest_NOPUT), noDeletions: slices.Contains(r.Filters, etcdserverpb.WatchCreateRequest_NODELETE),
 	}
 	switch {
 	case len(end) == 0:
-		end = nil // one key
-	case len(end) == 1 && end[0] == 0:
-		end = []byte{} // all keys from key on
+		w.keys = adt.NewBytesAffinePoint(key)
+	case bytes.Equal(end, []byte{0}): // all keys from key on
+		w.keys = adt.NewBytesAffineInterval(key, nil)
+	case bytes.Compare(key, end) >= 0:
+		return nil, mvcc.ErrEmptyWatcherRange
 	}
-	w := &watching{previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true, bytes: watchBytes + 2*(len(key)+len(end))}
-	if !s.hold(w) {
-		return 0, rpctypes.ErrGRPCRequestTooManyRequests
+	if w.id != 0 && s.watches[w.id] != nil {
+		return nil, mvcc.ErrWatcherDuplicateID
+	} else if !s.hold(w) {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	if keys := adt.NewBytesAffineInterval(key, end); end != nil && keys.Begin.Compare(keys.End) < 0 {
-		if !s.clients.overlaps.add(keys) {
-			s.release(w)
-			return 0, rpctypes.ErrGRPCRequestTooManyRequests
-		}
-		w.keys = &keys
-	}
-	first := r.StartRevision
-	if now := s.Keys().Rev(); first > 0 && first >= s.Keys().FirstRev() && s.historyExceeds(first, now, shortHistory) {
-		w.past, first = &replay{key: key, end: end, filters: filters(r), first: first, last: now}, now+1
-	}
-	id, err := s.events.Watch(s.to.Context(), mvcc.WatchID(r.WatchId), key, end, first, filters(r)...)
-	if err != nil {
-		s.release(w)
-		return 0, err
-	}
-	s.watches[id] = w
-	return id, nil
+	return w, nil
 }
 
 // hold counts a watch towards the limits of the client, and reports whether they allow it.
 func (s *watchStream) hold(w *watching) bool {
 	if !s.client.take(heldWatches, 1) {
+		s.log.Refused(s.to.Context(), "max_client_watches")
 		return false
 	}
 	if s.reservation.Reserve(w.bytes) != nil {
 		s.client.give(heldWatches, 1)
+		return false
+	}
+	if w.overlaps && !s.clients.overlaps.add(w.keys) {
+		s.log.Refused(s.to.Context(), "max_overlapping_watches")
+		s.release(w)
 		return false
 	}
 	return true
@@ -212,15 +255,22 @@ func (s *watchStream) hold(w *watching) bool {
 func (s *watchStream) release(w *watching) {
 	s.client.give(heldWatches, 1)
 	s.reservation.Release(w.bytes)
-	if w.keys != nil {
-		s.clients.overlaps.remove(*w.keys)
+}
+
+// cancel ends a watch.
+func (s *watchStream) cancel(w *watching) {
+	if s.release(w); w.overlaps {
+		s.clients.overlaps.remove(w.keys)
 	}
+	s.feed.subscribe(s, w.keys, -1)
+	s.byRange.count(w.keys, w, -1)
+	delete(s.watches, w.id)
 }
 
 func (s *watchStream) close() {
-	s.events.Close()
+	s.watchStreams.Add(-1)
 	for _, w := range s.watches {
-		s.release(w)
+		s.cancel(w)
 	}
 }
 
@@ -233,53 +283,36 @@ func refusal(err error) error {
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-func filters(r *etcdserverpb.WatchCreateRequest) (all []mvcc.FilterFunc) {
-	without := func(unwanted mvccpb.Event_EventType) mvcc.FilterFunc {
-		return func(e *mvccpb.Event) bool { return e.Type == unwanted }
-	}
-	for _, f := range r.Filters {
-		switch f {
-		case etcdserverpb.WatchCreateRequest_NOPUT:
-			all = append(all, without(mvccpb.Event_PUT))
-		case etcdserverpb.WatchCreateRequest_NODELETE:
-			all = append(all, without(mvccpb.Event_DELETE))
+// sendCompacted ends a watch whose next events a compaction at a revision has removed.
+func (s *watchStream) sendCompacted(w *watching, revision int64) error {
+	s.cancel(w)
+	return s.to.Send(&etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: w.id, CompactRevision: revision, Canceled: true})
+}
+
+// send sends the events up to a revision that a watch's filters allow. Other watches share the slice.
+func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) error {
+	if len(events) >= manyEvents {
+		if err := s.awaitPace(len(events)); err != nil {
+			return err
 		}
 	}
-	return all
-}
-
-// cancel ends a watch, and reports whether it existed.
-func (s *watchStream) cancel(id mvcc.WatchID) bool {
-	if s.events.Cancel(id) != nil {
-		return false
+	if w.noPuts || w.noDeletions {
+		events = slices.DeleteFunc(slices.Clone(events), func(e *mvccpb.Event) bool {
+			return e.Type == mvccpb.Event_PUT && w.noPuts || e.Type == mvccpb.Event_DELETE && w.noDeletions
+		})
 	}
-	s.release(s.watches[id])
-	delete(s.watches, id)
-	return true
-}
-
-// send sends events, or the revision that a compaction has taken from a watch.
-func (s *watchStream) send(e mvcc.WatchResponse) error {
-	resp := &etcdserverpb.WatchResponse{
-		Header: s.header(&etcdserverpb.ResponseHeader{Revision: e.Revision}), WatchId: int64(e.WatchID), Events: e.Events,
-		CompactRevision: e.CompactRevision, Canceled: e.CompactRevision != 0,
+	if len(events) == 0 {
+		return nil
 	}
-	w := s.watches[e.WatchID]
-	if w == nil && e.WatchID != noWatch {
-		return nil // cancelled meanwhile
-	}
-	if resp.Canceled {
-		s.cancel(e.WatchID)
-	}
-	if w == nil || len(e.Events) == 0 {
-		return s.to.Send(resp)
-	}
+	s.events.Add(int64(len(events)))
+	resp := s.response(w.id, revision)
+	resp.Events = events
 	w.quiet = false
 	if w.previous {
 		reservation := s.reservation.Another()
 		defer reservation.Close()
 		var err error
-		if resp.Events, err = s.withPrevious(e.Events, reservation); err != nil {
+		if resp.Events, err = s.withPrevious(events, reservation); err != nil {
 			return noMemory(err)
 		}
 	}
@@ -287,6 +320,17 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 		return s.sendFragments(resp)
 	}
 	return s.to.Send(resp)
+}
+
+// awaitPace waits for the turn of an answer with manyEvents.
+func (s *watchStream) awaitPace(events int) error {
+	select {
+	case s.pace <- struct{}{}:
+		time.AfterFunc(time.Duration(events)*time.Second/eventRate, func() { <-s.pace })
+		return nil
+	case <-s.to.Context().Done():
+		return s.to.Context().Err()
+	}
 }
 
 // withPrevious returns copies of events with the pair before each change, and charges a reservation for

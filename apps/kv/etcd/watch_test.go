@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/test/testenv"
@@ -176,4 +177,57 @@ func TestNestedTxn(t *testing.T) {
 	require.Equal(t, "else", string(read.Responses[0].GetResponseTxn().Responses[0].GetResponseRange().Kvs[0].Value))
 	_, err = a.Txn(ctx).Then(clientv3.OpPut("x/2", "outer"), inner).Commit()
 	require.ErrorIs(t, err, rpctypes.ErrDuplicateKey)
+}
+
+// TestFleet: 10,000 watches of one prefix get each event.
+func TestFleet(t *testing.T) {
+	const streams, watches = 20, 500
+	c := node(t, newLog(), settings{})
+	create := &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: &etcdserverpb.WatchCreateRequest{Key: []byte("/services/"), RangeEnd: []byte("/services0")}}
+	all := make([]rawWatch, streams)
+	for i := range all {
+		all[i] = openWatch(t, c)
+		for range watches {
+			require.NoError(t, all[i].Send(&etcdserverpb.WatchRequest{RequestUnion: create}))
+		}
+		for range watches {
+			require.Empty(t, all[i].next().CancelReason)
+		}
+	}
+	require.NoError(t, second(c.Put(t.Context(), "/services/a", "v")))
+	for _, w := range all {
+		got := make(map[int64]bool)
+		for range watches {
+			resp := w.next()
+			require.Len(t, resp.Events, 1)
+			got[resp.WatchId] = true
+		}
+		require.Len(t, got, watches)
+	}
+}
+
+// TestSlowStream: a stream that falls behind the revisions in memory continues from the file, up to a compaction.
+// A watch of other keys on another stream does not notice.
+func TestSlowStream(t *testing.T) {
+	const puts = recentBytes>>20 + 8
+	n := startNode(t, newLog(), settings{}, nowhere(t))
+	c := n.connect(clientv3.Config{DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(64 << 10)}})
+	slow, slower, other := openWatch(t, c), openWatch(t, c), openWatch(t, c)
+	for w, key := range map[rawWatch]string{slow: "k", slower: "k", other: "other"} {
+		w.create(&etcdserverpb.WatchCreateRequest{Key: []byte(key)})
+	}
+	for range puts {
+		require.NoError(t, second(c.Put(t.Context(), "k", string(make([]byte, 1<<20)))))
+	}
+	for i := range puts {
+		require.EqualValues(t, 2+i, slow.next().Events[0].Kv.ModRevision)
+	}
+	require.NoError(t, second(c.Compact(t.Context(), 1+puts)))
+	resp := slower.next()
+	for revision := 2; !resp.Canceled; resp, revision = slower.next(), revision+1 {
+		require.EqualValues(t, revision, resp.Events[0].Kv.ModRevision)
+	}
+	require.EqualValues(t, 1+puts, resp.CompactRevision)
+	require.NoError(t, second(c.Put(t.Context(), "other", "v")))
+	require.Len(t, other.next().Events, 1)
 }
