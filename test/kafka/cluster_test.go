@@ -19,18 +19,19 @@ import (
 //	dev          ledgerd dev
 //	raft, paxos  three members with this engine
 //	comet        four members with CometBFT
+//	apache       Apache Kafka, from `make apache-kafka`
 //	kfake        franz-go's broker in memory, to check the tests themselves
 var targets = testenv.Targets("dev", "raft")
 
 // A cluster is one or more brokers.
 type cluster struct {
-	*process.Cluster         // nil for kfake
+	*process.Cluster         // nil for apache and kfake
 	nodes            []*node // the brokers that the test uses
 }
 
 // A node is a broker.
 type node struct {
-	*process.Replica        // nil for kfake
+	*process.Replica        // nil for apache and kfake
 	address          string // for clients of Kafka
 }
 
@@ -43,6 +44,8 @@ func start(t testing.TB, target string) *cluster {
 		require.NoError(t, err)
 		t.Cleanup(fake.Close)
 		return &cluster{nodes: []*node{{address: fake.ListenAddrs()[0]}}}
+	case "apache":
+		return startApache(t)
 	case "dev":
 		return newDev(t).start()
 	}

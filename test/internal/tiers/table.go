@@ -98,6 +98,7 @@ var shards = []part{
 		name: "topics", about: "the clients of Kafka, franz-go's tests, random scripts, kills and switches",
 		folders: words("apps/topics node/topicsources test/kafka"), before: words("kafka-programs"),
 	},
+	{name: "apache-kafka", about: "the topics beside Apache Kafka, and under its Java client and tools", before: words("apache-kafka kafka-programs")},
 	{
 		name: "postgres", about: "PostgreSQL under frameworks and faults; the database ledger against PostgreSQL",
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
