@@ -219,9 +219,10 @@ func (e *Env) NewestRules(app string) uint32 {
 
 // A RegistryBlock has the changes that a block of the ledger made to the Registry contract.
 type RegistryBlock struct {
-	LSN     consensus.LSN    // of the last entry that became the block
-	Digest  consensus.Digest // of the log there
-	Changes []RegistryChange // in their order
+	LSN       consensus.LSN    // of the last entry that became the block
+	Digest    consensus.Digest // of the log there
+	UnixMilli uint64           // the log's time there
+	Changes   []RegistryChange // in their order
 }
 
 // A RegistryChange sets an entry of the Registry contract.

@@ -57,7 +57,7 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 			if err != nil {
 				return b, false, err
 			}
-			b.LSN, b.Digest = end.LSN, end.Digest
+			b.LSN, b.Digest, b.UnixMilli = end.LSN, end.Digest, end.UnixMilli
 		}
 	}
 	return b, len(b.Changes) > 0, nil

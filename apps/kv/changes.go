@@ -15,9 +15,10 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Change is an event of a watch on all keys. The store knows neither its time nor its LSN.
+// A Change is an event of a watch on all keys.
 type Change struct {
 	At            mvcc.Revision // Sub counts the changes of one revision
+	UnixMilli     int64         // the log's time; 0 for a change from an import or under OldestRules
 	Key           []byte
 	Before, After *Version // nil: the key does not exist
 }
@@ -143,6 +144,11 @@ func (s *Store) readChanges(ctx context.Context, from mvcc.Revision, room int) (
 		c := &found[i]
 		if room <= 0 {
 			return found[:i], nil
+		}
+		if i > 0 && found[i-1].At.Main == c.At.Main {
+			c.UnixMilli = found[i-1].UnixMilli
+		} else {
+			c.UnixMilli = s.db.timeOf(c.At)
 		}
 		if room -= overhead + len(c.Key); c.After != nil {
 			if room -= len(c.After.Value); c.After.Version == 1 {

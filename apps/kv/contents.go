@@ -40,6 +40,7 @@ type change struct {
 	key      []byte
 	value    []byte // nil: the element is gone
 	revision int64  // in the bucket of the keys
+	notes    []byte // of a tombstone
 }
 
 // changeOf returns the change that a write means, and false if it means nothing to clients. value
@@ -47,17 +48,18 @@ type change struct {
 func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 	switch b.ID() {
 	case schema.Key.ID():
-		name, _ := protowire.ConsumeBytes(value[min(1, len(value)):]) // the key is the first field
+		name, n := protowire.ConsumeBytes(value[min(1, len(value)):]) // the key is the first field
+		w := change{b, bytes.Clone(name), value, mvcc.BytesToRev(key).Main, nil}
 		if mvcc.IsTombstone(key) {
-			value = nil
+			w.value, w.notes = nil, value[max(1+n, 0):]
 		}
-		return change{b, bytes.Clone(name), value, mvcc.BytesToRev(key).Main}, true
+		return w, true
 	case schema.Meta.ID():
-		return change{b, key, value, 0}, bytes.Equal(key, schema.ScheduledCompactKeyName)
+		return change{b, key, value, 0, nil}, bytes.Equal(key, schema.ScheduledCompactKeyName)
 	case own.ID():
-		return change{b, key, value, 0}, !bytes.Equal(key, positionKey) && !bytes.Equal(key, linkKey) && !bytes.Equal(key, sumKey)
+		return change{b, key, value, 0, nil}, !bytes.Equal(key, positionKey) && !bytes.Equal(key, linkKey) && !bytes.Equal(key, sumKey)
 	case slots.ID(), schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
-		return change{b, key, value, 0}, true
+		return change{b, key, value, 0, nil}, true
 	}
 	return change{}, false
 }
@@ -133,7 +135,8 @@ func (l *lineage) add(w change, key, value []byte) error {
 	now := version{kv.CreateRevision, kv.Version}
 	switch before, known := l.newest[id]; {
 	case w.value == nil:
-		valid = valid && len(value) == 1+protowire.SizeBytes(len(w.key))
+		plain, n := cutNotes(value)
+		valid = valid && n.holder == "" && len(plain) == 1+protowire.SizeBytes(len(w.key))
 	case kv.ModRevision != at.Main:
 		valid = false
 	case known:
@@ -188,6 +191,7 @@ func (w change) element() consensus.Digest {
 	h.Write(binary.BigEndian.AppendUint32([]byte{byte(w.bucket.ID())}, uint32(len(w.key))))
 	h.Write(w.key)
 	h.Write(w.value)
+	h.Write(w.notes)
 	return consensus.Digest(h.Sum(nil))
 }
 

@@ -37,7 +37,7 @@
 //	rights.go     who may send a command, and what users cost
 //	access.go     named clients as users, and members that may not administer
 //	policy.go     organisations and clients that may write only some keys
-//	shares.go     the holders of the versions
+//	notes.go      the times and the holders of the versions
 //	history.go    the ages of the revisions, and which of them are compacted
 //	keys.go       ranges without tombstones, and the changes for watches
 //	index.go      the sizes of the keys, for the meter and the quota

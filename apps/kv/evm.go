@@ -69,6 +69,7 @@ func (s *Store) showBlocks(ctx context.Context, to consensus.LSN) error {
 	}
 	if next.Block == 0 {
 		next.Block, next.Backlog = 1, true
+		s.stampBlock(apps.RegistryBlock{})
 		txn := s.keys.Write(traceutil.TODO())
 		txn.DeleteRange(evmFirst, evmEnd)
 		txn.End()
@@ -80,7 +81,7 @@ func (s *Store) showBlocks(ctx context.Context, to consensus.LSN) error {
 		}
 		s.skipBefore(b)
 		next.Block = b.LSN + 1
-		s.show(b.Changes)
+		s.show(b)
 	}
 }
 
@@ -106,7 +107,7 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 	case found:
 		s.skipBefore(b)
 		next.Applied, next.LastEntry, next.LogDigest, next.Block = b.LSN, b.LSN, b.Digest, b.LSN+1
-		s.show(b.Changes)
+		s.show(b)
 	default:
 		next.Applied = to
 	}
@@ -121,8 +122,20 @@ func (s *Store) nextBlock(ctx context.Context, to consensus.LSN) (b apps.Registr
 	return b, found, err
 }
 
+// stampBlock is stamp for a block. A block from before the parameter is not older than the revisions before it.
+func (s *Store) stampBlock(b apps.RegistryBlock) {
+	for _, seg := range slices.Backward(s.opts.Segments()) {
+		if seg.Base <= max(b.LSN, s.evmFrom()) {
+			s.stamp(seg.Spec.Rules[App], max(b.UnixMilli, s.Clock().UnixMilli()))
+			return
+		}
+	}
+}
+
 // show writes the changes of a block. A key has one value for each revision, the last.
-func (s *Store) show(changes []apps.RegistryChange) {
+func (s *Store) show(b apps.RegistryBlock) {
+	s.stampBlock(b)
+	changes := b.Changes
 	keys, last := make([]string, len(changes)), make(map[string]int)
 	for i, c := range changes {
 		keys[i] = fmt.Sprintf("%s0x%x/%s", evmFirst, c.Owner, c.Key)

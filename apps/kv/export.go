@@ -61,7 +61,7 @@ func (s *Store) copyUnsealed(ctx context.Context, to *bbolt.DB) error {
 		case string(bucket) == own.name && bytes.Equal(key, installingKey):
 			return errors.New("the store is installing an import")
 		case hasSeals(bucket):
-			stored, _ = cutHolder(stored[:len(stored)-sealBytes]) // scan has verified the seal
+			stored, _ = cutNotes(stored[:len(stored)-sealBytes]) // scan has verified the seal
 		}
 		pairs = append(pairs, [3][]byte{bytes.Clone(bucket), bytes.Clone(key), bytes.Clone(stored)})
 		if size += len(key) + len(stored) + versionOverhead; size < restoreBytes {

@@ -153,7 +153,7 @@ func (in *imported) addVersion(body []byte) error {
 		return errReadOnly
 	}
 	w, _ := changeOf(schema.Key, key, value)
-	if !in.mayOccur(w, &kv) || in.versions.add(w, key, value) != nil {
+	if len(w.notes) > 0 || !in.mayOccur(w, &kv) || in.versions.add(w, key, value) != nil {
 		return fmt.Errorf("revision %d does not follow from the earlier ones", w.revision)
 	}
 	delete(in.orphans, string(kv.Key))

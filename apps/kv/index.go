@@ -85,8 +85,8 @@ func (x *index) add(w change) {
 		x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
 	} else {
 		var h holder
-		if _, name := cutHolder(w.value); len(name) > 0 {
-			h = unique.Make(string(name))
+		if _, n := cutNotes(w.value); n.holder != "" {
+			h = unique.Make(string(n.holder))
 		}
 		x.count(h, int64(size))
 		old, _ = x.live.ReplaceOrInsert(sized{w.key, w.revision, size, h})

@@ -199,7 +199,7 @@ func (s *Store) load() (err error) {
 	}
 	users := auth.NewAuthStore(s.log, schema.NewAuthBackend(s.log, db), tokens, bcrypt.DefaultCost)
 	// In a new file, etcd has just stored the first revision of the users.
-	db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
+	db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0, nil}, nil)
 	quiet := zap.NewNop() // the applier logs each refused command
 	applier := apply.NewUberApplier(apply.ApplierOptions{
 		Logger: quiet, KV: commandKeys{keys, s}, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
@@ -302,6 +302,7 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 	}
 	s.skipRevisions(b.Recovery, b.Entries[0].LSN, b.Entries[0].Digest)
 	s.noteAges(b)
+	s.stamp(b.Rules, b.Entries[0].UnixMilli)
 	s.leases.setClock(b.Clock.Now())
 	if done == 0 {
 		s.expire(b)
@@ -337,6 +338,13 @@ func (s *Store) Apply(ctx context.Context, b apps.Batch) (results []any, err err
 	s.sizes.sweep(sweepEach)
 	s.noteExpired(b)
 	return results, nil
+}
+
+// stamp sets the time in the notes of the next versions.
+func (s *Store) stamp(rules uint32, unixMilli uint64) {
+	if s.db.tx.unixMilli = unixMilli; rules == OldestRules {
+		s.db.tx.unixMilli = 0
+	}
 }
 
 // expire revokes the leases that are due before a batch's commands.

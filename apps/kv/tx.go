@@ -7,8 +7,6 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
-
-	"ledgerd/apps/kit/share"
 )
 
 // A batchTx is the transaction that etcd's packages write to.
@@ -31,11 +29,11 @@ type batchTx struct {
 	locked   bool // by a command, not by a compaction in the background
 
 	// Only the goroutine of Apply uses these.
-	holder   share.Holder // of the versions and the lease that the current command adds
-	applying bool         // commands are being applied
-	next     position     // after the current command or block
-	changes  []change     // since begin
-	counted  int          // how many of the changes the index has
+	notes             // of the versions and the lease that the current command adds
+	applying bool     // commands are being applied
+	next     position // after the current command or block
+	changes  []change // since begin
+	counted  int      // how many of the changes the index has
 }
 
 func (t *batchTx) position() position {
@@ -132,8 +130,12 @@ func (t *batchTx) write(operation func()) {
 
 // toStore notes a put, and returns its value as the file has it.
 func (t *batchTx) toStore(b backend.Bucket, key, value []byte) []byte {
-	if b.ID() == schema.Key.ID() && t.holder != "" && !mvcc.IsTombstone(key) {
-		value = withHolder(value, t.holder)
+	if b.ID() == schema.Key.ID() && t.locked { // an import writes outside of a command
+		n := t.notes
+		if mvcc.IsTombstone(key) {
+			n.holder = ""
+		}
+		value = n.appendTo(value)
 	}
 	previous := t.contents.head
 	if t.note(b, key, present(value)); hasSeals(b.Name()) {
@@ -219,7 +221,7 @@ func (db *database) readAll(tx backend.UnsafeReader, b backend.Bucket, visit fun
 	return err
 }
 
-// verified returns a stored value without its seal and its holder, or fails the store.
+// verified returns a stored value without its seal and its notes, or fails the store.
 func (db *database) verified(b backend.Bucket, key, stored []byte) []byte {
 	if !hasSeals(b.Name()) {
 		return stored
@@ -228,7 +230,23 @@ func (db *database) verified(b backend.Bucket, key, stored []byte) []byte {
 	if err != nil {
 		db.health.fail(err)
 	} else if b.ID() == schema.Key.ID() {
-		value, _ = cutHolder(value)
+		value, _ = cutNotes(value)
 	}
 	return value
+}
+
+// timeOf returns the time in the notes of a stored version, or 0.
+func (db *database) timeOf(at mvcc.Revision) (unixMilli int64) {
+	tx := db.Backend.ReadTx()
+	tx.RLock()
+	defer tx.RUnlock()
+	db.health.guard(func() {
+		keys, values := tx.UnsafeRange(schema.Key, mvcc.RevToBytes(at, mvcc.NewRevBytes()), bytesOf(at.Main+1), 1)
+		if len(keys) > 0 {
+			value, _, _ := unseal(schema.Key.Name(), keys[0], values[0]) // the caller has just read the version
+			_, n := cutNotes(value)
+			unixMilli = int64(n.unixMilli)
+		}
+	})
+	return unixMilli
 }

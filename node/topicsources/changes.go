@@ -108,11 +108,10 @@ type envelope struct {
 		Index     int64  `json:"index"`
 	} `json:"source"`
 	Op        string `json:"op"`
-	UnixMilli *int64 `json:"ts_ms"` // always null
+	UnixMilli *int64 `json:"ts_ms"` // null: unknown
 }
 
-// Read implements topics.Source. The messages have no time and no LSN, because etcd's history has
-// neither.
+// Read implements topics.Source. An unknown time is 0, because Kafka Streams ends at -1.
 func (c *changes) Read(ctx context.Context, from int64, maxBytes int) ([]topics.Message, error) {
 	var found []kv.Change
 	err := c.with(func(s store, _ *apply.Applier) (err error) {
@@ -133,23 +132,43 @@ func (c *changes) Read(ctx context.Context, from int64, maxBytes int) ([]topics.
 		} else if change.Before == nil {
 			e.Op = "c"
 		}
+		if change.UnixMilli > 0 {
+			e.UnixMilli = &change.UnixMilli
+		}
 		e.Source.Connector, e.Source.Name, e.Source.Revision, e.Source.Index = "ledgerd", kv.App, change.At.Main, change.At.Sub
 		value, badValue := json.Marshal(&e)
 		offset, badOffset := offsetOf(uint64(change.At.Main), uint64(change.At.Sub))
 		if err := cmp.Or(badValue, badOffset); err != nil {
 			return nil, err
 		}
-		if !p.add(topics.Message{Offset: offset, UnixMilli: -1, Key: change.Key, Value: value}) {
+		if !p.add(topics.Message{Offset: offset, UnixMilli: change.UnixMilli, Key: change.Key, Value: value}) {
 			break
 		}
 	}
 	return p.messages, nil
 }
 
-// Search implements topics.Source, and always fails, as Kafka does for messages without timestamps.
-// The answer "none" would send a consumer to the end, past the requested changes.
-func (*changes) Search(context.Context, int64) (offset, found int64, err error) {
-	return -1, -1, fmt.Errorf("%w: the changes of %s have no times", kerr.UnsupportedForMessageFormat, kv.App)
+// Search implements topics.Source. It fails if a change without a time might be the answer, because
+// any other offset could send a consumer past the requested changes.
+func (c *changes) Search(ctx context.Context, unixMilli int64) (offset, found int64, err error) {
+	start, end, err := c.Bounds(ctx)
+	offset, found = -1, -1
+	unsure := false
+	for start < end && err == nil {
+		middle := max(start, (start+(end-start)/2)/stride*stride)
+		var next []topics.Message
+		if next, err = c.Read(ctx, middle, 1); len(next) == 0 {
+			end = middle
+		} else if m := next[0]; m.UnixMilli >= unixMilli {
+			offset, found, end = m.Offset, m.UnixMilli, middle
+		} else {
+			start, unsure = (m.Offset/stride+1)*stride, m.UnixMilli == 0
+		}
+	}
+	if unsure && err == nil {
+		err = fmt.Errorf("%w: the changes of %s from an import or from version 1.0 have no times", kerr.UnsupportedForMessageFormat, kv.App)
+	}
+	return offset, found, err
 }
 
 // reopenTime is how long a watch waits before retrying a stopped store.

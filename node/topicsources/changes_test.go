@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -40,8 +41,8 @@ func (f *fixture) do(c *clientv3.Client, ops ...clientv3.Op) int64 {
 	return r.Header.Revision
 }
 
-// watched returns the messages for the events that etcd's watch reports up to a revision.
-func (f *fixture) watched(c *clientv3.Client, last int64) (all []topics.Message) {
+// watched returns the messages for the events that etcd's watch reports up to a revision, with the times of other messages.
+func (f *fixture) watched(c *clientv3.Client, last int64, timed []topics.Message) (all []topics.Message) {
 	row := func(kv *mvccpb.KeyValue) string {
 		if kv.GetVersion() == 0 {
 			return "null"
@@ -56,15 +57,16 @@ func (f *fixture) watched(c *clientv3.Client, last int64) (all []topics.Message)
 				revision, index = e.Kv.ModRevision, 0
 			}
 			op := []string{"d", "c", "u"}[min(e.Kv.Version, 2)]
-			all = append(all, topics.Message{Offset: revision<<24 + index, UnixMilli: -1, Key: e.Kv.Key, Value: fmt.Appendf(nil,
-				`{"before":%s,"after":%s,"source":{"connector":"ledgerd","name":"kv","revision":%d,"index":%d},"op":%q,"ts_ms":null}`,
-				row(e.PrevKv), row(e.Kv), revision, index, op)})
+			all = append(all, topics.Message{Offset: revision<<24 + index, UnixMilli: timed[len(all)].UnixMilli, Key: e.Kv.Key, Value: fmt.Appendf(nil,
+				`{"before":%s,"after":%s,"source":{"connector":"ledgerd","name":"kv","revision":%d,"index":%d},"op":%q,"ts_ms":%d}`,
+				row(e.PrevKv), row(e.Kv), revision, index, op, timed[len(all)].UnixMilli)})
 		}
 	}
 	return all
 }
 
 func TestChangesEqualWatch(t *testing.T) {
+	began := time.Now().UnixMilli()
 	f := start(t, nil, kv.App)
 	require.Equal(t, []string{changesName}, f.Names())
 	require.Empty(t, f.readAll(changesName))
@@ -86,14 +88,22 @@ func TestChangesEqualWatch(t *testing.T) {
 	}
 	revoked, err := c.Revoke(t.Context(), lease.ID)
 	require.NoError(t, err)
-	require.Equal(t, f.watched(c, revoked.Header.Revision), f.readAll(changesName))
+	all := f.readAll(changesName)
+	require.Equal(t, f.watched(c, revoked.Header.Revision, all), all)
 
 	f.awaits(changesName, func() { f.do(c, clientv3.OpPut("\xff", "\x00")) })
-	all := f.readAll(changesName)
+	all = f.readAll(changesName)
 	require.Equal(t, []byte("\xff"), all[len(all)-1].Key)
 	require.Contains(t, string(all[len(all)-1].Value), `"key":"\\xff","value":"\\x00"`)
-	_, _, err = f.Source(changesName).Search(t.Context(), 0)
-	require.ErrorIs(t, err, kerr.UnsupportedForMessageFormat)
+	before := began - 1
+	for _, m := range append(all, topics.Message{Offset: -1, UnixMilli: -1}) {
+		if m.UnixMilli != before {
+			offset, found, err := f.Source(changesName).Search(t.Context(), before+1)
+			require.NoError(t, err)
+			require.Equal(t, []int64{m.Offset, m.UnixMilli}, []int64{offset, found})
+			before = m.UnixMilli
+		}
+	}
 }
 
 // TestCompaction: a reader that has seen the compacted changes continues, and all others are told.

@@ -26,7 +26,7 @@ type side struct {
 	pb.WatchClient
 }
 
-func connect(t *testing.T, s *server) side {
+func dialSide(t *testing.T, s *server) side {
 	conn, err := grpc.NewClient(s.addresses[0], grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.WaitForReady(true)))
 	require.NoError(t, err)
@@ -90,7 +90,7 @@ func (d *dice) op(depth int) *pb.RequestOp {
 // TestSequences: generated transactions, revocations and compactions get etcd's answers, and watches get etcd's
 // events. The large range is beyond the ordinary budget of a write.
 func TestSequences(t *testing.T) {
-	sides, ctx := [2]side{connect(t, startReference(t, "")), connect(t, start(t, "dev"))}, t.Context()
+	sides, ctx := [2]side{dialSide(t, startReference(t, "")), dialSide(t, start(t, "dev"))}, t.Context()
 	d := &dice{Rand: rand.New(rand.NewPCG(testenv.Number(t, "LEDGERD_SEED", uint64(1)), 0))}
 	type answer interface {
 		proto.Message
@@ -160,7 +160,7 @@ func TestLargeDeletion(t *testing.T) {
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			server, ctx := start(t, target), t.Context()
-			deleter, other := connect(t, server), connect(t, server)
+			deleter, other := dialSide(t, server), dialSide(t, server)
 			for i := range 100 {
 				_, err := deleter.Txn(ctx, load(fmt.Sprint("/a/", i), 0))
 				require.NoError(t, err)

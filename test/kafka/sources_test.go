@@ -245,7 +245,8 @@ func (n *node) testChanges(t *testing.T) {
 		}
 		require.NoError(t, json.Unmarshal(r.Value, &change))
 		require.Equal(t, step.want, change.Op+" "+change.Before.Value+" "+change.After.Value)
-		require.Equal(t, []any{"k", int64(2+i) * sourceStride, int64(-1)}, []any{string(r.Key), r.Offset, r.Timestamp.UnixMilli()})
+		require.Equal(t, []any{"k", int64(2+i) * sourceStride}, []any{string(r.Key), r.Offset})
+		require.WithinDuration(t, time.Now(), r.Timestamp, time.Hour)
 	}
 	t.Run("kcat", func(t *testing.T) { n.compareKcat(t, topic) })
 
