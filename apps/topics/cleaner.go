@@ -1,8 +1,10 @@
 package topics
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"slices"
 )
 
@@ -22,6 +24,7 @@ type pass struct {
 	aborted aborts
 	newest  map[keyHash]int64
 	finish  finishCleaning
+	stuck   error // why a batch has kept its older messages
 }
 
 // A keyHash stands for a key. Finding a second key with a given hash is infeasible.
@@ -75,7 +78,7 @@ func (p Partition) clean(ctx context.Context, now int64) error {
 	for from := int64(0); err == nil && from < c.finish.Cleaned; {
 		from, err = c.step(ctx, from)
 	}
-	if err != nil {
+	if err := cmp.Or(err, c.stuck); err != nil { // else a tombstone could expire before the message that it deletes
 		return err
 	}
 	return p.request.Do(ctx, &c.finish)[0].Err
@@ -174,6 +177,10 @@ func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err
 		case kept != nil && kept.count() == b.count():
 			dropping = false
 			continue
+		case len(kept) > MaxBatchBytes || size+int64(len(kept)-len(b)) > maxRewriteBytes:
+			c.stuck = fmt.Errorf("the batch at offset %d would grow from %d to %d bytes; lower its producer's level of compression", b.base(), len(b), len(kept))
+			dropping = false
+			continue
 		case edits >= maxEdits || edits > 0 && bytes+len(kept) > commandBytes:
 			return size, b.base(), nil
 		case kept == nil && dropping:
@@ -201,13 +208,13 @@ func (c *pass) filter(b Batch) (Batch, error) {
 		return nil, nil
 	}
 	var plain []byte
-	count := int32(0)
+	count, latest := int32(0), int64(-1)
 	_, err := b.scan(func(r *record) error {
 		if r.Key != nil && (c.newest[hashKey(r.Key)] > r.Offset || r.Value == nil && expired) {
 			return nil
 		}
 		c.finish.Remaining = c.finish.Remaining || r.Key != nil && r.Value == nil
-		plain, count = append(plain, r.raw...), count+1
+		plain, count, latest = append(plain, r.raw...), count+1, max(latest, r.UnixMilli)
 		return nil
 	})
 	switch {
@@ -216,25 +223,18 @@ func (c *pass) filter(b Batch) (Batch, error) {
 	case err != nil || count == b.count(): // a malformed batch of a lying member stays
 		return b, nil
 	}
-	return b.keep(count, plain)
+	return b.keep(count, latest, plain)
 }
 
-// keep returns b with only the given records. The producer's codec is used unless the batch would
-// grow, as after a higher compression level. A growing segment cannot be rewritten.
-func (b Batch) keep(count int32, records []byte) (kept Batch, err error) {
-	own := b.compression()
-	if count == 0 {
-		own = uncompressed
+// keep returns b with only some records, whose greatest time is latest. It keeps the producer's codec, because a
+// consumer may know no other.
+func (b Batch) keep(count int32, latest int64, records []byte) (kept Batch, err error) {
+	kept = slices.Clone(b[:headerBytes])
+	order.PutUint32(kept[57:], uint32(count))
+	if order.PutUint64(kept[35:], uint64(latest)); count == 0 {
+		kept[22] &^= compressionBits
 	}
-	for _, compression := range []byte{own, zstandard} {
-		kept = slices.Clone(b[:headerBytes])
-		order.PutUint32(kept[57:], uint32(count))
-		kept[22] = kept[22]&^compressionBits | compression
-		if kept, err = compress(kept, compression, records); err != nil || len(kept) <= min(len(b)+len(b)/8+64, MaxBatchBytes) {
-			break
-		}
-	}
-	if err != nil {
+	if kept, err = compress(kept, kept.compression(), records); err != nil {
 		return nil, err
 	}
 	return kept.seal(), nil

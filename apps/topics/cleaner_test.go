@@ -1,6 +1,8 @@
 package topics
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -9,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pierrec/lz4/v4"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/kit/apptest"
@@ -229,16 +232,35 @@ func TestReads(t *testing.T) {
 	}
 }
 
-// TestBatchDoesNotGrow: the producer's compression is better than the cleaner's of the same kind.
-func TestBatchDoesNotGrow(t *testing.T) {
-	value := make([]byte, 100_000) // beyond the cleaner's blocks of lz4
+// TestCodecStays: a compacted batch has its producer's codec, even if that producer has compressed better. A batch
+// that would outgrow the log stays whole, and its pass does not finish.
+func TestCodecStays(t *testing.T) {
+	value := make([]byte, 100_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
-	plain := plainBatch(slices.Repeat([]string{string(value)}, 40)...)
-	b := plain.packed(zstandard)
-	b[22] = b[22]&^compressionBits | lz4Frame // keep does not read the old records
-	kept, err := b.keep(plain.count(), plain[headerBytes:])
+	var messages []Message
+	for i := range 5 {
+		messages = append(messages, Message{Key: []byte{byte(i)}, Value: value, UnixMilli: int64(10 - i)})
+	}
+	newPass := func() *pass {
+		return &pass{before: new(frozen), newest: map[keyHash]int64{hashKey([]byte{0}): 9}, finish: finishCleaning{Cleaned: 10}}
+	}
+	for codec := range byte(zstandard + 1) {
+		kept, err := newPass().filter(NewBatch(messages).packed(codec))
+		require.NoError(t, err)
+		require.Equal(t, []int64{int64(codec), 4, 9}, []int64{int64(kept.compression()), int64(kept.count()), kept.maxTime()})
+	}
+
+	messages[1].Value = slices.Repeat(value[:60_000], 50) // one block of lz4 finds the repetitions, but the cleaner's small ones do not
+	plain := NewBatch(messages)
+	tight := bytes.NewBuffer(slices.Clone(plain[:headerBytes]))
+	frame := lz4.NewWriter(tight)
+	require.NoError(t, frame.Apply(lz4.CompressionLevelOption(lz4.Level1)))
+	_, err := frame.Write(plain[headerBytes:])
+	require.NoError(t, errors.Join(err, frame.Close()))
+	b, c, op := Batch(tight.Bytes()), newPass(), new(rewrite)
+	b[22] |= lz4Frame
+	_, _, err = c.plan(op, b.seal(), 0)
 	require.NoError(t, err)
-	require.LessOrEqual(t, len(kept), len(b))
-	messages, _, _ := visible(kept, nil, 0, 1<<30)
-	require.Len(t, messages, 40)
+	require.Empty(t, op.Edits)
+	require.ErrorContains(t, c.stuck, "would grow")
 }

@@ -86,6 +86,7 @@ func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
 	return buffer[:size], err
 }
 
+// compress appends records to dst. The levels are high, so that compaction rarely grows a batch.
 func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
 	var w io.WriteCloser
@@ -93,12 +94,12 @@ func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
 	case uncompressed:
 		return append(dst, plain...), nil
 	case gzipped:
-		w = gzip.NewWriter(out)
+		w, _ = gzip.NewWriterLevel(out, gzip.BestCompression) // the level is valid
 	case snappy:
 		return append(dst, s2.EncodeSnappyBetter(nil, plain)...), nil
 	case lz4Frame:
 		frame := lz4.NewWriter(out)
-		if err := frame.Apply(lz4.BlockSizeOption(lz4.Block64Kb)); err != nil {
+		if err := frame.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.CompressionLevelOption(lz4.Level1), lz4.ChecksumOption(false)); err != nil {
 			return nil, err
 		}
 		w = frame
