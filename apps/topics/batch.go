@@ -2,9 +2,11 @@ package topics
 
 import (
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -23,7 +25,7 @@ type Batch []byte
 
 const (
 	headerBytes = 61
-	// MaxBatchBytes bounds max.message.bytes, because a batch must fit into a record of the log.
+	// MaxBatchBytes bounds the effect of max.message.bytes, because a batch must fit into a record of the log.
 	MaxBatchBytes = 2_000_000
 )
 
@@ -123,29 +125,77 @@ func (b Batch) checkNew() error {
 	return nil
 }
 
-// Inspect checks that consumers can decode a producer's batch. keyed requires a key in each record.
-// plain is the decompressed size of the records, also after an error.
+// RecordErrors refuses a batch because of some of its records, so that a producer can send the others again
+// (KIP-467). It has the first maxRecordErrors of them.
+type RecordErrors []RecordError
+
+// A RecordError says why a topic does not take a record.
+type RecordError struct {
+	Index int32 // in its batch
+	Err   error
+}
+
+const maxRecordErrors = 1 << 14
+
+var (
+	errNoKey      = Refuse(kerr.InvalidRecord, "a compacted topic takes no record without a key")
+	errTimestamp  = Refuse(kerr.InvalidTimestamp, "the timestamp is beyond message.timestamp.before.max.ms or message.timestamp.after.max.ms")
+	errAppendTime = Refuse(kerr.InvalidTimestamp, "a producer cannot set LogAppendTime")
+)
+
+func (all RecordErrors) Error() string { return all.Unwrap().Error() }
+
+// Unwrap returns the error for the whole batch. As in Kafka, a bad timestamp comes before a missing key.
+func (all RecordErrors) Unwrap() error {
+	return all[max(slices.IndexFunc(all, func(one RecordError) bool { return errors.Is(one.Err, kerr.InvalidTimestamp) }), 0)].Err
+}
+
+// Inspect checks that consumers can decode a producer's batch, and that a topic with a policy takes it at a time
+// of this node. plain is the decompressed size of the records, also after an error. The error may be RecordErrors.
 //
-// Some clients omit the batch's max timestamp. Inspect then sets the field, as Kafka does.
-func (b Batch) Inspect(keyed bool) (plain int, err error) {
+// As Kafka does, Inspect sets the batch's max timestamp, which some clients omit, and clears the attribute LogAppendTime.
+func (b Batch) Inspect(p *Policy, unixMilli int64) (plain int, err error) {
 	if err := b.checkNew(); err != nil {
 		return 0, err
 	}
+	var refused RecordErrors
+	claimed := b.is(appendTimeBit)
+	b[22] &^= appendTimeBit
 	latest, headers := int64(math.MinInt64), maxHeaders+4*len(b) // headers compress to nothing, but take time
 	plain, err = b.scan(func(r *record) error {
-		if keyed && r.Key == nil {
-			return Refuse(kerr.InvalidRecord, "a compacted topic takes no record without a key")
+		if err := p.check(r, claimed, unixMilli); err != nil && len(refused) < maxRecordErrors {
+			refused = append(refused, RecordError{int32(r.Offset), err})
+		}
+		if size, _ := binary.Varint(r.raw); size > p.maxRecordBytes && b.compression() != uncompressed {
+			return Refuse(kerr.InvalidRecord, "a record has %d bytes, and the topic's max.decompressed.message.bytes is %d", size, p.maxRecordBytes)
 		}
 		if latest, headers = max(latest, r.UnixMilli), headers-r.headerCount; headers < 0 {
 			return Refuse(kerr.MessageTooLarge, "the batch has too many headers for its size")
 		}
 		return nil
 	})
-	if err == nil && latest != b.maxTime() {
+	switch {
+	case err != nil:
+	case refused != nil:
+		err = refused
+	case claimed || latest != b.maxTime():
 		order.PutUint64(b[35:], uint64(latest))
 		b.seal()
 	}
 	return plain, err
+}
+
+// check returns why a topic does not take a record at a time. claimed: its batch had the attribute LogAppendTime.
+func (p *Policy) check(r *record, claimed bool, now int64) error {
+	switch timed := !p.appendTime && r.UnixMilli != -1; {
+	case p.Compact && r.Key == nil:
+		return errNoKey
+	case timed && (r.UnixMilli < now-p.maxBefore || r.UnixMilli > after(now, p.maxAfter)):
+		return errTimestamp
+	case claimed && !timed:
+		return errAppendTime
+	}
+	return nil
 }
 
 // IsZstandard reports whether the batch uses zstd, new in Kafka 2.1 (KIP-110).

@@ -63,12 +63,12 @@ func TestInspect(t *testing.T) {
 		"lz4 bomb":           {bomb.packed(lz4Frame), kerr.MessageTooLarge},
 		"zstd bomb":          {bomb.packed(zstandard), kerr.MessageTooLarge},
 	} {
-		_, err := c.Inspect(true)
+		_, err := c.Inspect(new(Config{"cleanup.policy": "compact"}.policy()), beginning)
 		require.ErrorIs(t, err, c.want, name)
 	}
 
 	b := change(plainBatch("a"), 35, 255, 255, 255, 255, 255, 255, 255, 255) // as sarama sends it
-	_, err := b.Inspect(true)
+	_, err := b.Inspect(new(Config{"cleanup.policy": "compact"}.policy()), beginning)
 	require.NoError(t, err)
 	require.Equal(t, plainBatch("a"), b)
 }
@@ -83,7 +83,7 @@ func FuzzInspect(f *testing.F) {
 		if len(b) >= headerBytes {
 			b.seal()
 		}
-		if _, err := b.Inspect(false); err == nil {
+		if _, err := b.Inspect(new(Config{}.policy()), beginning); err == nil {
 			messages, next, _ := visible(b, nil, 0, 1<<40)
 			require.Len(t, messages, int(b.count()))
 			require.EqualValues(t, b.count(), next)
@@ -93,8 +93,24 @@ func FuzzInspect(f *testing.F) {
 
 func TestBombOfHeaders(t *testing.T) {
 	crowded := Message{Headers: make([]Header, maxHeaders)}
-	_, err := NewBatch([]Message{crowded}).packed(zstandard).Inspect(false)
+	_, err := NewBatch([]Message{crowded}).packed(zstandard).Inspect(new(Config{}.policy()), beginning)
 	require.NoError(t, err)
-	_, err = NewBatch([]Message{crowded, crowded, crowded}).packed(zstandard).Inspect(false)
+	_, err = NewBatch([]Message{crowded, crowded, crowded}).packed(zstandard).Inspect(new(Config{}.policy()), beginning)
 	require.ErrorIs(t, err, kerr.MessageTooLarge)
+}
+
+// TestRecordErrors: a refusal names the records at fault (KIP-467), and a producer cannot claim LogAppendTime.
+func TestRecordErrors(t *testing.T) {
+	const now, hour = 1e12, 3_600_000
+	p, key := Config{"cleanup.policy": "compact", "message.timestamp.before.max.ms": "1000"}.policy(), []byte("k")
+	good := []Message{{Key: key, UnixMilli: now - 1000}, {Key: key, UnixMilli: now + hour}, {Key: key, UnixMilli: -1}}
+	_, err := NewBatch(append(good, Message{UnixMilli: now}, Message{Key: key, UnixMilli: now - 1001}, Message{Key: key, UnixMilli: now + hour + 1})).Inspect(&p, now)
+	require.Equal(t, RecordErrors{{3, errNoKey}, {4, errTimestamp}, {5, errTimestamp}}, err)
+	require.ErrorIs(t, err, kerr.InvalidTimestamp)
+
+	b := NewBatch(good[:2])
+	b[22] |= appendTimeBit
+	_, err = b.seal().Inspect(&p, now)
+	require.NoError(t, err)
+	require.Equal(t, NewBatch(good[:2]), b)
 }

@@ -25,12 +25,19 @@ type Option struct {
 	// value is still checked and stored, so existing programs run unchanged.
 	NoEffect bool
 
+	newer       bool     // OldestRules refuse it
+	removed     bool     // from Kafka 4, so it is listed only if it is set
 	least, most int64    // of a number
 	words       []string // of a string or a list; nil: any
 }
 
-// Options returns the options of a topic, by ascending name.
+// Options returns all options of a topic, by ascending name.
 func Options() []Option { return slices.Clone(options) }
+
+// Options returns the options of Kafka 4, and the older ones that are set.
+func (c Config) Options() []Option {
+	return slices.DeleteFunc(Options(), func(o Option) bool { return o.removed && c[o.Name] == "" })
+}
 
 const (
 	week            = "604800000"
@@ -39,8 +46,12 @@ const (
 
 var options = []Option{
 	{Name: "cleanup.policy", Default: "delete", Type: kmsg.ConfigTypeList, words: []string{"compact", "delete"}},
+	{Name: "compression.gzip.level", Default: "-1", Type: kmsg.ConfigTypeInt, NoEffect: true, least: -1, most: 9, newer: true},
+	{Name: "compression.lz4.level", Default: "9", Type: kmsg.ConfigTypeInt, NoEffect: true, least: 1, most: 17, newer: true},
 	{Name: "compression.type", Default: "producer", Type: kmsg.ConfigTypeString, NoEffect: true, words: []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}},
+	{Name: "compression.zstd.level", Default: "3", Type: kmsg.ConfigTypeInt, NoEffect: true, least: -1 << 17, most: 22, newer: true},
 	{Name: "delete.retention.ms", Default: "86400000", Type: kmsg.ConfigTypeLong, most: never},
+	{Name: "errors.deadletterqueue.group.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, newer: true},
 	{Name: "file.delete.delay.ms", Default: "60000", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
 	{Name: "flush.messages", Default: "1", Type: kmsg.ConfigTypeLong, NoEffect: true, least: 1, most: never},
 	{Name: "flush.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
@@ -50,18 +61,23 @@ var options = []Option{
 	{Name: "local.retention.bytes", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
 	{Name: "local.retention.ms", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
 	{Name: "max.compaction.lag.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, least: 1, most: never},
-	{Name: "max.message.bytes", Default: "1048588", Type: kmsg.ConfigTypeInt, most: MaxBatchBytes},
-	{Name: "message.downconversion.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
-	{Name: "message.format.version", Default: "3.0-IV1", Type: kmsg.ConfigTypeString, NoEffect: true},
-	{Name: "message.timestamp.after.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
-	{Name: "message.timestamp.before.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
-	{Name: "message.timestamp.difference.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "max.decompressed.message.bytes", Default: "2147483639", Type: kmsg.ConfigTypeInt, least: 1, most: math.MaxInt32 - 8, newer: true},
+	{Name: "max.message.bytes", Default: "1048588", Type: kmsg.ConfigTypeInt, most: math.MaxInt32},
+	{Name: "message.downconversion.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, removed: true},
+	{Name: "message.format.version", Default: "3.0-IV1", Type: kmsg.ConfigTypeString, NoEffect: true, removed: true},
+	{Name: "message.timestamp.after.max.ms", Default: "3600000", Type: kmsg.ConfigTypeLong, most: never},
+	{Name: "message.timestamp.before.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, most: never},
+	{Name: "message.timestamp.difference.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never, removed: true},
 	{Name: "message.timestamp.type", Default: "CreateTime", Type: kmsg.ConfigTypeString, words: []string{"CreateTime", "LogAppendTime"}},
 	{Name: "min.cleanable.dirty.ratio", Default: "0.5", Type: kmsg.ConfigTypeDouble},
 	{Name: "min.compaction.lag.ms", Default: "0", Type: kmsg.ConfigTypeLong, most: never},
 	{Name: "min.insync.replicas", Default: "1", Type: kmsg.ConfigTypeInt, NoEffect: true, least: 1, most: math.MaxInt32},
 	{Name: "preallocate", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
-	{Name: "remote.storage.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"false"}},
+	{Name: "remote.copy.lag.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -1, most: never, newer: true},
+	{Name: "remote.copy.lag.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -1, most: never, newer: true},
+	{Name: "remote.log.copy.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, newer: true},
+	{Name: "remote.log.delete.on.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, newer: true},
+	{Name: "remote.storage.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
 	{Name: "retention.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, least: math.MinInt64, most: never},
 	{Name: "retention.ms", Default: week, Type: kmsg.ConfigTypeLong, least: -1, most: never},
 	{Name: "segment.bytes", Default: strconv.Itoa(maxSegmentBytes), Type: kmsg.ConfigTypeInt, least: 14, most: math.MaxInt32},
@@ -73,11 +89,19 @@ var options = []Option{
 
 const maxOptionBytes = 64 // of a value
 
-func findOption(name string) *Option {
-	if i, found := slices.BinarySearchFunc(options, name, func(o Option, name string) int { return strings.Compare(o.Name, name) }); found {
-		return &options[i]
+// findOption returns an option, or nil. With old, it is the option of OldestRules.
+func findOption(name string, old bool) *Option {
+	i, found := slices.BinarySearchFunc(options, name, func(o Option, name string) int { return strings.Compare(o.Name, name) })
+	if !found || old && options[i].newer {
+		return nil
 	}
-	return nil
+	o := options[i]
+	if old && name == "max.message.bytes" {
+		o.most = MaxBatchBytes
+	} else if old && name == "remote.storage.enable" {
+		o.words = []string{"false"}
+	}
+	return &o
 }
 
 func (o *Option) check(value string) error {
@@ -116,7 +140,7 @@ func (c Config) Value(name string) string {
 	if value, set := c[name]; set {
 		return value
 	}
-	return findOption(name).Default
+	return findOption(name, false).Default
 }
 
 // A Change changes one option of a Config (KIP-339).
@@ -125,13 +149,14 @@ type Change struct {
 	Op          kmsg.IncrementalAlterConfigOp
 }
 
-func (c Config) with(changes []Change) (Config, error) {
+// with returns a changed copy. old is as in findOption.
+func (c Config) with(changes []Change, old bool) (Config, error) {
 	next, seen := make(Config), make(map[string]bool)
 	maps.Copy(next, c)
 	for _, ch := range changes {
-		o, value := findOption(ch.Name), strings.TrimSpace(ch.Value)
+		o, value := findOption(ch.Name, old), strings.TrimSpace(ch.Value)
 		switch {
-		case o == nil:
+		case o == nil && (old || ch.Op != kmsg.IncrementalAlterConfigOpDelete): // MirrorMaker deletes all defaults of a newer Kafka
 			return nil, Refuse(kerr.InvalidConfig, "unknown option of a topic: %.80q", ch.Name)
 		case seen[ch.Name] || ch.Op < 0 || ch.Op > kmsg.IncrementalAlterConfigOpSubtract:
 			return nil, Refuse(kerr.InvalidRequest, "%s is changed twice, or in an unknown way", ch.Name)
@@ -149,6 +174,9 @@ func (c Config) with(changes []Change) (Config, error) {
 			value = editList(splitList(next.Value(ch.Name)), splitList(value), ch.Op == kmsg.IncrementalAlterConfigOpAppend)
 		}
 		next[ch.Name] = value
+	}
+	if p := next.policy(); p.minLag > p.maxLag && !old {
+		return nil, Refuse(kerr.InvalidConfig, "min.compaction.lag.ms is above max.compaction.lag.ms")
 	}
 	return next, nil
 }
@@ -173,7 +201,11 @@ type Policy struct {
 	retentionMillis, retentionBytes int64 // never: no limit
 	segmentMillis, segmentBytes     int64
 	tombstoneMillis, minLag, maxLag int64
-	dirtyRatio                      float64 // Apply does not use it
+
+	// Apply does not use these.
+	dirtyRatio          float64
+	maxBefore, maxAfter int64 // of a timestamp, from the node's time
+	maxRecordBytes      int64 // in a compressed batch
 }
 
 func (c Config) policy() Policy {
@@ -186,10 +218,11 @@ func (c Config) policy() Policy {
 	cleanup := splitList(c.Value("cleanup.policy"))
 	p := Policy{
 		Compact: slices.Contains(cleanup, "compact"), delete: slices.Contains(cleanup, "delete"),
-		MaxMessageBytes: int(number("max.message.bytes")), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
+		MaxMessageBytes: min(int(number("max.message.bytes")), MaxBatchBytes), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
 		retentionMillis: number("retention.ms"), retentionBytes: number("retention.bytes"),
 		segmentMillis: number("segment.ms"), segmentBytes: min(number("segment.bytes"), maxSegmentBytes),
 		tombstoneMillis: number("delete.retention.ms"), minLag: number("min.compaction.lag.ms"), maxLag: number("max.compaction.lag.ms"),
+		maxBefore: number("message.timestamp.before.max.ms"), maxAfter: number("message.timestamp.after.max.ms"), maxRecordBytes: number("max.decompressed.message.bytes"),
 	}
 	p.dirtyRatio, _ = strconv.ParseFloat(c.Value("min.cleanable.dirty.ratio"), 64)
 	if p.Compact {

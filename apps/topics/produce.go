@@ -104,7 +104,9 @@ func (m *machine) write(p *partition, b Batch) (written Batch, appendTime int64)
 
 // CheckSize returns kerr.MessageTooLarge for a batch beyond max.message.bytes.
 func (t Topic) CheckSize(b Batch) error {
-	if len(b) > t.MaxMessageBytes {
+	if len(b) > MaxBatchBytes && t.MaxMessageBytes == MaxBatchBytes {
+		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the log takes at most %d, whatever max.message.bytes says", len(b), MaxBatchBytes)
+	} else if len(b) > t.MaxMessageBytes {
 		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the topic's max.message.bytes is %d", len(b), t.MaxMessageBytes)
 	}
 	return nil

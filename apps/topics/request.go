@@ -298,10 +298,10 @@ func (r *Request) Topics(ctx context.Context) (all []Topic, err error) {
 }
 
 // CreateOnUse is Topic, but creates an unknown topic if the client has write access
-// (auto.create.topics.enable). Possible names of Sources are never created.
+// (auto.create.topics.enable). Possible names of Sources and of Kafka's own topics are never created.
 func (r *Request) CreateOnUse(ctx context.Context, name string, level access.Level, partitions int32) (Topic, error) {
 	t, err := r.Topic(ctx, name, level)
-	if !errors.Is(err, kerr.UnknownTopicOrPartition) || r.Check(TopicResource, name, access.Write) != nil || mayBeSource(name) {
+	if !errors.Is(err, kerr.UnknownTopicOrPartition) || r.Check(TopicResource, name, access.Write) != nil || mayBeSource(name) || isInternal(name) {
 		return t, err
 	}
 	if err := CheckName(name); err != nil {

@@ -58,8 +58,7 @@ type Source interface {
 	Bounds(ctx context.Context) (start, end int64, err error)
 	// Read returns about maxBytes of keys and values at or after from: at least one message, if
 	// from is below the end. Below the start, the error is kerr.OffsetOutOfRange. The messages may
-	// lie beyond the end of an earlier Bounds, and may share headers. UnixMilli is -1 if the source
-	// has no timestamps.
+	// lie beyond the end of an earlier Bounds, and may share headers. UnixMilli is 0 if it is unknown.
 	Read(ctx context.Context, from int64, maxBytes int) ([]Message, error)
 	// Search finds the first message at or after unixMilli. offset is -1 if there is none.
 	Search(ctx context.Context, unixMilli int64) (offset, found int64, err error)
@@ -71,6 +70,11 @@ type Source interface {
 func mayBeSource(name string) bool {
 	return strings.HasPrefix(name, "chain.") || strings.HasPrefix(name, "events.") ||
 		strings.HasPrefix(name, "changes.") && !strings.HasPrefix(name, "changes.sql.")
+}
+
+// isInternal reports whether Kafka keeps its own state in a topic. An empty one would tell its readers that there is none.
+func isInternal(name string) bool {
+	return name == "__consumer_offsets" || name == "__transaction_state" || name == "__share_group_state" || name == "__cluster_metadata"
 }
 
 // sourceBatchBytes is about the size of a batch with the messages of a Source.

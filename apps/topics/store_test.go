@@ -477,15 +477,15 @@ func TestConfig(t *testing.T) {
 	for _, o := range options {
 		require.NoError(t, o.check(o.Default), o.Name)
 	}
-	c, err := Config{}.with([]Change{{"cleanup.policy", "compact", kmsg.IncrementalAlterConfigOpAppend}, {Name: "retention.ms", Value: " -1"}})
+	c, err := Config{}.with([]Change{{"cleanup.policy", "compact", kmsg.IncrementalAlterConfigOpAppend}, {Name: "retention.ms", Value: " -1"}}, true)
 	require.NoError(t, err)
 	require.Equal(t, Config{"cleanup.policy": "delete,compact", "retention.ms": "-1"}, c)
-	c, err = c.with([]Change{{"cleanup.policy", "delete", kmsg.IncrementalAlterConfigOpSubtract}, {Name: "retention.ms", Op: kmsg.IncrementalAlterConfigOpDelete}})
+	c, err = c.with([]Change{{"cleanup.policy", "delete", kmsg.IncrementalAlterConfigOpSubtract}, {Name: "retention.ms", Op: kmsg.IncrementalAlterConfigOpDelete}}, true)
 	require.NoError(t, err)
 	require.Equal(t, Config{"cleanup.policy": "compact"}, c)
 	for _, bad := range []Change{{Name: "retention", Value: "1"}, {Name: "retention.ms", Value: "1h"}, {Name: "cleanup.policy", Value: "keep"},
 		{Name: "min.cleanable.dirty.ratio", Value: "NaN"}, {Name: "max.message.bytes", Value: "10000000"}, {"segment.ms", "1", kmsg.IncrementalAlterConfigOpAppend}} {
-		_, err := c.with([]Change{bad})
+		_, err := c.with([]Change{bad}, true)
 		require.ErrorIs(t, err, kerr.InvalidConfig, "%v", bad)
 	}
 }

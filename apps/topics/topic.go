@@ -113,7 +113,7 @@ func (op *CreateTopic) apply(m *machine, r *Result) error {
 	if m.byID[id] != nil {
 		return Refuse(kerr.InvalidRequest, "the id of the new topic is taken")
 	}
-	config, err := Config{}.with(op.Config)
+	config, err := Config{}.with(op.Config, m.old)
 	if err == nil && len(config) > 0 { // a producer may create a topic with the defaults
 		err = m.administer()
 	}
@@ -208,7 +208,7 @@ func (op *Configure) apply(m *machine, _ *Result) error {
 	if op.Replace {
 		config = nil
 	}
-	if config, err = config.with(op.Changes); err != nil {
+	if config, err = config.with(op.Changes, m.old); err != nil {
 		return err
 	}
 	growth := len(encode(nil, &config)) - len(encode(nil, &t.Config))

@@ -28,7 +28,7 @@ func apis() map[int16]api {
 		// otherwise stop compressing (KAFKA-18659). conn.produce handles all versions.
 		{key: produceKey, min: 0, max: 13},
 		on(4, 18, (*request).fetch),
-		on(1, 10, (*request).listOffsets),
+		on(1, 11, (*request).listOffsets),
 		on(2, 4, (*request).offsetForLeaderEpoch),
 		on(0, 13, (*request).metadata),
 		on(0, 6, (*request).findCoordinator),
@@ -65,6 +65,13 @@ func apis() map[int16]api {
 		on(0, 4, (*request).describeConfigs),
 		on(0, 2, (*request).alterConfigs),
 		on(0, 1, (*request).incrementalAlterConfigs),
+		on(0, 1, (*request).listConfigResources),
+
+		on(0, 3, (*request).describeACLs),
+		on(0, 0, (*request).describeCredentials),
+		on(0, 1, (*request).describeQuotas),
+		on(0, 3, (*request).describeTokens),
+		on(0, 0, (*request).listReassignments),
 	} {
 		byKey[a.key] = a
 	}

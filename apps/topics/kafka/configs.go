@@ -18,7 +18,7 @@ type config = kmsg.DescribeConfigsResponseResourceConfig
 const configBytes = 16 << 10 // of memory, for all options of a topic in an answer
 
 func topicConfigs(t topics.Topic, synonyms bool) (all []config) {
-	for _, o := range topics.Options() {
+	for _, o := range t.Config.Options() {
 		one := config{Name: o.Name, Value: new(t.Config.Value(o.Name)), ReadOnly: t.Source != nil, Source: kmsg.ConfigSourceDynamicTopicConfig, ConfigType: o.Type}
 		if _, set := t.Config[o.Name]; !set {
 			one.IsDefault, one.Source = true, kmsg.ConfigSourceDefaultConfig
@@ -62,6 +62,24 @@ func (r *request) describeConfigs(ctx context.Context, in *kmsg.DescribeConfigsR
 		}
 		one.Configs = slices.DeleteFunc(one.Configs, func(c config) bool { return len(asked.ConfigNames) > 0 && !slices.Contains(asked.ConfigNames, c.Name) })
 		out.Resources = append(out.Resources, one)
+	}
+}
+
+// listConfigResources lists the topics and the brokers (KIP-1142). Version 0 asks only for subscriptions of metrics.
+func (r *request) listConfigResources(ctx context.Context, in *kmsg.ListConfigResourcesRequest, out *kmsg.ListConfigResourcesResponse) {
+	add := func(kind kmsg.ConfigResourceType, name string) {
+		if in.Version > 0 && (len(in.ResourceTypes) == 0 || slices.Contains(in.ResourceTypes, int8(kind))) && r.reserve(64+2*len(name)) {
+			out.ConfigResources = append(out.ConfigResources, kmsg.ListConfigResourcesResponseConfigResource{Name: name, Type: int8(kind)})
+		}
+	}
+	in.ResourceTypes = slices.Compact(slices.Sorted(slices.Values(in.ResourceTypes)))
+	all, err := r.Topics(ctx)
+	out.ErrorCode = r.code(err)
+	for _, t := range all {
+		add(kmsg.ConfigResourceTypeTopic, t.Name)
+	}
+	for _, b := range r.conn.brokers(ctx, peerTime) {
+		add(kmsg.ConfigResourceTypeBroker, fmt.Sprint(b.id))
 	}
 }
 

@@ -37,6 +37,8 @@ type conn struct {
 	frames chan frame
 	ahead  *semaphore.Weighted
 	gone   chan struct{} // closed when no further frame will come
+
+	leftOut map[topics.PartitionID]int // of how many fetches in a row; see readAll
 }
 
 // A frame is an undecoded request. reservation pays for all memory of the request.

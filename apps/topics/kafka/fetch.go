@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -103,9 +104,14 @@ func (r *request) atEpoch(ctx context.Context, t topics.Topic, unknown error, in
 	return p, kerr.UnknownLeaderEpoch
 }
 
-// readAll fills the response. ready means the fetch should not wait for more.
+// readAll fills the response. ready means the fetch should not wait for more. A client counts on its own
+// limit. So the partitions that maxFetchBytes has left out come first in the connection's next fetch.
 func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []source) (bytes int, ready bool) {
 	limit, committed := min(int(in.MaxBytes), maxFetchBytes), in.IsolationLevel == readCommitted
+	waited := r.conn.leftOut
+	if r.conn.leftOut = make(map[topics.PartitionID]int); len(waited) > 0 {
+		slices.SortStableFunc(sources, func(a, b source) int { return waited[b.Key()] - waited[a.Key()] })
+	}
 	for _, s := range sources {
 		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed}
 		slice, err := s.Read(ctx, q)
@@ -129,6 +135,8 @@ func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []
 		}
 		if len(slice.Batches) > 0 {
 			s.out.RecordBatches, bytes, ready = slice.Batches, bytes+len(slice.Batches), ready || slice.More
+		} else if slice.More && limit < int(in.MaxBytes) {
+			r.conn.leftOut[s.Key()] = waited[s.Key()] + 1
 		}
 	}
 	return bytes, ready
@@ -141,6 +149,7 @@ const (
 	greatestTime  = -3 // KIP-734
 	earliestLocal = -4 // KIP-405
 	latestTiered  = -5 // KIP-1005
+	pendingUpload = -6 // KIP-1023
 )
 
 func (r *request) listOffsets(ctx context.Context, in *kmsg.ListOffsetsRequest, out *kmsg.ListOffsetsResponse) {
@@ -180,7 +189,7 @@ func (r *request) findOffset(ctx context.Context, in *kmsg.ListOffsetsRequest, p
 		offset = limit
 	case at == earliest, at == earliestLocal && in.Version >= 8:
 		offset = bounds.Start
-	case at == latestTiered && in.Version >= 9:
+	case at == latestTiered && in.Version >= 9, at == pendingUpload && in.Version >= 11:
 	case at == greatestTime && in.Version >= 7:
 		offset, found, err = p.Latest(ctx)
 	case at >= 0:

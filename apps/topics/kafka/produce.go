@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,6 +16,8 @@ import (
 
 // A request may decompress to plainBytes + plainFactor × its size. This bounds the CPU time.
 const plainBytes, plainFactor = 16 << 20, 200
+
+const recordErrorBytes = 384 // of memory, until the answer is sent
 
 // produce answers Produce requests with as few commands as possible (invariant 1). acks=1 is as
 // durable as acks=all. After a log error, the responses are sent and the connection closes.
@@ -61,6 +64,9 @@ func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRe
 			if err == nil {
 				err = inspect(topic, p.Records, in.Version, &waitLimit)
 			}
+			if records, some := errors.AsType[topics.RecordErrors](err); some && r.reservation.Reserve(recordErrorBytes*len(records)) != nil {
+				err = records.Unwrap()
+			}
 			op := &topics.Produce{Partition: partition.Key(), Batch: p.Records, Transaction: text(in.TransactionID), Adds: in.Version >= 12}
 			all.add(err, op, func(result topics.Result) { partitions[i] = r.produced(in, p.Partition, result) })
 		}
@@ -79,7 +85,7 @@ func inspect(t topics.Topic, b topics.Batch, version int16, waitLimit *int) erro
 	case *waitLimit < 0:
 		return topics.Refuse(kerr.MessageTooLarge, "the batches of the request are too large after decompression")
 	}
-	size, err := b.Inspect(t.Compact)
+	size, err := b.Inspect(&t.Policy, time.Now().UnixMilli())
 	*waitLimit -= size
 	return err
 }
@@ -87,6 +93,10 @@ func inspect(t topics.Topic, b topics.Batch, version int16, waitLimit *int) erro
 func (r *request) produced(in *kmsg.ProduceRequest, partition int32, result topics.Result) kmsg.ProduceResponseTopicPartition {
 	out := kmsg.NewProduceResponseTopicPartition()
 	out.Partition, out.BaseOffset = partition, -1
+	records, _ := errors.AsType[topics.RecordErrors](result.Err)
+	for _, one := range records {
+		out.ErrorRecords = append(out.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: one.Index, ErrorMessage: new(one.Err.Error())})
+	}
 	switch out.ErrorCode, out.ErrorMessage = r.explain(result.Err); {
 	case result.Err == nil:
 		out.BaseOffset, out.LogAppendTime, out.LogStartOffset = result.Offset, result.UnixMilli, result.Start

@@ -196,7 +196,7 @@ func (r *request) append(ctx context.Context) error {
 		return err
 	}
 	batch := topics.NewBatch([]topics.Message{m})
-	if _, err := batch.Inspect(t.Compact); cmp.Or(t.CheckSize(batch), err) != nil {
+	if _, err := batch.Inspect(&t.Policy, time.Now().UnixMilli()); cmp.Or(t.CheckSize(batch), err) != nil {
 		return cmp.Or(t.CheckSize(batch), err)
 	}
 	switch result := r.Do(ctx, &topics.Produce{Partition: p.Key(), Batch: batch, Conditional: r.query.Has("expect"), Expect: expect})[0]; {
