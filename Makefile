@@ -186,14 +186,15 @@ test/enterprise/programs/chain/node_modules/.ledgerd-installed: test/enterprise/
 .PHONY: debezium
 debezium: bin/debezium/.ledgerd-installed
 
-# Apache Kafka: the broker, the Java client, the tools, Connect and MirrorMaker.
+# Apache Kafka: the broker, the Java client, the tools and MirrorMaker.
 .PHONY: apache-kafka
-apache-kafka: bin/kafka/libs/.ledgerd-installed
+apache-kafka: bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed
 
+bin/kafka/mirror/.ledgerd-installed: test/kafka/programs/mirror/pom.xml
 bin/kafka/libs/.ledgerd-installed: test/kafka/programs/apache/pom.xml
 bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
 bin/debezium/.ledgerd-installed: test/postgres/programs/debezium/pom.xml
-bin/kafka/libs/.ledgerd-installed bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed:
+bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed:
 	rm -rf $(@D)
 	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -23,6 +24,7 @@ type player struct {
 	conn     conn
 	versions map[kmsg.Key][2]int16 // the lowest and the highest that both brokers announce
 	prefix   string                // of all names, because the scripts share a broker
+	settle   func(kmsg.Request)    // waits for the effects of an answered request; nil unless Apache Kafka is the judge
 
 	topicIDs  map[string][16]byte
 	producers [4]producer // the last two have transactions: before KIP-890, and after
@@ -110,7 +112,9 @@ func (p *player) version(key kmsg.Key, limits ...int16) int16 {
 // call sends a request, and notes the exchange.
 func call[R kmsg.Response](p *player, req kmsg.Request) R {
 	resp := p.conn.call(req)
-	p.note(req, resp)
+	if p.note(req, resp); p.settle != nil {
+		p.settle(req)
+	}
 	return resp.(R)
 }
 
@@ -164,8 +168,7 @@ func (p *player) describeTopic(name string, version int16) {
 
 // deleteTopic first aborts the transactions, because kfake would write their markers to the next topic.
 func (p *player) deleteTopic() {
-	p.initProducer(&p.producers[2], false)
-	p.initProducer(&p.producers[3], false)
+	p.abortAll()
 	name, id, _ := p.partition()
 	p.call(&kmsg.DeleteTopicsRequest{
 		Version: p.version(kmsg.DeleteTopics), TimeoutMillis: 60_000, TopicNames: []string{name},
@@ -235,6 +238,13 @@ func (p *player) initProducer(one *producer, twisted bool) {
 			req.ProducerID, req.ProducerEpoch = p.identity(one)
 		}
 	}
+	if p.settle != nil && one.transaction != nil { // Kafka first aborts an open transaction, in an epoch of its own, and asks for a repetition
+		described := p.conn.call(&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{*one.transaction}}).(*kmsg.DescribeTransactionsResponse)
+		if described.TransactionStates[0].State == "Ongoing" {
+			p.conn.call(req)
+			p.settle(req)
+		}
+	}
 	if resp := call[*kmsg.InitProducerIDResponse](p, req); resp.ErrorCode == 0 {
 		one.id, one.epoch, one.sent = resp.ProducerID, resp.ProducerEpoch, map[string][]sent{}
 	}
@@ -269,8 +279,8 @@ func (p *player) protocol(one *producer, key kmsg.Key, first int16) int16 {
 	return p.version(key, 0, first-1)
 }
 
-// epoch is the time of the oldest message. It is after the time of all markers.
-const epoch = 4_000_000_000_000
+// epoch is the time of the oldest message. It is after the time of all markers, and within message.timestamp.after.max.ms.
+var epoch = time.Now().Add(59 * time.Minute).UnixMilli()
 
 func (p *player) produce() {
 	one := &producer{id: -1, epoch: -1}
@@ -300,8 +310,8 @@ func (p *player) produce() {
 		}
 	}
 	fresh := len(p.twists) == 0
-	raw := p.encode(b)
-	if len(p.twists) == 0 && p.twist(40, "bad acks") {
+	raw := p.encode(b, !one.bumps || len(earlier) > 0) // Kafka adds the partition of a refused batch to the transaction
+	if len(p.twists) == 0 && !one.bumps && p.twist(40, "bad acks") {
 		req.Acks = 2
 	}
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: topic, TopicID: id, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: index, Records: raw}}}}
@@ -311,7 +321,7 @@ func (p *player) produce() {
 }
 
 // encode fills a batch with records, and may damage it.
-func (p *player) encode(b kmsg.RecordBatch) []byte {
+func (p *player) encode(b kmsg.RecordBatch, mayDamage bool) []byte {
 	for i := range b.NumRecords {
 		r := kmsg.Record{OffsetDelta: i, TimestampDelta64: int64(3 * i), Key: []byte{byte(p.Uint32())}, Value: make([]byte, p.IntN(20))}
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
@@ -319,7 +329,7 @@ func (p *player) encode(b kmsg.RecordBatch) []byte {
 	}
 	var damage uint32
 	switch {
-	case len(p.twists) > 0:
+	case len(p.twists) > 0, !mayDamage:
 	case p.twist(50, "bad count"):
 		b.NumRecords++
 	case p.twist(50, "bad magic"):
@@ -329,6 +339,11 @@ func (p *player) encode(b kmsg.RecordBatch) []byte {
 	case p.twist(50, "bad CRC"):
 		damage = 1
 	}
+	return sealed(b, damage)
+}
+
+// sealed encodes a batch with its length and its CRC, in which it flips the bits of damage.
+func sealed(b kmsg.RecordBatch, damage uint32) []byte {
 	raw := b.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[8:], uint32(len(raw)-12))
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli))^damage)
@@ -601,6 +616,7 @@ func (p *player) listGroups() {
 // deleteGroup asks about the deleted group, and creates it again. The brokers do not agree on the
 // refused requests that create a group.
 func (p *player) deleteGroup() {
+	p.abortAll()
 	if p.IntN(2) == 0 {
 		for i := range p.members {
 			p.leaveAs(&p.members[i])
@@ -611,7 +627,14 @@ func (p *player) deleteGroup() {
 	p.join()
 }
 
+// abortAll ends the transactions. Kafka would drop their offsets with a group's, whereas ledgerd commits them with the messages.
+func (p *player) abortAll() {
+	p.initProducer(&p.producers[2], false)
+	p.initProducer(&p.producers[3], false)
+}
+
 func (p *player) deleteOffsets() {
+	p.abortAll()
 	topic, _, index := p.partition()
 	p.call(&kmsg.OffsetDeleteRequest{Version: p.version(kmsg.OffsetDelete), Group: p.group(), Topics: []kmsg.OffsetDeleteRequestTopic{{
 		Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: index}},

@@ -14,7 +14,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"ledgerd/test/testenv"
@@ -25,16 +27,65 @@ import (
 // testdata/differences.txt.
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	first, count := testenv.Number(t, "LEDGERD_SEED", uint64(1)), testenv.Size(5, 20, testenv.Full[uint64](100, 500))
-	brokers := [2]*node{start(t, "kfake").nodes[0], start(t, targets[0]).nodes[0]}
-	versions, rules := sharedVersions(t, brokers), readDifferences(t)
+	compareScripts(t, start(t, "kfake"), "differences.txt", testenv.Size[uint64](5, 20, 20), (*player).step)
+}
+
+// TestScriptsBesideKafka is TestScripts with Apache Kafka as the judge, and with records that a topic's options may refuse.
+func TestScriptsBesideKafka(t *testing.T) {
+	testenv.Shard(t, "apache-kafka")
+	kafka := startApache(t, "group.initial.rebalance.delay.ms=0")
+	settle := settler(t, kafka)
+	compareScripts(t, kafka, "apache.txt", testenv.Full[uint64](60, 500), func(p *player) []exchange {
+		if p.settle = func(kmsg.Request) {}; p.conn.RemoteAddr().String() == kafka.addresses()[0] {
+			p.settle = settle
+		}
+		if p.step(); p.IntN(10) == 0 {
+			p.produceChecked()
+		}
+		return p.exchanges
+	})
+}
+
+// settler starts Kafka's coordinators, and returns a player.settle. Kafka answers before its broker knows of a changed
+// topic, and before it has written the markers of a transaction.
+func settler(t *testing.T, kafka *cluster) func(kmsg.Request) {
+	c, client, serial := kafka.nodes[0].connect(t), kafka.client(t, kgo.TransactionalID("first")), 0
+	admin := kadm.NewClient(client)
+	createTopic(t, client, "barrier", 1)
+	require.NoError(t, client.BeginTransaction())
+	require.NoError(t, admin.CommitAllOffsets(t.Context(), "first", kadm.OffsetsFromRecords(kgo.Record{Topic: "barrier"})))
+	return func(req kmsg.Request) {
+		switch kmsg.Key(req.Key()) {
+		case kmsg.CreateTopics, kmsg.DeleteTopics, kmsg.CreatePartitions, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs:
+			for range 2 { // the broker has acted on a change before it shows the next one
+				serial++
+				value := fmt.Sprint(1e6 + serial)
+				must(admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "flush.ms", Value: &value}}, "barrier"))(t)
+				testenv.Eventually(t, "the broker knows the change", func() bool {
+					return slices.ContainsFunc(must(admin.DescribeTopicConfigs(t.Context(), "barrier"))(t)[0].Configs, func(c kadm.Config) bool { return c.MaybeValue() == value })
+				})
+			}
+		case kmsg.EndTxn, kmsg.InitProducerID:
+			testenv.Eventually(t, "the markers are written", func() bool {
+				ending := &kmsg.ListTransactionsRequest{StateFilters: []string{"PrepareCommit", "PrepareAbort", "PrepareEpochFence"}}
+				return len(c.call(ending).(*kmsg.ListTransactionsResponse).TransactionStates) == 0
+			})
+		}
+	}
+}
+
+// compareScripts plays a number of seeds on a judge and on ledgerd. tolerance is a file of differences in testdata.
+func compareScripts(t *testing.T, judge *cluster, tolerance string, count uint64, step func(*player) []exchange) {
+	first, brokers := testenv.Number(t, "LEDGERD_SEED", uint64(1)), [2]*node{judge.nodes[0], start(t, targets[0]).nodes[0]}
+	versions, rules := sharedVersions(t, brokers), readDifferences(t, tolerance)
+	versions[kmsg.Produce] = [2]int16{3, versions[kmsg.Produce][1]} // both announce older ones, and refuse them
 	equal, tolerated := map[string]int{}, map[string]int{}
 	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			fake, ours := newPlayer(t, brokers[0], seed, versions), newPlayer(t, brokers[1], seed, versions)
+			theirs, ours := newPlayer(t, brokers[0], seed, versions), newPlayer(t, brokers[1], seed, versions)
 			var history []string
 			for range 200 {
-				want, got := fake.step(), ours.step()
+				want, got := step(theirs), step(ours)
 				for i := range min(len(want), len(got)) {
 					history = append(history, fmt.Sprintf("%s %s\n    %v", want[i].title, want[i].request, want[i].answer))
 					differences := want[i].compare(got[i])
@@ -44,7 +95,7 @@ func TestScripts(t *testing.T) {
 					for _, d := range differences {
 						r := slices.IndexFunc(rules, func(r rule) bool { return r.MatchString(d) })
 						if r < 0 {
-							t.Fatalf("kfake → ledgerd: %s\nafter these requests and answers of kfake:\n%s\nledgerd: %v", d, strings.Join(history, "\n"), got[i].answer)
+							t.Fatalf("judge → ledgerd: %s\nafter these requests and answers of the judge:\n%s\nledgerd: %v", d, strings.Join(history, "\n"), got[i].answer)
 						}
 						if tolerated[rules[r].String()]++; rules[r].ends {
 							return
@@ -84,8 +135,8 @@ type rule struct {
 	ends bool // the states of the brokers differ afterwards, so the script ends
 }
 
-func readDifferences(t *testing.T) (rules []rule) {
-	for line := range strings.Lines(string(must(os.ReadFile("testdata/differences.txt"))(t))) {
+func readDifferences(t *testing.T, file string) (rules []rule) {
+	for line := range strings.Lines(string(must(os.ReadFile("testdata/" + file))(t))) {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			pattern, ends := strings.CutPrefix(line, "end ")
 			rules = append(rules, rule{regexp.MustCompile("^(?:" + pattern + ")$"), ends})
@@ -126,6 +177,20 @@ func (p *player) note(req kmsg.Request, resp kmsg.Response) {
 		copied := *joined
 		copied.LeaderID, resp = fmt.Sprint(joined.LeaderID == joined.MemberID), &copied
 	}
+	if created, ok := resp.(*kmsg.CreateTopicsResponse); ok && slices.Contains(p.twists, "validate only") { // Kafka draws an id that it never uses
+		created.Topics[0].TopicID = [16]byte{}
+	}
+	if fetched, ok := resp.(*kmsg.FetchResponse); ok { // Kafka also lists aborts that lie after the batches
+		one, end := &fetched.Topics[0].Partitions[0], int64(-1)
+		for _, b := range p.decode(one.RecordBatches) {
+			end = b.FirstOffset
+		}
+		one.AbortedTransactions = slices.DeleteFunc(one.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool { return a.FirstOffset > end })
+	}
+	if described, ok := resp.(*kmsg.DescribeTransactionsResponse); ok { // ledgerd keeps offsets in no topic
+		one := &described.TransactionStates[0]
+		one.Topics = slices.DeleteFunc(one.Topics, func(t kmsg.DescribeTransactionsResponseTransactionStateTopic) bool { return t.Topic == "__consumer_offsets" })
+	}
 	request := strings.ReplaceAll(fmt.Sprintf("%+v", req), " UnknownTags:{keyvals:map[]}", "")
 	p.exchanges = append(p.exchanges, exchange{
 		fmt.Sprintf("%s v%d [%s]", kmsg.NameForKey(req.Key()), req.GetVersion(), strings.Join(p.twists, ", ")), request[:min(len(request), 400)], p.flatten("", reflect.ValueOf(resp)),
@@ -158,7 +223,7 @@ func (p *player) flatten(name string, v reflect.Value) map[string]string {
 			p.aliases[id] = len(p.aliases) + 1
 		}
 		flat[""] = fmt.Sprint("#", p.aliases[id])
-	case strings.HasSuffix(name, "Timestamp") && v.Int() > 0 && v.Int() < epoch:
+	case (strings.HasSuffix(name, "Timestamp") || name == "LogAppendTime") && v.Int() > 0 && v.Int() < epoch:
 		flat[""] = "now"
 	case v.Type() == reflect.TypeFor[[]int32]():
 		flat[""] = fmt.Sprint(slices.Sorted(slices.Values(v.Interface().([]int32))))
@@ -167,7 +232,7 @@ func (p *player) flatten(name string, v reflect.Value) map[string]string {
 	case v.Kind() == reflect.Struct:
 		failed := v.FieldByName("ErrorCode").IsValid() && v.FieldByName("ErrorCode").Int() != 0
 		for field, value := range v.Fields() {
-			if !slices.Contains(ignored, field.Name) && (!failed || field.Name == "ErrorCode" || field.Name == "Partition") {
+			if !slices.Contains(ignored, field.Name) && (!failed || field.Name == "ErrorCode" || field.Name == "Partition" || field.Name == "ErrorRecords") {
 				add(field.Name, p.flatten(field.Name, value))
 			}
 		}
