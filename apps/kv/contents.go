@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/backend"
@@ -29,7 +30,16 @@ type contents struct {
 	hash     statehash.Set
 	elements map[[16]byte]consensus.Digest // by the hash of what identifies them
 	head     link
+
+	pending []replacement  // that hash lacks
+	hashing sync.WaitGroup // for the goroutine that adds earlier ones to hash
 }
+
+// A replacement has an element before and after a change. The zero digest stands for none.
+type replacement struct{ old, element consensus.Digest }
+
+// hashedApart is the number of replacements from which on another core adds them to the hash, during a large write.
+const hashedApart = 4096
 
 // A link is the chain's hash after a version. The seal of a version has the link before it.
 type link [16]byte
@@ -159,14 +169,28 @@ func (l link) next(key []byte, old, element consensus.Digest) link {
 // apply adds a change to the hashes. key belongs to the write to the file.
 func (c *contents) apply(w change, key []byte) {
 	old, element := c.replace(w)
-	if old != (consensus.Digest{}) {
-		c.hash.Remove(old)
-	}
-	if w.value != nil {
-		c.hash.Insert(element)
-	}
 	if w.bucket.ID() == schema.Key.ID() {
 		c.head = c.head.next(key, old, element)
+	}
+	if w.value == nil {
+		element = consensus.Digest{}
+	}
+	if c.pending = append(c.pending, replacement{old, element}); len(c.pending) == hashedApart {
+		full := c.pending
+		c.pending = make([]replacement, 0, hashedApart)
+		c.hashing.Wait()
+		c.hashing.Go(func() { c.addToHash(full) })
+	}
+}
+
+func (c *contents) addToHash(all []replacement) {
+	for _, one := range all {
+		if one.old != (consensus.Digest{}) {
+			c.hash.Remove(one.old)
+		}
+		if one.element != (consensus.Digest{}) {
+			c.hash.Insert(one.element)
+		}
 	}
 }
 
@@ -198,6 +222,9 @@ func (w change) element() consensus.Digest {
 // digest returns the digest of the state with its revisions, size and position. It leaves out the
 // LSNs of the log, which the dispatcher compares with the log itself.
 func (c *contents) digest(r revisions, size int64, at position) consensus.Digest {
+	c.hashing.Wait()
+	c.addToHash(c.pending)
+	c.pending = c.pending[:0]
 	b := make([]byte, 0, 8*8+len(at.Clock)+len(c.head)+8*len(c.hash))
 	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, at.Unswept, uint64(at.Block)} {
 		b = binary.BigEndian.AppendUint64(b, n)

@@ -139,7 +139,7 @@ func (d hostile) request() *request {
 }
 
 // fill creates keys with a prefix, in transactions of 128.
-func fill(t *testing.T, s *Store, prefix string, transactions int, value []byte, lease int64) {
+func fill(t testing.TB, s *Store, prefix string, transactions int, value []byte, lease int64) {
 	for i := range transactions {
 		txn := new(etcdserverpb.TxnRequest)
 		for j := range defaultTxnOps {
@@ -325,4 +325,17 @@ func TestLargeWrites(t *testing.T) {
 
 	perform(t, s, putting("large", strings.Repeat("v", 1<<20)))
 	require.ErrorIs(t, do(&request{ID: 1, Txn: &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte("large")}}, 30)}}, 0, 3), apps.ErrBudget, "too much memory")
+}
+
+// BenchmarkLargeDeletion measures for how long a deletion of 100,000 keys holds up the store.
+func BenchmarkLargeDeletion(b *testing.B) {
+	for b.Loop() {
+		b.StopTimer()
+		s := open(b, b.TempDir())
+		fill(b, s, "a", 100_000/defaultTxnOps, make([]byte, 100), 0)
+		s.db.ForceCommit()
+		b.StartTimer()
+		require.NoError(b, perform(b, s, &request{ID: 1, DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}})[0].Err)
+		require.NoError(b, s.Close())
+	}
 }

@@ -16,7 +16,7 @@ import (
 // compaction, whereas the answers of this index depend only on the commands.
 type index struct {
 	live      *btree.BTreeG[sized]     // the newest version of each key with a value
-	deleted   *btree.BTreeG[tombstone] // the last deletion of each key
+	deleted   *btree.BTreeG[tombstone] // the last deletion of each key; nil until eachDeleted needs it
 	compacted int64                    // revision
 
 	written  int64       // bytes of all versions
@@ -63,10 +63,7 @@ const (
 )
 
 func newIndex() *index {
-	return &index{
-		live:    btree.NewG(16, func(a, b sized) bool { return bytes.Compare(a.key, b.key) < 0 }),
-		deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 }),
-	}
+	return &index{live: btree.NewG(16, func(a, b sized) bool { return bytes.Compare(a.key, b.key) < 0 })}
 }
 
 // size returns the bytes of all versions that are not compacted.
@@ -81,8 +78,9 @@ func (x *index) add(w change) {
 		retires = size
 		old, _ = x.live.Delete(sized{key: w.key})
 		x.count(old.holder, int64(size))
-		x.graves = append(x.graves, tombstone{w.key, w.revision})
-		x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
+		if x.graves = append(x.graves, tombstone{w.key, w.revision}); x.deleted != nil {
+			x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
+		}
 	} else {
 		var h holder
 		if _, n := cutNotes(w.value); n.holder != "" {
@@ -158,8 +156,10 @@ func (x *index) compact(revision int64) {
 // sweep frees the memory of some compacted tombstones. It changes no answer of the index.
 func (x *index) sweep(most int) {
 	for ; most > 0 && len(x.graves) > 0 && x.graves[0].revision <= x.compacted; most-- {
-		if last, _ := x.deleted.Get(x.graves[0]); last.revision == x.graves[0].revision {
-			x.deleted.Delete(last)
+		if x.deleted != nil {
+			if last, _ := x.deleted.Get(x.graves[0]); last.revision == x.graves[0].revision {
+				x.deleted.Delete(last)
+			}
 		}
 		x.graves[0], x.graves = tombstone{}, x.graves[1:]
 	}
@@ -168,6 +168,12 @@ func (x *index) sweep(most int) {
 // eachDeleted calls visit for the keys in a range of a request that were deleted since the last
 // compaction, until it returns false.
 func (x *index) eachDeleted(key, end []byte, visit func(key []byte) bool) {
+	if x.deleted == nil { // only OldestRules ask
+		x.deleted = btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 })
+		for _, one := range x.graves {
+			x.deleted.ReplaceOrInsert(one)
+		}
+	}
 	x.deleted.AscendGreaterOrEqual(tombstone{key: key}, func(one tombstone) bool {
 		return inRange(one.key, key, end) && (one.revision <= x.compacted || visit(one.key))
 	})

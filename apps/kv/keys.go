@@ -118,7 +118,9 @@ func (t *commandTxn) DeleteRange(key, end []byte) (deleted, revision int64) {
 	if end == nil {
 		return t.TxnWrite.DeleteRange(key, nil)
 	}
-	for _, candidate := range t.candidates(key, end, 0) {
+	all, tx := t.candidates(key, end, 0), &t.store.db.tx
+	tx.changes = slices.Grow(tx.changes, len(all))
+	for _, candidate := range all {
 		n, _ := t.TxnWrite.DeleteRange(candidate, nil)
 		deleted += n
 	}
