@@ -38,6 +38,13 @@ func kinds() []Op {
 // maxOps bounds the operations of a command, and maxClientBytes the client's name.
 const maxOps, maxClientBytes = 512, 128
 
+// A large command is the byte largeMark, and then a command with one operation. It has largeBudget, which
+// pays for the end of the widest transaction. No other command begins with this byte, the varint -1.
+const largeMark, largeBudget = 1, 32 * apps.Budget
+
+// Large implements apps.Kind.Large.
+func Large(command []byte) bool { return len(command) > 0 && command[0] == largeMark }
+
 // A Result is the outcome of an Op. Each Op's comment names the fields set.
 type Result struct {
 	Err error // nil, or a refusal that wraps a *kerr.Error
@@ -85,6 +92,9 @@ var errMalformed = Refuse(kerr.InvalidRequest, "the command is malformed, or has
 
 // decodeCommand also returns the number of items in the operations' lists.
 func decodeCommand(command []byte) (client string, ops []Op, items int, err error) {
+	if Large(command) {
+		command = command[1:]
+	}
 	c, all := codec{b: command, reading: true}, kinds()
 	if c.walk(&client); c.bad && len(command) > 0 || len(client) > maxClientBytes {
 		return "", nil, 0, errMalformed
@@ -110,7 +120,13 @@ func (m *machine) begin(c apps.Command) ([]Op, error) {
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
 		return nil, err
 	}
+	if Large(c.Payload) && (m.old || c.Vote != nil) {
+		return nil, errors.Join(m.meter.Charge(0, 0), errMalformed) // with the charge of any malformed command
+	}
 	client, ops, items, err := decodeCommand(c.Payload)
+	if Large(c.Payload) && len(ops) == 1 {
+		m.meter.Extend(largeBudget)
+	}
 	m.client, m.sender = share.HolderOf(c.Policy, client), share.SenderOf(c.Policy, c.Client)
 	return ops, errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err)
 }

@@ -29,11 +29,14 @@
 //  6. Sessions and transactions time out on the apps.Clock, and so survive an outage and a change
 //     of the engine. Retention follows the time of the entries.
 //  7. Without clients, the only commands delete expired segments and finish compaction.
+//  8. No offset, window or transactional id goes before its retention time, except a window that its
+//     transaction has fenced. A client gets room only from its own dead objects.
 //
 // # Files
 //
 //	command.go, codec.go             what is in the log
-//	store.go, state.go               the state machine, its objects and their limits
+//	store.go, state.go               the state machine and its objects
+//	limits.go                        parameters, and how dead producers make room
 //	topic.go, config.go              topics and their options
 //	partition.go, files.go           segments and retention
 //	produce.go, transaction.go       idempotent producers and transactions

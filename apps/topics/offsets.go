@@ -26,11 +26,8 @@ type Offset struct {
 	Metadata    string
 }
 
-// Limits of offsets.
-const (
-	MaxMetadata = 4096   // offset.metadata.max.bytes
-	maxOffsets  = 16_384 // per group, so that a single command can delete the group
-)
+// MaxMetadata bounds the bytes of Offset.Metadata (offset.metadata.max.bytes).
+const MaxMetadata = 4096
 
 func (o *Offset) bytes() int { return 96 + len(o.Topic) + len(o.Metadata) }
 
@@ -140,8 +137,8 @@ func (op *Commit) prepare(m *machine, transactional bool) error {
 		}
 	}
 	switch {
-	case added > 0 && len(g.offsets)+added > maxOffsets:
-		return Refuse(kerr.InvalidCommitOffsetSize, "a group has at most %d offsets", maxOffsets)
+	case added > 0 && len(g.offsets)+added > m.maxOffsets:
+		return Refuse(kerr.InvalidCommitOffsetSize, "a group has at most %d offsets", m.maxOffsets)
 	case len(g.Members) == 0:
 		return cmp.Or(m.room(groupPool, int64(addedBytes)), m.roomToGrow(groupPool, int64(grownBytes)))
 	}
@@ -204,7 +201,7 @@ func (op *DeleteGroup) apply(m *machine, _ *Result) error {
 	case g.State != Empty:
 		return kerr.NonEmptyGroup
 	}
-	if err := m.meter.Charge(rowSteps+min(len(g.offsets), maxOffsets)*removeSteps, 0); err != nil {
+	if err := m.meter.Charge(rowSteps+min(len(g.offsets), m.maxOffsets)*removeSteps, 0); err != nil {
 		return err
 	}
 	m.removeGroup(g)

@@ -124,7 +124,7 @@ func (e extent) described() diskstate.Extent {
 	return diskstate.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
 }
 
-// fileBytes is the quota overhead of a segment or an abort. The overhead bounds memory and inodes.
+// fileBytes is the quota overhead of a segment. The overhead bounds memory and inodes.
 const fileBytes = 8 << 10
 
 func (s *segment) fields(c *codec) {
@@ -184,13 +184,29 @@ type abort struct {
 	row
 	id PartitionID
 	Abort
+	light bool // it counts only for the bytes of its pair
 }
 
-func (a *abort) fields(c *codec)      { c.walk(&a.id, &a.Producer, &a.First, &a.last, &a.stable) }
-func (a *abort) key() string          { return a.id.key(abortKey, a.last) }
-func (a *abort) weigh() (pool, int64) { return messagePool, fileBytes }
+func (a *abort) fields(c *codec) {
+	c.walk(&a.id, &a.Producer, &a.First, &a.last, &a.stable)
+	c.optional(a.light, &a.light)
+}
+
+func (a *abort) key() string { return a.id.key(abortKey, a.last) }
+
+func (a *abort) weigh() (pool, int64) {
+	if a.light {
+		return messagePool, -rowBytes
+	}
+	return messagePool, fileBytes
+}
+
+// lightAborts reports whether a new abort is light. Aborts are in memory and cannot be refused. So once
+// they are many, each further one counts like a file, and the quota bounds their number.
+func (m *machine) lightAborts() bool { return !m.old && m.aborts < m.limit(producerPool)>>10 }
 
 func (a *abort) link(s *state) bool {
+	s.aborts++
 	p := s.parent(a.id)
 	if p != nil {
 		p.aborts = append(p.aborts, a)

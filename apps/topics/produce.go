@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -35,9 +36,6 @@ type Produce struct {
 // ErrConflict means that a conditional append found a different log end offset.
 var ErrConflict = Refuse(kerr.OffsetOutOfRange, "the partition has another next offset")
 
-// maxOpen bounds the open transactions of a partition, because the partition's row lists them.
-const maxOpen = 256
-
 // check returns the partition, and pays for the append.
 func (op *Produce) check(m *machine) (*partition, error) {
 	p, b := m.partition(op.Partition), Batch(op.Batch)
@@ -60,7 +58,7 @@ func (op *Produce) apply(m *machine, r *Result) error {
 	r.Offset, r.Start, r.UnixMilli = p.end, p.start, -1
 	w := m.windows[p.id][b.producer().ID]
 	own := m.ownWindow(w, p)
-	if earlier, err := own.admit(b, p); earlier != nil {
+	if earlier, err := own.admit(b, m.old && p.end == 0); earlier != nil {
 		r.Offset, r.UnixMilli = earlier.offset, earlier.appendTime
 		return nil
 	} else if err != nil {
@@ -126,8 +124,8 @@ func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
 		return nil, err
 	case !op.Adds && !t.has(p.id):
 		return nil, Refuse(kerr.InvalidTxnState, "the partition was not added to the transaction")
-	case len(p.open) >= maxOpen && p.opened(t.ID) < 0:
-		return nil, Refuse(kerr.PolicyViolation, "the partition has %d open transactions", maxOpen)
+	case len(p.open) >= m.maxOpen && p.opened(t.ID) < 0:
+		return nil, Refuse(kerr.PolicyViolation, "the partition has %d open transactions", m.maxOpen)
 	}
 	return t, nil
 }
@@ -141,6 +139,9 @@ func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) 
 	if err := m.room(messagePool, bytes); err != nil {
 		return err
 	}
+	if w != nil && !m.old {
+		m.touch(w) // see reclaim
+	}
 	if t != nil && !t.has(p.id) {
 		if err := t.prepareAdd(m, 1, nil); err != nil {
 			return err
@@ -149,8 +150,10 @@ func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) 
 	if w != nil || Batch(op.Batch).producer().ID < 0 {
 		return nil
 	}
+	refusedBy := m.meter.RefusedBy()
 	err := m.room(producerPool, rowBytes+128)
-	if q := m.queues[producers]; err != nil && len(q) > 0 && !q[0].dirty && q[0].at-producerExpiry+producerRetries <= m.unix {
+	if q := m.queues[producers]; m.old && err != nil && len(q) > 0 && !q[0].dirty && q[0].at-producerExpiry+m.producerRetention <= m.unix {
+		m.meter.Refuse(refusedBy)
 		return q[0].object.(*window).expire(m) // the new window takes the place of the oldest
 	}
 	return err
@@ -161,9 +164,6 @@ const (
 	windowBatches = 5
 	// producerExpiry is how long a partition remembers idle producers (producer.id.expiration.ms).
 	producerExpiry = int64(24 * time.Hour / time.Millisecond)
-	// producerRetries replaces producerExpiry in a full pool. By default, clients retry for at most
-	// five minutes.
-	producerRetries = int64(10 * time.Minute / time.Millisecond)
 )
 
 // A window has the last batches of a producer in a partition.
@@ -171,8 +171,17 @@ type window struct {
 	row
 	id PartitionID
 	Producer
-	written int64  // the log's time at the last batch
-	sent    []sent // the oldest first
+	written int64    // the log's time at the last batch or marker
+	sent    []sent   // the oldest first; none after a marker with a higher epoch
+	last    activity // zero under OldestRules
+	spare   spare
+}
+
+// An activity is what a producer has last done in a partition.
+type activity struct {
+	UnixMilli int64 // the timestamp of the batch or marker
+	Open      bool  // the batch belongs to an open transaction
+	Marked    bool  // some transaction of the producer has ended here
 }
 
 type sent struct {
@@ -185,38 +194,62 @@ func (s sent) next() int32 { return (s.sequence + s.count) & math.MaxInt32 }
 
 func (s *sent) fields(c *codec) { c.walk(&s.sequence, &s.count, &s.offset, &s.appendTime) }
 
-func (w *window) fields(c *codec) { c.walk(&w.id, &w.Producer, &w.written, &w.sent) }
+func (w *window) fields(c *codec) {
+	c.walk(&w.id, &w.Producer, &w.written, &w.sent)
+	c.optional(w.last != activity{}, &w.last)
+}
 
 func (w *window) key() string          { return w.id.key(windowKey, w.ID) }
 func (w *window) weigh() (pool, int64) { return producerPool, 0 }
-func (w *window) due() (line, int64)   { return producers, w.written + producerExpiry }
+
+func (w *window) due() (line, int64) {
+	if w.last.Open {
+		return producers, never
+	}
+	return producers, w.written + producerExpiry
+}
+
+func (w *window) unused() (*spare, int64) {
+	switch {
+	case w.last.Open:
+		return &w.spare, never
+	case len(w.sent) == 0: // dead at once, because the transactional id refuses all batches that the window had
+		return &w.spare, 0
+	}
+	return &w.spare, w.written
+}
 
 func (w *window) link(s *state) bool {
 	if s.windows[w.id] == nil {
 		s.windows[w.id] = make(map[int64]*window)
 	}
 	s.windows[w.id][w.ID] = w
-	return len(w.sent) > 0
+	return len(w.sent) > 0 || w.last.Marked
 }
 
 func (w *window) expire(m *machine) error {
 	if err := m.meter.Charge(rowSteps, 0); err != nil {
 		return err
 	}
+	w.forget(m)
+	return nil
+}
+
+func (w *window) forget(m *machine) {
 	if delete(m.windows[w.id], w.ID); len(m.windows[w.id]) == 0 {
 		delete(m.windows, w.id)
 	}
 	m.remove(w)
 	m.schedule(&w.row)
-	return nil
 }
 
 // admit checks a batch's sequence number, and returns the earlier entry for a duplicate. As in
-// Kafka, an unknown producer may begin with any number, because the window may have expired.
-func (w *window) admit(b Batch, p *partition) (duplicate *sent, err error) {
+// Kafka, an unknown producer may begin with any number, because the window may have expired, or the
+// topic may have been deleted and created again. With fromZero, it must begin with 0.
+func (w *window) admit(b Batch, fromZero bool) (duplicate *sent, err error) {
 	want := int32(0)
 	switch producer := b.producer(); {
-	case producer.ID < 0, w == nil && p.end > 0:
+	case producer.ID < 0, w == nil && !fromZero:
 		return nil, nil
 	case w == nil || producer.Epoch > w.Epoch:
 	case producer.Epoch < w.Epoch:
@@ -246,5 +279,50 @@ func (w *window) note(m *machine, id PartitionID, b Batch, appendTime int64) {
 		w.sent = append(w.sent[:0], w.sent[1:]...)
 	}
 	w.Producer, w.written, w.sent = b.producer(), m.unix, append(w.sent, sent{b.sequence(), b.count(), b.base(), appendTime})
+	if m.touch(w); !m.old {
+		w.last.UnixMilli, w.last.Open = b.maxTime(), b.is(transactionalBit)
+	}
+}
+
+// mark notes the marker that ends a transaction.
+func (w *window) mark(m *machine, epoch int16) {
+	if epoch > w.Epoch {
+		w.Epoch, w.sent = epoch, nil
+	}
+	w.written, w.last = m.unix, activity{UnixMilli: m.unix, Marked: true}
 	m.touch(w)
+}
+
+// A ProducerState is what a partition knows of a producer (KIP-664). -1 stands for none.
+type ProducerState struct {
+	Producer
+	LastSequence     int32
+	UnixMilli        int64 // the timestamp of the last batch or marker
+	CoordinatorEpoch int32 // of the last marker
+	TransactionStart int64 // the first offset of the open transaction
+}
+
+// Producers returns the producers that the partition remembers, by ascending id.
+func (p Partition) Producers() (all []ProducerState) {
+	_ = p.view(func(stored *partition) { // a Source has none
+		open := make(map[int64]int64)
+		for _, o := range stored.open {
+			open[o.producer] = o.offset
+		}
+		for _, w := range p.request.mu.windows[stored.id] {
+			one := ProducerState{w.Producer, -1, cmp.Or(w.last.UnixMilli, w.written), -1, -1}
+			if len(w.sent) > 0 {
+				one.LastSequence = (w.sent[len(w.sent)-1].next() - 1) & math.MaxInt32
+			}
+			if w.last.Marked {
+				one.CoordinatorEpoch = 0
+			}
+			if offset, found := open[w.ID]; found {
+				one.TransactionStart = offset
+			}
+			all = append(all, one)
+		}
+	})
+	slices.SortFunc(all, func(a, b ProducerState) int { return cmp.Compare(a.ID, b.ID) })
+	return all
 }

@@ -18,7 +18,6 @@ func TestIdempotence(t *testing.T) {
 	send := func(p Producer, sequence int32) *Produce {
 		return &Produce{Partition: id, Batch: plainBatch("x", "y").from(p, sequence, false)}
 	}
-	w.refuses(send(p, 2), kerr.OutOfOrderSequenceNumber)
 	for i := range int32(6) {
 		require.EqualValues(t, 2*i, w.do(send(p, 2*i)).Offset)
 	}
@@ -38,6 +37,19 @@ func TestIdempotence(t *testing.T) {
 	w.pass(25 * time.Hour)
 	w.do(send(p, math.MaxInt32)) // the partition has forgotten the producer
 	w.do(send(p, 1))
+}
+
+// TestRecreatedTopic: a producer goes on with its sequence numbers in the new topic, but not under OldestRules.
+func TestRecreatedTopic(t *testing.T) {
+	for rules, want := range map[uint32]error{OldestRules: kerr.OutOfOrderSequenceNumber, Rules: nil} {
+		w, p := newWorld(t), Producer{ID: 1}
+		w.rules = rules
+		w.do(creation("a", 1))
+		w.do(&Produce{Partition: at("a", 0), Batch: plainBatch("1", "2", "3").from(p, 0, false)})
+		w.do(&DeleteTopic{at("a", 0).Topic})
+		w.do(&CreateTopic{Name: "a", Nonce: "again", Partitions: 1})
+		require.ErrorIs(t, w.try(&Produce{Partition: at("again", 0), Batch: plainBatch("4").from(p, 3, false)}).Err, want)
+	}
 }
 
 func TestConditionalAppend(t *testing.T) {

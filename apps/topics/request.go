@@ -111,11 +111,12 @@ func (r *Request) confirm(ctx context.Context, look func() error) error {
 
 // Do appends operations to the log in order, with as few commands as possible, and returns a Result
 // for each. After a log error, all further results have the same error. After
-// consensus.ErrUnknownFate, some of these operations may still be applied.
+// consensus.ErrUnknownFate, some of these operations may still be applied. An operation that exceeds
+// a whole budget goes again as a large command.
 func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	results := make([]Result, 0, len(ops))
 	for len(results) < len(ops) {
-		n, err := r.withinLimit(ctx, ops[len(results):])
+		n, err := r.withinLimit(ctx, ops[len(results):min(len(results)+maxOps, len(ops))])
 		if IsRefusal(err) {
 			results = append(results, Result{Err: err})
 			continue
@@ -124,6 +125,10 @@ func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 		}
 		command, n := encodeCommand(r.clientName(), ops[len(results):][:n])
 		done, err := r.propose(ctx, command)
+		if err == nil && errors.Is(done[0].Err, apps.ErrBudget) && r.Upgraded() {
+			command, n = encodeCommand(r.clientName(), ops[len(results):][:1])
+			done, err = r.propose(ctx, slices.Insert(command, 0, largeMark))
+		}
 		if err != nil && !IsRefusal(err) {
 			n = len(ops) - len(results)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/share"
 )
 
@@ -99,6 +100,9 @@ func (r *Request) withinLimit(ctx context.Context, ops []Op) (n int, err error) 
 	if n > 0 {
 		return n, nil
 	}
+	if IsRefusal(err) {
+		r.log.Refused(access.WithClient(ctx, r.Client), apps.QuotaParam)
+	}
 	return 0, err
 }
 
@@ -108,6 +112,6 @@ func (s *state) repeats(op *Produce) bool {
 	if p == nil {
 		return false
 	}
-	earlier, _ := s.windows[p.id][b.producer().ID].admit(b, p)
+	earlier, _ := s.windows[p.id][b.producer().ID].admit(b, false)
 	return earlier != nil
 }

@@ -30,7 +30,9 @@ type state struct {
 	used    [pools]int64       // the sum of row.weight
 	shares  [pools]share.Table // the same by row.client, and by the portions of segments
 	queues  [queues]queue.Queue[*row]
-	scratch []byte // a copy of the batch being appended
+	spares  map[share.Holder]*spares // by row.client; none is empty
+	aborts  int64                    // of all partitions
+	scratch []byte                   // a copy of the batch being appended
 }
 
 // meta is diskstate.Tx.Meta.
@@ -46,7 +48,7 @@ func (m *meta) fields(c *codec) { c.walk(&m.changed, &m.serial, &m.producer, &m.
 func newState() *state {
 	return &state{
 		topics: make(map[string]*topic), byID: make(map[TopicID]*topic), groups: make(map[string]*Group),
-		windows:      make(map[PartitionID]map[int64]*window),
+		windows: make(map[PartitionID]map[int64]*window), spares: make(map[share.Holder]*spares),
 		transactions: make(map[string]*transaction), committing: make(map[string]map[*transaction]bool),
 	}
 }
@@ -84,7 +86,7 @@ const (
 	timeouts  line = iota // on the apps.Clock, paused during an outage; the dispatcher ticks when due
 	retention             // on log time; a node appends an empty command when due
 	idle                  // on log time; waits for the next entry, and so costs no entry
-	producers             // as idle; the first may go early to make room
+	producers             // as idle; under OldestRules, the first may go early to make room
 	queues
 )
 
@@ -101,10 +103,10 @@ const (
 
 const (
 	defaultQuota = 4 << 30
-	// The other pools are in memory. Each gets a quarter of the quota, within these bounds.
-	minPool, maxPool = 1 << 20, 64 << 20
-	rowBytes         = 384 // memory of an object in addition to the pair
-	rowSteps         = 8   // of the meter, to store an object
+	// The other pools are in memory. By default, each gets a quarter of the quota, from minPool to sizes.maxPool.
+	minPool  = 1 << 20
+	rowBytes = 384 // memory of an object in addition to the pair
+	rowSteps = 8   // of the meter, to store an object
 )
 
 // A row is the bookkeeping for an object's pair.
@@ -138,7 +140,11 @@ func (s *state) account(r *row, bytes int) {
 	if segment, ok := r.object.(*segment); ok {
 		segment.count(s)
 	}
+	if _, ok := r.object.(*abort); ok && r.gone {
+		s.aborts--
+	}
 	r.weight = size
+	s.offer(r)
 	s.schedule(r)
 }
 
@@ -162,16 +168,16 @@ func (s *state) next(l line) int64 {
 // A machine applies one entry to the state.
 type machine struct {
 	*state
+	*limits
 	tx *diskstate.Tx
 
-	now, unix       int64 // milliseconds on the apps.Clock, and of the entry
-	offsetRetention int64 // in milliseconds
-	old             bool  // the entry has OldestRules
-	meter           *apps.Meter
-	restricted      bool           // as in apps.Command
-	policy          *access.Policy // of the command
-	client          share.Holder   // as the command's payload names it, under all rules
-	sender          share.Sender   // as the record names it; for messages
+	now, unix  int64 // milliseconds on the apps.Clock, and of the entry
+	old        bool  // the entry has OldestRules
+	meter      *apps.Meter
+	restricted bool           // as in apps.Command
+	policy     *access.Policy // of the command
+	client     share.Holder   // as the command's payload names it, under all rules
+	sender     share.Sender   // as the record names it; for messages
 
 	dirty   []*row
 	growth  [pools]int64 // since the last flush; an estimate
@@ -190,17 +196,18 @@ func (m *machine) add(o object) {
 
 // adopt gives an object to the command's client.
 func (m *machine) adopt(r *row) {
+	m.touch(r.object)
 	pool, _ := r.object.weigh()
 	m.shares[pool].Add(r.client, -r.weight)
 	r.client = m.client
 	m.shares[pool].Add(r.client, r.weight)
-	m.touch(r.object)
 }
 
 // touch marks an object for the next flush.
 func (m *machine) touch(o object) {
 	if r := o.stored(); !r.dirty {
 		r.dirty, m.dirty = true, append(m.dirty, r)
+		m.withdraw(r)
 	}
 }
 
@@ -243,36 +250,62 @@ func (m *machine) room(p pool, bytes int64) error { return m.reserve(p, bytes, m
 // transactions continue.
 func (m *machine) roomToGrow(p pool, bytes int64) error { return m.reserve(p, bytes, m.limit(p)/4*5) }
 
-func (m *machine) limit(p pool) int64 {
-	if p == messagePool {
-		return m.meter.Quota()
+func (m *machine) limit(p pool) int64 { return m.poolLimit(p, m.meter.Quota()) }
+
+// reserve is room with a limit.
+func (m *machine) reserve(p pool, bytes, limit int64) error {
+	if bytes <= 0 {
+		return nil
 	}
-	return min(max(m.meter.Quota()/4, minPool), maxPool)
+	if p == producerPool && !m.old {
+		if err := m.reclaim(bytes, limit); err != nil {
+			return err
+		}
+	}
+	if !m.fits(p, bytes, limit) {
+		m.meter.Refuse(poolParams[p])
+		return m.shortage(p, bytes, limit)
+	}
+	m.growth[p] += bytes
+	return nil
 }
 
-// reserve is room with a limit. A named client has half of each pool in memory.
-func (m *machine) reserve(p pool, bytes, limit int64) error {
+// fits reports whether the command's client may have more bytes of a pool.
+func (m *machine) fits(p pool, bytes, limit int64) bool {
+	switch {
+	case p == messagePool:
+		return m.allows(m.sender.Holder, p, bytes, limit)
+	case m.old: // a named client has half of the pool
+		return m.allows(m.sender.Holder.Organisation(), p, bytes, limit) && (m.client == "" || m.shares[p].Of(m.client)+m.growth[p]+bytes <= limit/2)
+	}
+	return m.allows(m.client, p, bytes, limit)
+}
+
+// allows reports whether the share of a holder at the command's node has room for more bytes.
+func (m *machine) allows(h share.Holder, p pool, bytes, limit int64) bool {
+	sender := m.sender
+	sender.Holder = h
+	return m.shares[p].Allows(sender, m.growth[p]+bytes, m.used[p], limit)
+}
+
+// shortage returns the refusal for bytes that do not fit.
+func (m *machine) shortage(p pool, bytes, limit int64) error {
 	what := [pools]string{topicPool: "topics and partitions", groupPool: "groups and offsets", producerPool: "producers and transactions"}[p]
-	sender, growth := m.sender, m.growth[p]+bytes
-	if p != messagePool {
-		sender.Holder = sender.Holder.Organisation()
+	own, advice := "share", fmt.Sprintf("; raise the parameter %s.%s", App, poolParams[p])
+	if m.old {
+		own, advice = consensus.ByteSize(m.limit(p)/2).String(), ""
 	}
-	switch refused, full := !m.shares[p].Allows(sender, growth, m.used[p], limit), m.used[p]+growth > limit; {
-	case bytes <= 0:
-	case refused && full && p == messagePool:
+	switch full := m.used[p]+m.growth[p]+bytes > limit; {
+	case p == messagePool && full:
 		return errQuota
-	case refused && p == messagePool:
+	case p == messagePool:
 		return errShare
-	case refused && !full:
-		return Refuse(kerr.PolicyViolation, "the organisation %s has too many %s: the rest is reserved for the others", m.policy.Owner(), what)
-	case refused:
-		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, consensus.ByteSize(m.limit(p)))
-	case p != messagePool && m.client != "" && m.shares[p].Of(m.client)+growth > limit/2:
-		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, consensus.ByteSize(m.limit(p)/2))
-	default:
-		m.growth[p] = growth
+	case m.allows(m.sender.Holder.Organisation(), p, bytes, limit):
+		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %s%s", m.client, what, own, advice)
+	case !full:
+		return Refuse(kerr.PolicyViolation, "the organisation %s has too many %s: the rest is reserved for the others%s", m.policy.Owner(), what, advice)
 	}
-	return nil
+	return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v%s", what, consensus.ByteSize(m.limit(p)), advice)
 }
 
 var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, apps.QuotaParam)

@@ -2,7 +2,6 @@ package topics
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -20,28 +19,6 @@ const (
 	Format      = 2
 )
 
-// The parameter for how long a group without members keeps its offsets (offsets.retention.minutes).
-const (
-	offsetRetentionParam   = "offset_retention"
-	defaultOffsetRetention = 7 * 24 * time.Hour
-)
-
-// ValidateParams implements apps.Kind.ValidateParams.
-func ValidateParams(raw []byte) error {
-	return apps.CheckParams(App, raw, map[string]func(string) error{offsetRetentionParam: func(value string) error {
-		_, err := parseOffsetRetention(value)
-		return err
-	}})
-}
-
-func parseOffsetRetention(value string) (time.Duration, error) {
-	d, err := time.ParseDuration(value)
-	if err != nil || d < time.Minute {
-		return defaultOffsetRetention, fmt.Errorf("want a duration of at least a minute, such as 720h, have %q", value)
-	}
-	return d, nil
-}
-
 // A Store is the state machine. The concurrency rules of apps.App apply.
 type Store struct {
 	*diskstate.DB
@@ -52,8 +29,8 @@ type Store struct {
 
 	epoch struct { // of the last entry
 		consensus.Epoch
-		offsetRetention time.Duration
-		recoveries      int32
+		limits     *limits
+		recoveries int32
 	}
 	mu struct {
 		sync.RWMutex // held by Apply during file writes, but not during syncs
@@ -84,8 +61,8 @@ func Open(env apps.Env, sources string) (_ *Store, err error) {
 // Apply implements apps.App. The result of a command is an error, or a []Result.
 func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
-	s.enter(entry.Epoch)
-	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), offsetRetention: s.epoch.offsetRetention.Milliseconds()}
+	s.enter(entry.Epoch, b.Rules)
+	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), limits: s.epoch.limits}
 	m.old = b.Rules == OldestRules
 	results := make([]any, len(b.Commands))
 	err := s.Update(b, func(tx *diskstate.Tx) {
@@ -106,12 +83,12 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
 }
 
 // enter loads the settings shared by all entries of an epoch.
-func (s *Store) enter(epoch consensus.Epoch) {
+func (s *Store) enter(epoch consensus.Epoch, rules uint32) {
 	if s.epoch.Epoch == epoch && epoch != 0 {
 		return
 	}
 	s.epoch.Epoch, s.epoch.recoveries = epoch, 0
-	s.epoch.offsetRetention, _ = parseOffsetRetention(s.env.Params(epoch)[offsetRetentionParam]) // the default if it is not set
+	s.epoch.limits = limitsOf(rules, s.env.Params(epoch))
 	if s.env.Segments == nil {
 		return
 	}

@@ -66,6 +66,9 @@ type hostile struct {
 
 func (h hostile) command() []byte {
 	ops := []Op{h.op()}
+	if h.Rarely(8) {
+		return large(ops[0])
+	}
 	for n, same := h.Size(maxOps), h.Rarely(2); len(ops) < n && len(command(ops[0])) < 4096; {
 		if ops = append(ops, ops[0]); !same {
 			ops[len(ops)-1] = h.op()
@@ -118,9 +121,9 @@ func (h hostile) op() Op {
 	case 3:
 		return &Configure{t.ID, changes, h.Rarely(2), false}
 	case 4, 5:
-		return &InitProducer{apptest.Pick(h.Dice, h.name(), tx.Name, ""), int32(h.Size(maxTransactionMillis)), apptest.Pick(h.Dice, noProducer, tx.Producer, tx.previous)}
+		return &InitProducer{apptest.Pick(h.Dice, h.name(), tx.Name, ""), int32(h.Size(60 * 60_000)), apptest.Pick(h.Dice, noProducer, tx.Producer, tx.previous)}
 	case 6:
-		return &AddToTransaction{tx.Name, tx.Producer, several(h, maxPartitionsInOne, anywhere), several(h, maxGroupsInOne, h.name)}
+		return &AddToTransaction{tx.Name, tx.Producer, several(h, newSizes.maxPartitionsInOne, anywhere), several(h, maxGroupsInOne, h.name)}
 	case 7:
 		return &CommitInTransaction{tx.Name, tx.Producer, true, offsets()}
 	case 8:
@@ -416,28 +419,34 @@ func TestLargestObjectsEnd(t *testing.T) {
 	testenv.NotShort(t)
 	w := newWorld(t)
 	w.do(creation("a", maxPartitions))
+	w.do(creation("b", maxPartitions))
+	w.do(creation("c", 1))
+	do := func(op Op) { require.NoError(t, w.play(large(op))[0].([]Result)[0].Err) }
 	for _, commits := range []bool{true, false} {
 		wr := w.writer(strings.Repeat("w", maxName))
 		add := &AddToTransaction{Transaction: wr.name, Producer: wr.Producer}
-		for i := range int32(maxPartitionsInOne) {
-			add.Partitions = append(add.Partitions, at("a", i))
+		for i := range int32(maxPartitions) {
+			add.Partitions = append(add.Partitions, at("a", i), at("b", i))
 		}
 		for i := range maxGroupsInOne - 1 {
 			add.Groups = append(add.Groups, fmt.Sprintf("%01024d", i))
 		}
-		w.do(add)
-		w.refuses(wr.produce(at("a", maxPartitionsInOne), plainBatch("")), kerr.PolicyViolation)
+		do(add)
+		w.refuses(wr.produce(at("c", 0), plainBatch("")), kerr.PolicyViolation)
 		offsets := &CommitInTransaction{wr.name, wr.Producer, true, Commit{Caller: Caller{Group: "g", Generation: -1}}}
-		for i := range int32(maxOffsetsInOne) {
+		for i := range int32(newSizes.maxOffsetsInOne) {
 			offsets.Offsets = append(offsets.Offsets, offsetOf("a", i, 1))
-			offsets.Offsets[i].Metadata = strings.Repeat("m", maxTransactionBytes/maxOffsetsInOne-98)
+			offsets.Offsets[i].Metadata = strings.Repeat("m", newSizes.maxTransactionBytes/newSizes.maxOffsetsInOne-98)
 		}
-		if w.do(offsets); commits {
-			w.do(wr.end(true))
+		if do(offsets); commits {
+			crowded := newSizes.maxPartitionsInOne * newSizes.maxOpen / 16 * apps.StepBytes // if all partitions had maxOpen transactions
+			require.Less(t, w.mu.transactions[wr.name].endPrice(&machine{state: w.mu.state}, true)+crowded, largeBudget)
+			w.refuses(wr.end(true), apps.ErrBudget)
+			do(wr.end(true))
 		}
 	}
 	w.pass(2 * time.Minute)
-	require.EqualValues(t, 2, w.bounds(at("a", maxPartitionsInOne-1)).End, "a commit and a timeout")
+	require.EqualValues(t, 2, w.bounds(at("a", maxPartitions-1)).End, "a commit and a timeout")
 
 	for i := 0; ; i++ {
 		op := joining("large", "", fmt.Sprint(i))
@@ -447,7 +456,7 @@ func TestLargestObjectsEnd(t *testing.T) {
 			break
 		}
 	}
-	w.do(&DeleteTopic{at("a", 0).Topic})
+	w.play(command(&DeleteTopic{at("a", 0).Topic}, &DeleteTopic{at("b", 0).Topic}, &DeleteTopic{at("c", 0).Topic}))
 	for range 10 {
 		w.pass(time.Hour)
 	}

@@ -27,13 +27,10 @@ func (s TransactionState) String() string {
 	return [...]string{"Empty", "Ongoing", "CompleteCommit", "CompleteAbort"}[s&3]
 }
 
-// Limits of a transaction, so that the meter of a single entry can always pay for the end.
 const (
-	maxTransactionMillis = 15 * 60 * 1000 // transaction.max.timeout.ms
-	maxPartitionsInOne   = 512
-	maxGroupsInOne       = 64
-	maxOffsetsInOne      = 2048
-	maxTransactionBytes  = 512 << 10
+	maxGroupsInOne = 64 // see also sizes
+	// markerSteps is the price of a marker, with its abort and its window, but without the partition's row.
+	markerSteps = appendSteps + 2*rowSteps
 	// transactionExpiry is the lifetime of an unused id (transactional.id.expiration.ms).
 	transactionExpiry = int64(7 * 24 * time.Hour / time.Millisecond)
 )
@@ -59,6 +56,8 @@ type transaction struct {
 	groups   []string
 	offsets  []pendingOffset // ascending
 	holder   share.Holder    // of its markers and aborts, also after a timeout
+	kept     int64           // the log's time until which a long retention keeps the id beyond transactionExpiry
+	spare    spare
 }
 
 // A pendingOffset takes effect when the transaction commits.
@@ -77,7 +76,8 @@ func (o pendingOffset) compare(other pendingOffset) int {
 func (t *transaction) fields(c *codec) {
 	c.walk(&t.Name, &t.Producer, &t.previous, &t.TimeoutMillis, &t.Started, &t.deadline, &t.used, &t.State)
 	c.walk(&t.Partitions, &t.groups, &t.offsets)
-	c.optional(t.holder != "", (*string)(&t.holder))
+	c.optional(t.holder != "" || t.kept != 0, (*string)(&t.holder))
+	c.optional(t.kept != 0, &t.kept)
 }
 
 func (t *transaction) key() string { return transactionKey + t.Name }
@@ -100,20 +100,40 @@ func (t *transaction) due() (line, int64) {
 	if t.State == ongoing {
 		return timeouts, t.deadline
 	}
-	return idle, t.used + transactionExpiry
+	return idle, max(t.used+transactionExpiry, t.kept)
+}
+
+// unused counts from the end of the timeout. A program like Flink chooses a timeout that covers its
+// longest outage, and repeats its last commit after a restart.
+func (t *transaction) unused() (*spare, int64) {
+	if t.State == ongoing {
+		return &t.spare, never
+	}
+	return &t.spare, t.used + int64(t.TimeoutMillis)
 }
 
 func (t *transaction) expire(m *machine) error {
+	if !m.old && m.meter.Used() == 0 { // an entry can end one wide transaction, for which prepareAdd has charged
+		m.meter.Extend(t.endPrice(m, false))
+	}
 	if err := t.payEnd(m, false); err != nil {
 		return err
 	}
-	if t.State == ongoing {
+	switch _, since := t.unused(); {
+	case t.State == ongoing:
 		t.end(m, false, true)
-	} else {
-		delete(m.transactions, t.Name)
-		m.remove(t)
+	case !m.old && after(since, m.transactionRetention) > m.unix:
+		t.kept = after(since, m.transactionRetention)
+		m.touch(t)
+	default:
+		t.forget(m)
 	}
 	return nil
+}
+
+func (t *transaction) forget(m *machine) {
+	delete(m.transactions, t.Name)
+	m.remove(t)
 }
 
 func (t *transaction) has(id PartitionID) bool {
@@ -147,9 +167,17 @@ func (m *machine) owned(name string, p Producer, stale error) (*transaction, err
 
 // prepareAdd checks and pays for a number of new partitions, and for groups that may be new.
 func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) error {
-	if err := m.meter.Charge(rowSteps+len(t.offsets)/4+len(groups), t.bytes()); err != nil {
+	steps, bytes := rowSteps+len(t.offsets)/4+len(groups), t.bytes()
+	if !m.old {
+		steps += partitions * markerSteps // in advance, because nobody pays for a timeout
+		if t.dirty {
+			bytes = 0 // an entry stores the row only once
+		}
+	}
+	if err := m.meter.Charge(steps, bytes); err != nil {
 		return err
 	}
+	m.touch(t) // see reclaim
 	growth, count := 24*partitions, len(t.groups)
 	for _, group := range groups {
 		if !slices.Contains(t.groups, group) {
@@ -159,8 +187,8 @@ func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) er
 			return err
 		}
 	}
-	if len(t.Partitions)+partitions > maxPartitionsInOne || count > maxGroupsInOne {
-		return Refuse(kerr.PolicyViolation, "a transaction has at most %d partitions and %d groups", maxPartitionsInOne, maxGroupsInOne)
+	if len(t.Partitions)+partitions > m.maxPartitionsInOne || count > maxGroupsInOne {
+		return Refuse(kerr.PolicyViolation, "a transaction has at most %d partitions and %d groups", m.maxPartitionsInOne, maxGroupsInOne)
 	}
 	// The markers are written even beyond the quota, so room is checked now.
 	return cmp.Or(m.room(messagePool, int64(partitions)*fileBytes), m.roomToGrow(producerPool, int64(growth)))
@@ -191,11 +219,23 @@ func (t *transaction) addGroup(m *machine, group string) {
 }
 
 func (t *transaction) payEnd(m *machine, commit bool) error {
-	steps := rowSteps + len(t.groups) + len(t.offsets)/4 + len(t.Partitions)*(appendSteps+2*rowSteps+maxOpen/16)
+	return m.meter.Charge(0, t.endPrice(m, commit))
+}
+
+// endPrice returns the charge for end, in bytes.
+func (t *transaction) endPrice(m *machine, commit bool) int {
+	steps := rowSteps + len(t.groups) + len(t.offsets)/4 + len(t.Partitions)*markerSteps
+	for _, id := range t.Partitions {
+		if m.old {
+			steps += m.maxOpen / 16
+		} else if p := m.partition(id); p != nil {
+			steps += p.steps()
+		}
+	}
 	if commit {
 		steps += (len(t.offsets) + len(t.groups)) * rowSteps
 	}
-	return m.meter.Charge(steps, 2*t.bytes())
+	return steps*apps.StepBytes + 2*t.bytes()
 }
 
 // end writes all markers of the open transaction, if any, and commits or drops the offsets. bump
@@ -208,6 +248,9 @@ func (t *transaction) end(m *machine, commit, bump bool) {
 	for _, id := range t.Partitions {
 		if p := m.partition(id); p != nil {
 			p.endTransaction(m, signer, commit, t.holder)
+		}
+		if w := m.windows[id][t.ID]; w != nil && !m.old {
+			w.mark(m, signer.Epoch)
 		}
 	}
 	for _, o := range t.offsets {
@@ -236,7 +279,7 @@ func (p *partition) endTransaction(m *machine, producer Producer, commit bool, h
 	if i := p.opened(producer.ID); i >= 0 {
 		first := p.open[i].offset
 		if p.open = slices.Delete(p.open, i, i+1); !commit {
-			m.add(&abort{row: row{client: h}, id: p.id, Abort: Abort{producer.ID, first, p.end - 1, p.stable()}})
+			m.add(&abort{row: row{client: h}, id: p.id, Abort: Abort{producer.ID, first, p.end - 1, p.stable()}, light: m.lightAborts()})
 		}
 	}
 }
@@ -264,7 +307,10 @@ func (op *InitProducer) apply(m *machine, r *Result) error {
 		return nil
 	case !printable(op.Transaction):
 		return Refuse(kerr.InvalidRequest, "a transactional id has at most %d bytes of UTF-8", maxName)
-	case op.TimeoutMillis <= 0 || op.TimeoutMillis > maxTransactionMillis:
+	case op.TimeoutMillis <= 0:
+		return kerr.InvalidTransactionTimeout
+	case int64(op.TimeoutMillis) > m.maxTransactionMillis:
+		m.meter.Refuse(maxTimeoutParam)
 		return kerr.InvalidTransactionTimeout
 	case t == nil:
 		if err := cmp.Or(m.meter.Charge(rowSteps, 0), m.room(producerPool, int64(rowBytes+2*len(op.Transaction)+32))); err != nil {
@@ -347,8 +393,8 @@ func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
 	next.offsets = append(next.offsets, t.offsets...)
 	slices.SortStableFunc(next.offsets, pendingOffset.compare)
 	next.offsets = slices.CompactFunc(next.offsets, func(a, b pendingOffset) bool { return a.compare(b) == 0 })
-	if len(next.offsets) > maxOffsetsInOne || next.bytes() > maxTransactionBytes {
-		return Refuse(kerr.InvalidCommitOffsetSize, "a transaction has at most %d offsets with %d KiB", maxOffsetsInOne, maxTransactionBytes>>10)
+	if len(next.offsets) > m.maxOffsetsInOne || next.bytes() > m.maxTransactionBytes {
+		return Refuse(kerr.InvalidCommitOffsetSize, "a transaction has at most %d offsets with %d KiB", m.maxOffsetsInOne, m.maxTransactionBytes>>10)
 	}
 	if err := m.roomToGrow(producerPool, int64(next.bytes()-(&transaction{offsets: t.offsets}).bytes())); err != nil {
 		return err

@@ -40,10 +40,13 @@ type world struct {
 	limited  bool // Command.Restricted
 	policy   *access.Policy
 	client   string
+	rules    uint32
+
+	refusedBy string // of the last command
 }
 
 func newWorld(t testing.TB) *world {
-	w := &world{TB: t, fs: vfs.NewCrashableMem(), quota: defaultQuota, segments: []consensus.Segment{{Epoch: 1}}}
+	w := &world{TB: t, fs: vfs.NewCrashableMem(), quota: defaultQuota, rules: Rules, segments: []consensus.Segment{{Epoch: 1}}}
 	require.NoError(t, w.open())
 	t.Cleanup(func() {
 		if w.Store != nil {
@@ -80,7 +83,7 @@ func (w *world) digest() consensus.Digest {
 // play applies an entry with commands.
 func (w *world) play(commands ...[]byte) []any {
 	w.Helper()
-	b := apps.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.segments[len(w.segments)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
+	b := apps.Batch{Rules: w.rules, Entries: []consensus.Entry{{LSN: w.Applied() + 1, Epoch: w.segments[len(w.segments)-1].Epoch, UnixMilli: uint64(beginning + w.millis)}}}
 	require.NoError(w, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, uint64(w.millis)), make([]byte, 8)...)))
 	for _, c := range commands {
 		b.Commands = append(b.Commands, apps.Command{Entry: &b.Entries[0], Payload: c, Restricted: w.limited, Policy: w.policy, Client: w.client})
@@ -88,6 +91,9 @@ func (w *world) play(commands ...[]byte) []any {
 	b.SetMeters(w.quota)
 	results, err := w.Apply(w.Context(), b)
 	require.NoError(w, err)
+	for _, c := range b.Commands {
+		w.refusedBy = c.Meter.RefusedBy()
+	}
 	return results
 }
 

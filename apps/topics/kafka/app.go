@@ -49,6 +49,8 @@ func Kind(sources string) apps.Kind {
 		Audit:         topics.Audit,
 		Shares:        true,
 		Outcome:       topics.Outcome,
+		Large:         topics.Large,
+		ValidateSpec:  topics.ValidateSpec,
 		Urgency:       topics.Urgency,
 		Parts:         &apps.PartKind{Make: makePart, Describe: topics.DescribePart},
 		Port:          &apps.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},

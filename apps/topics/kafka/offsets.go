@@ -37,11 +37,24 @@ func (c *commit) add(ctx context.Context, o topics.Offset, code *int16) {
 // offsetsPerOp keeps an operation within the budget of a command.
 const offsetsPerOp = 1024
 
+// fitting returns how many of the first offsets go into one operation, which a limit refuses as a whole.
+func (c *commit) fitting(offsets []topics.Offset) (n int) {
+	most := offsetsPerOp
+	if c.Upgraded() { // the operation can go as a large command
+		most *= 16
+	}
+	for bytes := 0; n < min(len(offsets), most) && bytes < 3<<19; n++ {
+		bytes += 40 + len(offsets[n].Topic) + len(offsets[n].Metadata)
+	}
+	return n
+}
+
 // finish stores the offsets with the operations that wrap makes.
 func (c *commit) finish(ctx context.Context, who topics.Caller, wrap func(topics.Commit) topics.Op) {
 	var all plan
-	for from := 0; from < len(c.offsets); from += offsetsPerOp {
-		to := min(from+offsetsPerOp, len(c.offsets))
+	for next := 0; next < len(c.offsets); {
+		from, to := next, next+c.fitting(c.offsets[next:])
+		next = to
 		all.add(nil, wrap(topics.Commit{Caller: who, Offsets: c.offsets[from:to]}), func(result topics.Result) {
 			for _, code := range c.codes[from:to] {
 				*code = c.code(result.Err)
