@@ -31,6 +31,7 @@ func once[T any, K comparable](items []T, key func(T) K) func(T) error {
 func (r *request) createTopics(ctx context.Context, in *kmsg.CreateTopicsRequest, out *kmsg.CreateTopicsResponse) {
 	var all plan
 	unique := once(in.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
+	lists := make(configLists[kmsg.CreateTopicsResponseTopicConfig])
 	out.Topics = make([]kmsg.CreateTopicsResponseTopic, len(in.Topics))
 	for i, t := range in.Topics {
 		op, err := r.creation(t)
@@ -38,11 +39,14 @@ func (r *request) createTopics(ctx context.Context, in *kmsg.CreateTopicsRequest
 		all.add(cmp.Or(unique(t), r.Check(topics.TopicResource, t.Topic, access.Admin), err), op, func(result topics.Result) {
 			one := kmsg.NewCreateTopicsResponseTopic()
 			one.Topic = t.Topic
-			if one.ErrorCode, one.ErrorMessage = r.explain(result.Err); result.Err == nil && r.reserve(configBytes) {
+			if one.ErrorCode, one.ErrorMessage = r.explain(result.Err); result.Err == nil {
 				one.TopicID, one.NumPartitions, one.ReplicationFactor = result.Topic.ID, result.Topic.Partitions, int16(max(len(r.conn.members()), 1))
-				for _, c := range topicConfigs(result.Topic, false) {
-					one.Configs = append(one.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: c.Name, Value: c.Value, Source: int8(c.Source)})
-				}
+				one.Configs = lists.of(r, result.Topic, nil, func() (list []kmsg.CreateTopicsResponseTopicConfig) {
+					for _, c := range topicConfigs(result.Topic, false) {
+						list = append(list, kmsg.CreateTopicsResponseTopicConfig{Name: c.Name, Value: c.Value, Source: int8(c.Source)})
+					}
+					return list
+				})
 			}
 			out.Topics[i] = one
 		})

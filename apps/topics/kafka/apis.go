@@ -13,12 +13,13 @@ import (
 type api struct {
 	key, min, max int16 // the versions
 	handle        func(context.Context, *request, kmsg.Response)
+	layouts       []layout // by version
 }
 
 // on declares an api. The handler fills the response, or sets request.failed.
 func on[In kmsg.Request, Out kmsg.Response](from, to int16, handler func(*request, context.Context, In, Out)) api {
 	var in In
-	return api{in.Key(), from, to, func(ctx context.Context, r *request, out kmsg.Response) { handler(r, ctx, r.body.(In), out.(Out)) }}
+	return api{key: in.Key(), min: from, max: to, handle: func(ctx context.Context, r *request, out kmsg.Response) { handler(r, ctx, r.body.(In), out.(Out)) }}
 }
 
 func apis() map[int16]api {
@@ -56,6 +57,7 @@ func apis() map[int16]api {
 		on(0, 5, (*request).endTxn),
 		on(0, 0, (*request).describeTransactions),
 		on(0, 1, (*request).listTransactions),
+		on(0, 0, (*request).describeProducers),
 
 		on(0, 7, (*request).createTopics),
 		on(0, 6, (*request).deleteTopics),
@@ -73,6 +75,9 @@ func apis() map[int16]api {
 		on(0, 3, (*request).describeTokens),
 		on(0, 0, (*request).listReassignments),
 	} {
+		for version := range a.max + 1 {
+			a.layouts = append(a.layouts, layoutOf(a.key, version))
+		}
 		byKey[a.key] = a
 	}
 	return byKey

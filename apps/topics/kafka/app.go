@@ -93,7 +93,6 @@ type server struct {
 	apis  map[int16]api
 	peers peers
 
-	decoding   chan struct{}  // held while a large frame is decoded
 	complaints rate.Sometimes // about clients that get no reason
 	requests   *metric.Requests
 	malformed  prometheus.Counter
@@ -103,7 +102,7 @@ type server struct {
 func (a *app) Serve(ctx context.Context, ln port.Port, p apps.Log) error {
 	metrics := metric.NewSet(a.env.Metrics, topics.App)
 	s := &server{
-		app: a, log: p, port: ln, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
+		app: a, log: p, port: ln, apis: apis(), complaints: rate.Sometimes{Interval: 10 * time.Second},
 		requests:  ln.Requests("kafka"),
 		malformed: metrics.Counter("malformed_total", "Connections that were closed for a malformed or unsupported request."),
 	}

@@ -38,7 +38,8 @@ func TestBadFrames(t *testing.T) {
 		"huge length":         withLength(1<<31 - 1),
 		"empty":               withLength(0),
 		"HTTP":                []byte("GET / HTTP/1.1\r\n\r\n"),
-		"large, no Produce":   withLength(maxOtherBytes+1, 0, 3),
+		"too large":           withLength(maxFrameBytes+1, 0, 3),
+		"long string":         frameOf(&kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{string(make([]byte, 1<<15))}}),
 		"unknown key":         withLength(10, 3, 231, 0, 0, 0, 0, 0, 1, 0, 0),
 		"KIP-848":             frameOf(&kmsg.ConsumerGroupHeartbeatRequest{}),
 		"too old":             frameOf(&kmsg.FetchRequest{Version: 3}),
@@ -105,7 +106,7 @@ func TestReadersThatNeverRead(t *testing.T) {
 	for range 20 {
 		n.dial().send(slices.Repeat([]kmsg.Request{fetching("a", 0, time.Second)}, 20)...)
 	}
-	n.dial().Write(withLength(maxProduceBytes, 0, 0)) // and no further byte
+	n.dial().Write(withLength(maxFrameBytes, 0, 0)) // and no further byte
 	testenv.Eventually(t, "an eviction, and then an answer with messages", func() bool {
 		require.LessOrEqual(t, n.Memory().Stats().Used, int64(budget))
 		if n.Memory().Stats().Evicted == 0 {
@@ -147,8 +148,7 @@ func seeds(f *testing.F) {
 	}
 }
 
-// FuzzFrame: the reader of frames neither panics nor allocates for bytes that have not come, and it
-// reads a Produce request as kmsg does.
+// FuzzFrame: the reader of frames neither panics nor allocates for bytes that have not come.
 func FuzzFrame(f *testing.F) {
 	seeds(f)
 	known := apis()
@@ -164,13 +164,7 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, body, _, err := decode(frame, known); err == nil && body.Key() == produceKey {
-			encoded, other := body.AppendTo(nil), &kmsg.ProduceRequest{Version: body.GetVersion()}
-			require.NoError(t, other.ReadFrom(encoded))
-			_, again, _, err := decode(frameOf(other)[4:], known)
-			require.NoError(t, err)
-			require.Equal(t, encoded, again.AppendTo(nil))
-		}
+		decode(frame, known, nil)
 	})
 }
 
@@ -185,7 +179,7 @@ func FuzzHandlers(f *testing.F) {
 		for _, r := range []kmsg.Request{&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("a")}}}, production("a", batchOf(nil))} {
 			require.NoError(t, direct.handle(t.Context(), []frame{direct.frame(frameOf(r)[4:])}))
 		}
-		if h, body, _, err := decode(bytes.Clone(input[4:]), direct.apis); err == nil {
+		if h, body, err := decode(bytes.Clone(input[4:]), direct.apis, nil); err == nil {
 			direct.written.Reset()
 			if direct.handle(t.Context(), []frame{direct.frame(bytes.Clone(input[4:]))}) == nil && direct.written.Len() > 0 && h.key != apiVersionsKey {
 				(&client{T: t, in: bufio.NewReader(&direct.written)}).receive(body)

@@ -15,7 +15,23 @@ import (
 
 type config = kmsg.DescribeConfigsResponseResourceConfig
 
-const configBytes = 16 << 10 // of memory, for all options of a topic in an answer
+// The memory for the options of a topic in an answer, as a list and encoded.
+const configBytes, encodedConfigBytes = 16 << 10, 4 << 10
+
+// configLists lets the topics of an answer share a list if their options are equal, as most are.
+type configLists[T any] map[string][]T
+
+// of returns the list for a topic and a filter of names, and reserves its memory. It is nil if the request has failed.
+func (lists configLists[T]) of(r *request, t topics.Topic, names []string, build func() []T) []T {
+	key := fmt.Sprintf("%q %q %t", t.Config, names, t.Source != nil)
+	if lists[key] == nil && r.reserve(configBytes+len(key)) {
+		lists[key] = build()
+	}
+	if r.answerBytes += encodedConfigBytes; !r.reserve(encodedConfigBytes) {
+		return nil
+	}
+	return lists[key]
+}
 
 func topicConfigs(t topics.Topic, synonyms bool) (all []config) {
 	for _, o := range t.Config.Options() {
@@ -50,17 +66,19 @@ func (a *app) brokerConfigs() (all []config) {
 }
 
 func (r *request) describeConfigs(ctx context.Context, in *kmsg.DescribeConfigsRequest, out *kmsg.DescribeConfigsResponse) {
-	for i := 0; i < len(in.Resources) && r.sync(ctx) && r.reserve(configBytes); i++ {
+	lists := make(configLists[config])
+	for i := 0; i < len(in.Resources) && r.sync(ctx) && r.failed == nil; i++ {
 		asked := in.Resources[i]
+		unwanted := func(c config) bool { return len(asked.ConfigNames) > 0 && !slices.Contains(asked.ConfigNames, c.Name) }
 		one := kmsg.DescribeConfigsResponseResource{ResourceType: asked.ResourceType, ResourceName: asked.ResourceName}
 		if asked.ResourceType == kmsg.ConfigResourceTypeBroker {
-			one.Configs = r.conn.brokerConfigs()
+			r.reserve(configBytes)
+			one.Configs = slices.DeleteFunc(r.conn.brokerConfigs(), unwanted)
 		} else if t, err := r.configured(ctx, asked.ResourceType, asked.ResourceName, access.Read); err != nil {
 			one.ErrorCode, one.ErrorMessage = r.explain(err)
 		} else {
-			one.Configs = topicConfigs(t, in.IncludeSynonyms)
+			one.Configs = lists.of(r, t, asked.ConfigNames, func() []config { return slices.DeleteFunc(topicConfigs(t, in.IncludeSynonyms), unwanted) })
 		}
-		one.Configs = slices.DeleteFunc(one.Configs, func(c config) bool { return len(asked.ConfigNames) > 0 && !slices.Contains(asked.ConfigNames, c.Name) })
 		out.Resources = append(out.Resources, one)
 	}
 }

@@ -26,7 +26,6 @@ const (
 	// The read-ahead limits of a connection, including the requests in progress.
 	aheadFrames, aheadBytes = 64, 8 << 20
 	writeTimeout            = time.Minute
-	smallFrame              = 16 << 10 // larger frames are decoded one at a time
 )
 
 type conn struct {
@@ -84,6 +83,8 @@ func (s *server) serveConn(ctx context.Context, accepted port.Conn) {
 	switch {
 	case errors.Is(err, errMalformed):
 		s.malformed.Inc()
+		s.complain("connection closed", c.RemoteAddr(), err)
+	case errors.Is(err, port.ErrNoMemory):
 		s.complain("connection closed", c.RemoteAddr(), err)
 	case !errors.Is(err, io.EOF):
 		s.env.Logger.Debug("connection ended", "client", c.RemoteAddr().String(), "err", err)
@@ -203,12 +204,8 @@ type request struct {
 }
 
 func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
-	if len(f.bytes) > smallFrame && !f.isProduce() {
-		c.decoding <- struct{}{}
-		defer func() { <-c.decoding }()
-	}
-	r, items := &request{Request: c.NewRequest(c.log, c.client), conn: c, reservation: f.reservation}, 0
-	if r.header, r.body, items, err = decode(f.bytes, c.apis); err != nil {
+	r := &request{Request: c.NewRequest(c.log, c.client), conn: c, reservation: f.reservation}
+	if r.header, r.body, err = decode(f.bytes, c.apis, f.reservation); err != nil {
 		return nil, err
 	}
 	if r.key != apiVersionsKey && r.key != saslHandshakeKey && r.key != saslAuthenticateKey {
@@ -219,7 +216,7 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 		}
 	}
 	// A command has two copies on its way into the log.
-	return r, cmp.Or(ctx.Err(), f.reservation.Reserve(items*itemBytes+2*min(len(f.bytes), topics.MaxBatchBytes)))
+	return r, cmp.Or(ctx.Err(), f.reservation.Reserve(2*min(len(f.bytes), topics.MaxBatchBytes)))
 }
 
 // code returns Kafka's code for an error, or 0 for nil. Any other error fails the request.

@@ -1,6 +1,6 @@
 // Package kafka serves topics to the clients of Apache Kafka, by the protocol of Kafka 4.1
 // (https://kafka.apache.org/protocol). Package kmsg of franz-go encodes the messages. apis.go lists
-// the requests and their versions.
+// the requests and their versions, and layout.go checks a request before kmsg decodes it.
 //
 //	socket ──► reader ──► frames ──► handler ──► topics.Request ──► answer ──► socket
 //	           reads a few           one at a time, in their order; Produce

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"reflect"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,12 +18,10 @@ import (
 //
 //	length 4 | api key 2 | version 2 | correlation id 4 | length 2 | client id | tags | body
 const (
-	maxLoginBytes   = 64 << 10  // of any frame, until the client has a right
-	maxProduceBytes = 100 << 20 // socket.request.max.bytes
-	// maxOtherBytes is small, because kmsg may allocate a hundred bytes for each byte of a frame.
-	maxOtherBytes = 1 << 20
-	maxItems      = 1 << 16 // in all lists of a request
-	itemBytes     = 512     // of memory for an item: decoded, in a command, and in the answer
+	maxLoginBytes = 64 << 10  // of any frame, until the client has a right
+	maxFrameBytes = 100 << 20 // socket.request.max.bytes
+	maxItems      = 1 << 19   // in all lists of a request
+	itemBytes     = 512       // of memory for an item: decoded, in a command, and in the answer
 	// firstRead bounds a frame's initial buffer. The buffer doubles as the bytes arrive.
 	firstRead = 2 << 20
 )
@@ -38,14 +35,8 @@ func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 		return 0, err
 	}
 	length, limit := int(int32(binary.BigEndian.Uint32(prefix[:]))), maxLoginBytes
-	if length > limit && length <= maxProduceBytes && trusted() {
-		key, err := in.Peek(2)
-		if err != nil {
-			return 0, err
-		}
-		if limit = maxOtherBytes; int16(binary.BigEndian.Uint16(key)) == produceKey {
-			limit = maxProduceBytes
-		}
+	if length > limit && trusted() {
+		limit = maxFrameBytes
 	}
 	if length < 0 || length > limit {
 		return 0, fmt.Errorf("%w: a frame of %d bytes, the limit is %d", errMalformed, length, limit)
@@ -79,80 +70,40 @@ type header struct {
 	clientID     string
 }
 
-// decode returns a frame's request and item count. The request shares the frame's memory.
-func decode(frame []byte, apis map[int16]api) (h header, body kmsg.Request, items int, err error) {
+// decode returns a frame's request, after it has reserved memory for the items. The request shares the
+// frame's memory.
+func decode(frame []byte, apis map[int16]api, reservation *port.Reservation) (h header, body kmsg.Request, err error) {
 	in := kbin.Reader{Src: frame}
 	h = header{key: in.Int16(), version: in.Int16(), correlation: in.Int32()}
 	a, known := apis[h.key]
 	tooNew := h.key == apiVersionsKey && h.version > a.max
 	if !in.Ok() || !known || h.version < a.min || h.version > a.max && !tooNew {
-		return h, nil, 0, fmt.Errorf("%w: %s (%d) of version %d is not supported", errMalformed, kmsg.NameForKey(h.key), h.key, h.version)
+		return h, nil, fmt.Errorf("%w: %s (%d) of version %d is not supported", errMalformed, kmsg.NameForKey(h.key), h.key, h.version)
 	}
 	body = kmsg.RequestForKey(h.key)
 	if body.SetVersion(h.version); tooNew {
-		return h, body, 0, nil
+		return h, body, nil
 	}
 	if id := in.NullableString(); id != nil {
 		h.clientID = *id
 	}
-	if body.IsFlexible() {
-		kmsg.SkipTags(&in)
+	s := scanner{Reader: in, flexible: body.IsFlexible()}
+	s.tags()
+	encoded := s.Src
+	if s.scan(a.layouts[h.version]); !s.ok() {
+		return h, nil, fmt.Errorf("%w: %s is cut off, or has too long a string, or more than %d items", errMalformed, kmsg.NameForKey(h.key), maxItems)
 	}
-	if produce, ok := body.(*kmsg.ProduceRequest); ok {
-		items = decodeProduce(&in, produce)
-	} else if err = body.ReadFrom(in.Src); err == nil {
-		items = count(reflect.ValueOf(body).Elem())
+	bytes := s.items * itemBytes
+	if h.key != produceKey { // whose batches stay in the frame, and go into the log in parts
+		bytes += 2 * len(frame)
 	}
-	if err != nil || !in.Ok() || items > maxItems {
-		return h, nil, 0, fmt.Errorf("%w: %s is cut off, or has more than %d items", errMalformed, kmsg.NameForKey(h.key), maxItems)
+	if err := reservation.Reserve(bytes + 2*s.textBytes); err != nil {
+		return h, nil, err
 	}
-	return h, body, items, nil
-}
-
-// count returns the number of items in all lists and tags of a decoded request.
-func count(v reflect.Value) (items int) {
-	switch kind := v.Kind(); {
-	case kind == reflect.Struct:
-		for i := range v.NumField() {
-			items += count(v.Field(i))
-		}
-	case kind == reflect.Map:
-		return v.Len()
-	case kind == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
-		for i := range v.Len() {
-			items += 1 + count(v.Index(i))
-		}
+	if err := body.ReadFrom(encoded); err != nil {
+		return h, nil, fmt.Errorf("%w: %s: %w", errMalformed, kmsg.NameForKey(h.key), err)
 	}
-	return items
-}
-
-// decodeProduce is ProduceRequest.ReadFrom, but allocates only for items present, up to maxItems.
-func decodeProduce(in *kbin.Reader, out *kmsg.ProduceRequest) (items int) {
-	length, name, id, records, endOfStruct := in.ArrayLen, in.String, in.NullableString, in.NullableBytes, func() {}
-	if out.IsFlexible() {
-		length, name, id, records, endOfStruct = in.CompactArrayLen, in.CompactString, in.CompactNullableString, in.CompactNullableBytes, func() { kmsg.SkipTags(in) }
-	}
-	more := func() bool { items++; return in.Ok() && items <= maxItems }
-	if out.Version >= 3 {
-		out.TransactionID = id()
-	}
-	out.Acks, out.TimeoutMillis = in.Int16(), in.Int32()
-	for topics := length(); topics > 0 && more(); topics-- {
-		var t kmsg.ProduceRequestTopic
-		if out.Version >= 13 {
-			t.TopicID = in.Uuid()
-		} else {
-			t.Topic = name()
-		}
-		for partitions := length(); partitions > 0 && more(); partitions-- {
-			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: in.Int32(), Records: records()})
-			endOfStruct()
-		}
-		out.Topics = append(out.Topics, t)
-		endOfStruct()
-	}
-	endOfStruct()
-	return items
+	return h, body, nil
 }
 
 // appendAnswer appends the frame of an answer: length 4 | correlation id 4 | tags | body.

@@ -145,3 +145,31 @@ func (r *request) listTransactions(ctx context.Context, in *kmsg.ListTransaction
 		}
 	}
 }
+
+// describeProducers lets Flink find the open transactions of its earlier run (KIP-664).
+func (r *request) describeProducers(ctx context.Context, in *kmsg.DescribeProducersRequest, out *kmsg.DescribeProducersResponse) {
+	for n := 0; n < len(in.Topics) && r.sync(ctx); n++ {
+		t := in.Topics[n]
+		topic, unknown := r.Topic(ctx, t.Topic, access.Read)
+		answer := kmsg.DescribeProducersResponseTopic{Topic: t.Topic}
+		for _, index := range t.Partitions {
+			p, err := r.partition(ctx, topic, cmp.Or(topics.CheckName(t.Topic), unknown), index)
+			var producers []topics.ProducerState
+			if err == nil {
+				producers = p.Producers()
+			}
+			if !r.reserve(192 * len(producers)) {
+				return
+			}
+			one := kmsg.DescribeProducersResponseTopicPartition{Partition: index, ErrorCode: r.code(err)}
+			for _, s := range producers {
+				one.ActiveProducers = append(one.ActiveProducers, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
+					ProducerID: s.ID, ProducerEpoch: int32(s.Epoch), LastSequence: s.LastSequence, LastTimestamp: s.UnixMilli,
+					CoordinatorEpoch: s.CoordinatorEpoch, CurrentTxnStartOffset: s.TransactionStart,
+				})
+			}
+			answer.Partitions = append(answer.Partitions, one)
+		}
+		out.Topics = append(out.Topics, answer)
+	}
+}
