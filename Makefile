@@ -190,11 +190,16 @@ debezium: bin/debezium/.ledgerd-installed
 .PHONY: apache-kafka
 apache-kafka: bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed
 
+.PHONY: kafka-java-programs
+kafka-java-programs: bin/kafka-streams/.ledgerd-installed bin/flink/.ledgerd-installed
+
+bin/kafka-streams/.ledgerd-installed: test/kafkajava/programs/kafka-streams/pom.xml
+bin/flink/.ledgerd-installed: test/kafkajava/programs/flink/pom.xml
 bin/kafka/mirror/.ledgerd-installed: test/kafka/programs/mirror/pom.xml
 bin/kafka/libs/.ledgerd-installed: test/kafka/programs/apache/pom.xml
 bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
 bin/debezium/.ledgerd-installed: test/postgres/programs/debezium/pom.xml
-bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed:
+bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed bin/kafka-streams/.ledgerd-installed bin/flink/.ledgerd-installed:
 	rm -rf $(@D)
 	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@

@@ -100,6 +100,10 @@ var shards = []part{
 	},
 	{name: "apache-kafka", about: "the topics beside Apache Kafka, and under its Java client and tools", before: words("apache-kafka kafka-programs")},
 	{
+		name: "kafka-java", about: "Kafka Streams, Connect and Flink through kills and switches; a month of churn in the topics",
+		folders: words("test/kafkajava"), before: words("kafka-java-programs"),
+	},
+	{
 		name: "postgres", about: "PostgreSQL under frameworks and faults; the database ledger against PostgreSQL",
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
 	},
