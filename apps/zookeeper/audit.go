@@ -17,10 +17,13 @@ func Audit(command []byte, result any, note func(apps.Action)) {
 			auditChange(c.Op, cmp.Or(elementAt(done, i).Path, c.Path), false, note)
 		}
 	}
-	if len(command) == 0 || command[0] != commandRequest {
+	if len(command) == 0 || command[0] != commandRequest && !IsLarge(command) {
 		return
 	}
 	results, applied := result.([]Result)
+	if elementAt(results, 0).Large { // the node sends it again
+		return
+	}
 	r := jute.NewReader(command[1:])
 	_, _ = r.Long(), r.Long()
 	for range r.Count(8) {

@@ -19,6 +19,7 @@ import (
 //	renew    4 | server | shortest timeout, milliseconds int | vector of (session, connection,
 //	             milliseconds since the client was heard of int; -1: a moment ago)
 //	part     5 | ids: vector | vector of (path, mzxid long) | multi request buffer
+//	large    6 | as request, with exactly one request
 //
 // A session, a server and a connection are longs that the node has drawn at random.
 const (
@@ -26,7 +27,8 @@ const (
 	commandAttach
 	commandRequest
 	commandRenew
-	commandPart // only in an atomic commit
+	commandPart  // only in an atomic commit
+	commandLarge // not under OldestRules
 )
 
 // OpenSession returns a command that begins a session. Its result is a bool: false if there is a
@@ -87,6 +89,21 @@ func (b *Batch) Len() int { return len(b.w) }
 func (b *Batch) Command() []byte {
 	binary.BigEndian.PutUint32(b.w[b.count:], b.n)
 	return b.w
+}
+
+// Large is Command for one request with Result.Large. The command has the budget of the parameter write_budget.
+func (b *Batch) Large() []byte { return append([]byte{commandLarge}, b.Command()[1:]...) }
+
+// IsLarge implements apps.Kind.Large.
+func IsLarge(command []byte) bool { return len(command) > 0 && command[0] == commandLarge }
+
+// Record returns the record of a request in the batch.
+func (b *Batch) Record(index int) (record []byte) {
+	r := jute.NewReader(b.w[b.count+4:])
+	for range index + 1 {
+		_, record = r.Int(), r.Buffer()
+	}
+	return record
 }
 
 // Part returns a command with the requests in [from, to).
@@ -186,7 +203,7 @@ func Describe(command []byte) string {
 		return fmt.Sprintf("reconnect session %x", uint64(r.Long()))
 	case commandRenew:
 		return fmt.Sprintf("heartbeat of server %x", uint64(r.Long()))
-	case commandRequest:
+	case commandRequest, commandLarge:
 		session, _ := r.Long(), r.Long()
 		for range r.Count(8) {
 			r.ID()
@@ -215,7 +232,7 @@ func Urgency(command []byte) consensus.Urgency {
 		return consensus.Cure
 	case commandAttach:
 		return consensus.Upkeep
-	case commandRequest:
+	case commandRequest, commandLarge:
 		_, _, _ = r.Long(), r.Long(), readIDs(r)
 		urgency := consensus.Cure
 		for range r.Count(8) {

@@ -22,6 +22,9 @@ const (
 // needs one to delete nodes.
 const maxSessions = 1 << 18
 
+// maxParts bounds a multi request in an atomic commit, and under OldestRules. Their budget pays for no more.
+const maxParts = 1 << 14
+
 // maxServers bounds the nodes with clients. Only a lying member reaches it.
 const maxServers = 1024
 
@@ -88,24 +91,53 @@ func (t *transaction) permits(n *node, perms int32) bool {
 	return Permits(n.acl, perms, t.ids)
 }
 
-// largeRequest is the length from which on a node tries each request before it proposes it.
-const largeRequest = 4 << 10
+// longRequest is the length from which on a node tries each request before it proposes it.
+const longRequest = 4 << 10
 
-// Refusal returns the result of a request if this node's tree refuses it now. It finds all refusals
-// for rights or the quota, and all refusals of large requests. Check has accepted the request.
-func (s *Store) Refusal(from share.Sender, session int64, ids []jute.ID, op jute.Op, record []byte, quota int64) (r Result, refused bool) {
-	if op == jute.OpCloseSession || len(record) < largeRequest && !s.doubtful(from, ids, op, record, quota) {
-		return r, false
+// needsMore reports whether the transaction has exceeded its budget, and could have a larger one.
+func (t *transaction) needsMore() bool { return t.meter.Err() != nil && !t.large && !t.old }
+
+// A Trial is a request that a node tries on its own tree. Check has accepted the request.
+type Trial struct {
+	From    share.Sender
+	Session int64
+	IDs     []jute.ID
+	Op      jute.Op
+	Record  []byte
+	Quota   int64
+	Large   bool // the request has the budget of Batch.Large
+}
+
+// A Refusal is the result of a Trial that has failed.
+type Refusal struct {
+	Result
+	Param string // the parameter that has caused it, if any
+}
+
+// Try returns nil unless this node's tree refuses a request now. It finds all refusals for rights or the
+// quota, and all refusals of long requests.
+func (s *Store) Try(r Trial) *Refusal {
+	if r.Op == jute.OpCloseSession || !r.Large && len(r.Record) < longRequest && !s.doubtful(r.From, r.IDs, r.Op, r.Record, r.Quota) {
+		return nil
 	}
 	b := apps.Batch{Commands: make([]apps.Command, 1)}
-	b.SetMeters(quota)
+	b.SetMeters(r.Quota)
+	version, meter := s.env.NewestRules(App), b.Commands[0].Meter
+	if r.Large {
+		segments := s.env.Segments()
+		meter.Extend(rulesOf(version, s.env.Params(segments[len(segments)-1].Epoch)).budget)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := transaction{tree: s.mu.tree, meter: b.Commands[0].Meter, sender: from, session: session, ids: ids}
-	r = t.request(op, record)
+	t := transaction{tree: s.mu.tree, old: version == OldestRules, large: r.Large, meter: meter, sender: r.From, session: r.Session, ids: r.IDs}
+	result := t.request(r.Op, r.Record)
 	t.rollBack()
-	clear(t.touched)
-	return r, r.Err != jute.OK || len(r.Multi) > 0 && r.Multi[0].Op == jute.OpError
+	t.untouch()
+	if result.Err == jute.OK && (len(result.Multi) == 0 || result.Multi[0].Op != jute.OpError) {
+		return nil
+	}
+	result.Large = t.needsMore()
+	return &Refusal{result, meter.RefusedBy()}
 }
 
 // doubtful reports whether a small request may lack a permission or space. It only reads.
@@ -135,5 +167,5 @@ func (s *Store) doubtful(from share.Sender, ids []jute.ID, op jute.Op, record []
 			return true
 		}
 	}
-	return !s.mu.shares.Allows(from, int64(len(parts)*nodeOverhead+largeRequest), s.mu.size, quota)
+	return !s.mu.shares.Allows(from, int64(len(parts)*nodeOverhead+longRequest), s.mu.size, quota)
 }

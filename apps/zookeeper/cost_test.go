@@ -3,7 +3,6 @@ package zookeeper
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"runtime"
 	"slices"
@@ -17,7 +16,6 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus"
 	"ledgerd/test/testenv"
 )
 
@@ -129,11 +127,15 @@ func (d hostile) command() []byte {
 			b.Add(op, record(d.change(op, room/requests)))
 		}
 	}
+	if d.Rarely(3) {
+		return b.Large()
+	}
 	return b.Command()
 }
 
+// openWithSession returns a store with the least write_budget.
 func openWithSession(t *testing.T) *Store {
-	s := open(t, vfs.NewMem())
+	s := openIn(t, vfs.NewMem(), "zookeeper", map[string]string{budgetParam: "16MiB"})
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	apptest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	return s
@@ -164,7 +166,8 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	}
 	b := NewBatch(1, 1, nil)
 	b.Add(jute.OpMulti, multi(slices.Repeat([]jute.Change{{Op: jute.OpCreate, Path: "/n", ACL: openACL, Mode: jute.PersistentSequential}}, 10_000)...))
-	parts := apptest.Apply(t, s, b.Command())[0].([]Result)[0].Multi
+	require.True(t, apptest.Apply(t, s, b.Command())[0].([]Result)[0].Large)
+	parts := apptest.Apply(t, s, b.Large())[0].([]Result)[0].Multi
 	require.True(t, slices.ContainsFunc(parts, func(r Result) bool { return r.Err == jute.BadArguments }))
 	require.Equal(t, before, s.Size())
 }
@@ -185,7 +188,7 @@ func TestRemovalTakesSeveralEntries(t *testing.T) {
 	for name, prepare := range map[string]func(*Store){
 		"closed session": func(s *Store) {
 			fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", ACL: openACL, Mode: jute.EphemeralSequential})
-			results := apptest.Apply(t, s, request(1, jute.Change{Op: jute.OpCloseSession}), AttachSession(1, Secret{}, 1, 1))
+			results := apptest.Apply(t, s, batchOf(jute.OpCloseSession, nil).Large(), AttachSession(1, Secret{}, 1, 1))
 			require.Equal(t, jute.OK, results[0].([]Result)[0].Err)
 			require.Nil(t, s.mu.sessions.living(1))
 		},
@@ -200,31 +203,26 @@ func TestRemovalTakesSeveralEntries(t *testing.T) {
 	} {
 		s := openWithSession(t)
 		prepare(s)
-		clock, entries := make([]byte, apps.ClockBytes), 0
-		binary.BigEndian.PutUint64(clock, uint64(time.Hour.Milliseconds()))
+		entries := 0
 		for ; len(s.mu.nodes) > 4 || len(s.mu.sessions.all) > 0; entries++ {
 			require.Less(t, entries, 20, name)
-			b := apps.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}}
-			require.NoError(t, b.Clock.UnmarshalBinary(clock))
-			b.SetMeters(defaultQuota)
-			_, err := s.Apply(t.Context(), b)
-			require.NoError(t, err)
+			applyAt(t, s, Rules, time.Hour)
 		}
 		require.Greater(t, entries, 1, name)
 	}
 }
 
+func heap() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
 // TestSizeCoversMemory: the quota bounds the heap, also if a small node comes from a large record.
 func TestSizeCoversMemory(t *testing.T) {
-	s, err := Open(vfs.Default, t.TempDir(), nil)
-	require.NoError(t, err)
+	s := openIn(t, vfs.Default, t.TempDir(), nil)
 	defer s.Close()
-	heap := func() int64 {
-		var stats runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&stats)
-		return int64(stats.HeapAlloc)
-	}
 	apptest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", Data: []byte{1}, ACL: openACL, Mode: jute.EphemeralSequential})
 	for i := range 20 {

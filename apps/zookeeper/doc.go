@@ -1,4 +1,4 @@
-// Package zookeeper is a tree of nodes with the semantics of Apache ZooKeeper 3.8, on the shared
+// Package zookeeper is a tree of nodes with the semantics of Apache ZooKeeper 3.9, on the shared
 // log. Package server is its network interface, for clients of ZooKeeper.
 //
 // # Model
@@ -18,12 +18,14 @@
 //  2. A session belongs to the connection that the log has named last. Requests of any other
 //     connection are refused.
 //  3. A session expires at the same entry on every replica, by the log's clock, with all its
-//     ephemeral nodes, unless one entry's meter cannot pay for them: then the next entries delete the
-//     rest. While the log orders nothing, no session expires.
+//     ephemeral nodes, unless the parameter write_budget cannot pay for them: then the next entries
+//     delete the rest. While the log orders nothing, no session expires.
 //  4. A client gets the event of a watch before any answer that shows the change. View and Apply
 //     exclude each other, and both hand over what they send before they return.
 //  5. Passwords are not in the log, only their hashes.
 //  6. A request that exceeds its budget or the quota, or that panics, is undone and refused.
+//     Before that, a request beyond apps.Budget gets a second command, with write_budget. Only
+//     that command takes a zxid.
 //
 // # Sessions
 //
@@ -36,6 +38,7 @@
 //
 //	command.go       what is in the log
 //	store.go         the state machine, as the dispatcher sees it
+//	rules.go         the parameters
 //	transaction.go   what a request does
 //	part.go          a multi request as a part of an atomic commit
 //	cost.go          limits, what a request costs, and what a node refuses before it proposes

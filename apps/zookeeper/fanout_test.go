@@ -18,6 +18,7 @@ func TestFanOutIsBounded(t *testing.T) {
 	for entries, lost := range map[int]int{1: 0, 1000: 1} {
 		var w watches
 		w.init()
+		w.maxWork, w.exceeded = 1<<20, func() {}
 		clients, events := make([]countingClient, 50), make([]event, 500)
 		for i := range clients {
 			w.add(&clients[i], watch{WatchRecursive, root})
@@ -32,6 +33,6 @@ func TestFanOutIsBounded(t *testing.T) {
 			require.Equal(t, lost == 0, c.events == len(events))
 			work += c.events * entries
 		}
-		require.LessOrEqual(t, work, maxTriggerWork)
+		require.LessOrEqual(t, work, w.maxWork)
 	}
 }

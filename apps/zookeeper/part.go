@@ -81,10 +81,9 @@ func checkLimit(ctx context.Context, app apps.App, log apps.Log, ids []jute.ID, 
 	if _, err := log.Sync(ctx); err != nil {
 		return err
 	}
-	r, _ := app.(interface {
-		Refusal(share.Sender, int64, []jute.ID, jute.Op, []byte, int64) (Result, bool)
-	}).Refusal(from, 0, ids, jute.OpMulti, multi, log.Quota())
-	if slices.ContainsFunc(r.Multi, func(part Result) bool { return part.Err == jute.QuotaExceeded }) {
+	r := app.(interface{ Try(Trial) *Refusal }).Try(Trial{From: from, IDs: ids, Op: jute.OpMulti, Record: multi, Quota: log.Quota()})
+	if r != nil && r.Param == apps.QuotaParam {
+		log.Refused(ctx, r.Param)
 		return apps.ErrQuota
 	}
 	return nil
@@ -164,7 +163,7 @@ func decodePart(command []byte) (ids []jute.ID, reads []read, changes []jute.Cha
 	}
 	changes, err = jute.NewReader(r.Buffer()).Changes()
 	switch {
-	case err != nil || r.Err() != nil || !ValidIDs(ids):
+	case err != nil || r.Err() != nil || !ValidIDs(ids) || len(changes) > maxParts:
 		err = jute.ErrMalformed
 	case len(reads)+len(changes) == 0:
 		err = errNoOperation
@@ -209,7 +208,7 @@ func (p *batchApplier) applyPart(c apps.Command) ([]changed, error) {
 	}
 	t.rollBack()
 	if p.Zxid--; untouched {
-		clear(p.touched)
+		p.untouch()
 	}
 	return nil, err
 }

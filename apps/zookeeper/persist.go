@@ -95,7 +95,7 @@ func (t *tree) store(tx *diskstate.Tx, c content) {
 			tx.Replace(idKey(keyServer, id), before, nil)
 		}
 	}
-	clear(t.touched)
+	t.untouch()
 	clear(t.sessions.touched)
 	clear(t.sessions.touchedServers)
 }

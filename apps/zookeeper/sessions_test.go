@@ -51,8 +51,8 @@ func TestDeadlines(t *testing.T) {
 		}
 		died := time.Now()
 		require.InDelta(t, (RenewalSpan(timeout) + timeout + grace).Seconds(), lifeOf("/locks/mine", died).Seconds(), 1)
-		require.Less(t, lifeOf("/locks", time.Now()), sweepEvery+time.Second)
-		require.InDelta(t, (time.Hour + sweepEvery/2).Seconds(), lifeOf("/mortal", created).Seconds(), sweepEvery.Seconds()/2+1)
+		require.Less(t, lifeOf("/locks", time.Now()), defaultSweep+time.Second)
+		require.InDelta(t, (time.Hour + defaultSweep/2).Seconds(), lifeOf("/mortal", created).Seconds(), defaultSweep.Seconds()/2+1)
 		_, waits := s.Deadline()
 		require.False(t, waits)
 	})

@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/diskstate"
@@ -21,13 +19,10 @@ const App = "zookeeper"
 
 // The versions of apps.Kind.
 const (
-	Rules  = 6 // of what Apply does with a command
-	Format = 5 // of the files and of snapshots
+	Rules       = 7 // of what Apply does with a command
+	OldestRules = 6 // of ledgerd 1.0
+	Format      = 5 // of the files and of snapshots
 )
-
-// sweepEvery is the interval at which containers without children are deleted, and nodes whose time
-// to live is over.
-const sweepEvery = 10 * time.Second
 
 // defaultQuota lets the tree fit into the default memory of a node, beside the other applications.
 const defaultQuota = 256 << 20
@@ -36,12 +31,15 @@ const defaultQuota = 256 << 20
 // of the tree in the DB.
 type Store struct {
 	*diskstate.DB
+	env     apps.Env
 	watches watches
 
 	mu struct {
 		sync.RWMutex
 		*tree
 		content content
+		epoch   consensus.Epoch // of the last batch
+		rules   rules           // of that epoch; zero before the first batch
 	}
 }
 
@@ -54,13 +52,12 @@ type content struct {
 	Recovery uint64
 }
 
-// Open opens the tree in a directory, which it creates if there is none. For fatal, see
-// disk.PebbleOptions.
-func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
-	s := new(Store)
+// Open opens the tree in env.Dir, which it creates if there is none.
+func Open(env apps.Env) (*Store, error) {
+	s := &Store{env: env}
 	s.watches.init()
-	db, err := diskstate.Open(dir, diskstate.Options{
-		FS: fs, Fatal: fatal, Seed: seed, Quota: defaultQuota,
+	db, err := diskstate.Open(env.Dir, diskstate.Options{
+		FS: env.FS, Fatal: env.Fatal, Seed: seed, Quota: defaultQuota,
 		NewImage: func() diskstate.Image { return &image{of: s, tree: newTree()} },
 	})
 	if err != nil {
@@ -74,7 +71,10 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := batchApplier{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
+	if epoch := b.Entries[0].Epoch; epoch != s.mu.epoch || s.mu.rules == (rules{}) {
+		s.mu.epoch, s.mu.rules = epoch, rulesOf(b.Rules, s.env.Params(epoch))
+	}
+	p := batchApplier{tree: s.mu.tree, rules: s.mu.rules, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
 	p.recover(b.Recovery)
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
@@ -107,7 +107,7 @@ func (s *Store) Deadline() (time.Duration, bool) {
 	defer s.mu.RUnlock()
 	next := s.mu.sessions.next()
 	if len(s.mu.byDue) > 0 {
-		next = min(next, max(s.mu.byDue[0].due, s.mu.content.Swept+sweepEvery))
+		next = min(next, max(s.mu.byDue[0].due, s.mu.content.Swept+s.mu.rules.sweepEvery))
 	}
 	return next, next != never
 }
@@ -117,6 +117,7 @@ type batchApplier struct {
 	*tree
 	content
 	slots
+	rules
 	now     time.Duration  // log's clock after the batch
 	unix    int64          // milliseconds, of the entry
 	meter   *apps.Meter    // of the command, or of the batch
@@ -156,7 +157,12 @@ func (p *batchApplier) applyCommand(c apps.Command) any {
 	case commandAttach:
 		return p.attach(r)
 	case commandRequest:
-		return p.requests(r, c.Restricted)
+		return p.requests(r, c.Restricted, false)
+	case commandLarge:
+		if !p.old {
+			p.meter.Extend(p.budget)
+			return p.requests(r, c.Restricted, true)
+		}
 	case commandRenew:
 		return p.renew(r)
 	}
@@ -226,18 +232,22 @@ func (p *batchApplier) renew(r *jute.Reader) any {
 
 // requests performs requests until the meter is empty. It leaves out the request that empties the
 // meter, unless that is the first, so the node can send it again with a whole budget.
-func (p *batchApplier) requests(r *jute.Reader, restricted bool) any {
+func (p *batchApplier) requests(r *jute.Reader, restricted, large bool) any {
 	id, conn := r.Long(), uint64(r.Long())
 	ids := readIDs(r)
 	if !ValidIDs(ids) {
 		return nil
 	}
 	ids = permitted(ids, restricted)
+	n := r.Count(8)
+	if large && n != 1 {
+		return nil
+	}
 	var results []Result
-	for n := r.Count(8); n > 0 && p.meter.Charge(requestSteps, 0) == nil; n-- {
+	for ; n > 0 && p.meter.Charge(requestSteps, 0) == nil; n-- {
 		zxid, op := p.Zxid, jute.Op(r.Int())
-		result := p.request(id, conn, ids, op, r.Buffer())
-		if p.meter.Err() != nil && op != jute.OpCloseSession && len(results) > 0 {
+		result := p.request(id, conn, ids, op, r.Buffer(), large)
+		if p.meter.Err() != nil && (op != jute.OpCloseSession || !p.old) && len(results) > 0 {
 			p.Zxid = zxid
 			break
 		}
@@ -247,7 +257,7 @@ func (p *batchApplier) requests(r *jute.Reader, restricted bool) any {
 }
 
 // request performs one request of a client. Like in ZooKeeper, a failed request has a zxid, too.
-func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op, record []byte) Result {
+func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op, record []byte, large bool) Result {
 	one := p.sessions.living(id)
 	if one == nil {
 		return Result{Op: op, Err: jute.SessionExpired}
@@ -256,12 +266,20 @@ func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op,
 		return Result{Op: op, Err: jute.SessionMoved}
 	}
 	t := p.begin()
-	t.session, t.ids = id, ids
+	t.session, t.ids, t.large = id, ids, large
 	result := Result{Op: op}
 	if op == jute.OpCloseSession {
-		t.end(one)
+		t.dropEphemerals(one)
 	} else {
 		result = t.request(op, record)
+	}
+	if t.needsMore() {
+		t.rollBack()
+		p.Zxid--
+		return Result{Op: op, Err: jute.BadArguments, Large: true}
+	}
+	if op == jute.OpCloseSession {
+		p.sessions.end(one)
 	}
 	p.watches.trigger(t.zxid, t.events)
 	result.Zxid = t.zxid
@@ -270,33 +288,38 @@ func (p *batchApplier) request(id int64, conn uint64, ids []jute.ID, op jute.Op,
 
 func (p *batchApplier) begin() transaction {
 	p.Zxid++
-	return transaction{tree: p.tree, meter: p.meter, policy: p.policy, sender: p.sender, zxid: p.Zxid, unix: p.unix, now: p.now}
+	return transaction{tree: p.tree, old: p.old, meter: p.meter, policy: p.policy, sender: p.sender, zxid: p.Zxid, unix: p.unix, now: p.now}
 }
 
-// end removes a session with its ephemeral nodes. Later entries remove the nodes that the meter does
-// not pay for.
-func (t *transaction) end(one *session) {
+// dropEphemerals removes the nodes of a session that ends. Later entries remove the nodes that the meter
+// does not pay for.
+func (t *transaction) dropEphemerals(one *session) {
 	for one.nodes.len() > 0 && t.meter.Err() == nil {
 		t.drop(one.nodes.first())
 	}
 	t.pay(changeSteps+storeSteps, 0)
-	t.sessions.end(one)
 }
 
-// passTime does what is due after a batch, as far as the batch's meter allows.
+// passTime does what is due after a batch, as far as the batch's meter allows. The last session may
+// exceed that meter, so that all its nodes disappear at once. Their creation has paid as much.
 func (p *batchApplier) passTime() {
 	p.sessions.bury(p.now, p.meter)
-	for one := p.sessions.expired(p.now); one != nil && p.meter.Err() == nil; one = p.sessions.expired(p.now) {
+	if !p.old {
+		p.meter.Extend(p.budget)
+	}
+	spent := func() bool { return p.meter.Err() != nil || p.meter.Used() > apps.Budget/2 }
+	for one := p.sessions.expired(p.now); one != nil && !spent(); one = p.sessions.expired(p.now) {
 		t := p.begin()
-		t.end(one)
+		t.dropEphemerals(one)
+		p.sessions.end(one)
 		p.watches.trigger(t.zxid, t.events)
 		p.watches.moved(one.id, 0)
 	}
-	if p.now < p.Swept+sweepEvery {
+	if p.now < p.Swept+p.sweepEvery {
 		return
 	}
 	for len(p.byDue) > 0 && p.byDue[0].due < p.now {
-		if p.meter.Charge(1, 0) != nil {
+		if p.meter.Charge(1, 0) != nil || spent() {
 			return
 		}
 		path := p.byDue[0].path

@@ -14,8 +14,10 @@ import (
 	"ledgerd/consensus"
 )
 
-func open(t testing.TB, fs vfs.FS) *Store {
-	s, err := Open(fs, "zookeeper", nil)
+func open(t testing.TB, fs vfs.FS) *Store { return openIn(t, fs, "zookeeper", nil) }
+
+func openIn(t testing.TB, fs vfs.FS, dir string, params map[string]string) *Store {
+	s, err := Open(apps.Env{FS: fs, Dir: dir, Params: func(consensus.Epoch) map[string]string { return params }})
 	require.NoError(t, err)
 	return s
 }
@@ -67,7 +69,7 @@ func TestContract(t *testing.T) {
 		},
 		Hostile: func(d apptest.Dice) []byte { return hostile{d}.command() },
 		New: apptest.InMemory(apps.Kind{Name: App, Open: func(e apps.Env) (apps.App, error) {
-			s, err := Open(e.FS, e.Dir, e.Fatal)
+			s, err := Open(e)
 			return strict{s}, err
 		}}),
 		Payload: func(i int) []byte {

@@ -21,6 +21,9 @@ type Result struct {
 	Stat  jute.Stat
 	Multi []Result // of the parts of a multi request
 	Panic error    // the cause of a jute.SystemError
+	// Large means that the request exceeds the budget of an ordinary command. It has had no effect and has no
+	// zxid. The node sends it again with Batch.Large.
+	Large bool
 }
 
 // A transaction changes the tree for one request. Its changes have the same zxid.
@@ -34,6 +37,8 @@ type transaction struct {
 	now     time.Duration // on the log's clock
 	session int64
 	ids     []jute.ID // of the client
+	old     bool      // as in rules
+	large   bool      // the meter has the budget of a large request
 
 	events []event
 	undo   []func()
@@ -54,7 +59,7 @@ func (t *transaction) request(op jute.Op, record []byte) (result Result) {
 	}
 	r := jute.NewReader(record)
 	if op == jute.OpMulti {
-		if parts, err := r.Changes(); err == nil {
+		if parts, err := r.Changes(); err == nil && (!t.old || len(parts) <= maxParts) {
 			t.pay(len(parts), 0)
 			return Result{Op: op, Multi: t.multi(parts)}
 		}
@@ -87,8 +92,12 @@ func (t *transaction) run(c jute.Change) Result {
 	}
 	switch {
 	case t.meter.Err() != nil:
+		if t.large {
+			t.meter.Refuse(budgetParam)
+		}
 		return Result{Op: c.Op, Err: jute.BadArguments}
 	case r.Err == jute.OK && c.Op != jute.OpDelete && t.size > before && (!t.shares.Allows(t.sender, 0, t.size, t.meter.Quota()) || t.size > diskstate.MaxSize):
+		t.meter.Refuse(apps.QuotaParam)
 		return Result{Op: c.Op, Err: jute.QuotaExceeded}
 	}
 	return r
@@ -98,6 +107,9 @@ func (t *transaction) run(c jute.Change) Result {
 func (t *transaction) multi(parts []jute.Change) []Result {
 	results := make([]Result, len(parts))
 	for i, c := range parts {
+		if t.old && c.Op == jute.OpCreate2 {
+			c.Op = jute.OpCreate // as in ZooKeeper 3.8, the answer has no stat
+		}
 		if results[i] = t.run(c); results[i].Err == jute.OK {
 			continue
 		}
@@ -204,6 +216,9 @@ func sequential(mode int32) bool {
 func (t *transaction) expand(acl []jute.ACL) ([]jute.ACL, bool) {
 	all, ok := expandACL(acl, t.ids)
 	t.pay(min(len(acl)*len(t.ids), maxACLBytes/aclOverhead)/4, 2*aclSize(all))
+	if t.large { // the transaction keeps the ACLs of deleted nodes too, which no quota bounds
+		t.pay(0, 6*aclSize(all))
+	}
 	return all, ok
 }
 
@@ -277,6 +292,14 @@ func (t *transaction) find(path string, perms int32) (*node, jute.Code) {
 	return n, jute.OK
 }
 
+// next returns the version after a change. It skips -1, which in a request means any version (ZOOKEEPER-4743).
+func (t *transaction) next(version int32) int32 {
+	if version == -2 && !t.old {
+		return 0
+	}
+	return version + 1
+}
+
 func (t *transaction) setData(c jute.Change) (s jute.Stat, code jute.Code) {
 	n, code := t.find(c.Path, jute.PermWrite)
 	if code != jute.OK {
@@ -288,7 +311,7 @@ func (t *transaction) setData(c jute.Change) (s jute.Stat, code jute.Code) {
 	t.count(c.Path, 0, len(c.Data)-len(n.data))
 	t.change(c.Path, n, func() {
 		n.data, n.changed = slices.Clone(c.Data), t.now // the tree must not keep the whole record
-		n.Version, n.Mzxid, n.Mtime = n.Version+1, t.zxid, t.unix
+		n.Version, n.Mzxid, n.Mtime = t.next(n.Version), t.zxid, t.unix
 	})
 	t.events = append(t.events, event{nodeDataChanged, c.Path, n.acl})
 	return n.Stat(), jute.OK
@@ -309,7 +332,7 @@ func (t *transaction) setACL(c jute.Change) (s jute.Stat, code jute.Code) {
 	if c.Version != -1 && c.Version != n.Aversion {
 		return s, jute.BadVersion
 	}
-	t.change(c.Path, n, func() { n.acl, n.Aversion = acl, n.Aversion+1 })
+	t.change(c.Path, n, func() { n.acl, n.Aversion = acl, t.next(n.Aversion) })
 	return n.Stat(), jute.OK
 }
 

@@ -110,6 +110,14 @@ func (t *tree) touch(path string) {
 	t.touched[path] = element
 }
 
+// untouch empties touched. A map keeps its largest size, which would slow down every later batch.
+func (t *tree) untouch() {
+	if len(t.touched) > 4096 {
+		t.touched = make(map[string]consensus.Digest)
+	}
+	clear(t.touched)
+}
+
 // add adds a node to the tree, its parent and its session. The parent is there.
 func (t *tree) add(path string, n *node) {
 	t.nodes[path] = n

@@ -112,15 +112,6 @@ func (v View) Lost(server uint64, conns map[uint64]struct{}) (lost []Heard) {
 	return lost
 }
 
-// Exists returns the numbers of a node.
-func (v View) Exists(path string) (s jute.Stat, code jute.Code) {
-	n := v.store.mu.get(path)
-	if n == nil {
-		return s, jute.NoNode
-	}
-	return n.Stat(), jute.OK
-}
-
 // Data returns the data of a node.
 func (v View) Data(path string) (data []byte, s jute.Stat, code jute.Code) {
 	n, code := v.find(path, jute.PermRead)
@@ -205,7 +196,7 @@ func (v View) Rewatch(path string, mode WatchMode, seen bool, zxid int64) {
 		v.Watch(path, mode)
 		return
 	}
-	v.client.Notify(v.Zxid(), kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, the node's ACL does not apply
+	v.client.Notify(-1, kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, without a zxid and the node's ACL
 }
 
 // Sizes has numbers for monitoring.

@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"math"
 	"strings"
 	"sync"
 
@@ -53,6 +54,9 @@ type watches struct {
 	bytes     map[Client]int              // the memory of the watches in of
 	recursive int                         // number of watches with WatchRecursive
 	clients   map[int64]map[uint64]Client // by session and connection
+
+	maxWork  int // of trigger
+	exceeded func()
 }
 
 type watch struct {
@@ -64,6 +68,7 @@ type watch struct {
 func (w watch) bytes() int { return 300 + len(w.path) }
 
 func (w *watches) init() {
+	w.maxWork = math.MaxInt
 	w.all, w.of = make(map[watch]map[Client]struct{}), make(map[Client]map[watch]struct{})
 	w.clients, w.bytes = make(map[int64]map[uint64]Client), make(map[Client]int)
 }
@@ -127,12 +132,17 @@ func (w *watches) has(c Client, one watch) bool {
 	return there
 }
 
-// maxTriggerWork bounds the events of one change times the entries of their ACLs, over all clients.
-// No meter can count them, because the watches differ from node to node.
-const maxTriggerWork = 1 << 20
+// LimitEvents bounds the events of one change, over all clients. Each further entry of an ACL counts as half an
+// event. No meter can count events, because the watches differ from node to node. The store calls exceeded
+// like a method of a Client.
+func (s *Store) LimitEvents(events int, exceeded func()) {
+	s.watches.mu.Lock()
+	defer s.watches.mu.Unlock()
+	s.watches.maxWork, s.watches.exceeded = 2*events, exceeded
+}
 
 // trigger sends events to the clients that watch. Each client gets an event once. Beyond
-// maxTriggerWork, a client loses its connection instead, and sets its watches again.
+// maxWork, a client loses its connection instead, and sets its watches again.
 func (w *watches) trigger(zxid int64, events []event) {
 	if len(events) == 0 {
 		return
@@ -146,13 +156,16 @@ func (w *watches) trigger(zxid int64, events []event) {
 	for _, e := range events {
 		w.triggerOne(zxid, e, &work)
 	}
+	if work > w.maxWork {
+		w.exceeded()
+	}
 }
 
 func (w *watches) triggerOne(zxid int64, e event, work *int) {
 	var told map[Client]struct{}
 	tell := func(mode WatchMode, path string) {
 		for c := range w.all[watch{mode, path}] {
-			if *work += 1 + len(e.acl); *work > maxTriggerWork {
+			if *work += 1 + len(e.acl); *work > w.maxWork {
 				w.removeAll(c)
 				c.Lose()
 				continue

@@ -802,8 +802,8 @@ var table = []mutant{
 	{
 		id: "apply-9e", bug: "a change of data keeps the time of the znode",
 		file: "apps/zookeeper/transaction.go",
-		old:  `n.Version+1, t.zxid, t.unix`,
-		new:  `n.Version+1, t.zxid, n.Mtime`,
+		old:  `t.next(n.Version), t.zxid, t.unix`,
+		new:  `t.next(n.Version), t.zxid, n.Mtime`,
 		test: "TestReplay", in: "test/kept",
 	},
 	{

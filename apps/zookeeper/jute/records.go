@@ -199,9 +199,6 @@ func (w *Writer) MultiHeader(h MultiHeader) {
 	w.Int(int32(h.Err))
 }
 
-// maxParts bounds a multi request. No command's budget pays for more parts.
-const maxParts = 1 << 14
-
 // Changes reads the record of a multi request. The error is an ErrMalformed.
 func (r *Reader) Changes() (all []Change, err error) {
 	for {
@@ -212,9 +209,6 @@ func (r *Reader) Changes() (all []Change, err error) {
 		if h.Done {
 			return all, nil
 		}
-		if len(all) == maxParts {
-			return nil, ErrMalformed
-		}
 		c, err := r.Change(h.Type)
 		if err != nil || h.Type == OpSetACL { // as in ZooKeeper
 			return nil, ErrMalformed
@@ -223,8 +217,8 @@ func (r *Reader) Changes() (all []Change, err error) {
 		case c.Op != OpCreate && c.Op != OpCreate2 && c.Op != OpCreateContainer:
 		case c.Mode == Container:
 			c.Op = OpCreateContainer
-		default:
-			c.Op = OpCreate // ZooKeeper looks at the mode alone, and answers with the path
+		case c.Op == OpCreateContainer:
+			c.Op = OpCreate // the mode decides
 		}
 		all = append(all, c)
 	}

@@ -19,12 +19,13 @@ type settings struct {
 	// A request must fit into a record of the log, which has 2 MiB.
 	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
 	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
+	MaxEvents   int `setting:"max_events" range:"1..100000000" doc:"Events that one change may send to the clients of this node. Beyond that, the watching clients lose their connections. Writes wait while events are sent."`
 	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
 }
 
 // defaultSettings returns the defaults. The timeouts and MaxRequest are ZooKeeper's.
 func defaultSettings() settings {
-	return settings{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000}
+	return settings{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxEvents: 1 << 19}
 }
 
 // CheckSettings reports timeouts in the wrong order.
@@ -37,7 +38,10 @@ func (o settings) CheckSettings(bad func(key, format string, args ...any)) {
 // Kind declares the ZooKeeper tree with this interface to a program.
 func Kind() apps.Kind {
 	return apps.Kind{
-		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
+		Name: zookeeper.App, Rules: zookeeper.Rules, OldestRules: zookeeper.OldestRules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
+		ValidateParams: zookeeper.ValidateParams,
+		ValidateSpec:   zookeeper.ValidateSpec,
+		Large:          zookeeper.IsLarge,
 		Import:         zookeeper.Import(),
 		Audit:          zookeeper.Audit,
 		Outcome:        zookeeper.Outcome,
@@ -50,7 +54,7 @@ func Kind() apps.Kind {
 		Settings:       func() any { return new(defaultSettings()) },
 		Port:           &apps.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
 		Open: func(site apps.Env) (apps.App, error) {
-			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
+			store, err := zookeeper.Open(site)
 			if err != nil {
 				return nil, err
 			}
@@ -76,9 +80,20 @@ func makePart(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]by
 	return command, err
 }
 
+// sessionsSetting is the key of settings.MaxSessions.
+const sessionsSetting = "max_sessions"
+
+// Pools implements apps.Pooled.
+func (a app) Pools(int64, uint32, map[string]string) []apps.Pool {
+	sessions := apps.Pool{Param: sessionsSetting, Limit: int64(a.opts.MaxSessions)}
+	a.View(nil, nil, func(v zookeeper.View) { sessions.Used = int64(v.Sessions()) })
+	return []apps.Pool{sessions}
+}
+
 // Serve implements apps.Listener.
 func (a app) Serve(ctx context.Context, port port.Port, p apps.Log) error {
 	s := newServer(a, p, port)
+	a.LimitEvents(a.opts.MaxEvents, func() { p.Refused(ctx, "max_events") })
 	a.serving.Store(s)
 	defer a.serving.Store(nil)
 	return s.serve(ctx)

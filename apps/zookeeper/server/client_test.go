@@ -48,6 +48,7 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 	opened, err := Kind().Open(apps.Env{
 		NodeKey:  make([]byte, 32), // of apptest.Log.Member
 		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(recorder{slog.NewTextHandler(lines, nil), lines}),
+		Params: func(e consensus.Epoch) map[string]string { return consensus.Params(log.Segments(), zookeeper.App, e) },
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})
 	require.NoError(t, err)
@@ -55,7 +56,7 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 	applier, stopHost := apptest.Start(t, log, zookeeper.App, a, false)
 	ctx, stop := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- a.Serve(ctx, port, applier) }()
+	go func() { served <- a.Serve(ctx, port, telling{applier, a.site.Logger}) }()
 	t.Cleanup(func() {
 		stop()
 		require.NoError(t, <-served)
@@ -63,6 +64,16 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 		require.NoError(t, a.Close())
 	})
 	return a, port.Addr().String()
+}
+
+// A telling log writes each refusal into the node's lines.
+type telling struct {
+	apps.Log
+	logger *slog.Logger
+}
+
+func (l telling) Refused(_ context.Context, setting string) {
+	l.logger.Warn("refused", "setting", setting)
 }
 
 // A recorder keeps the lines that a node logs.
@@ -195,5 +206,6 @@ func (o *settings) fillDefaults() {
 	o.MinTimeout = cmp.Or(o.MinTimeout, d.MinTimeout)
 	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
 	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)
+	o.MaxEvents = cmp.Or(o.MaxEvents, d.MaxEvents)
 	o.MaxSessions = cmp.Or(o.MaxSessions, d.MaxSessions)
 }

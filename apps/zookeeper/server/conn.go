@@ -106,6 +106,9 @@ func (c *conn) run(ctx context.Context) error {
 			_ = c.SetReadDeadline(time.Now().Add(c.timeout))
 		}
 		frame, err := c.in.next()
+		if errors.Is(err, errLongFrame) {
+			c.refusedBy(ctx, "max_request")
+		}
 		if err != nil {
 			return err
 		}
@@ -113,6 +116,11 @@ func (c *conn) run(ctx context.Context) error {
 			return errors.Join(err, c.out.finish())
 		}
 	}
+}
+
+// refusedBy reports that a setting or a parameter has refused a request of the client.
+func (c *conn) refusedBy(ctx context.Context, setting string) {
+	c.log.Refused(access.WithClient(ctx, c.client), setting)
 }
 
 // lastHeard returns the server.clock at which the client was last heard of. While a request waits

@@ -1,5 +1,5 @@
 // Package server is the network interface of the ZooKeeper tree: the client protocol of Apache
-// ZooKeeper 3.8, over TCP or TLS, and its four-letter words.
+// ZooKeeper 3.9, over TCP or TLS, and its four-letter words.
 //
 // One goroutine serves a connection. It answers reads from the tree in memory. Writes that the
 // client has sent one after the other become one command in the log, and the next request waits for

@@ -42,7 +42,7 @@ func (c *conn) Notify(zxid int64, kind zookeeper.EventType, path string, acl []j
 func (c *conn) sendEvent(e event) {
 	c.out.add(func(w *jute.Writer) {
 		w.Int(xidEvent)
-		w.Long(-1)
+		w.Long(e.zxid)
 		w.Int(int32(jute.OK))
 		w.Int(int32(e.kind))
 		w.Int(stateConnected)

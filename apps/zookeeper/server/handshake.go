@@ -132,6 +132,7 @@ func (c *conn) open(ctx context.Context, h hello) error {
 		sessions, admitted = v.Sessions(), v.AdmitsSession(c.client, c.opts.MaxSessions)
 	})
 	if !admitted {
+		c.refusedBy(ctx, sessionsSetting)
 		c.stats.rejected.Add(1)
 		return fmt.Errorf("there are %d sessions already", sessions)
 	}

@@ -47,11 +47,11 @@ func (c *conn) look(v zookeeper.View, op jute.Op, r *jute.Reader) (answer func(*
 	switch op {
 	case jute.OpExists:
 		path, watch := r.String(), r.Bool()
-		s, code := v.Exists(path)
+		_, s, code := v.Data(path)
 		if strings.Contains(path, "\x00") {
 			return nil, jute.BadArguments
 		}
-		if watch && r.Err() == nil {
+		if watch && r.Err() == nil && code != jute.NoAuth {
 			code = cmp.Or(c.watch(v, path, zookeeper.WatchData), code)
 		}
 		return func(w *jute.Writer) { w.Stat(&s) }, code

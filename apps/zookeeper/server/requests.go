@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/share"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/wait"
 )
 
 const (
@@ -104,10 +106,18 @@ func (c *conn) answer(h header, zxid int64, code jute.Code, record func(*jute.Wr
 func (c *conn) change(ctx context.Context, first header, record []byte) error {
 	c.holdEventsAfter(holdAll)
 	defer c.holdEventsAfter(holdNone)
-	if _, refused := c.refusal(first, record); refused {
-		if answered, err := c.refuse(ctx, first, record); answered || err != nil {
+	r := c.try(first, record, false)
+	if r != nil && !r.Large { // only the newest tree may refuse
+		if err := c.catchUp(ctx); err != nil {
 			return err
 		}
+		r = c.try(first, record, false)
+	}
+	if r != nil && r.Large {
+		c.audit(first.op, record)
+		return c.changeMuch(ctx, first, record)
+	} else if r != nil && r.Panic == nil {
+		return c.refuse(ctx, first, r)
 	}
 	headers := []header{first}
 	batch := zookeeper.NewBatch(c.session, c.id, *c.ids.Load())
@@ -119,7 +129,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 		if err != nil || !changesTree(h.op) || zookeeper.Check(h.op, record) != nil || batch.Len()+len(frame) > maxBatch {
 			break
 		}
-		if _, refused := c.refusal(h, record); refused || !c.permitted(h.op, record) { // it waits for the requests before it
+		if c.try(h, record, false) != nil || !c.permitted(h.op, record) { // it waits for the requests before it
 			break
 		}
 		_, _ = c.in.next()
@@ -136,11 +146,15 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 			return err
 		}
 		for _, r := range results {
-			c.answerChange(headers[done], r)
+			if !r.Large {
+				c.answerChange(headers[done], r)
+			} else if err := c.changeMuch(ctx, headers[done], batch.Record(done)); err != nil {
+				return err
+			}
 			done++
 		}
 		if done < len(headers) { // the budget has not paid for all
-			command = batch.Part(done, min(done+len(results), len(headers)))
+			command = batch.Part(done, min(done+2*len(results), len(headers)))
 		}
 	}
 	if headers[len(headers)-1].op == jute.OpCloseSession {
@@ -174,28 +188,55 @@ func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper
 	return results, err
 }
 
-func (c *conn) refusal(h header, record []byte) (zookeeper.Result, bool) {
-	return c.Refusal(share.AtPort(c.client, zookeeper.App), c.session, *c.ids.Load(), h.op, record, c.log.Quota())
+func (c *conn) try(h header, record []byte, large bool) *zookeeper.Refusal {
+	return c.Try(zookeeper.Trial{
+		From: share.AtPort(c.client, zookeeper.App), Session: c.session, IDs: *c.ids.Load(), Op: h.op, Record: record, Quota: c.log.Quota(), Large: large,
+	})
 }
 
-// refuse answers a request that this node's tree has refused, if the newest tree refuses it too. The
-// log gets an empty request in its place, because a refused request has a zxid in ZooKeeper.
-func (c *conn) refuse(ctx context.Context, h header, record []byte) (answered bool, err error) {
-	if err := c.catchUp(ctx); err != nil {
-		return false, err
+// changeMuch performs a request that exceeds the budget of an ordinary command.
+func (c *conn) changeMuch(ctx context.Context, h header, record []byte) error {
+	var r *zookeeper.Refusal
+	err := c.await(ctx, func(ctx context.Context) error {
+		if err := c.trials.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer c.trials.Release(1)
+		if _, err := c.log.Sync(ctx); err != nil {
+			return err
+		}
+		began := time.Now()
+		r = c.try(h, record, true)
+		return wait.Sleep(ctx, time.Since(began)) // the trial has held up all other clients
+	})
+	if err != nil {
+		return err
+	} else if r != nil && r.Panic == nil {
+		return c.refuse(ctx, h, r)
 	}
-	r, refused := c.refusal(h, record)
-	if !refused || r.Panic != nil {
-		return false, nil
+	batch := zookeeper.NewBatch(c.session, c.id, *c.ids.Load())
+	batch.Add(h.op, record)
+	results, err := c.propose(ctx, batch.Large())
+	if err == nil {
+		c.answerChange(h, results[0])
+	}
+	return err
+}
+
+// refuse answers a request that the newest tree has refused. The log gets an empty request in its place,
+// because a refused request has a zxid in ZooKeeper.
+func (c *conn) refuse(ctx context.Context, h header, r *zookeeper.Refusal) error {
+	if r.Param != "" {
+		c.refusedBy(ctx, r.Param)
 	}
 	empty := zookeeper.NewBatch(c.session, c.id, nil)
 	empty.Add(jute.OpError, nil)
 	results, err := c.propose(ctx, empty.Command())
 	if err == nil {
 		r.Zxid = results[0].Zxid
-		c.answerChange(h, r)
+		c.answerChange(h, r.Result)
 	}
-	return true, err
+	return err
 }
 
 // catchUp waits until this node has applied everything that was acknowledged before.

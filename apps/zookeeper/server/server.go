@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"ledgerd/apps"
@@ -32,6 +33,7 @@ type server struct {
 	owner    string // of this node's sessions (access.Policy.Owner)
 	stats    stats
 	requests *metric.Requests
+	trials   *semaphore.Weighted // held while a large request is tried
 
 	complaints rate.Sometimes // about refused logins, because the protocol cannot tell the reason
 
@@ -50,7 +52,7 @@ type server struct {
 }
 
 func newServer(a app, p apps.Log, port port.Port) *server {
-	s := &server{app: a, log: p, port: port, id: random(), begin: time.Now()}
+	s := &server{app: a, log: p, port: port, id: random(), trials: semaphore.NewWeighted(1), begin: time.Now()}
 	s.owner = s.ownerNow()
 	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})

@@ -29,6 +29,9 @@ const (
 // errFrame means that a client has sent something that is not a request of the protocol.
 var errFrame = errors.New("malformed frame")
 
+// errLongFrame means that a request exceeds settings.MaxRequest.
+var errLongFrame = fmt.Errorf("%w: too long", errFrame)
+
 // An input splits what a client sends into frames.
 type input struct {
 	conn        io.Reader
@@ -61,8 +64,10 @@ func (in *input) peek() ([]byte, error) {
 		return nil, nil
 	}
 	length := binary.BigEndian.Uint32(have)
-	if length == 0 || uint64(length) > uint64(in.most) {
-		return nil, fmt.Errorf("%w: %d bytes", errFrame, length)
+	if length == 0 {
+		return nil, errFrame
+	} else if uint64(length) > uint64(in.most) {
+		return nil, fmt.Errorf("%w: %d bytes", errLongFrame, length)
 	}
 	if uint64(len(have)) < 4+uint64(length) {
 		return nil, nil

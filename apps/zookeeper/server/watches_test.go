@@ -2,10 +2,13 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 )
 
@@ -73,4 +76,38 @@ func TestOverlappingWatches(t *testing.T) {
 		c.send(jute.OpDelete, numbered("/n", -1))
 		require.Equal(t, one.want, c.eventsBefore()+c.eventsBefore()+c.eventsBefore()+c.eventsBefore(), one.removed)
 	}
+}
+
+// TestExists: the request needs the permission to read (ZOOKEEPER-2590), and the event of its watch has the zxid
+// of the change (ZOOKEEPER-4655).
+func TestExists(t *testing.T) {
+	address := node(t, newLog(), settings{})
+	c, watcher := connect(t, address, nil), connect(t, address, nil)
+	c.call(jute.OpCreate, creatingFor("/closed", jute.ID{Scheme: "digest", ID: "alice:x"}))
+	code, _ := watcher.call(jute.OpExists, getting("/closed", true))
+	require.Equal(t, jute.NoAuth, code)
+	code, _ = watcher.call(jute.OpCheckWatches, func(w *jute.Writer) { w.String("/closed"); w.Int(3) })
+	require.Equal(t, jute.NoWatcher, code)
+
+	watcher.call(jute.OpExists, getting("/new", true))
+	c.call(jute.OpCreate, creating("/new", jute.Persistent))
+	xid, _, _ := watcher.receive()
+	require.EqualValues(t, xidEvent, xid)
+	require.Equal(t, c.zxid, watcher.zxid)
+}
+
+type counter struct{ events, lost int }
+
+func (c *counter) Notify(int64, zookeeper.EventType, string, []jute.ACL) { c.events++ }
+func (c *counter) Lose()                                                 { c.lost++ }
+
+// TestWatchesOfAFleet: with the defaults, 10,000 clients that watch one path get all events of a multi.
+func TestWatchesOfAFleet(t *testing.T) {
+	a, address := start(t, newLog(), settings{MinTimeout: 40 * time.Second})
+	fleet := make([]counter, 10_000)
+	for i := range fleet {
+		a.View(&fleet[i], nil, func(v zookeeper.View) { v.Watch("/", zookeeper.WatchRecursive) })
+	}
+	connect(t, address, nil).call(jute.OpMulti, many(20, jute.OpCreate, ephemeral))
+	a.View(nil, nil, func(zookeeper.View) { require.Equal(t, []counter{{events: 20}}, slices.Compact(slices.Clone(fleet))) })
 }

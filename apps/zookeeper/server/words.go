@@ -23,7 +23,7 @@ import (
 
 // version is what clients and monitoring take for the version of the server: they switch features
 // on by it.
-const version = "3.8.0-ledgerd, built on 2026-12-23 00:00 UTC"
+const version = "3.9.6-ledgerd, built on 2026-12-23 00:00 UTC"
 
 // notServing is ZooKeeper's answer without a quorum. Monitoring looks for this text.
 const notServing = "This ZooKeeper instance is not currently serving requests"
