@@ -51,6 +51,7 @@
 //	httpapi     the common parts of HTTP interfaces
 //	access      the names, rights and logins of clients
 //	port        connections, and the memory that their requests may use
+//	ensemble    the other members to which a node may send its clients
 //	statehash   an incremental hash of a set, for App.StateHash
 //	importer    installs the state of another system
 //	apptest     the test suite for every application: crashes, snapshots and hostile commands

@@ -187,6 +187,8 @@ type Env struct {
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log
 	Segments func() []consensus.Segment // of the log
+	// Ready returns why this node should get no requests for the application now, as /readyz/NAME does, or nil.
+	Ready func(ctx context.Context) error
 	// Dial connects to this application on another member (PeerServer). ctx bounds only the dial.
 	Dial func(ctx context.Context, to consensus.Member) (net.Conn, error)
 	// MayAppend reports whether another node may append to the log: a member, or a listed observer.

@@ -84,6 +84,7 @@ func (n *Node) appEnv(app string) apps.Env {
 		Segments:  n.segments,
 		MayAppend: func(key ed25519.PublicKey) bool { return n.peers != nil && n.peers.MayAppend(key) },
 		Service:   func(name string) any { return n.Service(name) },
+		Ready:     func(ctx context.Context) error { return n.ready(ctx, app) },
 		Dial: func(ctx context.Context, to consensus.Member) (net.Conn, error) {
 			if n.peers == nil {
 				return nil, errNoPeers

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/node"
@@ -91,7 +92,34 @@ func (e *exam) checkNetwork(ctx context.Context, segments []consensus.Segment) e
 		}
 	}
 	e.visitAll(ctx, scout)
+	e.checkFailover(ctx, scout, key.Public().(ed25519.PublicKey), segments)
 	return nil
+}
+
+// failoverSettings belong to a port whose clients know only the nodes that the port names.
+type failoverSettings interface {
+	// Failover returns the other members that the port at an address names now, and what to do if there is none.
+	Failover(ctx context.Context, env *apps.Env, listen string) (members []string, advice string)
+}
+
+// checkFailover asks the members what the node's ports would ask them.
+func (e *exam) checkFailover(ctx context.Context, scout *peer.Node, key ed25519.PublicKey, segments []consensus.Segment) {
+	for _, name := range e.Config.Ports() {
+		settings, ok := e.Config.Settings(name).(failoverSettings)
+		listen := e.Config.Port(name).Listen
+		if !ok || listen == "" || !e.spec.Runs(name) || len(e.spec.Members) < 2 {
+			continue
+		}
+		members, advice := settings.Failover(ctx, &apps.Env{
+			NodeKey: key, Segments: func() []consensus.Segment { return segments },
+			Dial: func(ctx context.Context, to consensus.Member) (net.Conn, error) { return scout.Tunnel(ctx, to, name) },
+		}, listen)
+		if len(members) == 0 {
+			e.add(warning, "failover", advice, "%s names no other node to its clients, so some of them do not move on if this node fails", name)
+		} else {
+			e.add(fine, "failover", "", "%s also names %s to its clients", name, strings.Join(members, ", "))
+		}
+	}
 }
 
 func (e *exam) addresses(m consensus.Member) []string {

@@ -2,11 +2,12 @@ package etcd
 
 import (
 	"context"
-	"net"
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/kv"
+	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
@@ -16,7 +17,7 @@ func (s *server) announce(ctx context.Context) {
 	for {
 		segments := s.site.Segments()
 		if self, isMember := segments[len(segments)-1].Spec.Member(s.site.NodeKey); isMember {
-			urls := []string{s.url(self.PeerAddress)}
+			urls := []string{s.url(self)}
 			if slices.Equal(s.Clients(self.String()), urls) {
 				return
 			}
@@ -33,22 +34,11 @@ func (s *server) announce(ctx context.Context) {
 	}
 }
 
-// url returns the URL of the port. A port on all addresses is reached where the other members
-// reach this node.
-func (s *server) url(peerAddress string) string {
-	at, scheme := s.port.Addr(), "http://"
+// url returns the URL of this member's port.
+func (s *server) url(self consensus.Member) string {
+	scheme := "http://"
 	if secure, _ := s.port.TLS(); secure {
 		scheme = "https://"
 	}
-	host, port, err := net.SplitHostPort(at.String())
-	if err != nil {
-		return scheme + at.String()
-	}
-	if net.ParseIP(host).IsUnspecified() {
-		host = "localhost"
-		if name, _, err := net.SplitHostPort(peerAddress); err == nil {
-			host = name
-		}
-	}
-	return scheme + net.JoinHostPort(host, port)
+	return scheme + ensemble.Resolve(s.port.Addr().String(), self)
 }

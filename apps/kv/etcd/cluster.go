@@ -2,8 +2,14 @@ package etcd
 
 import (
 	"context"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/ensemble"
+	"ledgerd/apps/kv"
+	"ledgerd/consensus"
 )
 
 // cluster is the service Cluster. It lists the members of the log's last segment.
@@ -22,18 +28,26 @@ func (s cluster) MemberList(ctx context.Context, r *etcdserverpb.MemberListReque
 			return nil, err
 		}
 	}
-	return &etcdserverpb.MemberListResponse{Header: s.header(nil), Members: s.members()}, nil
+	return &etcdserverpb.MemberListResponse{Header: s.header(nil), Members: s.members(ctx)}, nil
 }
 
-// members returns the members of the last segment, or this node if it orders alone.
-func (s *server) members() (all []*etcdserverpb.Member) {
+// members returns the members of the last segment, or this node if it orders alone. Clients replace
+// their endpoints by the URLs, so another member has only those that the client in ctx can use.
+func (s *server) members(ctx context.Context) (all []*etcdserverpb.Member) {
 	segments := s.site.Segments()
 	members := segments[len(segments)-1].Spec.Members
 	if len(members) == 0 {
-		return []*etcdserverpb.Member{{ID: s.self(segments).ID, Name: s.site.Name, ClientURLs: []string{s.url("")}}}
+		return []*etcdserverpb.Member{{ID: s.self(segments).ID, Name: s.site.Name, ClientURLs: []string{s.url(consensus.Member{})}}}
 	}
+	client, from := access.ClientOf(ctx), s.clients.origin(ctx).proof.Remote
 	for _, m := range members {
-		one := &etcdserverpb.Member{ID: m.ID, Name: m.String(), ClientURLs: s.Clients(m.String())}
+		one := &etcdserverpb.Member{ID: m.ID, Name: m.String()}
+		for _, url := range s.Clients(m.String()) {
+			_, address, _ := strings.Cut(url, "://")
+			if m.NodeKey.Equal(s.site.NodeKey) || ensemble.Accepts(&s.site, kv.App, m, client) && ensemble.Reaches(&s.site, from, m, address) {
+				one.ClientURLs = append(one.ClientURLs, url)
+			}
+		}
 		if m.PeerAddress != "" {
 			one.PeerURLs = []string{"https://" + m.PeerAddress}
 		}

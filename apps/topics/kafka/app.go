@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
 	"ledgerd/apps/topics/topicshttp"
@@ -23,7 +24,7 @@ type settings struct {
 	AutoCreate bool     `setting:"auto_create" doc:"A client that may write to an unknown topic creates it by asking for it (auto.create.topics.enable)."`
 	Partitions int      `setting:"partitions" range:"1..4096" doc:"Partitions of a topic that is created without a number (num.partitions)."`
 	Advertise  string   `setting:"advertise" doc:"HOST:PORT at which clients reach this port, if there is a proxy or NAT. \"\": the address to which the client has connected."`
-	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they serve topics, by name; \"*\" for all, but with named clients only for those of its organisation. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
+	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they are ready, by name. \"{org}\": those of its organisation, or all without named clients. \"*\": the same, but also at an observer that only reads, and under CometBFT without organisations. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
 }
 
 // CheckSettings reports a malformed address.
@@ -44,7 +45,7 @@ func Kind(sources string) apps.Kind {
 		Resources:     []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
 		DefaultPolicy: topics.DefaultPolicy,
 		Doc:           "Topics for clients of Kafka (docs/topics.md).",
-		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1} },
+		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1, Brokers: []string{ownMembers}} },
 		Path:          topicshttp.Path,
 		Audit:         topics.Audit,
 		Shares:        true,
@@ -91,7 +92,7 @@ type server struct {
 	log   apps.Log
 	port  port.Port
 	apis  map[int16]api
-	peers peers
+	peers *ensemble.Directory
 
 	complaints rate.Sometimes // about clients that get no reason
 	requests   *metric.Requests
@@ -109,6 +110,8 @@ func (a *app) Serve(ctx context.Context, ln port.Port, p apps.Log) error {
 	if err := metrics.Err(); err != nil {
 		return err
 	}
+	s.peers = a.opts.directory(&a.env)
+	s.peers.Log, s.peers.Port = p, ln
 	a.serving.Store(s)
 	defer a.serving.Store(nil)
 	ln.Serve(ctx, func(accepted port.Conn) { s.serveConn(ctx, accepted) })

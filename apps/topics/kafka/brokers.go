@@ -1,23 +1,19 @@
 package kafka
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/ed25519"
-	"fmt"
 	"hash/crc32"
-	"io"
 	"math"
 	"net"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
 	"time"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
 )
@@ -34,19 +30,13 @@ type broker struct {
 
 const (
 	allMembers = "*" // in settings.Brokers
-	// peerTime is both the timeout and the cache lifetime for a peer's address.
+	ownMembers = access.OwnName
+	// peerTime is the age of the list of brokers. The node asks the members only on a client's request.
 	peerTime = time.Second
 	// coordinatorAge is the age of these addresses in an answer to FindCoordinator. Clients ask again
 	// soon after a failed dial, and give up after a few tries.
 	coordinatorAge = 100 * time.Millisecond
 )
-
-// peers are the other brokers. The node queries peers only on a client's request.
-type peers struct {
-	sync.Mutex // held during the query
-	asked      time.Time
-	found      []broker
-}
 
 func splitAddress(address string) (host string, port int32, err error) {
 	host, digits, err := net.SplitHostPort(address)
@@ -54,13 +44,7 @@ func splitAddress(address string) (host string, port int32, err error) {
 	return host, int32(number), cmp.Or(err, bad)
 }
 
-func (a *app) members() []consensus.Member {
-	if a.env.NodeKey == nil {
-		return nil
-	}
-	segments := a.env.Segments()
-	return segments[len(segments)-1].Spec.Members
-}
+func (a *app) members() []consensus.Member { return ensemble.Spec(&a.env).Members }
 
 func brokerID(m consensus.Member) int32 { return int32(m.ID & math.MaxInt32) }
 
@@ -83,73 +67,52 @@ func (c *conn) self() broker {
 }
 
 // writes reports whether this node may append for clients.
-func (a *app) writes() bool {
-	return a.env.NodeKey == nil || apps.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
+func (a *app) writes() bool { return ensemble.Writes(&a.env, topics.App) }
+
+// directory returns the directory of the members in topics.brokers. ownMembers is allMembers with two exceptions:
+// a wary node keeps its clients, and so does an observer that only reads, whose purpose is to spare the members.
+func (o *settings) directory(env *apps.Env) *ensemble.Directory {
+	return &ensemble.Directory{Env: env, App: topics.App, Advertise: o.Advertise, Asks: func(m consensus.Member) bool {
+		_, member := ensemble.Spec(env).Member(env.NodeKey)
+		keeps := ensemble.Wary(env) || !member && !apps.FormerMember(env.Segments(), env.NodeKey) && !ensemble.Writes(env, topics.App)
+		all := slices.Contains(o.Brokers, allMembers) || slices.Contains(o.Brokers, ownMembers) && !keeps
+		return slices.Contains(o.Brokers, m.String()) || all && ensemble.Accepts(env, topics.App, m, nil)
+	}}
 }
 
-// sendsTo reports whether topics.brokers has a member. allMembers leaves out other organisations, where the
-// secrets and the policy of this node's clients do not hold.
-func (a *app) sendsTo(m consensus.Member) bool {
-	segments := a.env.Segments()
-	spec := segments[len(segments)-1].Spec
-	self, _ := spec.Find(a.env.NodeKey)
-	own := spec.OrganisationOf(self.Name)
-	foreign := spec.Runs(access.App) && own != "" && own != spec.OrganisationOf(m.Name)
-	return slices.Contains(a.opts.Brokers, m.String()) || slices.Contains(a.opts.Brokers, allMembers) && !foreign
-}
-
-// brokers returns this node and the serving members in topics.brokers, by ascending id. A node
-// without write permission is listed only if there is no other broker.
-func (c *conn) brokers(ctx context.Context, maxAge time.Duration) []broker {
-	c.peers.Lock()
-	defer c.peers.Unlock()
-	if time.Since(c.peers.asked) > maxAge {
-		members := c.members()
-		found := make([]broker, len(members))
-		var asking sync.WaitGroup
-		for i, m := range members {
-			if !m.NodeKey.Equal(c.env.NodeKey) && c.sendsTo(m) {
-				asking.Go(func() { found[i] = c.ask(context.WithoutCancel(ctx), m) })
-			}
+// Failover tells `ledgerd doctor` which other members a node with these settings names as brokers.
+func (o *settings) Failover(ctx context.Context, env *apps.Env, listen string) (members []string, advice string) {
+	for _, n := range o.directory(env).Nodes(ctx, 0) {
+		if n.Ready() && n.Reachable(env, listen) {
+			members = append(members, n.String())
 		}
-		asking.Wait()
-		c.peers.asked, c.peers.found = time.Now(), slices.DeleteFunc(found, func(b broker) bool { return b.port == 0 })
 	}
-	all := slices.Clone(c.peers.found)
-	if len(all) == 0 || c.writes() {
+	return members, "let another member of your organisation serve topics at an address that the clients reach, and check topics.brokers; see docs/topics.md on failover"
+}
+
+// brokers returns this node and the ready members in topics.brokers that the client can use, by ascending id.
+// If this node is not ready or may not write, it is listed only if there is no other broker.
+func (c *conn) brokers(ctx context.Context, maxAge time.Duration) (all []broker) {
+	serves := c.writes()
+	for _, n := range c.peers.Nodes(ctx, maxAge) {
+		if n.NodeKey.Equal(c.env.NodeKey) {
+			serves = serves && n.Ready()
+		} else if n.Ready() && n.Admits(&c.env, c.RemoteAddr().String(), c.TLS(), c.client) {
+			host, port, _ := splitAddress(n.Address) // it is valid
+			all = append(all, broker{brokerID(n.Member), host, port})
+		}
+	}
+	if len(all) == 0 || serves {
 		all = append(all, c.self())
 	}
 	slices.SortFunc(all, func(a, b broker) int { return cmp.Compare(a.id, b.id) })
 	return all
 }
 
-// ask returns the broker of member m, or the zero broker if m serves no clients.
-func (s *server) ask(ctx context.Context, m consensus.Member) broker {
-	ctx, cancel := context.WithTimeout(ctx, peerTime)
-	defer cancel()
-	tunnel, err := s.env.Dial(ctx, m)
-	if err != nil {
-		return broker{}
-	}
-	defer tunnel.Close()
-	defer context.AfterFunc(ctx, func() { tunnel.Close() })()
-	line, err := bufio.NewReader(io.LimitReader(tunnel, 512)).ReadString('\n')
-	host, port, bad := splitAddress(strings.TrimSpace(line))
-	if err != nil || bad != nil {
-		return broker{}
-	}
-	if net.ParseIP(host).IsUnspecified() { // the port is on all of the member's addresses
-		host, _, _ = net.SplitHostPort(m.PeerAddress)
-	}
-	return broker{brokerID(m), host, port}
-}
-
-// ServePeer implements apps.PeerServer. The peer gets the address for clients, as a line of text.
-func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
-	if s := a.serving.Load(); s != nil && s.log.Quorum() == nil && a.writes() {
-		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))
-		tunnel.SetReadDeadline(time.Now().Add(peerTime))
-		_, _ = tunnel.Read(make([]byte, 1)) // until the other node has read the line, and closes
+// ServePeer implements apps.PeerServer.
+func (a *app) ServePeer(ctx context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
+	if s := a.serving.Load(); s != nil {
+		s.peers.Answer(ctx, tunnel)
 	}
 }
 
