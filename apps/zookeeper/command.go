@@ -209,8 +209,10 @@ func Describe(command []byte) string {
 			r.ID()
 		}
 		n := r.Count(8)
-		if n == 0 {
+		if r.Err() != nil {
 			break
+		} else if n == 0 {
+			return "check of containers"
 		}
 		line := DescribeRequest(session, jute.Op(r.Int()), r.Buffer())
 		if n > 1 {

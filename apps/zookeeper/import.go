@@ -86,7 +86,7 @@ func (in *imported) checkNode(path string, n *node) error {
 	switch parent := in.nodes[orRoot(above)]; {
 	case !validPath(path):
 		return fmt.Errorf("the path is invalid, or has more than %d bytes or %d levels", maxPathBytes, maxDepth)
-	case in.nodes[path] != nil, path == configNode, isSpecial(path) && n.Owner != 0:
+	case in.nodes[path] != nil, path == ConfigNode, isSpecial(path) && n.Owner != 0:
 		return errItem
 	case path != root && (parent == nil || parent.ephemeral()):
 		return errors.New("its parent is missing or ephemeral")

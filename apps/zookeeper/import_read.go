@@ -164,7 +164,7 @@ func (s *source) countQuotas() {
 
 // paths leaves out the configuration, which would send clients to the old servers.
 func (s *source) paths() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.nodes)), func(path string) bool { return path == configNode })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.nodes)), func(path string) bool { return path == ConfigNode })
 }
 
 func (s *source) items(visit func(item []byte) error) error {

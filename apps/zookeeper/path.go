@@ -10,11 +10,11 @@ const (
 	root       = "/"
 	system     = "/zookeeper"
 	quotas     = "/zookeeper/quota"
-	configNode = "/zookeeper/config"
+	ConfigNode = "/zookeeper/config"
 )
 
 func isSpecial(path string) bool {
-	return path == root || path == system || path == quotas || path == configNode
+	return path == root || path == system || path == quotas || path == ConfigNode
 }
 
 // split returns the path of the parent, "" for a node below the root, and the node's name. ok is

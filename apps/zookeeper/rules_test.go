@@ -102,7 +102,9 @@ func TestContainerCheckInterval(t *testing.T) {
 		request(1, jute.Change{Op: jute.OpCreateTTL, Path: "/n", ACL: openACL, Mode: jute.PersistentTTL, TTL: 1}))
 	deadline, _ := s.Deadline()
 	require.Equal(t, 100*time.Millisecond, deadline)
-	applyAt(t, s, Rules, deadline)
+	testenv.Eventually(t, "a reader asks for the sweep", s.SweepOverdue)
+	applyAt(t, s, Rules, deadline, NewBatch(1, 1, nil).Command())
+	require.False(t, s.SweepOverdue())
 	require.Nil(t, s.mu.get("/n"))
 }
 

@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/apps"
@@ -33,6 +34,7 @@ type Store struct {
 	*diskstate.DB
 	env     apps.Env
 	watches watches
+	sweepAt atomic.Pointer[time.Time] // for SweepOverdue; nil: never
 
 	mu struct {
 		sync.RWMutex
@@ -40,6 +42,8 @@ type Store struct {
 		content content
 		epoch   consensus.Epoch // of the last batch
 		rules   rules           // of that epoch; zero before the first batch
+		// configured is the first zxid after the last ChangeConfig; 0: there was none.
+		configured int64
 	}
 }
 
@@ -98,6 +102,7 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 	return results, s.Update(b, func(tx *diskstate.Tx) {
 		p.store(tx, p.content)
 		p.storeSlots(tx)
+		s.planSweep(p.now)
 	})
 }
 
@@ -105,11 +110,32 @@ func (s *Store) Apply(_ context.Context, b apps.Batch) (_ []any, err error) {
 func (s *Store) Deadline() (time.Duration, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	next := s.mu.sessions.next()
-	if len(s.mu.byDue) > 0 {
-		next = min(next, max(s.mu.byDue[0].due, s.mu.content.Swept+s.mu.rules.sweepEvery))
-	}
+	next := min(s.mu.sessions.next(), s.nextSweep())
 	return next, next != never
+}
+
+// nextSweep returns the time of the next sweep that deletes a node. The caller holds mu.
+func (s *Store) nextSweep() time.Duration {
+	if len(s.mu.byDue) == 0 {
+		return never
+	}
+	return max(s.mu.byDue[0].due, s.mu.content.Swept+s.mu.rules.sweepEvery)
+}
+
+// planSweep sets sweepAt after a batch. The caller holds mu.
+func (s *Store) planSweep(now time.Duration) {
+	var at *time.Time
+	if left := s.nextSweep() - now; max(left, s.mu.rules.sweepEvery) < apps.MaxStep {
+		at = new(time.Now().Add(left))
+	}
+	s.sweepAt.Store(at)
+}
+
+// SweepOverdue reports whether the administrators want sweeps more often than the log ticks, and one is due by
+// this node's clock. Any command causes that sweep, even an empty Batch.
+func (s *Store) SweepOverdue() bool {
+	at := s.sweepAt.Load()
+	return at != nil && time.Now().After(*at)
 }
 
 // A batchApplier applies the commands of a batch.

@@ -84,9 +84,9 @@ func newTree() *tree {
 // seed stores the nodes that every tree has.
 func seed(tx *diskstate.Tx) {
 	t := newTree()
-	for _, path := range []string{root, system, quotas, configNode} {
+	for _, path := range []string{root, system, quotas, ConfigNode} {
 		n := &node{data: []byte{}, acl: openACL}
-		if path == configNode {
+		if path == ConfigNode {
 			n.acl, n.Aversion = readACL, -1
 		}
 		t.touch(path)

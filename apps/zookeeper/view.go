@@ -189,7 +189,7 @@ func (v View) Rewatch(path string, mode WatchMode, seen bool, zxid int64) {
 		kind = nodeChildrenChanged
 	case mode == WatchData && !seen:
 		kind = nodeCreated
-	case mode == WatchData && n.Mzxid > zxid:
+	case mode == WatchData && (n.Mzxid > zxid || path == ConfigNode && v.store.mu.configured > zxid):
 		kind = nodeDataChanged
 	}
 	if kind == 0 {

@@ -200,6 +200,16 @@ func (w *watches) triggerOne(zxid int64, e event, work *int) {
 	}
 }
 
+// ChangeConfig calls change while no client reads, and fires the watches of ConfigNode. The network interface
+// has the data of that node.
+func (s *Store) ChangeConfig(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	s.mu.configured = s.mu.content.Zxid + 1
+	s.watches.trigger(s.mu.content.Zxid, []event{{nodeDataChanged, ConfigNode, s.mu.get(ConfigNode).acl}})
+}
+
 // moved ends the connections of a session except one. No connection has the number 0.
 func (w *watches) moved(session int64, to uint64) {
 	w.mu.Lock()

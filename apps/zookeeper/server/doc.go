@@ -22,5 +22,5 @@
 //	words.go       four-letter words; lists.go for those that show paths
 //	admin.go       the commands of ZooKeeper's admin server, over HTTP
 //	stats.go       numbers for monitoring
-//	import.go      snapshots of ZooKeeper
+//	ensemble.go    the leader, its followers, and /zookeeper/config
 package server

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -15,6 +16,17 @@ const (
 	nameBytes    = 20       // the memory of a child's name in an answer, beside its text
 	partBytes    = 200      // the same for a part of a multiRead
 )
+
+// prepareRead updates the parts of the tree that change without a client's request.
+func (c *conn) prepareRead(ctx context.Context, h header, record []byte) {
+	if c.SweepOverdue() && !c.local {
+		_, _ = c.propose(ctx, zookeeper.NewBatch(c.session, c.id, nil).Command()) // a read may return old data
+	}
+	config := h.op == jute.OpGetData && string(jute.NewReader(record).Buffer()) == zookeeper.ConfigNode
+	if config && len(c.roster.Load().known) < len(c.spec().Members) { // a member may just have started
+		c.survey(ctx, idleSurvey)
+	}
+}
 
 // read answers a request from this node's tree. After an unknown type of request, the connection
 // ends, as with ZooKeeper.
@@ -47,7 +59,7 @@ func (c *conn) look(v zookeeper.View, op jute.Op, r *jute.Reader) (answer func(*
 	switch op {
 	case jute.OpExists:
 		path, watch := r.String(), r.Bool()
-		_, s, code := v.Data(path)
+		_, s, code := c.data(v, path)
 		if strings.Contains(path, "\x00") {
 			return nil, jute.BadArguments
 		}
@@ -92,7 +104,7 @@ func (c *conn) get(v zookeeper.View, op jute.Op, path string, watch bool) (answe
 	mode := zookeeper.WatchChildren
 	if op == jute.OpGetData {
 		var data []byte
-		data, s, code = v.Data(path)
+		data, s, code = c.data(v, path)
 		mode = zookeeper.WatchData
 		c.answerBytes += len(data)
 		answer = func(w *jute.Writer) { w.Buffer(data); w.Stat(&s) }

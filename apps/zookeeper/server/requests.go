@@ -26,7 +26,7 @@ const (
 func changesTree(op jute.Op) bool {
 	switch op {
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL, jute.OpDelete, jute.OpSetData,
-		jute.OpSetACL, jute.OpCheck, jute.OpMulti, jute.OpCloseSession:
+		jute.OpSetACL, jute.OpMulti, jute.OpCloseSession:
 		return true
 	}
 	return false
@@ -70,6 +70,7 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	case h.op == jute.OpSync:
 		err = c.sync(ctx, h, record)
 	default:
+		c.prepareRead(ctx, h, record)
 		err = c.read(h, record)
 	}
 	c.stats.latency(c.clock()-c.began, changesTree(h.op))

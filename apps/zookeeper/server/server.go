@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus/metric"
@@ -35,6 +36,10 @@ type server struct {
 	requests *metric.Requests
 	trials   *semaphore.Weighted // held while a large request is tried
 
+	directory *ensemble.Directory
+	surveying sync.Mutex // orders the changes of roster; locked before the store
+	roster    atomic.Pointer[roster]
+
 	complaints rate.Sometimes // about refused logins, because the protocol cannot tell the reason
 
 	// confirmed is the time until which the log counts this node's clients as heard, as a duration
@@ -53,6 +58,8 @@ type server struct {
 
 func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, log: p, port: port, id: random(), trials: semaphore.NewWeighted(1), begin: time.Now()}
+	s.directory = &ensemble.Directory{Env: &s.site, App: zookeeper.App, Log: p, Port: port}
+	s.roster.Store(new(roster))
 	s.owner = s.ownerNow()
 	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})
@@ -84,6 +91,7 @@ func (s *server) serve(ctx context.Context) error {
 	defer s.wait.Wait()
 	defer cancel()
 	s.wait.Go(func() { defer cancel(); s.keepAlive(ctx) })
+	s.wait.Go(func() { s.watchMembers(ctx) })
 	s.port.Serve(ctx, func(accepted port.Conn) { s.serveConn(ctx, accepted) })
 	return nil
 }

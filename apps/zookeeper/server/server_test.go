@@ -177,7 +177,7 @@ func TestWords(t *testing.T) {
 	c.call(jute.OpGetData, getting("/n", true))
 	require.Equal(t, "imok", ask(t, address, "ruok"))
 	require.Equal(t, "rw", ask(t, address, "isro"))
-	require.Regexp(t, `^Zookeeper version: 3\.8\.0-\S+, built on .*\nLatency min/avg/max: \d+/[\d.]+/\d+\nReceived: \d+\nSent: \d+\nConnections: 1\nOutstanding: 0\nZxid: 0x2\nMode: standalone\nNode count: 5\n$`, ask(t, address, "srvr"))
+	require.Regexp(t, `^Zookeeper version: 3\.9\.6-\S+, built on .*\nLatency min/avg/max: \d+/[\d.]+/\d+\nReceived: \d+\nSent: \d+\nConnections: 1\nOutstanding: 0\nZxid: 0x2\nMode: standalone\nNode count: 5\n$`, ask(t, address, "srvr"))
 	require.Regexp(t, `\nClients:\n /127\.0\.0\.1:\d+\[1\]\(queued=0,recved=\d+,sent=\d+\)\n\n`, ask(t, address, "stat"))
 	require.Regexp(t, `^ /127\.0\.0\.1:\d+\[1\]\(queued=0,recved=\d+,sent=\d+,sid=0x[0-9a-f]+,lop=GETD,est=\d+,to=4000,lcxid=0x2,lzxid=0x2\)\n\n$`, ask(t, address, "cons"))
 	numbers := ask(t, address, "mntr")
@@ -185,7 +185,7 @@ func TestWords(t *testing.T) {
 		require.Contains(t, numbers, line+"\n")
 	}
 	require.Contains(t, ask(t, address, "conf"), "clientPort="+strings.TrimPrefix(address, "127.0.0.1:")+"\n")
-	require.Contains(t, ask(t, address, "envi"), "zookeeper.version=3.8.0-")
+	require.Contains(t, ask(t, address, "envi"), "zookeeper.version=3.9.6-")
 	require.Equal(t, "1 connections watching 1 paths\nTotal watches:1\n", ask(t, address, "wchs"))
 
 	c.call(jute.OpCreate, creating("/closed", jute.Persistent))

@@ -94,7 +94,7 @@ func (s *server) numbers() []number {
 	s.mu.Lock()
 	conns := len(s.mu.conns)
 	s.mu.Unlock()
-	return []number{
+	all := []number{
 		{"avg_latency", "Milliseconds of a request, on average.", average, false},
 		{"max_latency", "Milliseconds of the slowest request.", float64(most), false},
 		{"min_latency", "Milliseconds of the fastest request.", float64(least), false},
@@ -117,6 +117,10 @@ func (s *server) numbers() []number {
 		{"malformed_requests", "Connections that ended because of a malformed packet.", float64(s.stats.malformed.Load()), true},
 		{"refused_watches", "Watches for which there was no memory.", float64(s.stats.refusedWatches.Load()), true},
 	}
+	if s.mode() == "leader" {
+		all = append(all, s.leaderNumbers()...)
+	}
+	return all
 }
 
 func descriptors() (open int, limit uint64) {
@@ -142,7 +146,12 @@ func (s *server) register() (unregister func(), err error) {
 }
 
 // Describe implements prometheus.Collector.
-func (c collector) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, to) }
+func (c collector) Describe(to chan<- *prometheus.Desc) {
+	prometheus.DescribeByCollect(c, to)
+	for _, n := range c.leaderNumbers() {
+		to <- prometheus.NewDesc(n.name, n.help, nil, nil)
+	}
+}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {

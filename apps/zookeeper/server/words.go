@@ -64,6 +64,9 @@ func (c *conn) word(ctx context.Context) (answered bool, err error) {
 	case err != nil:
 		fmt.Fprintf(text, "%s is not executed: %v\n", word, err)
 	case word == "ruok", word == "envi", c.log.Quorum() == nil:
+		if word == "srvr" || word == "stat" || word == "mntr" {
+			c.survey(ctx, freshSurvey)
+		}
 		write(c, text)
 	case word == "isro":
 		fmt.Fprint(text, "null")
@@ -251,25 +254,6 @@ func (s *server) member() uint64 {
 func (s *server) spec() consensus.Spec {
 	segments := s.site.Segments()
 	return segments[len(segments)-1].Spec
-}
-
-// mode returns ZooKeeper's word for the role of this node in the log. Monitoring expects a leader,
-// so under an engine without leaders the first member counts as the leader.
-func (s *server) mode() string {
-	spec, self := s.spec(), s.member()
-	leader := s.site.Status().Loglet.Leader
-	if leader == 0 && len(spec.Members) > 0 {
-		leader = spec.Members[0].ID
-	}
-	switch {
-	case len(spec.Members) < 2:
-		return "standalone"
-	case self == 0:
-		return "observer"
-	case self == leader:
-		return "leader"
-	}
-	return "follower"
 }
 
 func (c *conn) writeMode(w io.Writer) {
