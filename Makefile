@@ -186,6 +186,9 @@ test/enterprise/programs/chain/node_modules/.ledgerd-installed: test/enterprise/
 .PHONY: debezium
 debezium: bin/debezium/.ledgerd-installed
 
+.PHONY: zookeeper-programs
+zookeeper-programs: bin/zookeeper/.ledgerd-installed
+
 # Apache Kafka: the broker, the Java client, the tools and MirrorMaker.
 .PHONY: apache-kafka
 apache-kafka: bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed
@@ -197,9 +200,10 @@ bin/kafka-streams/.ledgerd-installed: test/kafkajava/programs/kafka-streams/pom.
 bin/flink/.ledgerd-installed: test/kafkajava/programs/flink/pom.xml
 bin/kafka/mirror/.ledgerd-installed: test/kafka/programs/mirror/pom.xml
 bin/kafka/libs/.ledgerd-installed: test/kafka/programs/apache/pom.xml
+bin/zookeeper/.ledgerd-installed: test/zookeeper/programs/pom.xml
 bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
 bin/debezium/.ledgerd-installed: test/postgres/programs/debezium/pom.xml
-bin/kafka/libs/.ledgerd-installed bin/kafka/mirror/.ledgerd-installed bin/web3j/.ledgerd-installed bin/debezium/.ledgerd-installed bin/kafka-streams/.ledgerd-installed bin/flink/.ledgerd-installed:
+$(patsubst %,bin/%/.ledgerd-installed,kafka-streams flink kafka/mirror kafka/libs zookeeper web3j debezium):
 	rm -rf $(@D)
 	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@
@@ -240,7 +244,7 @@ atomic: client-programs ## commits across applications, from clients of PostgreS
 	$(GOTEST) -count=1 ./test/atomic
 
 .PHONY: zookeeper
-zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
+zookeeper: zookeeper-programs ## the ZooKeeper interface, judged by programs for ZooKeeper; with LEDGERD_SCALE=shard also by random scripts
 	$(GOTEST) -count=1 ./test/zookeeper
 
 .PHONY: hosts

@@ -33,7 +33,7 @@ func TestImportEnsemble(t *testing.T) {
 
 func importFrom(t *testing.T, servers int, settings ...string) {
 	settings = append(settings, "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-	members := zookeeper.Start(t, servers, append(settings, "snapCount=100", "preAllocSize=64", "maxSessionTimeout=600000")...)
+	members := zookeeper.StartFrom(t, zookeeper.Newest(t), servers, append(settings, "snapCount=100", "preAllocSize=64", "maxSessionTimeout=600000")...)
 	from, err := zookeeper.Connect(members[0].Address, zookeeper.Session{Timeout: 10 * time.Minute})
 	require.NoError(t, err)
 	defer from.Drop()

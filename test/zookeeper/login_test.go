@@ -28,12 +28,12 @@ func TestLogins(t *testing.T) {
 	}
 	kafka, boss := add("kafka", "zookeeper:write"), add("boss", "zookeeper:admin")
 	zkCli := func(secret string, args ...string) *exec.Cmd {
-		args = append([]string{"-cp", zookeeper.Jar, "org.apache.zookeeper.ZooKeeperMain", "-server", address}, args...)
+		args = append([]string{"-cp", zookeeper.Newest(t), "org.apache.zookeeper.ZooKeeperMain", "-server", address}, args...)
 		if secret != "" {
 			file := filepath.Join(t.TempDir(), "jaas.conf")
 			text := fmt.Appendf(nil, `Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="kafka" password=%q; };`, secret)
 			require.NoError(t, os.WriteFile(file, text, 0o600))
-			args = append([]string{"-Djava.security.auth.login.config=" + file}, args...)
+			args = append([]string{"-Djava.security.auth.login.config=" + file, "-Dzookeeper.fips-mode=false"}, args...)
 		}
 		return exec.CommandContext(testenv.Context(t), zookeeper.Java(t), args...)
 	}

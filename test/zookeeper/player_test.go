@@ -3,7 +3,6 @@ package zookeeper
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -20,11 +19,6 @@ type player struct {
 	conns   [sessions]*zookeeper.Conn
 	owners  map[int64]string // names of the sessions, by id
 	changes []int64          // zxids of the script's writes
-
-	// forgets means that a watch that fires once replaces a persistent watch, as in ZooKeeper 3.8. The
-	// player then adds the persistent watch again. ledgerd must keep it without that help.
-	forgets bool
-	lasting [sessions]map[string]int32 // as in step
 }
 
 // play returns what the servers answered to each step, with the events that the step caused in all
@@ -65,7 +59,7 @@ func (p *player) begin(i int, s zookeeper.Session) error {
 	if err != nil {
 		return err
 	}
-	p.conns[i], p.lasting[i] = c, make(map[string]int32)
+	p.conns[i] = c
 	if p.owners[c.Session.ID] == "" {
 		p.owners[c.Session.ID] = fmt.Sprintf("session %d of %d", i, len(p.owners))
 	}
@@ -75,29 +69,17 @@ func (p *player) begin(i int, s zookeeper.Session) error {
 // pipeline sends all requests of a session before it reads the answers. Each answer comes with the
 // events before it.
 func (p *player) pipeline(session int, steps []step) ([]string, error) {
-	c, xids, answers := p.conns[session], make([][]int32, len(steps)), make([]string, len(steps))
+	c, xids, answers := p.conns[session], make([]int32, len(steps)), make([]string, len(steps))
 	for i, s := range steps {
-		xid, _ := c.Send(s.op, s.body(p)) // after an error, Receive fails too
-		xids[i] = append(xids[i], xid)
-		maps.Copy(p.lasting[session], s.lasting)
-		for path, mode := range p.lasting[session] {
-			if p.forgets && mode != noMode {
-				xid, _ = c.Send(zookeeper.OpAddWatch, zookeeper.Request(nil).Text(p.root+path).Int(mode))
-				xids[i] = append(xids[i], xid)
-			}
-		}
+		xids[i], _ = c.Send(s.op, s.body(p)) // after an error, Receive fails too
 	}
 	for i, s := range steps {
-		for j, xid := range xids[i] {
-			a, err := c.Receive(xid)
-			if err != nil {
-				answers[i] = "the connection ended"
-				return answers, p.begin(session, c.Session)
-			}
-			if answers[i] += p.events(a); j == 0 {
-				answers[i] += p.answer(s.op, a)
-			}
+		a, err := c.Receive(xids[i])
+		if err != nil {
+			answers[i] = "the connection ended"
+			return answers, p.begin(session, c.Session)
 		}
+		answers[i] = p.events(a) + p.answer(s.op, a)
 	}
 	return answers, nil
 }
@@ -158,7 +140,7 @@ func (p *player) settle() (events [sessions]string, err error) {
 func (p *player) events(a zookeeper.Answer) string {
 	var out strings.Builder
 	for _, e := range a.Events {
-		fmt.Fprintf(&out, "event %d %d %q\n", e.Type, e.State, strings.TrimPrefix(e.Path, p.root))
+		fmt.Fprintf(&out, "event %d %d %q zxid=%s\n", e.Type, e.State, strings.TrimPrefix(e.Path, p.root), zxid(e.Zxid))
 	}
 	return out.String()
 }

@@ -16,8 +16,7 @@ type step struct {
 	op      zookeeper.Op
 	body    func(p *player) zookeeper.Request
 
-	eager   bool             // the session does not wait for the answer to the step before
-	lasting map[string]int32 // by path, the mode of a persistent watch that the step adds, or noMode if it removes it
+	eager bool // the session does not wait for the answer to the step before
 }
 
 func (s step) String() string {
@@ -68,20 +67,6 @@ func pick[T any](w writer, values ...T) T { return values[w.IntN(len(values))] }
 // path returns a path below the root of the script.
 func (w writer) path() string {
 	return pick(w, "", "/a", "/a", "/a", "/b", "/b", "/a/c", "/a/c", "/a/c/d", "/b/e", "/a/n0000000000", "/a/n0000000001", "/b/n0000000002")
-}
-
-// The modes of OpAddWatch.
-const (
-	persistent int32 = iota
-	recursive
-	noMode
-)
-
-// mode returns the mode of the session's persistent watches at a path. Watches that fire once overlap
-// with them, except that a session does not watch the children at the path of its recursive watch.
-// ZooKeeper 3.8 cannot represent that, or both modes at one path (ZOOKEEPER-4466).
-func (w writer) mode(path string) int32 {
-	return []int32{recursive, persistent, recursive, noMode, persistent}[(w.session+len(path)+strings.Count(path, "b"))%5]
 }
 
 // anyPath returns a path, which is not valid in rare cases.
@@ -216,7 +201,7 @@ func (w writer) read() step {
 		zookeeper.OpGetData, zookeeper.OpExists, zookeeper.OpGetChildren, zookeeper.OpGetChildren2,
 		zookeeper.OpGetACL, zookeeper.OpGetEphemerals, zookeeper.OpCountAllChildren, zookeeper.OpWhoAmI)
 	if name, ok := watched[op]; ok {
-		watch := w.IntN(2) == 0 && (w.mode(path) != recursive || op == zookeeper.OpGetData || op == zookeeper.OpExists)
+		watch := w.IntN(2) == 0
 		return step{text: fmt.Sprintf("%s %q, watch: %v", name, path, watch), op: op,
 			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Bool(watch) })}
 	}
@@ -267,32 +252,22 @@ func (w writer) children() step {
 
 // watch adds, removes or checks watches, or restores the watches of an earlier connection.
 func (w writer) watch() step {
-	path, lasting := w.path(), make(map[string]int32)
+	path := w.path()
 	switch w.IntN(4) {
 	case 0, 2:
-		mode := w.mode(path)
+		mode := pick[int32](w, 0, 0, 1, 1, 2)
 		return step{text: fmt.Sprintf("addWatch %q, %s", path, []string{"persistent", "recursive", "an unknown mode"}[mode]), op: zookeeper.OpAddWatch,
-			lasting: map[string]int32{path: mode},
-			body:    at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(mode) })}
+			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(mode) })}
 	case 1:
-		kind := pick[int32](w, 1, 2, 3)
+		kind := pick[int32](w, 1, 2, 3, 4, 5)
 		op := pick(w, zookeeper.OpRemoveWatches, zookeeper.OpCheckWatches)
-		if w.mode(path) != noMode {
-			kind = 3 // with the others, ZooKeeper 3.8 removes half of a persistent watch (ZOOKEEPER-4471)
-		}
-		if op == zookeeper.OpRemoveWatches {
-			lasting[path] = noMode
-		}
-		return step{text: fmt.Sprintf("watches (%d) %q of kind %d", op, path, kind), op: op, lasting: lasting,
+		return step{text: fmt.Sprintf("watches (%d) %q of kind %d", op, path, kind), op: op,
 			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(kind) })}
 	}
 	lists := make([][]string, pick(w, 3, 5)) // for data, existence, children; persistent, recursive
 	for i := range lists {
-		switch path := w.path(); {
-		case int(w.mode(path)) == i-3:
-			lists[i], lasting[path] = []string{path}, w.mode(path)
-		case w.IntN(2) == 0 && (i < 2 || i == 2 && w.mode(path) != recursive):
-			lists[i] = []string{path}
+		if w.IntN(2) == 0 {
+			lists[i] = []string{w.path()}
 		}
 	}
 	back := w.IntN(5) // how many of the last changes the session has not seen
@@ -300,7 +275,7 @@ func (w writer) watch() step {
 	if len(lists) == 5 {
 		op = zookeeper.OpSetWatches2
 	}
-	return step{text: fmt.Sprintf("setWatches %q as of %d changes ago", lists, back), op: op, lasting: lasting, body: func(p *player) zookeeper.Request {
+	return step{text: fmt.Sprintf("setWatches %q as of %d changes ago", lists, back), op: op, body: func(p *player) zookeeper.Request {
 		r := zookeeper.Request(nil).Long(p.before(back))
 		for _, list := range lists {
 			var paths []string

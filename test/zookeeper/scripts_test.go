@@ -17,13 +17,13 @@ import (
 
 // TestScripts plays random scripts on a ZooKeeper and on each target, and compares the answers. On a
 // difference, the test shrinks the script and prints the result. LEDGERD_SEED repeats a run.
-// Only the shard and the soak try new seeds.
 func TestScripts(t *testing.T) {
-	reference := zookeeper.Start(t, 1)
+	testenv.Shard(t, "zookeeper")
+	reference := zookeeper.StartFrom(t, zookeeper.Newest(t), 1)
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
-			seed := testenv.Number(t, "LEDGERD_SEED", testenv.Size(1, 1, uint64(time.Now().UnixNano())))
-			count := testenv.Size(20, 20, testenv.Full(60, 500))
+			seed := testenv.Number(t, "LEDGERD_SEED", uint64(time.Now().UnixNano()))
+			count := testenv.Full(60, 500)
 			if target == "comet" {
 				count = (count + 9) / 10 // a write takes a block of CometBFT
 			}
@@ -31,7 +31,6 @@ func TestScripts(t *testing.T) {
 			for _, s := range start(t, target) {
 				c.target = append(c.target, s.address)
 				if target == "zookeeper" {
-					c.forgets = true
 					keepAwake(t, s.address)
 				}
 			}
@@ -76,7 +75,6 @@ type comparison struct {
 	run               string // path; each script has one of its own
 	plays             int
 	reference, target []string // addresses
-	forgets           bool     // as in player, of the target
 }
 
 // differs plays a script up to the first different answer, and returns the steps up to there. It
@@ -88,15 +86,15 @@ func (c *comparison) differs(script []step) string {
 	var want, got []string
 	var refused, err error
 	var playing sync.WaitGroup
-	playing.Go(func() { want, refused = (&player{servers: c.reference, root: root, forgets: true}).play(script) })
-	got, err = (&player{servers: c.target, root: root, forgets: c.forgets}).play(script)
+	playing.Go(func() { want, refused = (&player{servers: c.reference, root: root}).play(script) })
+	got, err = (&player{servers: c.target, root: root}).play(script)
 	playing.Wait()
 	require.NoError(c.t, refused, "ZooKeeper")
 	if err != nil {
 		return describe(script, "", err.Error())
 	}
 	for i := range script {
-		if want[i] != got[i] && !allowed(script[i], want[i], got[i]) {
+		if want[i] != got[i] {
 			return describe(script[:i+1], want[i], got[i])
 		}
 	}
@@ -109,12 +107,6 @@ func describe(script []step, want, got string) string {
 		fmt.Fprintf(&steps, "\n%v", s)
 	}
 	return fmt.Sprintf("%s\nZooKeeper: %s\nledgerd:   %s", &steps, want, got)
-}
-
-// allowed reports whether a different answer is right.
-func allowed(s step, want, got string) bool {
-	// ZooKeeper also finds the watches of other sessions at the same server (WatchManager.containsWatcher).
-	return s.op == zookeeper.OpCheckWatches && strings.Replace(want, "code 0", "code -121", 1) == got
 }
 
 // shorten leaves out steps as long as there is a difference, and returns the last one.

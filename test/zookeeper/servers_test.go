@@ -14,7 +14,7 @@ import (
 //	dev          ledgerd dev
 //	raft, paxos  three members with this engine
 //	comet        four members with CometBFT
-//	zookeeper    an ensemble of Debian's ZooKeeper: a judge that refuses it is wrong
+//	zookeeper    an ensemble of ZooKeeper: a judge that refuses it is wrong
 var targets = testenv.Targets("zookeeper", "dev", "raft", "paxos", "comet")
 
 // A server can be killed and started again.
@@ -33,7 +33,7 @@ func start(t testing.TB, target string) []*server {
 	var servers []*server
 	switch target {
 	case "zookeeper":
-		for _, m := range zookeeper.Start(t, 3, kazooSettings...) {
+		for _, m := range zookeeper.StartFrom(t, zookeeper.Newest(t), 3, kazooSettings...) {
 			servers = append(servers, &server{m.Address, func() error {
 				m.Start()
 				zookeeper.Await(t, m.Address)

@@ -92,8 +92,9 @@ var shards = []part{
 	},
 	{
 		name: "zookeeper", about: "kazoo's suite, Curator, ClickHouse and random scripts beside ZooKeeper, with every kind of network",
-		folders: words("apps/zookeeper test/zookeeper"),
+		folders: words("apps/zookeeper test/zookeeper"), before: words("zookeeper-programs"),
 	},
+	{name: "zookeeper-suites", about: "the tests of ZooKeeper and Curator; the ensemble under each engine; a month of sessions and locks", before: words("zookeeper-programs")},
 	{
 		name: "topics", about: "the clients of Kafka, franz-go's tests, random scripts, kills and switches",
 		folders: words("apps/topics node/topicsources test/kafka"), before: words("kafka-programs"),

@@ -11,7 +11,7 @@ import (
 // An Op is the type of a request.
 type Op int32
 
-// The requests of ZooKeeper 3.8 that tests send.
+// The requests of ZooKeeper 3.9 that tests send.
 const (
 	OpCreate           Op = 1
 	OpDelete           Op = 2
@@ -77,6 +77,7 @@ type Session struct {
 type Event struct {
 	Type, State int32
 	Path        string
+	Zxid        int64 // of the change; -1: unknown
 }
 
 // An Answer is what the server sent for one request.
@@ -210,7 +211,7 @@ func (c *Conn) Receive(xid int32) (a Answer, err error) {
 			return a, r.Err
 		}
 		if got == xidEvent {
-			a.Events = append(a.Events, Event{r.Int(), r.Int(), r.Text()})
+			a.Events = append(a.Events, Event{r.Int(), r.Int(), r.Text(), a.Zxid})
 			continue
 		}
 		if got != xid {

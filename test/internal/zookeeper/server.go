@@ -1,4 +1,4 @@
-// Package zookeeper runs Debian's ZooKeeper for tests, and has a client whose user sees every
+// Package zookeeper runs ZooKeeper for tests, and has a client whose user sees every
 // message. The client is written from ZooKeeper's documentation and shares no code with
 // apps/zookeeper.
 package zookeeper
@@ -29,25 +29,39 @@ func Java(t testing.TB) string {
 	return testenv.Need(t, "java")
 }
 
-// A Member is a server of an ensemble of Debian's ZooKeeper. It can be killed and started again.
+// Newest returns the class path of the current ZooKeeper and Curator, which `make zookeeper-programs` installs.
+// Only shards have them.
+func Newest(t testing.TB) string {
+	t.Helper()
+	return testenv.Need(t, process.Bin(t, "zookeeper")) + "/*"
+}
+
+// A Member is a server of an ensemble of ZooKeeper. It can be killed and started again.
 type Member struct {
 	*process.Process
 	Address string // host:port for clients
 
 	t    testing.TB
 	java string
+	path string // of the classes
 	Dir  string // with zoo.cfg and data
 }
 
-// Start starts an ensemble of n servers with ZooKeeper's defaults, and returns when each of them
+// Start starts an ensemble of n of Debian's servers with their defaults, and returns when each of them
 // serves. Lines of more extend zoo.cfg.
 func Start(t testing.TB, n int, more ...string) []*Member {
+	t.Helper()
+	return StartFrom(t, Jar+":"+nettyCodec, n, more...)
+}
+
+// StartFrom is Start for the ZooKeeper on a class path.
+func StartFrom(t testing.TB, path string, n int, more ...string) []*Member {
 	t.Helper()
 	java := Java(t)
 	members, peers, base := make([]*Member, n), make([]string, n), testenv.FreePorts(t, 3*n)
 	for i := range members {
 		first := base + 3*i
-		members[i] = &Member{Address: fmt.Sprintf("127.0.0.1:%d", first), t: t, java: java, Dir: t.TempDir()}
+		members[i] = &Member{Address: fmt.Sprintf("127.0.0.1:%d", first), t: t, java: java, path: path, Dir: t.TempDir()}
 		peers[i] = fmt.Sprintf("server.%d=127.0.0.1:%d:%d", i+1, first+1, first+2)
 	}
 	if n == 1 {
@@ -81,7 +95,7 @@ const superDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 func (m *Member) Start() {
 	m.t.Helper()
 	cmd := exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+superDigest,
-		"-cp", Jar+":"+nettyCodec, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
+		"-cp", m.path, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
 	m.Process = process.Launch(m.t, nil, cmd)
 }
 
