@@ -18,8 +18,8 @@ const (
 	maxIDBytes   = 8 << 10  // of all of them
 )
 
-// maxSessions bounds the sessions of a network. They do not count for the quota, because a client
-// needs one to delete nodes.
+// maxSessions bounds the sessions of a network without SessionsParam, and of an import. They do not count for
+// the quota, because a client needs one to delete nodes.
 const maxSessions = 1 << 18
 
 // maxParts bounds a multi request in an atomic commit, and under OldestRules. Their budget pays for no more.

@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"ledgerd/apps"
@@ -16,6 +17,8 @@ const (
 	// sweepParam is the interval at which containers without children are deleted, and nodes whose time
 	// to live is over (znode.container.checkIntervalMs).
 	sweepParam = "container_check_interval"
+	// SessionsParam bounds the sessions of the network.
+	SessionsParam = "max_sessions"
 
 	defaultBudget = 32 * apps.Budget // pays for as many small nodes as the largest request can name
 	defaultSweep  = 10 * time.Second
@@ -23,13 +26,14 @@ const (
 
 // rules are what the segment of an entry says about Apply.
 type rules struct {
-	old        bool // the version is OldestRules
-	budget     int
-	sweepEvery time.Duration
+	old          bool // the version is OldestRules
+	budget       int
+	sessionLimit int
+	sweepEvery   time.Duration
 }
 
 func rulesOf(version uint32, params map[string]string) rules {
-	r := rules{old: version == OldestRules, budget: defaultBudget, sweepEvery: defaultSweep}
+	r := rules{old: version == OldestRules, budget: defaultBudget, sweepEvery: defaultSweep, sessionLimit: SessionLimit(params, maxSessions)}
 	if budget, err := parseBudget(params[budgetParam]); err == nil {
 		r.budget = budget
 	}
@@ -37,6 +41,22 @@ func rulesOf(version uint32, params map[string]string) rules {
 		r.sweepEvery = every
 	}
 	return r
+}
+
+// SessionLimit returns the value of SessionsParam, or otherwise if the administrators have set none.
+func SessionLimit(params map[string]string, otherwise int) int {
+	if sessions, err := parseSessions(params[SessionsParam]); err == nil {
+		return sessions
+	}
+	return otherwise
+}
+
+func parseSessions(value string) (int, error) {
+	sessions, err := strconv.Atoi(value)
+	if err == nil && (sessions < 1 || sessions > 1<<22) {
+		err = errors.New("must be from 1 to 4194304")
+	}
+	return sessions, err
 }
 
 func parseBudget(value string) (int, error) {
@@ -58,14 +78,15 @@ func parseSweep(value string) (time.Duration, error) {
 // ValidateParams implements apps.Kind.ValidateParams.
 func ValidateParams(raw []byte) error {
 	return apps.CheckParams(App, raw, map[string]func(string) error{
-		budgetParam: func(value string) error { _, err := parseBudget(value); return err },
-		sweepParam:  func(value string) error { _, err := parseSweep(value); return err },
+		budgetParam:   func(value string) error { _, err := parseBudget(value); return err },
+		sweepParam:    func(value string) error { _, err := parseSweep(value); return err },
+		SessionsParam: func(value string) error { _, err := parseSessions(value); return err },
 	})
 }
 
 // ValidateSpec implements apps.Kind.ValidateSpec.
 func ValidateSpec(s consensus.Spec, params map[string]string) error {
-	for _, name := range []string{budgetParam, sweepParam} {
+	for _, name := range []string{budgetParam, sweepParam, SessionsParam} {
 		if params[name] != "" && s.Rules[App] == OldestRules {
 			return fmt.Errorf("%w: version %d of the rules has no parameter %s.%s; add --upgrade to the request", consensus.ErrInvalid, OldestRules, App, name)
 		}

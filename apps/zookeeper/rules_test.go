@@ -86,13 +86,19 @@ func TestOldestRules(t *testing.T) {
 		apply(creating(2000).Command())
 		applyAt(t, s, version, time.Hour)
 		require.Equal(t, old, len(s.mu.nodes) > 4, "the session expires in steps")
-		for name, value := range map[string]string{budgetParam: "1GiB", sweepParam: "1s"} {
+		for name, value := range map[string]string{budgetParam: "1GiB", sweepParam: "1s", SessionsParam: "500000"} {
 			require.NoError(t, ValidateParams(fmt.Appendf(nil, "{%q:%q}", name, value)))
 			require.Error(t, ValidateParams(fmt.Appendf(nil, `{%q:"0"}`, name)))
 			require.Equal(t, old, ValidateSpec(consensus.Spec{Rules: map[string]uint32{App: version}}, map[string]string{name: value}) != nil)
 		}
 		require.NoError(t, s.Close())
 	}
+}
+
+func TestSessionsParam(t *testing.T) {
+	s := openIn(t, vfs.NewMem(), "zookeeper", map[string]string{SessionsParam: "1"})
+	defer s.Close()
+	require.Equal(t, []any{true, false}, applyAt(t, s, Rules, 0, OpenSession(1, time.Minute, Secret{}, 1, 1), OpenSession(2, time.Minute, Secret{}, 1, 1)))
 }
 
 func TestContainerCheckInterval(t *testing.T) {

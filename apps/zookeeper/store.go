@@ -208,7 +208,7 @@ func (p *batchApplier) open(r *jute.Reader) any {
 	if r.Err() != nil || id <= 0 || one.Timeout <= 0 {
 		return nil
 	}
-	if p.sessions.all[id] != nil || !p.sessions.hasRoom(p.sender, maxSessions) || !p.sessions.admits(server, p.policy) || p.meter.Charge(2*storeSteps, 0) != nil {
+	if p.sessions.all[id] != nil || !p.sessions.hasRoom(p.sender, p.sessionLimit) || !p.sessions.admits(server, p.policy) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return false
 	}
 	p.Zxid++

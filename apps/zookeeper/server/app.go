@@ -18,7 +18,7 @@ type settings struct {
 	MaxTimeout time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
 	// A request must fit into a record of the log, which has 2 MiB.
 	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
-	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
+	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions. The parameter zookeeper.max_sessions overrides this setting."`
 	MaxEvents   int `setting:"max_events" range:"1..100000000" doc:"Events that one change may send to the clients of this node. Beyond that, the watching clients lose their connections. Writes wait while events are sent."`
 	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
 }
@@ -80,12 +80,9 @@ func makePart(ctx context.Context, a apps.App, p apps.Log, request []byte) ([]by
 	return command, err
 }
 
-// sessionsSetting is the key of settings.MaxSessions.
-const sessionsSetting = "max_sessions"
-
 // Pools implements apps.Pooled.
-func (a app) Pools(int64, uint32, map[string]string) []apps.Pool {
-	sessions := apps.Pool{Param: sessionsSetting, Limit: int64(a.opts.MaxSessions)}
+func (a app) Pools(_ int64, _ uint32, params map[string]string) []apps.Pool {
+	sessions := apps.Pool{Param: zookeeper.SessionsParam, Limit: int64(zookeeper.SessionLimit(params, a.opts.MaxSessions))}
 	a.View(nil, nil, func(v zookeeper.View) { sessions.Used = int64(v.Sessions()) })
 	return []apps.Pool{sessions}
 }

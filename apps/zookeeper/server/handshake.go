@@ -128,11 +128,13 @@ var errExpired = errors.New("the session has expired")
 func (c *conn) open(ctx context.Context, h hello) error {
 	var sessions int
 	var admitted bool
+	segments := c.site.Segments()
+	limit := zookeeper.SessionLimit(c.site.Params(segments[len(segments)-1].Epoch), c.opts.MaxSessions)
 	c.View(c, nil, func(v zookeeper.View) {
-		sessions, admitted = v.Sessions(), v.AdmitsSession(c.client, c.opts.MaxSessions)
+		sessions, admitted = v.Sessions(), v.AdmitsSession(c.client, limit)
 	})
 	if !admitted {
-		c.refusedBy(ctx, sessionsSetting)
+		c.refusedBy(ctx, zookeeper.SessionsParam)
 		c.stats.rejected.Add(1)
 		return fmt.Errorf("there are %d sessions already", sessions)
 	}

@@ -122,8 +122,8 @@ func TestLargeRequests(t *testing.T) {
 // TestRefusalsNameTheirSetting: each limit that an operator can raise is reported when a client meets it.
 func TestRefusalsNameTheirSetting(t *testing.T) {
 	log := newLog()
-	log.Apps = map[string][]byte{zookeeper.App: []byte(`{"quota":"2MiB","write_budget":"16MiB"}`)}
-	a, address := start(t, log, settings{MinTimeout: 40 * time.Second, MaxSessions: 2, MaxEvents: 2})
+	log.Apps = map[string][]byte{zookeeper.App: []byte(`{"quota":"2MiB","write_budget":"16MiB","max_sessions":"2"}`)}
+	a, address := start(t, log, settings{MinTimeout: 40 * time.Second, MaxSessions: 1, MaxEvents: 2})
 	c, watcher := connect(t, address, nil), connect(t, address, nil)
 	reports := func(setting string, provoke func()) {
 		require.NotContains(t, a.logged(), setting)
@@ -147,5 +147,5 @@ func TestRefusalsNameTheirSetting(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		(&client{t: t, conn: conn}).write(func(w *jute.Writer) { *w = append(*w, make([]byte, 28)...) })
 	})
-	require.Equal(t, []apps.Pool{{Param: "max_sessions", Used: 2, Limit: 2}}, a.Pools(0, 0, nil))
+	require.Equal(t, []apps.Pool{{Param: "max_sessions", Used: 2, Limit: 2}}, a.Pools(0, 0, a.site.Params(1)))
 }
