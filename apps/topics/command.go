@@ -25,6 +25,9 @@ type Op interface {
 	apply(m *machine, r *Result) error
 }
 
+// oldKinds is the number of kinds that OldestRules know.
+const oldKinds = 19
+
 // kinds has the types of operations. Their order is a part of the log's format.
 func kinds() []Op {
 	return []Op{
@@ -32,6 +35,7 @@ func kinds() []Op {
 		(*InitProducer)(nil), (*AddToTransaction)(nil), (*CommitInTransaction)(nil), (*EndTransaction)(nil),
 		(*Join)(nil), (*Assign)(nil), (*Leave)(nil), (*renew)(nil), (*Commit)(nil), (*DeleteOffsets)(nil), (*DeleteGroup)(nil),
 		(*rewrite)(nil), (*finishCleaning)(nil),
+		(*subscribe)(nil), (*retarget)(nil), (*reconcile)(nil),
 	}
 }
 
@@ -56,6 +60,7 @@ type Result struct {
 
 	Member, Leader string
 	Generation     int32
+	consumer       *Consumer // after subscribe and reconcile
 
 	verb, subject string // see actionOf
 }
@@ -92,10 +97,14 @@ var errMalformed = Refuse(kerr.InvalidRequest, "the command is malformed, or has
 
 // decodeCommand also returns the number of items in the operations' lists.
 func decodeCommand(command []byte) (client string, ops []Op, items int, err error) {
+	return decodeKinds(command, kinds())
+}
+
+func decodeKinds(command []byte, all []Op) (client string, ops []Op, items int, err error) {
 	if Large(command) {
 		command = command[1:]
 	}
-	c, all := codec{b: command, reading: true}, kinds()
+	c := codec{b: command, reading: true}
 	if c.walk(&client); c.bad && len(command) > 0 || len(client) > maxClientBytes {
 		return "", nil, 0, errMalformed
 	}
@@ -123,7 +132,11 @@ func (m *machine) begin(c apps.Command) ([]Op, error) {
 	if Large(c.Payload) && (m.old || c.Vote != nil) {
 		return nil, errors.Join(m.meter.Charge(0, 0), errMalformed) // with the charge of any malformed command
 	}
-	client, ops, items, err := decodeCommand(c.Payload)
+	known := kinds()
+	if m.old {
+		known = known[:oldKinds]
+	}
+	client, ops, items, err := decodeKinds(c.Payload, known)
 	if Large(c.Payload) && len(ops) == 1 {
 		m.meter.Extend(largeBudget)
 	}

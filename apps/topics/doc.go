@@ -31,6 +31,8 @@
 //  7. Without clients, the only commands delete expired segments and finish compaction.
 //  8. No offset, window or transactional id goes before its retention time, except a window that its
 //     transaction has fenced. A client gets room only from its own dead objects.
+//  9. In a group with the protocol "consumer", a partition has at most one owner, whatever the
+//     nodes propose. Assignors and patterns run only on the node that takes a heartbeat.
 //
 // # Files
 //
@@ -42,6 +44,7 @@
 //	produce.go, transaction.go       idempotent producers and transactions
 //	part.go                          messages as a part of an atomic commit
 //	group.go, offsets.go             consumer groups; heartbeat.go has the node's part
+//	consumer.go, coordinator.go      the group protocol of KIP-848 in Apply, and on the node
 //	compaction.go, cleaner.go        compaction in Apply, and on the node that plans it
 //	batch.go, compression.go         Kafka's message format
 //	request.go, read.go              what the network interfaces call

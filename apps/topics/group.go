@@ -24,10 +24,14 @@ const (
 	PreparingRebalance
 	CompletingRebalance
 	Stable
+	// A Modern group is stored as Empty or Stable. Group.Phase also has these states.
+	assigning
+	reconciling
+	GroupStates // their number
 )
 
 func (s GroupState) String() string {
-	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s&3]
+	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling"}[uint8(s)%uint8(GroupStates)]
 }
 
 // Limits of a group.
@@ -53,7 +57,11 @@ type Group struct {
 	ProtocolType, Protocol string
 	Leader                 string   // the id of a member
 	Members                []Member // in the order of their arrival
+	// TargetEpoch is the Generation of the members' targets in a Modern group, and otherwise 0. Such a
+	// group has a roster in place of Members, and Protocol is the assignor of the targets.
+	TargetEpoch int32
 
+	roster
 	invited  []invitation
 	deadline int64 // of the rebalance, on the apps.Clock
 	emptied  int64 // log time when the last member left
@@ -93,6 +101,7 @@ func (m *Member) fields(c *codec) {
 
 func (g *Group) fields(c *codec) {
 	c.walk(&g.Name, &g.Generation, &g.ProtocolType, &g.Protocol, &g.Leader, &g.deadline, &g.emptied, &g.State, &g.Members, &g.invited)
+	c.optional(g.Modern(), &g.TargetEpoch)
 }
 
 func (g *Group) key() string          { return groupKey + g.Name }
@@ -123,7 +132,7 @@ func (m *Member) bytes() int {
 	return size
 }
 
-// Bytes returns the approximate size of the group without offsets.
+// Bytes returns the approximate size of the group without offsets, and without the partitions of Consumers.
 func (g *Group) Bytes() (size int) {
 	for i := range g.Members {
 		size += g.Members[i].bytes()
@@ -131,8 +140,11 @@ func (g *Group) Bytes() (size int) {
 	for _, i := range g.invited {
 		size += 32 + len(i.id)
 	}
-	return size
+	return size + g.subscriptionBytes
 }
+
+// size returns the number of members, of either protocol.
+func (g *Group) size() int { return len(g.Members) + len(g.consumers) }
 
 // pay charges the meter for a change of the group, including the choice of a protocol.
 func (g *Group) pay(m *machine) error { return m.meter.Charge(rowSteps+2*len(g.Members), 2*g.Bytes()) }
@@ -277,7 +289,7 @@ func (g *Group) due() (line, int64) {
 	for _, i := range g.invited {
 		next = min(next, i.deadline)
 	}
-	if next == never && len(g.offsets) == 0 {
+	if next == never && len(g.offsets) == 0 && len(g.consumers) == 0 {
 		return idle, g.emptied + emptyExpiry
 	}
 	return timeouts, next
@@ -362,6 +374,9 @@ func (op *Join) predecessor(g *Group) (*Member, error) {
 func (op *Join) apply(m *machine, r *Result) error {
 	one, err := op.newcomer()
 	g := cmp.Or(m.groups[op.Group], &Group{Name: op.Group, emptied: m.unix})
+	if len(g.consumers) > 0 {
+		return cmp.Or(err, errModernGroup)
+	}
 	if err := cmp.Or(checkGroupName(op.Group), err, g.pay(m)); err != nil {
 		return err
 	}
@@ -380,7 +395,9 @@ func (op *Join) apply(m *machine, r *Result) error {
 	if m.groups[op.Group] == nil {
 		m.add(g)
 	}
-	m.touch(g)
+	if m.touch(g); g.Modern() {
+		g.Generation, g.TargetEpoch, g.ProtocolType, g.Protocol = 0, 0, "", ""
+	}
 	r.Member, r.Generation = one.ID, g.Generation
 	if op.Member.ID == "" && one.Instance == "" && op.Invites {
 		g.invited = append(g.invited, invitation{one.ID, m.now + int64(one.SessionMillis) + grace})
@@ -463,9 +480,12 @@ func (op *Assign) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// changedGroup returns the group of a member's request, and charges the meter for a change.
+// changedGroup returns the group of a member's request, and charges the meter for a change. The
+// caller pays for each Consumer that it changes.
 func (m *machine) changedGroup(name string) (*Group, error) {
-	if g := m.groups[name]; g != nil {
+	if g := m.groups[name]; g.Modern() {
+		return g, m.meter.Charge(rowSteps, 0)
+	} else if g != nil {
 		return g, g.pay(m)
 	}
 	return nil, cmp.Or(checkGroupName(name), error(kerr.UnknownMemberID))
@@ -480,6 +500,13 @@ func (op *Leave) apply(m *machine, _ *Result) error {
 		return err
 	}
 	who := op.Caller
+	if g.Modern() {
+		c, err := g.consumer(who)
+		if err != nil {
+			return err
+		}
+		return c.expire(m)
+	}
 	if i := slices.IndexFunc(g.invited, func(i invitation) bool { return i.id == who.Member }); i >= 0 {
 		g.invited = slices.Delete(g.invited, i, i+1)
 		m.touch(g)
@@ -515,6 +542,15 @@ func (op *renew) apply(m *machine, _ *Result) error {
 	ago := make(map[string]int32)
 	for _, h := range op.Heard {
 		ago[h.Member] = max(h.AgoMillis, 0)
+		if c := g.consumers[h.Member]; c != nil && c.pay(m) != nil {
+			return m.meter.Err()
+		}
+	}
+	for _, h := range op.Heard {
+		if c := g.consumers[h.Member]; c != nil {
+			c.hear(m.now - int64(ago[c.ID]))
+			m.touch(c)
+		}
 	}
 	for i := range g.Members {
 		if millis, ok := ago[g.Members[i].ID]; ok {

@@ -33,15 +33,17 @@ func newHeartbeats() *heartbeats {
 }
 
 // Hear notes that a member of a group is alive.
-func (s *Store) Hear(group string, m *Member) {
-	h, key := s.heartbeats, [2]string{group, m.ID}
+func (s *Store) Hear(group string, m *Member) { s.heartbeats.hear(group, m.ID, m.SessionMillis) }
+
+func (h *heartbeats) hear(group, member string, sessionMillis int32) {
+	key := [2]string{group, member}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.members[key] == nil {
 		h.members[key] = new(heartbeat)
 		wait.Notify(h.arrived)
 	}
-	h.members[key].session, h.members[key].last = time.Duration(m.SessionMillis)*time.Millisecond, time.Now()
+	h.members[key].session, h.members[key].last = time.Duration(sessionMillis)*time.Millisecond, time.Now()
 }
 
 // renew reports heartbeats to the log until ctx ends.

@@ -51,7 +51,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	for name, g := range c.store.mu.groups {
-		members[[2]string{name}] = int64(len(g.Members))
+		members[[2]string{name}] = int64(g.size())
 	}
 	for _, t := range c.store.mu.transactions {
 		if t.State == ongoing {

@@ -2,6 +2,7 @@ package topics
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -139,7 +140,7 @@ func (op *Commit) prepare(m *machine, transactional bool) error {
 	switch {
 	case added > 0 && len(g.offsets)+added > m.maxOffsets:
 		return Refuse(kerr.InvalidCommitOffsetSize, "a group has at most %d offsets", m.maxOffsets)
-	case len(g.Members) == 0:
+	case g.size() == 0:
 		return cmp.Or(m.room(groupPool, int64(addedBytes)), m.roomToGrow(groupPool, int64(grownBytes)))
 	}
 	return m.roomToGrow(groupPool, int64(addedBytes+grownBytes))
@@ -151,6 +152,12 @@ func (op *Commit) checkCaller(g *Group, transactional bool) error {
 		return nil
 	case g.Name == "":
 		return kerr.IllegalGeneration
+	case g.Modern():
+		err := g.CheckEpoch(op.Caller, op.Offsets)
+		if transactional && errors.Is(err, kerr.StaleMemberEpoch) { // producers do not know that error
+			return kerr.IllegalGeneration
+		}
+		return err
 	}
 	if _, err := g.Current(op.Caller); err != nil {
 		return err

@@ -54,6 +54,12 @@ func (m *machine) permit(op Op) error {
 		return m.need(GroupResource, op.Group, access.Read)
 	case *renew:
 		return m.need(GroupResource, op.Group, access.Read)
+	case *subscribe:
+		return m.need(GroupResource, op.Group, access.Read)
+	case *retarget:
+		return m.need(GroupResource, op.Group, access.Read)
+	case *reconcile:
+		return m.need(GroupResource, op.Group, access.Read)
 	case *Commit:
 		return m.need(GroupResource, op.Group, access.Read)
 	case *DeleteOffsets:

@@ -33,6 +33,7 @@ func TestPolicy(t *testing.T) {
 		&AddToTransaction{Transaction: "a.x"}, &AddToTransaction{Partitions: []PartitionID{id}}, &AddToTransaction{Groups: []string{"a.g"}},
 		&CommitInTransaction{Commit: Commit{Caller: caller}}, &EndTransaction{Transaction: "a.x"},
 		&Join{Group: "a.g"}, &Assign{Caller: caller}, &Leave{caller}, &renew{Group: "a.g"}, &DeleteOffsets{Group: "a.g"},
+		&subscribe{Group: "a.g"}, &retarget{Group: "a.g"}, &reconcile{Group: "a.g"},
 	}
 	tried := make(map[reflect.Type]bool)
 	for i, op := range slices.Concat(working, incomplete) {

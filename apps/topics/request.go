@@ -1,10 +1,10 @@
 package topics
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -205,6 +205,29 @@ func (s *Store) IsSource(name string) bool {
 	return found
 }
 
+// lookUp returns a topic as this node knows it. No rights are checked.
+func (s *Store) lookUp(name string) (_ Topic, found bool) {
+	if t, found := s.sourceTopic(name); found {
+		return t, true
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if stored := s.mu.topics[name]; stored != nil {
+		return stored.Topic, true
+	}
+	return Topic{}, false
+}
+
+// topicNames returns the names of all topics in no order. A topic that a Source hides is named twice.
+func (s *Store) topicNames() (names []string) {
+	if sources := s.sources(); sources != nil {
+		names = slices.Clone(sources.Names())
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.AppendSeq(names, maps.Keys(s.mu.topics))
+}
+
 // Topic returns a topic if the client has the access level. A Source is read-only. Errors:
 // kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.InvalidTopicException.
 func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t Topic, err error) {
@@ -213,13 +236,7 @@ func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t
 	}
 	err = r.confirm(ctx, func() error {
 		var found bool
-		if t, found = r.sourceTopic(name); found {
-			return nil
-		}
-		r.mu.RLock()
-		defer r.mu.RUnlock()
-		if stored := r.mu.topics[name]; stored != nil {
-			t = stored.Topic
+		if t, found = r.lookUp(name); found {
 			return nil
 		}
 		return kerr.UnknownTopicOrPartition
@@ -287,13 +304,8 @@ func (r *Request) Topics(ctx context.Context) (all []Topic, err error) {
 	if err := r.Sync(ctx); err != nil {
 		return nil, err
 	}
-	r.mu.RLock()
-	names := sortedKeys(r.mu.topics, cmp.Compare)
-	r.mu.RUnlock()
-	if sources := r.sources(); sources != nil {
-		names = append(names, sources.Names()...)
-		slices.Sort(names)
-	}
+	names := r.topicNames()
+	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if t, err := r.Topic(ctx, name, access.Read); err == nil {
 			all = append(all, t)

@@ -342,6 +342,8 @@ func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
 		o = new(Group)
 	case offsetKey:
 		o = new(offset)
+	case consumerKey:
+		o = new(consumer)
 	case windowKey:
 		o = new(window)
 	case transactionKey:
@@ -359,7 +361,7 @@ func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
 // The first bytes of keys.
 const (
 	topicKey, partitionKey, segmentKey, abortKey = "a", "b", "c", "d"
-	groupKey, offsetKey                          = "g", "h"
+	groupKey, offsetKey, consumerKey             = "g", "h", "m"
 	windowKey, transactionKey                    = "p", "t"
 )
 

@@ -26,6 +26,7 @@ type Store struct {
 	source     string // the name of the service that has the Sources
 	files      files
 	heartbeats *heartbeats
+	assigning  sync.Map // the groups for which this node runs an assignor now
 
 	epoch struct { // of the last entry
 		consensus.Epoch

@@ -113,7 +113,9 @@ func (h hostile) op() Op {
 		metadata := string(h.Text(64))
 		return Commit{who, several(h, 4096, func() Offset { return Offset{Position{"t", h.Int32N(1 << 20)}, t.ID, h.Number(), 0, metadata} })}
 	}
-	switch h.IntN(24) {
+	switch h.IntN(30) {
+	case 24, 25, 26, 27, 28, 29:
+		return h.consumerOp(anywhere)
 	case 0, 1:
 		return &CreateTopic{h.name(), h.name(), int32(h.Size(maxPartitions + 1)), apptest.Pick(h.Dice, nil, changes, []Change{{Name: "cleanup.policy", Value: "compact"}}), false}
 	case 2:

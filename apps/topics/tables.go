@@ -45,8 +45,9 @@ type progress struct {
 // progress returns the offsets of all groups, in no order.
 func (s *state) progress() (all []progress) {
 	for _, g := range s.groups {
+		phase := g.Phase()
 		for _, o := range g.offsets {
-			one := progress{g.Name, g.State, len(g.Members), o.Position, o.Next, -1}
+			one := progress{g.Name, phase, g.size(), o.Position, o.Next, -1}
 			if p := s.partition(PartitionID{o.TopicID, o.Partition}); p != nil {
 				one.lag = max(p.end-max(o.Next, p.start), 0)
 			}

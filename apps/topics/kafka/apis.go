@@ -43,6 +43,8 @@ func apis() map[int16]api {
 		on(0, 5, (*request).syncGroup),
 		on(0, 4, (*request).heartbeat),
 		on(0, 5, (*request).leaveGroup),
+		on(0, 1, (*request).consumerGroupHeartbeat),
+		on(0, 1, (*request).consumerGroupDescribe),
 		on(0, 6, (*request).describeGroups),
 		on(0, 5, (*request).listGroups),
 		on(0, 2, (*request).deleteGroups),
@@ -94,6 +96,9 @@ const (
 // apiVersions answers a too new version with version 0, so the client can retry (KIP-511).
 func (r *request) apiVersions(_ context.Context, in *kmsg.ApiVersionsRequest, out *kmsg.ApiVersionsResponse) {
 	for _, key := range slices.Sorted(maps.Keys(r.conn.apis)) {
+		if kmsg.Key(key) == kmsg.ConsumerGroupHeartbeat && !r.Upgraded() { // some clients then use the classic protocol
+			continue
+		}
 		a := r.conn.apis[key]
 		out.ApiKeys = append(out.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: a.min, MaxVersion: a.max})
 	}
@@ -102,8 +107,13 @@ func (r *request) apiVersions(_ context.Context, in *kmsg.ApiVersionsRequest, ou
 		out.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: apiVersionsKey, MinVersion: own.min, MaxVersion: own.max}}
 		return
 	}
-	const feature = "transaction.version" // level 2 is KIP-890
-	out.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: feature, MinVersion: 1, MaxVersion: 2}}
-	out.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: feature, MinVersionLevel: 2, MaxVersionLevel: 2}}
-	out.FinalizedFeaturesEpoch = 1
+	feature := func(name string, level int16) {
+		out.SupportedFeatures = append(out.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{Name: name, MinVersion: 1, MaxVersion: level})
+		out.FinalizedFeatures = append(out.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})
+		out.FinalizedFeaturesEpoch = int64(len(out.FinalizedFeatures))
+	}
+	feature("transaction.version", 2) // KIP-890
+	if r.Upgraded() {
+		feature("group.version", 1) // KIP-848
+	}
 }

@@ -25,12 +25,22 @@ type settings struct {
 	Partitions int      `setting:"partitions" range:"1..4096" doc:"Partitions of a topic that is created without a number (num.partitions)."`
 	Advertise  string   `setting:"advertise" doc:"HOST:PORT at which clients reach this port, if there is a proxy or NAT. \"\": the address to which the client has connected."`
 	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they are ready, by name. \"{org}\": those of its organisation, or all without named clients. \"*\": the same, but also at an observer that only reads, and under CometBFT without organisations. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
+
+	SessionTimeout    time.Duration `setting:"consumer_session_timeout" range:"6s..30m" doc:"Silence after which a consumer with group.protocol=consumer loses its partitions (group.consumer.session.timeout.ms)."`
+	HeartbeatInterval time.Duration `setting:"consumer_heartbeat_interval" range:"100ms..1m" doc:"Time between the heartbeats of such a consumer, in which it learns of new assignments (group.consumer.heartbeat.interval.ms)."`
 }
 
-// CheckSettings reports a malformed address.
+func defaultSettings() any {
+	return &settings{AutoCreate: true, Partitions: 1, Brokers: []string{ownMembers}, SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second}
+}
+
+// CheckSettings reports a malformed address, and heartbeats that are too rare.
 func (o *settings) CheckSettings(bad func(key, format string, args ...any)) {
 	if host, _, err := splitAddress(o.Advertise); o.Advertise != "" && (err != nil || host == "") {
 		bad("advertise", "want HOST:PORT, have %q", o.Advertise)
+	}
+	if 3*o.HeartbeatInterval > o.SessionTimeout {
+		bad("consumer_heartbeat_interval", "want at most a third of consumer_session_timeout, have %v", o.HeartbeatInterval)
 	}
 }
 
@@ -45,7 +55,7 @@ func Kind(sources string) apps.Kind {
 		Resources:     []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
 		DefaultPolicy: topics.DefaultPolicy,
 		Doc:           "Topics for clients of Kafka (docs/topics.md).",
-		Settings:      func() any { return &settings{AutoCreate: true, Partitions: 1, Brokers: []string{ownMembers}} },
+		Settings:      defaultSettings,
 		Path:          topicshttp.Path,
 		Audit:         topics.Audit,
 		Shares:        true,

@@ -41,7 +41,7 @@ func TestBadFrames(t *testing.T) {
 		"too large":           withLength(maxFrameBytes+1, 0, 3),
 		"long string":         frameOf(&kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{string(make([]byte, 1<<15))}}),
 		"unknown key":         withLength(10, 3, 231, 0, 0, 0, 0, 0, 1, 0, 0),
-		"KIP-848":             frameOf(&kmsg.ConsumerGroupHeartbeatRequest{}),
+		"share group":         frameOf(&kmsg.ShareGroupHeartbeatRequest{}),
 		"too old":             frameOf(&kmsg.FetchRequest{Version: 3}),
 		"too new":             frameOf(&kmsg.MetadataRequest{Version: 99}),
 		"cut off":             withLength(len(metadata)-6, metadata[4:len(metadata)-2]...),

@@ -58,6 +58,8 @@ func (a *app) brokerConfigs() (all []config) {
 	defaults := topics.Config{}
 	add("auto.create.topics.enable", a.opts.AutoCreate, kmsg.ConfigTypeBoolean)
 	add("delete.topic.enable", true, kmsg.ConfigTypeBoolean)
+	add("group.consumer.heartbeat.interval.ms", a.opts.HeartbeatInterval.Milliseconds(), kmsg.ConfigTypeInt)
+	add("group.consumer.session.timeout.ms", a.opts.SessionTimeout.Milliseconds(), kmsg.ConfigTypeInt)
 	add("log.cleanup.policy", defaults.Value("cleanup.policy"), kmsg.ConfigTypeList)
 	add("log.retention.ms", defaults.Value("retention.ms"), kmsg.ConfigTypeLong)
 	add("message.max.bytes", defaults.Value("max.message.bytes"), kmsg.ConfigTypeInt)

@@ -38,13 +38,18 @@ func (r *request) awaitGroup(ctx context.Context, name string, look func(*topics
 	return r.failed
 }
 
+// origin describes the client as a member of a group.
+func (r *request) origin() (clientID, host string) {
+	host, _, _ = net.SplitHostPort(r.conn.RemoteAddr().String())
+	return strings.ToValidUTF8(strings.ReplaceAll(r.clientID[:min(len(r.clientID), 255)], "\x00", ""), ""), "/" + host
+}
+
 func (r *request) joinGroup(ctx context.Context, in *kmsg.JoinGroupRequest, out *kmsg.JoinGroupResponse) {
 	member := topics.Member{ID: in.MemberID, Instance: text(in.InstanceID), SessionMillis: in.SessionTimeoutMillis, RebalanceMillis: in.RebalanceTimeoutMillis}
 	if in.RebalanceTimeoutMillis < 0 {
 		member.RebalanceMillis = in.SessionTimeoutMillis
 	}
-	host, _, _ := net.SplitHostPort(r.conn.RemoteAddr().String())
-	member.Host, member.ClientID = "/"+host, strings.ToValidUTF8(strings.ReplaceAll(r.clientID[:min(len(r.clientID), 255)], "\x00", ""), "")
+	member.ClientID, member.Host = r.origin()
 	for _, p := range in.Protocols {
 		member.Protocols = append(member.Protocols, topics.Protocol{Name: p.Name, Metadata: p.Metadata})
 	}
@@ -159,7 +164,7 @@ func (r *request) describeGroups(ctx context.Context, in *kmsg.DescribeGroupsReq
 		err := r.Check(topics.GroupResource, one.Group, access.Read)
 		if err == nil {
 			err = r.ViewGroup(ctx, one.Group, func(g *topics.Group) error {
-				if g != nil && r.reserve(2*g.Bytes()) {
+				if g != nil && !g.Modern() && r.reserve(2*g.Bytes()) {
 					describeGroup(g, &one)
 				} else if one.State = "Dead"; in.Version >= 6 {
 					return kerr.GroupIDNotFound
@@ -175,7 +180,7 @@ func (r *request) describeGroups(ctx context.Context, in *kmsg.DescribeGroupsReq
 	}
 }
 
-// describeGroup shows protocol and assignments only of a stable group, as Kafka does.
+// describeGroup shows protocol and assignments only of a stable group.
 func describeGroup(g *topics.Group, out *kmsg.DescribeGroupsResponseGroup) {
 	out.State, out.ProtocolType = g.State.String(), g.ProtocolType
 	for _, m := range g.Members {
@@ -193,18 +198,23 @@ func passes(filter []string, word string) bool {
 }
 
 func (r *request) listGroups(ctx context.Context, in *kmsg.ListGroupsRequest, out *kmsg.ListGroupsResponse) {
-	if !r.sync(ctx) || !passes(in.TypesFilter, "classic") {
+	if !r.sync(ctx) {
 		return
 	}
-	var wanted [topics.Stable + 1]bool
+	types := map[string]bool{"classic": passes(in.TypesFilter, "classic"), "consumer": passes(in.TypesFilter, "consumer")}
+	var wanted [topics.GroupStates]bool
 	for state := range wanted {
 		wanted[state] = passes(in.StatesFilter, topics.GroupState(state).String())
 	}
 	for _, name := range r.Groups() {
 		if r.Check(topics.GroupResource, name, access.Read) == nil && r.reserve(itemBytes+len(name)) {
 			r.code(r.ViewGroup(ctx, name, func(g *topics.Group) error {
-				if g != nil && wanted[g.State] {
-					out.Groups = append(out.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: g.ProtocolType, GroupState: g.State.String(), GroupType: "classic"})
+				kind := "classic"
+				if g.Modern() {
+					kind = "consumer"
+				}
+				if g != nil && types[kind] && wanted[g.Phase()] {
+					out.Groups = append(out.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: g.ProtocolType, GroupState: g.Phase().String(), GroupType: kind})
 				}
 				return nil
 			}))

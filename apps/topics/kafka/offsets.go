@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -55,7 +56,7 @@ func (c *commit) finish(ctx context.Context, who topics.Caller, wrap func(topics
 	for next := 0; next < len(c.offsets); {
 		from, to := next, next+c.fitting(c.offsets[next:])
 		next = to
-		all.add(nil, wrap(topics.Commit{Caller: who, Offsets: c.offsets[from:to]}), func(result topics.Result) {
+		all.add(c.refused, wrap(topics.Commit{Caller: who, Offsets: c.offsets[from:to]}), func(result topics.Result) {
 			for _, code := range c.codes[from:to] {
 				*code = c.code(result.Err)
 			}
@@ -76,7 +77,24 @@ func (r *request) offsetCommit(ctx context.Context, in *kmsg.OffsetCommitRequest
 		}
 	}
 	who := topics.Caller{Group: in.Group, Member: in.MemberID, Instance: text(in.InstanceID), Generation: in.Generation}
+	if c.refused == nil {
+		c.refused = r.ViewGroup(ctx, in.Group, func(g *topics.Group) error { return r.admitCommit(g, who) })
+	}
 	c.finish(ctx, who, func(op topics.Commit) topics.Op { return &op })
+}
+
+// admitCommit returns the errors that depend on the request's version, which Apply does not know. As
+// in Kafka, the commit of a classic member counts as a heartbeat.
+func (r *request) admitCommit(g *topics.Group, who topics.Caller) error {
+	switch m, err := g.Current(who); {
+	case err == nil:
+		r.Hear(who.Group, m)
+	case g == nil && who.Generation >= 0 && r.version >= 9:
+		return kerr.GroupIDNotFound
+	case g.Modern() && r.version < 9 && !errors.Is(g.CheckEpoch(who, nil), kerr.UnknownMemberID):
+		return kerr.UnsupportedVersion
+	}
+	return nil
 }
 
 // offsetFetch treats a single-group request as a batched request (KIP-709).
@@ -92,7 +110,7 @@ func (r *request) offsetFetch(ctx context.Context, in *kmsg.OffsetFetchRequest, 
 		in.Groups = append(in.Groups, g)
 	}
 	for i := 0; i < len(in.Groups) && r.sync(ctx) && r.failed == nil; i++ {
-		out.Groups = append(out.Groups, r.groupOffsets(in, in.Groups[i]))
+		out.Groups = append(out.Groups, r.groupOffsets(ctx, in, in.Groups[i]))
 	}
 	if in.Version >= 8 || r.failed != nil {
 		return
@@ -107,8 +125,16 @@ func (r *request) offsetFetch(ctx context.Context, in *kmsg.OffsetFetchRequest, 
 	}
 }
 
-func (r *request) groupOffsets(in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
+func (r *request) groupOffsets(ctx context.Context, in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
 	denied := r.Check(topics.GroupResource, g.Group, access.Read)
+	if denied == nil && in.Version >= 9 && (g.MemberID != nil || g.MemberEpoch >= 0) {
+		denied = r.ViewGroup(ctx, g.Group, func(stored *topics.Group) error {
+			if !stored.Modern() {
+				return nil
+			}
+			return stored.CheckEpoch(topics.Caller{Member: text(g.MemberID), Generation: g.MemberEpoch}, nil)
+		})
+	}
 	out := kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: r.code(denied)}
 	if denied != nil && in.Version >= 2 { // version 1 has only the codes of partitions
 		return out
@@ -146,6 +172,7 @@ func (r *request) groupOffsets(in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRe
 func (r *request) offsetDelete(ctx context.Context, in *kmsg.OffsetDeleteRequest, out *kmsg.OffsetDeleteResponse) {
 	var generation int32
 	var subscriptions [][]byte
+	wanted := make(map[string]bool) // by the members of a modern group
 	err := r.checkGroup(in.Group, access.Admin)
 	if err == nil && r.sync(ctx) {
 		err = r.ViewGroup(ctx, in.Group, func(g *topics.Group) error {
@@ -156,6 +183,9 @@ func (r *request) offsetDelete(ctx context.Context, in *kmsg.OffsetDeleteRequest
 			}
 			for _, m := range g.Members {
 				subscriptions = append(subscriptions, m.Protocols[0].Metadata)
+			}
+			for _, t := range in.Topics {
+				wanted[t.Topic] = g.Subscribes(t.Topic)
 			}
 			generation = g.Generation
 			return nil
@@ -171,7 +201,7 @@ func (r *request) offsetDelete(ctx context.Context, in *kmsg.OffsetDeleteRequest
 		answer := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			_, err := r.partition(ctx, topic, unknown, p.Partition)
-			if err == nil && read[t.Topic] {
+			if err == nil && (read[t.Topic] || wanted[t.Topic]) {
 				err = kerr.GroupSubscribedToTopic
 			} else if err == nil {
 				positions = append(positions, topics.Position{Topic: t.Topic, Partition: p.Partition})
