@@ -3,7 +3,6 @@ package kafka
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,8 +12,9 @@ import (
 )
 
 // franzTests are the tests of franz-go's package kgo that need a broker. The others need share
-// groups, KIP-848 or OAUTHBEARER, or one of these things:
+// groups or OAUTHBEARER, or one of these things:
 //
+//	Test848RegexBrokerResolves                  an internal topic, such as __consumer_offsets
 //	TestConsumeRegex                            an internal topic, such as __consumer_offsets
 //	TestIssueFetchLargerThanBrokerMaxReadBytes  a message of 5 MiB
 //	TestIssueProduceBrokerTooOldFailsRecords    a broker that does not announce Produce v2
@@ -34,7 +34,7 @@ func TestFranzGo(t *testing.T) {
 	t.Parallel()
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
-			runFranz(t, start(t, target).addresses(), 100_000, slices.Concat(franzTests, franzChains))
+			runFranz(t, start(t, target).addresses(), 100_000, franzTests)
 		})
 	}
 }
@@ -42,7 +42,7 @@ func TestFranzGo(t *testing.T) {
 var franzResult = regexp.MustCompile(`(?m)^\s*--- (PASS|FAIL|SKIP): (\S+)`)
 
 // runFranz runs tests of franz-go, with a number of records for franzChains. It demands that each
-// test has run and passed, and that only the subtests for KIP-848 were skipped.
+// test has run and passed. TestGroupSimple skips KIP-848 unless TestClient_Produce has run before it.
 func runFranz(t *testing.T, seeds []string, records int, tests []string, env ...string) {
 	out, messages, err := execFranz(t, seeds, records, tests, env...)
 	checkFranz(t, tests, out, messages, err)
@@ -79,9 +79,7 @@ func execFranz(t *testing.T, seeds []string, records int, tests []string, env ..
 func checkFranz(t *testing.T, tests []string, out, logged string, err error) {
 	var passed []string
 	for _, result := range franzResult.FindAllStringSubmatch(out, -1) {
-		if name := result[2]; result[1] != "PASS" {
-			assert.True(t, result[1] == "SKIP" && strings.Contains(name, "848"), result[0])
-		} else if !strings.Contains(name, "/") {
+		if name := result[2]; assert.Equal(t, "PASS", result[1], name) && !strings.Contains(name, "/") {
 			passed = append(passed, name)
 		}
 	}

@@ -41,7 +41,7 @@ func TestLogins(t *testing.T) {
 		"rights": func(t *testing.T) { testRights(t, boss, plain) },
 		// Only two tests of franz-go use SCRAM, and without TLS. The others show a certificate.
 		"franz-go": func(t *testing.T) {
-			tests := testenv.Size(nil, []string{"TestGroupSimple"}, slices.Concat(franzTests, franzChains))
+			tests := testenv.Size(nil, []string{"TestClient_Produce", "TestGroupSimple"}, slices.Concat(franzTests, franzChains))
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == "TestIssue769" }) // its dialer has no TLS
 			runFranz(t, []string{secure.address}, 20_000, append(tests, "TestSCRAMAuth", "TestSCRAMAuthBadCredentials"),
 				fmt.Sprintf("KGO_TEST_TLS=ca:%s,cert:%s,key:%s", authority.File, cert, key), "KGO_TEST_SCRAM=boss:"+password, "KGO_TEST_SCRAM_SEEDS="+plain.address)

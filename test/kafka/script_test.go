@@ -52,6 +52,8 @@ type member struct {
 	generation int32
 	leads      bool
 	revision   byte // of its metadata
+
+	session, rebalance time.Duration // its timeouts
 }
 
 func newPlayer(t *testing.T, n *node, seed uint64, versions map[kmsg.Key][2]int16) *player {
@@ -60,7 +62,7 @@ func newPlayer(t *testing.T, n *node, seed uint64, versions map[kmsg.Key][2]int1
 		topicIDs: map[string][16]byte{}, aliases: map[string]int{},
 	}
 	for i := range p.members {
-		p.members[i] = member{conn: n.connect(t), generation: -1}
+		p.members[i] = member{conn: n.connect(t), generation: -1, session: 5 * time.Minute, rebalance: 5 * time.Minute}
 	}
 	for i := range p.producers {
 		p.producers[i] = producer{id: -1, epoch: -1, bumps: i == 3}
@@ -448,7 +450,8 @@ func (p *player) joinRequest(i int) *kmsg.JoinGroupRequest {
 	m := &p.members[i]
 	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{p.prefix + "a"}, UserData: []byte{byte(i), m.revision}}
 	req := &kmsg.JoinGroupRequest{
-		Version: p.version(kmsg.JoinGroup, 1, 99), Group: p.group(), SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 300_000, MemberID: m.id, InstanceID: m.instance,
+		Version: p.version(kmsg.JoinGroup, 1, 99), Group: p.group(), MemberID: m.id, InstanceID: m.instance,
+		SessionTimeoutMillis: int32(m.session.Milliseconds()), RebalanceTimeoutMillis: int32(m.rebalance.Milliseconds()),
 		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
 	}
 	if m.instance != nil {

@@ -99,6 +99,7 @@ var shards = []part{
 		name: "topics", about: "the clients of Kafka, franz-go's tests, random scripts, kills and switches",
 		folders: words("apps/topics node/topicsources test/kafka"), before: words("kafka-programs"),
 	},
+	{name: "kafka-groups", about: "both group protocols beside Apache Kafka; KIP-848 with Java, librdkafka and franz-go", before: words("apache-kafka kafka-programs")},
 	{name: "apache-kafka", about: "the topics beside Apache Kafka, and under its Java client and tools", before: words("apache-kafka kafka-programs")},
 	{
 		name: "kafka-java", about: "Kafka Streams, Connect and Flink through kills and switches; a month of churn in the topics",

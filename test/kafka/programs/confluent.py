@@ -1,4 +1,5 @@
 """Does one step of TestClients with confluent-kafka, or shows static and cooperative members."""
+import os
 import sys
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -6,7 +7,8 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 brokers, name, step, *arguments = sys.argv[1:]
 config = {"bootstrap.servers": brokers}
-member = {**config, "group.id": name, "auto.offset.reset": "earliest"}
+protocol = os.environ.get("GROUP_PROTOCOL", "classic")
+member = {**config, "group.id": name, "group.protocol": protocol, "auto.offset.reset": "earliest"}
 
 
 def result(futures):
@@ -24,7 +26,8 @@ def send(producer, keys, note):
 
 def static(instance, revoked):
     """Returns a static, cooperative member that adds the partitions that it gives up to a list."""
-    consumer = Consumer({**member, "group.instance.id": instance, "partition.assignment.strategy": "cooperative-sticky"})
+    strategy = {"partition.assignment.strategy": "cooperative-sticky"} if protocol == "classic" else {}
+    consumer = Consumer({**member, "group.instance.id": instance, **strategy})
     consumer.subscribe([name], on_revoke=lambda _, partitions: revoked.extend(partitions))
     return consumer
 
