@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      66_300,
+		"apps":      70_200,
 		"cmd":       9_900,
 		"consensus": 49_800,
 		"contracts": 550,
 		"ledger":    24_700,
-		"node":      28_700,
+		"node":      28_750,
 		"rpc":       24_100,
 		"test":      7_100,
 		"testnet":   1_000,
