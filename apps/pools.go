@@ -3,7 +3,7 @@ package apps
 // A Pool is a bounded part of an application's state beside its quota, such as the producers of topics.
 type Pool struct {
 	Param string // the application's parameter that sets Limit, such as "max_sessions"
-	// Used and Limit have the parameter's unit. Used leaves out what would make room for a new request.
+	// Used and Limit have the parameter's unit.
 	Used, Limit int64
 }
 

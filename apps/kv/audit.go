@@ -45,7 +45,7 @@ func Audit(command []byte, result any, note func(apps.Action)) {
 			add(apps.Action{Kind: "put", Resource: string(request.Key)})
 		case *etcdserverpb.DeleteRangeRequest:
 			if unfinished {
-				request.RangeEnd = []byte(rest.Next)
+				request.RangeEnd = []byte(rest.next)
 			}
 			deleted, _ := answer.(*etcdserverpb.DeleteRangeResponse)
 			add(deletion(request, deleted))

@@ -75,9 +75,9 @@ func (room *load) take(keys, bytes int) bool {
 }
 
 // Unfinished is the error of a command that has deleted as many keys as its budget allows, and not
-// all. A DeleteRange continues at Next. The revocation of a lease continues by itself, or faster if
+// all. A DeleteRange goes on with Continue. The revocation of a lease continues by itself, or faster if
 // the command is repeated.
-type Unfinished struct{ Next string }
+type Unfinished struct{ next string }
 
 func (Unfinished) Error() string { return "ledgerd: more keys are left to delete" }
 
@@ -85,7 +85,7 @@ func (Unfinished) Error() string { return "ledgerd: more keys are left to delete
 // step spares the keys that were written after it.
 func (u Unfinished) Continue(end []byte, began int64) *etcdserverpb.InternalRaftRequest {
 	return &etcdserverpb.InternalRaftRequest{
-		Header: &etcdserverpb.RequestHeader{ID: uint64(began)}, DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte(u.Next), RangeEnd: end},
+		Header: &etcdserverpb.RequestHeader{ID: uint64(began)}, DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte(u.next), RangeEnd: end},
 	}
 }
 

@@ -199,7 +199,7 @@ func TestDeletionPassesTombstones(t *testing.T) {
 	for commands := 1; ; commands++ {
 		result := performOld(t, s, &request{DeleteRange: deletion})[0]
 		if rest, unfinished := errors.AsType[Unfinished](result.Err); unfinished {
-			deletion.Key = []byte(rest.Next)
+			deletion.Key = []byte(rest.next)
 			continue
 		}
 		require.NoError(t, result.Err)
@@ -320,7 +320,7 @@ func TestLargeWrites(t *testing.T) {
 	var rest Unfinished
 	require.ErrorAs(t, do(&request{ID: 1, DeleteRange: all}, 1, defaultTxnOps), &rest)
 	step := rest.Continue(all.RangeEnd, s.Keys().Rev())
-	perform(t, s, putting("anew", "v"), putting(rest.Next, "again"))
+	perform(t, s, putting("anew", "v"), putting(rest.next, "again"))
 	require.NoError(t, do(step, 1, 2))
 
 	perform(t, s, putting("large", strings.Repeat("v", 1<<20)))

@@ -188,7 +188,7 @@ func (b Batch) Inspect(p *Policy, unixMilli int64) (plain int, err error) {
 // check returns why a topic does not take a record at a time. claimed: its batch had the attribute LogAppendTime.
 func (p *Policy) check(r *record, claimed bool, now int64) error {
 	switch timed := !p.appendTime && r.UnixMilli != -1; {
-	case p.Compact && r.Key == nil:
+	case p.compact && r.Key == nil:
 		return errNoKey
 	case timed && (r.UnixMilli < now-p.maxBefore || r.UnixMilli > after(now, p.maxAfter)):
 		return errTimestamp

@@ -39,7 +39,7 @@ var errOutdated = Refuse(kerr.InvalidRequest, "the partition has changed since i
 
 func (m *machine) compacted(id PartitionID) (*partition, error) {
 	p := m.partition(id)
-	if p == nil || !p.topic.Compact {
+	if p == nil || !p.topic.compact {
 		return nil, errOutdated
 	}
 	return p, cmp.Or(m.administer(), m.meter.Charge(p.steps()+len(p.segments)/64+len(p.aborts)/64, 0))

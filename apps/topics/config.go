@@ -194,8 +194,8 @@ func editList(have, words []string, add bool) string {
 
 // Policy has the options of a Config that have an effect. Durations are in milliseconds.
 type Policy struct {
-	Compact         bool
-	MaxMessageBytes int
+	compact         bool
+	maxMessageBytes int
 
 	delete, appendTime              bool
 	retentionMillis, retentionBytes int64 // never: no limit
@@ -217,15 +217,15 @@ func (c Config) policy() Policy {
 	}
 	cleanup := splitList(c.Value("cleanup.policy"))
 	p := Policy{
-		Compact: slices.Contains(cleanup, "compact"), delete: slices.Contains(cleanup, "delete"),
-		MaxMessageBytes: min(int(number("max.message.bytes")), MaxBatchBytes), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
+		compact: slices.Contains(cleanup, "compact"), delete: slices.Contains(cleanup, "delete"),
+		maxMessageBytes: min(int(number("max.message.bytes")), MaxBatchBytes), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
 		retentionMillis: number("retention.ms"), retentionBytes: number("retention.bytes"),
 		segmentMillis: number("segment.ms"), segmentBytes: min(number("segment.bytes"), maxSegmentBytes),
 		tombstoneMillis: number("delete.retention.ms"), minLag: number("min.compaction.lag.ms"), maxLag: number("max.compaction.lag.ms"),
 		maxBefore: number("message.timestamp.before.max.ms"), maxAfter: number("message.timestamp.after.max.ms"), maxRecordBytes: number("max.decompressed.message.bytes"),
 	}
 	p.dirtyRatio, _ = strconv.ParseFloat(c.Value("min.cleanable.dirty.ratio"), 64)
-	if p.Compact {
+	if p.compact {
 		p.segmentMillis = min(p.segmentMillis, p.maxLag)
 	}
 	if p.delete { // or a slow topic would keep a message for a week despite a shorter retention

@@ -29,7 +29,7 @@ const (
 // The epochs in a heartbeat that have a meaning of their own.
 const (
 	JoinEpoch  = 0
-	LeaveEpoch = -1
+	leaveEpoch = -1
 	AwayEpoch  = -2 // a static member stops, and keeps its partitions for the rest of its session
 )
 

@@ -87,7 +87,7 @@ func TestConsumers(t *testing.T) {
 			case 3:
 				c.Names, c.Pattern, c.Assignor = names[rng.IntN(4):], []string{"", "a|b"}[rng.IntN(2)], []string{"", RangeAssignor}[rng.IntN(2)]
 			case 4:
-				if c.epoch = LeaveEpoch; c.Instance != "" {
+				if c.epoch = leaveEpoch; c.Instance != "" {
 					c.epoch = AwayEpoch
 				}
 				_ = w.beat(c) // the client may not have joined

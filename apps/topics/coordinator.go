@@ -51,7 +51,7 @@ func (r *Request) Heartbeat(ctx context.Context, h Heartbeat) (_ Consumer, reass
 		return Consumer{}, false, err
 	}
 	switch gone := (Consumer{ID: h.Member, Epoch: h.Generation}); h.Generation {
-	case LeaveEpoch:
+	case leaveEpoch:
 		return gone, false, r.Do(ctx, &Leave{h.Caller})[0].Err
 	case AwayEpoch:
 		return gone, false, r.Do(ctx, &reconcile{Group: h.Group, Member: h.Member, Revision: before.revision, Away: true})[0].Err
@@ -131,9 +131,9 @@ func (r *Request) match(ctx context.Context, s *Subscription) error {
 	if s.Matched, s.Rights = nil, [16]byte{}; s.Pattern == "" {
 		return nil
 	}
-	pattern, err := compilePattern(s.Pattern)
+	pattern, err := CompilePattern(s.Pattern)
 	if err != nil {
-		return Refuse(kerr.InvalidRegularExpression, "%.200v", err)
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, matchTime)
 	defer cancel()
@@ -152,16 +152,19 @@ func (r *Request) match(ctx context.Context, s *Subscription) error {
 	return nil
 }
 
-func compilePattern(text string) (*regexp.Regexp, error) {
+// CompilePattern compiles a client's pattern in the syntax of RE2, for the longest match. The error is
+// kerr.InvalidRegularExpression, also for a pattern that is too large.
+func CompilePattern(text string) (*regexp.Regexp, error) {
 	tree, err := syntax.Parse(text[:min(len(text), maxPattern)], syntax.Perl)
 	if len(text) > maxPattern || err == nil && expandedSize(tree) > maxPattern {
-		return nil, fmt.Errorf("a pattern has at most %d bytes, with all repetitions written out", maxPattern)
+		return nil, Refuse(kerr.InvalidRegularExpression, "a pattern has at most %d bytes, with all repetitions written out", maxPattern)
 	}
 	pattern, err := regexp.Compile(text)
-	if err == nil {
-		pattern.Longest()
+	if err != nil {
+		return nil, Refuse(kerr.InvalidRegularExpression, "%.200v", err)
 	}
-	return pattern, err
+	pattern.Longest()
+	return pattern, nil
 }
 
 func expandedSize(tree *syntax.Regexp) (size int) {

@@ -76,9 +76,9 @@ func limitsOf(rules uint32, params map[string]string) *limits {
 func (l *limits) setters() map[string]func(string) error {
 	duration := func(millis *int64, most int64) func(string) error {
 		return func(value string) error {
-			d, err := time.ParseDuration(value)
-			if err != nil || d < time.Minute {
-				return fmt.Errorf("want a duration of at least a minute, such as 12h, have %q", value)
+			var d time.Duration
+			if err := apps.DurationParam(&d, time.Minute)(value); err != nil {
+				return err
 			} else if d.Milliseconds() > most {
 				return fmt.Errorf("want at most %v, have %q", time.Duration(most)*time.Millisecond, value)
 			}
@@ -110,12 +110,9 @@ func ValidateParams(raw []byte) error { return apps.CheckParams(App, raw, new(li
 
 // ValidateSpec implements apps.Kind.ValidateSpec. It refuses the parameters that the rules lack.
 func ValidateSpec(s consensus.Spec, params map[string]string) error {
-	for _, name := range sortedKeys(new(limits).setters(), cmp.Compare) {
-		if _, set := params[name]; set && name != offsetRetentionParam && s.Rules[App] == OldestRules {
-			return fmt.Errorf("%w: version %d of the rules has no parameter %s.%s; a network of 1.0 gets it with --upgrade", consensus.ErrInvalid, OldestRules, App, name)
-		}
-	}
-	return nil
+	newer := new(limits).setters()
+	delete(newer, offsetRetentionParam)
+	return apps.NeedRules(s, App, Rules, params, sortedKeys(newer, cmp.Compare)...)
 }
 
 // poolLimit returns the limit of a pool under a quota, in bytes.

@@ -122,7 +122,7 @@ func (r *Request) route(ctx context.Context, name string, partitions int32) (to 
 
 func (to route) partition(chosen *int32, key []byte) (PartitionID, error) {
 	switch {
-	case to.Compact && key == nil:
+	case to.compact && key == nil:
 		return PartitionID{}, Refuse(kerr.InvalidRecord, "a compacted topic takes no record without a key")
 	case chosen == nil:
 		return PartitionID{to.ID, int32(to.byKey.Partition(&kgo.Record{Key: key}, int(to.Partitions)))}, nil

@@ -102,10 +102,10 @@ func (m *machine) write(p *partition, b Batch) (written Batch, appendTime int64)
 
 // CheckSize returns kerr.MessageTooLarge for a batch beyond max.message.bytes.
 func (t Topic) CheckSize(b Batch) error {
-	if len(b) > MaxBatchBytes && t.MaxMessageBytes == MaxBatchBytes {
+	if len(b) > MaxBatchBytes && t.maxMessageBytes == MaxBatchBytes {
 		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the log takes at most %d, whatever max.message.bytes says", len(b), MaxBatchBytes)
-	} else if len(b) > t.MaxMessageBytes {
-		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the topic's max.message.bytes is %d", len(b), t.MaxMessageBytes)
+	} else if len(b) > t.maxMessageBytes {
+		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the topic's max.message.bytes is %d", len(b), t.maxMessageBytes)
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
 	case err != nil:
 		return nil, err
 	case !op.Adds && !t.has(p.id):
-		return nil, Refuse(kerr.InvalidTxnState, "the partition was not added to the transaction")
+		return nil, errPartitionNotAdded
 	case len(p.open) >= m.maxOpen && p.opened(t.ID) < 0:
 		return nil, Refuse(kerr.PolicyViolation, "the partition has %d open transactions", m.maxOpen)
 	}

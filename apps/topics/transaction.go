@@ -2,6 +2,7 @@ package topics
 
 import (
 	"cmp"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -381,7 +382,7 @@ func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
 		return err
 	}
 	if !op.Adds && !slices.Contains(t.groups, op.Group) {
-		return Refuse(kerr.InvalidTxnState, "the group was not added to the transaction")
+		return errGroupNotAdded
 	}
 	if err := cmp.Or(op.prepare(m, true), t.prepareAdd(m, 0, []string{op.Group}), m.meter.Charge(2*len(t.offsets), 0)); err != nil {
 		return err
@@ -455,4 +456,14 @@ func (s *Store) Transaction(name string) (_ Transaction, found bool) {
 	described := t.Transaction
 	described.Partitions = slices.Clone(t.Partitions)
 	return described, true
+}
+
+var (
+	errPartitionNotAdded = Refuse(kerr.InvalidTxnState, "the partition was not added to the transaction")
+	errGroupNotAdded     = Refuse(kerr.InvalidTxnState, "the group was not added to the transaction")
+)
+
+// Abortable reports whether a producer can go on after a refusal by aborting its transaction (KIP-890).
+func Abortable(err error) bool {
+	return errors.Is(err, errPartitionNotAdded) || errors.Is(err, errGroupNotAdded)
 }

@@ -98,7 +98,7 @@ func (r *Request) compact(ctx context.Context) {
 		due := make(map[task]Partition)
 		r.mu.RLock()
 		for _, t := range r.mu.topics {
-			for i := 0; t.Compact && i < len(t.partitions); i++ {
+			for i := 0; t.compact && i < len(t.partitions); i++ {
 				if _, is := t.partitions[i].cleanable(now.UnixMilli()); is {
 					due[task{t.partitions[i].id, t.partitions[i].cleaning}] = Partition{t.Topic, int32(i), r}
 				}

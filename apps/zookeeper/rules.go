@@ -2,8 +2,6 @@ package zookeeper
 
 import (
 	"errors"
-	"fmt"
-	"strconv"
 	"time"
 
 	"ledgerd/apps"
@@ -45,19 +43,13 @@ func rulesOf(version uint32, params map[string]string) rules {
 
 // SessionLimit returns the value of SessionsParam, or otherwise if the administrators have set none.
 func SessionLimit(params map[string]string, otherwise int) int {
-	if sessions, err := parseSessions(params[SessionsParam]); err == nil {
-		return sessions
+	if value, set := params[SessionsParam]; set {
+		_ = sessionsCheck(&otherwise)(value) // ValidateParams has accepted it
 	}
 	return otherwise
 }
 
-func parseSessions(value string) (int, error) {
-	sessions, err := strconv.Atoi(value)
-	if err == nil && (sessions < 1 || sessions > 1<<22) {
-		err = errors.New("must be from 1 to 4194304")
-	}
-	return sessions, err
-}
+func sessionsCheck(to *int) func(string) error { return apps.NumberParam(to, 1, 1<<22) }
 
 func parseBudget(value string) (int, error) {
 	bytes, err := apps.ParseLimit(value)
@@ -80,16 +72,11 @@ func ValidateParams(raw []byte) error {
 	return apps.CheckParams(App, raw, map[string]func(string) error{
 		budgetParam:   func(value string) error { _, err := parseBudget(value); return err },
 		sweepParam:    func(value string) error { _, err := parseSweep(value); return err },
-		SessionsParam: func(value string) error { _, err := parseSessions(value); return err },
+		SessionsParam: sessionsCheck(new(int)),
 	})
 }
 
 // ValidateSpec implements apps.Kind.ValidateSpec.
 func ValidateSpec(s consensus.Spec, params map[string]string) error {
-	for _, name := range []string{budgetParam, sweepParam, SessionsParam} {
-		if params[name] != "" && s.Rules[App] == OldestRules {
-			return fmt.Errorf("%w: version %d of the rules has no parameter %s.%s; add --upgrade to the request", consensus.ErrInvalid, OldestRules, App, name)
-		}
-	}
-	return nil
+	return apps.NeedRules(s, App, Rules, params, budgetParam, sweepParam, SessionsParam)
 }

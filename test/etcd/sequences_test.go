@@ -156,7 +156,7 @@ func (s side) watch(t *testing.T, r *pb.WatchCreateRequest) func() *pb.WatchResp
 // TestLargeDeletion: a guarded deletion of 100,000 keys is one revision. The test reports the longest put of another
 // client meanwhile, which should take at most a second.
 func TestLargeDeletion(t *testing.T) {
-	testenv.ShardOnly(t)
+	testenv.Shard(t, "etcd")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			server, ctx := start(t, target), t.Context()

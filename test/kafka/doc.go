@@ -1,5 +1,5 @@
 // Package kafka judges the application topics by means of programs that were written for Kafka, by
-// random requests that also go to franz-go's kfake, and under faults of real processes.
+// random requests that also go to Apache Kafka and to franz-go's kfake, and under faults of real processes.
 //
 // `make kafka` runs the tests. .ci/install installs the programs that they need.
 //

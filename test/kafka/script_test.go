@@ -83,7 +83,7 @@ func (p *player) step() []exchange {
 		p.produce, p.produce, p.produce, p.produce, p.produce, p.produce, p.fetch, p.fetch, p.fetch, p.listOffsets, p.listOffsets,
 		p.addPartitions, p.addPartitions, p.commitInTransaction, p.endTransaction, p.endTransaction,
 		p.join, p.join, p.sync, p.sync, p.heartbeat, p.commit, p.commit, p.fetchOffsets, p.fetchOffsets, p.describeGroup,
-		pick(p, p.leave, p.badJoin, p.listGroups, p.deleteGroup, p.deleteOffsets, p.findCoordinator),
+		pick(p, p.leave, p.badJoin, p.listGroups, p.deleteGroup, func() { p.abortAll(); p.deleteOffsets() }, p.findCoordinator),
 		pick(p, p.leave, p.describeTransactions, func() { p.initProducer(&p.producers[p.IntN(4)], true) }),
 		pick(p, p.createTopic, p.createTopic, p.metadata, p.createPartitions, p.deleteRecords),
 		pick(p, p.metadata, p.alterConfigs, p.describeConfigs, p.deleteRecords, pick(p, p.deleteTopic, p.describeConfigs)),
@@ -235,7 +235,7 @@ func (p *player) initProducer(one *producer, twisted bool) {
 	req := &kmsg.InitProducerIDRequest{Version: p.version(kmsg.InitProducerID), TransactionalID: one.transaction, TransactionTimeoutMillis: 600_000, ProducerID: -1, ProducerEpoch: -1}
 	if twisted && one.id >= 0 && one.transaction != nil {
 		if p.twist(10, "long timeout") {
-			req.TransactionTimeoutMillis = 3_600_000
+			req.TransactionTimeoutMillis = 7_200_000
 		} else if req.Version >= 3 && p.twist(2, "recovery") {
 			req.ProducerID, req.ProducerEpoch = p.identity(one)
 		}
@@ -637,7 +637,6 @@ func (p *player) abortAll() {
 }
 
 func (p *player) deleteOffsets() {
-	p.abortAll()
 	topic, _, index := p.partition()
 	p.call(&kmsg.OffsetDeleteRequest{Version: p.version(kmsg.OffsetDelete), Group: p.group(), Topics: []kmsg.OffsetDeleteRequestTopic{{
 		Topic: topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: index}},

@@ -37,3 +37,6 @@ func (*request) describeTokens(context.Context, *kmsg.DescribeDelegationTokenReq
 
 func (*request) listReassignments(context.Context, *kmsg.ListPartitionReassignmentsRequest, *kmsg.ListPartitionReassignmentsResponse) {
 }
+
+// withoutOptions are the kinds of resources that have options only in Kafka.
+var withoutOptions = []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics, kmsg.ConfigResourceTypeGroupConfig}

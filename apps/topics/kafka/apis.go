@@ -58,7 +58,7 @@ func apis() map[int16]api {
 		on(0, 5, (*request).txnOffsetCommit),
 		on(0, 5, (*request).endTxn),
 		on(0, 0, (*request).describeTransactions),
-		on(0, 1, (*request).listTransactions),
+		on(0, 2, (*request).listTransactions),
 		on(0, 0, (*request).describeProducers),
 
 		on(0, 7, (*request).createTopics),

@@ -76,6 +76,8 @@ func (r *request) describeConfigs(ctx context.Context, in *kmsg.DescribeConfigsR
 		if asked.ResourceType == kmsg.ConfigResourceTypeBroker {
 			r.reserve(configBytes)
 			one.Configs = slices.DeleteFunc(r.conn.brokerConfigs(), unwanted)
+		} else if slices.Contains(withoutOptions, asked.ResourceType) {
+			one.Configs = nil
 		} else if t, err := r.configured(ctx, asked.ResourceType, asked.ResourceName, access.Read); err != nil {
 			one.ErrorCode, one.ErrorMessage = r.explain(err)
 		} else {

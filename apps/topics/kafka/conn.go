@@ -223,6 +223,8 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 func (r *request) code(err error) int16 {
 	if errors.Is(err, apps.ErrFormerWriter) {
 		err = cmp.Or(r.elsewhere(), err)
+	} else if topics.Abortable(err) && (r.version >= 11 || r.key != produceKey && r.version >= 4) { // of Produce and TxnOffsetCommit
+		err = kerr.TransactionAbortable
 	}
 	if known, ok := errors.AsType[*kerr.Error](err); ok {
 		r.outcome = max(r.outcome, metric.Refused)

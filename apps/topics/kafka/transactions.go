@@ -134,13 +134,17 @@ func (r *request) listTransactions(ctx context.Context, in *kmsg.ListTransaction
 			out.UnknownStateFilters = append(out.UnknownStateFilters, state)
 		}
 	}
+	pattern, err := topics.CompilePattern(cmp.Or(text(in.TransactionalIDPattern), "(?s).*"))
+	if out.ErrorCode = r.code(err); err != nil {
+		return
+	}
 	slices.Sort(in.ProducerIDFilters)
 	for _, name := range r.Transactions() {
 		t, found := r.Transaction(name)
 		_, listed := slices.BinarySearch(in.ProducerIDFilters, t.ID)
 		lasted := in.DurationFilterMillis < 0 || t.Started >= 0 && time.Now().UnixMilli()-t.Started > in.DurationFilterMillis
 		if found && lasted && (len(wanted) == 0 || wanted[t.State.String()]) && (len(in.ProducerIDFilters) == 0 || listed) &&
-			r.Check(topics.TransactionResource, name, access.Read) == nil && r.reserve(itemBytes+len(name)) {
+			r.Check(topics.TransactionResource, name, access.Read) == nil && pattern.FindString(name) == name && r.reserve(itemBytes+len(name)) {
 			out.TransactionStates = append(out.TransactionStates, kmsg.ListTransactionsResponseTransactionState{TransactionalID: name, ProducerID: t.ID, TransactionState: t.State.String()})
 		}
 	}
