@@ -234,7 +234,11 @@ func (b Batch) keep(count int32, latest int64, records []byte) (kept Batch, err 
 	if order.PutUint64(kept[35:], uint64(latest)); count == 0 {
 		kept[22] &^= compressionBits
 	}
-	if kept, err = compress(kept, kept.compression(), records); err != nil {
+	kept, err = compress(kept, kept.compression(), records, false)
+	if err == nil && len(kept) > len(b) {
+		kept, err = compress(kept[:headerBytes], kept.compression(), records, true)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return kept.seal(), nil

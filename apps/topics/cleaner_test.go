@@ -233,7 +233,7 @@ func TestReads(t *testing.T) {
 }
 
 // TestCodecStays: a compacted batch has its producer's codec, even if that producer has compressed better. A batch
-// that would outgrow the log stays whole, and its pass does not finish.
+// that does not fit its segment stays whole, and its pass does not finish.
 func TestCodecStays(t *testing.T) {
 	value := make([]byte, 100_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
@@ -250,7 +250,7 @@ func TestCodecStays(t *testing.T) {
 		require.Equal(t, []int64{int64(codec), 4, 9}, []int64{int64(kept.compression()), int64(kept.count()), kept.maxTime()})
 	}
 
-	messages[1].Value = slices.Repeat(value[:60_000], 50) // one block of lz4 finds the repetitions, but the cleaner's small ones do not
+	messages[1].Value = slices.Repeat(value[:60_000], 50) // one block of lz4 finds the repetitions, but small ones do not
 	plain := NewBatch(messages)
 	tight := bytes.NewBuffer(slices.Clone(plain[:headerBytes]))
 	frame := lz4.NewWriter(tight)
@@ -259,7 +259,10 @@ func TestCodecStays(t *testing.T) {
 	require.NoError(t, errors.Join(err, frame.Close()))
 	b, c, op := Batch(tight.Bytes()), newPass(), new(rewrite)
 	b[22] |= lz4Frame
-	_, _, err = c.plan(op, b.seal(), 0)
+	kept, err := c.filter(b.seal())
+	require.NoError(t, err)
+	require.LessOrEqual(t, len(kept), len(b))
+	_, _, err = c.plan(op, append(b, make([]byte, maxRewriteBytes)...), 0)
 	require.NoError(t, err)
 	require.Empty(t, op.Edits)
 	require.ErrorContains(t, c.stuck, "would grow")

@@ -38,6 +38,9 @@ var (
 	zstdEncoder = sync.OnceValues(func() (*zstd.Encoder, error) {
 		return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
 	})
+	bestZstdEncoder = sync.OnceValues(func() (*zstd.Encoder, error) {
+		return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedBestCompression))
+	})
 )
 
 // decompress returns the plain records of a batch, valid until release. After an error, len(plain)
@@ -86,8 +89,8 @@ func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
 	return buffer[:size], err
 }
 
-// compress appends records to dst. The levels are high, so that compaction rarely grows a batch.
-func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
+// compress appends records to dst. With utmost, it takes more time and memory to match any producer.
+func compress(dst []byte, compression byte, plain []byte, utmost bool) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
 	var w io.WriteCloser
 	switch compression {
@@ -98,13 +101,19 @@ func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
 	case snappy:
 		return append(dst, s2.EncodeSnappyBetter(nil, plain)...), nil
 	case lz4Frame:
-		frame := lz4.NewWriter(out)
-		if err := frame.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.CompressionLevelOption(lz4.Level1), lz4.ChecksumOption(false)); err != nil {
+		frame, block, level := lz4.NewWriter(out), lz4.Block64Kb, lz4.Fast
+		if utmost {
+			block, level = lz4.Block4Mb, lz4.Level1
+		}
+		if err := frame.Apply(lz4.BlockSizeOption(block), lz4.CompressionLevelOption(level), lz4.ChecksumOption(false)); err != nil {
 			return nil, err
 		}
 		w = frame
 	default:
 		e, err := zstdEncoder()
+		if utmost {
+			e, err = bestZstdEncoder()
+		}
 		if err != nil {
 			return nil, err
 		}

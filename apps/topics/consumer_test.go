@@ -151,7 +151,7 @@ func TestNewTopicOfAPattern(t *testing.T) {
 	w.do(creation("t1", 4))
 	w.do(creation("t10", 4))
 	require.Equal(t, []int{2}, w.settle(a))
-	for _, a.Pattern = range []string{"(", "a)|(b", strings.Repeat("a{1000}", 9), strings.Repeat("a", maxPattern+1)} {
+	for _, a.Pattern = range []string{"(", "a)|(b", `(?i)[B-\x{1e942}]`, strings.Repeat("a{1000}", 9), strings.Repeat("a", maxPattern+1)} {
 		require.ErrorIs(t, w.beat(a), kerr.InvalidRegularExpression)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"regexp"
 	"regexp/syntax"
@@ -126,23 +125,16 @@ const (
 	matchTime  = 5 * time.Second // for the names of all topics
 )
 
-// match sets Matched and Rights. As in Kafka, the pattern must match the whole name.
+// match sets Matched and Rights.
 func (r *Request) match(ctx context.Context, s *Subscription) error {
 	if s.Matched, s.Rights = nil, [16]byte{}; s.Pattern == "" {
 		return nil
 	}
-	pattern, err := CompilePattern(s.Pattern)
+	names, err := Matching(ctx, s.Pattern, r.topicNames())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, matchTime)
-	defer cancel()
-	for _, name := range r.topicNames() {
-		if ctx.Err() != nil {
-			return fmt.Errorf("match a pattern: %w", ctx.Err())
-		} else if pattern.FindString(name) != name {
-			continue
-		}
+	for _, name := range names {
 		if _, err := r.Topic(ctx, name, access.Read); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 			s.Matched = append(s.Matched, name)
 		}
@@ -152,12 +144,31 @@ func (r *Request) match(ctx context.Context, s *Subscription) error {
 	return nil
 }
 
-// CompilePattern compiles a client's pattern in the syntax of RE2, for the longest match. The error is
-// kerr.InvalidRegularExpression, also for a pattern that is too large.
-func CompilePattern(text string) (*regexp.Regexp, error) {
-	tree, err := syntax.Parse(text[:min(len(text), maxPattern)], syntax.Perl)
-	if len(text) > maxPattern || err == nil && expandedSize(tree) > maxPattern {
-		return nil, Refuse(kerr.InvalidRegularExpression, "a pattern has at most %d bytes, with all repetitions written out", maxPattern)
+// Matching returns the names that a client's pattern in the syntax of RE2 matches as a whole, as in Kafka. Errors:
+// kerr.InvalidRegularExpression, also for a pattern that is too large, and a timeout after matchTime.
+func Matching(ctx context.Context, text string, names []string) (found []string, err error) {
+	pattern, err := compilePattern(text)
+	ctx, cancel := context.WithTimeout(ctx, matchTime)
+	defer cancel()
+	for i := 0; i < len(names) && err == nil; i++ {
+		if err = ctx.Err(); pattern.FindString(names[i]) == names[i] {
+			found = append(found, names[i])
+		}
+	}
+	return found, err
+}
+
+// The parser folds the case of a range rune by rune, which takes milliseconds for each range beyond ASCII.
+var foldsCase, beyondASCII = regexp.MustCompile(`\(\?[a-zA-Z]*i`), regexp.MustCompile(`[[:^ascii:]]|\\[xpP]`)
+
+func compilePattern(text string) (*regexp.Regexp, error) {
+	tooLarge := Refuse(kerr.InvalidRegularExpression, "a pattern has at most %d bytes, with all repetitions written out", maxPattern)
+	if len(text) > maxPattern {
+		return nil, tooLarge
+	} else if foldsCase.MatchString(text) && beyondASCII.MatchString(text) {
+		return nil, Refuse(kerr.InvalidRegularExpression, "a pattern that ignores the case must keep to ASCII")
+	} else if tree, err := syntax.Parse(text, syntax.Perl); err == nil && expandedSize(tree) > maxPattern {
+		return nil, tooLarge
 	}
 	pattern, err := regexp.Compile(text)
 	if err != nil {

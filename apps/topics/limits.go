@@ -205,7 +205,7 @@ func (s *state) withdraw(r *row) {
 //
 // No client can remove another's dead objects, so they must not fill the pool. A client therefore begins to
 // give up dead objects early, once its spares are larger than the room that it has left. A producer that has
-// lost its id must restart, so an id goes early only after a day.
+// lost its id must restart, so an id goes early only after a day, or before the pool would raise an alert.
 func (m *machine) reclaim(bytes, limit int64) error {
 	dead := func(q queue.Queue[*spare], retention int64) bool {
 		return len(q) > 0 && after(q[0].since, retention) <= m.unix
@@ -218,7 +218,7 @@ func (m *machine) reclaim(bytes, limit int64) error {
 			return nil
 		case dead(own.windows, m.producerRetention):
 			oldest = own.windows[0].row
-		case dead(own.transactions, m.transactionRetention) && (!fits || dead(own.transactions, producerExpiry)):
+		case dead(own.transactions, m.transactionRetention) && (!fits || m.used[producerPool] > m.limit(producerPool)/4*3 || dead(own.transactions, producerExpiry)):
 			oldest = own.transactions[0].row
 		default:
 			return nil

@@ -241,7 +241,9 @@ func (s *Store) Offsets(group string, positions []Position) (all []Committed) {
 	unstable := make(map[Position]bool)
 	for t := range s.mu.committing[group] {
 		for _, o := range t.offsets {
-			unstable[o.Position] = unstable[o.Position] || o.group == group
+			if o.group == group {
+				unstable[o.Position] = true
+			}
 		}
 	}
 	for _, at := range positions {

@@ -206,7 +206,7 @@ func (b Batch) from(p Producer, sequence int32, transactional bool) Batch {
 
 // packed returns a compressed copy of a batch.
 func (b Batch) packed(compression byte) Batch {
-	out, err := compress(bytes.Clone(b[:headerBytes]), compression, b[headerBytes:])
+	out, err := compress(bytes.Clone(b[:headerBytes]), compression, b[headerBytes:], false)
 	if err != nil {
 		panic(err)
 	}

@@ -50,10 +50,10 @@ func TestMoveFromKafka(t *testing.T) {
 	createTopic(t, old(), "orders", 1, "cleanup.policy=compact", "max.message.bytes=10485760", "compression.zstd.level=5")
 	var want []string
 	move := func(from, to dialer, name, retention string) {
-		writer, source, target := from(kgo.TransactionalID("shop")), kadm.NewClient(from()), kadm.NewClient(to())
+		writer, source, target := from(kgo.TransactionalID("shop"), kgo.ProducerBatchMaxBytes(2<<20)), kadm.NewClient(from()), kadm.NewClient(to())
 		var last *kgo.Record
 		for i := range 9 {
-			last = &kgo.Record{Topic: "orders", Key: fmt.Append(nil, name, i), Value: []byte("v"), Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("x")}}}
+			last = &kgo.Record{Topic: "orders", Key: fmt.Append(nil, name, i), Value: make([]byte, i*150_000), Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("x")}}}
 			require.NoError(t, writer.BeginTransaction())
 			produce(t, writer, last)
 			if require.NoError(t, writer.EndTransaction(t.Context(), i%2 == 0)); i%2 == 0 {

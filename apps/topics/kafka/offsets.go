@@ -109,8 +109,9 @@ func (r *request) offsetFetch(ctx context.Context, in *kmsg.OffsetFetchRequest, 
 		}
 		in.Groups = append(in.Groups, g)
 	}
+	unique := once(in.Groups, func(g kmsg.OffsetFetchRequestGroup) string { return g.Group }) // an answer visits all pending offsets of its group
 	for i := 0; i < len(in.Groups) && r.sync(ctx) && r.failed == nil; i++ {
-		out.Groups = append(out.Groups, r.groupOffsets(ctx, in, in.Groups[i]))
+		out.Groups = append(out.Groups, r.groupOffsets(ctx, in, in.Groups[i], unique(in.Groups[i])))
 	}
 	if in.Version >= 8 || r.failed != nil {
 		return
@@ -125,8 +126,8 @@ func (r *request) offsetFetch(ctx context.Context, in *kmsg.OffsetFetchRequest, 
 	}
 }
 
-func (r *request) groupOffsets(ctx context.Context, in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
-	denied := r.Check(topics.GroupResource, g.Group, access.Read)
+func (r *request) groupOffsets(ctx context.Context, in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequestGroup, repeated error) kmsg.OffsetFetchResponseGroup {
+	denied := cmp.Or(r.Check(topics.GroupResource, g.Group, access.Read), repeated)
 	if denied == nil && in.Version >= 9 && (g.MemberID != nil || g.MemberEpoch >= 0) {
 		denied = r.ViewGroup(ctx, g.Group, func(stored *topics.Group) error {
 			if !stored.Modern() {

@@ -134,17 +134,18 @@ func (r *request) listTransactions(ctx context.Context, in *kmsg.ListTransaction
 			out.UnknownStateFilters = append(out.UnknownStateFilters, state)
 		}
 	}
-	pattern, err := topics.CompilePattern(cmp.Or(text(in.TransactionalIDPattern), "(?s).*"))
-	if out.ErrorCode = r.code(err); err != nil {
-		return
+	names := slices.DeleteFunc(r.Transactions(), func(name string) bool { return r.Check(topics.TransactionResource, name, access.Read) != nil })
+	if pattern := text(in.TransactionalIDPattern); pattern != "" {
+		var err error
+		names, err = topics.Matching(ctx, pattern, names)
+		out.ErrorCode = r.code(err)
 	}
 	slices.Sort(in.ProducerIDFilters)
-	for _, name := range r.Transactions() {
+	for _, name := range names {
 		t, found := r.Transaction(name)
 		_, listed := slices.BinarySearch(in.ProducerIDFilters, t.ID)
 		lasted := in.DurationFilterMillis < 0 || t.Started >= 0 && time.Now().UnixMilli()-t.Started > in.DurationFilterMillis
-		if found && lasted && (len(wanted) == 0 || wanted[t.State.String()]) && (len(in.ProducerIDFilters) == 0 || listed) &&
-			r.Check(topics.TransactionResource, name, access.Read) == nil && pattern.FindString(name) == name && r.reserve(itemBytes+len(name)) {
+		if found && lasted && (len(wanted) == 0 || wanted[t.State.String()]) && (len(in.ProducerIDFilters) == 0 || listed) && r.reserve(itemBytes+len(name)) {
 			out.TransactionStates = append(out.TransactionStates, kmsg.ListTransactionsResponseTransactionState{TransactionalID: name, ProducerID: t.ID, TransactionState: t.State.String()})
 		}
 	}
