@@ -140,9 +140,12 @@ func (t *transaction) rollBack() {
 func (t *transaction) change(path string, n *node, f func()) {
 	before, data, acl, changed, holder := n.stat, n.data, n.acl, n.changed, n.holder
 	t.payChange(path, n)
+	_, again := t.touched[path]
 	t.touch(path)
 	size := n.size(path)
-	f()
+	if f(); t.large && !again { // the entry holds several copies of the data in memory, also of unchanged data
+		t.pay(0, 6*len(n.data))
+	}
 	t.bytes += int64(len(n.data) - len(data))
 	if t.resize(holder, n.size(path)-size); n.size(path) > size {
 		t.give(path, n, t.sender.Holder)

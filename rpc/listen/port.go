@@ -3,11 +3,14 @@ package listen
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"runtime/debug"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -166,6 +169,29 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 
 // Addr implements port.Port.
 func (p *Port) Addr() net.Addr { return p.listener.Addr() }
+
+// Advertised implements port.Port.
+func (p *Port) Advertised(nodeHost string) string {
+	bound := p.Addr().(*net.TCPAddr)
+	host, _, _ := net.SplitHostPort(p.opts.Listen)
+	if bound.IP.IsUnspecified() {
+		host = nodeHost
+	}
+	if p.tls != nil && !bound.IP.IsLoopback() {
+		host = certified(p.tls.current().Certificates[0].Leaf, host, nodeHost)
+	}
+	return net.JoinHostPort(host, strconv.Itoa(bound.Port))
+}
+
+// certified returns the first host for which a certificate is valid, or else a name in it, or else the first host.
+func certified(leaf *x509.Certificate, hosts ...string) string {
+	for _, host := range append(hosts, leaf.DNSNames...) {
+		if leaf.VerifyHostname(host) == nil && host != "localhost" && !strings.HasPrefix(host, "*") {
+			return host
+		}
+	}
+	return hosts[0]
+}
 
 // TLS implements port.Port.
 func (p *Port) TLS() (offered, required bool) {

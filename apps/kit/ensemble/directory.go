@@ -125,7 +125,7 @@ func parse(m consensus.Member, answer string) Node {
 	} else if _, err := strconv.ParseUint(fields[2], 10, 16); err != nil {
 		return Node{}
 	}
-	return Node{m, Resolve(fields[1], m), strings.Fields(fields[3])}
+	return Node{m, resolve(fields[1], m), strings.Fields(fields[3])}
 }
 
 // Answer tells another node's Directory about this node. It is the body of apps.PeerServer.ServePeer.
@@ -155,5 +155,5 @@ func (d *Directory) describe(ctx context.Context) string {
 			traits = append(traits, trait)
 		}
 	}
-	return cmp.Or(d.Advertise, d.Port.Addr().String()) + "\n" + strings.Join(traits, " ") + "\n"
+	return cmp.Or(d.Advertise, Address(d.Env, d.Port)) + "\n" + strings.Join(traits, " ") + "\n"
 }

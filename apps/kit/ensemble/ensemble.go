@@ -1,10 +1,13 @@
 package ensemble
 
 import (
+	"cmp"
 	"net"
+	"slices"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 )
 
@@ -40,15 +43,28 @@ func Wary(env *apps.Env) bool {
 	return spec.Runs(access.App) && spec.Faults == consensus.ByzantineFaults && organisation(env) == ""
 }
 
+// organisation returns this node's organisation. A removed node keeps its last one.
 func organisation(env *apps.Env) string {
-	spec := Spec(env)
-	self, _ := spec.Find(env.NodeKey)
-	return spec.OrganisationOf(self.Name)
+	if env.NodeKey == nil {
+		return ""
+	}
+	for _, seg := range slices.Backward(env.Segments()) {
+		if self, found := seg.Spec.Find(env.NodeKey); found {
+			return seg.Spec.OrganisationOf(self.Name)
+		}
+	}
+	return ""
 }
 
-// Resolve returns the HOST:PORT for the clients of a member that listens at an address. A port on all
+// Address returns the HOST:PORT at which clients reach a port of this node.
+func Address(env *apps.Env, p port.Port) string {
+	self, _ := Spec(env).Find(env.NodeKey)
+	return p.Advertised(cmp.Or(hostOf(self.PeerAddress), "localhost"))
+}
+
+// resolve returns the HOST:PORT for the clients of a member of ledgerd 1.0, which tells where it listens. A port on all
 // addresses is reached where the other members reach the member.
-func Resolve(listen string, m consensus.Member) string {
+func resolve(listen string, m consensus.Member) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || !net.ParseIP(host).IsUnspecified() {
 		return listen

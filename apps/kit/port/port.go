@@ -17,6 +17,9 @@ import (
 // returns. The port stays open.
 type Port interface {
 	Addr() net.Addr
+	// Advertised returns the HOST:PORT to give to clients. The host is the configured one, or the node's own for a
+	// port on all addresses, unless the port's certificate is valid only for another one.
+	Advertised(nodeHost string) string
 	// TLS reports whether the port has a certificate, and whether clients must use TLS.
 	TLS() (offered, required bool)
 	// MaxClientConnections returns the limit for one client, or 0 if there is none.

@@ -7,7 +7,6 @@ import (
 
 	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
@@ -17,7 +16,7 @@ func (s *server) announce(ctx context.Context) {
 	for {
 		segments := s.site.Segments()
 		if self, isMember := segments[len(segments)-1].Spec.Member(s.site.NodeKey); isMember {
-			urls := []string{s.url(self)}
+			urls := []string{s.url()}
 			if slices.Equal(s.Clients(self.String()), urls) {
 				return
 			}
@@ -35,10 +34,10 @@ func (s *server) announce(ctx context.Context) {
 }
 
 // url returns the URL of this member's port.
-func (s *server) url(self consensus.Member) string {
+func (s *server) url() string {
 	scheme := "http://"
 	if secure, _ := s.port.TLS(); secure {
 		scheme = "https://"
 	}
-	return scheme + ensemble.Resolve(s.port.Addr().String(), self)
+	return scheme + ensemble.Address(&s.site, s.port)
 }

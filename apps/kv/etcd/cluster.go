@@ -6,10 +6,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/ensemble"
 	"ledgerd/apps/kv"
-	"ledgerd/consensus"
 )
 
 // cluster is the service Cluster. It lists the members of the log's last segment.
@@ -37,14 +37,16 @@ func (s *server) members(ctx context.Context) (all []*etcdserverpb.Member) {
 	segments := s.site.Segments()
 	members := segments[len(segments)-1].Spec.Members
 	if len(members) == 0 {
-		return []*etcdserverpb.Member{{ID: s.self(segments).ID, Name: s.site.Name, ClientURLs: []string{s.url(consensus.Member{})}}}
+		return []*etcdserverpb.Member{{ID: s.self(segments).ID, Name: s.site.Name, ClientURLs: []string{s.url()}}}
 	}
 	client, from := access.ClientOf(ctx), s.clients.origin(ctx).proof.Remote
+	keeps := ensemble.Wary(&s.site) && !client.Anonymous() && client.Credential().Certificate == ""
 	for _, m := range members {
+		serves := !keeps && ensemble.Accepts(&s.site, kv.App, m, client) && apps.MayWrite(segments, kv.App, m.NodeKey) == nil
 		one := &etcdserverpb.Member{ID: m.ID, Name: m.String()}
 		for _, url := range s.Clients(m.String()) {
 			_, address, _ := strings.Cut(url, "://")
-			if m.NodeKey.Equal(s.site.NodeKey) || ensemble.Accepts(&s.site, kv.App, m, client) && ensemble.Reaches(&s.site, from, m, address) {
+			if m.NodeKey.Equal(s.site.NodeKey) || serves && ensemble.Reaches(&s.site, from, m, address) {
 				one.ClientURLs = append(one.ClientURLs, url)
 			}
 		}

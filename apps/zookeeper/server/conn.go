@@ -136,6 +136,7 @@ func (c *conn) lastHeard() time.Duration {
 func (c *conn) await(ctx context.Context, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
+	c.out.flushLater() // a client gives up on a long pipeline unless it gets answers meanwhile
 	c.busy.Store(true)
 	err := f(limited)
 	c.hear()
