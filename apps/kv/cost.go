@@ -23,7 +23,7 @@ import (
 // advance for the most that it can cost, from the index.
 //
 // Two fields that etcd's applier ignores have a meaning after OldestRules. InternalRaftRequest.ID marks a large
-// command, and RequestHeader.ID has the revision at which a deletion in steps began.
+// command, and RequestHeader.ID has the revision at which a deletion in steps began, or marks a compaction of MakeRoom.
 
 // Costs in steps, beside the bytes.
 const (
@@ -41,7 +41,7 @@ const (
 const (
 	visitCost     = 768 // of a key in a range
 	tombstoneCost = 128 // of a deleted key in a range, under OldestRules
-	graveCost     = 16  // of a deletion since the old revision that a range reads
+	laterCost     = 32  // of a version that was replaced since the old revision that a range reads
 	putCost       = 5   // of each byte
 	deleteCost    = 3   // of each byte of a key
 )
@@ -157,8 +157,12 @@ func (s *Store) charge(c apps.Command, r *etcdserverpb.InternalRaftRequest, limi
 	case r.Txn != nil:
 		b.txn(r.Txn)
 	case r.Compaction != nil:
-		if !c.Policy.Whole() {
-			if rest, err = s.spareHistory(r.Compaction, int64(c.Entry.UnixMilli)); err != nil {
+		if automatic := !b.old && r.Header.GetID() != 0; automatic || !c.Policy.Whole() {
+			age := keptHistory
+			if automatic { // its node's clock may be ahead
+				age = limits.MinHistory
+			}
+			if rest, err = s.spareHistory(r.Compaction, s.olderThan(age, int64(c.Entry.UnixMilli))); err != nil {
 				return nil, err
 			}
 		}
@@ -302,10 +306,21 @@ func (b *bill) readPast(r *etcdserverpb.RangeRequest) {
 		found, err := tx.Range(context.Background(), key, nil, mvcc.RangeOptions{Rev: r.Revision})
 		return err == nil && b.pay(0, 2*visitCost+len(key)) && (len(found.KVs) == 0 || b.read(sized{size: len(key) + len(found.KVs[0].Value)}))
 	}
-	if b.Err() != nil || !read(r.Key) || len(r.RangeEnd) == 0 || !b.pay(0, len(b.index.gravesAfter(r.Revision))*(graveCost+(len(r.Key)+len(r.RangeEnd))/32)) {
+	if r.Revision < tx.FirstRev() { // etcd refuses the transaction
 		return
 	}
-	for _, key := range b.index.deletedAfter(r.Revision, r.Key, r.RangeEnd) {
+	older, _ := b.index.upTo(r.Revision) // etcd's index walks over the later versions of each key
+	if !b.pay(0, (len(b.index.history)-older)*(laterCost+(len(r.Key)+len(r.RangeEnd))/32)) || !read(r.Key) || len(r.RangeEnd) == 0 {
+		return
+	}
+	deleted := b.index.deletedAfter(r.Revision, r.Key, r.RangeEnd)
+	for _, key := range deleted {
+		b.pay(2, len(key)) // for sortedSet
+	}
+	if b.Err() != nil {
+		return
+	}
+	for _, key := range sortedSet(deleted) {
 		if !read(key) {
 			return
 		}

@@ -339,3 +339,14 @@ func BenchmarkLargeDeletion(b *testing.B) {
 		require.NoError(b, s.Close())
 	}
 }
+
+// TestPastOfABusyKey: a read of the past visits a key once, however often the key was deleted since.
+func TestPastOfABusyKey(t *testing.T) {
+	s := open(t, t.TempDir())
+	defer s.Close()
+	deletion := &request{DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte("leader")}}
+	perform(t, s, putting("leader", strings.Repeat("v", 1<<20)))
+	perform(t, s, slices.Repeat([]*request{deletion, putting("leader", "")}, 100)...)
+	past := &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Revision: 2}
+	require.NoError(t, perform(t, s, &request{Txn: &etcdserverpb.TxnRequest{Success: ops{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: past}}}}})[0].Err)
+}

@@ -96,9 +96,8 @@ func (s *Store) olderThan(age time.Duration, unixMilli int64) (revision int64) {
 	return revision
 }
 
-// spareHistory lowers the revision of a confined organisation's compaction. The results are as in charge.
-func (s *Store) spareHistory(r *etcdserverpb.CompactionRequest, unixMilli int64) (rest, err error) {
-	old := s.olderThan(keptHistory, unixMilli)
+// spareHistory lowers the revision of a compaction to old. The results are as in charge.
+func (s *Store) spareHistory(r *etcdserverpb.CompactionRequest, old int64) (rest, err error) {
 	switch {
 	case r.Revision <= max(old, s.keys.FirstRev()) || r.Revision > s.keys.Rev():
 		return nil, nil
@@ -136,15 +135,20 @@ func (s *Store) MakeRoom(ctx context.Context, log apps.Log) bool {
 	if revision <= max(s.keys.FirstRev(), 1) || last.Spec.Rules[App] == OldestRules {
 		return false
 	}
-	_, err := s.CompactAll(ctx, log, revision)
+	_, err := s.compact(ctx, log, revision, 1)
 	return err == nil || errors.Is(err, ErrYoungHistory)
 }
 
 // CompactAll compacts the store of all nodes in this node's own name. removed is closed when this node's file no
 // longer has the versions. It is nil if another node was faster. Errors: ErrYoungHistory, and as in apps.Log.Propose.
 func (s *Store) CompactAll(ctx context.Context, log apps.Log, revision int64) (removed <-chan struct{}, err error) {
+	return s.compact(ctx, log, revision, 0)
+}
+
+// compact is CompactAll with a RequestHeader.ID.
+func (s *Store) compact(ctx context.Context, log apps.Log, revision int64, id uint64) (removed <-chan struct{}, err error) {
 	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{
-		Header:     &etcdserverpb.RequestHeader{Username: "root", AuthRevision: s.users.Revision()},
+		Header:     &etcdserverpb.RequestHeader{ID: id, Username: "root", AuthRevision: s.users.Revision()},
 		Compaction: &etcdserverpb.CompactionRequest{Revision: revision},
 	})
 	if err != nil {

@@ -93,6 +93,10 @@ func (t *commandTxn) candidates(key, end []byte, revision int64) [][]byte {
 			all = append(all, one.key)
 		}
 	}
+	return sortedSet(all)
+}
+
+func sortedSet(all [][]byte) [][]byte {
 	slices.SortFunc(all, bytes.Compare)
 	return slices.CompactFunc(all, bytes.Equal)
 }

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"runtime/debug"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -172,15 +171,15 @@ func (p *Port) Addr() net.Addr { return p.listener.Addr() }
 
 // Advertised implements port.Port.
 func (p *Port) Advertised(nodeHost string) string {
-	bound := p.Addr().(*net.TCPAddr)
+	bound, number, _ := net.SplitHostPort(p.Addr().String())
 	host, _, _ := net.SplitHostPort(p.opts.Listen)
-	if bound.IP.IsUnspecified() {
+	if host = cmp.Or(host, bound); net.ParseIP(bound).IsUnspecified() {
 		host = nodeHost
 	}
-	if p.tls != nil && !bound.IP.IsLoopback() {
+	if p.tls != nil && !net.ParseIP(bound).IsLoopback() {
 		host = certified(p.tls.current().Certificates[0].Leaf, host, nodeHost)
 	}
-	return net.JoinHostPort(host, strconv.Itoa(bound.Port))
+	return net.JoinHostPort(host, number)
 }
 
 // certified returns the first host for which a certificate is valid, or else a name in it, or else the first host.

@@ -24,6 +24,10 @@ import (
 // recentBytes is the size of the newest revisions that stay in memory while there are watches.
 const recentBytes = 16 << 20
 
+// maxLooks bounds the ranges that one search for the streams of new revisions looks at. After that, all streams
+// search for themselves, so that a client with thousands of overlapping ranges delays only its own events.
+const maxLooks = 1 << 15
+
 // A feed tells the streams of watches about new revisions.
 type feed struct {
 	added chan struct{}
@@ -37,7 +41,9 @@ type feed struct {
 	mu struct { // locked before recent
 		sync.Mutex
 		streams ranges[*watchStream]
+		all     counts[*watchStream]
 		watches int
+		skipped int64 // the last revision that has woken all streams, without a look at its keys
 		matched int64 // the streams know of all revisions up to here
 	}
 }
@@ -96,26 +102,30 @@ func (f *feed) match() {
 		f.recent.revisions, f.recent.bytes = nil, 0
 	}
 	f.recent.Unlock()
-	for f.mu.matched < last {
-		next := f.mu.matched + 1
-		wake := func(streams map[*watchStream]int, _ []int) {
-			for s := range streams {
-				if s.unread == 0 {
-					s.unread = next
-					wait.Notify(s.wake)
-				}
+	wake := func(streams counts[*watchStream]) {
+		for s := range streams {
+			if s.unread == 0 {
+				s.unread = f.mu.matched + 1
+				wait.Notify(s.wake)
 			}
 		}
-		if r := f.get(next); r != nil {
-			f.mu.streams.match(r, wake)
-			f.mu.matched = next
-			continue
-		}
-		for _, one := range f.mu.streams.Stab(adt.NewBytesAffineInterval([]byte{0}, nil)) {
-			wake(one.Val.(map[*watchStream]int), nil)
-		}
-		f.mu.matched = last
 	}
+	for looks := 0; f.mu.matched < last; f.mu.matched++ {
+		r := f.get(f.mu.matched + 1)
+		if r == nil || looks > maxLooks {
+			wake(f.mu.all)
+			f.mu.matched, f.mu.skipped = last, last
+			return
+		}
+		looks += f.mu.streams.match(r, func(streams counts[*watchStream], _ []int) { wake(streams) })
+	}
+}
+
+// mayHaveChanged reports whether a watched range may have a change at a revision or after it.
+func (f *feed) mayHaveChanged(keys adt.Interval, revision int64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return max(f.mu.skipped, f.mu.streams.Find(keys).Val.(*watchers[*watchStream]).changed) >= revision
 }
 
 // subscribe adds n, which is 1 or -1, to a stream's watches of a range. The change holds after the returned revision.
@@ -124,6 +134,7 @@ func (f *feed) subscribe(s *watchStream, keys adt.Interval, n int) (after int64)
 	defer f.mu.Unlock()
 	f.match()
 	f.mu.streams.count(keys, s, n)
+	f.mu.all.add(s, n)
 	f.mu.watches += n
 	return f.mu.matched
 }
@@ -191,36 +202,52 @@ func (r *revision) pick(indexes []int) (events []*mvccpb.Event) {
 	return events
 }
 
-// ranges counts who watches which range. The value of a range is a map[T]int without zeros.
+// ranges counts who watches which range. The value of a range is a *watchers[T].
 type ranges[T comparable] struct{ adt.IntervalTree }
+
+type watchers[T comparable] struct {
+	counts[T]
+	changed int64 // the last revision that has matched
+}
+
+// counts has no zeros.
+type counts[T comparable] map[T]int
+
+func (c counts[T]) add(who T, n int) {
+	if c[who] += n; c[who] == 0 {
+		delete(c, who)
+	}
+}
 
 func newRanges[T comparable]() ranges[T] { return ranges[T]{adt.NewIntervalTree()} }
 
 func (t ranges[T]) count(keys adt.Interval, who T, n int) {
 	found := t.Find(keys)
 	if found == nil {
-		t.Insert(keys, map[T]int{who: n})
+		t.Insert(keys, &watchers[T]{counts: counts[T]{who: n}})
 		return
 	}
-	all := found.Val.(map[T]int)
-	if all[who] += n; all[who] == 0 {
-		delete(all, who)
-	}
-	if len(all) == 0 {
+	all := found.Val.(*watchers[T]).counts
+	if all.add(who, n); len(all) == 0 {
 		t.Delete(keys)
 	}
 }
 
-// match calls visit once for each range in which a revision has changed keys, with their part of byKey.
-func (t ranges[T]) match(r *revision, visit func(who map[T]int, indexes []int)) {
+// match calls visit once for each range in which a revision has changed keys, with their part of byKey. It
+// returns the number of ranges that it has looked at.
+func (t ranges[T]) match(r *revision, visit func(who counts[T], indexes []int)) (looks int) {
 	r.once.Do(r.prepare)
 	const searches = 8 // at most, because each can find every range
 	for first, step := 0, (len(r.byKey)+searches-1)/searches; first < len(r.byKey); first += step {
 		end := min(first+step, len(r.byKey))
 		for _, one := range t.Stab(adt.NewBytesAffineInterval(r.key(first), append(slices.Clip(r.key(end-1)), 0))) {
+			looks++
 			if from, to := r.rank(one.Ivl.Begin), r.rank(one.Ivl.End); first <= from && from < min(to, end) {
-				visit(one.Val.(map[T]int), r.byKey[from:to])
+				all := one.Val.(*watchers[T])
+				all.changed = r.number
+				visit(all.counts, r.byKey[from:to])
 			}
 		}
 	}
+	return looks
 }

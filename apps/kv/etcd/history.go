@@ -60,8 +60,15 @@ func (s *watchStream) readPart(first, last int64, wanted adt.IntervalTree, send 
 	var part []*revision
 	for total := 0; first <= last && total < partBytes; {
 		end := min(first+pageRevisions-1, last)
-		page, size, err := s.readPage(first, end, wanted)
-		if err := cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size))); err != nil {
+		var page []*revision
+		var size int
+		if err := s.patiently(func() (err error) {
+			page, size, err = s.readPage(first, end, wanted)
+			if err = cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size))); err != nil {
+				page = nil
+			}
+			return err
+		}); err != nil {
 			return 0, err
 		}
 		if s.Keys().FirstRev() > first {
@@ -106,7 +113,7 @@ func (s *watchStream) catchUp(newest bool) (last int64, err error) {
 		} else if next, err = s.readPart(first, last, s.byRange, s.sendRevisions); next == first {
 			next = s.Keys().FirstRev()
 			for _, w := range s.watches {
-				if w.first < next && err == nil {
+				if w.first < next && s.feed.mayHaveChanged(w.keys, first) && err == nil {
 					err = s.sendCompacted(w, next)
 				}
 			}
@@ -117,7 +124,7 @@ func (s *watchStream) catchUp(newest bool) (last int64, err error) {
 
 func (s *watchStream) sendRevisions(all []*revision) (err error) {
 	for _, r := range all {
-		s.byRange.match(r, func(watches map[*watching]int, indexes []int) {
+		s.byRange.match(r, func(watches counts[*watching], indexes []int) {
 			events := r.pick(indexes)
 			for w := range watches {
 				if w.first <= r.number && err == nil {

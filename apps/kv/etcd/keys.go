@@ -155,7 +155,7 @@ func (s keys) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverp
 
 func (s keys) readTxn(ctx context.Context, r *etcdserverpb.TxnRequest) (resp *etcdserverpb.TxnResponse, err error) {
 	if err := s.limits().CheckTxn(r); err != nil {
-		return nil, err
+		return nil, s.invalid(ctx, err)
 	}
 	if !txn.IsTxnSerializable(r) {
 		if err := s.sync(ctx); err != nil {

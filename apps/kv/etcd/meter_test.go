@@ -100,6 +100,7 @@ func TestOldHistoryMakesRoom(t *testing.T) {
 	c := node(t, log, settings{})
 	for i := range 5 {
 		if i == 3 {
+			require.ErrorIs(t, second(c.Put(ctx, "k", value)), rpctypes.ErrNoSpace, "the log's time decides")
 			age.Store(0)
 		}
 		require.NoError(t, second(c.Put(ctx, "k", value)))

@@ -64,7 +64,7 @@ func newServer(a app, p apps.Log, port port.Port) *server {
 	s := &server{app: a, log: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
 	s.paging = make(chan struct{}, pageReaders())
 	s.pace = make(chan struct{}, runtime.GOMAXPROCS(0))
-	s.feed.added, s.feed.mu.streams = make(chan struct{}, 1), newRanges[*watchStream]()
+	s.feed.added, s.feed.mu.streams, s.feed.mu.all = make(chan struct{}, 1), newRanges[*watchStream](), make(counts[*watchStream])
 	s.Observe(s.feed.add)
 	s.feed.add(s.Keys().Rev(), nil)
 	s.look()
@@ -117,10 +117,7 @@ func (s *server) look() {
 // the quota goes again after a compaction.
 func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*apply.Result, error) {
 	if err := s.limits().Check(r); err != nil {
-		if errors.Is(err, rpctypes.ErrGRPCTooManyOps) {
-			s.log.Refused(ctx, kv.TxnOpsParam)
-		}
-		return nil, err
+		return nil, s.invalid(ctx, err)
 	}
 	for timeout, compacted := requestTimeout, false; ; {
 		result, err := s.proposeOnce(ctx, r, timeout)
@@ -139,6 +136,14 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 		}
 		return result, answer(err)
 	}
+}
+
+// invalid returns an error of kv.Limits.Check, and reports it if a parameter is the cause.
+func (s *server) invalid(ctx context.Context, err error) error {
+	if errors.Is(err, rpctypes.ErrGRPCTooManyOps) {
+		s.log.Refused(ctx, kv.TxnOpsParam)
+	}
+	return err
 }
 
 // proposeOnce is one attempt of propose. Its error has yet to pass answer.

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kit/port"
+	"ledgerd/consensus/wait"
 )
 
 const noWatch = -1 // the id of an answer that concerns no watch, or all
@@ -291,39 +292,61 @@ func (s *watchStream) sendCompacted(w *watching, revision int64) error {
 
 // send sends the events up to a revision that a watch's filters allow. Other watches share the slice.
 func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) error {
-	if len(events) >= manyEvents {
-		if err := s.awaitPace(len(events)); err != nil {
+	wanted := func(e *mvccpb.Event) bool {
+		return e.Type == mvccpb.Event_PUT && !w.noPuts || e.Type == mvccpb.Event_DELETE && !w.noDeletions
+	}
+	if !slices.ContainsFunc(events, wanted) {
+		return nil
+	} else if err := s.awaitPace(len(events)); err != nil {
+		return err
+	}
+	if w.noPuts || w.noDeletions {
+		events = slices.DeleteFunc(slices.Clone(events), func(e *mvccpb.Event) bool { return !wanted(e) })
+	}
+	s.events.Add(int64(len(events)))
+	w.quiet = false
+	return s.patiently(func() error {
+		resp := s.response(w.id, revision)
+		if resp.Events = events; w.previous {
+			reservation := s.reservation.Another()
+			defer reservation.Close()
+			var err error
+			if resp.Events, err = s.withPrevious(events, reservation); err != nil {
+				return noMemory(err)
+			}
+		}
+		if w.fragment && proto.Size(resp) >= maxRequest {
+			sent, err := s.sendFragments(resp)
+			events = events[sent:]
+			return err
+		}
+		return s.to.Send(resp)
+	})
+}
+
+// memoryPatience is how long a stream waits for memory. Many streams need it at once after a large write, and
+// clients do not resume a watch after the error.
+const memoryPatience = 5 * time.Minute
+
+// patiently repeats an attempt while it fails with noMemory, for at most memoryPatience.
+func (s *watchStream) patiently(attempt func() error) error {
+	for waited := time.Duration(0); ; {
+		err := attempt()
+		if status.Code(err) != codes.ResourceExhausted || waited > memoryPatience {
+			return err
+		}
+		pause := rand.N(time.Second + waited/2)
+		if waited += pause; wait.Sleep(s.to.Context(), pause) != nil {
 			return err
 		}
 	}
-	if w.noPuts || w.noDeletions {
-		events = slices.DeleteFunc(slices.Clone(events), func(e *mvccpb.Event) bool {
-			return e.Type == mvccpb.Event_PUT && w.noPuts || e.Type == mvccpb.Event_DELETE && w.noDeletions
-		})
-	}
-	if len(events) == 0 {
-		return nil
-	}
-	s.events.Add(int64(len(events)))
-	resp := s.response(w.id, revision)
-	resp.Events = events
-	w.quiet = false
-	if w.previous {
-		reservation := s.reservation.Another()
-		defer reservation.Close()
-		var err error
-		if resp.Events, err = s.withPrevious(events, reservation); err != nil {
-			return noMemory(err)
-		}
-	}
-	if w.fragment && proto.Size(resp) >= maxRequest {
-		return s.sendFragments(resp)
-	}
-	return s.to.Send(resp)
 }
 
 // awaitPace waits for the turn of an answer with manyEvents.
 func (s *watchStream) awaitPace(events int) error {
+	if events < manyEvents {
+		return nil
+	}
 	select {
 	case s.pace <- struct{}{}:
 		time.AfterFunc(time.Duration(events)*time.Second/eventRate, func() { <-s.pace })
@@ -354,8 +377,8 @@ func (s *watchStream) withPrevious(events []*mvccpb.Event, reservation *port.Res
 	return all, nil
 }
 
-// sendFragments sends the events of one answer in several, each below the limit if possible.
-func (s *watchStream) sendFragments(whole *etcdserverpb.WatchResponse) error {
+// sendFragments sends the events of one answer in several, each below the limit if possible. It counts the sent events.
+func (s *watchStream) sendFragments(whole *etcdserverpb.WatchResponse) (sent int, err error) {
 	for rest := whole.Events; len(rest) > 0; {
 		n, size := 0, 0
 		for n < len(rest) && (n == 0 || size+proto.Size(rest[n]) < maxRequest) {
@@ -364,9 +387,9 @@ func (s *watchStream) sendFragments(whole *etcdserverpb.WatchResponse) error {
 		}
 		part := &etcdserverpb.WatchResponse{Header: whole.Header, WatchId: whole.WatchId, Events: rest[:n], Fragment: n < len(rest)}
 		if err := s.to.Send(part); err != nil {
-			return err
+			return sent, err
 		}
-		rest = rest[n:]
+		rest, sent = rest[n:], sent+n
 	}
-	return nil
+	return sent, nil
 }

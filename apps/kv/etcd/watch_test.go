@@ -207,7 +207,7 @@ func TestFleet(t *testing.T) {
 }
 
 // TestSlowStream: a stream that falls behind the revisions in memory continues from the file, up to a compaction.
-// A watch of other keys on another stream does not notice.
+// A watch of other keys does not notice.
 func TestSlowStream(t *testing.T) {
 	const puts = recentBytes>>20 + 8
 	n := startNode(t, newLog(), settings{}, nowhere(t))
@@ -216,6 +216,7 @@ func TestSlowStream(t *testing.T) {
 	for w, key := range map[rawWatch]string{slow: "k", slower: "k", other: "other"} {
 		w.create(&etcdserverpb.WatchCreateRequest{Key: []byte(key)})
 	}
+	slower.create(&etcdserverpb.WatchCreateRequest{Key: []byte("other")})
 	for range puts {
 		require.NoError(t, second(c.Put(t.Context(), "k", string(make([]byte, 1<<20)))))
 	}
@@ -230,4 +231,5 @@ func TestSlowStream(t *testing.T) {
 	require.EqualValues(t, 1+puts, resp.CompactRevision)
 	require.NoError(t, second(c.Put(t.Context(), "other", "v")))
 	require.Len(t, other.next().Events, 1)
+	require.Len(t, slower.next().Events, 1)
 }
