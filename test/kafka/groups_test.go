@@ -349,7 +349,7 @@ func (p *groupPlayer) useOffsets() {
 
 // observe notes something that is not the answer to one request.
 func (p *groupPlayer) observe(title string, values ...any) {
-	p.exchanges = append(p.exchanges, exchange{title: title, answer: map[string]string{"Result": fmt.Sprint(values)}})
+	p.exchanges = append(p.exchanges, exchange{title: title, answer: map[string]string{"Result": fmt.Sprintln(values...)}})
 }
 
 // classicTimeout lets one of two classic members miss a deadline.

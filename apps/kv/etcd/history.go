@@ -107,7 +107,7 @@ func (s *watchStream) replay(w *watching, last int64) error {
 // as in feed.take.
 func (s *watchStream) catchUp(newest bool) (last int64, err error) {
 	first, last := s.feed.take(s, newest)
-	for next := first; first > 0 && first <= last && err == nil; first = next {
+	for next := int64(0); first > 0 && first <= last && err == nil; first = next {
 		if r := s.feed.get(first); r != nil {
 			next, err = first+1, s.sendRevisions([]*revision{r})
 		} else if next, err = s.readPart(first, last, s.byRange, s.sendRevisions); next == first {
