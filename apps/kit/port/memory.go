@@ -14,7 +14,8 @@ import (
 // which.
 var ErrNoMemory = errors.New("out of memory for requests")
 
-var errBudgetFull = fmt.Errorf("%w: the node is busy; try again", ErrNoMemory)
+// ErrMemoryBusy is the ErrNoMemory after which another attempt may succeed.
+var ErrMemoryBusy = fmt.Errorf("%w: the node is busy; try again", ErrNoMemory)
 
 const (
 	// FreeBytes is the memory of each reservation that the budget does not count. A connection's buffers
@@ -121,11 +122,11 @@ func (b *Memory) grow(a *Reservation) (err error) {
 	case want > share:
 		return fmt.Errorf("%w: the request needs more than %d MiB; ask for less, or raise node.memory", ErrNoMemory, share>>20)
 	case a.lasting && b.mu.lasting+more > b.size/2:
-		return errBudgetFull
+		return ErrMemoryBusy
 	}
 	excess := b.mu.clients[a.account] + more - share
 	if more > 0 && !b.makeRoom(a, max(excess, b.mu.stats.Used+more-limit), excess > 0) {
-		return errBudgetFull
+		return ErrMemoryBusy
 	}
 	b.charge(a, want)
 	return nil

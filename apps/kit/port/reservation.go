@@ -91,7 +91,7 @@ const (
 // A large reservation does not wait, because large reservations could wait for each other.
 func (a *Reservation) Await(ctx context.Context, n int) error {
 	err := a.Reserve(n)
-	for left := awaitTime; errors.Is(err, errBudgetFull) && left > 0 && a.Size() <= smallBytes && wait.Sleep(ctx, awaitPause) == nil; left -= awaitPause {
+	for left := awaitTime; errors.Is(err, ErrMemoryBusy) && left > 0 && a.Size() <= smallBytes && wait.Sleep(ctx, awaitPause) == nil; left -= awaitPause {
 		err = a.Reserve(n)
 	}
 	return err

@@ -32,7 +32,16 @@ func noMemory(err error) error {
 	if err == nil {
 		return nil
 	}
-	return status.Error(codes.ResourceExhausted, "ledgerd: no room for the answer: "+err.Error())
+	return memoryError{err}
+}
+
+type memoryError struct{ error }
+
+func (e memoryError) Unwrap() error { return e.error }
+
+// GRPCStatus is called by gRPC.
+func (e memoryError) GRPCStatus() *status.Status {
+	return status.New(codes.ResourceExhausted, "ledgerd: no room for the answer: "+e.Error())
 }
 
 // chargeAnswer reserves for the answer to a unary call, and returns what gRPC should encode.

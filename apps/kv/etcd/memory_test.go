@@ -152,3 +152,18 @@ func TestWatchedKeysCount(t *testing.T) {
 	require.NoError(t, c.Close())
 	n.awaitMemory("the watches are released", unused)
 }
+
+// TestWatchWaitsForMemory: events wait while other requests have the memory. Events that can never fit end their stream.
+func TestWatchWaitsForMemory(t *testing.T) {
+	n, c := startFilled(t, 200_000)
+	w := openWatch(t, c)
+	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
+	other := n.port.Memory().Open("", io.NopCloser(nil))
+	require.NoError(t, other.Reserve(12<<20))
+	require.NoError(t, second(c.Delete(t.Context(), "k0", clientv3.WithRange("k15"))))
+	n.awaitMemory("the events are refused", func(s port.MemoryStats) bool { return s.Refused > 0 })
+	other.Close()
+	require.Len(t, w.next().Events, 15)
+	require.NoError(t, second(c.Delete(t.Context(), "k", clientv3.WithPrefix())))
+	require.ErrorContains(t, second(w.Recv()), "raise node.memory")
+}

@@ -328,11 +328,11 @@ func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) 
 // clients do not resume a watch after the error.
 const memoryPatience = 5 * time.Minute
 
-// patiently repeats an attempt while it fails with noMemory, for at most memoryPatience.
+// patiently repeats an attempt while other requests have the memory, for at most memoryPatience.
 func (s *watchStream) patiently(attempt func() error) error {
 	for waited := time.Duration(0); ; {
 		err := attempt()
-		if status.Code(err) != codes.ResourceExhausted || waited > memoryPatience {
+		if !errors.Is(err, port.ErrMemoryBusy) || s.log.Err() != nil || waited > memoryPatience {
 			return err
 		}
 		pause := rand.N(time.Second + waited/2)
