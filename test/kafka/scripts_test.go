@@ -189,7 +189,9 @@ func (p *player) note(req kmsg.Request, resp kmsg.Response) {
 	}
 	if described, ok := resp.(*kmsg.DescribeTransactionsResponse); ok { // ledgerd keeps offsets in no topic
 		one := &described.TransactionStates[0]
-		one.Topics = slices.DeleteFunc(one.Topics, func(t kmsg.DescribeTransactionsResponseTransactionStateTopic) bool { return t.Topic == "__consumer_offsets" })
+		one.Topics = slices.DeleteFunc(one.Topics, func(t kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
+			return t.Topic == "__consumer_offsets"
+		})
 	}
 	request := strings.ReplaceAll(fmt.Sprintf("%+v", req), " UnknownTags:{keyvals:map[]}", "")
 	p.exchanges = append(p.exchanges, exchange{
