@@ -91,7 +91,9 @@ func (c *clients) checkFirstRound() {
 	})
 	reader := must(kgo.NewClient(kgo.SeedBrokers(c.node.ports["topics"]), kgo.ConsumeTopics("round1")))
 	defer reader.Close()
-	require.Equal(c, "message 2", string(reader.PollRecords(c.ctx, 1).Records()[0].Value))
+	fetched := reader.PollRecords(c.ctx, 1)
+	require.NoError(c, fetched.Err())
+	require.Equal(c, "message 2", string(fetched.Records()[0].Value))
 	require.Regexp(c, `"value":[1-9]`, c.request(http.MethodGet, "/counters/orders", ""))
 	require.NotEmpty(c, must(c.node.Client.BlockByNumber(c.ctx, common.Big1)).Transactions())
 }

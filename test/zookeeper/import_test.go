@@ -33,7 +33,13 @@ func TestImportEnsemble(t *testing.T) {
 
 func importFrom(t *testing.T, servers int, settings ...string) {
 	settings = append(settings, "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-	members := zookeeper.StartFrom(t, zookeeper.Newest(t), servers, append(settings, "snapCount=100", "preAllocSize=64", "maxSessionTimeout=600000")...)
+	settings = append(settings, "snapCount=100", "preAllocSize=64", "maxSessionTimeout=600000")
+	var members []*zookeeper.Member
+	if testenv.Long() { // the gate has only Debian's ZooKeeper
+		members = zookeeper.StartFrom(t, zookeeper.Newest(t), servers, settings...)
+	} else {
+		members = zookeeper.Start(t, servers, settings...)
+	}
 	from, err := zookeeper.Connect(members[0].Address, zookeeper.Session{Timeout: 10 * time.Minute})
 	require.NoError(t, err)
 	defer from.Drop()
