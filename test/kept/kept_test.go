@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
 )
 
 // TestReplay: this program opens the kept states, and gets the same ones from the kept logs.
@@ -111,6 +112,13 @@ func startFromSnapshot(t *testing.T, dir string) (n node, home string) {
 	recoverAlone(t, home, "--vouch")
 	n = start(t, home)
 	n.reconfigure(t, home, "--apps", "-access") // so that this machine may log in
+	// The ports follow a moment later, and then end the logins of the client anonymous, which may not list users.
+	c := connect(t, n)
+	defer c.close()
+	testenv.Retry(t, "the network is open", func() error {
+		_, err := c.kv.UserList(c.ctx)
+		return err
+	})
 	return n, home
 }
 
