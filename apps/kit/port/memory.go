@@ -33,8 +33,9 @@ type waitLimit struct {
 }
 
 var (
-	always      = waitLimit{20 * time.Second, 1 << 20}
-	inAShortage = waitLimit{time.Second, 32 << 20}
+	always        = waitLimit{20 * time.Second, 1 << 20}
+	inAShortage   = waitLimit{time.Second, 32 << 20}
+	forThePatient = waitLimit{10 * time.Second, 4 << 20} // replaces inAShortage if a Patient reservation needs the room
 )
 
 func (l waitLimit) exceeded(a *Reservation) bool {
@@ -139,9 +140,13 @@ func (b *Memory) makeRoom(a *Reservation, bytes int64, own bool) bool {
 	if bytes <= 0 {
 		return true
 	}
+	limit := inAShortage
+	if a.patient {
+		limit = forThePatient
+	}
 	var slow []*Reservation
 	for other := range b.mu.charged {
-		if other.conn != a.conn && (!own || other.account == a.account) && inAShortage.exceeded(other) {
+		if other.conn != a.conn && (!own || other.account == a.account) && limit.exceeded(other) {
 			slow = append(slow, other)
 		}
 	}

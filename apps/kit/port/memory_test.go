@@ -73,6 +73,8 @@ func TestMemoryEvicts(t *testing.T) {
 		slower.BeginWait()
 		next, _ := holding(t, b, "", 0)
 		require.ErrorIs(t, next.Reserve(20*mib), port.ErrNoMemory, "every transfer takes a moment")
+		require.ErrorIs(t, next.Patient().Await(t.Context(), 20*mib), port.ErrMemoryBusy, "a patient request gives it longer")
+		slow.BeginWait()
 		require.NoError(t, next.Await(t.Context(), 20*mib))
 		synctest.Wait()
 		require.Equal(t, []bool{false, true, false}, []bool{working.closed.Load(), large.closed.Load(), small.closed.Load()})

@@ -23,6 +23,7 @@ type Reservation struct {
 	client  string
 	conn    io.Closer
 	lasting bool
+	patient bool
 	account string // the owner when the charge began; guarded by the budget's lock
 
 	size    atomic.Int64 // reserved bytes
@@ -57,6 +58,16 @@ func (a *Reservation) Lasting() *Reservation {
 	other := a.Another()
 	if other != nil {
 		other.lasting = true
+	}
+	return other
+}
+
+// Patient is Another for a caller that tries again for minutes, such as a stream of events. In a shortage, it leaves
+// other connections more time to read, so that the receivers of one large event do not evict each other.
+func (a *Reservation) Patient() *Reservation {
+	other := a.Another()
+	if other != nil {
+		other.patient = true
 	}
 	return other
 }

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sort"
@@ -43,7 +44,6 @@ type feed struct {
 		streams ranges[*watchStream]
 		all     counts[*watchStream]
 		watches int
-		skipped int64 // the last revision that has woken all streams, without a look at its keys
 		matched int64 // the streams know of all revisions up to here
 	}
 }
@@ -102,30 +102,38 @@ func (f *feed) match() {
 		f.recent.revisions, f.recent.bytes = nil, 0
 	}
 	f.recent.Unlock()
-	wake := func(streams counts[*watchStream]) {
+	wake := func(streams counts[*watchStream], keys *watchers[*watchStream], upTo int64) {
 		for s := range streams {
-			if s.unread == 0 {
-				s.unread = f.mu.matched + 1
+			if len(s.unread) == 0 {
 				wait.Notify(s.wake)
 			}
+			s.unread[keys] = span{cmp.Or(s.unread[keys].first, f.mu.matched+1), upTo}
 		}
 	}
 	for looks := 0; f.mu.matched < last; f.mu.matched++ {
 		r := f.get(f.mu.matched + 1)
 		if r == nil || looks > maxLooks {
-			wake(f.mu.all)
-			f.mu.matched, f.mu.skipped = last, last
+			wake(f.mu.all, nil, last)
+			f.mu.matched = last
 			return
 		}
-		looks += f.mu.streams.match(r, func(streams counts[*watchStream], _ []int) { wake(streams) })
+		looks += f.mu.streams.match(r, func(keys *watchers[*watchStream], _ []int) { wake(keys.counts, keys, r.number) })
 	}
 }
 
-// mayHaveChanged reports whether a watched range may have a change at a revision or after it.
-func (f *feed) mayHaveChanged(keys adt.Interval, revision int64) bool {
+// A span is the revisions from first to last.
+type span struct{ first, last int64 }
+
+func (a span) overlaps(b span) bool { return max(a.first, b.first) <= min(a.last, b.last) }
+
+// A backlog has the revisions between which each range of a stream has changed. The range nil stands for all.
+type backlog map[*watchers[*watchStream]]span
+
+// mayHaveChanged reports whether a backlog may have a change of a watched range in some revisions.
+func (f *feed) mayHaveChanged(b backlog, keys adt.Interval, within span) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return max(f.mu.skipped, f.mu.streams.Find(keys).Val.(*watchers[*watchStream]).changed) >= revision
+	return b[nil].overlaps(within) || b[f.mu.streams.Find(keys).Val.(*watchers[*watchStream])].overlaps(within)
 }
 
 // subscribe adds n, which is 1 or -1, to a stream's watches of a range. The change holds after the returned revision.
@@ -139,16 +147,16 @@ func (f *feed) subscribe(s *watchStream, keys adt.Interval, n int) (after int64)
 	return f.mu.matched
 }
 
-// take returns the revisions that a stream must read to be up to date at last. There are none if first is 0. With
-// newest, last covers all acknowledged writes of this node.
-func (f *feed) take(s *watchStream, newest bool) (first, last int64) {
+// take returns what a stream must read to be up to date at last. With newest, last covers all acknowledged writes of
+// this node.
+func (f *feed) take(s *watchStream, newest bool) (unread backlog, last int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if newest {
 		f.match()
 	}
-	first, s.unread = s.unread, 0
-	return first, f.mu.matched
+	unread, s.unread = s.unread, backlog{}
+	return unread, f.mu.matched
 }
 
 func (f *feed) watches() float64 {
@@ -205,10 +213,7 @@ func (r *revision) pick(indexes []int) (events []*mvccpb.Event) {
 // ranges counts who watches which range. The value of a range is a *watchers[T].
 type ranges[T comparable] struct{ adt.IntervalTree }
 
-type watchers[T comparable] struct {
-	counts[T]
-	changed int64 // the last revision that has matched
-}
+type watchers[T comparable] struct{ counts[T] }
 
 // counts has no zeros.
 type counts[T comparable] map[T]int
@@ -235,7 +240,7 @@ func (t ranges[T]) count(keys adt.Interval, who T, n int) {
 
 // match calls visit once for each range in which a revision has changed keys, with their part of byKey. It
 // returns the number of ranges that it has looked at.
-func (t ranges[T]) match(r *revision, visit func(who counts[T], indexes []int)) (looks int) {
+func (t ranges[T]) match(r *revision, visit func(who *watchers[T], indexes []int)) (looks int) {
 	r.once.Do(r.prepare)
 	const searches = 8 // at most, because each can find every range
 	for first, step := 0, (len(r.byKey)+searches-1)/searches; first < len(r.byKey); first += step {
@@ -243,9 +248,7 @@ func (t ranges[T]) match(r *revision, visit func(who counts[T], indexes []int)) 
 		for _, one := range t.Stab(adt.NewBytesAffineInterval(r.key(first), append(slices.Clip(r.key(end-1)), 0))) {
 			looks++
 			if from, to := r.rank(one.Ivl.Begin), r.rank(one.Ivl.End); first <= from && from < min(to, end) {
-				all := one.Val.(*watchers[T])
-				all.changed = r.number
-				visit(all.counts, r.byKey[from:to])
+				visit(one.Val.(*watchers[T]), r.byKey[from:to])
 			}
 		}
 	}

@@ -55,8 +55,8 @@ func (s *server) readPage(first, last int64, wanted adt.IntervalTree) (page []*r
 // readPart reads the changes in some ranges from the revision first on, up to last or partBytes, and calls send
 // with them. It returns the first revision that it has not read, which is first itself if that is compacted.
 func (s *watchStream) readPart(first, last int64, wanted adt.IntervalTree, send func([]*revision) error) (next int64, err error) {
-	reservation := s.reservation.Another()
-	defer reservation.Close()
+	s.part = s.reservation.Patient()
+	defer s.part.Close()
 	var part []*revision
 	for total := 0; first <= last && total < partBytes; {
 		end := min(first+pageRevisions-1, last)
@@ -64,20 +64,21 @@ func (s *watchStream) readPart(first, last int64, wanted adt.IntervalTree, send 
 		var size int
 		if err := s.patiently(func() (err error) {
 			page, size, err = s.readPage(first, end, wanted)
-			if err = cmp.Or(err, s.to.Context().Err(), noMemory(reservation.Reserve(size))); err != nil {
+			// Parts leave room for their answers. Otherwise they could fill the budget, and all would wait.
+			if err = cmp.Or(err, s.to.Context().Err(), noMemory(s.part.Reserve((1+answerCopies)*size))); err != nil {
 				page = nil
 			}
 			return err
 		}); err != nil {
 			return 0, err
 		}
+		s.part.Release(answerCopies * size)
 		if s.Keys().FirstRev() > first {
 			break
 		}
 		part, total, first = append(part, page...), total+size, end+1
 	}
-	reservation.BeginWait()
-	defer reservation.EndWait()
+	s.part.BeginWait()
 	return first, send(part)
 }
 
@@ -106,14 +107,18 @@ func (s *watchStream) replay(w *watching, last int64) error {
 // catchUp sends the new events of all watches, and returns the revision up to which they have all events. newest is
 // as in feed.take.
 func (s *watchStream) catchUp(newest bool) (last int64, err error) {
-	first, last := s.feed.take(s, newest)
-	for next := int64(0); first > 0 && first <= last && err == nil; first = next {
+	unread, last := s.feed.take(s, newest)
+	first := last + 1
+	for _, changed := range unread {
+		first = min(first, changed.first)
+	}
+	for next := int64(0); first <= last && err == nil; first = next {
 		if r := s.feed.get(first); r != nil {
 			next, err = first+1, s.sendRevisions([]*revision{r})
 		} else if next, err = s.readPart(first, last, s.byRange, s.sendRevisions); next == first {
 			next = s.Keys().FirstRev()
 			for _, w := range s.watches {
-				if w.first < next && s.feed.mayHaveChanged(w.keys, first) && err == nil {
+				if s.feed.mayHaveChanged(unread, w.keys, span{max(first, w.first), next - 1}) && err == nil {
 					err = s.sendCompacted(w, next)
 				}
 			}
@@ -124,9 +129,9 @@ func (s *watchStream) catchUp(newest bool) (last int64, err error) {
 
 func (s *watchStream) sendRevisions(all []*revision) (err error) {
 	for _, r := range all {
-		s.byRange.match(r, func(watches counts[*watching], indexes []int) {
+		s.byRange.match(r, func(watches *watchers[*watching], indexes []int) {
 			events := r.pick(indexes)
-			for w := range watches {
+			for w := range watches.counts {
 				if w.first <= r.number && err == nil {
 					err = s.send(w, r.number, events)
 				}

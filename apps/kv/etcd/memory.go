@@ -68,6 +68,9 @@ type chargedStream struct {
 func (s chargedStream) SendMsg(message any) error {
 	if size := answerCopies * proto.Size(message.(proto.Message)); size > port.FreeBytes {
 		reservation := s.origin.Another()
+		if _, repeated := message.(*etcdserverpb.WatchResponse); repeated { // see watchStream.patiently
+			reservation = s.origin.Patient()
+		}
 		if err := reservation.Await(s.Context(), size); err != nil {
 			return noMemory(err)
 		}

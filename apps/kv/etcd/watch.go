@@ -45,12 +45,13 @@ type watchStream struct {
 	to          etcdserverpb.Watch_WatchServer
 	client      *client
 	reservation *port.Reservation   // of the watches
+	part        *port.Reservation   // of the events from the file that are being sent; nil or closed otherwise
 	watches     map[int64]*watching // by id
 	byRange     ranges[*watching]
 	nextID      int64
 
 	wake   chan struct{}
-	unread int64 // the first new revision that concerns a watch, or 0; guarded by feed.mu
+	unread backlog // guarded by feed.mu
 }
 
 // watching is what a client has asked for.
@@ -74,7 +75,7 @@ func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
 		return unavailable(to.Context(), err)
 	}
 	from := s.clients.origin(to.Context())
-	stream := &watchStream{server: s.server, to: to, client: from.client, reservation: from.reservation.Lasting()}
+	stream := &watchStream{server: s.server, to: to, client: from.client, reservation: from.reservation.Lasting(), unread: backlog{}}
 	stream.watches, stream.byRange, stream.wake = make(map[int64]*watching), newRanges[*watching](), make(chan struct{}, 1)
 	s.watchStreams.Add(1)
 	defer stream.close()
@@ -308,7 +309,7 @@ func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) 
 	return s.patiently(func() error {
 		resp := s.response(w.id, revision)
 		if resp.Events = events; w.previous {
-			reservation := s.reservation.Another()
+			reservation := s.reservation.Patient()
 			defer reservation.Close()
 			var err error
 			if resp.Events, err = s.withPrevious(events, reservation); err != nil {
@@ -347,6 +348,8 @@ func (s *watchStream) awaitPace(events int) error {
 	if events < manyEvents {
 		return nil
 	}
+	s.part.EndWait() // the client does not cause this wait
+	defer s.part.BeginWait()
 	select {
 	case s.pace <- struct{}{}:
 		time.AfterFunc(time.Duration(events)*time.Second/eventRate, func() { <-s.pace })

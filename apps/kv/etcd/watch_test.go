@@ -223,13 +223,13 @@ func TestSlowStream(t *testing.T) {
 	for i := range puts {
 		require.EqualValues(t, 2+i, slow.next().Events[0].Kv.ModRevision)
 	}
+	require.NoError(t, second(c.Put(t.Context(), "other", "v")))
 	require.NoError(t, second(c.Compact(t.Context(), 1+puts)))
 	resp := slower.next()
 	for revision := 2; !resp.Canceled; resp, revision = slower.next(), revision+1 {
 		require.EqualValues(t, revision, resp.Events[0].Kv.ModRevision)
 	}
 	require.EqualValues(t, 1+puts, resp.CompactRevision)
-	require.NoError(t, second(c.Put(t.Context(), "other", "v")))
 	require.Len(t, other.next().Events, 1)
 	require.Len(t, slower.next().Events, 1)
 }
