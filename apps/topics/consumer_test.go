@@ -143,6 +143,19 @@ func TestConsumerTimeouts(t *testing.T) {
 	require.Len(t, w.Offsets("g", nil), 1, "the offsets outlive both changes of the protocol")
 }
 
+// TestLateAcknowledgement: a report from before an assignment does not release that assignment's partitions.
+func TestLateAcknowledgement(t *testing.T) {
+	w, a, b := newWorld(t), reading("a", "t"), reading("b", "t")
+	w.do(creation("t", 2))
+	w.settle(a)
+	w.settle(b)
+	late := *a
+	late.reads = nil
+	require.NoError(t, w.beat(&late))
+	require.Equal(t, []int{0}, w.settle(b))
+	require.Equal(t, []int{1, 1}, w.settle(a, b))
+}
+
 // TestNewTopicOfAPattern: the first member to see a topic gets only its own part.
 func TestNewTopicOfAPattern(t *testing.T) {
 	w, a, b := newWorld(t), reading("a"), reading("b")

@@ -345,7 +345,12 @@ func (r *Request) reconcile(ctx context.Context, h Heartbeat, revision int64, wa
 			return
 		}
 		next := op.step(g, c)
-		due = next.Epoch != c.Epoch || next.previous != c.previous || !slices.Equal(next.held, c.held)
+		// A client may acknowledge one assignment while it begins the next. So a partition that it has been given, but
+		// does not report, is not free: the step waits for another heartbeat. Kafka gives such a partition away.
+		inFlight := func(one holding) bool {
+			return !one.Revoking && max(one.Since, 1) <= h.Generation && wanted[one.Topic] > 0 && next.holding(one.PartitionID) == nil
+		}
+		due = (next.Epoch != c.Epoch || next.previous != c.previous || !slices.Equal(next.held, c.held)) && !slices.ContainsFunc(c.held, inFlight)
 	})
 	if !due {
 		return c, err

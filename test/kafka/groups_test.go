@@ -88,6 +88,7 @@ func compareGroups(t *testing.T, session time.Duration, count uint64, script fun
 type groupPlayer struct {
 	*player
 	consumers [4]kmsg.ConsumerGroupHeartbeatRequest // the next full heartbeat of each
+	missed    [4]bool                               // the last answer was lost
 	sizes     map[string]int32                      // of the topics
 	serial    int
 }
@@ -223,8 +224,9 @@ func (p *groupPlayer) beat() {
 	switch req.Version = p.version(kmsg.ConsumerGroupHeartbeat); {
 	case c.MemberEpoch == 0:
 		req.RackID = pick(p.player, nil, new("rack"))
+	case p.missed[i]: // a full heartbeat follows
 	case p.twist(10, "answer lost"):
-		p.call(&req)
+		p.lose(i, call[*kmsg.ConsumerGroupHeartbeatResponse](p.player, &req))
 		return
 	case p.twist(3, "only partitions"):
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.ServerAssignor = -1, nil, nil
@@ -234,6 +236,22 @@ func (p *groupPlayer) beat() {
 		req.MemberEpoch = max(req.MemberEpoch+pick[int32](p.player, -2, -1, 1), 1)
 	}
 	p.send(i, req)
+}
+
+// lose keeps an answer from a consumer, unless the answer adds partitions within an epoch. The next heartbeat would
+// then look like a late acknowledgement, which only Kafka takes for a release.
+func (p *groupPlayer) lose(i int, resp *kmsg.ConsumerGroupHeartbeatResponse) {
+	size := func(c kmsg.ConsumerGroupHeartbeatRequest) (n int) {
+		for _, t := range c.Topics {
+			n += len(t.Partitions)
+		}
+		return n
+	}
+	before, after := p.consumers[i], p.consumers[i]
+	obey(&after, resp)
+	if p.missed[i] = after.MemberEpoch != before.MemberEpoch || size(after) < size(before); !p.missed[i] {
+		p.consumers[i] = after
+	}
 }
 
 // send sends a heartbeat of a consumer, which joins again after an error.
@@ -247,6 +265,7 @@ func (p *groupPlayer) send(i int, req kmsg.ConsumerGroupHeartbeatRequest) {
 		resp = &kmsg.ConsumerGroupHeartbeatResponse{Assignment: new(kmsg.ConsumerGroupHeartbeatResponseAssignment)}
 	}
 	obey(&p.consumers[i], resp)
+	p.missed[i] = false
 }
 
 func (p *groupPlayer) badBeat() {

@@ -38,7 +38,7 @@ public class RollingRestart {
     static class Member extends Thread implements ConsumerRebalanceListener {
         final KafkaConsumer<Long, Long> consumer;
         final AtomicInteger owned = new AtomicInteger();
-        volatile boolean joined, stopped;
+        volatile boolean stopped;
 
         Member(int index, boolean pattern) {
             var config = new HashMap<String, Object>(Map.of("bootstrap.servers", brokers, "group.id", NAME,
@@ -62,7 +62,6 @@ public class RollingRestart {
         }
 
         public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
-            joined = true;
             for (var p : partitions) {
                 var other = owners.getAndSet(p.partition(), this);
                 check(other == null, p + " belongs to " + other + " and to " + this);
@@ -100,12 +99,9 @@ public class RollingRestart {
             long value = sent.getAndIncrement();
             for (int p = 0; p < partitions; p++) producer.send(new ProducerRecord<>(NAME, p, null, value), (m, e) -> check(e == null, e));
         };
+        Admin.create(Map.of("bootstrap.servers", brokers)).createTopics(List.of(new NewTopic(NAME, partitions, (short) 1))).all().get();
         var members = IntStream.range(0, size).mapToObj(i -> new Member(i, false)).toArray(Member[]::new);
         BooleanSupplier even = () -> Arrays.stream(members).allMatch(m -> m.owned.get() == 2);
-        // The topic comes last. In a storm of joins, a slow client acknowledges an old assignment while it
-        // begins the next one, and the protocol takes that for a release of the added partitions.
-        await("all have joined", () -> Arrays.stream(members).allMatch(m -> m.joined));
-        Admin.create(Map.of("bootstrap.servers", brokers)).createTopics(List.of(new NewTopic(NAME, partitions, (short) 1))).all().get();
         await("the first assignment", even);
         for (int i = 0; i < size; i++) {
             System.out.println("restart " + i);
