@@ -119,10 +119,7 @@ func TestTools(t *testing.T) {
 	} {
 		t.Run(command, func(t *testing.T) {
 			class, flags, _ := strings.Cut(command, " ")
-			if class = "org.apache.kafka.tools." + class; strings.HasPrefix(command, "Config") {
-				class = "kafka.admin.ConfigCommand"
-			}
-			said := must(output(t, nil, append(java(t, class, "--bootstrap-server", c.addresses()[0]), strings.Fields(flags)...)))(t)
+			said := must(output(t, nil, append(java(t, "org.apache.kafka.tools."+class, "--bootstrap-server", c.addresses()[0]), strings.Fields(flags)...)))(t)
 			require.Regexp(t, want, strings.Join(said, "\n"))
 			require.NotContains(t, strings.Join(said, "\n"), "Exception")
 		})

@@ -243,6 +243,9 @@ func (p *player) initProducer(one *producer, twisted bool) {
 	if p.settle != nil && one.transaction != nil { // Kafka first aborts an open transaction, in an epoch of its own, and asks for a repetition
 		described := p.conn.call(&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{*one.transaction}}).(*kmsg.DescribeTransactionsResponse)
 		if described.TransactionStates[0].State == "Ongoing" {
+			if slices.Contains(p.twists, "stale epoch") { // Kafka lets a fenced producer abort its successor's transaction
+				req.ProducerEpoch, p.twists = one.epoch, p.twists[:1]
+			}
 			p.conn.call(req)
 			p.settle(req)
 		}
@@ -404,7 +407,10 @@ func (p *player) commitInTransaction() {
 	req.ProducerID, req.ProducerEpoch = p.identity(one)
 	req.MemberID, req.InstanceID, req.Generation = p.claim(&p.members[p.IntN(3)])
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: id, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: index, Offset: p.Int64N(100), LeaderEpoch: -1}}}}
-	p.call(req)
+	if refused := call[*kmsg.TxnOffsetCommitResponse](p, req).Topics[0].Partitions[0].ErrorCode != 0; refused && one.bumps && p.settle != nil {
+		req.MemberID, req.InstanceID, req.Generation = "", nil, -1 // only Kafka may have begun a transaction, and now both do
+		p.call(req)
+	}
 }
 
 func (p *player) endTransaction() {
