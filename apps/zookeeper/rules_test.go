@@ -95,6 +95,23 @@ func TestOldestRules(t *testing.T) {
 	}
 }
 
+// TestLargeRequestPaysForParents: a short request cannot make the store hold the data of many large nodes at once.
+func TestLargeRequestPaysForParents(t *testing.T) {
+	s := openIn(t, vfs.NewMem(), "zookeeper", map[string]string{budgetParam: "16MiB"})
+	defer s.Close()
+	applyAt(t, s, Rules, 0, OpenSession(1, time.Minute, Secret{}, 1, 1))
+	var children []jute.Change
+	for _, parent := range []string{"/a", "/b", "/c", "/d", "/e", "/f"} {
+		applyAt(t, s, Rules, 0, request(1, jute.Change{Op: jute.OpCreate, Path: parent, ACL: openACL, Data: make([]byte, 1_000_000)}))
+		children = append(children, jute.Change{Op: jute.OpCreate, Path: parent + "/child", ACL: openACL})
+	}
+	before := len(s.mu.nodes)
+	applyAt(t, s, Rules, 0, batchOf(jute.OpMulti, multi(children...)).Large())
+	require.Equal(t, before, len(s.mu.nodes))
+	applyAt(t, s, Rules, 0, batchOf(jute.OpMulti, multi(children[0])).Large())
+	require.Equal(t, before+1, len(s.mu.nodes))
+}
+
 func TestSessionsParam(t *testing.T) {
 	s := openIn(t, vfs.NewMem(), "zookeeper", map[string]string{SessionsParam: "1"})
 	defer s.Close()

@@ -73,6 +73,17 @@ func TestSecretsStayInTheOrganisation(t *testing.T) {
 	require.True(t, Accepts(envOf(self, spec), "app", neighbour, nil), "there are no secrets")
 }
 
+func TestRemovedNodeKeepsItsOrganisation(t *testing.T) {
+	a, b := consensus.Organisation{Name: "a", Nodes: []string{"self", "far"}}, consensus.Organisation{Name: "b", Nodes: []string{"neighbour"}}
+	env := envOf(self, consensus.Spec{Apps: map[string][]byte{access.App: nil}, Organisations: []consensus.Organisation{a, b}})
+	before, after := env.Segments()[0], env.Segments()[0]
+	a.Nodes = a.Nodes[1:]
+	after.Epoch, after.Spec.Members, after.Spec.Organisations = 2, after.Spec.Members[1:], []consensus.Organisation{a, b}
+	env.Segments = func() []consensus.Segment { return []consensus.Segment{before, after} }
+	require.True(t, Accepts(env, "app", far, nil))
+	require.False(t, Accepts(env, "app", neighbour, nil))
+}
+
 type quorum struct {
 	apps.Log
 	err error

@@ -146,6 +146,14 @@ func TestRequestsForEverything(t *testing.T) {
 	succeeds(admin.DeleteTopics(ctx, names...))
 }
 
+// TestRepeatedGroup: a short request cannot ask for the offsets of a large group many times.
+func TestRepeatedGroup(t *testing.T) {
+	r := &kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}, {Group: "other"}, {Group: "g"}}}
+	groups := ask[*kmsg.OffsetFetchResponse](start(t, newLog(), defaultMemory).dial(), r).Groups
+	require.Zero(t, groups[1].ErrorCode)
+	require.Equal(t, kerr.InvalidRequest.Code, groups[2].ErrorCode)
+}
+
 // TestDescribeProducers follows a producer through a transaction of KIP-890, whose marker raises the epoch.
 func TestDescribeProducers(t *testing.T) {
 	n, ctx := start(t, newLog(), defaultMemory), testenv.Context(t)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -56,7 +57,7 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 	applier, stopHost := apptest.Start(t, log, zookeeper.App, a, false)
 	ctx, stop := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- a.Serve(ctx, port, telling{applier, a.site.Logger}) }()
+	go func() { served <- a.Serve(ctx, port, telling{applier, a.site.Logger, ctx.Done()}) }()
 	t.Cleanup(func() {
 		stop()
 		require.NoError(t, <-served)
@@ -66,10 +67,20 @@ func startOn(t *testing.T, port port.Port, log *apptest.Log, o settings) (app, s
 	return a, port.Addr().String()
 }
 
-// A telling log writes each refusal into the node's lines.
+// A telling log writes each refusal into the node's lines. It holds a command with stuckPath until the node stops.
 type telling struct {
 	apps.Log
-	logger *slog.Logger
+	logger  *slog.Logger
+	stopped <-chan struct{}
+}
+
+const stuckPath = "/stuck"
+
+func (l telling) Propose(ctx context.Context, command []byte) (apps.Outcome, error) {
+	if bytes.Contains(command, []byte(stuckPath)) {
+		<-l.stopped
+	}
+	return l.Log.Propose(ctx, command)
 }
 
 func (l telling) Refused(_ context.Context, setting string) {

@@ -81,6 +81,24 @@ func TestPipelineBeyondTheBudget(t *testing.T) {
 	}
 }
 
+// TestAnswersDuringAPipeline: an answer does not wait for a later write.
+func TestAnswersDuringAPipeline(t *testing.T) {
+	c := connect(t, node(t, newLog(), settings{}), nil)
+	var read, write, frames jute.Writer
+	read.Int(1)
+	read.Int(int32(jute.OpExists))
+	getting("/", false)(&read)
+	write.Int(2)
+	write.Int(int32(jute.OpCreate))
+	ephemeral(stuckPath)(&write)
+	frames.Buffer(read)
+	frames.Buffer(write)
+	_, err := c.conn.Write(frames)
+	require.NoError(t, err)
+	xid, code, _ := c.receive()
+	require.Equal(t, []any{int32(1), jute.OK}, []any{xid, code})
+}
+
 // many returns a multi request with n parts, for the paths /0, /1 and so on.
 func many(n int, op jute.Op, part func(path string) func(*jute.Writer)) func(*jute.Writer) {
 	return func(w *jute.Writer) {
