@@ -14,11 +14,13 @@ import (
 
 // A watch that is behind may lack the whole database. So it gets its events from the file in parts.
 const (
-	pageRevisions = 8       // are read before their size is known
+	pageRevisions = 8       // are looked up at once
+	pageBytes     = 3 << 20 // after which no further revision is decoded before the page has a reservation
 	partBytes     = 1 << 20 // after which the events so far are sent
 )
 
 // readPage returns the changes in some ranges from the revision first to the revision last, and their memory in bytes.
+// It stops early, after a whole revision, if they have pageBytes.
 func (s *server) readPage(first, last int64, wanted adt.IntervalTree) (page []*revision, size int, err error) {
 	keyOf := func(revision int64) []byte { return mvcc.RevToBytes(mvcc.Revision{Main: revision}, mvcc.NewRevBytes()) }
 	s.paging <- struct{}{}
@@ -44,6 +46,9 @@ func (s *server) readPage(first, last int64, wanted adt.IntervalTree) (page []*r
 			return nil, 0, answer(err)
 		}
 		if number := mvcc.BytesToRev(place).Main; len(page) == 0 || page[len(page)-1].number != number {
+			if size >= pageBytes {
+				break
+			}
 			page = append(page, &revision{number: number})
 		}
 		r := page[len(page)-1]
@@ -64,17 +69,17 @@ func (s *watchStream) readPart(first, last int64, wanted adt.IntervalTree, send 
 		var size int
 		if err := s.patiently(func() (err error) {
 			page, size, err = s.readPage(first, end, wanted)
-			// Parts leave room for their answers. Otherwise they could fill the budget, and all would wait.
-			if err = cmp.Or(err, s.to.Context().Err(), noMemory(s.part.Reserve((1+answerCopies)*size))); err != nil {
+			if err = cmp.Or(err, s.to.Context().Err(), noMemory(reserveWithRoom(s.part, size, size))); err != nil {
 				page = nil
 			}
 			return err
 		}); err != nil {
 			return 0, err
 		}
-		s.part.Release(answerCopies * size)
 		if s.Keys().FirstRev() > first {
 			break
+		} else if size >= pageBytes {
+			end = page[len(page)-1].number
 		}
 		part, total, first = append(part, page...), total+size, end+1
 	}

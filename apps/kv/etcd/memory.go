@@ -58,6 +58,16 @@ func (from *origin) chargeAnswer(answer any) (any, error) {
 	}
 }
 
+// reserveWithRoom reserves n bytes for events, if there is also room for their answer, which has a reservation of its own.
+// Otherwise the events of all streams could fill the budget, or a stream could wait for the memory that it holds.
+func reserveWithRoom(r *port.Reservation, n, answerBytes int) error {
+	err := r.Reserve(n + answerCopies*answerBytes)
+	if err == nil {
+		r.Release(answerCopies * answerBytes)
+	}
+	return err
+}
+
 // A chargedStream reserves for each message that it sends.
 type chargedStream struct {
 	grpc.ServerStream

@@ -89,6 +89,22 @@ func TestLongHistory(t *testing.T) {
 	n.awaitMemory("the events are released", unused)
 }
 
+// TestHistoryOfLargeRevisions: a watch needs memory for only a few large revisions at a time.
+func TestHistoryOfLargeRevisions(t *testing.T) {
+	_, c := startFilled(t, 1)
+	for range pageRevisions {
+		require.NoError(t, second(c.Put(t.Context(), "large", string(make([]byte, partBytes)))))
+	}
+	w := openWatch(t, c)
+	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("large"), StartRevision: 102})
+	for next := 102; next < 102+pageRevisions; {
+		for _, e := range w.next().Events {
+			require.EqualValues(t, next, e.Kv.ModRevision)
+			next++
+		}
+	}
+}
+
 // rawCalls begins some calls on a new connection, and sends the same bytes for each. It returns
 // at the server's first frame of some type, and never opens its windows.
 func (n *testNode) rawCalls(method string, calls int, message []byte, until http2.FrameType) {
@@ -164,6 +180,6 @@ func TestWatchWaitsForMemory(t *testing.T) {
 	n.awaitMemory("the events are refused", func(s port.MemoryStats) bool { return s.Refused > 0 })
 	other.Close()
 	require.Len(t, w.next().Events, 15)
-	require.NoError(t, second(c.Delete(t.Context(), "k", clientv3.WithPrefix())))
+	require.NoError(t, second(c.Delete(t.Context(), "k15", clientv3.WithRange("k43")))) // the pairs fit, or their answer
 	require.ErrorContains(t, second(w.Recv()), "raise node.memory")
 }

@@ -312,7 +312,10 @@ func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) 
 			reservation := s.reservation.Patient()
 			defer reservation.Close()
 			var err error
-			if resp.Events, err = s.withPrevious(events, reservation); err != nil {
+			if resp.Events, err = s.withPrevious(events, reservation); err == nil && !w.fragment {
+				err = reserveWithRoom(reservation, 0, proto.Size(resp))
+			}
+			if err != nil {
 				return noMemory(err)
 			}
 		}
