@@ -105,7 +105,7 @@ func TestRequestsForEverything(t *testing.T) {
 	testenv.GateAndShard(t, "kafka-java")
 	testenv.NotShort(t)
 	count, partitions := testenv.Size(0, 4500, 25_000), testenv.Size[int32](0, 1, 4)
-	n, ctx := start(t, newLog(), defaultMemory), testenv.Context(t)
+	n, ctx := start(t, newLog(), defaultMemory), t.Context() // each request has its own timeout
 	admin := kadm.NewClient(n.franz(kgo.BrokerMaxReadBytes(1 << 30)))
 	var names []string
 	fetch, produce := fetching("", 0, 0), production("", batchOf(nil))
