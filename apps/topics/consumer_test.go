@@ -22,12 +22,14 @@ import (
 // An instantLog applies each command to a world at once.
 type instantLog struct {
 	apps.Log
-	w *world
+	w         *world
+	meanwhile func() // happens between a node's decision and its command
 }
 
 func (instantLog) Quorum() error                                 { return nil }
 func (l instantLog) Sync(context.Context) (consensus.LSN, error) { return l.w.Applied(), nil }
 func (l instantLog) Propose(_ context.Context, command []byte) (apps.Outcome, error) {
+	l.meanwhile()
 	return apps.Outcome{Result: l.w.play(command)[0]}, nil
 }
 
@@ -43,9 +45,11 @@ func reading(id string, names ...string) *groupClient {
 	return &groupClient{id: id, Subscription: Subscription{SessionMillis: 45_000, RebalanceMillis: 10_000, Names: names}}
 }
 
-func (w *world) beat(c *groupClient) error {
+func (w *world) beat(c *groupClient) error { return w.beatDuring(c, func() {}) }
+
+func (w *world) beatDuring(c *groupClient, meanwhile func()) error {
 	h := Heartbeat{Caller{"g", c.id, c.Instance, c.epoch}, func(s *Subscription) { *s = c.Subscription }, append([]PartitionID{}, c.reads...)}
-	after, _, err := w.NewRequest(instantLog{w: w}, nil).Heartbeat(w.Context(), h)
+	after, _, err := w.NewRequest(instantLog{w: w, meanwhile: meanwhile}, nil).Heartbeat(w.Context(), h)
 	if err == nil {
 		c.epoch, c.reads = after.Epoch, after.Assigned()
 	}
@@ -145,15 +149,32 @@ func TestConsumerTimeouts(t *testing.T) {
 
 // TestLateAcknowledgement: a report from before an assignment does not release that assignment's partitions.
 func TestLateAcknowledgement(t *testing.T) {
-	w, a, b := newWorld(t), reading("a", "t"), reading("b", "t")
-	w.do(creation("t", 2))
-	w.settle(a)
-	w.settle(b)
-	late := *a
-	late.reads = nil
-	require.NoError(t, w.beat(&late))
-	require.Equal(t, []int{0}, w.settle(b))
-	require.Equal(t, []int{1, 1}, w.settle(a, b))
+	for _, when := range []string{"after a join", "during a join", "with a release"} {
+		w, a, b, c := newWorld(t), reading("a", "t"), reading("b", "t"), reading("c")
+		w.do(creation("t", 6))
+		w.settle(a)
+		join, released := func() { w.settle(b) }, 0
+		switch when {
+		case "after a join":
+			join()
+		case "during a join":
+			c.Names = []string{"other"} // so that a has a step to take
+			w.settle(c)
+		case "with a release":
+			join()
+			require.NoError(t, w.beat(a))
+			c.Names, released = a.Names, 3
+			w.settle(c)
+		}
+		late := *a
+		late.reads = nil
+		require.NoError(t, w.beatDuring(&late, join))
+		w.settle(b, c)
+		require.Len(t, slices.Concat(b.reads, c.reads), released, when)
+		require.NoError(t, w.beat(a))
+		counts := w.settle(a, b, c)
+		require.Equal(t, counts[0], counts[1], when)
+	}
 }
 
 // TestNewTopicOfAPattern: the first member to see a topic gets only its own part.

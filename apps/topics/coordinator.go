@@ -333,9 +333,15 @@ func (r *Request) reconcile(ctx context.Context, h Heartbeat, revision int64, wa
 			return
 		}
 		c, op.Unwanted = stored.Consumer, stored.unwanted(wanted, stored.held)
+		// A client may acknowledge one assignment while it begins the next. So a partition that it has been given, but
+		// does not report, is not free. Kafka gives such a partition away.
+		unreported := func(one holding) bool { return h.Owned != nil && !owned[one.PartitionID] }
+		inFlight := func(one holding) bool {
+			return unreported(one) && !one.Revoking && max(one.Since, 1) <= h.Generation && wanted[one.Topic] > 0
+		}
 		waits := false // for the client
 		for _, one := range c.held {
-			if h.Owned != nil && !owned[one.PartitionID] {
+			if unreported(one) && !inFlight(one) {
 				op.Released = append(op.Released, one.PartitionID)
 			} else if one.Revoking {
 				waits = true
@@ -345,12 +351,12 @@ func (r *Request) reconcile(ctx context.Context, h Heartbeat, revision int64, wa
 			return
 		}
 		next := op.step(g, c)
-		// A client may acknowledge one assignment while it begins the next. So a partition that it has been given, but
-		// does not report, is not free: the step waits for another heartbeat. Kafka gives such a partition away.
-		inFlight := func(one holding) bool {
-			return !one.Revoking && max(one.Since, 1) <= h.Generation && wanted[one.Topic] > 0 && next.holding(one.PartitionID) == nil
+		// A client does not report the release of what it has never taken on, so the revocation waits for another
+		// heartbeat. Only a release cannot wait, because the client reports it once.
+		early := func(one holding) bool { return inFlight(one) && next.holding(one.PartitionID).Revoking }
+		if c.revoking() || !slices.ContainsFunc(c.held, early) {
+			due = next.Epoch != c.Epoch || next.previous != c.previous || !slices.Equal(next.held, c.held)
 		}
-		due = (next.Epoch != c.Epoch || next.previous != c.previous || !slices.Equal(next.held, c.held)) && !slices.ContainsFunc(c.held, inFlight)
 	})
 	if !due {
 		return c, err
