@@ -68,6 +68,15 @@ func TestStranger(t *testing.T) {
 	require.Contains(t, a.logged(), "the client wallet lacks the right zookeeper:read")
 }
 
+// TestConfForMonitoring: Solr's status page asks for conf without a login.
+func TestConfForMonitoring(t *testing.T) {
+	port := listentest.Open(t, listen.Options{})
+	port.Clients.Grant(access.AnonymousAt(""), "metrics:read")
+	_, address := startOn(t, port, newLog(), settings{})
+	require.Contains(t, ask(t, address, "conf"), "clientPort=")
+	require.NotContains(t, ask(t, address, "conf"), "dataDir")
+}
+
 // TestRights: grants and revocations hold on open connections, and ACLs apply inside the rights.
 func TestRights(t *testing.T) {
 	port := listentest.Open(t, listen.Options{})

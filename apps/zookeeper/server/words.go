@@ -85,7 +85,7 @@ func (c *conn) mayAsk(ctx context.Context, word string) error {
 	if err := c.identify(ctx); err != nil {
 		return err
 	}
-	if word == "srvr" || word == "mntr" || word == "wchs" { // only numbers
+	if word == "srvr" || word == "mntr" || word == "wchs" || word == "conf" { // only numbers
 		if c.client.Check(access.Metrics, access.Read) == nil {
 			return nil
 		}
@@ -179,11 +179,15 @@ func fixed(v float64) string {
 	return fmt.Sprint(v)
 }
 
-func (s *server) writeConf(w io.Writer) {
-	_, port, _ := net.SplitHostPort(s.port.Addr().String())
-	fmt.Fprintf(w, "clientPort=%s\ndataDir=%s\ntickTime=2000\nmaxClientCnxns=%d\n", port, s.site.Dir, s.port.MaxClientConnections())
-	fmt.Fprintf(w, "minSessionTimeout=%d\nmaxSessionTimeout=%d\n", s.opts.MinTimeout.Milliseconds(), s.opts.MaxTimeout.Milliseconds())
-	fmt.Fprintf(w, "serverId=%d\n", s.member())
+func (c *conn) writeConf(w io.Writer) {
+	_, port, _ := net.SplitHostPort(c.port.Addr().String())
+	fmt.Fprintf(w, "clientPort=%s\n", port)
+	if c.client.Check(zookeeper.App, access.Admin) == nil {
+		fmt.Fprintf(w, "dataDir=%s\n", c.site.Dir)
+	}
+	fmt.Fprintf(w, "tickTime=2000\nmaxClientCnxns=%d\n", c.port.MaxClientConnections())
+	fmt.Fprintf(w, "minSessionTimeout=%d\nmaxSessionTimeout=%d\n", c.opts.MinTimeout.Milliseconds(), c.opts.MaxTimeout.Milliseconds())
+	fmt.Fprintf(w, "serverId=%d\n", c.member())
 }
 
 func (s *server) writeEnvironment(w io.Writer) {
