@@ -7,6 +7,7 @@ import (
 	"log"
 	"math/big"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -153,6 +154,52 @@ func (c *clients) useLargeCode() {
 	deployment.Gas = 7_000_000
 	require.Equal(c, types.ReceiptStatusSuccessful, c.send(deployment).Status)
 	c.transfer()
+}
+
+// useLargeCommands sends each application a request that exceeds the budget of an ordinary command.
+func (c *clients) useLargeCommands() {
+	const keys, znodes, partitions = 5000, 10_000, 600
+	var puts []clientv3.Op
+	for i := range keys {
+		puts = append(puts, clientv3.OpPut(fmt.Sprint("/large/", i), ""))
+	}
+	for some := range slices.Chunk(puts, 100) {
+		must(c.kv.Txn(c.ctx).Then(some...).Commit())
+	}
+	guarded := c.kv.Txn(c.ctx).If(clientv3.Compare(clientv3.Version("/large/0"), "=", 1))
+	require.True(c, must(guarded.Then(clientv3.OpDelete("/large/", clientv3.WithPrefix())).Commit()).Succeeded)
+
+	parts := make([]any, znodes)
+	for i := range parts { // they end with the session
+		parts[i] = &zk.CreateRequest{Path: fmt.Sprint("/", i), Acl: zk.WorldACL(zk.PermAll), Flags: zk.FlagEphemeral}
+	}
+	testenv.Retry(c, "a session", func() error { _, _, err := c.tree.Exists("/"); return err })
+	must(c.tree.Multi(parts...))
+
+	admin := kadm.NewClient(c.kafka)
+	require.NoError(c, must(admin.CreateTopic(c.ctx, partitions, -1, nil, "wide")).Err)
+	writer := must(kgo.NewClient(kgo.SeedBrokers(c.node.ports["topics"]), kgo.TransactionalID("wide"), kgo.RecordPartitioner(kgo.ManualPartitioner())))
+	defer writer.Close()
+	records := make([]*kgo.Record, partitions)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "wide", Partition: int32(i)}
+	}
+	require.NoError(c, writer.BeginTransaction())
+	require.NoError(c, writer.ProduceSync(c.ctx, records...).FirstErr())
+	require.NoError(c, writer.EndTransaction(c.ctx, kgo.TryCommit))
+	require.NoError(c, must(admin.DeleteTopic(c.ctx, "wide")).Err)
+}
+
+// useConsumerProtocol lets a static member of a group of KIP-848 hand a partition over. Its row stays after it has stopped.
+func (c *clients) useConsumerProtocol() {
+	for _, kind := range []kgo.Opt{kgo.InstanceID("static"), kgo.ConsumeRegex()} {
+		member := must(kgo.NewClient(kgo.SeedBrokers(c.node.ports["topics"]), kgo.ServerSideBalancer(), kind,
+			kgo.ConsumerGroup("modern"), kgo.ConsumeTopics("round1", "round2"), kgo.DisableAutoCommit()))
+		defer member.Close()
+		fetched := member.PollRecords(c.ctx, 1)
+		require.NoError(c, fetched.Err())
+		require.NoError(c, member.CommitRecords(c.ctx, fetched.Records()...))
+	}
 }
 
 func (c *clients) useKeys(prefix string) {

@@ -81,6 +81,10 @@ func TestRecord(t *testing.T) {
 	keep("comet")
 	n = start(t, home)
 	work("--engine", "local")
+	c = connect(t, n)
+	c.useLargeCommands()
+	c.useConsumerProtocol()
+	c.close()
 	n.reconfigure(t, home, "--apps", "+access")
 	manageClients(t, home, n)
 
