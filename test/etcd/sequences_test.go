@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -171,7 +173,10 @@ func TestLargeDeletion(t *testing.T) {
 			putting.Go(func() (err error) {
 				for after := 0; after < 5 && err == nil; {
 					began := time.Now()
-					_, err = other.Put(ctx, &pb.PutRequest{Key: []byte("other")})
+					// All members apply the deletion on this machine, which may take longer than a put's timeout.
+					for err = rpctypes.ErrGRPCTimeout; errors.Is(err, rpctypes.ErrGRPCTimeout) && time.Since(began) < testenv.Timeout; {
+						_, err = other.Put(ctx, &pb.PutRequest{Key: []byte("other")})
+					}
 					if longest = max(longest, time.Since(began)); deleting.Err() != nil {
 						after++
 					}
