@@ -16,6 +16,7 @@ import (
 // TestMonthOfLocks: with the defaults, a lock can be taken with a new lease for ever. The history of the last three
 // days stays, and memory is level. The shard takes a lock each second; the gate takes fewer, with longer keys.
 func TestMonthOfLocks(t *testing.T) {
+	testenv.GateAndShard(t, "months")
 	testenv.NotShort(t)
 	const day, locksInBatch = 24 * time.Hour, 10
 	every, padding := testenv.Size(0, 10*time.Minute, time.Second), testenv.Size(0, 16_000, 0)

@@ -295,7 +295,7 @@ func TestCostOfAborts(t *testing.T) {
 // minute. Nothing fails, nothing goes early, and the memory is level in the last two weeks. The gate divides
 // the rates and the pools by 120.
 func TestMonthOfChurn(t *testing.T) {
-	testenv.GateAndShard(t, "kafka-java")
+	testenv.GateAndShard(t, "months")
 	testenv.NotShort(t)
 	scale := testenv.Size(120, 120, 1)
 	w := newWorld(t)

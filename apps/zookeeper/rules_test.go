@@ -135,7 +135,7 @@ func TestContainerCheckInterval(t *testing.T) {
 // all share, and one in a new container. Every other client dies without closing its session, and the node
 // restarts every ten minutes. No request fails, and the memory is level in the second half.
 func TestMonthOfChurn(t *testing.T) {
-	testenv.GateAndShard(t, "zookeeper-suites")
+	testenv.GateAndShard(t, "months")
 	const timeout = 30 * time.Second
 	seconds := testenv.Size[int64](3600, 3600, 30*24*3600)
 	s := openIn(t, vfs.Default, t.TempDir(), nil)

@@ -94,7 +94,7 @@ var shards = []part{
 		name: "zookeeper", about: "kazoo's suite, Curator, ClickHouse and random scripts beside ZooKeeper, with every kind of network",
 		folders: words("apps/zookeeper test/zookeeper"), before: words("zookeeper-programs"),
 	},
-	{name: "zookeeper-suites", about: "the tests of ZooKeeper and Curator; the ensemble under each engine; a month of sessions and locks", before: words("zookeeper-programs")},
+	{name: "zookeeper-suites", about: "the tests of ZooKeeper and Curator; the ensemble under each engine", before: words("zookeeper-programs")},
 	{
 		name: "topics", about: "the clients of Kafka, franz-go's tests, random scripts, kills and switches",
 		folders: words("apps/topics node/topicsources test/kafka"), before: words("kafka-programs"),
@@ -102,9 +102,10 @@ var shards = []part{
 	{name: "kafka-groups", about: "both group protocols beside Apache Kafka; KIP-848 with Java, librdkafka and franz-go", before: words("apache-kafka kafka-programs")},
 	{name: "apache-kafka", about: "the topics beside Apache Kafka, and under its Java client and tools", before: words("apache-kafka kafka-programs")},
 	{
-		name: "kafka-java", about: "Kafka Streams, Connect and Flink through kills and switches; a month of churn in the topics",
+		name: "kafka-java", about: "Kafka Streams, Connect and Flink through kills and switches; the largest requests",
 		folders: words("test/kafkajava"), before: words("kafka-java-programs"),
 	},
+	{name: "months", about: "a month of churn in the key-value store, ZooKeeper and the topics, with an accelerated clock", before: words("build")},
 	{
 		name: "postgres", about: "PostgreSQL under frameworks and faults; the database ledger against PostgreSQL",
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
