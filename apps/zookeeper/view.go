@@ -196,7 +196,11 @@ func (v View) Rewatch(path string, mode WatchMode, seen bool, zxid int64) {
 		v.Watch(path, mode)
 		return
 	}
-	v.client.Notify(-1, kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, without a zxid and the node's ACL
+	acl := openACL // nobody knows that of a deleted node
+	if n != nil {
+		acl = n.acl
+	}
+	v.client.Notify(-1, kind, path, acl) // without a zxid, as in ZooKeeper's DataTree.setWatches
 }
 
 // Sizes has numbers for monitoring.

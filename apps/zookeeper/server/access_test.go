@@ -66,16 +66,16 @@ func TestDigest(t *testing.T) {
 		code, _ = c.call(jute.OpGetData, getting("/mine", false))
 		require.Equal(t, want, code)
 	}
-	eve.send(jute.OpSetWatches, func(w *jute.Writer) {
-		w.Long(0)
-		w.Strings(nil)
-		w.Strings([]string{"/mine"}) // a watch for the node's creation
-		w.Strings(nil)
-	})
-	xid, _, _ := eve.receive()
-	require.EqualValues(t, xidEvent, xid, "a restored watch fires despite the ACL, as in ZooKeeper")
-	_, code, _ = eve.receive()
-	require.Equal(t, jute.OK, code)
+	alice.expect(jute.OK, jute.OpCreate, creating("/mine/child", 0))
+	for c, want := range map[*client]string{alice: "3/mine 2/gone 1/mine 4/mine ", eve: "2/gone "} {
+		c.send(jute.OpSetWatches, func(w *jute.Writer) {
+			w.Long(0)
+			w.Strings([]string{"/mine", "/gone"}) // for changes of the data
+			w.Strings([]string{"/mine"})          // for the creation
+			w.Strings([]string{"/mine"})          // for children
+		})
+		require.Equal(t, want, c.eventsBefore(), "a restored watch fires only for a reader")
+	}
 	eve.send(jute.OpAuth, func(w *jute.Writer) { w.Int(0); w.String("unknown"); w.String("") })
 	_, code, _ = eve.receive()
 	require.Equal(t, jute.AuthFailed, code)
