@@ -3,6 +3,7 @@ package kv
 import (
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -18,10 +19,14 @@ import (
 func TestMonthOfLocks(t *testing.T) {
 	testenv.GateAndShard(t, "months")
 	testenv.NotShort(t)
-	const day, locksInBatch = 24 * time.Hour, 10
+	const day = 24 * time.Hour
+	locksInBatch := testenv.Size(0, 10, 60)
 	every, padding := testenv.Size(0, 10*time.Minute, time.Second), testenv.Size(0, 16_000, 0)
 	dir := t.TempDir()
-	s := open(t, dir)
+	opts := Options{CommitInterval: 20 * time.Millisecond} // each grant sorts all leases since the last commit
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	s, err := Open(dir, opts)
+	require.NoError(t, err)
 	defer func() { s.Close() }()
 	owner := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
 		Key: []byte("job/"), RangeEnd: []byte("job0"), Limit: 1, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
@@ -51,7 +56,8 @@ func TestMonthOfLocks(t *testing.T) {
 		}
 		if len(heap) == 1 { // the ages survive
 			require.NoError(t, s.Close())
-			s = open(t, dir)
+			s, err = Open(dir, opts)
+			require.NoError(t, err)
 		}
 		var stats runtime.MemStats
 		s.db.ForceCommit()
