@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus"
 )
@@ -99,6 +100,8 @@ type Kind struct {
 	// unless they have changed nothing (Cost.Ineffective).
 	Essential bool
 
+	// Files gives the application an Env.Files. The application and its snapshots must be a filestore.Lister.
+	Files *filestore.Format
 	// Local gives the application an Env.LocalDir.
 	Local bool
 
@@ -167,6 +170,9 @@ func (k PortKind) Format(address string, tls bool) string {
 type Env struct {
 	FS  vfs.FS
 	Dir string // of the state; names that begin with Dir and a dot are the application's too
+	// Files has the closed files, which outlive Dir. It is nil without Kind.Files, and on a node without a home.
+	// The state then keeps all its data.
+	Files *filestore.Store
 	// Genesis is the network's genesis file. Keys other than "network" belong to applications.
 	Genesis []byte
 	// Params returns the parameters that are in force in the epoch of an entry that is applied.

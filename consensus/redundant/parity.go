@@ -211,7 +211,7 @@ func (f *FS) Repair(name string, pace disk.Pace) error {
 		return err
 	}
 	disk.Uncache(f.FS, f.path(name+paritySuffix))
-	covered, err := f.repairTable(name, pace)
+	covered, err := f.Mend(name, pace)
 	if err == nil && !covered {
 		if err = disk.CheckTable(f.FS, f.path(name), pace); err == nil {
 			err = f.Protect(name, pace)
@@ -223,8 +223,8 @@ func (f *FS) Repair(name string, pace disk.Pace) error {
 	return err
 }
 
-// repairTable repairs the stripes of a table that have a sound parity, and reports whether all have.
-func (f *FS) repairTable(name string, pace disk.Pace) (covered bool, damage error) {
+// Mend repairs the stripes of a protected file that have a sound parity, and reports whether all have.
+func (f *FS) Mend(name string, pace disk.Pace) (covered bool, damage error) {
 	covered = true
 	for n := int64(0); ; n++ {
 		record, err1 := f.read(name+paritySuffix, n*stripeRecordBytes, stripeRecordBytes)
@@ -266,11 +266,11 @@ func (f *FS) Adopt(name string, pace disk.Pace) error {
 	} else if !errors.Is(err, consensus.ErrCorrupt) || !f.exists(name) {
 		return err
 	}
-	_, err = f.repairTable(name, disk.Unpaced)
+	_, err = f.Mend(name, disk.Unpaced)
 	return cmp.Or(err, disk.CheckTable(f.FS, f.path(name), disk.Unpaced))
 }
 
-// Protect writes the parity of a table as it is now.
+// Protect writes the parity of a table, or of another file that never changes, as it is now.
 func (f *FS) Protect(name string, pace disk.Pace) error {
 	table, err := f.Open(f.path(name))
 	if err != nil {

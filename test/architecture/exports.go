@@ -13,7 +13,7 @@ import (
 var published = []string{
 	virtual,
 	"consensus", "consensus/engine", "consensus/store", "consensus/disk", "consensus/logtest",
-	"apps", "apps/kit/apply", "apps/kit/port", "apps/kit/share", "apps/kit/statehash", "apps/kit/diskstate",
+	"apps", "apps/kit/apply", "apps/kit/port", "apps/kit/share", "apps/kit/statehash", "apps/kit/diskstate", "apps/kit/filestore",
 	"apps/kit/httpapi", "apps/kit/importer", "apps/kit/memstate", "apps/kit/apptest",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,

@@ -1,0 +1,101 @@
+package filestore
+
+import (
+	"container/list"
+	"errors"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// A cache has the fetched files that were used last. They are not synced, so Open empties it.
+type cache struct {
+	fs    vfs.FS
+	dir   string
+	limit int64 // bytes
+
+	adding sync.Mutex // locked before mu
+	mu     struct {
+		sync.Mutex
+		order  list.List // of cached, the last used first
+		byName map[Name]*list.Element
+		bytes  int64
+	}
+}
+
+type cached struct {
+	name Name
+	size int64
+}
+
+// leastCachedBytes is what a small file counts for, so that the limit also bounds the number of files.
+const leastCachedBytes = 64 << 10
+
+func newCache(fs vfs.FS, dir string, limit int64) *cache {
+	c := &cache{fs: fs, dir: dir, limit: limit}
+	c.mu.byName = make(map[Name]*list.Element)
+	return c
+}
+
+func (c *cache) path(name Name) string { return c.fs.PathJoin(c.dir, name.String()) }
+
+// use reports whether the cache has a file, and keeps it longer.
+func (c *cache) use(name Name) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, has := c.mu.byName[name]
+	if has {
+		c.mu.order.MoveToFront(e)
+	}
+	return has
+}
+
+// add adds or replaces a file, unless it exceeds the whole cache.
+func (c *cache) add(name Name, data []byte) error {
+	entry := cached{name, max(int64(len(data)), leastCachedBytes)}
+	if entry.size > c.limit {
+		return nil
+	}
+	c.adding.Lock()
+	defer c.adding.Unlock()
+	for _, old := range c.makeRoom(entry) {
+		_ = c.fs.Remove(c.path(old)) // or the next Open does
+	}
+	if err := c.write(c.path(name), data); err != nil {
+		return errors.Join(err, ignoreMissing(c.fs.Remove(c.path(name))))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.byName[name], c.mu.bytes = c.mu.order.PushFront(entry), c.mu.bytes+entry.size
+	return nil
+}
+
+func (c *cache) write(path string, data []byte) error {
+	if err := c.fs.MkdirAll(c.dir, 0o700); err != nil {
+		return err
+	}
+	f, err := c.fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, 0)
+	return errors.Join(err, f.Close())
+}
+
+// makeRoom forgets files until an entry fits, and returns their names.
+func (c *cache) makeRoom(entry cached) (gone []Name) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	forget := func(e *list.Element) {
+		old := c.mu.order.Remove(e).(cached)
+		delete(c.mu.byName, old.name)
+		c.mu.bytes, gone = c.mu.bytes-old.size, append(gone, old.name)
+	}
+	if e, has := c.mu.byName[entry.name]; has {
+		forget(e)
+	}
+	for c.mu.bytes+entry.size > c.limit {
+		forget(c.mu.order.Back())
+	}
+	return gone
+}
