@@ -23,6 +23,19 @@ type AppHealth struct {
 	// application's files.
 	Bytes, Quota uint64
 	Problem      string // why the application does not advance; it may quote a client's data
+	Files        FileHealth
+}
+
+// FileHealth says where a node has the closed files of an application, in bytes. Each file counts for one of
+// Local, Evicted, Missing and Pruned.
+type FileHealth struct {
+	Local   uint64 // on the disk
+	Evicted uint64 // only in the node's backup
+	Missing uint64 // the node must still copy or repair them
+	Pruned  uint64 // the operator has given them up, and the node's backup lacks them
+	Stored  uint64 // read back from the node's backup
+	// Place is equal for nodes that evict into a backup with the same URL. It is 0 unless the node evicts.
+	Place uint64
 }
 
 // BackupHealth is the state of a node's backup.

@@ -10,9 +10,11 @@ import (
 func encodeHealth(h consensus.Health) *peerpb.Health {
 	out := &peerpb.Health{DiskFree: h.DiskFree, DiskSize: h.DiskSize, Refuses: h.Refuses}
 	for _, a := range h.Apps {
+		f := a.Files
 		out.Apps = append(out.Apps, &peerpb.AppHealth{
 			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota,
 			Problem: strings.ToValidUTF8(a.Problem, "?"), // protobuf refuses other strings
+			Files:   &peerpb.FileHealth{Local: f.Local, Evicted: f.Evicted, Missing: f.Missing, Pruned: f.Pruned, Stored: f.Stored, Place: f.Place},
 		})
 	}
 	if b := h.Backup; b != nil {
@@ -30,8 +32,10 @@ const maxHealthApps = 256
 func decodeHealth(in *peerpb.Health) consensus.Health {
 	h := consensus.Health{DiskFree: in.GetDiskFree(), DiskSize: in.GetDiskSize(), Refuses: in.GetRefuses()}
 	for _, a := range in.GetApps()[:min(len(in.GetApps()), maxHealthApps)] {
+		f := a.GetFiles()
 		h.Apps = append(h.Apps, consensus.AppHealth{
 			Name: a.GetName(), Applied: consensus.LSN(a.GetApplied()), Commands: a.GetCommands(), Bytes: a.GetBytes(), Quota: a.GetQuota(), Problem: a.GetProblem(),
+			Files: consensus.FileHealth{Local: f.GetLocal(), Evicted: f.GetEvicted(), Missing: f.GetMissing(), Pruned: f.GetPruned(), Stored: f.GetStored(), Place: f.GetPlace()},
 		})
 	}
 	if b := in.GetBackup(); b != nil {

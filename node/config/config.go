@@ -192,12 +192,20 @@ type Backup struct {
 	Keep          int           `setting:"keep" range:"1..100000" doc:"Least number of snapshots that stay in the backup, with all entries since, however old they are."`
 	AddOnly       bool          `setting:"add_only" doc:"Never delete or replace an object, for a locked bucket. Small objects are not merged, and retain and keep have no effect."`
 	ScrubPerDay   int64         `setting:"scrub_per_day,bytes" doc:"Most bytes of old objects that the node reads again in a day, to find damage. It reads a sound object at most once a day. With \"0B\", it only reads back new objects."`
+	Evict         []string      `setting:"evict" doc:"Applications whose old data leave this node's disk once it has read them back from the backup, such as [\"ledger\", \"topics\"]. The node then reads these data from the backup, so its place and its key must stay."`
+	Cache         int64         `setting:"cache,bytes" doc:"Disk space for evicted files that clients have read lately, for each application in evict. At least 64MiB."`
 }
 
-// CheckSettings reports a malformed URL.
+// CheckSettings reports a malformed URL, and an eviction that cannot work.
 func (b *Backup) CheckSettings(bad func(key, format string, args ...any)) {
 	if err := CheckBackupURL(b.URL); b.URL != "" && err != nil {
 		bad("url", "%v", err)
+	}
+	if len(b.Evict) > 0 && b.URL == "" {
+		bad("evict", "a node evicts only into its own backup; set backup.url")
+	}
+	if b.Cache < 64<<20 {
+		bad("cache", "want at least 64MiB, for the file that a client reads and the next ones")
 	}
 }
 
@@ -218,7 +226,7 @@ func Default() *Config {
 		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour, AuditTime: 90 * 24 * time.Hour, AuditBytes: 4 << 30},
 		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
-		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour, Keep: 2, ScrubPerDay: 16 << 30},
+		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour, Keep: 2, ScrubPerDay: 16 << 30, Cache: 1 << 30},
 		added:    make(map[string]any),
 	}
 	c.ports = map[string]*Port{"rpc": &c.RPC.Port, "metrics": &c.Metrics, "apps": &c.Apps.Port}

@@ -128,7 +128,7 @@ func (x Failure_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Kind.Descriptor instead.
 func (Failure_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{41, 0}
+	return file_peer_proto_rawDescGZIP(), []int{42, 0}
 }
 
 // Frames are all frames that were waiting for the receiver, in the order in which they were sent.
@@ -1135,6 +1135,7 @@ type AppHealth struct {
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Quota         uint64                 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	Files         *FileHealth            `protobuf:"bytes,7,opt,name=files,proto3" json:"files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1211,6 +1212,97 @@ func (x *AppHealth) GetProblem() string {
 	return ""
 }
 
+func (x *AppHealth) GetFiles() *FileHealth {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type FileHealth struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Local         uint64                 `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
+	Evicted       uint64                 `protobuf:"varint,2,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	Missing       uint64                 `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
+	Pruned        uint64                 `protobuf:"varint,4,opt,name=pruned,proto3" json:"pruned,omitempty"`
+	Stored        uint64                 `protobuf:"varint,5,opt,name=stored,proto3" json:"stored,omitempty"`
+	Place         uint64                 `protobuf:"fixed64,6,opt,name=place,proto3" json:"place,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileHealth) Reset() {
+	*x = FileHealth{}
+	mi := &file_peer_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileHealth) ProtoMessage() {}
+
+func (x *FileHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileHealth.ProtoReflect.Descriptor instead.
+func (*FileHealth) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *FileHealth) GetLocal() uint64 {
+	if x != nil {
+		return x.Local
+	}
+	return 0
+}
+
+func (x *FileHealth) GetEvicted() uint64 {
+	if x != nil {
+		return x.Evicted
+	}
+	return 0
+}
+
+func (x *FileHealth) GetMissing() uint64 {
+	if x != nil {
+		return x.Missing
+	}
+	return 0
+}
+
+func (x *FileHealth) GetPruned() uint64 {
+	if x != nil {
+		return x.Pruned
+	}
+	return 0
+}
+
+func (x *FileHealth) GetStored() uint64 {
+	if x != nil {
+		return x.Stored
+	}
+	return 0
+}
+
+func (x *FileHealth) GetPlace() uint64 {
+	if x != nil {
+		return x.Place
+	}
+	return 0
+}
+
 type BackupHealth struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Lsn             uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
@@ -1226,7 +1318,7 @@ type BackupHealth struct {
 
 func (x *BackupHealth) Reset() {
 	*x = BackupHealth{}
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1330,7 @@ func (x *BackupHealth) String() string {
 func (*BackupHealth) ProtoMessage() {}
 
 func (x *BackupHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1343,7 @@ func (x *BackupHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupHealth.ProtoReflect.Descriptor instead.
 func (*BackupHealth) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{18}
+	return file_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupHealth) GetLsn() uint64 {
@@ -1315,7 +1407,7 @@ type CutLink struct {
 
 func (x *CutLink) Reset() {
 	*x = CutLink{}
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1419,7 @@ func (x *CutLink) String() string {
 func (*CutLink) ProtoMessage() {}
 
 func (x *CutLink) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1432,7 @@ func (x *CutLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutLink.ProtoReflect.Descriptor instead.
 func (*CutLink) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{19}
+	return file_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CutLink) GetFrom() uint64 {
@@ -1384,7 +1476,7 @@ type LogletStatus struct {
 
 func (x *LogletStatus) Reset() {
 	*x = LogletStatus{}
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1488,7 @@ func (x *LogletStatus) String() string {
 func (*LogletStatus) ProtoMessage() {}
 
 func (x *LogletStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1501,7 @@ func (x *LogletStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogletStatus.ProtoReflect.Descriptor instead.
 func (*LogletStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{20}
+	return file_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LogletStatus) GetEngine() string {
@@ -1508,7 +1600,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1612,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1625,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{21}
+	return file_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MemberStatus) GetId() uint64 {
@@ -1572,7 +1664,7 @@ type SegmentsRequest struct {
 
 func (x *SegmentsRequest) Reset() {
 	*x = SegmentsRequest{}
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1676,7 @@ func (x *SegmentsRequest) String() string {
 func (*SegmentsRequest) ProtoMessage() {}
 
 func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1689,7 @@ func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsRequest.ProtoReflect.Descriptor instead.
 func (*SegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{22}
+	return file_peer_proto_rawDescGZIP(), []int{23}
 }
 
 type SegmentsResponse struct {
@@ -1609,7 +1701,7 @@ type SegmentsResponse struct {
 
 func (x *SegmentsResponse) Reset() {
 	*x = SegmentsResponse{}
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1713,7 @@ func (x *SegmentsResponse) String() string {
 func (*SegmentsResponse) ProtoMessage() {}
 
 func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1726,7 @@ func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsResponse.ProtoReflect.Descriptor instead.
 func (*SegmentsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{23}
+	return file_peer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SegmentsResponse) GetSegments() [][]byte {
@@ -1653,7 +1745,7 @@ type SegmentEndRequest struct {
 
 func (x *SegmentEndRequest) Reset() {
 	*x = SegmentEndRequest{}
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1757,7 @@ func (x *SegmentEndRequest) String() string {
 func (*SegmentEndRequest) ProtoMessage() {}
 
 func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1770,7 @@ func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndRequest.ProtoReflect.Descriptor instead.
 func (*SegmentEndRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{24}
+	return file_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SegmentEndRequest) GetEpoch() uint64 {
@@ -1698,7 +1790,7 @@ type SegmentEndResponse struct {
 
 func (x *SegmentEndResponse) Reset() {
 	*x = SegmentEndResponse{}
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1802,7 @@ func (x *SegmentEndResponse) String() string {
 func (*SegmentEndResponse) ProtoMessage() {}
 
 func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1815,7 @@ func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndResponse.ProtoReflect.Descriptor instead.
 func (*SegmentEndResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{25}
+	return file_peer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SegmentEndResponse) GetEnded() bool {
@@ -1749,7 +1841,7 @@ type BegunRequest struct {
 
 func (x *BegunRequest) Reset() {
 	*x = BegunRequest{}
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1853,7 @@ func (x *BegunRequest) String() string {
 func (*BegunRequest) ProtoMessage() {}
 
 func (x *BegunRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1866,7 @@ func (x *BegunRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunRequest.ProtoReflect.Descriptor instead.
 func (*BegunRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{26}
+	return file_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BegunRequest) GetEpoch() uint64 {
@@ -1793,7 +1885,7 @@ type BegunResponse struct {
 
 func (x *BegunResponse) Reset() {
 	*x = BegunResponse{}
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1897,7 @@ func (x *BegunResponse) String() string {
 func (*BegunResponse) ProtoMessage() {}
 
 func (x *BegunResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1910,7 @@ func (x *BegunResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunResponse.ProtoReflect.Descriptor instead.
 func (*BegunResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{27}
+	return file_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BegunResponse) GetBegun() []byte {
@@ -1837,7 +1929,7 @@ type AttestRequest struct {
 
 func (x *AttestRequest) Reset() {
 	*x = AttestRequest{}
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +1941,7 @@ func (x *AttestRequest) String() string {
 func (*AttestRequest) ProtoMessage() {}
 
 func (x *AttestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +1954,7 @@ func (x *AttestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestRequest.ProtoReflect.Descriptor instead.
 func (*AttestRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{28}
+	return file_peer_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AttestRequest) GetLsn() uint64 {
@@ -1881,7 +1973,7 @@ type AttestResponse struct {
 
 func (x *AttestResponse) Reset() {
 	*x = AttestResponse{}
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +1985,7 @@ func (x *AttestResponse) String() string {
 func (*AttestResponse) ProtoMessage() {}
 
 func (x *AttestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +1998,7 @@ func (x *AttestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestResponse.ProtoReflect.Descriptor instead.
 func (*AttestResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{29}
+	return file_peer_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AttestResponse) GetProof() []byte {
@@ -1925,7 +2017,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +2029,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2042,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{30}
+	return file_peer_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PrepareRequest) GetPrepare() []byte {
@@ -1969,7 +2061,7 @@ type PrepareResponse struct {
 
 func (x *PrepareResponse) Reset() {
 	*x = PrepareResponse{}
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2073,7 @@ func (x *PrepareResponse) String() string {
 func (*PrepareResponse) ProtoMessage() {}
 
 func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2086,7 @@ func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareResponse.ProtoReflect.Descriptor instead.
 func (*PrepareResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31}
+	return file_peer_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PrepareResponse) GetReady() []byte {
@@ -2014,7 +2106,7 @@ type AdmitRequest struct {
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2118,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2131,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{32}
+	return file_peer_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AdmitRequest) GetDisk() []byte {
@@ -2066,7 +2158,7 @@ type AdmitResponse struct {
 
 func (x *AdmitResponse) Reset() {
 	*x = AdmitResponse{}
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2170,7 @@ func (x *AdmitResponse) String() string {
 func (*AdmitResponse) ProtoMessage() {}
 
 func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2183,7 @@ func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitResponse.ProtoReflect.Descriptor instead.
 func (*AdmitResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{33}
+	return file_peer_proto_rawDescGZIP(), []int{34}
 }
 
 type SnapshotsRequest struct {
@@ -2102,7 +2194,7 @@ type SnapshotsRequest struct {
 
 func (x *SnapshotsRequest) Reset() {
 	*x = SnapshotsRequest{}
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2206,7 @@ func (x *SnapshotsRequest) String() string {
 func (*SnapshotsRequest) ProtoMessage() {}
 
 func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2219,7 @@ func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{34}
+	return file_peer_proto_rawDescGZIP(), []int{35}
 }
 
 type SnapshotsResponse struct {
@@ -2139,7 +2231,7 @@ type SnapshotsResponse struct {
 
 func (x *SnapshotsResponse) Reset() {
 	*x = SnapshotsResponse{}
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2243,7 @@ func (x *SnapshotsResponse) String() string {
 func (*SnapshotsResponse) ProtoMessage() {}
 
 func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2256,7 @@ func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{35}
+	return file_peer_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -2186,7 +2278,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2290,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2303,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{36}
+	return file_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Snapshot) GetLsn() uint64 {
@@ -2253,7 +2345,7 @@ type SnapshotChunkRequest struct {
 
 func (x *SnapshotChunkRequest) Reset() {
 	*x = SnapshotChunkRequest{}
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2357,7 @@ func (x *SnapshotChunkRequest) String() string {
 func (*SnapshotChunkRequest) ProtoMessage() {}
 
 func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2370,7 @@ func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{37}
+	return file_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SnapshotChunkRequest) GetLsn() uint64 {
@@ -2311,7 +2403,7 @@ type SnapshotChunkResponse struct {
 
 func (x *SnapshotChunkResponse) Reset() {
 	*x = SnapshotChunkResponse{}
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2415,7 @@ func (x *SnapshotChunkResponse) String() string {
 func (*SnapshotChunkResponse) ProtoMessage() {}
 
 func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +2428,7 @@ func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{38}
+	return file_peer_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SnapshotChunkResponse) GetData() []byte {
@@ -2356,7 +2448,7 @@ type WitnessRequest struct {
 
 func (x *WitnessRequest) Reset() {
 	*x = WitnessRequest{}
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2460,7 @@ func (x *WitnessRequest) String() string {
 func (*WitnessRequest) ProtoMessage() {}
 
 func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[39]
+	mi := &file_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2473,7 @@ func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessRequest.ProtoReflect.Descriptor instead.
 func (*WitnessRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{39}
+	return file_peer_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WitnessRequest) GetLsn() uint64 {
@@ -2408,7 +2500,7 @@ type WitnessResponse struct {
 
 func (x *WitnessResponse) Reset() {
 	*x = WitnessResponse{}
-	mi := &file_peer_proto_msgTypes[40]
+	mi := &file_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2512,7 @@ func (x *WitnessResponse) String() string {
 func (*WitnessResponse) ProtoMessage() {}
 
 func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[40]
+	mi := &file_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2525,7 @@ func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessResponse.ProtoReflect.Descriptor instead.
 func (*WitnessResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{40}
+	return file_peer_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WitnessResponse) GetFingerprint() []byte {
@@ -2462,7 +2554,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_peer_proto_msgTypes[41]
+	mi := &file_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2566,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[41]
+	mi := &file_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2487,7 +2579,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{41}
+	return file_peer_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Failure) GetKinds() []Failure_Kind {
@@ -2580,14 +2672,23 @@ const file_peer_proto_rawDesc = "" +
 	"\tdisk_free\x18\x02 \x01(\x04R\bdiskFree\x12\x1b\n" +
 	"\tdisk_size\x18\x03 \x01(\x04R\bdiskSize\x125\n" +
 	"\x06backup\x18\x04 \x01(\v2\x1d.ledgerd.peer.v1.BackupHealthR\x06backup\x12\x18\n" +
-	"\arefuses\x18\x05 \x01(\tR\arefuses\"\x9b\x01\n" +
+	"\arefuses\x18\x05 \x01(\tR\arefuses\"\xce\x01\n" +
 	"\tAppHealth\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x06R\aapplied\x12\x1a\n" +
 	"\bcommands\x18\x03 \x01(\x04R\bcommands\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xcf\x01\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x121\n" +
+	"\x05files\x18\a \x01(\v2\x1b.ledgerd.peer.v1.FileHealthR\x05files\"\x9c\x01\n" +
+	"\n" +
+	"FileHealth\x12\x14\n" +
+	"\x05local\x18\x01 \x01(\x04R\x05local\x12\x18\n" +
+	"\aevicted\x18\x02 \x01(\x04R\aevicted\x12\x18\n" +
+	"\amissing\x18\x03 \x01(\x04R\amissing\x12\x16\n" +
+	"\x06pruned\x18\x04 \x01(\x04R\x06pruned\x12\x16\n" +
+	"\x06stored\x18\x05 \x01(\x04R\x06stored\x12\x14\n" +
+	"\x05place\x18\x06 \x01(\x06R\x05place\"\xcf\x01\n" +
 	"\fBackupHealth\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x1d\n" +
 	"\n" +
@@ -2724,7 +2825,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_peer_proto_goTypes = []any{
 	(Failure_Kind)(0),             // 0: ledgerd.peer.v1.Failure.Kind
 	(*Frames)(nil),                // 1: ledgerd.peer.v1.Frames
@@ -2745,82 +2846,84 @@ var file_peer_proto_goTypes = []any{
 	(*StatusResponse)(nil),        // 16: ledgerd.peer.v1.StatusResponse
 	(*Health)(nil),                // 17: ledgerd.peer.v1.Health
 	(*AppHealth)(nil),             // 18: ledgerd.peer.v1.AppHealth
-	(*BackupHealth)(nil),          // 19: ledgerd.peer.v1.BackupHealth
-	(*CutLink)(nil),               // 20: ledgerd.peer.v1.CutLink
-	(*LogletStatus)(nil),          // 21: ledgerd.peer.v1.LogletStatus
-	(*MemberStatus)(nil),          // 22: ledgerd.peer.v1.MemberStatus
-	(*SegmentsRequest)(nil),       // 23: ledgerd.peer.v1.SegmentsRequest
-	(*SegmentsResponse)(nil),      // 24: ledgerd.peer.v1.SegmentsResponse
-	(*SegmentEndRequest)(nil),     // 25: ledgerd.peer.v1.SegmentEndRequest
-	(*SegmentEndResponse)(nil),    // 26: ledgerd.peer.v1.SegmentEndResponse
-	(*BegunRequest)(nil),          // 27: ledgerd.peer.v1.BegunRequest
-	(*BegunResponse)(nil),         // 28: ledgerd.peer.v1.BegunResponse
-	(*AttestRequest)(nil),         // 29: ledgerd.peer.v1.AttestRequest
-	(*AttestResponse)(nil),        // 30: ledgerd.peer.v1.AttestResponse
-	(*PrepareRequest)(nil),        // 31: ledgerd.peer.v1.PrepareRequest
-	(*PrepareResponse)(nil),       // 32: ledgerd.peer.v1.PrepareResponse
-	(*AdmitRequest)(nil),          // 33: ledgerd.peer.v1.AdmitRequest
-	(*AdmitResponse)(nil),         // 34: ledgerd.peer.v1.AdmitResponse
-	(*SnapshotsRequest)(nil),      // 35: ledgerd.peer.v1.SnapshotsRequest
-	(*SnapshotsResponse)(nil),     // 36: ledgerd.peer.v1.SnapshotsResponse
-	(*Snapshot)(nil),              // 37: ledgerd.peer.v1.Snapshot
-	(*SnapshotChunkRequest)(nil),  // 38: ledgerd.peer.v1.SnapshotChunkRequest
-	(*SnapshotChunkResponse)(nil), // 39: ledgerd.peer.v1.SnapshotChunkResponse
-	(*WitnessRequest)(nil),        // 40: ledgerd.peer.v1.WitnessRequest
-	(*WitnessResponse)(nil),       // 41: ledgerd.peer.v1.WitnessResponse
-	(*Failure)(nil),               // 42: ledgerd.peer.v1.Failure
-	nil,                           // 43: ledgerd.peer.v1.StatusResponse.DissentEntry
-	nil,                           // 44: ledgerd.peer.v1.LogletStatus.DetailEntry
+	(*FileHealth)(nil),            // 19: ledgerd.peer.v1.FileHealth
+	(*BackupHealth)(nil),          // 20: ledgerd.peer.v1.BackupHealth
+	(*CutLink)(nil),               // 21: ledgerd.peer.v1.CutLink
+	(*LogletStatus)(nil),          // 22: ledgerd.peer.v1.LogletStatus
+	(*MemberStatus)(nil),          // 23: ledgerd.peer.v1.MemberStatus
+	(*SegmentsRequest)(nil),       // 24: ledgerd.peer.v1.SegmentsRequest
+	(*SegmentsResponse)(nil),      // 25: ledgerd.peer.v1.SegmentsResponse
+	(*SegmentEndRequest)(nil),     // 26: ledgerd.peer.v1.SegmentEndRequest
+	(*SegmentEndResponse)(nil),    // 27: ledgerd.peer.v1.SegmentEndResponse
+	(*BegunRequest)(nil),          // 28: ledgerd.peer.v1.BegunRequest
+	(*BegunResponse)(nil),         // 29: ledgerd.peer.v1.BegunResponse
+	(*AttestRequest)(nil),         // 30: ledgerd.peer.v1.AttestRequest
+	(*AttestResponse)(nil),        // 31: ledgerd.peer.v1.AttestResponse
+	(*PrepareRequest)(nil),        // 32: ledgerd.peer.v1.PrepareRequest
+	(*PrepareResponse)(nil),       // 33: ledgerd.peer.v1.PrepareResponse
+	(*AdmitRequest)(nil),          // 34: ledgerd.peer.v1.AdmitRequest
+	(*AdmitResponse)(nil),         // 35: ledgerd.peer.v1.AdmitResponse
+	(*SnapshotsRequest)(nil),      // 36: ledgerd.peer.v1.SnapshotsRequest
+	(*SnapshotsResponse)(nil),     // 37: ledgerd.peer.v1.SnapshotsResponse
+	(*Snapshot)(nil),              // 38: ledgerd.peer.v1.Snapshot
+	(*SnapshotChunkRequest)(nil),  // 39: ledgerd.peer.v1.SnapshotChunkRequest
+	(*SnapshotChunkResponse)(nil), // 40: ledgerd.peer.v1.SnapshotChunkResponse
+	(*WitnessRequest)(nil),        // 41: ledgerd.peer.v1.WitnessRequest
+	(*WitnessResponse)(nil),       // 42: ledgerd.peer.v1.WitnessResponse
+	(*Failure)(nil),               // 43: ledgerd.peer.v1.Failure
+	nil,                           // 44: ledgerd.peer.v1.StatusResponse.DissentEntry
+	nil,                           // 45: ledgerd.peer.v1.LogletStatus.DetailEntry
 }
 var file_peer_proto_depIdxs = []int32{
 	2,  // 0: ledgerd.peer.v1.Frames.frames:type_name -> ledgerd.peer.v1.Frame
 	7,  // 1: ledgerd.peer.v1.Reply.ended:type_name -> ledgerd.peer.v1.Ended
 	4,  // 2: ledgerd.peer.v1.Reply.routes:type_name -> ledgerd.peer.v1.Routes
 	5,  // 3: ledgerd.peer.v1.Routes.routes:type_name -> ledgerd.peer.v1.Route
-	42, // 4: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
-	21, // 5: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
-	43, // 6: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
-	20, // 7: ledgerd.peer.v1.StatusResponse.cuts:type_name -> ledgerd.peer.v1.CutLink
+	43, // 4: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
+	22, // 5: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
+	44, // 6: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
+	21, // 7: ledgerd.peer.v1.StatusResponse.cuts:type_name -> ledgerd.peer.v1.CutLink
 	17, // 8: ledgerd.peer.v1.StatusResponse.health:type_name -> ledgerd.peer.v1.Health
 	18, // 9: ledgerd.peer.v1.Health.apps:type_name -> ledgerd.peer.v1.AppHealth
-	19, // 10: ledgerd.peer.v1.Health.backup:type_name -> ledgerd.peer.v1.BackupHealth
-	22, // 11: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
-	44, // 12: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
-	37, // 13: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
-	0,  // 14: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
-	8,  // 15: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
-	10, // 16: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
-	11, // 17: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
-	13, // 18: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
-	15, // 19: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
-	23, // 20: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
-	25, // 21: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
-	27, // 22: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
-	29, // 23: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
-	31, // 24: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
-	33, // 25: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
-	35, // 26: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
-	38, // 27: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
-	40, // 28: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
-	9,  // 29: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
-	12, // 30: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
-	12, // 31: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
-	14, // 32: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
-	16, // 33: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
-	24, // 34: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
-	26, // 35: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
-	28, // 36: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
-	30, // 37: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
-	32, // 38: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
-	34, // 39: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
-	36, // 40: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
-	39, // 41: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
-	41, // 42: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
-	29, // [29:43] is the sub-list for method output_type
-	15, // [15:29] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	20, // 10: ledgerd.peer.v1.Health.backup:type_name -> ledgerd.peer.v1.BackupHealth
+	19, // 11: ledgerd.peer.v1.AppHealth.files:type_name -> ledgerd.peer.v1.FileHealth
+	23, // 12: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
+	45, // 13: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
+	38, // 14: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
+	0,  // 15: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
+	8,  // 16: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
+	10, // 17: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
+	11, // 18: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
+	13, // 19: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
+	15, // 20: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
+	24, // 21: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
+	26, // 22: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
+	28, // 23: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
+	30, // 24: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
+	32, // 25: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
+	34, // 26: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
+	36, // 27: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
+	39, // 28: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
+	41, // 29: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
+	9,  // 30: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
+	12, // 31: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
+	12, // 32: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
+	14, // 33: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
+	16, // 34: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
+	25, // 35: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
+	27, // 36: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
+	29, // 37: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
+	31, // 38: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
+	33, // 39: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
+	35, // 40: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
+	37, // 41: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
+	40, // 42: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
+	42, // 43: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
+	30, // [30:44] is the sub-list for method output_type
+	16, // [16:30] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -2834,7 +2937,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   44,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
