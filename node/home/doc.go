@@ -9,6 +9,8 @@
 //	                  (the entry at work) and, in a recovered network, RECOVERY (see docs/recovery.md)
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
+//	H/files           a directory NAME with the closed files of an application, which its state and the
+//	                  snapshots name, and NAME.stored, which says what the backup has (package tiering)
 //	H/local           a directory NAME for each application, with files that belong to this node
 //	H/local/access    the secrets of DIGEST-MD5 (package clients)
 //	H/local/log       the requests that wait for signatures (package pending)

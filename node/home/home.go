@@ -78,6 +78,9 @@ func (h Home) AppsDir() string { return filepath.Join(h.DataDir(), "apps") }
 // SnapshotsDir is the directory of the node's snapshots.
 func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots") }
 
+// FilesDir is the directory of an application's closed files, which its state and the snapshots share.
+func (h Home) FilesDir(app string) string { return filepath.Join(string(h), "files", app) }
+
 // AuditDir returns the directory of the audit trail. It outlives the data, which a snapshot may replace.
 func (h Home) AuditDir() string { return filepath.Join(string(h), "audit") }
 

@@ -20,6 +20,13 @@
 //	      4   t
 //	end   32  SHA-256 of all that precedes
 //
+// A part may end with the list of the closed files that it names (package filestore):
+//
+//	next ID 8 | o 4 | c 4 | o × ID 8 of an open file | c × (ID 8 | hash 32 | size 8 | tier 1)
+//
+// A bundle is a snapshot that leaves its node. It is a tar file with the member ledgerd.snapshot, and a member
+// files/APP/ID-HASH for each closed file.
+//
 // Integers are big endian. Members sign an Attestation with their node keys (ed25519):
 //
 //	"ledgerd/state/1" 0x00 | network id 32 | lsn 8 | digest of the log 32 | state hash 32 | name
@@ -33,7 +40,7 @@
 //     administrators' signatures verify the segments from the genesis on. Each application
 //     verifies its own part. Its last entry must match the log's state, if it is within the dedup
 //     window.
-//  3. A restored application has the state hash that the file states. The state belongs to the
+//  3. A restored application has the state hash and the closed files that the file states. The state belongs to the
 //     network only if that attestation is proven (Attestation.Proven). The caller checks this for a
 //     file of another node.
 //  4. A failed or interrupted restore leaves the old data (CleanUp). A restored node does not vote,

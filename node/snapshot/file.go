@@ -22,6 +22,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
@@ -70,6 +71,7 @@ type Source struct {
 	Prove   func(context.Context, Attestation) []Signature
 	Key     ed25519.PrivateKey
 	Catalog specs.Catalog      // has the applications, with the versions of their formats
+	Load    Loader             // for CreateFile; may be nil if no application has closed files
 	Told    func(bytes uint64) // is called with the number of written bytes; may be nil
 
 	exists func(consensus.LSN, []string) bool // such a snapshot; write then returns errUnchanged
@@ -105,7 +107,7 @@ func (s Source) write(ctx context.Context, w io.Writer, apps ...string) (Info, e
 	if err != nil {
 		return Info{}, err
 	}
-	out := &sumWriter{buf: bufio.NewWriterSize(w, 1<<18), sum: sha256.New(), told: s.Told}
+	out := newSumWriter(w, s.Told)
 	if err := s.writeParts(ctx, out, state, parts); err != nil {
 		return Info{}, err
 	}
@@ -125,6 +127,9 @@ type part struct {
 	Size       int64
 	StateHash  consensus.Digest `json:"Fingerprint"`
 	Signatures []Signature
+	// The last ListSize bytes of the part list its closed files.
+	ListSize   int64            `json:",omitzero"`
+	ListSHA256 consensus.Digest `json:",omitzero"`
 
 	at int64 // offset in the file
 }
@@ -155,6 +160,12 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 		if err := p.Write(ctx, out); err != nil {
 			return fmt.Errorf("application %s: %w", p.App, err)
 		}
+		if list := encodeList(listOf(p.Snapshot)); list != nil {
+			listed.ListSize, listed.ListSHA256 = int64(len(list)), sha256.Sum256(list)
+			if _, err := out.Write(list); err != nil {
+				return err
+			}
+		}
 		listed.App, listed.Format, listed.Size, listed.StateHash = p.App, kind.Format, out.size-from, p.StateHash
 	}
 	if proving.Wait(); s.Key != nil {
@@ -178,6 +189,10 @@ type sumWriter struct {
 	told func(size uint64) // may be nil
 }
 
+func newSumWriter(w io.Writer, told func(size uint64)) *sumWriter {
+	return &sumWriter{buf: bufio.NewWriterSize(w, 1<<18), sum: sha256.New(), told: told}
+}
+
 func (w *sumWriter) Write(p []byte) (int, error) {
 	n, err := w.buf.Write(p)
 	w.sum.Write(p[:n])
@@ -187,13 +202,18 @@ func (w *sumWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// CreateFile writes a snapshot to a file that does not exist yet (invariant 1). Errors: as of
-// Write; ErrExists.
+// CreateFile writes a snapshot with its closed files (BundleFile) to a file that does not exist yet
+// (invariant 1). Errors: as of Write and Load; ErrExists.
 func (s Source) CreateFile(ctx context.Context, path string) (Info, error) {
 	if _, err := os.Lstat(path); err == nil {
 		return Info{}, fmt.Errorf("%s %w", path, ErrExists)
 	}
-	return s.create(ctx, filepath.Dir(path), func(Info) string { return filepath.Base(path) })
+	thin := path + partSuffix
+	defer Remove(thin) //nolint:errcheck // its name says that it is of no use
+	if _, err := s.create(ctx, filepath.Dir(path), func(Info) string { return filepath.Base(thin) }); err != nil {
+		return Info{}, err
+	}
+	return BundleFile(ctx, thin, path, true, s.Load, s.Told)
 }
 
 // partSuffix ends the names of files that are being written.
@@ -234,9 +254,12 @@ func ignoreMissing(err error) error {
 // verified yet. The caller must close it.
 type File struct {
 	Info
-	State store.LogState // of the log at LSN
+	State store.LogState            // of the log at LSN
+	Files map[string]filestore.List // the closed files that it names, by application
 
-	file    *os.File
+	outer   *os.File
+	members bundle            // of outer
+	file    *io.SectionReader // the member with the snapshot
 	table   table
 	parts   map[string]part  // by application
 	tableAt int64            // offset of the table
@@ -246,13 +269,21 @@ type File struct {
 // OpenFile reads a whole file and checks its checksum and format. It calls progress with the number
 // of bytes read. Errors: ErrBad, consensus.ErrVersion, and read errors.
 func OpenFile(ctx context.Context, path string, progress func(done, total uint64)) (*File, error) {
-	file, err := os.Open(path)
+	return openFile(ctx, path, single, progress)
+}
+
+func openFile(ctx context.Context, path string, split func(*os.File) (bundle, error), progress func(done, total uint64)) (*File, error) {
+	outer, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	f := &File{file: file}
-	if err := f.open(ctx, progress); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", path, err), file.Close())
+	members, err := split(outer)
+	f := &File{outer: outer, members: members, file: members[bundled]}
+	if err == nil {
+		err = f.open(ctx, progress)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", path, err), outer.Close())
 	}
 	return f, nil
 }
@@ -281,11 +312,7 @@ const (
 // readHead reads the version and the table. It returns the length of the log's state, or -1 if the
 // file is no snapshot.
 func (f *File) readHead() (stateBytes int64, err error) {
-	stat, err := f.file.Stat()
-	if err != nil {
-		return -1, err
-	}
-	if f.Size = stat.Size(); f.Size < int64(lengthBytes+tableEnd) {
+	if f.Size = f.file.Size(); f.Size < int64(lengthBytes+tableEnd) {
 		return -1, fmt.Errorf("%w: it has %d bytes", ErrBad, f.Size)
 	}
 	start := make([]byte, lengthBytes)
@@ -335,7 +362,7 @@ func (f *File) locate(at int64) error {
 	if f.Apps = strings.Join(apps, ","); at != end-size {
 		return fmt.Errorf("%w: %d bytes belong to no application", ErrBad, end-size-at)
 	}
-	return nil
+	return f.readLists()
 }
 
 // checkSum reads the whole file and verifies its checksum.
@@ -388,16 +415,16 @@ func (f *File) decode(n int64) (err error) {
 // part returns a reader of an application's snapshot, which is empty if the file has none.
 func (f *File) part(app string) *io.SectionReader {
 	part := f.parts[app]
-	return io.NewSectionReader(f.file, part.at, part.Size)
+	return io.NewSectionReader(f.file, part.at, part.Size-part.ListSize)
 }
 
 // ReadAt reads the bytes of the file, as an io.ReaderAt.
 func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.file.ReadAt(p, offset) }
 
 // Close closes the file.
-func (f *File) Close() error { return f.file.Close() }
+func (f *File) Close() error { return f.outer.Close() }
 
 // Keep moves the file into the directory of a Manager, which finds it when it is opened.
 func (f *File) Keep(dir string) error {
-	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), disk.SyncDir(vfs.Default, dir))
+	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.outer.Name(), filepath.Join(dir, fileName(f.Info))), disk.SyncDir(vfs.Default, dir))
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
@@ -42,7 +43,8 @@ type Manager struct {
 	making chan struct{} // holds a token while a snapshot is made
 	mu     struct {
 		sync.Mutex
-		list []Info // newest first
+		list  []Info                             // newest first
+		files map[Info]map[string]filestore.List // File.Files of each
 	}
 }
 
@@ -96,6 +98,7 @@ func Remove(path string) error { return ignoreMissing(os.Remove(path)) }
 // still of use (apply.Continues).
 func OpenManager(dir string, keep int, source Source, usable func(app string, lsn consensus.LSN) bool, logger *slog.Logger) (*Manager, error) {
 	m := &Manager{dir: dir, keep: max(keep, 1), source: source, usable: usable, logger: logger, making: make(chan struct{}, 1)}
+	m.mu.files = make(map[Info]map[string]filestore.List)
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open snapshots: %w", err)
@@ -115,25 +118,30 @@ func OpenManager(dir string, keep int, source Source, usable func(app string, ls
 	return m, nil
 }
 
-// load adds a file to the list. It reads only the table.
+// load adds a file to the list. It reads only the table, and the names of the closed files.
 func (m *Manager) load(i Info) error {
 	file, err := os.Open(m.Path(i))
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	f := &File{Info: i, file: file}
+	members, err := single(file)
+	if err != nil {
+		return err
+	}
+	f := &File{Info: i, file: members[bundled]}
 	if _, err := f.readHead(); err != nil {
 		return err
 	}
-	m.add(f.Info)
+	m.add(f)
 	return nil
 }
 
-func (m *Manager) add(i Info) {
+func (m *Manager) add(f *File) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !slices.Contains(m.mu.list, i) {
+	m.mu.files[f.Info] = f.Files
+	if i := f.Info; !slices.Contains(m.mu.list, i) {
 		at, _ := slices.BinarySearchFunc(m.mu.list, i, func(a, b Info) int { return cmp.Compare(b.LSN, a.LSN) })
 		m.mu.list = slices.Insert(m.mu.list, at, i)
 	}
@@ -190,7 +198,7 @@ func (m *Manager) Adopt(f *File) error {
 	if err := f.Keep(m.dir); err != nil {
 		return err
 	}
-	m.add(f.Info)
+	m.add(f)
 	return nil
 }
 
@@ -198,6 +206,7 @@ func (m *Manager) Adopt(f *File) error {
 func (m *Manager) Discard(i Info) {
 	m.mu.Lock()
 	m.mu.list = slices.DeleteFunc(m.mu.list, func(other Info) bool { return other == i })
+	delete(m.mu.files, i)
 	m.mu.Unlock()
 	if err := Remove(m.Path(i)); err != nil { // the next OpenManager finds it again
 		m.logger.Warn("remove a snapshot", "lsn", i.LSN, "err", err)
@@ -232,7 +241,9 @@ func (m *Manager) Make(ctx context.Context, apps ...string) (Info, error) {
 		return Info{}, err
 	}
 	m.logger.Info("snapshot", "lsn", c.LSN, "apps", c.Apps, "bytes", c.Size)
-	m.add(c)
+	if err := m.load(c); err != nil {
+		return Info{}, err
+	}
 	for _, old := range m.List() {
 		apps := slices.DeleteFunc(strings.Split(old.Apps, ","), func(app string) bool { return !m.usable(app, old.LSN) })
 		if len(apps) == 0 || slices.Index(m.Of(apps...), old) >= m.keep {

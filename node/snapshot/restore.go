@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/metric"
@@ -35,6 +36,9 @@ type Target struct {
 
 	// MakeLog makes the log. nil: store.Restore.
 	MakeLog func(context.Context, store.Options, store.LogState) error
+	// Files gets the closed files of each restored application that has some. An error ends the restore. nil: the
+	// node fetches them when it runs.
+	Files func(app string, list filestore.List) error
 	// Finish is called with the new directory when it is complete and verified. An error ends the
 	// restore. It may be nil.
 	Finish func(dir string) error
@@ -102,6 +106,9 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 			return nil, err
 		}
 		err = f.RestoreApp(ctx, kind, app, progress)
+		if err == nil && t.Files != nil && len(f.Files[name].Closed) > 0 {
+			err = t.Files(name, listOf(app))
+		}
 		if chain, ok := app.(apply.Blockchain); ok && err == nil {
 			head = new(chain.Head())
 		}
@@ -140,6 +147,9 @@ func (f *File) RestoreApp(ctx context.Context, kind apps.Kind, app apps.App, pro
 	}
 	if have, err := app.StateHash(); err != nil || have != part.StateHash {
 		return cmp.Or(err, fmt.Errorf("%w: its application %s has the state hash %v, but the file says %v", ErrBad, name, have, part.StateHash))
+	}
+	if list, named := listOf(app), f.Files[name]; (part.ListSize > 0 || len(list.Closed) > 0) && !sameFiles(list, named) {
+		return fmt.Errorf("%w: its application %s has other closed files than the file says", ErrBad, name)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/network"
@@ -179,4 +180,13 @@ func (c Catalog) ValidateNext(last, next consensus.Spec) error {
 // TightClock implements engine.Env.TightClock.
 func (c Catalog) TightClock(s consensus.Spec) bool {
 	return slices.ContainsFunc(c.Apps, func(k apps.Kind) bool { return k.TightClockRules > 0 && s.Rules[k.Name] >= k.TightClockRules })
+}
+
+// VerifyFile returns an error unless data is the closed file of an application with a name. Errors:
+// consensus.ErrCorrupt, ErrUnknown.
+func (c Catalog) VerifyFile(app string, name filestore.Name, data []byte) error {
+	if kind, _ := c.App(app); kind.Files != nil {
+		return kind.Files.Verify(name, data)
+	}
+	return fmt.Errorf("closed files of %.32q: %w", app, ErrUnknown)
 }

@@ -25,6 +25,7 @@ type Options struct {
 	Config  *config.Config
 	Home    home.Home
 	Peers   *peering.Peers
+	Load    snapshot.Loader // of the closed files
 	Logger  *slog.Logger
 }
 
@@ -132,7 +133,7 @@ func (s *Syncer) openManager(source snapshot.Source) (*snapshot.Manager, error) 
 
 // source returns the source of this node's snapshots. A stopped node signs them alone.
 func (s *Syncer) source() (snapshot.Source, error) {
-	source := snapshot.Source{Log: s.log, Capture: s.apps.Capture, Catalog: s.opts.Catalog}
+	source := snapshot.Source{Log: s.log, Capture: s.apps.Capture, Catalog: s.opts.Catalog, Load: s.opts.Load}
 	if !s.opts.Genesis.Spec().HasAuthors() {
 		return source, nil
 	}

@@ -136,7 +136,7 @@ func (s *Store) obtain(ctx context.Context, f File) ([]byte, error) {
 	}
 	c, local := s.Local(f.Name)
 	if local || s.opts.Keep == nil || s.opts.Keep(f) {
-		err = s.Add(f.Name, data)
+		err = errors.Join(s.Add(f.Name, data), s.Sync())
 	} else {
 		err = s.cache.add(f.Name, data)
 	}
@@ -175,7 +175,7 @@ func (s *Store) repaired(name Name) {
 	}
 }
 
-// Close ends the fetches. Later reads find only what the disk has.
+// Close ends the fetches, and deletes the cache. Later reads find only what the disk has.
 func (s *Store) Close() error {
 	all := &s.fetches
 	all.mu.Lock()
@@ -185,5 +185,5 @@ func (s *Store) Close() error {
 	}
 	all.mu.Unlock()
 	all.running.Wait()
-	return nil
+	return s.fs.RemoveAll(s.cache.dir)
 }
