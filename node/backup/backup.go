@@ -17,12 +17,14 @@ import (
 
 	"filippo.io/age"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
+	"ledgerd/node/specs"
 )
 
 var (
@@ -53,6 +55,10 @@ type Backup struct {
 	// Skipped, unless nil, gets the error of each bad object for which a reader has tried another one. Set it
 	// before the first call.
 	Skipped func(error)
+	// Catalog has the formats of the closed files, for Verify and for a Point.
+	Catalog specs.Catalog
+	// Expected has closed files that Verify must find although no snapshot may name them yet, by application.
+	Expected map[string][]filestore.Name
 
 	url     string
 	store   store
@@ -66,7 +72,7 @@ type Backup struct {
 
 // view returns the same backup without the callbacks.
 func (b *Backup) view() *Backup {
-	return &Backup{url: b.url, store: b.store, keys: b.keys, genesis: b.genesis}
+	return &Backup{Catalog: b.Catalog, Expected: b.Expected, url: b.url, store: b.store, keys: b.keys, genesis: b.genesis}
 }
 
 // Open returns the backup of a network, without asking the place. The caller closes it. Errors: ErrKey,
@@ -144,6 +150,9 @@ func (b *Backup) find(ctx context.Context, id string) error {
 
 // Genesis returns the genesis of the network.
 func (b *Backup) Genesis() *network.Genesis { return b.genesis }
+
+// URL returns the place.
+func (b *Backup) URL() string { return b.url }
 
 // Close ends the connections.
 func (b *Backup) Close() error { return b.store.Close() }

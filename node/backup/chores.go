@@ -44,7 +44,8 @@ func (w *Writer) doChores(ctx context.Context) error {
 		failed = w.putSnapshot(ctx)
 	}
 	if s, due := w.unverified(t); due {
-		failed = cmp.Or(w.verifySnapshot(ctx, t.listing, s), failed)
+		_, err := w.verifySnapshot(ctx, t.listing, s)
+		failed = cmp.Or(err, failed)
 	}
 	if mergeDue() {
 		if err := w.merge(ctx, t); err != nil {
@@ -107,6 +108,11 @@ func (w *Writer) putSnapshot(ctx context.Context) error {
 	s := savedOf(f)
 	if t := w.listed.Load(); len(f.State.Segments) > len(t.path) { // its segment comes first
 		if _, err := w.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	if w.opts.Files != nil {
+		if err := w.opts.Files.BackUp(ctx, f); err != nil {
 			return err
 		}
 	}

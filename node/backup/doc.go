@@ -16,11 +16,12 @@
 //	NETWORK/SEGMENT/entries-FIRST-LAST-TIME-DIGEST               a chunk
 //	NETWORK/SEGMENT/partial-FIRST-LAST-TIME-DIGEST               a chunk that lacks a payload
 //	NETWORK/SEGMENT/snapshot-LSN-TIME-DIGEST-SHA256-PART-PARTS   a part of a snapshot file
+//	files/NETWORK/APP/ID-HASH                                    a closed file (package filestore)
 //	retention/NETWORK/NANOSECONDS-KEEP-ADDONLY                   empty: a Retention
 //	keys/NETWORK/KEY-HASH                                        a keyring: the key file, whose newest key is KEY
 //	copies/N/NAME                                                read if NAME and its lower copies are bad
 //
-// Nodes of 1.0 do not see the last three kinds. The genesis, each keyring and each segment always have a copy.
+// Nodes of 1.0 do not see the last four kinds. The genesis, each keyring and each segment always have a copy.
 //
 // SEGMENT is the epoch and the beginning of its consensus.Checkpoint. TIME, in milliseconds, and DIGEST
 // belong to the last entry. A chunk has the digest before its first entry, and then each entry after
@@ -56,4 +57,8 @@
 //  9. Each object is encrypted for the key that is first in the key file at that moment. Only a keyring is also
 //     encrypted for the offline recipients. A key file that lacks the KEY of a listed keyring writes nothing.
 //     No key takes the place of a signature of invariant 2.
+//  10. A closed file is verified by its name, so any key may sign it. A Writer stores the files of a snapshot
+//     before the snapshot, unless its node lacks them. Health counts those as damaged.
+//  11. A Writer deletes a closed file only if both the oldest snapshot and its node's state have retired it. No
+//     later state names such a file, so a deletion cannot race with another node's eviction.
 package backup

@@ -59,5 +59,12 @@ func (p Point) Export(ctx context.Context, dir string, recipients []string, prog
 		return err
 	}
 	defer f.Close()
+	for app, list := range f.Files {
+		for _, file := range list.Closed {
+			if _, err := p.File(ctx, app, file); err != nil {
+				return err
+			}
+		}
+	}
 	return p.Entries(ctx, func([]consensus.Entry) error { return nil })
 }

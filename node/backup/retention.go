@@ -125,7 +125,7 @@ func (w *Writer) superseded(t *Timeline, s saved) bool {
 }
 
 // prune deletes all chunks and snapshots before the oldest snapshot that is needed, and the superseded
-// snapshots (invariant 6). Abandoned timelines go in the same way.
+// snapshots (invariant 6). Abandoned timelines go in the same way, and so do the closed files (invariant 11).
 func (w *Writer) prune(ctx context.Context, t *Timeline) error {
 	if w.addOnly() || t.abandoned() != nil { // a later timeline may need any of the objects
 		return nil
@@ -154,16 +154,20 @@ func (w *Writer) prune(ctx context.Context, t *Timeline) error {
 		return nil
 	}
 	if base.parts > 0 && base != w.base {
-		if err := w.verifySnapshot(ctx, t.listing, base); err != nil {
+		files, err := w.verifySnapshot(ctx, t.listing, base)
+		if err != nil {
 			return err
 		}
-		w.base = base
+		w.base, w.baseFiles = base, files
 	}
 	if err := b.remove(ctx, lastParts); err != nil {
 		return err
 	}
 	failed := b.remove(ctx, rest)
 	_, err := w.refresh(ctx)
+	if err == nil && base.parts > 0 && w.opts.Files != nil {
+		err = w.pruneFiles(ctx)
+	}
 	return cmp.Or(failed, err)
 }
 

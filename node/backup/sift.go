@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
@@ -160,10 +161,10 @@ func (w *Writer) verified(s saved) bool {
 // partPause limits the download of a snapshot to 64 MiB a second.
 const partPause = time.Second / 8
 
-// verifySnapshot downloads and verifies a snapshot. Only the chores call it.
-func (w *Writer) verifySnapshot(ctx context.Context, l *listing, s saved) error {
+// verifySnapshot downloads and verifies a snapshot, and returns the files that it names. Only the chores call it.
+func (w *Writer) verifySnapshot(ctx context.Context, l *listing, s saved) (map[string]filestore.List, error) {
 	if err := os.MkdirAll(w.opts.Dir, 0o700); err != nil {
-		return err
+		return nil, err
 	}
 	scratch := filepath.Join(w.opts.Dir, "from-backup")
 	defer os.Remove(scratch) //nolint:errcheck // the next download replaces the file
@@ -172,10 +173,10 @@ func (w *Writer) verifySnapshot(ctx context.Context, l *listing, s saved) error 
 		_ = wait.Sleep(ctx, partPause) // the download notices the end
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	w.learnSound(w.backup.snapshotName(s))
-	return f.Close()
+	return f.Files, f.Close()
 }
 
 // knowledgeFile has the knowledge as a gob, so that a restart does not read the backup again. Its loss

@@ -34,7 +34,7 @@ type store interface {
 	Close() error
 }
 
-// maxObjectBytes is far above the largest chunk and the largest part of a snapshot.
+// maxObjectBytes is far above the largest chunk, part of a snapshot, and closed file.
 const maxObjectBytes = 32 << 20
 
 // A directory is a store in a directory. It never makes that directory, and stores no object of a network whose
@@ -57,7 +57,7 @@ func (f directory) put(_ context.Context, name string, data []byte, replace bool
 		return nil
 	}
 	needs := f
-	if network, _, _ := strings.Cut(name, "/"); network == copiesDir || network == retentionDir || network == keysDir {
+	if network, _, _ := strings.Cut(name, "/"); network == copiesDir || network == retentionDir || network == keysDir || network == filesDir {
 		needs = directory(f.path(networksDir))
 	} else if network != networksDir {
 		needs = directory(f.path(networksDir + "/" + network))

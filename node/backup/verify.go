@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted/s3"
 )
@@ -19,6 +20,7 @@ type Report struct {
 	Network   consensus.NetworkID `json:"network"`
 	Chunks    int                 `json:"chunks"`
 	Snapshots int                 `json:"snapshots"`
+	Files     int                 `json:"files"`     // closed files
 	Timelines []Span              `json:"timelines"` // oldest first
 	// Problems has an error for each bad object and each gap. Most are an ErrBad.
 	Problems []error `json:"-"`
@@ -33,7 +35,8 @@ type Span struct {
 
 // Verify reads all objects. It checks the signatures of their writers, of the administrators, of the
 // records' authors, and of the states in the snapshots. It checks that the digests of each timeline form
-// a log without gaps. It needs space for one snapshot in the temporary directory. The error means that
+// a log without gaps, and each closed file by its name.
+// It needs space for one snapshot in the temporary directory. The error means that
 // Verify could not finish. An object that the retention deletes meanwhile is no problem.
 func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	b = b.view() // for a Skipped of its own
@@ -47,7 +50,15 @@ func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) 
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // the system empties its temporary directory
 	v := verifier{backup: b, listing: l, read: make(map[chunk]bool), Report: Report{Network: b.genesis.ID, Problems: slices.Concat(l.foreign, l.broken)}}
-	v.progress = func() { progress(uint64(len(v.read)+v.Snapshots), uint64(len(l.chunks)+len(l.snapshots))) }
+	files, err := b.ListFiles(ctx, "")
+	if err != nil {
+		return Report{}, err
+	}
+	total := len(l.chunks) + len(l.snapshots)
+	for _, names := range files {
+		total += len(names)
+	}
+	v.files, v.progress = make(map[string]error), func() { progress(uint64(min(len(v.read)+v.Snapshots+v.Files, total)), uint64(total)) }
 	b.Skipped = func(err error) { _ = v.note(err) }
 	tips := b.tips(l)
 	for _, tip := range tips {
@@ -59,14 +70,17 @@ func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) 
 		return v.Report, err
 	}
 	v.Chunks = len(v.read)
-	return v.Report, nil
+	err = cmp.Or(v.otherFiles(ctx, files, false), v.otherFiles(ctx, b.Expected, true))
+	return v.Report, err
 }
 
 type verifier struct {
 	Report
 	backup   *Backup
 	listing  *listing
-	read     map[chunk]bool // by the fields of their names
+	read     map[chunk]bool            // by the fields of their names
+	files    map[string]error          // by their objects; the error of a missing one
+	newest   map[string]filestore.List // of the last snapshot
 	progress func()
 }
 
@@ -176,17 +190,22 @@ func (v *verifier) snapshots(ctx context.Context, path string) error {
 			continue
 		}
 		f, err := v.backup.download(ctx, v.listing, s, path, func(uint64, uint64) {})
+		var missing []error
 		if err == nil {
-			err = f.Close()
-		} else if errors.Is(err, s3.ErrNoObject) {
+			missing, err = v.namedFiles(ctx, f.Files)
+			v.newest, err = f.Files, cmp.Or(err, f.Close())
+		}
+		if errors.Is(err, s3.ErrNoObject) || missing != nil {
 			if now, err := v.backup.list(ctx); err != nil {
 				return err
 			} else if !slices.Contains(now.snapshots[s], s.parts) && v.replaced(now, s) { // the last part is deleted first
 				continue
 			}
 		}
-		if err := v.note(err); err != nil {
-			return err
+		for _, err := range append(missing, err) {
+			if err := v.note(err); err != nil {
+				return err
+			}
 		}
 		v.Snapshots++
 		v.progress()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted/s3"
 	"ledgerd/consensus/metric"
@@ -31,11 +32,12 @@ type Log interface {
 	Ordering() error
 }
 
-// WriterOptions of NewWriter. Only Retention, ScrubBytes, Logger and Registerer may be zero.
+// WriterOptions of NewWriter. Only Files, Retention, ScrubBytes, Logger and Registerer may be zero.
 type WriterOptions struct {
 	Key ed25519.PrivateKey // the node key, which signs the objects
 	// Snapshot returns a new snapshot that is Complete. The Writer closes it.
 	Snapshot func(context.Context) (*snapshot.File, error)
+	Files    Files
 	Dir      string // for a snapshot that the Writer verifies, and for the results of its checks
 
 	Interval      time.Duration // between two chunks
@@ -64,9 +66,10 @@ type Writer struct {
 	joined    atomic.Pointer[keyring]   // as of the last joinKeys
 	mendedAt  time.Time                 // of the genesis and the segments; guarded by listing
 
-	cursor  cursor // of the goroutine that copies
-	base    saved  // of the chores: the last snapshot that prune has verified
-	ignored int    // of the chores: the number of bad objects at their last run
+	cursor    cursor                    // of the goroutine that copies
+	base      saved                     // of the chores: the last snapshot that prune has verified
+	baseFiles map[string]filestore.List // that base names
+	ignored   int                       // of the chores: the number of bad objects at their last run
 
 	reading struct { // see Read
 		sync.Mutex
@@ -112,7 +115,7 @@ func NewWriter(b *Backup, log Log, opts WriterOptions) (*Writer, error) {
 	set.GaugeFunc("proven_lsn", "Newest LSN that is proven restorable: the node has read back and verified a snapshot and all entries since; 0 for none.", func() float64 {
 		return float64(w.Health().Proven)
 	})
-	set.GaugeFunc("damaged_objects", "Bad chunks and snapshots in the backup that the node has not repaired. It is at least 1 while entries are missing.", func() float64 {
+	set.GaugeFunc("damaged_objects", "Bad chunks and snapshots in the backup that the node has not repaired, and closed files that both the backup and the node lack. It is at least 1 while entries are missing.", func() float64 {
 		return float64(w.Health().Damaged)
 	})
 	return w, set.Err()
@@ -130,6 +133,9 @@ func (w *Writer) Health() consensus.BackupHealth {
 		if h.Damaged = uint64(len(t.listing.ignored)); len(t.snapshots) > 0 && w.mu.cursor.whole > t.snapshots[0].LSN+1 {
 			h.Damaged = max(h.Damaged, 1)
 		}
+	}
+	if w.opts.Files != nil {
+		h.Damaged += w.opts.Files.Lacking()
 	}
 	return h
 }

@@ -1,0 +1,194 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"ledgerd/apps/kit/filestore"
+	"ledgerd/consensus"
+	"ledgerd/consensus/hosted/s3"
+	"ledgerd/node/snapshot"
+)
+
+// This file has the closed files of the applications (invariants 10 and 11).
+
+// Files are the closed files of a Writer's node. *tiering.Files implements it.
+type Files interface {
+	// BackUp stores the files that a snapshot names, as far as the node has them.
+	BackUp(ctx context.Context, f *snapshot.File) error
+	// Retired reports whether the node knows that an application will never need a file again.
+	Retired(app string, name filestore.Name) bool
+	// Lacking returns the number of files that a restore would lack. It does not block.
+	Lacking() uint64
+}
+
+const filesDir = "files"
+
+func (b *Backup) filesOf(app string) string { return path.Join(filesDir, b.genesis.ID.String(), app) }
+
+func (b *Backup) fileName(app string, name filestore.Name) string {
+	return b.filesOf(app) + "/" + name.String()
+}
+
+// ListFiles returns the names of an application's closed files, or of all for "", by application.
+func (b *Backup) ListFiles(ctx context.Context, app string) (map[string][]filestore.Name, error) {
+	objects, err := b.store.list(ctx, b.filesOf(app))
+	if err == nil && len(objects) == 0 && !b.servesGenesis(ctx, "") {
+		err = errors.New("the place does not have this network")
+	}
+	if err != nil {
+		return nil, b.failed("list", b.filesOf(app), err)
+	}
+	all := make(map[string][]filestore.Name)
+	for _, o := range objects {
+		app := path.Base(path.Dir(o.Key))
+		if name, ok := filestore.ParseName(path.Base(o.Key)); ok && b.fileName(app, name) == o.Key {
+			all[app] = append(all[app], name)
+		}
+	}
+	return all, nil
+}
+
+func (b *Backup) verifies(verify func([]byte) error) check {
+	return func(name string, content []byte, _ ed25519.PublicKey) error {
+		if err := verify(content); err != nil {
+			return b.bad(name, "is foreign: %v", err)
+		}
+		return nil
+	}
+}
+
+// ReadFile returns a closed file that verify has accepted. A sound one costs one request. The error is an ErrBad
+// or an ErrKey if the object is at fault, and not the place.
+func (b *Backup) ReadFile(ctx context.Context, app string, name filestore.Name, verify func([]byte) error) ([]byte, error) {
+	ring := b.keys.ring.Load()
+	content, err := b.get(ctx, b.fileName(app, name), b.verifies(verify))
+	if errors.Is(err, ErrKey) {
+		if rotated, failed := b.keys.reload(); failed == nil && rotated != ring {
+			return b.ReadFile(ctx, app, name, verify)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return content, nil
+}
+
+// loadFile is ReadFile by the format in b.Catalog.
+func (b *Backup) loadFile(ctx context.Context, app string, name filestore.Name) ([]byte, error) {
+	content, err := b.ReadFile(ctx, app, name, func(data []byte) error { return b.Catalog.VerifyFile(app, name, data) })
+	return content, cmp.Or(err, ctx.Err())
+}
+
+// File returns the verified content of a closed file. It returns nil for a bad or missing object, and reports
+// that to Backup.Skipped, because the loss of one file must not prevent a restore.
+func (p Point) File(ctx context.Context, app string, f filestore.File) ([]byte, error) {
+	content, err := p.timeline.backup.loadFile(ctx, app, f.Name)
+	if damaged(err) {
+		if f.Tier != filestore.Pruned {
+			p.timeline.backup.skip(err)
+		}
+		return nil, nil
+	}
+	return content, err
+}
+
+// URL returns the place of the point's backup.
+func (p Point) URL() string { return p.timeline.backup.url }
+
+// errNotReady means that a Writer has not yet stored the node's key and segments, which come before any file.
+var errNotReady = errors.New("the backup is not ready for closed files")
+
+// Ready returns an error unless the node may store closed files, and may rely on the stored ones.
+func (w *Writer) Ready() error {
+	t := w.listed.Load()
+	if t == nil || len(t.path) < len(w.log.Segments()) || w.backup.keys.ring.Load() != w.joined.Load() {
+		return errNotReady
+	} else if err := t.abandoned(); err != nil { // the later timeline would delete this one's files
+		return fmt.Errorf("%w: %w", errNotReady, err)
+	}
+	return nil
+}
+
+// PutFile returns nil once it has read a closed file from the backup, and verify has accepted it. It stores
+// content if the object is missing or bad.
+func (w *Writer) PutFile(ctx context.Context, app string, name filestore.Name, content []byte, verify func([]byte) error) error {
+	return w.mend(ctx, w.backup.fileName(app, name), content, 1, w.backup.verifies(verify))
+}
+
+// pruneFiles deletes the files that were retired at the oldest snapshot, w.base. The files are listed before the
+// segments, because an application that is added again uses the same IDs again.
+func (w *Writer) pruneFiles(ctx context.Context) error {
+	stored, err := w.backup.ListFiles(ctx, "")
+	if err != nil || len(stored) == 0 {
+		return err
+	}
+	t, err := w.refresh(ctx)
+	if err != nil {
+		return err
+	}
+	if tips := w.backup.tips(t.listing); tips[len(tips)-1].dir != t.tip.dir || len(t.snapshots) == 0 || t.snapshots[0].LSN != w.base.LSN {
+		return nil
+	}
+	since := t.Segments()[len(consensus.SegmentsAt(t.Segments(), w.base.LSN))-1:]
+	var names []string
+	for app, files := range stored {
+		runs := func(s consensus.Segment) bool { return s.Spec.Runs(app) }
+		gone, steady := !slices.ContainsFunc(since, runs), runs(t.tip.Segment) && consensus.FirstOf(t.Segments(), app) <= since[0].Base
+		for _, name := range files {
+			if gone || steady && w.baseFiles[app].Retired(name) && w.opts.Files.Retired(app, name) {
+				names = append(names, w.backup.fileName(app, name))
+			}
+		}
+	}
+	return w.backup.remove(ctx, names)
+}
+
+// file verifies a closed file once. It returns the error of a missing one, and notes any other problem.
+func (v *verifier) file(ctx context.Context, app string, name filestore.Name) (missing, err error) {
+	object := v.backup.fileName(app, name)
+	if missing, seen := v.files[object]; seen {
+		return missing, nil
+	}
+	if _, err = v.backup.loadFile(ctx, app, name); errors.Is(err, s3.ErrNoObject) {
+		missing, err = err, nil
+	} else {
+		v.Files++
+	}
+	v.files[object] = missing
+	v.progress()
+	return missing, v.note(err)
+}
+
+// namedFiles verifies the files that a snapshot names, and returns the errors of the missing ones.
+func (v *verifier) namedFiles(ctx context.Context, lists map[string]filestore.List) (all []error, _ error) {
+	for app, list := range lists {
+		for _, f := range list.Closed {
+			if missing, err := v.file(ctx, app, f.Name); err != nil {
+				return nil, err
+			} else if missing != nil && f.Tier != filestore.Pruned {
+				all = append(all, missing)
+			}
+		}
+	}
+	return all, nil
+}
+
+// otherFiles verifies files that no snapshot may name yet. Unless they are expected, they may have gone meanwhile.
+func (v *verifier) otherFiles(ctx context.Context, files map[string][]filestore.Name, expected bool) error {
+	for app, names := range files {
+		for _, name := range names {
+			if missing, err := v.file(ctx, app, name); err != nil {
+				return err
+			} else if missing != nil && expected && !v.newest[app].Retired(name) {
+				_ = v.note(missing) // it is an ErrBad
+			}
+		}
+	}
+	return nil
+}
