@@ -1,0 +1,166 @@
+package tiering
+
+import (
+	"encoding/gob"
+	"errors"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/blake2b"
+
+	"ledgerd/apps/kit/filestore"
+	"ledgerd/node/home"
+	"ledgerd/node/specs"
+)
+
+// A record is what a node knows about the objects with an application's files (invariant 2). It is saved as a gob,
+// so that a restart does not read the backup again. Its loss costs only that reading.
+type record struct {
+	path, url string
+	mu        struct {
+		sync.Mutex
+		objects map[filestore.Name]object
+		unsaved bool
+	}
+}
+
+// An object is zero if only a listing has shown it.
+type object struct {
+	Sum       sum   // of the content that the node has verified
+	UnixMilli int64 // when it last did so
+	Lost      bool  // the object has been bad or missing since
+}
+
+func (o object) sound() bool { return o.UnixMilli != 0 && !o.Lost }
+
+type sum [blake2b.Size256]byte
+
+func sumOf(data []byte) sum { return blake2b.Sum256(data) }
+
+type savedRecord struct {
+	URL     string
+	Objects map[filestore.Name]object
+}
+
+// loadRecord returns the record for a backup's URL. After an error, that is an empty one.
+func loadRecord(h home.Home, app, url string) (*record, error) {
+	r := &record{path: h.FilesDir(app) + ".stored", url: url}
+	r.mu.objects = make(map[filestore.Name]object)
+	f, err := os.Open(r.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	} else if err != nil {
+		return r, err
+	}
+	defer f.Close()
+	saved := savedRecord{Objects: make(map[filestore.Name]object)} // so that a damaged length allocates nothing
+	if err = gob.NewDecoder(f).Decode(&saved); err == nil && saved.URL == url {
+		r.mu.objects = saved.Objects
+	}
+	return r, err
+}
+
+// Stored returns the files that the node of a home has stored in the backup with a URL, by application. The node
+// may be running.
+func Stored(h home.Home, catalog specs.Catalog, url string) (map[string][]filestore.Name, error) {
+	all := make(map[string][]filestore.Name)
+	for _, kind := range catalog.Apps {
+		r, err := loadRecord(h, kind.Name, url)
+		if err != nil {
+			return nil, err
+		}
+		for name, o := range r.mu.objects {
+			if o.UnixMilli != 0 {
+				all[kind.Name] = append(all[kind.Name], name)
+			}
+		}
+	}
+	return all, nil
+}
+
+func (r *record) save() error {
+	r.mu.Lock()
+	if !r.mu.unsaved {
+		r.mu.Unlock()
+		return nil
+	}
+	saved := savedRecord{r.url, maps.Clone(r.mu.objects)}
+	r.mu.unsaved = false
+	r.mu.Unlock()
+	encode := func(to io.Writer) error { return gob.NewEncoder(to).Encode(saved) }
+	return errors.Join(os.MkdirAll(filepath.Dir(r.path), 0o700), home.WriteFileWith(r.path, 0o600, encode))
+}
+
+func (r *record) get(name filestore.Name) (o object, known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o, known = r.mu.objects[name]
+	return o, known
+}
+
+func (r *record) stored(name filestore.Name) bool {
+	o, _ := r.get(name)
+	return o.sound()
+}
+
+func (r *record) confirm(name filestore.Name, content sum) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.objects[name], r.mu.unsaved = object{Sum: content, UnixMilli: time.Now().UnixMilli()}, true
+}
+
+// lose notes a bad or missing object, and reports whether it was sound before.
+func (r *record) lose(name filestore.Name) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o, known := r.mu.objects[name]
+	if known && !o.Lost {
+		r.mu.objects[name], r.mu.unsaved = object{o.Sum, o.UnixMilli, true}, true
+	}
+	return o.sound()
+}
+
+// compare notes a listing that began at a time. It returns how many of the state's files have gone from the backup.
+func (r *record) compare(listing []filestore.Name, begun time.Time, state filestore.List) (lost int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := r.mu.objects
+	r.mu.objects = make(map[filestore.Name]object, len(listing))
+	for _, name := range listing {
+		if r.mu.objects[name] = before[name]; before[name].Lost { // somebody may have brought it back
+			r.mu.objects[name] = object{}
+		}
+		delete(before, name)
+	}
+	for name, o := range before {
+		if at := time.UnixMilli(o.UnixMilli + 1); at.After(begun) && time.Until(at) < time.Second { // stored meanwhile
+			r.mu.objects[name] = o
+			continue
+		}
+		r.mu.unsaved = true
+		if _, needed := state.Find(name); needed {
+			if r.mu.objects[name] = (object{o.Sum, o.UnixMilli, true}); o.sound() {
+				lost++
+			}
+		}
+	}
+	return lost
+}
+
+// stalest returns the stored file that was verified longest ago, unless that was within a period. A time in the
+// future is from a wrong clock, and counts like a past one.
+func (r *record) stalest(files []filestore.File, period time.Duration) (found filestore.File, due bool) {
+	now := time.Now()
+	for _, f := range files {
+		o, _ := r.get(f.Name)
+		if age := now.Sub(time.UnixMilli(o.UnixMilli)).Abs(); o.sound() && age > period {
+			found, due, period = f, true, age
+		}
+	}
+	return found, due
+}
