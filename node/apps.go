@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"net"
+	"strings"
 	"time"
 
 	"ledgerd/apps"
@@ -12,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/supervisor"
+	"ledgerd/node/tiering"
 )
 
 // This file connects the supervisor of the applications with the rest of the node.
@@ -78,7 +80,7 @@ func (n *Node) openApps(ctx context.Context) error {
 // appEnv implements supervisor.Options.Env.
 func (n *Node) appEnv(app string) apps.Env {
 	env := apps.Env{
-		Genesis: n.opts.Genesis.Text, Offline: n.stopped, Copy: n.isCopy, Name: n.opts.Config.Node.Name,
+		Genesis: n.opts.Genesis.Text, Files: n.files.Store(app), Offline: n.stopped, Copy: n.isCopy, Name: n.opts.Config.Node.Name,
 		Params:    func(epoch consensus.Epoch) map[string]string { return consensus.Params(n.segments(), app, epoch) },
 		Status:    func() consensus.Status { return n.log.Status() },
 		Segments:  n.segments,
@@ -123,6 +125,10 @@ func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.Public
 		return
 	case supervisor.DryRunTunnel:
 		n.apps.DryRuns().Serve(from, conn)
+		return
+	}
+	if strings.HasPrefix(name, tiering.TunnelPrefix) {
+		n.files.Serve(ctx, name, from, conn)
 		return
 	}
 	if serve := n.peers.Handler(name); serve != nil {

@@ -58,6 +58,7 @@ func (n *Node) openScrub(context.Context) (err error) {
 func (n *Node) stores(ctx context.Context) map[string]scrub.Store {
 	return map[string]scrub.Store{
 		"apps": n.apps.Checks, "log": n.log.Checks,
+		"files":     func() ([]disk.Check, error) { return n.files.Checks(ctx), nil },
 		"snapshots": func() ([]disk.Check, error) { return n.syncer.Snapshots().Checks(ctx), nil },
 	}
 }

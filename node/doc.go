@@ -9,6 +9,7 @@
 //	supervisor  starts, stops, repairs, skips and upgrades applications
 //	statesync   makes, fetches, proves and installs snapshots
 //	retention   trims the log, drops payloads, runs the backup
+//	tiering     copies, stores and evicts the closed files of applications
 //	scrub       reads all stored data again, to find damage
 //	offline     recovers, restores and verifies a stopped node, through a [Locked] or a [Stopped]
 //
@@ -16,7 +17,7 @@
 //
 //	Open                                     stop
 //
-//	1. lock of the home                      1. finish the running requests
+//	1. lock of the home, closed files        1. finish the running requests
 //	2. listener for the peers                2. Options.Finish, then each apps.Finisher
 //	3. join or rejoin by a snapshot          3. end the dispatcher and the background loops
 //	4. engines, log, backup                  4. close the parts, from 8. back to 1.

@@ -89,7 +89,7 @@ func (n *Node) status() consensus.Status {
 // warnings returns the troubles of this node that cost no vote, and have no metric of their own.
 func (n *Node) warnings(s consensus.Status) (all []string) {
 	if n.vitals.Load() != nil && n.keeper != nil { // Run has begun
-		all = n.keeper.Warnings()
+		all = append(n.keeper.Warnings(), n.files.Warnings()...)
 	}
 	if s.Loglet.Warning != "" {
 		all = append(all, s.Loglet.Warning)
@@ -106,7 +106,7 @@ func (n *Node) health() (h consensus.Health) {
 	h.DiskFree, h.DiskSize = v.disk.AvailBytes, v.disk.TotalBytes
 	var refused []string
 	for _, s := range n.apps.Summaries() {
-		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name]}
+		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name], Files: n.files.Health(s.Name)}
 		if a, p := n.App(s.Name); p != nil {
 			if standby, ok := a.(apply.Standby); ok && s.Err == nil {
 				s.Err = standby.Unready()
@@ -150,7 +150,7 @@ var (
 	descUnready    = prometheus.NewDesc("ledgerd_app_unready_members", "Members that count and may write, but could not serve the application by themselves.", []string{"app"}, nil)
 	descCounts     = prometheus.NewDesc("ledgerd_member_counts", "1 if the network can count on the vote of a member or log server now.", []string{"member"}, nil)
 	descLogTime    = prometheus.NewDesc("ledgerd_log_time_ahead_seconds", "By how much the log's time is at least ahead of this node's clock; negative: at least behind. An idle log is not behind.", nil, nil)
-	descWarnings   = prometheus.NewDesc("ledgerd_warnings", "Warnings of this node's engine, and tasks that cannot free disk space.", nil, nil)
+	descWarnings   = prometheus.NewDesc("ledgerd_warnings", "Warnings of this node's engine, and tasks that cannot free disk space or move closed files.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -39,6 +39,7 @@ import (
 	"ledgerd/node/specs"
 	"ledgerd/node/statesync"
 	"ledgerd/node/supervisor"
+	"ledgerd/node/tiering"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
@@ -103,6 +104,7 @@ type Node struct {
 	closers  []func() error
 
 	// The parts, in the order in which they open.
+	files   *tiering.Files
 	peers   *peering.Peers // nil if the genesis has no members
 	apps    *supervisor.Supervisor
 	log     *virtual.Log
@@ -266,8 +268,16 @@ type places struct {
 	log, apps string
 }
 
-// place locks the home, or makes a temporary directory.
+// place opens the home and its closed files.
 func (n *Node) place() error {
+	if err := n.lockHome(); err != nil {
+		return err
+	}
+	return n.openFiles()
+}
+
+// lockHome locks the home, or makes a temporary directory.
+func (n *Node) lockHome() error {
 	if h := n.opts.Home; h != "" {
 		lock, err := h.Open()
 		if err != nil {
@@ -343,7 +353,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	archive, err := retention.OpenArchive(n.log, retention.ArchiveOptions{
-		Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
+		Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Files: n.files, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
 	})
 	if err != nil {
 		return err
@@ -414,6 +424,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { n.logTime.Watch(below, n.log); return nil })
 	if n.opts.Home != "" {
 		parts.Go(func() error { return n.keeper.Run(below) })
+		parts.Go(func() error { n.files.Run(below, n.syncer.Snapshots()); return nil })
 		parts.Go(func() error { n.watchDamage(below); return nil })
 		parts.Go(func() error { return n.keeper.TidyHosted(below) })
 		parts.Go(func() error {

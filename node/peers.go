@@ -40,6 +40,7 @@ func (n *Node) openPeers(address string) error {
 	})
 	if err == nil {
 		n.onClose(n.peers.Node.Close)
+		n.files.Connect(func() []consensus.Member { return n.peers.All.Known(nil) }, n.peers.Node.Tunnel)
 	}
 	return err
 }

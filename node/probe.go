@@ -108,7 +108,7 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 			why[kind.Name+".listen"] = o.absent(kind.Name)
 		}
 	}
-	for key, apps := range map[string][]string{"apps.serve": c.Apps.Serve, "apps.expose": c.Apps.Expose} {
+	for key, apps := range map[string][]string{"apps.serve": c.Apps.Serve, "apps.expose": c.Apps.Expose, "backup.evict": c.Backup.Evict} {
 		for _, name := range apps {
 			if name != "*" && !s.Runs(name) {
 				why[key] = o.absent(name)

@@ -48,12 +48,13 @@ type reconfigurable interface {
 // the node ends before the Seal, nothing has changed, and after the Seal the members complete the
 // change.
 type reconfigurations struct {
-	log   reconfigurable
-	self  ed25519.PublicKey // nil: this node has no key
-	peers virtual.Peers     // nil: this node has no peers
-	ctx   context.Context   // of all attempts
-	stop  context.CancelFunc
-	over  sync.WaitGroup // running attempts
+	log    reconfigurable
+	self   ed25519.PublicKey       // nil: this node has no key
+	peers  virtual.Peers           // nil: this node has no peers
+	status func() consensus.Status // of this node
+	ctx    context.Context         // of all attempts
+	stop   context.CancelFunc
+	over   sync.WaitGroup // running attempts
 
 	mu struct {
 		sync.Mutex
@@ -73,7 +74,7 @@ type attempt struct {
 }
 
 func newReconfigurations(log reconfigurable, self ed25519.PublicKey, peers virtual.Peers) *reconfigurations {
-	r := &reconfigurations{log: log, self: self, peers: peers}
+	r := &reconfigurations{log: log, self: self, peers: peers, status: log.Status}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -86,6 +87,7 @@ func (n *Node) openReconfigurations() *reconfigurations {
 		self, peers = n.peers.PublicKey(), n.peers.All
 	}
 	r := newReconfigurations(n.log, self, peers)
+	r.status = n.status
 	n.onClose(r.Close)
 	return r
 }
@@ -168,13 +170,16 @@ func (r *reconfigurations) run(a *attempt, q consensus.Request, signatures []con
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if p.Stage == virtual.Complete {
-			p.Stage = virtual.Completing // until the new members vote
+			p.Stage = virtual.Completing // until the new members vote, and have the closed files
 		}
 		a.state.Progress = p
 		a.open()
 	})
 	if err == nil {
 		err = r.awaitVotes(ctx, q)
+		if lacks := r.awaitFiles(ctx, q); lacks != nil {
+			last.Stage, err = virtual.Completing, errors.Join(err, lacks)
+		}
 	}
 	if last.Err != nil {
 		err = last.Err // without epoch and stage, which the caller knows
@@ -268,27 +273,37 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	segments := r.log.Segments()
 	last := segments[len(segments)-1]
 	members := everMembers(segments)
-	var asking errgroup.Group
-	asking.SetLimit(membersAsked)
-	for i := range members {
-		asking.Go(func() error {
-			s, _ := r.statusOf(ctx, members[i].Member, memberTimeout)
-			if r.isSelf(members[i].Member) {
-				s = r.log.Status()
-				s.Epoch = last.Epoch
-			}
-			members[i].Epoch, members[i].Version = s.Epoch, s.Version
-			return nil
-		})
+	answers := r.askMembers(ctx, members)
+	for i, s := range answers {
+		if members[i].Epoch, members[i].Version = s.Epoch, s.Version; r.isSelf(members[i].Member) {
+			members[i].Epoch = last.Epoch
+		}
 	}
-	_ = asking.Wait() // a member that does not answer has epoch 0
+	copied := lacksFiles(last, members, answers) == nil
 	over := last.Spec.SetOf(func(m consensus.Member) bool {
 		return slices.ContainsFunc(members, func(s logapi.MemberStatus) bool { return s.InSegment && s.ID == m.ID && s.Epoch >= last.Epoch })
 	})
 	for i, m := range members {
-		members[i].MayStop = !m.InSegment && last.Spec.HoldsHistory(over) && (!m.Server || last.Spec.MembersSuffice())
+		members[i].MayStop = !m.InSegment && last.Spec.HoldsHistory(over) && (!m.Server && copied || m.Server && last.Spec.MembersSuffice())
 	}
 	return members
+}
+
+// askMembers returns the status of each node. It is zero if the node does not answer.
+func (r *reconfigurations) askMembers(ctx context.Context, members []logapi.MemberStatus) []consensus.Status {
+	answers := make([]consensus.Status, len(members))
+	var asking errgroup.Group
+	asking.SetLimit(membersAsked)
+	for i, m := range members {
+		asking.Go(func() error {
+			if answers[i], _ = r.statusOf(ctx, m.Member, memberTimeout); r.isSelf(m.Member) {
+				answers[i] = r.status()
+			}
+			return nil
+		})
+	}
+	_ = asking.Wait()
+	return answers
 }
 
 // everMembers returns all current and former members and log servers, each from the newest segment

@@ -42,7 +42,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	}
 	var logOpts logapi.Options
 	if n.syncer != nil {
-		logOpts.Snapshots = madeSnapshots{n.syncer.Snapshots()}
+		logOpts.Snapshots, logOpts.ReadFile = madeSnapshots{n.syncer.Snapshots()}, n.readClosedFile
 	}
 	statuses := func() []logapi.AppStatus { return n.apps.Statuses(n.Guard().Enforced()) }
 	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, status: n.status}}

@@ -16,7 +16,7 @@ import (
 // This file connects the node with the packages statesync and retention.
 
 func (n *Node) syncOptions() statesync.Options {
-	return statesync.Options{Genesis: n.opts.Genesis, Catalog: n.catalog, Config: n.opts.Config, Home: n.opts.Home, Peers: n.peers, Logger: n.opts.Logger}
+	return statesync.Options{Genesis: n.opts.Genesis, Catalog: n.catalog, Config: n.opts.Config, Home: n.opts.Home, Peers: n.peers, Load: n.files.Load, Logger: n.opts.Logger}
 }
 
 func (n *Node) installer() *statesync.Installer {
@@ -92,5 +92,5 @@ func (s madeSnapshots) List() (all []logapi.Snapshot) {
 }
 
 func (s madeSnapshots) shown(i snapshot.Info) logapi.Snapshot {
-	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256, Apps: strings.Split(i.Apps, ",")}
+	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, ClosedBytes: s.kept.ClosedBytes(i), SHA256: i.SHA256, Apps: strings.Split(i.Apps, ",")}
 }

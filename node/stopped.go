@@ -15,6 +15,7 @@ import (
 	"ledgerd/node/snapshot"
 	"ledgerd/node/statesync"
 	"ledgerd/node/supervisor"
+	"ledgerd/node/tiering"
 )
 
 // This file opens the lower parts of a node that does not run, for package offline.
@@ -69,6 +70,9 @@ func (l *Locked) Connect() (_ *peering.Peers, err error) {
 
 // Installer returns an installer for the home. It can ask the other nodes only if Connect came first.
 func (l *Locked) Installer() *statesync.Installer { return l.n.installer() }
+
+// Files returns the closed files of the home.
+func (l *Locked) Files() *tiering.Files { return l.n.files }
 
 // Close closes the open parts, and releases the home.
 func (l *Locked) Close() error { return l.n.Close() }

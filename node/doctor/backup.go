@@ -33,3 +33,22 @@ func (r *Report) checkBackup(p logapi.Positions) {
 		}
 	}
 }
+
+// checkHistory reports closed files that have too few copies.
+func (r *Report) checkHistory(p logapi.Positions) {
+	const check = "history"
+	for _, risk := range p.HistoryRisks() {
+		if risk.Lost {
+			r.add(problem, check, "start a member that has it, or bring back its backup; see docs/history.md", "%s", risk.Text)
+		} else {
+			r.add(warning, check, "give each member its own bucket, or turn on the bucket's versioning; keep a copy of the key", "%s", risk.Text)
+		}
+	}
+	for _, m := range p.Members {
+		for _, app := range m.Apps {
+			if app.Files.Missing > 0 {
+				r.add(warning, check, "wait while the number falls; else read that member's messages", "%s must still copy or repair %d bytes of %s", m.Name, app.Files.Missing, app.Name)
+			}
+		}
+	}
+}

@@ -114,6 +114,7 @@ func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 		if answer, err = ask(ctx); err == nil {
 			e.checkSafety(answer.Progress)
 			e.checkBackup(answer.Progress)
+			e.checkHistory(answer.Progress)
 		}
 		segments, e.status = answer.Segments, answer.Status
 		if e.status.NoQuorum != "" {

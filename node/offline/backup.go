@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
 	"ledgerd/node"
@@ -40,9 +41,10 @@ type RestoreOptions struct {
 
 // An AppState describes an application at the end of a restored log.
 type AppState struct {
-	Name    string           `json:"name"`
-	Digest  consensus.Digest `json:"digest"`            // apps.App.StateHash
-	Problem string           `json:"problem,omitempty"` // why the application has not reached the end
+	Name         string           `json:"name"`
+	Digest       consensus.Digest `json:"digest"`                 // apps.App.StateHash
+	Problem      string           `json:"problem,omitempty"`      // why the application has not reached the end
+	MissingFiles int              `json:"missingFiles,omitempty"` // closed files of its snapshot that the backup lacks
 }
 
 // RestoreBackup makes the data of a home from a point of a backup, and applies the log to its end. It
@@ -54,18 +56,22 @@ type AppState struct {
 // consensus.ErrVersion if the program lacks the rules of the point; as of backup.Point,
 // snapshot.File.Restore and home.Home.Open.
 func RestoreBackup(ctx context.Context, opts node.Options, p backup.Point, how RestoreOptions) ([]AppState, error) {
-	if err := withHome(opts, func(h *lockedHome) error { return h.fill(ctx, p, how) }); err != nil {
+	missing := make(map[string]int)
+	if err := withHome(opts, func(h *lockedHome) error { return h.fill(ctx, p, how, missing) }); err != nil {
 		return nil, err
 	}
 	states, err := replayRestored(ctx, opts, p.LSN, how.Progress)
 	if err != nil {
 		return nil, fmt.Errorf("the log is restored, and the next start applies it: %w", err)
 	}
+	for i, s := range states {
+		states[i].MissingFiles = missing[s.Name]
+	}
 	return states, nil
 }
 
-// fill makes the log and the states of the point's snapshot.
-func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOptions) (err error) {
+// fill makes the log and the states of the point's snapshot. It counts the missing files by application.
+func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOptions, missing map[string]int) (err error) {
 	if err := h.Installer().Unused(ctx); err != nil {
 		return err
 	}
@@ -98,6 +104,11 @@ func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOption
 		return err
 	}
 	defer f.Close()
+	target.Files = func(app string, list filestore.List) (err error) {
+		progress := func(done, total uint64) { how.Progress("fetching the files of "+app, done, total) }
+		missing[app], err = h.Files().Restore(ctx, app, list, p.URL() == h.Options.Config.Backup.URL, p.File, progress)
+		return err
+	}
 	target.MakeLog = func(ctx context.Context, store store.Options, state store.LogState) error {
 		return makeLog(ctx, store, state, p, how)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/snapshot"
@@ -67,19 +68,21 @@ type Restored struct {
 	*Head
 	// Observer means that the node does not vote until a reconfiguration makes it a member.
 	Observer bool `json:"observer"`
+	// MissingFiles counts the closed files that the node must fetch from its backup or from other nodes.
+	MissingFiles int `json:"missingFiles,omitempty"`
 }
 
 // Restore makes the data of a home from a snapshot file. If the home has applied an entry, the
 // error is home.ErrExists. Unless trust is set, the file must be this node's own, or members must
 // have signed its content or do so now; otherwise the error is snapshot.ErrUnproven. Restore calls
-// progress with the current step and its progress. Other errors: as of snapshot.OpenFile,
+// progress with the current step and its progress. Other errors: as of snapshot.OpenBundle,
 // snapshot.File.Restore and home.Home.Open.
 func Restore(ctx context.Context, opts node.Options, path string, trust bool, progress func(what string, done, total uint64)) (r Restored, err error) {
 	err = withHome(opts, func(h *lockedHome) error {
 		if err := h.Installer().Unused(ctx); err != nil {
 			return err
 		}
-		f, err := snapshot.OpenFile(ctx, path, func(done, total uint64) { progress("reading", done, total) })
+		f, err := snapshot.OpenBundle(ctx, path, func(done, total uint64) { progress("reading", done, total) })
 		if err != nil {
 			return err
 		}
@@ -102,11 +105,29 @@ func (h *lockedHome) restore(ctx context.Context, f *snapshot.File, trust bool, 
 			return Restored{}, err
 		}
 	}
-	head, err := h.Installer().Restore(ctx, f, progress)
+	last, target, missing := f.State.Segments[len(f.State.Segments)-1], h.Installer().Target(), 0
+	target.Files = func(app string, list filestore.List) error {
+		lacking, err := h.Files().Restore(ctx, app, list, false, h.bundled(f), progress)
+		if missing += lacking; err == nil && lacking > 0 && len(last.Spec.Members) == 0 && h.Options.Config.Backup.URL == "" {
+			err = fmt.Errorf("%w: it only names %d files of %s, and this node has no source for them; make the snapshot with --out, or copy the directory files of its home", snapshot.ErrBad, lacking, app)
+		}
+		return err
+	}
+	head, err := f.Restore(ctx, target, progress)
 	if err != nil {
 		return Restored{}, err
 	}
-	last := f.State.Segments[len(f.State.Segments)-1]
 	observer := len(last.Spec.Members) > 0 && !last.Spec.Quorums.Hosted
-	return Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Head: newHead(head), Observer: observer}, nil
+	return Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Head: newHead(head), Observer: observer, MissingFiles: missing}, nil
+}
+
+// bundled returns the source of the closed files in a bundle.
+func (h *lockedHome) bundled(f *snapshot.File) snapshot.Loader {
+	return func(_ context.Context, app string, file filestore.File) ([]byte, error) {
+		data, err := f.Bundled(app, file.Name)
+		if data != nil && err == nil {
+			err = h.catalog.VerifyFile(app, file.Name, data)
+		}
+		return data, err
+	}
 }

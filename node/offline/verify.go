@@ -127,7 +127,7 @@ func verifyApp(ctx context.Context, s *node.Stopped, stored supervisor.Instance,
 	if isChain {
 		replica, err = chain.Replica(ctx, dir)
 	} else {
-		replica, err = s.Apps.States().OpenAside(v.App, dir)
+		replica, err = s.Apps.States().OpenReplica(v.App, dir)
 	}
 	if err != nil {
 		return v, err

@@ -21,6 +21,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
+	"ledgerd/node/tiering"
 )
 
 // ArchiveOptions of OpenArchive. All fields are required, but Home may be empty.
@@ -28,7 +29,8 @@ type ArchiveOptions struct {
 	Genesis    *network.Genesis
 	Config     *config.Config
 	Home       home.Home
-	Copy       bool // the node is a copy, which leaves the backup of its network alone
+	Files      *tiering.Files // gets the writer of the backup
+	Copy       bool           // the node is a copy, which leaves the backup of its network alone
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
@@ -59,7 +61,7 @@ func OpenArchive(log *virtual.Log, opts ArchiveOptions) (*Archive, error) {
 		return nil, err
 	}
 	a.backup, err = backup.NewWriter(a.place, log, backup.WriterOptions{
-		Key: key, Dir: opts.Home.SnapshotsDir(),
+		Key: key, Files: opts.Files, Dir: opts.Home.SnapshotsDir(),
 		Snapshot: func(ctx context.Context) (*snapshot.File, error) { return a.snapshot(ctx) },
 		Interval: c.Interval, SnapshotEvery: c.SnapshotEvery, Retention: backup.RetentionOf(c), ScrubBytes: c.ScrubPerDay, ScrubPeriod: 24 * time.Hour,
 		Logger: opts.Logger.With("part", "backup"), Registerer: opts.Registerer,
@@ -67,6 +69,7 @@ func OpenArchive(log *virtual.Log, opts ArchiveOptions) (*Archive, error) {
 	if err != nil {
 		return nil, errors.Join(err, a.CloseBackup())
 	}
+	opts.Files.UseWriter(a.backup)
 	return a, nil
 }
 

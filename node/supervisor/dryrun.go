@@ -187,6 +187,9 @@ func (d *DryRuns) openReplica(kind apps.Kind, segments func() []consensus.Segmen
 	env := d.sup.states.env(kind, d.dir(), prometheus.NewRegistry(), damaged)
 	env.Offline, env.NodeKey, env.Segments, env.Service = true, nil, segments, func(string) any { return nil }
 	env.Logger = env.Logger.With("rehearsal", true)
+	if err := overlay(&env); err != nil {
+		return nil, err
+	}
 	return kind.Open(env)
 }
 

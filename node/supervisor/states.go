@@ -33,7 +33,22 @@ func (st *States) FirstDir(name string) string { return filepath.Join(st.opts.Di
 // OpenAside opens the state in dir, or an empty one, with metrics of its own. The node does not serve
 // this state, and the caller closes it. Errors: specs.ErrUnknown, consensus.ErrVersion,
 // consensus.ErrCorrupt, and the application's.
-func (st *States) OpenAside(name, dir string) (apps.App, error) {
+func (st *States) OpenAside(name, dir string) (apps.App, error) { return st.openAside(name, dir, nil) }
+
+// OpenReplica is OpenAside for a state that is thrown away. Its closed files stay within dir.
+func (st *States) OpenReplica(name, dir string) (apps.App, error) {
+	return st.openAside(name, dir, overlay)
+}
+
+func overlay(env *apps.Env) (err error) {
+	if env.Files != nil {
+		env.Files, err = env.Files.Overlay(filepath.Join(filepath.Dir(env.Dir), "files"))
+	}
+	return err
+}
+
+// openAside calls adapt, unless it is nil, before it opens the state.
+func (st *States) openAside(name, dir string, adapt func(*apps.Env) error) (_ apps.App, err error) {
 	kind, err := st.opts.Catalog.App(name)
 	if err == nil {
 		err = st.prepareDir(kind, dir)
@@ -41,7 +56,14 @@ func (st *States) OpenAside(name, dir string) (apps.App, error) {
 	if err != nil {
 		return nil, err
 	}
-	return st.open(kind, dir, "", prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
+	env := st.env(kind, dir, prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
+	if adapt != nil {
+		if err := adapt(&env); err != nil {
+			return nil, err
+		}
+	}
+	defer contain(kind, &err)
+	return kind.Open(env)
 }
 
 // open opens the state of an application in a prepared directory. local is its apps.Env.LocalDir.

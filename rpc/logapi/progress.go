@@ -85,12 +85,13 @@ type Position struct {
 
 // AppHealth is an application on one member.
 type AppHealth struct {
-	Name    string   `json:"name"`
-	Applied Quantity `json:"applied"`
-	Rate    float64  `json:"rate"`            // commands a second, over ten seconds
-	Bytes   Quantity `json:"bytes"`           // of its state; without a quota, of its files
-	Quota   Quantity `json:"quota,omitempty"` // bytes
-	Problem string   `json:"problem,omitempty"`
+	Name    string     `json:"name"`
+	Applied Quantity   `json:"applied"`
+	Rate    float64    `json:"rate"`            // commands a second, over ten seconds
+	Bytes   Quantity   `json:"bytes"`           // of its state; without a quota, of its files
+	Quota   Quantity   `json:"quota,omitempty"` // bytes
+	Problem string     `json:"problem,omitempty"`
+	Files   FileHealth `json:"files,omitzero"` // absent without closed files
 }
 
 // BackupHealth is the backup of one member.
@@ -148,7 +149,7 @@ func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 		}
 		form.Apps = append(form.Apps, AppHealth{
 			Name: jsonrpc.Shorten(a.Name, maxName), Applied: Quantity(a.Applied), Rate: float64(a.Commands) / consensus.RateWindow.Seconds(),
-			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(a.Problem, maxProblem),
+			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(a.Problem, maxProblem), Files: newFileHealth(a.Files),
 		})
 	}
 	return form

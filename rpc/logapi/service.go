@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus"
 	"ledgerd/consensus/usage"
@@ -17,6 +18,8 @@ import (
 type Options struct {
 	// Snapshots makes and keeps snapshots of the node. Nil: none.
 	Snapshots Snapshots
+	// ReadFile reads from a closed file into p, up to the file's end. nil: the node has none.
+	ReadFile func(ctx context.Context, app string, name filestore.Name, offset int64, p []byte) (int, error)
 	// Import proposes a command of an import to an application. Nil: there are no imports.
 	Import func(ctx context.Context, app string, command []byte) (importer.Result, error)
 	// Atomic makes and explains atomic commits. Nil: there are none.
@@ -58,7 +61,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Register("log", &s.api)
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
-	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_rehearse", "log_audit")
+	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_readClosedFile", "log_rehearse", "log_audit")
 	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
 	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s

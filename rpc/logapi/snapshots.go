@@ -30,6 +30,8 @@ type Snapshot struct {
 	Size   int64  // bytes
 	SHA256 consensus.Digest
 	Apps   []string // in the file
+
+	ClosedBytes int64 // of the closed files that it names
 }
 
 var errNoSnapshots = errors.New("this node keeps no snapshots because it has no home directory")
@@ -45,6 +47,8 @@ type SnapshotInfo struct {
 	Size        Quantity  `json:"size"` // bytes
 	SHA256      Bytes     `json:"sha256"`
 	Apps        []string  `json:"apps"` // in the file; an application that has failed is left out
+	// ClosedBytes is the size of the old blocks and messages that the file only names (docs/history.md).
+	ClosedBytes Quantity `json:"closedBytes,omitempty"`
 }
 
 // snapshotInMaking is the current attempt, which all concurrent callers share.
@@ -59,8 +63,9 @@ type snapshotAttempt struct {
 	err  error
 }
 
-// Snapshot makes a snapshot of the node: a file in its home that serves as a backup and as the
-// start of another node. If the newest snapshot is up to date, it is returned instead. Concurrent
+// Snapshot makes a snapshot of the node: a file in its home that serves for repairs and as the
+// start of another node. With closedBytes, the file alone is no backup: `ledgerd snapshot create --out` makes one.
+// If the newest snapshot is up to date, it is returned instead. Concurrent
 // callers share one snapshot. If the snapshot takes longer than an answer may, it continues after
 // the request, and log_snapshots returns it later. It needs the right log:admin.
 func (api *logAPI) Snapshot(ctx context.Context) (*SnapshotInfo, error) {
@@ -162,7 +167,7 @@ func (api *logAPI) makeSnapshot(ctx context.Context) (*snapshotAttempt, error) {
 }
 
 func (api *logAPI) snapshotForm(ctx context.Context, s Snapshot) (*SnapshotInfo, error) {
-	form := &SnapshotInfo{LSN: Quantity(s.LSN), File: s.File, Size: Quantity(s.Size), SHA256: s.SHA256[:], Apps: s.Apps}
+	form := &SnapshotInfo{LSN: Quantity(s.LSN), File: s.File, Size: Quantity(s.Size), SHA256: s.SHA256[:], Apps: s.Apps, ClosedBytes: Quantity(s.ClosedBytes)}
 	if api.chain != nil {
 		if b, ok := api.chain.BlockAt(s.LSN); ok {
 			form.BlockNumber, form.BlockHash, form.StateRoot = new(Quantity(b.Number)), new(Bytes(b.Hash[:])), new(Bytes(b.StateRoot[:]))

@@ -19,6 +19,7 @@ import (
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
+	"ledgerd/node/tiering"
 )
 
 func (c Console) backup() *cobra.Command {
@@ -77,7 +78,7 @@ func (c Console) backupExport() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export --home DIR --request FILE --recipient FILE --out DIR",
 		Short: "Copy what a restore needs for other organisations, without the backup's key",
-		Long: `Writes one snapshot, and the entries from there to the position of a recovery, to a new directory. Only the recipients can
+		Long: `Writes one snapshot with its closed files, and the entries from there to the position of a recovery, to a new directory. Only the recipients can
 read it. Each of them takes a copy of the directory for --from of ` + "`ledgerd restore`" + `, which verifies it like any backup.
 The command needs space for one snapshot in TMPDIR.
 
@@ -215,7 +216,11 @@ func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *
 		}
 		return login, err
 	}
-	return backup.Find(ctx, place, strings.TrimPrefix(f.network, "0x"))
+	b, err := backup.Find(ctx, place, strings.TrimPrefix(f.network, "0x"))
+	if err == nil {
+		b.Catalog = c.Program.Catalog()
+	}
+	return b, err
 }
 
 func (c Console) backupVerify() *cobra.Command {
@@ -230,6 +235,7 @@ func (c Console) backupVerify() *cobra.Command {
   - that the administrators have signed each segment since the genesis
   - that the digests of the entries form a chain without gaps, and that authors have signed their records
   - the checksum of each snapshot, and that enough members have signed its states
+  - each closed file of old blocks or messages, and that none is missing which a snapshot names, or the node of --home has stored
 
 It names each missing, damaged or foreign object, and then exits with code 65. It needs space for one snapshot in TMPDIR.
 
@@ -256,6 +262,11 @@ func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool)
 		return err
 	}
 	defer b.Close()
+	if f.dir != "" {
+		if b.Expected, err = tiering.Stored(opts.Home, b.Catalog, b.URL()); err != nil {
+			return err
+		}
+	}
 	bar := NewProgress(c.Stderr, "verifying")
 	r, err := b.Verify(ctx, bar.Set)
 	if bar.End(); err != nil {
@@ -266,6 +277,9 @@ func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool)
 	}
 	return c.Print(asJSON, r, func(w io.Writer) {
 		fmt.Fprintf(w, "network     %v\nverified    %d snapshots, %d chunks of entries\n", r.Network, r.Snapshots, r.Chunks)
+		if r.Files > 0 {
+			fmt.Fprintf(w, "history     %d closed files\n", r.Files)
+		}
 		for _, s := range r.Timelines {
 			fmt.Fprintf(w, "timeline %-2d from lsn %d (%s) to lsn %d (%s)\n", s.Timeline, s.From.LSN, s.From.Time(), s.To.LSN, s.To.Time())
 		}

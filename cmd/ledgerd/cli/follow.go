@@ -152,7 +152,7 @@ func (l *follower) ended() (done bool, err error) {
 	case a.Superseded || a.Stage == virtual.Abandoned.String():
 		return true, fmt.Errorf("%w: %s", errNotReconfigured, a.reason())
 	case a.Switched:
-		return true, fmt.Errorf("switched, but too few of the new members have confirmed that they store all earlier entries: %s; "+
+		return true, fmt.Errorf("switched, but too few of the new members have confirmed that they store all earlier entries and closed files: %s; "+
 			"do not turn off an old member before `ledgerd log members` allows it", a.reason())
 	}
 	return false, nil

@@ -199,6 +199,9 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 		} else {
 			r.add(app.Name, "%v", app.Digest)
 		}
+		if app.MissingFiles > 0 {
+			r.add("incomplete", "the backup lacks %d closed files of %s; reads of them fail until another node delivers them", app.MissingFiles, app.Name)
+		}
 	}
 	if how.Recovery != nil {
 		if len(how.Recovery.Spec.Servers) > 0 {

@@ -13,11 +13,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
 	"ledgerd/node/offline"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 func (c Console) snapshot() *cobra.Command {
@@ -41,6 +43,9 @@ func (c Console) snapshotCreate() *cobra.Command {
 		Long: `Writes a snapshot to a new file. The default is a file in the node's directory snapshots; there, only the newest
 snapshot.keep (config.toml) snapshots remain. If a crash has left the applications of a stopped node behind the end of the
 log, the command first plays the log to its end.
+
+Only a file of --out has everything. A snapshot in the node's directory names the closed files with old blocks and messages,
+and does not contain them (docs/history.md).
 
 A running node makes the snapshot itself. With --rpc, the client needs the right log:admin, and for --out also access:admin,
 *:admin and *:raw. For snapshots at intervals, set snapshot.every or backup.url.`,
@@ -71,7 +76,7 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 		if !cmd.Flags().Changed("timeout") {
 			f.timeout = time.Hour // the node answers when the snapshot is made
 		}
-		return f.snapshot(ctx, out, cmd.Flags().Changed("rpc"), bar)
+		return f.snapshot(ctx, c.Program.Catalog(), out, cmd.Flags().Changed("rpc"), bar)
 	}, func(w io.Writer, made offline.Made) {
 		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
 		if made.Head != nil {
@@ -84,9 +89,9 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 	return cmd
 }
 
-// snapshot lets a running node make a snapshot, and copies it to out, unless that is "". The file of a
+// snapshot lets a running node make a snapshot, and copies it with its closed files to out, unless that is "". The file of a
 // remote node is downloaded.
-func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *Progress) (made offline.Made, err error) {
+func (f *RPCFlags) snapshot(ctx context.Context, catalog specs.Catalog, out string, remote bool, bar *Progress) (made offline.Made, err error) {
 	client, err := f.dial()
 	if err != nil {
 		return made, err
@@ -106,18 +111,25 @@ func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *P
 	if out == "" {
 		return made, nil
 	}
-	return made, home.WriteFileWith(out, 0o600, func(w io.Writer) error {
-		if remote {
-			return client.Download(ctx, s, w, bar.Set)
+	if remote {
+		file = out + ".part"
+		defer snapshot.Remove(file) //nolint:errcheck // its name says that it is of no use
+		if err := home.WriteFileWith(file, 0o600, func(w io.Writer) error { return client.Download(ctx, s, w, bar.Set) }); err != nil {
+			return made, err
 		}
-		from, err := os.Open(file)
-		if err != nil {
-			return err
+	}
+	info, err := snapshot.BundleFile(ctx, file, out, remote, func(ctx context.Context, app string, closed filestore.File) ([]byte, error) {
+		if !remote {
+			data, err := os.ReadFile(filepath.Join(home.Home(f.home).FilesDir(app), closed.String()))
+			if err == nil && catalog.VerifyFile(app, closed.Name, data) == nil {
+				return data, nil
+			}
 		}
-		defer from.Close()
-		_, err = io.Copy(w, from)
-		return err
-	})
+		data, err := client.ClosedFile(ctx, app, closed.Name) // the node fetches or repairs it
+		return data, cmp.Or(err, catalog.VerifyFile(app, closed.Name, data))
+	}, bar.count)
+	made.Size, made.SHA256 = info.Size, info.SHA256
+	return made, err
 }
 
 func (c Console) snapshotRestore() *cobra.Command {
@@ -155,6 +167,9 @@ that orders alone continues from the snapshot and lacks later entries.`,
 		fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
 		if restored.Head != nil {
 			fmt.Fprintf(w, "block       %d\nhead        %s\n", restored.Block, restored.Hash)
+		}
+		if restored.MissingFiles > 0 {
+			fmt.Fprintf(w, "incomplete  the node must still fetch %d closed files from its backup or from other nodes\n", restored.MissingFiles)
 		}
 		if restored.Observer {
 			fmt.Fprintln(w, "observer    the node does not vote until a reconfiguration makes it a member")
