@@ -30,7 +30,7 @@ func applyBatch(t *testing.T, l *ledger.Ledger, raws ...[]byte) types.Receipts {
 	_, err := l.Apply(t.Context(), apptest.Unbatched(e))
 	require.NoError(t, err)
 	require.NoError(t, l.Drain(t.Context()))
-	return l.ReceiptsByHash(l.CurrentHeader().Hash())
+	return must(l.ReceiptsByHash(t.Context(), l.CurrentHeader().Hash()))
 }
 
 // EIP-170 limits only new code.
@@ -123,7 +123,7 @@ func requireAsGoEthereum(t *testing.T, l *ledger.Ledger, alloc types.GenesisAllo
 	defer pre.Close()
 	ctx, st, config := context.Background(), pre.StateDB, l.Config()
 	for n := range l.CurrentHeader().Number.Uint64() {
-		block := l.BlockByNumber(n + 1)
+		block := must(l.BlockByNumber(t.Context(), n+1))
 		evm := gethvm.NewEVM(core.NewEVMBlockContext(block.Header(), l, nil), st, config, gethvm.Config{})
 		core.PreExecution(ctx, block.BeaconRoot(), l.HeaderByNumber(n), config, evm, block.Number(), block.Time())
 		gas := core.NewGasPool(block.GasLimit())

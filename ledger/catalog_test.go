@@ -154,11 +154,11 @@ func (h *catalogHistory) checkTransfers(t testing.TB, l *ledger.Ledger) {
 		}
 	}
 	for n := uint64(1); n <= uint64(h.blocks); n++ {
-		b := l.BlockByNumber(n)
+		b := must(l.BlockByNumber(t.Context(), n))
 		if len(times) == 0 || times[len(times)-1] != b.Time() {
 			sample(b.Time())
 		}
-		for _, r := range l.ReceiptsByHash(b.Hash()) {
+		for _, r := range must(l.ReceiptsByHash(t.Context(), b.Hash())) {
 			for _, one := range r.Logs {
 				sums[one.Address]++
 			}
@@ -179,7 +179,7 @@ func (h *catalogHistory) checkSeries(t testing.TB, l *ledger.Ledger) {
 	for _, step := range []uint64{1, 3, 60} {
 		var want []index.Sample
 		for n := uint64(1); n <= uint64(h.blocks); n++ {
-			b := l.BlockByNumber(n)
+			b := must(l.BlockByNumber(t.Context(), n))
 			at := b.Time() / step * step
 			if len(want) == 0 || want[len(want)-1].Time != at {
 				want = append(want, index.Sample{Time: at})
@@ -276,7 +276,7 @@ func TestPrefix(t *testing.T) {
 	h.grow(t, l, 50)
 	for _, digits := range []int{1, 2, 5, 64} {
 		for n := uint64(1); n <= 50; n++ {
-			b := l.BlockByNumber(n)
+			b := must(l.BlockByNumber(t.Context(), n))
 			tx := b.Transactions()[0].Hash()
 			for _, hash := range []common.Hash{b.Hash(), tx} {
 				p, ok := index.ParsePrefix(fmt.Sprintf("%x", hash)[:digits])

@@ -413,7 +413,7 @@ func BenchmarkRevert(b *testing.B) {
 				for nonce := range blocks {
 					to := common.BigToAddress(new(big.Int).SetUint64(0x1000 + nonce))
 					raw := sign(0, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonce + 1, Gas: 21000, GasFeeCap: big.NewInt(1), To: &to, Value: big.NewInt(7)})
-					require.Len(b, d.BlockByHash(d.do(cheat.Command{Mine: &cheat.Mine{Transactions: [][]byte{raw}}}).Header.Hash()).Transactions(), 1)
+					require.Len(b, must(d.BlockByHash(context.Background(), d.do(cheat.Command{Mine: &cheat.Mine{Transactions: [][]byte{raw}}}).Header.Hash())).Transactions(), 1)
 				}
 				b.StartTimer()
 				require.True(b, d.do(cheat.Command{Revert: &snapshot}).Found)

@@ -151,10 +151,14 @@ func (c *Core) SetHead(h *types.Header) error {
 }
 
 // AnnounceHead tells the subscribers of the head that SetHead has set.
-func (c *Core) AnnounceHead() {
+func (c *Core) AnnounceHead(ctx context.Context) error {
 	l, head := c.Ledger, c.Newest()
 	position, _ := l.positionOf(head)
-	l.heads.Send(HeadEvent{Block: l.BlockByNumber(head.Number.Uint64()), Position: position, Rewound: true})
+	block, err := l.BlockByNumber(ctx, head.Number.Uint64())
+	if err == nil {
+		l.heads.Send(HeadEvent{Block: block, Position: position, Rewound: true})
+	}
+	return err
 }
 
 // Slice returns the entries from the index lo up to, not including, hi.

@@ -1,6 +1,7 @@
 package ledger_test
 
 import (
+	"context"
 	"encoding/json"
 	"math"
 	"math/big"
@@ -49,7 +50,7 @@ func (d *devChain) call(chainID, nonce uint64) *types.Receipt {
 	require.NoError(d.t, err)
 	raw, err := tx.MarshalBinary()
 	require.NoError(d.t, err)
-	if receipts := d.ReceiptsByHash(d.do(cheat.Command{Mine: &cheat.Mine{Transactions: [][]byte{raw}}}).Header.Hash()); len(receipts) > 0 {
+	if receipts := must(d.ReceiptsByHash(context.Background(), d.do(cheat.Command{Mine: &cheat.Mine{Transactions: [][]byte{raw}}}).Header.Hash())); len(receipts) > 0 {
 		return receipts[0]
 	}
 	return nil
@@ -85,9 +86,9 @@ func TestABillionBlocks(t *testing.T) {
 		for _, n := range numbers {
 			h := d.HeaderByNumber(n)
 			require.Equal(t, []uint64{n, start + 7*(n-2)}, []uint64{h.Number.Uint64(), h.Time})
-			require.Equal(t, h.Hash(), d.BlockByHash(h.Hash()).Hash(), n)
+			require.Equal(t, h.Hash(), must(d.BlockByHash(t.Context(), h.Hash())).Hash(), n)
 			require.Equal(t, d.HeaderByNumber(n-1).Hash(), d.HeaderByHash(h.ParentHash).Hash(), n)
-			require.Empty(t, d.ReceiptsByHash(h.Hash()), n)
+			require.Empty(t, must(d.ReceiptsByHash(t.Context(), h.Hash())), n)
 			require.NotZero(t, d.balance(address(0), h), n)
 			var scanned []common.Hash
 			require.NoError(t, d.ScanHeaders(n, n, func(_ uint64, hash common.Hash, _ uint64, _ []byte) { scanned = append(scanned, hash) }))
@@ -205,7 +206,7 @@ func TestWaitingTransactions(t *testing.T) {
 				require.EqualValues(t, len(want), st.GetBalance(logger).Uint64())
 				return nil
 			}))
-			require.Equal(t, want, hashes(d.BlockByHash(d.mineMany(cheat.Mine{Blocks: 3}).Hash())))
+			require.Equal(t, want, hashes(must(d.BlockByHash(t.Context(), d.mineMany(cheat.Mine{Blocks: 3}).Hash()))))
 			require.EqualValues(t, 4, d.balance(logger, d.CurrentHeader()), "later blocks have the others")
 		})
 	}

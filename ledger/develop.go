@@ -165,9 +165,6 @@ func (l *Ledger) command(payload []byte) (*Command, error) {
 // setCreated sets the contracts that the transactions of a development chain have created.
 // go-ethereum recovers neither impersonated senders nor senders with another chain id.
 func (l *Ledger) setCreated(receipts types.Receipts, block *types.Block) {
-	if block == nil {
-		return
-	}
 	for i, tx := range block.Transactions() {
 		if tx.To() == nil {
 			from, _ := types.Sender(l.executor.Signer(), tx) // the block has it

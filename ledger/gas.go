@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -326,7 +327,11 @@ func (l *Ledger) loadMeter() error {
 	}
 	fresh := new(meters)
 	for _, hash := range slices.Backward(recent) {
-		block, receipts := l.BlockByHash(hash), l.ReceiptsByHash(hash)
+		block, unreadable := l.BlockByHash(context.Background(), hash)
+		receipts, err := l.ReceiptsByHash(context.Background(), hash)
+		if err = cmp.Or(unreadable, err); err != nil {
+			return err
+		}
 		if block == nil || len(receipts) != len(block.Transactions()) {
 			return corrupt("block %v or its receipts are missing", hash)
 		}

@@ -85,7 +85,7 @@ func TestGroupsMakeBlocks(t *testing.T) {
 
 	var sizes []int
 	for n := uint64(1); n <= r.open.CurrentHeader().Number.Uint64(); n++ {
-		sizes = append(sizes, len(r.open.BlockByNumber(n).Transactions()))
+		sizes = append(sizes, len(must(r.open.BlockByNumber(t.Context(), n)).Transactions()))
 	}
 	require.Equal(t, []int{3, 1, full, full, 1, 1, 2}, sizes)
 	require.Equal(t, results[0].Header, results[2].Header)
@@ -140,7 +140,7 @@ func TestSkippedOfGroup(t *testing.T) {
 		require.Equal(t, want, skipped, "batch %d", i)
 	}
 	require.Error(t, results[1].Err)
-	require.Len(t, l.BlockByNumber(1).Transactions(), 3)
+	require.Len(t, must(l.BlockByNumber(t.Context(), 1)).Transactions(), 3)
 }
 
 // TestIneffectiveEntries: a replay makes the same blocks without any of the payloads that the ledger calls

@@ -58,7 +58,7 @@ func TestHeartbeat(t *testing.T) {
 	stopOther()
 
 	for n := uint64(2); n <= last; n++ {
-		block, parent := l.BlockByNumber(n), l.HeaderByNumber(n-1)
+		block, parent := must(l.BlockByNumber(t.Context(), n)), l.HeaderByNumber(n-1)
 		require.Empty(t, block.Transactions())
 		at, _ := ledger.PositionOf(block.Header())
 		since, _ := ledger.PositionOf(parent)

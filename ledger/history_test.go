@@ -47,7 +47,7 @@ func upgradedChain(t *testing.T) (*script, *ledger.Ledger) {
 	}
 	l := s.play(s.fresh())
 	require.EqualValues(t, 150, headNumber(l))
-	require.True(t, vm.IsChange(l.BlockByNumber(11).Transactions()[0]))
+	require.True(t, vm.IsChange(must(l.BlockByNumber(t.Context(), 11)).Transactions()[0]))
 	return s, l
 }
 
@@ -133,9 +133,9 @@ func TestHistory(t *testing.T) {
 	})
 	t.Run("wrong state root", func(t *testing.T) {
 		l, _ := restore(t, ledger.Options{})
-		h := l.BlockByNumber(40).Header()
+		h := must(l.BlockByNumber(t.Context(), 40)).Header()
 		h.Root = common.BigToHash(big.NewInt(1))
-		l.ReplaceBlock(l.BlockByNumber(40).WithSeal(h))
+		l.ReplaceBlock(must(l.BlockByNumber(t.Context(), 40)).WithSeal(h))
 		require.NoError(t, l.History().Run(t.Context()), "the ledger goes on")
 		require.ErrorIs(t, l.History().Err(), apply.ErrDivergence)
 		requireStates(t, l, 0, 39)

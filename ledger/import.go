@@ -255,7 +255,8 @@ func (i *importer) CurrentHeader() *types.Header { return i.exec.head }
 
 // GetBlock implements consensus.ChainReader. VerifyUncles reads the last seven blocks.
 func (i *importer) GetBlock(hash common.Hash, number uint64) *types.Block {
-	return i.readBlock(hash, number)
+	b, _ := i.readBlock(context.Background(), hash, i.readHeader(hash, number)) // without it, the uncles are refused
+	return b
 }
 
 // Call implements foreign.Chain.

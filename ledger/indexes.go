@@ -43,6 +43,14 @@ func (c indexedChain) HeaderRLP(number uint64) (common.Hash, []byte) {
 	return hash, rawdb.ReadHeaderRLP(c.store.db, hash, number)
 }
 
+func (c indexedChain) Stored(ctx context.Context, table byte, number uint64) (common.Hash, []byte, error) {
+	hash := c.canonicalHash(number)
+	value, err := c.readStored(ctx, table, hash, number)
+	return hash, value, c.readError(hash, err)
+}
+
+func (c indexedChain) CheckIndexed(from, to uint64) error { return c.checkIndexed(from, to) }
+
 func (c indexedChain) IdleRun(number uint64) (*types.Header, uint64) { return c.idleRun(number) }
 
 func (c indexedChain) StoredHead() uint64 { return c.storedHead().Number.Uint64() }
@@ -50,12 +58,14 @@ func (c indexedChain) StoredHead() uint64 { return c.storedHead().Number.Uint64(
 // StoredBlock executes the block again to find its contracts. If the state before the block is gone,
 // the result has only the contracts that transactions have created directly.
 func (c indexedChain) StoredBlock(ctx context.Context, number uint64) (index.Block, error) {
-	hash := rawdb.ReadCanonicalHash(c.store.db, number)
-	block := rawdb.ReadBlock(c.store.db, hash, number)
-	if block == nil {
-		return index.Block{}, fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, number)
+	block, err := c.storedBlock(ctx, number)
+	var receipts types.Receipts
+	if err == nil {
+		receipts, err = c.decodeReceipts(ctx, block.Hash(), block)
 	}
-	receipts := rawdb.ReadReceipts(c.store.db, hash, number, block.Time(), c.config)
+	if err != nil {
+		return index.Block{}, fmt.Errorf("block %d: %w", number, err)
+	}
 	b := index.Unexecuted(block, receipts, c.executor.SignerOf(block.Number(), block.Time()))
 	created, err := c.creations(ctx, block)
 	if errors.Is(err, ErrStateUnavailable) {

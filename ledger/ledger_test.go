@@ -371,7 +371,7 @@ func scan(l *ledger.Ledger, q index.LogQuery) []*types.Log {
 		return len(list) == 0
 	}
 	for n := q.From; n <= min(q.To, l.CurrentHeader().Number.Uint64()); n++ {
-		for _, r := range l.ReceiptsByHash(l.HeaderByNumber(n).Hash()) {
+		for _, r := range must(l.ReceiptsByHash(context.Background(), l.HeaderByNumber(n).Hash())) {
 		next:
 			for _, entry := range r.Logs {
 				if len(q.Addresses) > 0 && entry.Address != q.Addresses[0] && (len(q.Addresses) < 2 || entry.Address != q.Addresses[1]) {
@@ -402,7 +402,7 @@ func TestOldStates(t *testing.T) {
 	check := func() {
 		nonces := map[common.Address]uint64{}
 		for n := uint64(0); n <= l.CurrentHeader().Number.Uint64(); n++ {
-			block := l.BlockByNumber(n)
+			block := must(l.BlockByNumber(t.Context(), n))
 			for _, tx := range block.Transactions() {
 				from, err := types.Sender(types.LatestSignerForChainID(big.NewInt(1337)), tx)
 				require.NoError(t, err)
@@ -536,12 +536,12 @@ func TestAnnouncedIsThere(t *testing.T) {
 				case e.Block.NumberU64() != next:
 					done <- fmt.Errorf("block %d announced, want %d", e.Block.NumberU64(), next)
 					return
-				case l.BlockByHash(hash) == nil, len(l.ReceiptsByHash(hash)) != len(e.Block.Transactions()):
+				case must(l.BlockByHash(t.Context(), hash)) == nil, len(must(l.ReceiptsByHash(t.Context(), hash))) != len(e.Block.Transactions()):
 					done <- fmt.Errorf("block %d cannot be queried", next)
 					return
 				}
 				for _, tx := range e.Block.Transactions() {
-					if _, _, number, _, ok := l.Transaction(tx.Hash()); !ok || number != next {
+					if h := l.IncludedIn(tx.Hash()); h == nil || h.Number.Uint64() != next {
 						done <- fmt.Errorf("a transaction of block %d cannot be queried", next)
 						return
 					}

@@ -171,7 +171,7 @@ func TestBlockPeriod(t *testing.T) {
 	require.Equal(t, first, l.CurrentHeader())
 	require.EqualValues(t, 3, l.Pool().Nonce(address(0)))
 	require.Equal(t, ledger.TransactionInFlight, l.TransactionStatus(hash).State)
-	require.Equal(t, ledger.Outcome{Transactions: 1}, l.Outcome(s.entries[1]))
+	require.Equal(t, ledger.Outcome{Transactions: 1}, must(l.Outcome(t.Context(), s.entries[1])))
 	require.Equal(t, first.Time+1, l.NextHeader(first, time.Now()).Time)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -180,7 +180,7 @@ func TestBlockPeriod(t *testing.T) {
 	s.send(1)
 	s.play(l)
 	require.NoError(t, l.AwaitBlockOf(ended, hash))
-	second := l.BlockByNumber(2)
+	second := must(l.BlockByNumber(t.Context(), 2))
 	require.Len(t, second.Transactions(), 2)
 	require.Equal(t, first.Time+1, second.Time())
 	position, _ := ledger.PositionOf(second.Header())
@@ -192,8 +192,8 @@ func TestBlockPeriod(t *testing.T) {
 	s.send(0, count(0, 3))
 	s.send(0, count(0, 4))
 	s.send(3_600_000, count(0, 5))
-	require.Contains(t, s.play(l).Outcome(s.entries[s.last()-1]).Skipped[0].Reason, "overdue", "nothing runs at the time before an outage")
-	require.Len(t, l.BlockByNumber(4).Transactions(), 1)
+	require.Contains(t, must(s.play(l).Outcome(t.Context(), s.entries[s.last()-1])).Skipped[0].Reason, "overdue", "nothing runs at the time before an outage")
+	require.Len(t, must(l.BlockByNumber(t.Context(), 4)).Transactions(), 1)
 }
 
 // TestEmptyBlocksKeepThePeriod: a flood of heartbeats makes one block in each period.
@@ -244,7 +244,7 @@ func TestGasBudget(t *testing.T) {
 		l := s.play(s.fresh())
 		require.EqualValues(t, 4, l.Pool().Nonce(address(0)), "period %d", period)
 		require.EqualValues(t, 17, l.Pool().Nonce(address(1)), "period %d", period)
-		require.Regexp(t, `senderGasPerSecond.* repeat the transaction in [45]000 ms`, l.Outcome(s.entries[0]).Skipped[0].Reason)
+		require.Regexp(t, `senderGasPerSecond.* repeat the transaction in [45]000 ms`, must(l.Outcome(t.Context(), s.entries[0])).Skipped[0].Reason)
 
 		idle := types.MustSignNewTx(key(2), l.Executor().Signer(), &types.LegacyTx{Gas: 21_000})
 		require.False(t, l.Deferred(idle, 4), "four transfers leave some gas")
@@ -263,7 +263,7 @@ func TestWasteOfAStep(t *testing.T) {
 			g.Complete()
 		})
 		s.send(1, txs...)
-		for _, skipped := range s.play(s.fresh()).Outcome(s.entries[0]).Skipped {
+		for _, skipped := range must(s.play(s.fresh()).Outcome(t.Context(), s.entries[0])).Skipped {
 			all = append(all, strings.SplitN(skipped.Reason, " ", 4)[2])
 		}
 		return all
@@ -286,16 +286,16 @@ func TestOverrulingEndsTheOpenBlock(t *testing.T) {
 	s.begin(fmt.Sprintf(`{"chainRestrict": "send", "chainAdmins": %q}`, address(1).Hex()))
 	s.send(1, count(0, 3))
 	l := s.play(s.open(dir))
-	require.Equal(t, "the permissions change with the next block; repeat the transaction in 997 ms", l.Outcome(s.entries[3]).Skipped[0].Reason)
+	require.Equal(t, "the permissions change with the next block; repeat the transaction in 997 ms", must(l.Outcome(t.Context(), s.entries[3])).Skipped[0].Reason)
 	require.NoError(t, l.Close())
 
 	s.send(1, count(1, 0)) // a restart must not forget the change
 	s.send(1000)
 	s.send(1000, count(0, 3), count(1, 0))
 	l = s.play(s.open(dir))
-	require.Len(t, l.BlockByNumber(2).Transactions(), 2)
-	require.Len(t, l.BlockByNumber(3).Transactions(), 2, "the change, and the new administrator's transaction")
-	require.Contains(t, l.Outcome(s.entries[6]).Skipped[0].Reason, "not permitted")
+	require.Len(t, must(l.BlockByNumber(t.Context(), 2)).Transactions(), 2)
+	require.Len(t, must(l.BlockByNumber(t.Context(), 3)).Transactions(), 2, "the change, and the new administrator's transaction")
+	require.Contains(t, must(l.Outcome(t.Context(), s.entries[6])).Skipped[0].Reason, "not permitted")
 	require.Equal(t, headers(s.play(s.fresh())), headers(l))
 }
 
@@ -376,7 +376,7 @@ func testEveryEntry(t *testing.T, rng *rand.Rand) {
 		require.Equal(t, hashes[lsn], hash, "lsn %d", lsn)
 		h, err := reference.HeaderAt(lsn)
 		require.NoError(t, err)
-		moment, err := reference.MomentAt(h, lsn)
+		moment, err := reference.MomentAt(t.Context(), h, lsn)
 		require.NoError(t, err)
 		require.Equal(t, moments[lsn], describeMoment(t, moment), "lsn %d", lsn)
 		if i%testenv.Size(16, 4, 1) != 0 {

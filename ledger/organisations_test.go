@@ -172,7 +172,7 @@ func TestLeavingEndsTheOpenBlock(t *testing.T) {
 	c.set(0, 3, contracts.FlagSend)
 	c.become("b=1<a", "")
 	c.set(0, 4, contracts.FlagSend)
-	require.Contains(t, c.play(c.fresh()).Outcome(c.entries[2]).Skipped[0].Reason, "the permissions change with the next block")
+	require.Contains(t, must(c.play(c.fresh()).Outcome(t.Context(), c.entries[2])).Skipped[0].Reason, "the permissions change with the next block")
 	c.send(1000)
 	c.require("0 1sdA 2 3 4", "after the next block")
 }

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -128,16 +129,20 @@ type SkippedTransaction struct {
 
 // Outcome returns what an applied entry of the ledger did. An entry that is not a batch did
 // nothing.
-func (l *Ledger) Outcome(e consensus.Entry) Outcome {
+func (l *Ledger) Outcome(ctx context.Context, e consensus.Entry) (Outcome, error) {
 	raws, err := transactionsIn(e.Record)
 	if err != nil {
-		return Outcome{}
+		return Outcome{}, nil //nolint:nilerr // it is no batch
 	}
 	open := l.openView() // first, because the block may end meanwhile
 	h := l.blockOf(e.LSN)
 	included := make(map[common.Hash]bool)
 	if h != nil {
-		for _, tx := range l.BlockByHash(h.Hash()).Transactions() {
+		b, err := l.BlockByHash(ctx, h.Hash())
+		if b == nil {
+			return Outcome{}, err
+		}
+		for _, tx := range b.Transactions() {
 			included[tx.Hash()] = true
 		}
 	}
@@ -157,7 +162,7 @@ func (l *Ledger) Outcome(e consensus.Entry) Outcome {
 	if h != nil && (out.Transactions > 0 || l.lsnOf(h) == e.LSN && (len(included) == 0 || len(raws) == 0)) {
 		out.Block = h
 	}
-	return out
+	return out, nil
 }
 
 // blockOf returns the only published block that can hold transactions of the entry at lsn: the

@@ -32,7 +32,7 @@ func TestOutcome(t *testing.T) {
 		blocks, skipped := make(map[uint64]int), 0
 		for i := range records {
 			e := consensus.Entry{LSN: consensus.LSN(i + 1), Record: consensus.Record{App: ledger.App, Payload: h.payload(i)}}
-			out := l.Outcome(e)
+			out := must(l.Outcome(t.Context(), e))
 			raws, _ := batch.Decode(e.Record.Payload, batch.Limits{})
 			require.Equal(t, len(raws), out.Transactions+len(out.Skipped), "lsn %d", e.LSN)
 			require.Equal(t, out.Transactions > 0, out.Block != nil, "lsn %d", e.LSN)
@@ -53,7 +53,7 @@ func TestOutcome(t *testing.T) {
 		}
 		require.Positive(t, skipped)
 		for number := uint64(1); number <= l.CurrentHeader().Number.Uint64(); number++ {
-			require.Equal(t, len(l.BlockByNumber(number).Transactions()), blocks[number], "block %d", number)
+			require.Equal(t, len(must(l.BlockByNumber(t.Context(), number)).Transactions()), blocks[number], "block %d", number)
 		}
 	}
 	check(l)
@@ -61,7 +61,7 @@ func TestOutcome(t *testing.T) {
 	l = open(t, dir, ledger.Options{})
 	defer l.Close()
 	check(l)
-	require.Nil(t, l.Outcome(consensus.Entry{LSN: records + 1, Record: consensus.Record{Payload: h.payload(0)}}).Block, "beyond the head")
+	require.Nil(t, must(l.Outcome(t.Context(), consensus.Entry{LSN: records + 1, Record: consensus.Record{Payload: h.payload(0)}})).Block, "beyond the head")
 }
 
 // TestComputationIsDear: an author pays about the time that code takes, and little for gas that buys space.
@@ -105,10 +105,10 @@ func TestWorkOfOneEntry(t *testing.T) {
 			call := func(from int) []byte { return sign(from, &types.LegacyTx{Gas: 300_000, To: &slow}) }
 			s.add(1, ledger.App, batch.Encode([][]byte{call(0), call(1), call(2), call(3)}), batch.Encode(nil), batch.Encode([][]byte{count(4, 0)}))
 			l := s.play(s.fresh())
-			out := l.Outcome(s.entries[0])
+			out := must(l.Outcome(t.Context(), s.entries[0]))
 			require.Equal(t, name == "refused", out.Transactions == 0)
 			require.Equal(t, want, strings.Count(fmt.Sprint(out.Skipped), "author_work"), name)
-			require.Equal(t, 1, l.Outcome(s.entries[2]).Transactions)
+			require.Equal(t, 1, must(l.Outcome(t.Context(), s.entries[2])).Transactions)
 		}
 	}
 }

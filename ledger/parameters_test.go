@@ -344,7 +344,7 @@ func TestPoolFollowsSegments(t *testing.T) {
 	}
 	included := func(hash common.Hash) *types.Header {
 		testenv.Eventually(s.t, "include", func() bool { return l.TransactionStatus(hash).State == ledger.TransactionIncluded })
-		_, block, _, _, _ := l.Transaction(hash)
+		block := l.TransactionStatus(hash).BlockHash
 		return l.HeaderByHash(block)
 	}
 	hash, err := send(1, 1<<24, 0)
@@ -378,7 +378,7 @@ func TestPoolFollowsSegments(t *testing.T) {
 	for _, hash := range last {
 		h := included(hash)
 		require.Equal(t, "16777216 100 0000", parameters(h))
-		require.LessOrEqual(t, len(l.BlockByHash(h.Hash()).Transactions()), 2)
+		require.LessOrEqual(t, len(must(l.BlockByHash(t.Context(), h.Hash())).Transactions()), 2)
 	}
 
 	// When the fee rises, a pooled transaction with a lower fee cap leaves the pool with a reason.

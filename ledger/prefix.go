@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/ledger/chaindb"
+	"ledgerd/ledger/index"
 	"ledgerd/vm/foreign"
 )
 
@@ -150,16 +151,16 @@ func (l *Ledger) openAfterPrefix(ctx context.Context, dir string) (*Ledger, erro
 	}
 	_, err = second.Import(ctx, func(yield func(*types.Block, error) bool) {
 		for number := uint64(1); number <= end.Block; number++ {
-			b := l.BlockByNumber(number)
+			b, err := l.storedBlock(ctx, number)
 			if b == nil {
-				yield(nil, fmt.Errorf("block %d is missing", number))
+				yield(nil, fmt.Errorf("block %d: %w", number, err))
 			}
 			if b == nil || !yield(b.WithSeal(l.Sealed(b.Header())), nil) {
 				return
 			}
 		}
 	})
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !index.Absent(err) {
 		err = fmt.Errorf("ledger: %w: the imported blocks: %w", consensus.ErrCorrupt, err)
 	}
 	if err != nil {

@@ -103,7 +103,7 @@ func TestAfterThePrefix(t *testing.T) {
 			l = openWith(t, dir, g)
 			require.Equal(t, end.Hash, l.CurrentHeader().Hash())
 			require.NoError(t, runTo(t, l, other))
-			require.EqualValues(t, 7, l.BlockByNumber(end.Block + 1).Transactions()[0].Value().Int64())
+			require.EqualValues(t, 7, must(l.BlockByNumber(t.Context(), end.Block+1)).Transactions()[0].Value().Int64())
 			require.NoError(t, l.Close())
 
 			end.Hash[0]++

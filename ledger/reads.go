@@ -5,19 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/consensus"
-	"github.com/ethereum/go-ethereum/consensus/misc/eip4844"
+	gethconsensus "github.com/ethereum/go-ethereum/consensus"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 
+	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/history"
 	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
@@ -130,158 +132,196 @@ func (l *Ledger) readHead(hash common.Hash) *types.Header {
 }
 
 // BlockByNumber returns block number, nil if there is none yet.
-func (l *Ledger) BlockByNumber(number uint64) *types.Block {
+//
+// All reads of transactions and receipts may wait for a closed file, and have the same errors:
+// filestore.ErrUnavailable, an *index.PrunedError, consensus.ErrCorrupt, and ctx's.
+func (l *Ledger) BlockByNumber(ctx context.Context, number uint64) (*types.Block, error) {
 	hash := l.canonicalHash(number)
 	if hash == (common.Hash{}) {
-		return nil
+		return nil, nil
 	}
-	return l.readBlock(hash, number)
+	return l.readBlock(ctx, hash, l.readHeader(hash, number))
 }
 
 // BlockByHash returns a block, nil if it is unknown.
-func (l *Ledger) BlockByHash(hash common.Hash) *types.Block {
-	header := l.HeaderByHash(hash)
-	if header == nil {
-		return nil
-	}
-	return l.readBlock(hash, header.Number.Uint64())
+func (l *Ledger) BlockByHash(ctx context.Context, hash common.Hash) (*types.Block, error) {
+	return l.readBlock(ctx, hash, l.HeaderByHash(hash))
 }
 
-func (l *Ledger) readBlock(hash common.Hash, number uint64) *types.Block {
-	if b, ok := l.recent.blocks.Get(hash); ok {
-		return b
+func (l *Ledger) readBlock(ctx context.Context, hash common.Hash, h *types.Header) (*types.Block, error) {
+	if h == nil {
+		return nil, nil
 	}
-	b := rawdb.ReadBlock(l.store.db, hash, number)
-	if b != nil {
-		l.cacheSenders(b.Header(), l.readSenders(hash, number, len(b.Transactions())), 0, b.Transactions()...)
-		l.recent.blocks.Add(hash, b)
-	}
-	return b
+	b, err := l.recent.blocks.Load(hash, func() (*types.Block, error) {
+		b, err := l.decodeBlock(ctx, hash, h)
+		if err == nil {
+			l.cacheSenders(h, l.readSenders(hash, b.NumberU64(), len(b.Transactions())), 0, b.Transactions()...)
+		}
+		return b, err
+	})
+	return b, l.readError(hash, err)
 }
 
 // ReceiptsByHash returns the receipts of a block with all derived fields, nil if the block is
 // unknown.
-func (l *Ledger) ReceiptsByHash(hash common.Hash) types.Receipts {
-	header := l.HeaderByHash(hash)
-	if header == nil {
-		return nil
+func (l *Ledger) ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error) {
+	h := l.HeaderByHash(hash)
+	if r, ok := l.recent.receipts.Get(hash); ok && h != nil {
+		return r, nil
 	}
-	if r, ok := l.recent.receipts.Get(hash); ok {
-		return r
+	b, err := l.readBlock(ctx, hash, h)
+	if b == nil {
+		return nil, err
 	}
-	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.config)
-	if l.dev != nil && r != nil {
-		l.setCreated(r, l.BlockByHash(hash))
+	r, err := l.decodeReceipts(ctx, hash, b)
+	if err != nil {
+		return nil, l.readError(hash, err)
 	}
-	if r != nil {
-		l.recent.receipts.Add(hash, r)
+	if l.dev != nil {
+		l.setCreated(r, b)
 	}
-	return r
+	l.recent.receipts.Add(hash, r)
+	return r, nil
 }
 
-// Transaction returns an included transaction and its place. ok is false if no published block
-// holds it.
-func (l *Ledger) Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool) {
-	at := rawdb.ReadTxLookupEntry(l.store.db, hash)
-	if at == nil {
-		return nil, common.Hash{}, 0, 0, false
+// Transaction returns an included transaction and its place, nil if no published block holds it. While the
+// indexes lack blocks, an unknown hash is an index.ErrNotIndexed.
+func (l *Ledger) Transaction(ctx context.Context, hash common.Hash) (*index.Included, error) {
+	unindexed := l.checkIndexed(0, math.MaxUint64) // first, because the indexes may become complete meanwhile
+	block, h := l.lookUp(hash)
+	if h == nil {
+		return nil, unindexed
 	}
-	blockHash = l.canonicalHash(*at)
-	if h := l.readHeader(blockHash, *at); h != nil {
-		if i := l.indexOf(blockHash, h, hash); i >= 0 {
-			tx = l.readTransaction(blockHash, h, uint64(i))
-			return tx, blockHash, *at, uint64(i), tx != nil
-		}
+	i, err := l.indexOf(ctx, block, h, hash)
+	if i < 0 {
+		return nil, err
 	}
-	return nil, common.Hash{}, 0, 0, false
+	tx, err := l.readTransaction(ctx, block, h, uint64(i))
+	if tx == nil {
+		return nil, err
+	}
+	return &index.Included{Tx: tx, Header: h, BlockHash: block, Index: uint64(i)}, nil
+}
+
+// IncludedIn returns the published block that holds a transaction, as far as the indexes know; otherwise nil. It
+// never waits for a closed file, so the paths of new transactions may call it.
+func (l *Ledger) IncludedIn(hash common.Hash) *types.Header {
+	block, h := l.lookUp(hash)
+	if h == nil {
+		return nil
+	}
+	ended, end := context.WithCancel(context.Background())
+	end()
+	if i, err := l.indexOf(ended, block, h, hash); i < 0 && err == nil { // see dropBlocks
+		return nil
+	}
+	return h
+}
+
+// lookUp returns the published block that the index names for a transaction, or a nil header.
+func (l *Ledger) lookUp(tx common.Hash) (common.Hash, *types.Header) {
+	number := rawdb.ReadTxLookupEntry(l.store.db, tx)
+	if number == nil {
+		return common.Hash{}, nil
+	}
+	block := l.canonicalHash(*number)
+	return block, l.readHeader(block, *number)
 }
 
 // TransactionAt returns the transaction with an index in a block, nil if there is none. It decodes no
 // other transaction.
-func (l *Ledger) TransactionAt(block common.Hash, i uint64) *types.Transaction {
+func (l *Ledger) TransactionAt(ctx context.Context, block common.Hash, i uint64) (*types.Transaction, error) {
 	h := l.HeaderByHash(block)
 	if h == nil {
-		return nil
+		return nil, nil
 	}
-	return l.readTransaction(block, h, i)
+	return l.readTransaction(ctx, block, h, i)
 }
 
 // ReceiptAt returns the receipt with an index in a block, with all derived fields, nil if there is none. It
 // decodes no other receipt.
-func (l *Ledger) ReceiptAt(block common.Hash, i uint64) *types.Receipt {
+func (l *Ledger) ReceiptAt(ctx context.Context, block common.Hash, i uint64) (*types.Receipt, error) {
 	h := l.HeaderByHash(block)
 	if h == nil {
-		return nil
+		return nil, nil
 	}
 	if all, _ := l.recent.receipts.Get(block); i < uint64(len(all)) {
-		return all[i]
+		return all[i], nil
 	}
-	at := types.DeriveReceiptContext{
-		BlockHash: block, BlockNumber: h.Number.Uint64(), BlockTime: h.Time, BaseFee: h.BaseFee, Tx: l.readTransaction(block, h, i), TxIndex: uint(i),
-	}
-	if at.Tx == nil {
-		return nil
-	}
-	if h.ExcessBlobGas != nil {
-		at.BlobGasPrice = eip4844.CalcBlobFee(l.config, h)
+	tx, err := l.readTransaction(ctx, block, h, i)
+	if tx == nil {
+		return nil, err
 	}
 	stored, err := l.recent.storedReceipts.Load(block, func() (*index.StoredReceipts, error) {
-		return index.SplitReceipts(rawdb.ReadReceiptsRLP(l.store.db, block, at.BlockNumber))
+		value, err := l.readStored(ctx, chaindb.Receipts, block, h.Number.Uint64())
+		if err != nil {
+			return nil, err
+		}
+		return index.SplitReceipts(value)
 	})
-	if l.unreadable(block, err) {
-		return nil
+	if err != nil {
+		return nil, l.readError(block, err)
 	}
-	r, err := stored.Receipt(l.executor.SignerOf(h.Number, h.Time), at)
-	if l.unreadable(block, err) {
-		return nil
-	}
-	return r
+	r, err := stored.Receipt(l.executor.SignerOf(h.Number, h.Time), types.DeriveReceiptContext{
+		BlockHash: block, BlockNumber: h.Number.Uint64(), BlockTime: h.Time, BaseFee: h.BaseFee, BlobGasPrice: l.blobGasPrice(h), Tx: tx, TxIndex: uint(i),
+	})
+	return r, l.readError(block, err)
 }
 
 // indexOf returns the index of a transaction in a block, or -1.
-func (l *Ledger) indexOf(block common.Hash, h *types.Header, hash common.Hash) int {
+func (l *Ledger) indexOf(ctx context.Context, block common.Hash, h *types.Header, hash common.Hash) (int, error) {
 	if b, ok := l.recent.blocks.Get(block); ok {
-		return slices.IndexFunc(b.Transactions(), func(tx *types.Transaction) bool { return tx.Hash() == hash })
+		return slices.IndexFunc(b.Transactions(), func(tx *types.Transaction) bool { return tx.Hash() == hash }), nil
 	}
-	if body, ok := l.readBody(block, h); ok {
-		return body.Find(hash)
+	body, err := l.readBody(ctx, block, h)
+	if err != nil {
+		return -1, l.readError(block, err)
 	}
-	return -1
+	return body.Find(hash), nil
 }
 
-func (l *Ledger) readTransaction(block common.Hash, h *types.Header, i uint64) *types.Transaction {
+func (l *Ledger) readTransaction(ctx context.Context, block common.Hash, h *types.Header, i uint64) (*types.Transaction, error) {
 	if b, ok := l.recent.blocks.Get(block); ok && i < uint64(len(b.Transactions())) {
-		return b.Transactions()[i]
+		return b.Transactions()[i], nil
 	}
-	body, ok := l.readBody(block, h)
-	if !ok || i >= uint64(body.Len()) {
-		return nil
+	body, err := l.readBody(ctx, block, h)
+	if err != nil || i >= uint64(body.Len()) {
+		return nil, l.readError(block, err)
 	}
 	tx, err := body.Transaction(int(i))
-	if l.unreadable(block, err) {
-		return nil
+	if err != nil {
+		return nil, l.readError(block, err)
 	}
 	l.cacheSenders(h, body.senders, int(i), tx)
-	return tx
+	return tx, nil
 }
 
-func (l *Ledger) readBody(block common.Hash, h *types.Header) (_ storedBody, ok bool) {
-	body, err := l.recent.storedBodies.Load(block, func() (storedBody, error) {
-		b, err := index.SplitBody(rawdb.ReadBodyRLP(l.store.db, block, h.Number.Uint64()))
+func (l *Ledger) readBody(ctx context.Context, block common.Hash, h *types.Header) (storedBody, error) {
+	return l.recent.storedBodies.Load(block, func() (storedBody, error) {
+		value, err := l.readStored(ctx, chaindb.Bodies, block, h.Number.Uint64())
+		if err != nil {
+			return storedBody{}, err
+		}
+		b, err := index.SplitBody(value)
 		if err != nil {
 			return storedBody{}, err
 		}
 		return storedBody{b, l.readSenders(block, h.Number.Uint64(), b.Len())}, nil
 	})
-	return body, !l.unreadable(block, err)
 }
 
-// unreadable reports whether a read of a block has failed. It logs the error, unless the block was removed meanwhile.
-func (l *Ledger) unreadable(block common.Hash, err error) bool {
-	if err != nil && l.HeaderByHash(block) != nil {
-		l.opts.Logger.Error("ledger cannot read a block", "hash", block, "err", err)
+// readError returns the error of a read of a block, and logs damage. It returns nil if a development chain has
+// removed the block meanwhile, or if the block precedes a dump.
+func (l *Ledger) readError(block common.Hash, err error) error {
+	if !errors.Is(err, consensus.ErrCorrupt) {
+		return err
 	}
-	return err != nil
+	h := l.HeaderByHash(block)
+	if h == nil || h.Number.Uint64() < l.base() {
+		return nil
+	}
+	l.opts.Logger.Error("ledger cannot read a block", "hash", block, "err", err)
+	return fmt.Errorf("block %d: %w", h.Number, err)
 }
 
 // GenesisAccounts returns the accounts to which the genesis file gives permissions, in ascending order.
@@ -297,8 +337,8 @@ func (l *Ledger) TransactionStatus(hash common.Hash) TransactionStatus {
 	if l.OpenTransaction(hash) != nil {
 		return TransactionStatus{State: TransactionInFlight, Reason: "is executed, and waits for the end of its block"}
 	}
-	if _, blockHash, _, _, ok := l.Transaction(hash); ok {
-		return TransactionStatus{State: TransactionIncluded, BlockHash: blockHash}
+	if h := l.IncludedIn(hash); h != nil {
+		return TransactionStatus{State: TransactionIncluded, BlockHash: h.Hash()}
 	}
 	switch s.State {
 	case txpool.StatePending, txpool.StateQueued:
@@ -386,7 +426,7 @@ func (l *Ledger) StateRetention() (states, proofs uint64) {
 func (l *Ledger) Config() *params.ChainConfig { return l.config }
 
 // Engine implements core.ChainContext. The EVM asks it for a block's author, which is the coinbase.
-func (l *Ledger) Engine() consensus.Engine { return l.engine }
+func (l *Ledger) Engine() gethconsensus.Engine { return l.engine }
 
 // GetHeader implements consensus.ChainHeaderReader. Execution reads ancestors that may not be in
 // the store yet.

@@ -8,6 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/chaindb"
 )
@@ -19,27 +20,27 @@ func checkSingleReads(t *testing.T, l *ledger.Ledger) {
 	checked := 0
 	for number, hash := range headers(l) {
 		l.ForgetRecent()
-		block, receipts := l.BlockByHash(hash), l.ReceiptsByHash(hash)
+		block, receipts := must(l.BlockByHash(t.Context(), hash)), must(l.ReceiptsByHash(t.Context(), hash))
 		l.ForgetRecent()
 		signer := l.Executor().SignerOf(block.Number(), block.Time())
 		for i, want := range block.Transactions() {
-			tx, inHash, inNumber, index, ok := l.Transaction(want.Hash())
-			require.True(t, ok)
-			require.Equal(t, []any{want.Hash(), want.Size(), hash, uint64(number), uint64(i)}, []any{tx.Hash(), tx.Size(), inHash, inNumber, index})
+			in := must(l.Transaction(t.Context(), want.Hash()))
+			tx, index := in.Tx, in.Index
+			require.Equal(t, []any{want.Hash(), want.Size(), hash, uint64(number), uint64(i)}, []any{tx.Hash(), tx.Size(), in.BlockHash, in.Header.Number.Uint64(), index})
 			wantFrom, _ := signer.Sender(want)
-			from, _ := types.Sender(signer, l.TransactionAt(hash, index))
+			from, _ := types.Sender(signer, must(l.TransactionAt(t.Context(), hash, index)))
 			require.Equal(t, wantFrom, from)
-			require.Equal(t, receipts[i], l.ReceiptAt(hash, index))
+			require.Equal(t, receipts[i], must(l.ReceiptAt(t.Context(), hash, index)))
 			checked++
 		}
 		for _, beyond := range []uint64{uint64(len(receipts)), 1 << 63} {
-			require.Nil(t, l.TransactionAt(hash, beyond))
-			require.Nil(t, l.ReceiptAt(hash, beyond))
+			require.Nil(t, must(l.TransactionAt(t.Context(), hash, beyond)))
+			require.Nil(t, must(l.ReceiptAt(t.Context(), hash, beyond)))
 		}
 	}
 	require.Positive(t, checked)
-	require.Nil(t, l.TransactionAt(common.Hash{1}, 0))
-	require.Nil(t, l.ReceiptAt(common.Hash{1}, 0))
+	require.Nil(t, must(l.TransactionAt(t.Context(), common.Hash{1}, 0)))
+	require.Nil(t, must(l.ReceiptAt(t.Context(), common.Hash{1}, 0)))
 }
 
 // ledgerWithBlock returns a ledger whose block 1 has n calls with logs, creations and failures, in three types.
@@ -56,7 +57,7 @@ func ledgerWithBlock(t *testing.T, n int) *ledger.Ledger {
 	}
 	s.send(1, txs...)
 	l := s.play(s.fresh())
-	require.Len(t, l.BlockByNumber(1).Transactions(), n)
+	require.Len(t, must(l.BlockByNumber(t.Context(), 1)).Transactions(), n)
 	return l
 }
 
@@ -67,21 +68,31 @@ func TestSingleReads(t *testing.T) {
 	hash := l.CurrentHeader().Hash()
 	require.NoError(t, l.LoseTable(chaindb.Receipts))
 	l.ForgetRecent()
-	require.Nil(t, l.ReceiptAt(hash, 0))
+	_, err := l.ReceiptAt(t.Context(), hash, 0)
+	require.ErrorIs(t, err, consensus.ErrCorrupt)
 	require.NoError(t, l.LoseTable(chaindb.Bodies))
 	l.ForgetRecent()
-	require.Nil(t, l.TransactionAt(hash, 0))
+	_, err = l.TransactionAt(t.Context(), hash, 0)
+	require.ErrorIs(t, err, consensus.ErrCorrupt)
 }
 
 // TestReceiptDecodesNoOther: decoding a transaction or a receipt takes a dozen allocations.
 func TestReceiptDecodesNoOther(t *testing.T) {
 	const n = 600
 	l := ledgerWithBlock(t, n)
-	last := l.BlockByNumber(1).Transactions()[n-1].Hash()
+	last := must(l.BlockByNumber(t.Context(), 1)).Transactions()[n-1].Hash()
 	allocations := testing.AllocsPerRun(5, func() {
 		l.ForgetRecent()
-		_, block, _, index, _ := l.Transaction(last)
-		require.Equal(t, last, l.ReceiptAt(block, index).TxHash)
+		in := must(l.Transaction(t.Context(), last))
+		require.Equal(t, last, must(l.ReceiptAt(t.Context(), in.BlockHash, in.Index)).TxHash)
 	})
 	require.Less(t, int(allocations), 4*n)
+}
+
+// must returns the result of a read that cannot fail.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
 }

@@ -128,10 +128,13 @@ func (o oldBlocks) loadDump(ctx context.Context, db ethdb.Database) error {
 // Execute returns a *BadBlockError if the block is missing, or gives another header.
 func (o oldBlocks) Execute(ctx context.Context, s *statestore.Store, number uint64) error {
 	hash := rawdb.ReadCanonicalHash(o.l.store.db, number)
-	block := rawdb.ReadBlock(o.l.store.db, hash, number) // the cache is for recent blocks
-	if block == nil {
-		return &BadBlockError{number, hash, corrupt("it is missing")}
+	block, err := o.l.storedBlock(ctx, number) // the cache is for recent blocks
+	if errors.Is(err, consensus.ErrCorrupt) {
+		return &BadBlockError{number, hash, err}
+	} else if err != nil {
+		return fmt.Errorf("block %d: %w", number, err)
 	}
+	ctx = context.WithoutCancel(ctx) // an interrupted block would leave its changes in the open tries
 	_, root := s.Head()
 	st, err := state.New(root, s)
 	if err != nil {

@@ -176,13 +176,13 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segmen
 // prepareRollback stores the result of Run. The ledger must then be closed; the next Open rolls back.
 func (l *Ledger) prepareRollback(r *rollbackTarget) error {
 	// The next block may begin with trimmed entries, which cannot be applied again. It is then open again.
-	next, err := l.spanOf(r.Block + 1)
+	next, err := l.spanUpTo(context.Background(), r.Block+1, r.LSN)
 	if err != nil {
 		return fmt.Errorf("ledger: roll back: %w", err)
 	}
 	l.exec.Lock()
 	defer l.exec.Unlock()
-	l.exec.span = next.upTo(r.LSN) // Close stores it too
+	l.exec.span = next // Close stores it too
 	batch := l.store.db.NewBatch()
 	if err := errors.Join(putSpan(batch, keyOpen, l.exec.span), batch.Put(keyRollBack, r.encode()), batch.Write(), l.store.db.SyncKeyValue()); err != nil {
 		return fmt.Errorf("ledger: roll back: %w: %w", consensus.ErrFailed, err)
@@ -248,8 +248,9 @@ func (l *Ledger) removeBlocks(to uint64) error {
 	batch := db.NewBatch()
 	for head := l.storedHead(); head != nil && head.Number.Uint64() > to; head = l.readHead(head.ParentHash) {
 		number, hash := head.Number.Uint64(), head.Hash()
-		if body := rawdb.ReadBody(db, hash, number); body != nil {
-			for _, tx := range body.Transactions {
+		// Without the body, lookup entries stay behind, as in dropBlocks.
+		if b, err := l.decodeBlock(context.Background(), hash, head); err == nil {
+			for _, tx := range b.Transactions() {
 				rawdb.DeleteTxLookupEntry(batch, tx.Hash())
 				if err := batch.Delete(revertKey(tx.Hash())); err != nil {
 					return err

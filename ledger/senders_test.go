@@ -17,7 +17,7 @@ func TestStoredSenders(t *testing.T) {
 	cached := func(l *ledger.Ledger) (known, all int) {
 		signer := l.Executor().Signer()
 		for _, hash := range headers(l) {
-			for _, tx := range l.BlockByHash(hash).Transactions() {
+			for _, tx := range must(l.BlockByHash(t.Context(), hash)).Transactions() {
 				want, err := signer.Sender(tx)
 				require.NoError(t, err)
 				_, r, _ := tx.RawSignatureValues()

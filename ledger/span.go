@@ -134,27 +134,32 @@ func (s *store) spanAt(number uint64, p Position) (*span, error) {
 	return read, err
 }
 
-// spanOf returns the span of a block with its transactions, or nil if the block has never been open.
-func (l *Ledger) spanOf(number uint64) (*span, error) {
+// spanUpTo returns the span of a block after the entry at lsn, with its transactions, or nil if the block was not
+// open there.
+func (l *Ledger) spanUpTo(ctx context.Context, number uint64, lsn consensus.LSN) (*span, error) {
 	if s, ok := l.spans.Load(number); ok {
-		return s.(*span), nil
+		return s.(*span).upTo(lsn), nil
 	}
 	h := l.HeaderByNumber(number) // a span leaves spans after its block is published
 	if h == nil {
 		return nil, nil
 	}
 	p, _ := l.positionOf(h)
-	if p.Span == 0 {
+	if p.Span == 0 || lsn < p.LSN-p.Span {
 		return nil, nil
 	}
 	s, err := l.store.spanAt(number, p)
 	if err != nil {
 		return nil, err
 	}
-	if b := l.BlockByNumber(number); b != nil {
+	b, err := l.BlockByNumber(ctx, number)
+	if b != nil {
 		s.Transactions = b.Transactions()
 	}
-	return s, s.check()
+	if err = cmp.Or(err, s.check()); err != nil {
+		return nil, err
+	}
+	return s.upTo(lsn), nil
 }
 
 // endOf returns the last entry of a stored block; zero if the block is not from the log.
@@ -222,17 +227,17 @@ type Moment struct {
 
 // MomentAt returns the chain after head and before the end of the next block, with the entries up to lsn that
 // are published.
-func (l *Ledger) MomentAt(head *types.Header, lsn consensus.LSN) (m Moment, err error) {
+func (l *Ledger) MomentAt(ctx context.Context, head *types.Header, lsn consensus.LSN) (m Moment, err error) {
 	m = Moment{ledger: l, head: head}
 	var s *span
 	if v := l.shown.Load(); v != nil && v.parent.Number.Cmp(head.Number) == 0 {
-		s, m.overlay = v.span, v.overlay
+		s, m.overlay = v.span.upTo(lsn), v.overlay
 	} else if head.Number.Cmp(l.CurrentHeader().Number) < 0 {
-		if s, err = l.spanOf(head.Number.Uint64() + 1); err != nil {
+		if s, err = l.spanUpTo(ctx, head.Number.Uint64()+1, lsn); err != nil {
 			return m, fmt.Errorf("ledger: %w", err)
 		}
 	}
-	if s = s.upTo(lsn); s != nil {
+	if s != nil {
 		m.open = s.Transactions
 	}
 	return m, nil
@@ -271,7 +276,10 @@ func (m Moment) advance(ctx context.Context, st *state.StateDB) (*state.StateDB,
 		_, root := m.ledger.stateAfter(m.head)
 		return state.NewWithReader(root, st.Database(), m.overlay.Reader(st.Reader(), len(m.open)))
 	}
-	block := m.ledger.BlockByNumber(m.head.Number.Uint64() + 1)
+	block, err := m.ledger.BlockByNumber(ctx, m.head.Number.Uint64()+1)
+	if err != nil {
+		return nil, err
+	}
 	if block == nil || len(block.Transactions()) < len(m.open) {
 		return nil, fmt.Errorf("%w: the block after %d was taken back", ErrStateUnavailable, m.head.Number)
 	}

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"context"
 	"fmt"
 	"sort"
 
@@ -26,17 +27,17 @@ const oldestRules uint32 = genesis.OldestRules
 // the whole history, so replicas with equal state hashes are equal up to lsn. Executed blocks count
 // before they are published, so every LSN up to Applied can be asked for. Questions about recent
 // entries rarely access the disk. Errors: consensus.ErrUnwritten if lsn is not applied yet,
-// consensus.ErrCorrupt if the store lacks a header.
+// consensus.ErrCorrupt if the store lacks a header, and those of BlockByNumber if an old block was open at lsn.
 func (l *Ledger) StateHashAt(lsn consensus.LSN) (consensus.Digest, error) {
 	h, err := l.HeaderAt(lsn)
 	if err != nil {
 		return consensus.Digest{}, err
 	}
-	next, err := l.spanOf(h.Number.Uint64() + 1)
+	next, err := l.spanUpTo(context.Background(), h.Number.Uint64()+1, lsn)
 	if err != nil {
 		return consensus.Digest{}, fmt.Errorf("ledger: state hash at lsn %d: %w", lsn, err)
 	}
-	return next.upTo(lsn).stateHash(h), nil
+	return next.stateHash(h), nil
 }
 
 // HeaderAt returns the newest block that has ended at lsn or before, published or not. The errors are as in

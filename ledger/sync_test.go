@@ -72,7 +72,7 @@ func TestReadsWhileTheDiskHangs(t *testing.T) {
 	<-stuck.Done()
 
 	head := l.CurrentHeader()
-	require.NotNil(t, l.BlockByNumber(head.Number.Uint64()))
+	require.NotNil(t, must(l.BlockByNumber(t.Context(), head.Number.Uint64())))
 	require.NoError(t, l.WithState(t.Context(), head, func(st *state.StateDB) error {
 		require.Positive(t, st.GetBalance(address(0)).Sign())
 		require.Equal(t, emitterCode, st.GetCode(emitterAddress))

@@ -147,7 +147,7 @@ func (c *verification) block(ctx context.Context, v *Verified, number uint64, ha
 	if err := c.header(header, number, hash); err != nil || number <= c.base() {
 		return header, err
 	}
-	block, err := c.content(header, hash)
+	block, err := c.content(ctx, header, hash)
 	if err != nil {
 		return nil, err
 	}
@@ -213,17 +213,17 @@ func (c *verification) sealsMatch(h *types.Header) bool {
 }
 
 // content checks a block's body and receipts against its header.
-func (c *verification) content(h *types.Header, hash common.Hash) (*types.Block, error) {
+func (c *verification) content(ctx context.Context, h *types.Header, hash common.Hash) (*types.Block, error) {
 	number := h.Number.Uint64()
-	body := rawdb.ReadBody(c.store.db, hash, number)
-	if body == nil {
-		return nil, corrupt("its body is missing")
+	block, err := c.decodeBlock(ctx, hash, h)
+	if err != nil {
+		return nil, err
 	}
-	receipts := rawdb.ReadReceipts(c.store.db, hash, number, h.Time, c.config)
-	if len(receipts) != len(body.Transactions) {
-		return nil, corrupt("it has %d transactions and %d receipts", len(body.Transactions), len(receipts))
+	receipts, err := c.decodeReceipts(ctx, hash, block)
+	if err != nil {
+		return nil, err
 	}
-	block := types.NewBlockWithHeader(h).WithBody(*body)
+	body := block.Body()
 	switch hasher := trie.NewStackTrie(nil); {
 	case types.DeriveSha(block.Transactions(), hasher) != h.TxHash:
 		return nil, corrupt("its transactions do not match its transactionsRoot")
@@ -240,8 +240,9 @@ func (c *verification) content(h *types.Header, hash common.Hash) (*types.Block,
 	case len(receipts) > 0 && receipts[len(receipts)-1].CumulativeGasUsed != h.GasUsed:
 		return nil, corrupt("its gasUsed is %d, its receipts have %d", h.GasUsed, receipts[len(receipts)-1].CumulativeGasUsed)
 	}
+	indexed := c.checkIndexed(number, number) == nil
 	for _, tx := range block.Transactions() {
-		if at := rawdb.ReadTxLookupEntry(c.store.db, tx.Hash()); at == nil || *at != number {
+		if at := rawdb.ReadTxLookupEntry(c.store.db, tx.Hash()); indexed && (at == nil || *at != number) {
 			return nil, corrupt("its transaction %v is not found by its hash", tx.Hash())
 		}
 	}

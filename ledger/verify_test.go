@@ -79,7 +79,7 @@ func TestVerify(t *testing.T) {
 			require.Equal(t, head.Hash(), v.Hash)
 			transactions, inLog := 0, 0
 			for n := uint64(1); n <= q.To; n++ {
-				transactions += len(l.BlockByNumber(n).Transactions())
+				transactions += len(must(l.BlockByNumber(t.Context(), n)).Transactions())
 				if before, _ := ledger.PositionOf(l.HeaderByNumber(n - 1)); before.LSN >= log.trimmed {
 					inLog++
 				}
@@ -121,8 +121,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 	l := open(t, dir, ledger.Options{})
 	replay(t, l, h, 100)
 	head := l.CurrentHeader().Number.Uint64()
-	block := l.BlockByNumber(40)
-	receipts := l.ReceiptsByHash(block.Hash())
+	block := must(l.BlockByNumber(t.Context(), 40))
+	receipts := must(l.ReceiptsByHash(t.Context(), block.Hash()))
 	hash, tx := block.Hash(), block.Transactions()[0].Hash()
 	require.NoError(t, l.Close())
 	log := logOf(t, h, 100)

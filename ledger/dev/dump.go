@@ -1,6 +1,7 @@
 package dev
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,11 +92,15 @@ func (d *Chain) DumpState(ctx context.Context) (*cheat.State, error) {
 		if run, end := d.cheats.Load().idleRunOf(n); run != nil {
 			n = min(end+1, last)
 		}
-		block := d.BlockByNumber(n)
+		block, err := d.BlockByNumber(ctx, n)
 		if block == nil {
-			return nil, fmt.Errorf("the chain has returned to a block before %d meanwhile", n)
+			return nil, cmp.Or(err, fmt.Errorf("the chain has returned to a block before %d meanwhile", n))
 		}
-		if err := errors.Join(s.AddBlock(block, d.ReceiptsByHash(block.Hash()), d.Executor().Signer()), ctx.Err()); err != nil {
+		receipts, err := d.ReceiptsByHash(ctx, block.Hash())
+		if err != nil {
+			return nil, err
+		}
+		if err := errors.Join(s.AddBlock(block, receipts, d.Executor().Signer()), ctx.Err()); err != nil {
 			return nil, err
 		}
 	}

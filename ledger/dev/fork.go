@@ -156,8 +156,7 @@ func (d *Chain) enterFork(ctx context.Context, c *cheats, head *types.Header) er
 	if err := d.useCheats(c); err != nil {
 		return err
 	}
-	d.core.AnnounceHead()
-	return nil
+	return d.core.AnnounceHead(ctx)
 }
 
 // openFork connects the state with the chain that it continues, when the ledger is opened.

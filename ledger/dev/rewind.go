@@ -95,8 +95,7 @@ func (d *Chain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s ch
 	if err := errors.Join(d.retryUpstream(ctx, func() error { return d.Pool().Changed() }), d.useCheats(c)); err != nil {
 		return err
 	}
-	d.core.AnnounceHead()
-	return nil
+	return d.core.AnnounceHead(ctx)
 }
 
 // returnTo makes c what it is after the command at e has returned to a snapshot, whose block is h. It

@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
 
@@ -27,7 +28,7 @@ type Chain interface {
 	// Begin writes the state after block Options.First into an empty database.
 	Begin(ctx context.Context, db ethdb.Database) error
 	// Execute executes a block on s, which has the state after its parent. It compares the result with
-	// the block's header, and commits it.
+	// the block's header, and commits it. After ctx's error or a filestore.ErrUnavailable, s is unchanged.
 	Execute(ctx context.Context, s *statestore.Store, number uint64) error
 }
 
@@ -98,7 +99,7 @@ const (
 func (h *History) Run(ctx context.Context) (err error) {
 	defer disk.Guard(&err)
 	if h.Remaining() > 0 && h.Err() == nil {
-		switch err := h.Build(ctx, h.pacer(ctx)); {
+		switch err := index.Await(ctx, func() error { return h.Build(ctx, h.pacer(ctx)) }); {
 		case err != nil && errors.Is(err, ctx.Err()):
 			return nil
 		case err != nil:
@@ -153,8 +154,7 @@ func (h *History) Build(ctx context.Context, progress func(done, total uint64)) 
 			return ctx.Err()
 		}
 		number := s.Newest() + 1
-		// An interrupted block would leave its changes in the open tries.
-		if err := h.chain.Execute(context.WithoutCancel(ctx), s, number); err != nil {
+		if err := h.chain.Execute(ctx, s, number); err != nil {
 			return err
 		}
 		if err := s.Write(batch, number); err != nil {

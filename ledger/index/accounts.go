@@ -122,6 +122,14 @@ type TransactionPlace struct {
 func (r *Reader) AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []TransactionPlace, more bool, err error) {
 	from, to = max(from, r.chain.OldestBlock()+1), min(to, r.head())
 	s := accountScan{ctx: ctx, db: r.db, account: account, limit: limit}
+	if oldest := r.chain.PrunedBefore(); newestFirst && from < oldest && oldest <= to { // only the page after these fails
+		if found, _, err = r.AccountTransactions(ctx, account, oldest, to, true, limit); err != nil || len(found) > 0 {
+			return found, true, err
+		}
+	}
+	if err := r.searchable(from, to); err != nil {
+		return nil, false, err
+	}
 	if newestFirst {
 		return s.backwards(from, to)
 	}
@@ -244,7 +252,9 @@ func appendPositions(positions []int, encoded []byte) ([]int, error) {
 // since nonces ascend.
 func (r *Reader) TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place TransactionPlace, ok bool, err error) {
 	value := newPosting(postingSender, sender[:])
-	for lo, hi := r.chain.OldestBlock()+1, r.head(); lo <= hi; {
+	first := r.chain.OldestBlock() + 1
+	incomplete := r.searchable(first, r.head())
+	for lo, hi := max(first, r.chain.PrunedBefore()), r.head(); lo <= hi; {
 		if err := ctx.Err(); err != nil {
 			return place, false, err
 		}
@@ -257,17 +267,21 @@ func (r *Reader) TransactionBySenderAndNonce(ctx context.Context, sender common.
 			hi = mid - 1
 			continue
 		}
-		index, order := r.nonceIn(r.chain.BlockByNumber(number), sender, nonce)
+		block, err := r.chain.BlockByNumber(ctx, number)
+		if block == nil {
+			return place, false, err
+		}
+		index, order := r.nonceIn(block, sender, nonce)
 		switch {
 		case order == 0:
 			return TransactionPlace{number, index}, true, nil
 		case order < 0:
 			hi = mid - 1
 		default:
-			lo = number + 1
+			lo, incomplete = number+1, r.searchable(number, hi)
 		}
 	}
-	return place, false, nil
+	return place, false, incomplete
 }
 
 // firstPosting returns the number of the first block in [from, to] with a posting.
@@ -302,6 +316,9 @@ func (r *Reader) nonceIn(block *types.Block, sender common.Address, nonce uint64
 func (r *Reader) AccountBlocks(ctx context.Context, lists [][]common.Address, from, to uint64, f func(number uint64) (bool, error)) error {
 	to = min(to, r.head())
 	from = max(from, 1)
+	if err := r.searchable(from, to); err != nil {
+		return err
+	}
 	criteria := accountCriteria(lists)
 	all := min(to+1, chaindb.ReadNumber(r.db, keyAddressSince))
 	if len(criteria) == 0 {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus"
@@ -19,6 +20,7 @@ import (
 // value.
 type blockTable struct {
 	kv      *chaindb.DB
+	chain   Chain
 	prefix  byte
 	rewinds bool              // the chain may have returned to an earlier block
 	iter    *chaindb.Iterator // opened by the first read
@@ -27,13 +29,16 @@ type blockTable struct {
 }
 
 func (r *Reader) table(prefix byte) blockTable {
-	return blockTable{kv: r.db, prefix: prefix, rewinds: r.rewinds}
+	return blockTable{kv: r.db, chain: r.chain, prefix: prefix, rewinds: r.rewinds}
 }
 
 // read returns the hash of a published block and its value, which is valid until the next call. The
 // value is nil if a development chain has removed the block; elsewhere that is an ErrCorrupt.
-func (t *blockTable) read(number uint64) (hash common.Hash, value []byte, err error) {
+func (t *blockTable) read(ctx context.Context, number uint64) (hash common.Hash, value []byte, err error) {
 	hash, value, err = t.find(number)
+	if value == nil && err == nil && t.prefix != chaindb.Headers {
+		hash, value, err = t.chain.Stored(ctx, t.prefix, number)
+	}
 	if value == nil && err == nil && !t.rewinds {
 		err = fmt.Errorf("%w: the block is missing from table %q", consensus.ErrCorrupt, t.prefix)
 	}
@@ -78,7 +83,7 @@ func (r *Reader) ScanHeaders(from, to uint64, f func(number uint64, hash common.
 	defer headers.release()
 	to = min(to, r.head())
 	for number := max(from, r.chain.OldestBlock()); number <= to; number++ {
-		hash, header, err := headers.read(number)
+		hash, header, err := headers.read(context.Background(), number) // headers are always on the disk
 		if err != nil {
 			return fmt.Errorf("ledger: header %d: %w", number, err)
 		}
@@ -98,33 +103,47 @@ func (r *Reader) ScanHeaders(from, to uint64, f func(number uint64, hash common.
 }
 
 // ScanUsedBlocks calls f for the published blocks in [from, to] that have transactions, ascending,
-// until f returns false. An empty block costs less than a microsecond, and an idle block nothing.
+// until f returns false. It reads only headers, and an idle block costs nothing.
 func (r *Reader) ScanUsedBlocks(ctx context.Context, from, to uint64, f func(number uint64) bool) error {
 	to = min(to, r.head())
-	receipts := r.db.Iterate([]byte{chaindb.Receipts}, chaindb.Number(from))
-	defer receipts.Release()
-	for ctx.Err() == nil && receipts.Next() {
-		if len(receipts.Key()) != chaindb.BlockKeyLen {
+	headers := r.db.Iterate([]byte{chaindb.Headers}, chaindb.Number(max(from, r.chain.OldestBlock()+1)))
+	defer headers.Release()
+	for ctx.Err() == nil && headers.Next() {
+		if len(headers.Key()) != chaindb.BlockKeyLen {
 			continue
 		}
-		number := binary.BigEndian.Uint64(receipts.Key()[1:])
-		if number > to || len(receipts.Value()) > len(rlp.EmptyList) && !f(number) {
+		number := binary.BigEndian.Uint64(headers.Key()[1:])
+		root, err := headerField(headers.Value(), transactionsRootField)
+		if err != nil {
+			return fmt.Errorf("ledger: header %d: %w", number, malformed(err))
+		}
+		if number > to || !bytes.Equal(root, types.EmptyTxsHash[:]) && !f(number) {
 			return nil
 		}
 	}
-	return cmp.Or(receipts.Error(), ctx.Err())
+	return cmp.Or(headers.Error(), ctx.Err())
 }
 
-// timeOf returns the time of a header in RLP, its twelfth field (Yellow Paper §4.3).
-func timeOf(header []byte) (uint64, error) {
-	fields, _, err := rlp.SplitList(header)
-	if err != nil {
-		return 0, err
+// The indexes of fields in a header (Yellow Paper §4.3).
+const transactionsRootField, timeField = 4, 11
+
+// headerField returns the content of a field of a header in RLP.
+func headerField(header []byte, i uint) (content []byte, err error) {
+	if content, _, err = rlp.SplitList(header); err == nil {
+		content, err = skip(content, i)
 	}
-	if fields, err = skip(fields, 11); err != nil {
-		return 0, err
+	if err == nil {
+		content, _, err = rlp.SplitString(content)
 	}
-	time, _, err := rlp.SplitUint64(fields)
+	return content, err
+}
+
+// timeOf returns the time of a header in RLP.
+func timeOf(header []byte) (time uint64, err error) {
+	digits, err := headerField(header, timeField)
+	for _, digit := range digits {
+		time = time<<8 | uint64(digit)
+	}
 	return time, err
 }
 

@@ -377,7 +377,11 @@ func (c *catalog) extend(ctx context.Context, from Source, n uint64) error {
 			c.next = next
 			break
 		}
-		b, err := from.StoredBlock(ctx, c.next)
+		var b Block
+		err := Await(ctx, func() (err error) {
+			b, err = from.StoredBlock(ctx, c.next)
+			return err
+		})
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package index
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -22,7 +23,14 @@ type Chain interface {
 	HeaderByHash(hash common.Hash) *types.Header
 	// HeaderRLP returns the hash of a block and its header in RLP.
 	HeaderRLP(number uint64) (common.Hash, []byte)
-	BlockByNumber(number uint64) *types.Block
+	BlockByNumber(ctx context.Context, number uint64) (*types.Block, error)
+	// Stored returns the hash of a block and its value in chaindb.Bodies or chaindb.Receipts, also if the value
+	// has left that table.
+	Stored(ctx context.Context, table byte, number uint64) (common.Hash, []byte, error)
+	// PrunedBefore returns the oldest block that has not been dropped, or 0.
+	PrunedBefore() uint64
+	// CheckIndexed returns an ErrNotIndexed if the indexes still lack a block in [from, to].
+	CheckIndexed(from, to uint64) error
 	// OldestBlock returns the block after which the store has all transactions.
 	OldestBlock() uint64
 	// IdleRun returns the first header and the last number of the run of idle blocks that has a

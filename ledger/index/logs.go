@@ -68,14 +68,14 @@ func (q *LogQuery) allows(topics int) bool {
 // ctx's, and found and next cover the search so far.
 func (r *Reader) SearchLogs(ctx context.Context, q LogQuery) (found []*types.Log, next uint64, err error) {
 	to := min(q.To, r.head())
-	if q.From > to {
-		return nil, q.From, nil
+	if err := r.searchable(q.From, to); err != nil || q.From > to {
+		return nil, q.From, err
 	}
 	next, stopped, size := q.From, false, 0
 	scan := r.scanLogs(q)
 	defer scan.release()
 	err = q.candidates(ctx, r.db, q.From, to, &next, func(number uint64, h hint) (bool, error) {
-		logs, err := scan.block(number, h)
+		logs, err := scan.block(ctx, number, h)
 		if err != nil {
 			return false, err
 		}

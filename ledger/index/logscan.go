@@ -58,18 +58,18 @@ func (s *logScan) release() {
 // not depend on the size of blocks. It ignores q.Limit. The slice is valid only during the call.
 func (r *Reader) ScanLogs(ctx context.Context, q LogQuery, first uint, f func(*types.Header, []*types.Log) bool) error {
 	to := min(q.To, r.head())
-	if q.From > to {
-		return nil
+	if err := r.searchable(q.From, to); err != nil || q.From > to {
+		return err
 	}
 	scan, room := r.scanLogs(q), cmp.Or(q.MaxBytes, math.MaxInt)
 	defer scan.release()
 	scan.from, scan.room, scan.omit = LogPlace{q.From, first}, &room, q.Omit|LogTime
 	return q.candidates(ctx, r.db, q.From, to, new(uint64), func(number uint64, h hint) (bool, error) {
-		if _, err := scan.block(number, h); err != nil {
+		if _, err := scan.block(ctx, number, h); err != nil {
 			return false, err
 		}
 		header := new(types.Header)
-		err := scan.complete(&scan.headers, func(logs []*types.Log, stored []byte) error {
+		err := scan.complete(ctx, &scan.headers, func(logs []*types.Log, stored []byte) error {
 			return cmp.Or(rlp.DecodeBytes(stored, header), setTimes(logs, stored))
 		})
 		return err == nil && (len(scan.found) == 0 || f(header, scan.found)) && room > 0, err
@@ -78,9 +78,9 @@ func (r *Reader) ScanLogs(ctx context.Context, q LogQuery, first uint, f func(*t
 
 // block returns the matching logs of a block. The hint may be nil. The slice
 // is valid until the next call.
-func (s *logScan) block(number uint64, h hint) ([]*types.Log, error) {
+func (s *logScan) block(ctx context.Context, number uint64, h hint) ([]*types.Log, error) {
 	s.found = s.found[:0]
-	hash, receipts, err := s.receipts.read(number)
+	hash, receipts, err := s.receipts.read(ctx, number)
 	if receipts != nil {
 		if err = s.search(number, hash, receipts, h); errors.Is(err, errNoRoom) {
 			err = nil
@@ -88,10 +88,10 @@ func (s *logScan) block(number uint64, h hint) ([]*types.Log, error) {
 		err = malformed(err)
 	}
 	if err == nil && s.omit&LogTxHash == 0 {
-		err = s.complete(&s.bodies, setTxHashes)
+		err = s.complete(ctx, &s.bodies, setTxHashes)
 	}
 	if err == nil && s.omit&LogTime == 0 {
-		err = s.complete(&s.headers, setTimes)
+		err = s.complete(ctx, &s.headers, setTimes)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ledger: logs of block %d: %w", number, err)
@@ -217,12 +217,12 @@ func (s *slab[T]) take(n, ahead int) (part []T) {
 }
 
 // complete sets a part of the found logs from another table.
-func (s *logScan) complete(from *blockTable, set func([]*types.Log, []byte) error) error {
+func (s *logScan) complete(ctx context.Context, from *blockTable, set func([]*types.Log, []byte) error) error {
 	if len(s.found) == 0 {
 		return nil
 	}
-	hash, value, err := from.read(s.found[0].BlockNumber)
-	if hash != s.found[0].BlockHash { // a development chain has removed the block meanwhile
+	hash, value, err := from.read(ctx, s.found[0].BlockNumber)
+	if err != nil || value == nil || hash != s.found[0].BlockHash { // a development chain has removed the block meanwhile
 		s.found = nil
 		return err
 	}

@@ -15,7 +15,7 @@ type LogPlace struct {
 
 // NewestLogs returns the newest logs before a place that match one of the queries, newest first, at
 // most limit. next continues after them; nil if there are no others. The queries' ranges and limits
-// do not apply. If ctx ends, the error is ctx's, and found and next cover the search so far.
+// do not apply. After an error, such as ctx's, found and next cover the search so far.
 //
 // The index of logs is read forwards, so the search goes through windows of blocks, the newest one
 // first. A window without enough matches is followed by a larger one.
@@ -40,6 +40,12 @@ func (r *Reader) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 	defer scan.release()
 	for window := uint64(256); ; {
 		first := last - min(last, window-1)
+		if oldest := r.chain.PrunedBefore(); oldest <= last {
+			first = max(first, oldest)
+		}
+		if err := r.searchable(first, last); err != nil {
+			return found, at(last), err
+		}
 		blocks, full, err := r.blocksWith(ctx, queries, first, last, 8*limit)
 		if err != nil {
 			return found, at(last), err
@@ -52,7 +58,7 @@ func (r *Reader) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 			if err := ctx.Err(); err != nil {
 				return found, at(number), err
 			}
-			logs, err := scan.block(number, nil)
+			logs, err := scan.block(ctx, number, nil)
 			if err != nil {
 				return found, at(number), err
 			}

@@ -16,6 +16,14 @@ import (
 // itemOverhead is about the memory of a transaction or receipt beside its encoding, in bytes.
 const itemOverhead = 40
 
+// Included is a transaction with its place in the chain.
+type Included struct {
+	Tx        *types.Transaction
+	Header    *types.Header
+	BlockHash common.Hash
+	Index     uint64 // in the block
+}
+
 // A StoredBody has the transactions of a block in RLP. Its methods may be called concurrently.
 type StoredBody struct {
 	txs  [][]byte // in the encoding of EIP-2718

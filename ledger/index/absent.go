@@ -1,0 +1,61 @@
+package index
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"ledgerd/apps/kit/filestore"
+	"ledgerd/consensus/wait"
+)
+
+// ErrNotIndexed means that an answer needs blocks that the node has not indexed yet, after it has begun with a
+// snapshot. The text begins as go-ethereum's, which clients know.
+var ErrNotIndexed = errors.New("transaction indexing is in progress; try again")
+
+// A PrunedError means that the node's operator has dropped the transactions and receipts of a block (EIP-4444).
+type PrunedError struct {
+	Oldest uint64 // the oldest block that the node still has
+}
+
+func (e *PrunedError) Error() string {
+	return fmt.Sprintf("pruned history unavailable: this node has the transactions and receipts from block %d on", e.Oldest)
+}
+
+// Temporary reports whether a read of old blocks has failed, and may succeed later.
+func Temporary(err error) bool {
+	return errors.Is(err, filestore.ErrUnavailable) || errors.Is(err, ErrNotIndexed)
+}
+
+// Pruned reports whether err is a *PrunedError.
+func Pruned(err error) bool {
+	_, is := errors.AsType[*PrunedError](err)
+	return is
+}
+
+// Absent reports whether a read has failed only because this node lacks old blocks, for now or for good.
+func Absent(err error) bool { return Temporary(err) || Pruned(err) }
+
+// Await repeats a read while its error is Temporary, or until ctx ends.
+func Await(ctx context.Context, read func() error) error {
+	for {
+		if err := read(); !Temporary(err) {
+			return err
+		}
+		if err := wait.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// searchable returns an error if a search of the blocks in [from, to] would miss results.
+func (r *Reader) searchable(from, to uint64) error {
+	if from > to {
+		return nil
+	}
+	if oldest := r.chain.PrunedBefore(); from < oldest {
+		return &PrunedError{oldest}
+	}
+	return r.chain.CheckIndexed(from, to)
+}
