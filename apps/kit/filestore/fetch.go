@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -28,6 +29,7 @@ const (
 type fetches struct {
 	room    *semaphore.Weighted
 	running sync.WaitGroup
+	yielded atomic.Int32 // readers that wait without their slot
 	mu      struct {
 		sync.Mutex
 		byName map[Name]*fetch
@@ -60,12 +62,8 @@ func (s *Store) Prefetch(files ...File) {
 // await returns the verified content of a file that is missing or damaged.
 func (s *Store) await(ctx context.Context, f File) ([]byte, error) {
 	shared := s.begin(f, maxFetches)
-	if shared == nil {
+	if shared == nil || !s.fetches.wait(ctx, shared) {
 		return nil, fmt.Errorf("file %d: too many reads of old data: %w", f.ID, ErrUnavailable)
-	}
-	select {
-	case <-shared.done:
-	case <-ctx.Done():
 	}
 	select { // a result comes first, so a reader that cannot wait still learns of a failure
 	case <-shared.done:
