@@ -89,7 +89,9 @@ func (p *payer) pay(tx *types.Transaction, value int) (apply.Committed, error) {
 func (p *payer) status(tx *types.Transaction) int {
 	l := ledgerOf(p.Node)
 	for n := range l.CurrentHeader().Number.Uint64() {
-		for _, r := range l.ReceiptsByHash(l.HeaderByNumber(n + 1).Hash()) {
+		receipts, err := l.ReceiptsByHash(t.Context(), l.HeaderByNumber(n+1).Hash())
+		require.NoError(t, err)
+		for _, r := range receipts {
 			if r.TxHash == tx.Hash() {
 				return int(r.Status)
 			}
@@ -119,7 +121,9 @@ func TestLedgerPart(t *testing.T) {
 	require.JSONEq(t, fmt.Sprintf(`{"transactionHash":"%v","blockNumber":"0x1"}`, first.Hash()), string(result))
 	entries, err := p.Log().Read(t.Context(), lsn, lsn+1)
 	require.NoError(t, err)
-	require.Equal(t, []ledger.SkippedTransaction{{Hash: first.Hash(), Reason: bound.Error()}}, l.Outcome(entries[0]).Skipped)
+	outcome, err := l.Outcome(t.Context(), entries[0])
+	require.NoError(t, err)
+	require.Equal(t, []ledger.SkippedTransaction{{Hash: first.Hash(), Reason: bound.Error()}}, outcome.Skipped)
 
 	reverting := signed(1, 100_000, "5f5ffd")
 	_, err = p.pay(reverting, 1)

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
@@ -55,7 +56,7 @@ func TestClientLibrary(t *testing.T) {
 	}
 	genesis, err := c.HeaderByNumber(ctx, new(big.Int))
 	require.NoError(t, err)
-	require.Equal(t, n.BlockByNumber(0).Hash(), genesis.Hash())
+	require.Equal(t, must(n.BlockByNumber(t.Context(), 0)).Hash(), genesis.Hash())
 	id, err := c.NetworkID(ctx)
 	require.NoError(t, err)
 	require.EqualValues(t, testChainID, id.Int64())
@@ -410,9 +411,9 @@ type countedReads struct {
 	reads int
 }
 
-func (c *countedReads) ReceiptsByHash(hash common.Hash) types.Receipts {
+func (c *countedReads) ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error) {
 	c.reads++
-	return c.testChain.ReceiptsByHash(hash)
+	return c.testChain.ReceiptsByHash(ctx, hash)
 }
 
 // TestWalletsReadNoWholeBlocks: the cost of a wallet's regular calls does not grow with the blocks.

@@ -49,7 +49,7 @@ type Backend interface {
 	Drain(ctx context.Context) error
 	TransactionStatus(hash common.Hash) ledger.TransactionStatus
 	// Outcome returns what an applied entry did to the ledger.
-	Outcome(e consensus.Entry) ledger.Outcome
+	Outcome(ctx context.Context, e consensus.Entry) (ledger.Outcome, error)
 	// HeaderAt returns the newest block that has ended at lsn or before.
 	HeaderAt(lsn consensus.LSN) (*types.Header, error)
 

@@ -254,8 +254,8 @@ func (c *catchUp) hasUpTo(hash common.Hash, last uint64) bool {
 	if h := c.backend.HeaderByHash(hash); h != nil {
 		return h.Number.Uint64() <= last
 	}
-	_, _, number, _, included := c.backend.Transaction(hash)
-	return included && number <= last
+	h := c.backend.IncludedIn(hash)
+	return h != nil && h.Number.Uint64() <= last
 }
 
 // isNothing reports whether a result means that a method has found nothing.

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"errors"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -22,8 +23,8 @@ func (api *debugStoreAPI) GetRawHeader(ref gethrpc.BlockNumberOrHash) (hexutil.B
 }
 
 // GetRawBlock returns the RLP of a block.
-func (api *debugStoreAPI) GetRawBlock(ref gethrpc.BlockNumberOrHash) (hexutil.Bytes, error) {
-	b, err := api.chain.BlockOf(ref)
+func (api *debugStoreAPI) GetRawBlock(ctx context.Context, ref gethrpc.BlockNumberOrHash) (hexutil.Bytes, error) {
+	b, err := api.chain.BlockOf(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +32,7 @@ func (api *debugStoreAPI) GetRawBlock(ref gethrpc.BlockNumberOrHash) (hexutil.By
 }
 
 // GetRawReceipts returns the receipts of a block in their EIP-2718 encoding.
-func (api *debugStoreAPI) GetRawReceipts(ref gethrpc.BlockNumberOrHash) ([]hexutil.Bytes, error) {
+func (api *debugStoreAPI) GetRawReceipts(ctx context.Context, ref gethrpc.BlockNumberOrHash) ([]hexutil.Bytes, error) {
 	h, err := api.chain.HeaderOf(&ref)
 	if err != nil {
 		return nil, err
@@ -39,8 +40,12 @@ func (api *debugStoreAPI) GetRawReceipts(ref gethrpc.BlockNumberOrHash) ([]hexut
 	if err := api.chain.CheckBody(h.Number.Uint64()); err != nil {
 		return nil, err
 	}
+	receipts, err := api.backend.ReceiptsByHash(ctx, h.Hash())
+	if err != nil {
+		return nil, err
+	}
 	encoded := []hexutil.Bytes{}
-	for _, r := range api.backend.ReceiptsByHash(h.Hash()) {
+	for _, r := range receipts {
 		b, err := r.MarshalBinary()
 		if err != nil {
 			return nil, err
@@ -61,8 +66,8 @@ func (api *debugStoreAPI) GetRawBlockAccessList(ref gethrpc.BlockNumberOrHash) (
 
 // GetRawTransaction returns the EIP-2718 encoding of an included or pending transaction, "0x" if
 // there is none.
-func (api *debugStoreAPI) GetRawTransaction(hash common.Hash) (hexutil.Bytes, error) {
-	return (&blockAPI{api.node}).GetRawTransactionByHash(hash)
+func (api *debugStoreAPI) GetRawTransaction(ctx context.Context, hash common.Hash) (hexutil.Bytes, error) {
+	return (&blockAPI{api.node}).GetRawTransactionByHash(ctx, hash)
 }
 
 // GetBadBlocks returns an empty list. An ordered batch never makes a bad block.
@@ -70,15 +75,15 @@ func (api *debugStoreAPI) GetBadBlocks() []struct{} { return []struct{}{} }
 
 // Preimage returns the data with a given Keccak-256 hash, if it is the code of a contract, a
 // transaction or a header. The node does not record data that contracts hash.
-func (api *debugStoreAPI) Preimage(hash common.Hash) (hexutil.Bytes, error) {
+func (api *debugStoreAPI) Preimage(ctx context.Context, hash common.Hash) (hexutil.Bytes, error) {
 	if h := api.backend.HeaderByHash(hash); h != nil {
 		return rlp.EncodeToBytes(api.backend.Sealed(h))
 	}
-	if tx, _, _, _, ok := api.backend.Transaction(hash); ok {
-		return tx.MarshalBinary()
-	}
 	if code := api.backend.Code(hash); len(code) > 0 {
 		return code, nil
+	}
+	if in, err := api.backend.Transaction(ctx, hash); in != nil || err != nil {
+		return encodeIncluded(in, err)
 	}
 	return nil, errors.New("unknown preimage")
 }

@@ -84,7 +84,7 @@ func TestRawForms(t *testing.T) {
 	var buf bytes.Buffer
 	for i := range receipts {
 		buf.Reset()
-		n.ReceiptsByHash(b.Hash()).EncodeIndex(i, &buf)
+		must(n.ReceiptsByHash(t.Context(), b.Hash())).EncodeIndex(i, &buf)
 		require.Equal(t, buf.Bytes(), []byte(receipts[i]))
 	}
 

@@ -46,17 +46,16 @@ func (o oracle) number(number gethrpc.BlockNumber) uint64 {
 	return uint64(number)
 }
 
-func (o oracle) BlockByHash(_ context.Context, hash common.Hash) (*types.Block, error) {
-	return o.testChain.BlockByHash(hash), nil
-}
-
-func (o oracle) BlockByNumber(_ context.Context, number gethrpc.BlockNumber) (*types.Block, error) {
-	return o.testChain.BlockByNumber(o.number(number)), nil
+func (o oracle) BlockByNumber(ctx context.Context, number gethrpc.BlockNumber) (*types.Block, error) {
+	return o.testChain.BlockByNumber(ctx, o.number(number))
 }
 
 func (o oracle) GetCanonicalTransaction(hash common.Hash) (bool, *types.Transaction, common.Hash, uint64, uint64) {
-	tx, blockHash, number, index, ok := o.Transaction(hash)
-	return ok, tx, blockHash, number, index
+	in := must(o.Transaction(context.Background(), hash))
+	if in == nil {
+		return false, nil, common.Hash{}, 0, 0
+	}
+	return true, in.Tx, in.BlockHash, in.Header.Number.Uint64(), in.Index
 }
 
 func (o oracle) TxIndexDone() bool       { return true }
@@ -70,7 +69,7 @@ func (o oracle) StateAtBlock(ctx context.Context, b *types.Block, _ *state.State
 }
 
 func (o oracle) StateAtTransaction(ctx context.Context, b *types.Block, index int) (*types.Transaction, gethvm.BlockContext, *state.StateDB, tracers.StateReleaseFunc, error) {
-	parent := o.testChain.BlockByHash(b.ParentHash())
+	parent := must(o.testChain.BlockByHash(context.Background(), b.ParentHash()))
 	st, release, err := o.StateAtBlock(ctx, parent, nil, true, false)
 	if err != nil {
 		return nil, gethvm.BlockContext{}, nil, nil, err
@@ -229,7 +228,7 @@ func TestTracesAgreeWithReceipts(t *testing.T) {
 	c := n.dial(t, "http")
 	failed := 0
 	for _, b := range tracedChain(n.testChain) {
-		for i, r := range n.ReceiptsByHash(b.Hash()) {
+		for i, r := range must(n.ReceiptsByHash(t.Context(), b.Hash())) {
 			var structs struct {
 				Gas    uint64
 				Failed bool
@@ -252,8 +251,8 @@ func TestTracesAgreeWithReceipts(t *testing.T) {
 	require.Equal(t, 3, failed)
 
 	// A different receipt is detected.
-	tx := n.BlockByNumber(2).Transactions()[3].Hash()
-	n.ReceiptsByHash(n.BlockByNumber(2).Hash())[1].GasUsed++ // in the ledger's cache
+	tx := must(n.BlockByNumber(t.Context(), 2)).Transactions()[3].Hash()
+	must(n.ReceiptsByHash(t.Context(), must(n.BlockByNumber(t.Context(), 2)).Hash()))[1].GasUsed++ // in the ledger's cache
 	_, message, _ := callError(t, c, "debug_traceTransaction", tx)
 	require.Contains(t, message, "its receipt has status 1")
 }

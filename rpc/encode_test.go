@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"encoding/json"
 	"testing"
 
@@ -19,7 +20,7 @@ func BenchmarkEncode(b *testing.B) {
 	}
 	mined := chain.mine(txs...)
 	forms := ethjson.NewForms(chain, nil)
-	receipts := forms.Receipts(chain.ReceiptsByHash(mined.Hash()), mined.Transactions())
+	receipts := forms.Receipts(must(chain.ReceiptsByHash(context.Background(), mined.Hash())), mined.Transactions())
 	for name, v := range map[string]any{
 		"header": forms.Header(mined.Header()), "receipt": receipts[0], "receipts": receipts,
 		"block": forms.Block(mined, false), "full block": forms.Block(mined, true),

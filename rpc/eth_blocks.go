@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -21,23 +22,25 @@ import (
 type blockAPI struct{ *node }
 
 // blockOrPending is query.Chain.BlockAt, except that "pending" is the next block.
-func (n *node) blockOrPending(bn gethrpc.BlockNumber) *types.Block {
+func (n *node) blockOrPending(ctx context.Context, bn gethrpc.BlockNumber) (*types.Block, error) {
 	if bn != gethrpc.PendingBlockNumber {
-		return n.chain.BlockAt(bn)
+		return n.chain.BlockAt(ctx, bn)
 	}
-	return n.mode.PendingBlock()
+	return n.mode.PendingBlock(), nil
 }
 
 // GetBlockByNumber returns a block with its transactions, in full or as hashes. "pending" is the
 // next block, without transactions except on a development chain. Its number, time, gas limit and
 // fees are the same as in a call on "pending".
-func (api *blockAPI) GetBlockByNumber(number gethrpc.BlockNumber, full bool) *ethjson.Block {
-	return api.chain.Forms.Block(api.blockOrPending(number), full)
+func (api *blockAPI) GetBlockByNumber(ctx context.Context, number gethrpc.BlockNumber, full bool) (*ethjson.Block, error) {
+	b, err := api.blockOrPending(ctx, number)
+	return api.chain.Forms.Block(b, full), err
 }
 
 // GetBlockByHash returns a block with its transactions, in full or as hashes.
-func (api *blockAPI) GetBlockByHash(hash common.Hash, full bool) *ethjson.Block {
-	return api.chain.Forms.Block(api.backend.BlockByHash(hash), full)
+func (api *blockAPI) GetBlockByHash(ctx context.Context, hash common.Hash, full bool) (*ethjson.Block, error) {
+	b, err := api.backend.BlockByHash(ctx, hash)
+	return api.chain.Forms.Block(b, full), err
 }
 
 // GetHeaderByNumber returns a block without its body. It is null for "pending".
@@ -54,48 +57,50 @@ func (api *blockAPI) GetHeaderByHash(hash common.Hash) *ethjson.Header {
 }
 
 // GetBlockTransactionCountByNumber counts a block's transactions.
-func (api *blockAPI) GetBlockTransactionCountByNumber(number gethrpc.BlockNumber) (*hexutil.Uint, error) {
-	return api.transactionCount(api.blockOrPending(number))
+func (api *blockAPI) GetBlockTransactionCountByNumber(ctx context.Context, number gethrpc.BlockNumber) (*hexutil.Uint, error) {
+	return api.transactionCount(api.blockOrPending(ctx, number))
 }
 
 // GetBlockTransactionCountByHash counts a block's transactions.
-func (api *blockAPI) GetBlockTransactionCountByHash(hash common.Hash) (*hexutil.Uint, error) {
-	return api.transactionCount(api.backend.BlockByHash(hash))
+func (api *blockAPI) GetBlockTransactionCountByHash(ctx context.Context, hash common.Hash) (*hexutil.Uint, error) {
+	return api.transactionCount(api.backend.BlockByHash(ctx, hash))
 }
 
-func (n *node) transactionCount(b *types.Block) (*hexutil.Uint, error) {
+func (n *node) transactionCount(b *types.Block, err error) (*hexutil.Uint, error) {
 	if b == nil {
-		return nil, nil
+		return nil, err
 	}
 	return new(hexutil.Uint(len(b.Transactions()))), n.chain.CheckBody(b.NumberU64())
 }
 
 // GetUncleCountByBlockNumber counts a block's uncles. Only blocks of an imported chain from before
 // the merge have uncles.
-func (api *blockAPI) GetUncleCountByBlockNumber(number gethrpc.BlockNumber) *hexutil.Uint {
-	return uncleCount(api.blockOrPending(number))
+func (api *blockAPI) GetUncleCountByBlockNumber(ctx context.Context, number gethrpc.BlockNumber) (*hexutil.Uint, error) {
+	return uncleCount(api.blockOrPending(ctx, number))
 }
 
 // GetUncleCountByBlockHash counts a block's uncles.
-func (api *blockAPI) GetUncleCountByBlockHash(hash common.Hash) *hexutil.Uint {
-	return uncleCount(api.backend.BlockByHash(hash))
+func (api *blockAPI) GetUncleCountByBlockHash(ctx context.Context, hash common.Hash) (*hexutil.Uint, error) {
+	return uncleCount(api.backend.BlockByHash(ctx, hash))
 }
 
-func uncleCount(b *types.Block) *hexutil.Uint {
+func uncleCount(b *types.Block, err error) (*hexutil.Uint, error) {
 	if b == nil {
-		return nil
+		return nil, err
 	}
-	return new(hexutil.Uint(len(b.Uncles())))
+	return new(hexutil.Uint(len(b.Uncles()))), nil
 }
 
 // GetUncleByBlockNumberAndIndex returns an uncle as a block without a list of transactions.
-func (api *blockAPI) GetUncleByBlockNumberAndIndex(number gethrpc.BlockNumber, index hexutil.Uint) *ethjson.Block {
-	return api.uncleAt(api.blockOrPending(number), uint64(index))
+func (api *blockAPI) GetUncleByBlockNumberAndIndex(ctx context.Context, number gethrpc.BlockNumber, index hexutil.Uint) (*ethjson.Block, error) {
+	b, err := api.blockOrPending(ctx, number)
+	return api.uncleAt(b, uint64(index)), err
 }
 
 // GetUncleByBlockHashAndIndex returns an uncle as a block without a list of transactions.
-func (api *blockAPI) GetUncleByBlockHashAndIndex(hash common.Hash, index hexutil.Uint) *ethjson.Block {
-	return api.uncleAt(api.backend.BlockByHash(hash), uint64(index))
+func (api *blockAPI) GetUncleByBlockHashAndIndex(ctx context.Context, hash common.Hash, index hexutil.Uint) (*ethjson.Block, error) {
+	b, err := api.backend.BlockByHash(ctx, hash)
+	return api.uncleAt(b, uint64(index)), err
 }
 
 func (n *node) uncleAt(b *types.Block, index uint64) *ethjson.Block {
@@ -109,7 +114,7 @@ func (n *node) uncleAt(b *types.Block, index uint64) *ethjson.Block {
 
 // GetBlockReceipts returns the receipts of a block in the order of its transactions. "pending" has
 // none.
-func (api *blockAPI) GetBlockReceipts(ref gethrpc.BlockNumberOrHash) ([]*ethjson.Receipt, error) {
+func (api *blockAPI) GetBlockReceipts(ctx context.Context, ref gethrpc.BlockNumberOrHash) ([]*ethjson.Receipt, error) {
 	if ethjson.IsPending(&ref) {
 		return []*ethjson.Receipt{}, nil
 	}
@@ -117,27 +122,25 @@ func (api *blockAPI) GetBlockReceipts(ref gethrpc.BlockNumberOrHash) ([]*ethjson
 	if err != nil {
 		return nil, nil
 	}
-	hash := h.Hash()
-	b := api.backend.BlockByHash(hash)
-	if b == nil {
-		return nil, nil
+	b, err := api.chain.Body(ctx, h)
+	if err != nil {
+		return nil, err
 	}
-	return api.chain.Forms.Receipts(api.backend.ReceiptsByHash(hash), b.Transactions()), api.chain.CheckBody(h.Number.Uint64())
+	receipts, err := api.chain.Receipts(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	return api.chain.Forms.Receipts(receipts, b.Transactions()), nil
 }
 
 // GetTransactionByHash returns an included transaction, or a pending one.
-func (api *blockAPI) GetTransactionByHash(hash common.Hash) *ethjson.Transaction {
-	if tx, blockHash, _, index, ok := api.backend.Transaction(hash); ok {
-		return api.chain.Forms.Transaction(tx, api.backend.HeaderByHash(blockHash), blockHash, index)
+func (api *blockAPI) GetTransactionByHash(ctx context.Context, hash common.Hash) (*ethjson.Transaction, error) {
+	waiting := api.waiting(hash) // first, because the transaction may move from the pool into a block
+	in, err := api.backend.Transaction(ctx, hash)
+	if in == nil && waiting != nil {
+		return api.chain.Forms.Pending(waiting), nil
 	}
-	if tx := api.waiting(hash); tx != nil {
-		return api.chain.Forms.Pending(tx)
-	}
-	// The transaction may have moved from the pool into a block between the two lookups.
-	if tx, blockHash, _, index, ok := api.backend.Transaction(hash); ok {
-		return api.chain.Forms.Transaction(tx, api.backend.HeaderByHash(blockHash), blockHash, index)
-	}
-	return nil
+	return api.includedForm(in, err)
 }
 
 // waiting returns a transaction of the pool or of the open block, or nil.
@@ -146,86 +149,74 @@ func (n *node) waiting(hash common.Hash) *types.Transaction {
 }
 
 // GetTransactionByBlockNumberAndIndex returns a transaction by its place.
-func (api *blockAPI) GetTransactionByBlockNumberAndIndex(number gethrpc.BlockNumber, index hexutil.Uint) *ethjson.Transaction {
-	return api.placedForm(api.transactionByNumber(number, uint64(index)))
+func (api *blockAPI) GetTransactionByBlockNumberAndIndex(ctx context.Context, number gethrpc.BlockNumber, index hexutil.Uint) (*ethjson.Transaction, error) {
+	return api.includedForm(api.transactionByNumber(ctx, number, uint64(index)))
 }
 
 // GetTransactionByBlockHashAndIndex returns a transaction by its place.
-func (api *blockAPI) GetTransactionByBlockHashAndIndex(hash common.Hash, index hexutil.Uint) *ethjson.Transaction {
-	return api.placedForm(api.transactionIn(api.backend.HeaderByHash(hash), uint64(index)))
+func (api *blockAPI) GetTransactionByBlockHashAndIndex(ctx context.Context, hash common.Hash, index hexutil.Uint) (*ethjson.Transaction, error) {
+	return api.includedForm(api.chain.TransactionIn(ctx, api.backend.HeaderByHash(hash), uint64(index)))
 }
 
-// placed is a transaction with its place. tx is nil if the place has none.
-type placed struct {
-	tx    *types.Transaction
-	block *types.Header
-	index uint64
-}
-
-func (n *node) transactionByNumber(bn gethrpc.BlockNumber, index uint64) placed {
+func (n *node) transactionByNumber(ctx context.Context, bn gethrpc.BlockNumber, i uint64) (*index.Included, error) {
 	if bn != gethrpc.PendingBlockNumber {
-		return n.transactionIn(n.backend.HeaderByNumber(n.chain.Number(bn)), index)
+		return n.chain.TransactionIn(ctx, n.backend.HeaderByNumber(n.chain.Number(bn)), i)
 	}
-	if b := n.mode.PendingBlock(); b != nil && index < uint64(len(b.Transactions())) {
-		return placed{b.Transactions()[index], b.Header(), index}
+	if b := n.mode.PendingBlock(); b != nil && i < uint64(len(b.Transactions())) {
+		return &index.Included{Tx: b.Transactions()[i], Header: b.Header(), BlockHash: b.Hash(), Index: i}, nil
 	}
-	return placed{}
+	return nil, nil
 }
 
-func (n *node) transactionIn(block *types.Header, index uint64) placed {
-	if block == nil {
-		return placed{}
+func (n *node) includedForm(in *index.Included, err error) (*ethjson.Transaction, error) {
+	if in == nil {
+		return nil, err
 	}
-	return placed{n.backend.TransactionAt(block.Hash(), index), block, index}
-}
-
-func (n *node) placedForm(p placed) *ethjson.Transaction {
-	if p.tx == nil {
-		return nil
-	}
-	return n.chain.Forms.Transaction(p.tx, p.block, p.block.Hash(), p.index)
+	return n.chain.Forms.Transaction(in.Tx, in.Header, in.BlockHash, in.Index), nil
 }
 
 // GetTransactionReceipt returns the receipt of an included transaction. If the transaction is about to
 // be included, the call waits for the block period and 2 s more, but at most for 8 s. The answer for an
 // unknown or stuck transaction is null at once.
 func (api *blockAPI) GetTransactionReceipt(ctx context.Context, hash common.Hash) (*ethjson.Receipt, error) {
-	if r := api.chain.ReceiptOf(hash); r != nil {
-		return r, nil
+	if r, err := api.chain.ReceiptOf(ctx, hash); r != nil || err != nil && !index.Absent(err) {
+		return r, err
 	}
 	api.awaitImminent(ctx, hash)
-	return api.chain.ReceiptOf(hash), nil
+	waits := api.waiting(hash) != nil
+	r, err := api.chain.ReceiptOf(ctx, hash)
+	if waits && index.Absent(err) { // no old block has it
+		return nil, nil
+	}
+	return r, err
 }
 
 // GetRawTransactionByHash returns the encoding of an included or pending transaction, "0x" if there
 // is none.
-func (api *blockAPI) GetRawTransactionByHash(hash common.Hash) (hexutil.Bytes, error) {
-	tx := api.waiting(hash)
-	if tx == nil {
-		if tx, _, _, _, _ = api.backend.Transaction(hash); tx == nil {
-			return nil, nil
-		}
+func (api *blockAPI) GetRawTransactionByHash(ctx context.Context, hash common.Hash) (hexutil.Bytes, error) {
+	if tx := api.waiting(hash); tx != nil {
+		return tx.MarshalBinary()
 	}
-	return tx.MarshalBinary()
+	return encodeIncluded(api.backend.Transaction(ctx, hash))
 }
 
 // GetRawTransactionByBlockNumberAndIndex returns the encoding of a transaction by its place, "0x"
 // if there is none.
-func (api *blockAPI) GetRawTransactionByBlockNumberAndIndex(number gethrpc.BlockNumber, index hexutil.Uint) (hexutil.Bytes, error) {
-	return api.transactionByNumber(number, uint64(index)).encode()
+func (api *blockAPI) GetRawTransactionByBlockNumberAndIndex(ctx context.Context, number gethrpc.BlockNumber, index hexutil.Uint) (hexutil.Bytes, error) {
+	return encodeIncluded(api.transactionByNumber(ctx, number, uint64(index)))
 }
 
 // GetRawTransactionByBlockHashAndIndex returns the encoding of a transaction by its place, "0x" if
 // there is none.
-func (api *blockAPI) GetRawTransactionByBlockHashAndIndex(hash common.Hash, index hexutil.Uint) (hexutil.Bytes, error) {
-	return api.transactionIn(api.backend.HeaderByHash(hash), uint64(index)).encode()
+func (api *blockAPI) GetRawTransactionByBlockHashAndIndex(ctx context.Context, hash common.Hash, index hexutil.Uint) (hexutil.Bytes, error) {
+	return encodeIncluded(api.chain.TransactionIn(ctx, api.backend.HeaderByHash(hash), uint64(index)))
 }
 
-func (p placed) encode() (hexutil.Bytes, error) {
-	if p.tx == nil {
-		return nil, nil
+func encodeIncluded(in *index.Included, err error) (hexutil.Bytes, error) {
+	if in == nil {
+		return nil, err
 	}
-	return p.tx.MarshalBinary()
+	return in.Tx.MarshalBinary()
 }
 
 // GetBlockAccessList returns the accesses of a block's transactions to the state (EIP-7928). It is
@@ -255,13 +246,13 @@ func (api *blockAPI) GetTransactionBySenderAndNonce(ctx context.Context, account
 		}
 		return nil, nil
 	}
-	b := api.backend.BlockByNumber(number)
+	b, err := api.backend.BlockByNumber(ctx, number)
 	if b == nil {
-		return nil, ethjson.ErrHeaderNotFound
+		return nil, cmp.Or(err, ethjson.ErrHeaderNotFound)
 	}
 	for i, tx := range b.Transactions() {
 		if from, err := types.Sender(api.chain.Signer, tx); err == nil && from == account && tx.Nonce() == uint64(nonce) {
-			return api.placedForm(placed{tx, b.Header(), uint64(i)}), nil
+			return api.chain.Forms.Transaction(tx, b.Header(), b.Hash(), uint64(i)), nil
 		}
 	}
 	return nil, nil
@@ -292,7 +283,7 @@ func (n *node) nonceUsedIn(ctx context.Context, account common.Address, nonce ui
 		return 0, false, err
 	}
 	if found == oldest && oldest > 0 {
-		return 0, false, &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf("the nonce was used before block %d, where the states of this node begin", oldest+1)}
+		return 0, false, &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf("the nonce was used before block %d, where the states of this node begin", oldest+1)}
 	}
 	return found, true, nil
 }

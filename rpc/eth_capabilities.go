@@ -50,12 +50,12 @@ func keptBlocks(oldest, window uint64) capability {
 }
 
 // Capabilities returns the ranges of blocks about which this node can answer questions. Blocks,
-// receipts and logs are never deleted, but begin late after the import of a dump. Old states may be deleted, and a node that started from a
+// receipts and logs begin late after the import of a dump, or on a node that prunes them. Old states may be deleted, and a node that started from a
 // snapshot reports the earlier states once it has computed all of them.
 func (api *chainAPI) Capabilities() capabilities {
 	head, all := api.backend.CurrentHeader(), keptBlocks(0, 0)
 	if !api.mode.Forked() { // a fork asks its upstream
-		all = keptBlocks(api.backend.OldestBlock(), 0)
+		all = keptBlocks(max(api.backend.OldestBlock(), api.backend.PrunedBefore()), 0)
 	}
 	states, proofs := api.backend.StateRetention()
 	return capabilities{

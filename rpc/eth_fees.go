@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/big"
@@ -86,18 +87,19 @@ func (api *feeAPI) FeeHistory(ctx context.Context, count gethmath.HexOrDecimal64
 	}
 	n := min(uint64(count), api.opts.MaxFeeHistory, end+1-min(end, api.backend.OldestBlock()))
 	if len(percentiles) > 0 {
-		release, err := api.chain.Acquire(ctx)
+		reading, release, err := api.chain.AcquireReading(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer release()
+		ctx, n = reading, min(n, end+1-min(end, api.backend.PrunedBefore()))
 	}
 	answer.OldestBlock = hexutil.Uint64(end + 1 - n)
 	for number := end + 1 - n; number <= end; number++ {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if err := api.addBlock(answer, number, percentiles); err != nil {
+		if err := api.addBlock(ctx, answer, number, percentiles); err != nil {
 			return nil, err
 		}
 	}
@@ -136,7 +138,7 @@ func baseFee(h *types.Header) *big.Int {
 	return h.BaseFee
 }
 
-func (n *node) addBlock(answer *feeHistory, number uint64, percentiles []float64) error {
+func (n *node) addBlock(ctx context.Context, answer *feeHistory, number uint64, percentiles []float64) error {
 	h := n.backend.HeaderByNumber(number)
 	if h == nil {
 		return ethjson.ErrHeaderNotFound
@@ -151,9 +153,13 @@ func (n *node) addBlock(answer *feeHistory, number uint64, percentiles []float64
 	key := rewardKey{h.Hash(), fmt.Sprint(percentiles)}
 	tips, ok := n.rewards.Get(key)
 	if !ok {
-		b, receipts := n.backend.BlockByHash(key.block), n.backend.ReceiptsByHash(key.block)
-		if b == nil || len(b.Transactions()) != len(receipts) {
-			return ethjson.ErrHeaderNotFound
+		b, err := n.backend.BlockByHash(ctx, key.block)
+		if b == nil {
+			return cmp.Or(err, ethjson.ErrHeaderNotFound)
+		}
+		receipts, err := n.chain.Receipts(ctx, b)
+		if err != nil {
+			return err
 		}
 		tips = rewards(b, receipts, percentiles)
 		n.rewards.Add(key, tips)

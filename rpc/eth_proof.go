@@ -109,7 +109,7 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 		return err
 	})
 	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) && !errors.Is(err, history.ErrMissing) {
-		return nil, &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf(
+		return nil, &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf(
 			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.proof_window and ledger.archive_proofs)", h.Number, api.backend.OldestProof())}
 	}
 	return proof, err

@@ -177,7 +177,7 @@ func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-ch
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if r := n.chain.ReceiptOf(hash); r != nil {
+	if r, _ := n.chain.ReceiptOf(ctx, hash); r != nil { // after an error too, the client must ask by the hash
 		return r, nil
 	}
 	return nil, cmp.Or[error](n.journal(context.WithoutCancel(ctx)), syncTimeoutError(hash, wait))

@@ -138,6 +138,9 @@ type testChain struct {
 	broken     atomic.Bool // block 1 is missing, and reading block 2 panics
 	nextTime   int64       // of the next block, in seconds; 0: now
 
+	absent    atomic.Pointer[error] // see failRead
+	goodReads atomic.Int64
+
 	mu       sync.Mutex
 	behind   logconsensus.LSN // entries ordered but not applied
 	noQuorum chan struct{}    // signals calls that wait for a quorum; nil: it is there
@@ -196,7 +199,7 @@ func (c *testChain) mine(txs ...*types.Transaction) *types.Block {
 	number := c.CurrentHeader().Number.Uint64() + 1
 	c.apply(txs...)
 	require.NoError(c.tb, c.Drain(context.Background()))
-	block := c.BlockByNumber(number)
+	block := must(c.BlockByNumber(context.Background(), number))
 	require.NotNil(c.tb, block)
 	require.Len(c.tb, block.Transactions(), len(txs))
 	return block
@@ -212,14 +215,15 @@ func (c *testChain) setBaseFee(wei int64) {
 	require.NoError(c.tb, c.Drain(context.Background()))
 }
 
-func (c *testChain) BlockByNumber(number uint64) *types.Block {
+func (c *testChain) BlockByNumber(ctx context.Context, number uint64) (*types.Block, error) {
 	switch {
 	case c.broken.Load() && number == 1:
-		return nil
+		return nil, nil
 	case c.broken.Load() && number == 2:
 		panic("a bug")
 	}
-	return c.Ledger.BlockByNumber(number)
+	b, err := c.Ledger.BlockByNumber(ctx, number)
+	return orAbsent(c, b, err)
 }
 
 func (c *testChain) OldestState() uint64 { return c.oldest }
@@ -240,7 +244,9 @@ func (c *testChain) NextHeader(head *types.Header, now time.Time) *types.Header 
 
 func (c *testChain) SearchLogs(ctx context.Context, q index.LogQuery) ([]*types.Log, uint64, error) {
 	if c.stallAfter == 0 {
-		return c.Ledger.SearchLogs(ctx, q)
+		logs, next, err := c.Ledger.SearchLogs(ctx, q)
+		logs, err = orAbsent(c, logs, err)
+		return logs, next, err
 	}
 	<-ctx.Done()
 	return nil, c.stallAfter + 1, ctx.Err()
@@ -632,3 +638,11 @@ func (n *testNode) hasWebsockets(t *testing.T, want float64) bool {
 }
 
 func (fakeLog) Guarantees(s logconsensus.Spec) logconsensus.Guarantees { return s.Guarantees() }
+
+// must returns the result of a read that cannot fail.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

@@ -1,10 +1,12 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -74,7 +76,7 @@ func (h *hub) run(ctx context.Context) error {
 	head := h.backend.CurrentHeader().Number.Uint64()
 	next := min(h.started, head) + 1
 	if head >= next {
-		if ev, ok := h.load(head); ok {
+		if ev, err := h.load(ctx, head); err == nil { // or the next head tries again
 			h.takeHead(ev)
 		}
 	}
@@ -187,14 +189,15 @@ func (h *hub) dispatchFrom(ctx context.Context, next uint64, ev ledger.HeadEvent
 		next = max(next, number)
 	}
 	for next = h.mode.Announced(next, h.subscribed()); next < number && ctx.Err() == nil; next = h.mode.Announced(next+1, h.subscribed()) {
-		missed, ok := h.load(next)
-		if !ok && next > h.backend.CurrentHeader().Number.Uint64() {
+		missed, err := h.load(ctx, next)
+		if err != nil && next > h.backend.CurrentHeader().Number.Uint64() {
 			return next // a development chain has removed the blocks, and announces that next
 		}
-		if !ok {
-			// Only blocks from before an installed snapshot can be missing.
-			h.opts.Logger.Warn("head not announced", "block", next)
-			continue
+		if err != nil {
+			h.opts.Logger.Warn("cannot announce a block; ending the subscriptions", "block", next, "err", err)
+			h.cutOff()
+			next = number
+			break
 		}
 		h.metrics.reloaded.Inc()
 		h.dispatchHead(missed)
@@ -225,21 +228,39 @@ func (h *hub) subscribed() bool {
 	return false
 }
 
-// load returns the announcement of a stored block.
-func (h *hub) load(number uint64) (ledger.HeadEvent, bool) {
-	b := h.backend.BlockByNumber(number)
-	if b == nil {
-		return ledger.HeadEvent{}, false
+// cutOff ends the subscriptions that would otherwise miss a block without knowing it.
+func (h *hub) cutOff() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for s := range h.mu.subscribers {
+		s.mu.Lock()
+		ends := s.onHead != nil && !s.mu.full
+		s.mu.full = s.mu.full || ends
+		s.mu.Unlock()
+		if ends {
+			s.onOverflow()
+		}
 	}
-	ev := ledger.HeadEvent{Block: b, Receipts: h.backend.ReceiptsByHash(b.Hash())}
-	if len(ev.Receipts) != len(b.Transactions()) {
-		return ledger.HeadEvent{}, false
+}
+
+// loadTimeout bounds the wait for a closed file, during which no new block is announced.
+const loadTimeout = time.Second
+
+// load returns the announcement of a stored block.
+func (h *hub) load(ctx context.Context, number uint64) (ev ledger.HeadEvent, err error) {
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	defer cancel()
+	if ev.Block, err = h.backend.BlockByNumber(ctx, number); ev.Block == nil {
+		return ev, cmp.Or(err, ethjson.ErrUnknownBlock)
+	}
+	if ev.Receipts, err = h.chain.Receipts(ctx, ev.Block); err != nil {
+		return ev, err
 	}
 	for _, r := range ev.Receipts {
 		ev.Logs = append(ev.Logs, r.Logs...)
 	}
-	ev.Position, _ = ledger.PositionOf(b.Header())
-	return ev, true
+	ev.Position, _ = ledger.PositionOf(ev.Block.Header())
+	return ev, nil
 }
 
 func (h *hub) dispatchHead(ev ledger.HeadEvent) {

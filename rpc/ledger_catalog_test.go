@@ -64,11 +64,11 @@ func TestTransactions(t *testing.T) {
 	}
 	var all []listed // newest first
 	for number := n.CurrentHeader().Number.Uint64(); number > 0; number-- {
-		b := n.BlockByNumber(number)
+		b := must(n.BlockByNumber(t.Context(), number))
 		for i, tx := range slices.Backward(b.Transactions()) {
 			var one listed
 			one.Transaction.Hash, one.Transaction.To, one.Transaction.Input = tx.Hash(), tx.To(), tx.Data()
-			one.Receipt.Status = hexutil.Uint64(n.ReceiptsByHash(b.Hash())[i].Status)
+			one.Receipt.Status = hexutil.Uint64(must(n.ReceiptsByHash(t.Context(), b.Hash()))[i].Status)
 			all = append(all, one)
 		}
 	}

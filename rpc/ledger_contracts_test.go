@@ -39,7 +39,7 @@ func TestRegistry(t *testing.T) {
 	block := n.mine(alice.sign(&types.DynamicFeeTx{
 		ChainID: big.NewInt(testChainID), Gas: 2_000_000, GasFeeCap: big.NewInt(params.GWei), GasTipCap: new(big.Int), Data: append(compiled.Bytecode, arguments...),
 	}))
-	token := n.ReceiptsByHash(block.Hash())[0].ContractAddress
+	token := must(n.ReceiptsByHash(t.Context(), block.Hash()))[0].ContractAddress
 
 	var info struct {
 		Known, Exact bool
@@ -114,7 +114,7 @@ func TestImplementation(t *testing.T) {
 		alice.sign(&types.SetCodeTx{ChainID: uint256.NewInt(testChainID), Nonce: 1, To: pauper.address, Gas: 100_000,
 			GasFeeCap: uint256.NewInt(params.GWei), GasTipCap: uint256.NewInt(1), AuthList: []types.SetCodeAuthorization{authorization}}),
 	)
-	proxy := n.ReceiptsByHash(block.Hash())[0].ContractAddress
+	proxy := must(n.ReceiptsByHash(t.Context(), block.Hash()))[0].ContractAddress
 	for _, account := range []common.Address{proxy, delegator.address} {
 		var info struct{ Implementation *common.Address }
 		require.NoError(t, c.Call(&info, "ledger_contract", account))

@@ -39,13 +39,16 @@ type transactionStatus struct {
 
 // TransactionStatus returns the state of a transaction. "inflight" means that this node is appending
 // it, while other nodes say "pending", or that it is executed and waits for the end of its block.
-func (api *ledgerAPI) TransactionStatus(hash common.Hash) transactionStatus {
+func (api *ledgerAPI) TransactionStatus(ctx context.Context, hash common.Hash) (transactionStatus, error) {
 	s := api.backend.TransactionStatus(hash)
 	answer := transactionStatus{Status: transactionStates[s.State], Reason: s.Reason}
 	if s.State == ledger.TransactionIncluded {
 		answer.BlockHash = &s.BlockHash
+	} else if s.State == ledger.TransactionUnknown { // unless the node has not indexed all blocks yet
+		_, err := api.backend.Transaction(ctx, hash)
+		return answer, err
 	}
-	return answer
+	return answer, nil
 }
 
 // accountPermissions is the answer of ledger_permissions.

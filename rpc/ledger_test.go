@@ -80,7 +80,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 			}
 		}
 		require.NoError(t, json.Unmarshal(call(t, l.client, "debug_traceBlockByNumber", hexutil.Uint64(number), map[string]any{"tracer": "callTracer"}), &traces))
-		receipts := l.ReceiptsByHash(l.HeaderByNumber(number).Hash())
+		receipts := must(l.ReceiptsByHash(t.Context(), l.HeaderByNumber(number).Hash()))
 		require.Len(t, traces, len(receipts))
 		for i, r := range receipts {
 			require.Equal(t, r.TxHash, traces[i].TxHash)
@@ -103,7 +103,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 	child := crypto.CreateAddress(target, 2)
 	var creator contractCreator
 	require.NoError(t, json.Unmarshal(call(t, l.client, "ots_getContractCreator", child), &creator))
-	require.Equal(t, contractCreator{l.BlockByNumber(2).Transactions()[0].Hash(), target}, creator)
+	require.Equal(t, contractCreator{must(l.BlockByNumber(t.Context(), 2)).Transactions()[0].Hash(), target}, creator)
 
 	const notEnumerable = "the keys of this state cannot be listed: the node has them only for the newest 128 blocks"
 	_, message, _ := callError(t, l.client, "debug_storageRangeAt", "0x5", 0, target, "0x", 10)
@@ -116,7 +116,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 	cancel()
 	<-grown
 	require.NoError(t, l.Drain(t.Context()))
-	newest := l.BlockByNumber(l.CurrentHeader().Number.Uint64())
+	newest := must(l.BlockByNumber(t.Context(), l.CurrentHeader().Number.Uint64()))
 	var roots []common.Hash
 	require.NoError(t, json.Unmarshal(call(t, l.client, "debug_intermediateRoots", newest.Hash()), &roots))
 	require.Len(t, roots, len(newest.Transactions()))

@@ -37,8 +37,8 @@ func TestVerify(t *testing.T) {
 	n.badBlock = 2
 	code, message, data := callError(t, c, "ledger_verify", "0x1", "latest")
 	require.Equal(t, jsonrpc.CodeDefault, code)
-	require.Contains(t, message, "block 2 ("+n.BlockByNumber(2).Hash().Hex()+")")
-	require.Equal(t, map[string]any{"blockNumber": "0x2", "blockHash": n.BlockByNumber(2).Hash().Hex()}, data)
+	require.Contains(t, message, "block 2 ("+must(n.BlockByNumber(t.Context(), 2)).Hash().Hex()+")")
+	require.Equal(t, map[string]any{"blockNumber": "0x2", "blockHash": must(n.BlockByNumber(t.Context(), 2)).Hash().Hex()}, data)
 
 	for _, args := range [][]any{{"0x2", "0x1"}, {"0x1", "0x9"}} {
 		code, _, _ = callError(t, c, "ledger_verify", args...)

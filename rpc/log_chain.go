@@ -1,10 +1,13 @@
 package rpc
 
 import (
+	"context"
+
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/logapi"
 )
 
@@ -33,8 +36,13 @@ func newLogBlock(h *types.Header) logapi.Block {
 	return logapi.Block{Number: h.Number.Uint64(), Hash: h.Hash(), StateRoot: h.Root}
 }
 
-func (c logChain) Outcome(e consensus.Entry) *logapi.Outcome {
-	out := c.Backend.Outcome(e)
+func (c logChain) Outcome(ctx context.Context, e consensus.Entry) (*logapi.Outcome, error) {
+	out, err := c.Backend.Outcome(ctx, e)
+	if index.Pruned(err) { // as for an entry without its payload
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
 	form := &logapi.Outcome{Transactions: logapi.Quantity(out.Transactions), SkippedCount: logapi.Quantity(len(out.Skipped)), Skipped: []logapi.SkippedTransaction{}}
 	if out.Block != nil {
 		form.Block = new(logapi.Quantity(out.Block.Number.Uint64()))
@@ -42,5 +50,5 @@ func (c logChain) Outcome(e consensus.Entry) *logapi.Outcome {
 	for _, s := range out.Skipped[:min(len(out.Skipped), maxSkipped)] {
 		form.Skipped = append(form.Skipped, logapi.SkippedTransaction{Hash: s.Hash.Bytes(), Reason: s.Reason})
 	}
-	return form
+	return form, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/ethjson"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // contractCreator is the answer of ots_getContractCreator.
@@ -39,7 +40,7 @@ func TestAccountSearchPages(t *testing.T) {
 			found, _, err := n.AccountTransactions(t.Context(), account, number, number, true, 1000)
 			require.NoError(t, err)
 			for _, at := range found {
-				all = append(all, n.BlockByNumber(at.Block).Transactions()[at.Index].Hash())
+				all = append(all, must(n.BlockByNumber(t.Context(), at.Block)).Transactions()[at.Index].Hash())
 			}
 		}
 		for _, size := range []int{1, 3, 25} {
@@ -96,7 +97,7 @@ func TestBlockPagesAreTheBlock(t *testing.T) {
 	c := n.dial(t, "http")
 	for _, b := range tracedChain(n.testChain) {
 		fees := uint64(0)
-		for _, r := range n.ReceiptsByHash(b.Hash()) {
+		for _, r := range must(n.ReceiptsByHash(t.Context(), b.Hash())) {
 			fees += r.GasUsed * r.EffectiveGasPrice.Uint64()
 		}
 		var details struct {
@@ -177,7 +178,7 @@ func TestFramesMatchTheCallTracer(t *testing.T) {
 				if e.Output == "0x" {
 					e.Output = "" // which the tracer leaves out
 				}
-				if e.Type == "CREATE" && e.Depth == 0 && n.ReceiptsByHash(b.Hash())[i].Status == types.ReceiptStatusFailed {
+				if e.Type == "CREATE" && e.Depth == 0 && must(n.ReceiptsByHash(t.Context(), b.Hash()))[i].Status == types.ReceiptStatusFailed {
 					e.To = "" // it failed
 				}
 				got = append(got, fmt.Sprintln(e.Depth, e.Type, e.From, e.To, e.Input, e.Output, e.Value))
@@ -209,8 +210,7 @@ func TestCreatorWhereStatesBegin(t *testing.T) {
 	target := crypto.CreateAddress(alice.address, 6)
 	var want contractCreator
 	require.NoError(t, json.Unmarshal(call(t, c, "ots_getContractCreator", target), &want))
-	_, _, created, _, ok := n.Transaction(want.Hash)
-	require.True(t, ok)
+	created := n.IncludedIn(want.Hash).Number.Uint64()
 	for n.oldest = range created {
 		var got contractCreator
 		require.NoError(t, json.Unmarshal(call(t, c, "ots_getContractCreator", target), &got))
@@ -219,7 +219,7 @@ func TestCreatorWhereStatesBegin(t *testing.T) {
 	require.Less(t, created, n.CurrentHeader().Number.Uint64())
 	for n.oldest = created; n.oldest <= n.CurrentHeader().Number.Uint64(); n.oldest++ {
 		code, message, _ := callError(t, c, "ots_getContractCreator", target)
-		require.Equal(t, ethjson.CodePruned, code)
+		require.Equal(t, jsonrpc.CodePruned, code)
 		require.Contains(t, message, fmt.Sprintf("created before block %d,", n.oldest+1))
 		require.Equal(t, "null", string(call(t, c, "ots_getContractCreator", pauper.address)))
 	}

@@ -165,10 +165,10 @@ func (n *node) registerFrequent(submit *submitAPI) {
 		"eth_blockNumber":            jsonrpc.Getter0(chain.BlockNumber),
 		"eth_chainId":                jsonrpc.Getter0(chain.ChainId),
 		"eth_gasPrice":               jsonrpc.Getter0((&feeAPI{n}).GasPrice),
-		"eth_getTransactionByHash":   jsonrpc.Getter1(block.GetTransactionByHash),
+		"eth_getTransactionByHash":   jsonrpc.Func1(block.GetTransactionByHash),
 		"eth_getTransactionReceipt":  jsonrpc.Func1(block.GetTransactionReceipt),
-		"eth_getBlockByHash":         jsonrpc.Getter2(block.GetBlockByHash),
-		"eth_getBlockByNumber":       jsonrpc.Getter2(block.GetBlockByNumber),
+		"eth_getBlockByHash":         jsonrpc.Func2(block.GetBlockByHash),
+		"eth_getBlockByNumber":       jsonrpc.Func2(block.GetBlockByNumber),
 	} {
 		n.rpc.RegisterFunc(name, f)
 	}

@@ -76,7 +76,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 		var ofBlock []*flatTrace
 		for i, tx := range b.Transactions() {
 			traces := tracesOf(t, c, "trace_transaction", tx.Hash())
-			r := n.ReceiptsByHash(b.Hash())[i]
+			r := must(n.ReceiptsByHash(t.Context(), b.Hash()))[i]
 			require.Equal(t, r.Status == types.ReceiptStatusSuccessful, traces[0].Error == "")
 			if traces[0].Error == "" {
 				require.EqualValues(t, r.GasUsed, *traces[0].Result.GasUsed)

@@ -12,7 +12,7 @@ import (
 
 // ErrNotIndexed means that an answer needs blocks that the node has not indexed yet, after it has begun with a
 // snapshot. The text begins as go-ethereum's, which clients know.
-var ErrNotIndexed = errors.New("transaction indexing is in progress; try again")
+var ErrNotIndexed = fmt.Errorf("transaction indexing is in progress: %w", filestore.ErrUnavailable)
 
 // A PrunedError means that the node's operator has dropped the transactions and receipts of a block (EIP-4444).
 type PrunedError struct {
@@ -20,19 +20,16 @@ type PrunedError struct {
 }
 
 func (e *PrunedError) Error() string {
-	return fmt.Sprintf("pruned history unavailable: this node has the transactions and receipts from block %d on", e.Oldest)
+	return fmt.Sprintf("%v: this node has the transactions and receipts from block %d on", filestore.ErrPruned, e.Oldest)
 }
+
+func (e *PrunedError) Unwrap() error { return filestore.ErrPruned }
 
 // Temporary reports whether a read of old blocks has failed, and may succeed later.
-func Temporary(err error) bool {
-	return errors.Is(err, filestore.ErrUnavailable) || errors.Is(err, ErrNotIndexed)
-}
+func Temporary(err error) bool { return errors.Is(err, filestore.ErrUnavailable) }
 
 // Pruned reports whether err is a *PrunedError.
-func Pruned(err error) bool {
-	_, is := errors.AsType[*PrunedError](err)
-	return is
-}
+func Pruned(err error) bool { return errors.Is(err, filestore.ErrPruned) }
 
 // Absent reports whether a read has failed only because this node lacks old blocks, for now or for good.
 func Absent(err error) bool { return Temporary(err) || Pruned(err) }

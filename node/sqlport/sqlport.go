@@ -181,7 +181,21 @@ func (l chainLedger) Logs(ctx context.Context, q chain.LogQuery, limit int) ([]*
 // NewestLogs implements chain.Ledger.
 func (l chainLedger) NewestLogs(ctx context.Context, q chain.LogQuery, before chain.Place, limit int) ([]*types.Log, bool, error) {
 	found, next, err := l.Ledger.NewestLogs(ctx, []index.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Omit: omitted(q)}}, index.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
+	if index.Absent(err) {
+		if done := next.Block <= q.From && next.Index == 0; done || len(found) > 0 { // the query may need no older log
+			return found, !done, nil
+		}
+	}
 	return found, next != nil, err
+}
+
+// Locate implements chain.Ledger.
+func (l chainLedger) Locate(ctx context.Context, hash common.Hash) (chain.Place, bool, error) {
+	in, err := l.Transaction(ctx, hash)
+	if in == nil {
+		return chain.Place{}, false, err
+	}
+	return chain.Place{Block: in.Header.Number.Uint64(), Index: int(in.Index)}, true, nil
 }
 
 // AccountTransactions implements chain.Ledger.
@@ -203,8 +217,8 @@ func (l chainLedger) Wait(ctx context.Context, lsn consensus.LSN) error {
 }
 
 // MomentAt implements chain.Ledger.
-func (l chainLedger) MomentAt(h *types.Header, lsn consensus.LSN) (chain.Moment, error) {
-	m, err := l.Ledger.MomentAt(h, lsn)
+func (l chainLedger) MomentAt(ctx context.Context, h *types.Header, lsn consensus.LSN) (chain.Moment, error) {
+	m, err := l.Ledger.MomentAt(ctx, h, lsn)
 	if err != nil {
 		return nil, err
 	}

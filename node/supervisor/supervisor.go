@@ -20,6 +20,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/apply/votes"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/importer"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
@@ -380,5 +381,12 @@ func (s *Supervisor) registryBlock(ctx context.Context, from, to consensus.LSN) 
 	if err != nil {
 		return b, false, err
 	}
-	return source.RegistryBlock(ctx, from, to)
+	for { // the caller is an Apply, which would stop at an error
+		if b, found, err = source.RegistryBlock(ctx, from, to); !errors.Is(err, filestore.ErrUnavailable) || s.verifying {
+			return b, found, err
+		}
+		if err := wait.Sleep(ctx, time.Second); err != nil {
+			return b, false, err
+		}
+	}
 }

@@ -72,7 +72,7 @@ func (s *chainSource) Sync(ctx context.Context) error {
 
 // Bounds implements topics.Source.
 func (s *chainSource) Bounds(ctx context.Context) (start, end int64, err error) {
-	if b := s.known.Load(); b != nil && b.head == s.eth.Ledger.CurrentHeader() {
+	if b := s.known.Load(); b != nil && b.head == s.eth.Ledger.CurrentHeader() && b.start >= int64(s.eth.Ledger.PrunedBefore())*s.stride {
 		return b.start, b.end, nil
 	}
 	select {
@@ -84,7 +84,7 @@ func (s *chainSource) Bounds(ctx context.Context) (start, end int64, err error) 
 	for {
 		b, err := s.findBounds(ctx)
 		if err != nil {
-			return 0, 0, err
+			return 0, 0, retriable(err)
 		}
 		if s.has(b.head) {
 			s.known.Store(b)
@@ -103,12 +103,14 @@ func (s *chainSource) has(h *types.Header) bool {
 }
 
 // findBounds searches the blocks after the known head. The ledger's indexes are read forwards, so a
-// binary search finds the last block with messages. The probes do not overlap.
+// binary search finds the last block with messages. The probes do not overlap. They begin at the head with
+// growing steps, because old blocks may be in a bucket.
 func (s *chainSource) findBounds(ctx context.Context) (*bounds, error) {
 	b, low := bounds{head: s.eth.Ledger.CurrentHeader()}, s.eth.Ledger.OldestBlock()
 	if low > 0 {
 		low++ // of the block of a fork or a state dump, the ledger has only the header
 	}
+	low = max(low, s.eth.Ledger.PrunedBefore())
 	high := b.head.Number.Uint64() + 1 // the search covers [low, high)
 	if _, err := offsetOf(high, 0); err != nil && s.stride > 1 {
 		return nil, err
@@ -118,7 +120,8 @@ func (s *chainSource) findBounds(ctx context.Context) (*bounds, error) {
 	if known := s.known.Load(); known != nil && known.start == b.start && s.has(known.head) {
 		b.end, low = known.end, known.head.Number.Uint64()+1
 	}
-	for middle := high - 1; low < high; middle = low + (high-low)/2 {
+	for step := uint64(1); low < high; step = min(2*step, high) {
+		middle := high - min(step, (high-low+1)/2)
 		end, err := s.probe(ctx, middle, high-1)
 		switch {
 		case err != nil:
@@ -144,7 +147,7 @@ func (s *chainSource) Read(ctx context.Context, from int64, maxBytes int) ([]top
 	p := page{room: maxBytes}
 	err = s.read(ctx, uint64(from/s.stride), uint64(from%s.stride), uint64((end-1)/s.stride), &p)
 	if err = cmp.Or(err, p.err); err != nil {
-		return nil, err
+		return nil, retriable(err)
 	}
 	return p.messages, nil
 }

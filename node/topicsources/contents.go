@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,15 +12,25 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/index"
 	"ledgerd/node/ethrpc"
 )
 
-// missing returns the error for a block that the ledger cannot read. A development chain has
-// removed the block, or the store is damaged. The reader must not continue after the gap.
-func missing(number uint64) error {
-	return fmt.Errorf("%w: block %d is missing", errUnavailable, number)
+// missing returns the error for a block that the ledger cannot read. Without a cause, a development chain has
+// removed the block. The reader must not continue after the gap.
+func missing(number uint64, cause error) error {
+	return cmp.Or(cause, fmt.Errorf("%w: block %d is missing", errUnavailable, number))
+}
+
+// retriable gives a failed read of the ledger a code that clients repeat. After a block is pruned, the repetition
+// meets the new start of the topic.
+func retriable(err error) error {
+	if index.Absent(err) || errors.Is(err, consensus.ErrCorrupt) {
+		return fmt.Errorf("%w: %v", errUnavailable, err)
+	}
+	return err
 }
 
 // blocks is the content of chain.blocks.
@@ -29,9 +40,9 @@ func (blocks) probe(_ context.Context, from, _ uint64) (int64, error) { return i
 
 func (c blocks) read(ctx context.Context, from, _, to uint64, p *page) error {
 	for number := from; number <= to && ctx.Err() == nil; number++ {
-		b := c.eth.Ledger.BlockByNumber(number)
+		b, err := c.eth.Ledger.BlockByNumber(ctx, number)
 		if b == nil {
-			return missing(number)
+			return missing(number, err)
 		}
 		m := messageOf(b.Header())
 		m.Offset, m.Key, m.Value = int64(number), appendHex(nil, b.Hash().Bytes()), c.eth.Methods.BlockJSON(b)
@@ -47,10 +58,10 @@ type transactions struct{ eth *ethrpc.Server }
 
 func (c transactions) probe(ctx context.Context, from, to uint64) (end int64, err error) {
 	failed := c.eth.Ledger.ScanUsedBlocks(ctx, from, to, func(number uint64) bool {
-		if b := c.eth.Ledger.BlockByNumber(number); b != nil {
+		if b, unreadable := c.eth.Ledger.BlockByNumber(ctx, number); b != nil {
 			end, err = offsetOf(number, uint64(len(b.Transactions())))
 		} else {
-			err = missing(number)
+			err = missing(number, unreadable)
 		}
 		return false
 	})
@@ -63,12 +74,12 @@ func (c transactions) read(ctx context.Context, from, index, to uint64, p *page)
 			index = 0
 		}
 		var receipts types.Receipts
-		b := c.eth.Ledger.BlockByNumber(number)
+		b, err := c.eth.Ledger.BlockByNumber(ctx, number)
 		if b != nil {
-			receipts = c.eth.Ledger.ReceiptsByHash(b.Hash())
+			receipts, err = c.eth.Ledger.ReceiptsByHash(ctx, b.Hash())
 		}
 		if b == nil || len(receipts) != len(b.Transactions()) {
-			p.err = missing(number)
+			p.err = missing(number, err)
 			return false
 		}
 		header := b.Header()

@@ -221,7 +221,11 @@ func (api *anvilAPI) Mine_detailed(ctx context.Context, options *mineOptions) ([
 	}
 	blocks, head := []*ethjson.Block{}, api.backend.CurrentHeader().Number.Uint64()
 	for n := head + 1 - min(head, count); n <= head; n++ {
-		blocks = append(blocks, api.chain.Forms.Block(api.backend.BlockByNumber(n), true))
+		b, err := api.backend.BlockByNumber(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		blocks = append(blocks, api.chain.Forms.Block(b, true))
 	}
 	return blocks, nil
 }

@@ -103,8 +103,7 @@ func (d *development) isUpstreams(chain *fork.Chain, about subject, params []jso
 		if json.Unmarshal(params[position], &hash) != nil || d.pool.Get(hash) != nil {
 			return false
 		}
-		_, _, _, _, included := d.backend.Transaction(hash)
-		return !included
+		return d.backend.IncludedIn(hash) == nil
 	case aboutLogs:
 		var crit filters.FilterCriteria
 		if json.Unmarshal(params[position], &crit) != nil {

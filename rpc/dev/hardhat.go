@@ -51,20 +51,21 @@ func (d *development) acceptForHardhat(ctx context.Context, tx *types.Transactio
 	if err := d.cheats.MineWaiting(ctx); err != nil {
 		return err
 	}
-	if r := d.chain.ReceiptOf(tx.Hash()); r != nil && *r.Status == hexutil.Uint64(types.ReceiptStatusFailed) {
+	r, err := d.chain.ReceiptOf(ctx, tx.Hash())
+	if r != nil && *r.Status == hexutil.Uint64(types.ReceiptStatusFailed) {
 		return d.failureOf(ctx, r)
 	}
-	return nil
+	return err
 }
 
 // failureOf executes a failed transaction again, and returns Hardhat's error for it.
 func (d *development) failureOf(ctx context.Context, r *ethjson.Receipt) error {
-	block := d.backend.BlockByHash(r.BlockHash)
+	block, err := d.backend.BlockByHash(ctx, r.BlockHash)
 	if block == nil {
-		return ethjson.ErrUnknownBlock
+		return cmp.Or(err, ethjson.ErrUnknownBlock)
 	}
 	var why halt
-	err := d.backend.WithState(ctx, d.backend.HeaderByNumber(block.NumberU64()-1), func(st *state.StateDB) error {
+	err = d.backend.WithState(ctx, d.backend.HeaderByNumber(block.NumberU64()-1), func(st *state.StateDB) error {
 		run, err := d.backend.Executor().Rerun(ctx, st, block)
 		for err == nil && run.Index() <= int(r.TransactionIndex) {
 			_, err = run.Next(ctx, &tracing.Hooks{OnExit: func(depth int, output []byte, _ uint64, err error, _ bool) {
@@ -114,7 +115,7 @@ func (api *hardhatAPI) Reset(ctx context.Context, options *forking) (bool, error
 
 // DropTransaction removes a transaction from the pool, and returns whether it was there.
 func (api *hardhatAPI) DropTransaction(hash common.Hash) (bool, error) {
-	if api.chain.ReceiptOf(hash) != nil {
+	if api.chain.IncludedIn(hash) != nil {
 		return false, ethjson.InvalidParams("Transaction %v cannot be dropped because it's already mined", hash)
 	}
 	return api.pool.Drop(hash), nil

@@ -7,11 +7,8 @@ import (
 	"ledgerd/rpc/jsonrpc"
 )
 
-// The error codes that several packages use, besides the codes of package jsonrpc.
-const (
-	CodePruned              = 4444   // the data existed, but this node has deleted it
-	CodeTransactionRejected = -32003 // EIP-1474
-)
+// CodeTransactionRejected is from EIP-1474. Package jsonrpc has the other codes that several packages use.
+const CodeTransactionRejected = -32003
 
 // The texts are go-ethereum's, because tools compare them.
 var (

@@ -91,13 +91,18 @@ func (api *catalogAPI) Contracts(ctx context.Context, cursor *hexutil.Bytes, lim
 		return nil, err
 	}
 	list := make([]listedContract, len(places))
+	for i, p := range places {
+		in, err := api.transactionAt(ctx, p.Block, p.Transaction)
+		if i > 0 && index.Absent(err) { // the next page has the error
+			return api.Contracts(ctx, cursor, new(ethjson.PlainUint(i)))
+		} else if err != nil {
+			return nil, err
+		}
+		list[i] = listedContract{p.Contract, "", p.Creator, in.Tx.Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(foreign.Seconds(in.Header))}
+	}
 	err = api.chain.Read(ctx, nil, func(st *state.StateDB) {
 		for i, p := range places {
-			h := api.chain.HeaderByNumber(p.Block)
-			tx := api.chain.TransactionAt(h.Hash(), uint64(p.Transaction))
-			list[i] = listedContract{
-				p.Contract, api.contractName(st, p.Contract), p.Creator, tx.Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(foreign.Seconds(h)),
-			}
+			list[i].Name = api.contractName(st, p.Contract)
 		}
 	})
 	return newPage(list, next), err
@@ -135,7 +140,7 @@ func (api *catalogAPI) newestLogs(ctx context.Context, queries []index.LogQuery,
 	if raw != nil {
 		before = index.LogPlace{Block: binary.BigEndian.Uint64(raw), Index: uint(binary.BigEndian.Uint64(raw[8:]))}
 	}
-	release, err := api.chain.Acquire(ctx)
+	ctx, release, err := api.chain.AcquireReading(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -143,7 +148,8 @@ func (api *catalogAPI) newestLogs(ctx context.Context, queries []index.LogQuery,
 	bounded, cancel := context.WithTimeout(ctx, api.chain.Limits.LogTimeout)
 	defer cancel()
 	logs, place, err := api.Index.NewestLogs(bounded, queries, before, size)
-	if err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) || *place == before) {
+	late := ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) && *place != before
+	if err != nil && !late && (len(logs) == 0 || !index.Absent(err)) { // otherwise the next page has the error
 		return nil, nil, err
 	}
 	if place != nil {

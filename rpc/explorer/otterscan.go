@@ -1,6 +1,7 @@
 package explorer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/big"
@@ -85,21 +86,30 @@ type otsIssuance struct {
 }
 
 // GetBlockDetails returns a block without its transactions, and their total fees.
-func (api *otsAPI) GetBlockDetails(number ethjson.PlainNumber) *otsBlockDetails {
-	return api.details(api.chain.BlockAt(number.Number()))
+func (api *otsAPI) GetBlockDetails(ctx context.Context, number ethjson.PlainNumber) (*otsBlockDetails, error) {
+	b, err := api.chain.BlockAt(ctx, number.Number())
+	if b == nil {
+		return nil, err
+	}
+	return api.details(ctx, b)
 }
 
 // GetBlockDetailsByHash returns a block without its transactions, and their total fees.
-func (api *otsAPI) GetBlockDetailsByHash(hash common.Hash) *otsBlockDetails {
-	return api.details(api.chain.BlockByHash(hash))
+func (api *otsAPI) GetBlockDetailsByHash(ctx context.Context, hash common.Hash) (*otsBlockDetails, error) {
+	b, err := api.chain.BlockByHash(ctx, hash)
+	if b == nil {
+		return nil, err
+	}
+	return api.details(ctx, b)
 }
 
-func (api *otsAPI) details(b *types.Block) *otsBlockDetails {
-	if b == nil {
-		return nil
+func (api *otsAPI) details(ctx context.Context, b *types.Block) (*otsBlockDetails, error) {
+	receipts, err := api.chain.Receipts(ctx, b)
+	if err != nil {
+		return nil, err
 	}
 	fees := new(big.Int)
-	for _, r := range api.chain.ReceiptsByHash(b.Hash()) {
+	for _, r := range receipts {
 		if r.EffectiveGasPrice != nil {
 			fees.Add(fees, new(big.Int).Mul(r.EffectiveGasPrice, new(big.Int).SetUint64(r.GasUsed)))
 		}
@@ -109,7 +119,7 @@ func (api *otsAPI) details(b *types.Block) *otsBlockDetails {
 		none := new(hexutil.Big)
 		*details.Issuance = otsIssuance{none, none, none}
 	}
-	return details
+	return details, nil
 }
 
 // otsBlockPage is a page of the transactions of a block.
@@ -127,15 +137,19 @@ type lessReceipt struct {
 
 // GetBlockTransactions returns a page of a block's transactions with their receipts. Page 0 has the
 // last ones. The input of each transaction is cut to the selector.
-func (api *otsAPI) GetBlockTransactions(number ethjson.PlainNumber, page, size ethjson.PlainUint) (*otsBlockPage, error) {
+func (api *otsAPI) GetBlockTransactions(ctx context.Context, number ethjson.PlainNumber, page, size ethjson.PlainUint) (*otsBlockPage, error) {
 	if size > maxPage {
 		return nil, ethjson.InvalidParams("page size %d, at most %d", size, maxPage)
 	}
-	b := api.chain.BlockAt(number.Number())
+	b, err := api.chain.BlockAt(ctx, number.Number())
 	if b == nil {
-		return nil, nil
+		return nil, err
 	}
 	if err := api.chain.CheckBody(b.NumberU64()); err != nil {
+		return nil, err
+	}
+	receipts, err := api.chain.Receipts(ctx, b)
+	if err != nil {
 		return nil, err
 	}
 	count := uint64(len(b.Transactions()))
@@ -144,7 +158,7 @@ func (api *otsAPI) GetBlockTransactions(number ethjson.PlainNumber, page, size e
 
 	result := &otsBlockPage{FullBlock: api.otsBlock(b), Receipts: []*lessReceipt{}}
 	txs := []*ethjson.Transaction{}
-	for i, r := range api.chain.Forms.Receipts(api.chain.ReceiptsByHash(b.Hash()), b.Transactions())[start:end] {
+	for i, r := range api.chain.Forms.Receipts(receipts, b.Transactions())[start:end] {
 		index := start + uint64(i)
 		tx := api.chain.Forms.Transaction(b.Transactions()[index], b.Header(), b.Hash(), index)
 		tx.Input = tx.Input[:min(4, len(tx.Input))]
@@ -181,21 +195,21 @@ func (api *otsAPI) SearchTransactionsBefore(ctx context.Context, account common.
 	if err != nil {
 		return nil, err
 	}
-	return api.marshalSearch(found, number == 0, !more), nil
+	return api.marshalSearch(ctx, found, number == 0, !more)
 }
 
 // SearchTransactionsAfter returns the oldest transactions of an account after a block, newest
 // first. It returns size transactions or more, because it does not split blocks.
 func (api *otsAPI) SearchTransactionsAfter(ctx context.Context, account common.Address, number, size ethjson.PlainUint) (*otsSearch, error) {
 	if uint64(number) >= api.chain.CurrentHeader().Number.Uint64() {
-		return api.marshalSearch(nil, true, number == 0), nil
+		return api.marshalSearch(ctx, nil, true, number == 0)
 	}
 	found, more, err := api.searchAccount(ctx, account, uint64(number)+1, api.chain.CurrentHeader().Number.Uint64(), false, size)
 	if err != nil {
 		return nil, err
 	}
 	slices.Reverse(found)
-	return api.marshalSearch(found, !more, number == 0), nil
+	return api.marshalSearch(ctx, found, !more, number == 0)
 }
 
 func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, size ethjson.PlainUint) ([]index.TransactionPlace, bool, error) {
@@ -211,16 +225,30 @@ func (api *otsAPI) searchAccount(ctx context.Context, account common.Address, fr
 	return found, more, query.TimedOut(ctx, err)
 }
 
-func (api *otsAPI) marshalSearch(found []index.TransactionPlace, first, last bool) *otsSearch {
+func (api *otsAPI) marshalSearch(ctx context.Context, found []index.TransactionPlace, first, last bool) (*otsSearch, error) {
 	result := &otsSearch{Txs: []*ethjson.Transaction{}, Receipts: []*timeReceipt{}, FirstPage: first, LastPage: last}
 	for _, at := range found {
-		h, i := api.chain.HeaderByNumber(at.Block), uint64(at.Index)
-		hash := h.Hash()
-		tx := api.chain.TransactionAt(hash, i)
-		result.Txs = append(result.Txs, api.chain.Forms.Transaction(tx, h, hash, i))
-		result.Receipts = append(result.Receipts, &timeReceipt{api.chain.Forms.Receipt(api.chain.ReceiptAt(hash, i), tx), foreign.Seconds(h)})
+		in, err := api.transactionAt(ctx, at.Block, at.Index)
+		if err != nil {
+			return nil, err
+		}
+		r, err := api.chain.ReceiptAt(ctx, in.BlockHash, in.Index)
+		if r == nil {
+			return nil, cmp.Or(err, ethjson.ErrUnknownBlock)
+		}
+		result.Txs = append(result.Txs, api.chain.Forms.Transaction(in.Tx, in.Header, in.BlockHash, in.Index))
+		result.Receipts = append(result.Receipts, &timeReceipt{api.chain.Forms.Receipt(r, in.Tx), foreign.Seconds(in.Header)})
 	}
-	return result
+	return result, nil
+}
+
+// transactionAt returns a transaction that an index has named, or an error.
+func (e *explorer) transactionAt(ctx context.Context, block uint64, i int) (*index.Included, error) {
+	in, err := e.chain.TransactionIn(ctx, e.chain.HeaderByNumber(block), uint64(i))
+	if in == nil {
+		return nil, cmp.Or(err, ethjson.ErrUnknownBlock)
+	}
+	return in, nil
 }
 
 // GetTransactionBySenderAndNonce returns the hash of the included transaction with this sender and
@@ -230,8 +258,11 @@ func (api *otsAPI) GetTransactionBySenderAndNonce(ctx context.Context, sender co
 	if err != nil || !ok {
 		return nil, err
 	}
-	hash := api.chain.BlockByNumber(at.Block).Transactions()[at.Index].Hash()
-	return &hash, nil
+	in, err := api.transactionAt(ctx, at.Block, at.Index)
+	if err != nil {
+		return nil, err
+	}
+	return new(in.Tx.Hash()), nil
 }
 
 // otsCreator is the origin of a contract.
@@ -262,9 +293,13 @@ func (api *otsAPI) GetContractCreator(ctx context.Context, contract common.Addre
 	case failed != nil || number == 0:
 		return nil, failed
 	case number == oldest:
-		return nil, &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf("the contract was created before block %d, where the states of this node begin", oldest+1)}
+		return nil, &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf("the contract was created before block %d, where the states of this node begin", oldest+1)}
 	}
-	return api.creatorIn(ctx, api.chain.BlockByNumber(number), contract)
+	b, err := api.chain.Body(ctx, api.chain.HeaderByNumber(number))
+	if err != nil {
+		return nil, err
+	}
+	return api.creatorIn(ctx, b, contract)
 }
 
 // isContract reports whether an account is a contract after a block.
@@ -283,7 +318,11 @@ func isContract(st *state.StateDB, account common.Address) bool {
 
 // creatorIn searches a block for the creation of a contract.
 func (api *otsAPI) creatorIn(ctx context.Context, b *types.Block, contract common.Address) (*otsCreator, error) {
-	for i, r := range api.chain.ReceiptsByHash(b.Hash()) {
+	receipts, err := api.chain.Receipts(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	for i, r := range receipts {
 		tx := b.Transactions()[i]
 		if from, err := types.Sender(api.chain.Signer, tx); err == nil && tx.To() == nil && r.ContractAddress == contract && r.Status == types.ReceiptStatusSuccessful {
 			return &otsCreator{tx.Hash(), from}, nil

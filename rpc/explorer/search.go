@@ -77,7 +77,7 @@ func (api *catalogAPI) Search(ctx context.Context, text string) ([]searchResult,
 	defer release()
 	s := &searching{api: api, text: text, found: []searchResult{}, kinds: make(map[string]int), seen: make(map[string]bool)}
 	s.numbers(ctx)
-	err = errors.Join(s.hashes(), s.names(ctx))
+	err = errors.Join(s.hashes(ctx), s.names(ctx))
 	return s.found[:min(len(s.found), maxResults)], err
 }
 
@@ -99,7 +99,7 @@ func (s *searching) numbers(ctx context.Context) {
 }
 
 // hashes finds blocks, transactions and accounts by the beginning of their hash or address.
-func (s *searching) hashes() error {
+func (s *searching) hashes(ctx context.Context) error {
 	digits, hexadecimal := strings.CutPrefix(strings.ToLower(s.text), "0x")
 	prefix, ok := index.ParsePrefix(digits)
 	if !ok || len(digits) < minDigits || len(digits) > digitsOfHash {
@@ -108,6 +108,11 @@ func (s *searching) hashes() error {
 	blocks, txs, err := s.api.Index.Hashes(prefix, maxOfKind)
 	if err != nil {
 		return err
+	}
+	if hash := common.HexToHash(digits); len(digits) == digitsOfHash && len(blocks)+len(txs) == 0 && s.api.Pool.Get(hash) == nil {
+		if _, err := s.api.chain.Transaction(ctx, hash); err != nil { // the node has not indexed all blocks yet
+			return err
+		}
 	}
 	for _, hash := range txs {
 		s.add(kindTransaction, hash.Hex(), "", len(digits) == digitsOfHash)

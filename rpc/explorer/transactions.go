@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/vm/foreign"
 )
@@ -88,7 +90,7 @@ func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilt
 	if at.block > head {
 		at = transactionPlace{block: head + 1}
 	}
-	release, err := api.chain.Acquire(ctx)
+	ctx, release, err := api.chain.AcquireReading(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -108,12 +110,15 @@ func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilt
 			if at = (transactionPlace{block: number}); number == 0 {
 				break
 			}
-			at.index = uint32(len(api.chain.BlockByNumber(number).Transactions()))
+			at.index = math.MaxUint32
 		}
-		if len(list) == size || bounded.Err() != nil {
+		more, err := api.transactionsBefore(ctx, &at, filter.Kind, size-len(list))
+		if err != nil && (len(list) == 0 || !index.Absent(err)) { // otherwise the next page has the error
+			return nil, err
+		}
+		if list = append(list, more...); err != nil || len(list) == size && at.index > 0 || bounded.Err() != nil {
 			break
 		}
-		list = append(list, api.transactionsBefore(&at, filter.Kind, size-len(list))...)
 	}
 	if at.block == 0 {
 		return newPage(list, nil), nil
@@ -123,9 +128,16 @@ func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilt
 
 // transactionsBefore returns up to limit transactions of a kind in the block of at, newest first,
 // beginning before at. Then at is the place where the next page begins.
-func (api *catalogAPI) transactionsBefore(at *transactionPlace, kind transactionKind, limit int) (list []listedTransaction) {
-	b := api.chain.BlockByNumber(at.block)
-	txs, receipts := b.Transactions(), api.chain.ReceiptsByHash(b.Hash())
+func (api *catalogAPI) transactionsBefore(ctx context.Context, at *transactionPlace, kind transactionKind, limit int) (list []listedTransaction, err error) {
+	b, err := api.chain.Body(ctx, api.chain.HeaderByNumber(at.block))
+	if err != nil {
+		return nil, err
+	}
+	receipts, err := api.chain.Receipts(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	txs := b.Transactions()
 	for at.index = min(at.index, uint32(len(txs))); at.index > 0 && len(list) < limit; {
 		at.index--
 		tx, r := txs[at.index], receipts[at.index]
@@ -138,5 +150,5 @@ func (api *catalogAPI) transactionsBefore(at *transactionPlace, kind transaction
 		}
 		list = append(list, listedTransaction{one, &lessReceipt{Receipt: api.chain.Forms.Receipt(r, tx)}, hexutil.Uint64(foreign.Seconds(b.Header()))})
 	}
-	return list
+	return list, nil
 }

@@ -1,6 +1,8 @@
 package feed
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"sync"
@@ -10,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/gorilla/websocket"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/rpc/feed/protocol"
@@ -21,7 +24,6 @@ import (
 //
 // The block's data is read at the first use. In a shared block, the first subscription that sends
 // an event encodes it for all.
-// encoded when the first subscription sends it, and kept for the others.
 type block struct {
 	feed     *Feed
 	number   uint64
@@ -32,9 +34,9 @@ type block struct {
 	segments uint32
 	shared   bool // with other subscriptions
 
-	body     func() (*types.Block, error)
-	receipts func() (types.Receipts, error)
-	logs     func() ([]logEvent, error)
+	body     func(context.Context) (*types.Block, error)
+	receipts func(context.Context) (types.Receipts, error)
+	logs     func(context.Context) ([]logEvent, error)
 
 	encoded sync.Map // index → *message, if shared
 }
@@ -62,48 +64,67 @@ func epochOf(h *types.Header) consensus.Epoch {
 }
 
 // load reads block number, which must not be beyond the head. If the block or its parent is
-// missing, the error is errPruned: without the parent, the first event of the block is unknown.
+// missing, the error is filestore.ErrPruned: without the parent, the first event of the block is unknown.
 func (f *Feed) load(number uint64) (*block, error) {
 	header := f.backend.HeaderByNumber(number)
 	if header == nil {
-		return nil, errPruned
+		return nil, filestore.ErrPruned
 	}
 	b := &block{feed: f, number: number, hash: header.Hash(), header: header}
 	if number > 0 {
 		parent := f.backend.HeaderByNumber(number - 1)
 		if parent == nil {
-			return nil, errPruned
+			return nil, filestore.ErrPruned
 		}
 		b.parent, b.first = parent.Hash(), epochOf(parent)+1
 		b.segments = uint32(epochOf(header) - epochOf(parent))
 	} else {
 		b.parent = b.hash
 	}
-	b.body = sync.OnceValues(func() (*types.Block, error) {
-		if body := f.backend.BlockByHash(b.hash); body != nil {
-			return body, nil
-		}
-		return nil, errPruned
-	})
-	b.receipts = sync.OnceValues(b.readReceipts)
-	b.logs = sync.OnceValues(b.readLogs)
+	b.body, b.receipts, b.logs = keep(b.readBody), keep(b.readReceipts), keep(b.readLogs)
 	return b, nil
 }
 
-func (b *block) readReceipts() (types.Receipts, error) {
-	body, err := b.body()
+// keep returns a function that calls read until it has succeeded once. No caller waits for another one.
+func keep[T any](read func(context.Context) (T, error)) func(context.Context) (T, error) {
+	var kept atomic.Pointer[T]
+	return func(ctx context.Context) (T, error) {
+		if value := kept.Load(); value != nil {
+			return *value, nil
+		}
+		value, err := read(ctx)
+		if err == nil {
+			kept.Store(&value)
+		}
+		return value, err
+	}
+}
+
+func (b *block) readBody(ctx context.Context) (*types.Block, error) {
+	body, err := b.feed.backend.BlockByHash(ctx, b.hash)
+	if body == nil {
+		return nil, cmp.Or(err, filestore.ErrPruned)
+	}
+	return body, nil
+}
+
+func (b *block) readReceipts(ctx context.Context) (types.Receipts, error) {
+	body, err := b.body(ctx)
 	if err != nil {
 		return nil, err
 	}
-	receipts := b.feed.backend.ReceiptsByHash(b.hash)
+	receipts, err := b.feed.backend.ReceiptsByHash(ctx, b.hash)
+	if err != nil {
+		return nil, err
+	}
 	if len(receipts) != len(body.Transactions()) {
-		return nil, errPruned
+		return nil, filestore.ErrPruned
 	}
 	return receipts, nil
 }
 
-func (b *block) readLogs() ([]logEvent, error) {
-	receipts, err := b.receipts()
+func (b *block) readLogs(ctx context.Context) ([]logEvent, error) {
+	receipts, err := b.receipts(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -126,11 +147,11 @@ func (b *block) cursor(index uint32) protocol.Cursor {
 }
 
 // message returns the event at index, which must exist.
-func (b *block) message(index uint32) (*message, error) {
+func (b *block) message(ctx context.Context, index uint32) (*message, error) {
 	if m, ok := b.encoded.Load(index); ok {
 		return m.(*message), nil
 	}
-	kind, data, err := b.event(index)
+	kind, data, err := b.event(ctx, index)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +167,7 @@ func (b *block) message(index uint32) (*message, error) {
 }
 
 // event returns the kind and the data of the event at index.
-func (b *block) event(index uint32) (kind protocol.Kind, data any, err error) {
+func (b *block) event(ctx context.Context, index uint32) (kind protocol.Kind, data any, err error) {
 	forms := b.feed.forms
 	if index < b.segments {
 		return protocol.KindSegment, b.feed.segment(b.first + consensus.Epoch(index)), nil
@@ -155,7 +176,7 @@ func (b *block) event(index uint32) (kind protocol.Kind, data any, err error) {
 	if i == 0 {
 		return protocol.KindBlock, forms.Header(b.header), nil
 	}
-	body, err := b.body()
+	body, err := b.body(ctx)
 	if err != nil {
 		return "", nil, err
 	}
@@ -165,7 +186,7 @@ func (b *block) event(index uint32) (kind protocol.Kind, data any, err error) {
 		return protocol.KindTransaction, forms.Transaction(txs[i], b.header, b.hash, uint64(i)), nil
 	}
 	i -= len(txs)
-	receipts, err := b.receipts()
+	receipts, err := b.receipts(ctx)
 	if err != nil {
 		return "", nil, err
 	}
@@ -173,7 +194,7 @@ func (b *block) event(index uint32) (kind protocol.Kind, data any, err error) {
 		return protocol.KindReceipt, forms.Receipt(receipts[i], txs[i]), nil
 	}
 	i -= len(receipts)
-	logs, err := b.logs()
+	logs, err := b.logs(ctx)
 	if err != nil {
 		return "", nil, err
 	}

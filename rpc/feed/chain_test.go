@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -16,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/trie"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/index"
@@ -51,6 +53,9 @@ func senderOf(tx *types.Transaction) common.Address {
 // testChain is a Backend whose blocks were never executed. The test determines transactions and
 // logs.
 type testChain struct {
+	away   atomic.Bool   // no receipt can be read
+	pruned atomic.Uint64 // earlier blocks have no receipts
+
 	heads event.FeedOf[ledger.HeadEvent]
 
 	mu       sync.Mutex
@@ -165,6 +170,8 @@ func (c *testChain) Segments() []consensus.Segment {
 
 func (c *testChain) ChainConfig() *params.ChainConfig { return c.config }
 
+func (c *testChain) PrunedBefore() uint64 { return c.pruned.Load() }
+
 func (c *testChain) OldestBlock() uint64 { return 0 }
 
 func (c *testChain) CurrentHeader() *types.Header {
@@ -182,22 +189,27 @@ func (c *testChain) HeaderByNumber(number uint64) *types.Header {
 	return c.blocks[number].Header()
 }
 
-func (c *testChain) BlockByHash(hash common.Hash) *types.Block {
+func (c *testChain) BlockByHash(_ context.Context, hash common.Hash) (*types.Block, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if number, ok := c.numbers[hash]; ok && number >= c.kept {
-		return c.blocks[number]
+		return c.blocks[number], nil
 	}
-	return nil
+	return nil, nil
 }
 
-func (c *testChain) ReceiptsByHash(hash common.Hash) types.Receipts {
+func (c *testChain) ReceiptsByHash(_ context.Context, hash common.Hash) (types.Receipts, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if number, ok := c.numbers[hash]; ok && number >= c.kept {
-		return c.receipts[number]
+	if c.away.Load() {
+		return nil, filestore.ErrUnavailable
+	} else if c.numbers[hash] < c.PrunedBefore() {
+		return nil, filestore.ErrPruned
 	}
-	return nil
+	if number, ok := c.numbers[hash]; ok && number >= c.kept {
+		return c.receipts[number], nil
+	}
+	return nil, nil
 }
 
 // SearchLogs reads every block, unlike the ledger's, which has an index.

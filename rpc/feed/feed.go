@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
@@ -37,12 +38,14 @@ type Backend interface {
 	ChainConfig() *params.ChainConfig
 	// OldestBlock returns the block from which on the ledger has all headers.
 	OldestBlock() uint64
+	// PrunedBefore returns the oldest block whose transactions the node has not dropped, or 0.
+	PrunedBefore() uint64
 	// CurrentHeader returns the head: the newest block that can be queried completely.
 	CurrentHeader() *types.Header
 	// The lookups return nil for unknown blocks and for blocks beyond the head.
 	HeaderByNumber(number uint64) *types.Header
-	BlockByHash(hash common.Hash) *types.Block
-	ReceiptsByHash(hash common.Hash) types.Receipts
+	BlockByHash(ctx context.Context, hash common.Hash) (*types.Block, error)
+	ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error)
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
 	// stops before a block whose logs would exceed q.Limit, unless there are no logs yet, and when
 	// ctx ends, with ctx's error.
@@ -289,7 +292,7 @@ func (f *Feed) block(number, head uint64) (*block, error) {
 	}
 	header := f.backend.HeaderByNumber(number)
 	if header == nil {
-		return nil, errPruned
+		return nil, filestore.ErrPruned
 	}
 	hash := header.Hash()
 	if b, ok := f.recent.Get(hash); ok {
@@ -305,9 +308,9 @@ func (f *Feed) block(number, head uint64) (*block, error) {
 
 // open checks a request against the limits and the chain, and returns a reader for it. The error is
 // a *protocol.Error.
-func (f *Feed) open(q *protocol.Request, p *peer) (*reader, error) {
+func (f *Feed) open(ctx context.Context, q *protocol.Request, p *peer) (*reader, error) {
 	begin := time.Now()
-	r, err := f.openReader(q, p)
+	r, err := f.openReader(ctx, q, p)
 	if err != nil {
 		e := f.explain(err)
 		f.metrics.refuse(e.Code)
@@ -317,7 +320,7 @@ func (f *Feed) open(q *protocol.Request, p *peer) (*reader, error) {
 	return r, nil
 }
 
-func (f *Feed) openReader(q *protocol.Request, p *peer) (*reader, error) {
+func (f *Feed) openReader(ctx context.Context, q *protocol.Request, p *peer) (*reader, error) {
 	if len(q.Filters) > f.opts.MaxFilters {
 		return nil, protocol.Errorf(protocol.CodeLimitExceeded, "%d filters, at most %d", len(q.Filters), f.opts.MaxFilters)
 	}
@@ -328,7 +331,7 @@ func (f *Feed) openReader(q *protocol.Request, p *peer) (*reader, error) {
 	if size > f.opts.MaxCriteria {
 		return nil, protocol.Errorf(protocol.CodeLimitExceeded, "%d addresses and topics, at most %d", size, f.opts.MaxCriteria)
 	}
-	at, err := f.start(q)
+	at, err := f.start(ctx, q)
 	if err != nil {
 		return nil, err
 	}

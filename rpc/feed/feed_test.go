@@ -537,6 +537,32 @@ func TestSimpleQuery(t *testing.T) {
 	require.Error(t, q.Validate(), "a block has no address")
 }
 
+// TestAbsentReceipts: a failed read is temporary, and a shared block does not remember it.
+func TestAbsentReceipts(t *testing.T) {
+	f := startFeed(t, Options{})
+	for range 5 {
+		f.mine(1, randomCalls(rand.New(rand.NewPCG(1, 1)), 3)...)
+	}
+	q := protocol.Request{Type: protocol.TypeSubscribe, Filters: []protocol.Filter{{Kind: protocol.KindReceipt}}, Start: protocol.StartEarliest, Credit: 1}
+	f.pruned.Store(3)
+	f.away.Store(true)
+	c := f.dial(t)
+	c.send(q)
+	_, refused := c.closed()
+	require.Equal(t, protocol.CodeOverloaded, refused.Code)
+
+	f.away.Store(false)
+	c = f.dial(t)
+	c.subscribe(q)
+	require.EqualValues(t, 3, parse(t, c.event().Cursor).Block)
+
+	q.Start, c = "0x2", f.dial(t)
+	c.send(q)
+	_, refused = c.closed()
+	require.Equal(t, protocol.CodePruned, refused.Code)
+	require.EqualValues(t, 3, parse(t, refused.Cursor).Block)
+}
+
 // TestPruned: a cursor before the oldest block is refused with the oldest valid cursor, also if the
 // block is pruned during the subscription.
 func TestPruned(t *testing.T) {

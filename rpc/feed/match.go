@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"context"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -52,7 +53,7 @@ func (m *matcher) everyBlock() bool {
 }
 
 // match returns the indices of b's matching events, from index from on, ascending.
-func (m *matcher) match(b *block, from uint32) (found []uint32, err error) {
+func (m *matcher) match(ctx context.Context, b *block, from uint32) (found []uint32, err error) {
 	add := func(index uint32) {
 		if index >= from {
 			found = append(found, index)
@@ -71,7 +72,7 @@ func (m *matcher) match(b *block, from uint32) (found []uint32, err error) {
 	if len(m.txs)+len(m.receipts)+len(m.logs) == 0 {
 		return found, nil
 	}
-	body, err := b.body()
+	body, err := b.body(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func (m *matcher) match(b *block, from uint32) (found []uint32, err error) {
 	if len(m.logs) == 0 {
 		return found, nil
 	}
-	logs, err := b.logs()
+	logs, err := b.logs(ctx)
 	if err != nil {
 		return nil, err
 	}

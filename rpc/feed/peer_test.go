@@ -106,11 +106,11 @@ func TestEncodingsOfThePast(t *testing.T) {
 	kept := func(number uint64) (same bool) {
 		b, err := f.feed.block(number, head)
 		require.NoError(t, err)
-		first, err := b.message(0)
+		first, err := b.message(t.Context(), 0)
 		require.NoError(t, err)
 		again, err := f.feed.block(number, head)
 		require.NoError(t, err)
-		second, err := again.message(0)
+		second, err := again.message(t.Context(), 0)
 		require.NoError(t, err)
 		require.Equal(t, first.text, second.text)
 		_, ok := b.encoded.Load(uint32(0))

@@ -8,12 +8,10 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed/protocol"
 )
-
-// errPruned: a block up to the head that this node does not have.
-var errPruned = errors.New("block is not held")
 
 // lookFor is the longest time that a reader searches before it returns without an event.
 const lookFor = 50 * time.Millisecond
@@ -62,7 +60,7 @@ func (r *reader) next(ctx context.Context) (*message, error) {
 		}
 		if len(r.matches) > 0 {
 			index := r.matches[0]
-			m, err := r.current.message(index)
+			m, err := r.current.message(ctx, index)
 			if err != nil {
 				return nil, err
 			}
@@ -90,7 +88,8 @@ func (r *reader) next(ctx context.Context) (*message, error) {
 
 // advance moves to the next block that may have a match, up to the head, and finds its matches.
 func (r *reader) advance(ctx context.Context, head uint64) error {
-	release, err := r.feed.acquire(ctx, r.peer, r.at.Block+near <= head)
+	past := r.at.Block+near <= head
+	ctx, release, err := filestore.Hold(ctx, func(ctx context.Context) (func(), error) { return r.feed.acquire(ctx, r.peer, past) })
 	if err != nil {
 		return err
 	}
@@ -109,7 +108,7 @@ func (r *reader) advance(ctx context.Context, head uint64) error {
 	if err != nil {
 		return err
 	}
-	if r.matches, err = r.match.match(b, r.at.Index); err != nil {
+	if r.matches, err = r.match.match(ctx, b, r.at.Index); err != nil {
 		return err
 	}
 	r.current = b
@@ -150,7 +149,7 @@ func (f *Feed) hashAt(at protocol.Position) (common.Hash, error) {
 	if number > 0 {
 		parent := f.backend.HeaderByNumber(number - 1)
 		if parent == nil {
-			return common.Hash{}, errPruned
+			return common.Hash{}, filestore.ErrPruned
 		}
 		h := f.backend.HeaderByNumber(number)
 		if h == nil || uint64(at.Index) <= uint64(epochOf(h)-epochOf(parent)) {
@@ -161,7 +160,7 @@ func (f *Feed) hashAt(at protocol.Position) (common.Hash, error) {
 	if h := f.backend.HeaderByNumber(0); h != nil {
 		return h.Hash(), nil
 	}
-	return common.Hash{}, errPruned
+	return common.Hash{}, filestore.ErrPruned
 }
 
 func (f *Feed) cursor(number uint64, index uint32, hash common.Hash) protocol.Cursor {
@@ -171,7 +170,7 @@ func (f *Feed) cursor(number uint64, index uint32, hash common.Hash) protocol.Cu
 }
 
 // start returns the first position of a request (invariant 6). The error is a *protocol.Error.
-func (f *Feed) start(q *protocol.Request) (protocol.Position, error) {
+func (f *Feed) start(ctx context.Context, q *protocol.Request) (protocol.Position, error) {
 	ready := f.ready.Load()
 	head := f.backend.CurrentHeader()
 	number := head.Number.Uint64()
@@ -189,7 +188,10 @@ func (f *Feed) start(q *protocol.Request) (protocol.Position, error) {
 		if oldest := f.backend.OldestBlock(); block == 0 && oldest > 0 { // earlier events are another chain's
 			block = oldest + 1
 		}
-		return f.held(protocol.Position{Block: block}, number)
+		if q.Start == protocol.StartEarliest {
+			block = max(block, f.backend.PrunedBefore())
+		}
+		return f.held(ctx, protocol.Position{Block: block}, number)
 	}
 	c, err := protocol.ParseCursor(q.Cursor)
 	switch {
@@ -200,7 +202,7 @@ func (f *Feed) start(q *protocol.Request) (protocol.Position, error) {
 	case c.Block > number+1 || c.Block == number+1 && c.Index > ahead(ready, epochOf(head)):
 		return protocol.Position{}, beyondHead(c.Block, number)
 	}
-	at, err := f.held(c.Position, number)
+	at, err := f.held(ctx, c.Position, number)
 	if err != nil {
 		return at, err
 	}
@@ -225,13 +227,13 @@ func beyondHead(number, head uint64) error {
 
 // held checks that the block of a position can be read, if it exists. Later blocks can then be read
 // too, because only the beginning of the chain can be missing.
-func (f *Feed) held(at protocol.Position, head uint64) (protocol.Position, error) {
+func (f *Feed) held(ctx context.Context, at protocol.Position, head uint64) (protocol.Position, error) {
 	if at.Block > head {
 		return at, nil
 	}
 	b, err := f.block(at.Block, head)
 	if err == nil {
-		_, err = b.logs()
+		_, err = b.logs(ctx)
 	}
 	if err != nil {
 		return at, f.explain(err)
@@ -245,27 +247,20 @@ func (f *Feed) explain(err error) *protocol.Error {
 	switch {
 	case errors.As(err, &known):
 		return known
-	case !errors.Is(err, errPruned):
+	case errors.Is(err, filestore.ErrUnavailable), errors.Is(err, context.Canceled):
+		return protocol.Errorf(protocol.CodeOverloaded, "%v", err)
+	case !errors.Is(err, filestore.ErrPruned):
 		f.opts.Logger.Error("feed cannot read", "err", err)
 		return protocol.Errorf(protocol.CodeInternal, "the node could not read the next events")
 	}
 	head := f.backend.CurrentHeader().Number.Uint64()
 	oldest := uint64(sort.Search(int(head), func(i int) bool {
-		return f.whole(uint64(i))
+		_, err := f.load(uint64(i))
+		return err == nil && uint64(i) >= f.backend.PrunedBefore()
 	}))
 	e := protocol.Errorf(protocol.CodePruned, "this node no longer has the next events: its history begins with block %d", oldest)
 	if c, err := f.cursorAt(protocol.Position{Block: oldest}); err == nil {
 		e.Cursor = c.String()
 	}
 	return e
-}
-
-// whole reports whether block number can be read with all its events.
-func (f *Feed) whole(number uint64) bool {
-	b, err := f.load(number)
-	if err != nil {
-		return false
-	}
-	_, err = b.logs()
-	return err == nil
 }

@@ -56,7 +56,7 @@ func (f *Feed) serveEvents(w http.ResponseWriter, r *http.Request) {
 		f.turnAway(w, r, f.explain(err))
 		return
 	}
-	reader, err := f.open(q, peer)
+	reader, err := f.open(r.Context(), q, peer)
 	if err != nil {
 		f.turnAway(w, r, f.explain(err))
 		return

@@ -83,7 +83,7 @@ func (s socket) serve(ctx context.Context, cancel context.CancelFunc) *protocol.
 	if err != nil {
 		return err
 	}
-	r, failed := s.feed.open(q, s.peer)
+	r, failed := s.feed.open(ctx, q, s.peer)
 	if failed != nil {
 		return s.feed.explain(failed)
 	}

@@ -237,7 +237,7 @@ func (s *Server) call(ctx context.Context, r *request, c call) (result []byte, e
 	}()
 	value, err := s.dispatch(ctx, r, c)
 	if err != nil {
-		return nil, err
+		return nil, codeHistory(err)
 	}
 	if result = s.encode(value); result != nil {
 		return result, nil

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+
+	"ledgerd/apps/kit/filestore"
 )
 
 // The error codes of JSON-RPC 2.0 §5.1. The codes above -32100 follow EIP-1474 and go-ethereum.
@@ -19,6 +21,7 @@ const (
 	CodeResponseTooLarge = -32003
 	CodeLimitExceeded    = -32005
 	CodeUnauthorized     = 4100 // the client lacks a right (EIP-1193)
+	CodePruned           = 4444 // the data existed, but this node has deleted it (EIP-4444)
 )
 
 // ErrStopping means that the server is stopping and starts no new work.
@@ -51,6 +54,18 @@ func (e *Error) ErrorCode() int { return e.Code }
 
 // ErrorData returns e.Data. Errors of other types may have this method too, to add data.
 func (e *Error) ErrorData() any { return e.Data }
+
+// codeHistory gives the failed reads of old data their codes, for all methods. Clients such as viem repeat a call
+// after CodeLimitExceeded, and not after CodeDefault.
+func codeHistory(err error) error {
+	switch {
+	case errors.Is(err, filestore.ErrUnavailable):
+		return Busyf("%v", err)
+	case errors.Is(err, filestore.ErrPruned):
+		return Errorf(CodePruned, "%v", err)
+	}
+	return err
+}
 
 // encodeError returns the error object of an answer. The code and data of a wrapped error do not
 // count.

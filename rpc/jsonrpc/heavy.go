@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/share"
 )
 
@@ -19,6 +20,12 @@ func (s *Server) AcquireHeavy(ctx context.Context, long bool, timeout time.Durat
 		return nil, err
 	}
 	return func() { s.heavy.leave(r) }, nil
+}
+
+// AcquireReading is AcquireHeavy for a call that may read old data. Its slot is free for other calls while a read
+// with the returned context waits for a closed file.
+func (s *Server) AcquireReading(ctx context.Context, long bool, timeout time.Duration) (_ context.Context, release func(), err error) {
+	return filestore.Hold(ctx, func(ctx context.Context) (func(), error) { return s.AcquireHeavy(ctx, long, timeout) })
 }
 
 // HeavyLoad returns the numbers of expensive calls that run and that wait.

@@ -159,16 +159,6 @@ func Getter0[R any](f func() R) Func {
 	}
 }
 
-// Getter1 is Getter0 for one parameter.
-func Getter1[A, R any](f func(A) R) Func {
-	return Func1(func(_ context.Context, a A) (R, error) { return f(a), nil })
-}
-
-// Getter2 is Getter0 for two parameters.
-func Getter2[A, B, R any](f func(A, B) R) Func {
-	return Func2(func(_ context.Context, a A, b B) (R, error) { return f(a, b), nil })
-}
-
 // Func1 returns the Func of a function with one parameter.
 func Func1[A, R any](f func(context.Context, A) (R, error)) Func {
 	return func(ctx context.Context, params []json.RawMessage) (any, error) {

@@ -84,7 +84,7 @@ func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
 	}
-	release, err := api.server.AcquireHeavy(ctx, false, heavyTimeout)
+	ctx, release, err := api.server.AcquireReading(ctx, false, heavyTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,9 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry, verdicts Ve
 		return form, nil
 	}
 	if api.chain != nil && consensus.Names(r.App, api.chain.App()) && api.maySummarize(ctx, api.chain.App()) {
-		form.Ledger = api.chain.Outcome(e)
+		if form.Ledger, err = api.chain.Outcome(ctx, e); err != nil {
+			return form, err
+		}
 	}
 	if consensus.IsAtomic(r.App) && verdicts != nil {
 		if form.Atomic, err = api.summarizeAtomic(ctx, e, verdicts); err == nil {

@@ -51,8 +51,8 @@ func (l fakeLog) Read(_ context.Context, lo, hi consensus.LSN) (entries []consen
 // fakeChain is the application "ledger".
 type fakeChain struct{ Chain }
 
-func (fakeChain) App() string                      { return "ledger" }
-func (fakeChain) Outcome(consensus.Entry) *Outcome { return nil }
+func (fakeChain) App() string                                                { return "ledger" }
+func (fakeChain) Outcome(context.Context, consensus.Entry) (*Outcome, error) { return nil, nil }
 
 // fakeSnapshots makes a snapshot for each LSN that it receives.
 type fakeSnapshots chan consensus.LSN

@@ -80,8 +80,8 @@ type Chain interface {
 	Head() Block
 	// BlockAt returns the newest block from lsn or an earlier entry, if the node has it.
 	BlockAt(lsn consensus.LSN) (block Block, ok bool)
-	// Outcome returns what an entry of the application did to the chain.
-	Outcome(e consensus.Entry) *Outcome
+	// Outcome returns what an entry of the application did to the chain, or nil if its block is pruned.
+	Outcome(ctx context.Context, e consensus.Entry) (*Outcome, error)
 }
 
 // A Block identifies a block of a Chain.

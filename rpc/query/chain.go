@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,18 +33,23 @@ type Ledger interface {
 	NextHeader(head *types.Header, now time.Time) *types.Header
 	// OldestBlock returns the block from which on the ledger has all headers.
 	OldestBlock() uint64
-	// The lookups return nil for unknown blocks and for blocks beyond the head.
+	// PrunedBefore returns the oldest block whose transactions the node has not dropped, or 0.
+	PrunedBefore() uint64
+	// The lookups return nil for unknown blocks and for blocks beyond the head. A method passes their errors on,
+	// and the server gives them their codes.
 	HeaderByNumber(number uint64) *types.Header
 	HeaderByHash(hash common.Hash) *types.Header
-	BlockByNumber(number uint64) *types.Block
-	BlockByHash(hash common.Hash) *types.Block
+	BlockByNumber(ctx context.Context, number uint64) (*types.Block, error)
+	BlockByHash(ctx context.Context, hash common.Hash) (*types.Block, error)
 	// ReceiptsByHash returns the receipts of a block with all derived fields.
-	ReceiptsByHash(hash common.Hash) types.Receipts
-	// Transaction returns an included transaction and its place.
-	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
+	ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error)
+	// Transaction returns an included transaction and its place, or nil.
+	Transaction(ctx context.Context, hash common.Hash) (*index.Included, error)
+	// IncludedIn returns the block of a transaction, or nil. It does not depend on old files.
+	IncludedIn(hash common.Hash) *types.Header
 	// TransactionAt and ReceiptAt return one element of a block, or nil, without decoding the others.
-	TransactionAt(block common.Hash, index uint64) *types.Transaction
-	ReceiptAt(block common.Hash, index uint64) *types.Receipt
+	TransactionAt(ctx context.Context, block common.Hash, index uint64) (*types.Transaction, error)
+	ReceiptAt(ctx context.Context, block common.Hash, index uint64) (*types.Receipt, error)
 	// OpenTransaction returns a transaction that is executed and waits for the end of its block, or nil.
 	OpenTransaction(hash common.Hash) *types.Transaction
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
@@ -90,15 +96,18 @@ func (c *Chain) Number(bn gethrpc.BlockNumber) uint64 {
 	case bn >= 0:
 		return uint64(bn)
 	case bn == gethrpc.EarliestBlockNumber:
-		return 0
+		return c.PrunedBefore()
 	default:
 		return c.CurrentHeader().Number.Uint64()
 	}
 }
 
+// Earliest returns the first block of a search from "earliest".
+func (c *Chain) Earliest() uint64 { return max(c.Mode.FirstComplete(), c.PrunedBefore()) }
+
 // BlockAt returns the block with a number or tag, nil if there is none.
-func (c *Chain) BlockAt(bn gethrpc.BlockNumber) *types.Block {
-	return c.BlockByNumber(c.Number(bn))
+func (c *Chain) BlockAt(ctx context.Context, bn gethrpc.BlockNumber) (*types.Block, error) {
+	return c.BlockByNumber(ctx, c.Number(bn))
 }
 
 // HeaderOf resolves a block reference of EIP-1898 to a header, or to an error for methods that need
@@ -124,32 +133,76 @@ func (c *Chain) HeaderOf(ref *gethrpc.BlockNumberOrHash) (*types.Header, error) 
 }
 
 // BlockOf is HeaderOf for a block with its transactions.
-func (c *Chain) BlockOf(ref gethrpc.BlockNumberOrHash) (*types.Block, error) {
+func (c *Chain) BlockOf(ctx context.Context, ref gethrpc.BlockNumberOrHash) (*types.Block, error) {
 	h, err := c.HeaderOf(&ref)
 	if err != nil {
 		return nil, err
 	}
-	return c.BlockByHash(h.Hash()), c.CheckBody(h.Number.Uint64())
+	return c.Body(ctx, h)
+}
+
+// Body returns the block of a header, or an error. A development chain may have removed the block, so h may be nil.
+func (c *Chain) Body(ctx context.Context, h *types.Header) (*types.Block, error) {
+	if h == nil {
+		return nil, ethjson.ErrUnknownBlock
+	}
+	b, err := c.BlockByHash(ctx, h.Hash())
+	if b == nil {
+		return nil, cmp.Or(err, ethjson.ErrUnknownBlock)
+	}
+	return b, c.CheckBody(b.NumberU64())
+}
+
+// Receipts returns a receipt for each transaction of a block, or an error.
+func (c *Chain) Receipts(ctx context.Context, b *types.Block) (types.Receipts, error) {
+	receipts, err := c.ReceiptsByHash(ctx, b.Hash())
+	if err == nil && len(receipts) != len(b.Transactions()) {
+		return nil, ethjson.ErrUnknownBlock
+	}
+	return receipts, err
+}
+
+// BlockWith returns the block of a transaction and its index there. The block is nil if there is none.
+func (c *Chain) BlockWith(ctx context.Context, tx common.Hash) (*types.Block, int, error) {
+	in, err := c.Transaction(ctx, tx)
+	if in == nil {
+		return nil, 0, err
+	}
+	b, err := c.BlockByHash(ctx, in.BlockHash)
+	return b, int(in.Index), err
+}
+
+// TransactionIn returns the transaction with an index in a block, nil if there is none. h may be nil.
+func (c *Chain) TransactionIn(ctx context.Context, h *types.Header, i uint64) (*index.Included, error) {
+	if h == nil {
+		return nil, nil
+	}
+	hash := h.Hash()
+	tx, err := c.TransactionAt(ctx, hash, i)
+	if tx == nil {
+		return nil, err
+	}
+	return &index.Included{Tx: tx, Header: h, BlockHash: hash, Index: i}, nil
 }
 
 // ReceiptOf returns the receipt of an included transaction, nil if there is none.
-func (c *Chain) ReceiptOf(hash common.Hash) *ethjson.Receipt {
-	tx, blockHash, _, index, ok := c.Transaction(hash)
-	if !ok {
-		return nil
+func (c *Chain) ReceiptOf(ctx context.Context, hash common.Hash) (*ethjson.Receipt, error) {
+	in, err := c.Transaction(ctx, hash)
+	if in == nil {
+		return nil, err
 	}
-	r := c.ReceiptAt(blockHash, index)
+	r, err := c.ReceiptAt(ctx, in.BlockHash, in.Index)
 	if r == nil {
-		return nil
+		return nil, err
 	}
-	return c.Forms.Receipt(r, tx)
+	return c.Forms.Receipt(r, in.Tx), nil
 }
 
 // CheckBody returns an error for the block of a state dump, if it had transactions. The node has only
 // its header.
 func (c *Chain) CheckBody(number uint64) error {
 	if number > 0 && number < c.Mode.FirstComplete() {
-		return &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, and lacks the transactions of block %d", number)}
+		return &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, and lacks the transactions of block %d", number)}
 	}
 	return nil
 }
@@ -158,7 +211,7 @@ func (c *Chain) CheckBody(number uint64) error {
 // results without saying so.
 func (c *Chain) CheckComplete(from uint64) error {
 	if first := c.Mode.FirstComplete(); from < first {
-		return &jsonrpc.Error{Code: ethjson.CodePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, so search from block %d on", first)}
+		return &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, so search from block %d on", first)}
 	}
 	return nil
 }

@@ -32,10 +32,15 @@ func (c *Chain) Acquire(ctx context.Context) (release func(), err error) {
 	return c.Server.AcquireHeavy(ctx, false, c.Limits.CallTimeout)
 }
 
-// AcquireLong is Acquire for requests that may take up to TraceTimeout. The returned context then
+// AcquireReading is Acquire for a request that reads transactions or receipts, with the returned context.
+func (c *Chain) AcquireReading(ctx context.Context) (_ context.Context, release func(), err error) {
+	return c.Server.AcquireReading(ctx, false, c.Limits.CallTimeout)
+}
+
+// AcquireLong is AcquireReading for requests that may take up to TraceTimeout. The returned context then
 // ends with the cause ErrTimeout.
 func (c *Chain) AcquireLong(ctx context.Context) (_ context.Context, release func(), err error) {
-	leave, err := c.Server.AcquireHeavy(ctx, true, c.Limits.CallTimeout)
+	ctx, leave, err := c.Server.AcquireReading(ctx, true, c.Limits.CallTimeout)
 	if err != nil {
 		return nil, nil, err
 	}

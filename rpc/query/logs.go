@@ -57,8 +57,11 @@ func (c *Chain) Logs(ctx context.Context, crit filters.FilterCriteria) ([]*types
 		if q.To, err = LogBound(crit.ToBlock, head); err != nil {
 			return nil, err
 		}
+		if crit.ToBlock != nil && crit.ToBlock.Int64() == gethrpc.EarliestBlockNumber.Int64() {
+			q.To = c.PrunedBefore()
+		}
 		if crit.FromBlock != nil && crit.FromBlock.Int64() == gethrpc.EarliestBlockNumber.Int64() {
-			if q.From = c.Mode.FirstComplete(); q.From > head && q.To == head { // as on a pruned geth
+			if q.From = c.Earliest(); q.From > head && q.To == head { // as on a pruned geth
 				return []*types.Log{}, nil
 			}
 		}
@@ -125,7 +128,7 @@ func (c *Chain) maxLogBytes() int { return max(c.Server.MaxResponseBytes()/3, 1)
 // limit on results or time is reached; late reports the time limit. The first block with logs is
 // always complete, since its gas limit bounds it.
 func (c *Chain) SomeLogs(ctx context.Context, q index.LogQuery) (logs []*types.Log, next uint64, late bool, err error) {
-	release, err := c.Acquire(ctx)
+	ctx, release, err := c.AcquireReading(ctx)
 	if err != nil {
 		return nil, 0, false, err
 	}

@@ -37,11 +37,11 @@ type transactionTrace struct {
 
 // TraceTransaction traces an included transaction.
 func (api *debugTraceAPI) TraceTransaction(ctx context.Context, hash common.Hash, config *tracers.TraceConfig) (result json.RawMessage, err error) {
-	_, blockHash, _, index, ok := api.chain.Transaction(hash)
-	if !ok {
-		return nil, errTraceNotFound
+	b, index, err := api.chain.BlockWith(ctx, hash)
+	if b == nil {
+		return nil, cmp.Or[error](err, errTraceNotFound)
 	}
-	return api.traceAt(ctx, api.chain.BlockByHash(blockHash), int(index), config)
+	return api.traceAt(ctx, b, index, config)
 }
 
 // traceAt traces one transaction of a block.
@@ -61,18 +61,18 @@ func (rn *runner) traceAt(ctx context.Context, block *types.Block, index int, co
 
 // TraceBlockByNumber traces all transactions of a block.
 func (api *debugTraceAPI) TraceBlockByNumber(ctx context.Context, number gethrpc.BlockNumber, config *tracers.TraceConfig) ([]transactionTrace, error) {
-	block := api.chain.BlockAt(number)
+	block, err := api.chain.BlockAt(ctx, number)
 	if block == nil {
-		return nil, fmt.Errorf("block #%d not found", number)
+		return nil, cmp.Or(err, fmt.Errorf("block #%d not found", number))
 	}
 	return api.traceBlock(ctx, block, config)
 }
 
 // TraceBlockByHash traces all transactions of a block.
 func (api *debugTraceAPI) TraceBlockByHash(ctx context.Context, hash common.Hash, config *tracers.TraceConfig) ([]transactionTrace, error) {
-	block := api.chain.BlockByHash(hash)
+	block, err := api.chain.BlockByHash(ctx, hash)
 	if block == nil {
-		return nil, fmt.Errorf("block %v not found", hash)
+		return nil, cmp.Or(err, fmt.Errorf("block %v not found", hash))
 	}
 	return api.traceBlock(ctx, block, config)
 }
@@ -143,7 +143,10 @@ func (api *debugTraceAPI) TraceCall(ctx context.Context, args ethjson.CallArgs, 
 	if config.TxIndex == nil {
 		return result, api.onState(ctx, header, run)
 	}
-	block := api.chain.BlockByHash(header.Hash())
+	block, err := api.chain.Body(ctx, header)
+	if err != nil {
+		return nil, err
+	}
 	if uint64(*config.TxIndex) >= uint64(len(block.Transactions())) {
 		return nil, ethjson.InvalidParams("transaction index %d out of range for block %v", *config.TxIndex, block.Hash())
 	}
@@ -253,9 +256,9 @@ func (rn *runner) traceForChain(ctx context.Context, number uint64, config *trac
 			failed("method handler crashed") // go-ethereum's text
 		}
 	}()
-	block := rn.chain.BlockByNumber(number)
-	if block == nil { // removed meanwhile
-		failed("block #%d not found", number)
+	block, err := rn.chain.BlockByNumber(ctx, number)
+	if block == nil { // unreadable, or removed meanwhile
+		failed("%v", cmp.Or(err, fmt.Errorf("block #%d not found", number)))
 		return result
 	}
 	result.Hash = block.Hash()
@@ -271,9 +274,9 @@ func (rn *runner) traceForChain(ctx context.Context, number uint64, config *trac
 // IntermediateRoots returns the state root after each transaction of a block. It needs the trie of
 // the state before the block, which the node keeps for the newest blocks. It ignores config.
 func (api *debugTraceAPI) IntermediateRoots(ctx context.Context, hash common.Hash, config *tracers.TraceConfig) (roots []common.Hash, err error) {
-	block := api.chain.BlockByHash(hash)
+	block, err := api.chain.BlockByHash(ctx, hash)
 	if block == nil {
-		return nil, fmt.Errorf("block %v not found", hash)
+		return nil, cmp.Or(err, fmt.Errorf("block %v not found", hash))
 	}
 	rules := api.chain.ChainConfig().Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time())
 	err = api.replay(ctx, block, func(ctx context.Context, r *replay) error {

@@ -32,14 +32,13 @@ type Frame struct {
 // Frames executes a transaction again and returns its call frames, the outermost first and
 // without calls of precompiles; nil if the transaction is unknown. It is a long request.
 func Frames(ctx context.Context, chain *query.Chain, hash common.Hash) (frames []Frame, err error) {
-	_, blockHash, _, index, ok := chain.Transaction(hash)
-	if !ok {
-		return nil, nil
+	b, index, err := chain.BlockWith(ctx, hash)
+	if b == nil {
+		return nil, err
 	}
-	b := chain.BlockByHash(blockHash)
 	rules := chain.ChainConfig().Rules(b.Number(), b.Difficulty().Sign() == 0, b.Time())
 	err = (&runner{chain}).replay(ctx, b, func(ctx context.Context, r *replay) error {
-		if err := r.skipTo(ctx, int(index)); err != nil {
+		if err := r.skipTo(ctx, index); err != nil {
 			return err
 		}
 		recorder := &frameRecorder{precompiles: gethvm.ActivePrecompiles(rules)}

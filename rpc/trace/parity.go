@@ -97,7 +97,11 @@ func parseTraces(raw json.RawMessage) (traces []*parityTrace, output hexutil.Byt
 }
 
 // blockTracesOf returns the traces of a block, in the order of execution.
-func (rn *runner) blockTracesOf(ctx context.Context, b *types.Block) ([]*parityTrace, error) {
+func (rn *runner) blockTracesOf(ctx context.Context, h *types.Header) ([]*parityTrace, error) {
+	b, err := rn.chain.Body(ctx, h)
+	if err != nil {
+		return nil, err
+	}
 	if b.NumberU64() == 0 || len(b.Transactions()) == 0 {
 		return []*parityTrace{}, nil
 	}
@@ -122,19 +126,16 @@ func (api *traceAPI) Block(ctx context.Context, ref ethjson.PlainRef) ([]*parity
 	if err != nil {
 		return nil, nil
 	}
-	if err := api.chain.CheckBody(h.Number.Uint64()); err != nil {
-		return nil, err
-	}
-	return api.blockTracesOf(ctx, api.chain.BlockByHash(h.Hash()))
+	return api.blockTracesOf(ctx, h)
 }
 
 // Transaction returns the traces of a transaction, null if it is unknown.
 func (api *traceAPI) Transaction(ctx context.Context, hash common.Hash) ([]*parityTrace, error) {
-	_, blockHash, _, index, ok := api.chain.Transaction(hash)
-	if !ok {
-		return nil, nil
+	b, index, err := api.chain.BlockWith(ctx, hash)
+	if b == nil {
+		return nil, err
 	}
-	raw, err := api.traceAt(ctx, api.chain.BlockByHash(blockHash), int(index), parityCalls)
+	raw, err := api.traceAt(ctx, b, index, parityCalls)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +202,7 @@ func (f *traceFilter) lists() [][]common.Address {
 // bounds resolves the range and validates the filter.
 func (f *traceFilter) bounds(rn *runner) (from, to uint64, err error) {
 	head := rn.chain.CurrentHeader().Number.Uint64()
-	from, to = min(rn.chain.Mode.FirstComplete(), head), head
+	from, to = min(rn.chain.Earliest(), head), head
 	if f.FromBlock != nil && f.FromBlock.Number() != gethrpc.EarliestBlockNumber {
 		from = rn.chain.Number(f.FromBlock.Number())
 	}
@@ -317,7 +318,7 @@ func (api *traceAPI) collect(ctx context.Context, m *traceMatches, from, to uint
 		}
 		for _, number := range numbers {
 			at = number
-			traces, err := api.blockTracesOf(ctx, api.chain.BlockByNumber(number))
+			traces, err := api.blockTracesOf(ctx, api.chain.HeaderByNumber(number))
 			if err != nil || !m.add(traces) {
 				return at, err
 			}
@@ -418,11 +419,11 @@ func (api *traceAPI) ReplayTransaction(ctx context.Context, hash common.Hash, pa
 	if err != nil {
 		return nil, err
 	}
-	_, blockHash, _, index, ok := api.chain.Transaction(hash)
-	if !ok {
-		return nil, nil
+	b, index, err := api.chain.BlockWith(ctx, hash)
+	if b == nil {
+		return nil, err
 	}
-	raw, err := api.traceAt(ctx, api.chain.BlockByHash(blockHash), int(index), config)
+	raw, err := api.traceAt(ctx, b, index, config)
 	if err != nil {
 		return nil, err
 	}
@@ -441,7 +442,10 @@ func (api *traceAPI) ReplayBlockTransactions(ctx context.Context, ref ethjson.Pl
 		return nil, nil
 	}
 	replays := []*parityReplay{}
-	b := api.chain.BlockByHash(h.Hash())
+	b, err := api.chain.Body(ctx, h)
+	if err != nil {
+		return nil, err
+	}
 	if b.NumberU64() == 0 {
 		return replays, nil
 	}

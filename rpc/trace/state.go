@@ -42,7 +42,7 @@ const maxRange = 256
 // the block. Unlike go-ethereum's, the result includes changes by earlier transactions of the
 // block.
 func (api *debugStateAPI) StorageRangeAt(ctx context.Context, ref gethrpc.BlockNumberOrHash, index int, contract common.Address, start hexutil.Bytes, limit int) (result storageRange, err error) {
-	block, err := api.chain.BlockOf(ref)
+	block, err := api.chain.BlockOf(ctx, ref)
 	if err != nil {
 		return result, err
 	}

@@ -255,7 +255,10 @@ func (rn *runner) replay(ctx context.Context, block *types.Block, f func(context
 	}
 	defer release()
 	hash := block.Hash()
-	receipts := rn.chain.ReceiptsByHash(hash)
+	receipts, err := rn.chain.ReceiptsByHash(ctx, hash)
+	if err != nil {
+		return err
+	}
 	if rn.chain.HeaderByHash(hash) == nil {
 		hash = common.Hash{}
 	}

@@ -145,7 +145,9 @@ func blocksOf(t testing.TB, l *ledger.Ledger) (blocks []block) {
 	for n := uint64(0); n <= l.CurrentHeader().Number.Uint64(); n++ {
 		h := l.HeaderByNumber(n)
 		b := block{hash: h.Hash(), header: text(h)}
-		for _, r := range l.ReceiptsByHash(h.Hash()) {
+		receipts, err := l.ReceiptsByHash(t.Context(), h.Hash())
+		require.NoError(t, err)
+		for _, r := range receipts {
 			r := *r
 			if r.Logs == nil { // in those that were executed a moment ago; what the store gives back is empty
 				r.Logs = []*types.Log{}

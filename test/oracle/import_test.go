@@ -71,9 +71,13 @@ func TestImport(t *testing.T) {
 		require.Equal(t, b.Hash(), l.HeaderByNumber(b.NumberU64()).Hash())
 		single := types.Receipts{} // first, because they would come from the cache afterwards
 		for i := range b.Transactions() {
-			single = append(single, l.ReceiptAt(b.Hash(), uint64(i)))
+			r, err := l.ReceiptAt(t.Context(), b.Hash(), uint64(i))
+			require.NoError(t, err)
+			single = append(single, r)
 		}
-		require.Equal(t, l.ReceiptsByHash(b.Hash()), single)
+		all, err := l.ReceiptsByHash(t.Context(), b.Hash())
+		require.NoError(t, err)
+		require.Equal(t, all, single)
 		for i, tx := range b.Transactions() {
 			sender, err := types.Sender(types.LatestSigner(l.ChainConfig()), tx)
 			require.NoError(t, err)

@@ -67,7 +67,7 @@ func ofState(f *filter, read func(*state.StateDB, common.Address) row) (rows, er
 		return nil, ErrNeedsAddress
 	}
 	var found listed
-	moment, err := f.snapshot.state()
+	moment, err := f.snapshot.state(f.ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -94,7 +95,7 @@ var blocksTable = &table{
 			if h == nil || !f.selects(h.Number.Uint64()) {
 				return noRows{}, nil
 			}
-			return &listed{&blockRow{ledger: f.chain.Ledger, number: h.Number.Uint64(), hash: hashes[0], time: h.Time, header: h}}, nil
+			return &listed{&blockRow{view: f.View, number: h.Number.Uint64(), hash: hashes[0], time: h.Time, header: h}}, nil
 		}
 		if first, last := f.blocks(); first == last { // as in a join; pages would cost more
 			found, err := f.block(f.from)
@@ -130,7 +131,7 @@ func (f *filter) block(number uint64) ([]row, error) {
 		case number > run.first && number < run.first+n+near:
 			to = min(to+more, f.newest)
 		}
-		if err := run.read(f.chain.Ledger, from, to); err != nil {
+		if err := run.read(f.View, from, to); err != nil {
 			return nil, err
 		}
 	}
@@ -140,11 +141,11 @@ func (f *filter) block(number uint64) ([]row, error) {
 	return nil, nil
 }
 
-func (run *headerRun) read(ledger Ledger, from, to uint64) error {
+func (run *headerRun) read(view *View, from, to uint64) error {
 	rows, blocks := make([]row, to-from+1), make([]blockRow, to-from+1)
-	err := ledger.ScanHeaders(from, to, func(number uint64, hash common.Hash, time uint64, header []byte) {
+	err := view.chain.Ledger.ScanHeaders(from, to, func(number uint64, hash common.Hash, time uint64, header []byte) {
 		b := &blocks[number-from]
-		*b, rows[number-from] = blockRow{ledger: ledger, number: number, hash: hash, time: time}, b
+		*b, rows[number-from] = blockRow{view: view, number: number, hash: hash, time: time}, b
 		if run.whole {
 			b.raw = slices.Clone(header)
 		}
@@ -157,7 +158,7 @@ func (run *headerRun) read(ledger Ledger, from, to uint64) error {
 
 // A blockRow decodes the header, and reads the body, only for columns that need them.
 type blockRow struct {
-	ledger       Ledger
+	view         *View
 	number, time uint64
 	hash         common.Hash
 	raw          []byte
@@ -181,7 +182,17 @@ func (r *blockRow) value(column int) any {
 	return r.decoded(column)
 }
 
-func (r *blockRow) body() *types.Block { return r.ledger.BlockByNumber(r.number) }
+// ofBody returns a column that needs the block's transactions, or an error.
+func (r *blockRow) ofBody(column int) any {
+	switch b, err := r.view.chain.Ledger.BlockByNumber(r.view.ctx, r.number); {
+	case b == nil:
+		return cmp.Or(err, fmt.Errorf("block %d cannot be read", r.number))
+	case column == blockSize:
+		return b.Size()
+	default:
+		return len(b.Transactions())
+	}
+}
 
 func (r *blockRow) decoded(column int) any {
 	h := r.header
@@ -192,7 +203,7 @@ func (r *blockRow) decoded(column int) any {
 		if h.TxHash == types.EmptyTxsHash {
 			return 0
 		}
-		return len(r.body().Transactions())
+		return r.ofBody(column)
 	case blockGasUsed:
 		return h.GasUsed
 	case blockGasLimit:
@@ -205,11 +216,11 @@ func (r *blockRow) decoded(column int) any {
 	case blockMiner:
 		return h.Coinbase
 	case blockSize:
-		return r.body().Size()
+		return r.ofBody(column)
 	case blockStateRoot:
 		return h.Root
 	}
-	lsn, epoch, ok := r.ledger.Position(h)
+	lsn, epoch, ok := r.view.chain.Ledger.Position(h)
 	switch {
 	case !ok:
 		return nil

@@ -119,6 +119,7 @@ func (c *cursor) Column(ctx sqlite3.Context, n int) error {
 		return nil
 	}
 	if err := c.value.set(value); err != nil {
+		c.table.view.failure = err
 		return err
 	}
 	switch c.value.Kind {

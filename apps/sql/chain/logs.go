@@ -52,11 +52,11 @@ func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (ro
 		Content: expand != nil || f.used>>logAddress != 0, TxHash: f.used&(1<<logHash) != 0, Time: f.used&(1<<logMoment) != 0,
 	}
 	if hashes := wanted(f, logHash, common.BytesToHash); hashes != nil {
-		number, _, found, err := f.locate(hashes[0])
+		place, found, err := f.locate(hashes[0])
 		if !found {
 			return noRows{}, err
 		}
-		q.From, q.To = number, number
+		q.From, q.To = place.Block, place.Block
 	} else if first > last {
 		return noRows{}, nil
 	}

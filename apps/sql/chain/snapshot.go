@@ -104,13 +104,13 @@ func (s *Snapshot) header(ctx context.Context) (_ *types.Header, err error) {
 }
 
 // state returns the chain at the snapshot's position. It follows header.
-func (s *Snapshot) state() (_ Moment, err error) {
+func (s *Snapshot) state(ctx context.Context) (_ Moment, err error) {
 	if s.moment == nil {
 		lsn := s.lsn
 		if s.wholeBlocks {
 			lsn = 0
 		}
-		s.moment, err = s.chain.Ledger.MomentAt(s.at, lsn)
+		s.moment, err = s.chain.Ledger.MomentAt(ctx, s.at, lsn)
 	}
 	return s.moment, err
 }

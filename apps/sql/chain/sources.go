@@ -24,12 +24,13 @@ type Ledger interface {
 	CurrentHeader() *types.Header
 	HeaderByNumber(number uint64) *types.Header
 	HeaderByHash(hash common.Hash) *types.Header
-	BlockByNumber(number uint64) *types.Block
-	ReceiptsByHash(hash common.Hash) types.Receipts
-	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
+	BlockByNumber(ctx context.Context, number uint64) (*types.Block, error)
+	ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error)
+	// Locate returns the place of an included transaction.
+	Locate(ctx context.Context, hash common.Hash) (p Place, found bool, err error)
 	// TransactionAt and ReceiptAt return one element of a block, or nil, without decoding the others.
-	TransactionAt(block common.Hash, index uint64) *types.Transaction
-	ReceiptAt(block common.Hash, index uint64) *types.Receipt
+	TransactionAt(ctx context.Context, block common.Hash, index uint64) (*types.Transaction, error)
+	ReceiptAt(ctx context.Context, block common.Hash, index uint64) (*types.Receipt, error)
 	// AccountTransactions returns the transactions in the blocks [from, to] that involve an
 	// account, by whole blocks, until it has at least limit. more reports whether others follow.
 	AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []Place, more bool, err error)
@@ -43,7 +44,7 @@ type Ledger interface {
 	// seconds. The header is in RLP, and valid only during the call.
 	ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error
 	// MomentAt returns the chain after a block, with the next block's transactions up to lsn.
-	MomentAt(h *types.Header, lsn consensus.LSN) (Moment, error)
+	MomentAt(ctx context.Context, h *types.Header, lsn consensus.LSN) (Moment, error)
 	// AwaitBlockOf returns once a transaction is not in the open block.
 	AwaitBlockOf(ctx context.Context, hash common.Hash) error
 	// Wait waits until everything that the log has up to lsn is published.

@@ -1,6 +1,8 @@
 package chain
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"math/big"
 	"slices"
@@ -35,28 +37,29 @@ var transactionsTable = &table{
 	open: func(f *filter) (rows, error) {
 		return openTransactions(f, txHash, []int{txFrom, txTo}, rowSource[types.Transaction]{
 			one: f.chain.Ledger.TransactionAt,
-			all: func(b *types.Block) []*types.Transaction { return b.Transactions() },
+			all: func(b *types.Block) ([]*types.Transaction, error) { return b.Transactions(), nil },
 			row: func(h *types.Header, i int, tx *types.Transaction) row { return &transactionRow{f.View, h, tx, i} },
 		})
 	},
 }
 
-// A rowSource reads a table with one row for each transaction. one and all return nil if they fail.
+// A rowSource reads a table with one row for each transaction. one and all return nil if the block is gone.
 type rowSource[T any] struct {
-	one func(block common.Hash, index uint64) *T
-	all func(block *types.Block) []*T
+	one func(ctx context.Context, block common.Hash, index uint64) (*T, error)
+	all func(block *types.Block) ([]*T, error)
 	row func(block *types.Header, index int, value *T) row
 }
 
 // inBlock returns all rows of a block.
-func (s rowSource[T]) inBlock(ledger Ledger, number uint64) (all []row, err error) {
-	block := ledger.BlockByNumber(number)
+func (s rowSource[T]) inBlock(f *filter, number uint64) (all []row, err error) {
+	block, err := f.chain.Ledger.BlockByNumber(f.ctx, number)
 	if block == nil || len(block.Transactions()) == 0 {
-		return nil, nil
+		return nil, err
 	}
-	h, values := block.Header(), s.all(block)
+	h := block.Header()
+	values, err := s.all(block)
 	if len(values) != len(block.Transactions()) {
-		return nil, fmt.Errorf("block %d cannot be read", number)
+		return nil, cmp.Or(err, fmt.Errorf("block %d cannot be read", number))
 	}
 	for i, value := range values {
 		all = append(all, s.row(h, i, value))
@@ -68,28 +71,28 @@ func (s rowSource[T]) inBlock(ledger Ledger, number uint64) (all []row, err erro
 const manyRows = 256
 
 // at returns the rows at some places that an index has named. The places of a block are adjacent.
-func (s rowSource[T]) at(ledger Ledger, places ...Place) (found []row, err error) {
+func (s rowSource[T]) at(f *filter, places ...Place) (found []row, err error) {
 	var h *types.Header
 	var hash common.Hash
 	var all []row
 	for i, p := range places {
 		if h == nil || h.Number.Uint64() != p.Block {
-			if h = ledger.HeaderByNumber(p.Block); h == nil {
+			if h = f.chain.Ledger.HeaderByNumber(p.Block); h == nil {
 				return nil, fmt.Errorf("block %d cannot be read", p.Block)
 			}
 			hash, all = h.Hash(), nil
 			if i+manyRows < len(places) && places[i+manyRows].Block == p.Block {
-				if all, err = s.inBlock(ledger, p.Block); err != nil {
+				if all, err = s.inBlock(f, p.Block); err != nil {
 					return nil, err
 				}
 			}
 		}
 		if p.Index < len(all) {
 			found = append(found, all[p.Index])
-		} else if value := s.one(hash, uint64(p.Index)); value != nil {
+		} else if value, err := s.one(f.ctx, hash, uint64(p.Index)); value != nil {
 			found = append(found, s.row(h, p.Index, value))
 		} else {
-			return nil, fmt.Errorf("transaction %d of block %d cannot be read", p.Index, p.Block)
+			return nil, cmp.Or(err, fmt.Errorf("transaction %d of block %d cannot be read", p.Index, p.Block))
 		}
 	}
 	return found, nil
@@ -98,13 +101,12 @@ func (s rowSource[T]) at(ledger Ledger, places ...Place) (found []row, err error
 // openTransactions returns a row for each transaction that f selects. The search uses a condition
 // on the column hash, or else on a column in accounts.
 func openTransactions[T any](f *filter, hash int, accounts []int, source rowSource[T]) (rows, error) {
-	ledger := f.chain.Ledger
 	if hashes := wanted(f, hash, common.BytesToHash); hashes != nil {
-		number, index, found, err := f.locate(hashes[0])
+		place, found, err := f.locate(hashes[0])
 		if !found {
 			return noRows{}, err
 		}
-		page, err := source.at(ledger, Place{Block: number, Index: int(index)})
+		page, err := source.at(f, place)
 		return new(listed(page)), err
 	}
 	for _, column := range accounts {
@@ -112,26 +114,27 @@ func openTransactions[T any](f *filter, hash int, accounts []int, source rowSour
 			return ofAccount(f, addresses[0], source), nil
 		}
 	}
-	return inBlocks(f, func(number uint64) ([]row, error) { return source.inBlock(ledger, number) }), nil
+	return inBlocks(f, func(number uint64) ([]row, error) { return source.inBlock(f, number) }), nil
 }
 
 // locate returns the place of a transaction, if f selects its block. If the snapshot has the transaction in its
 // open block, locate waits for the end of that block, so that a client finds the receipt of its own commit.
-func (f *filter) locate(hash common.Hash) (number, index uint64, found bool, err error) {
+func (f *filter) locate(hash common.Hash) (p Place, found bool, err error) {
 	ledger := f.chain.Ledger
-	if _, _, number, index, found = ledger.Transaction(hash); found && number <= f.newest {
-		return number, index, f.selects(number), nil
+	p, found, unreadable := ledger.Locate(f.ctx, hash)
+	if found && p.Block <= f.newest {
+		return p, f.selects(p.Block), nil
 	}
-	moment, err := f.snapshot.state()
+	moment, err := f.snapshot.state(f.ctx)
 	if err != nil || !slices.ContainsFunc(moment.Open(), func(tx *types.Transaction) bool { return tx.Hash() == hash }) {
-		return 0, 0, false, err
+		return p, false, cmp.Or(err, unreadable)
 	}
 	if err := ledger.AwaitBlockOf(f.ctx, hash); err != nil {
-		return 0, 0, false, err
+		return p, false, err
 	}
-	_, _, number, index, found = ledger.Transaction(hash)
-	f.newest = max(f.newest, number)
-	return number, index, found && f.selects(number), nil
+	p, found, err = ledger.Locate(f.ctx, hash)
+	f.newest = max(f.newest, p.Block)
+	return p, found && f.selects(p.Block), err
 }
 
 // paged returns the rows of one page after the other.
@@ -173,7 +176,7 @@ func ofAccount[T any](f *filter, account common.Address, source rowSource[T]) ro
 			return nil, false, err
 		}
 		limit = pageSize
-		page, err = source.at(f.chain.Ledger, places...)
+		page, err = source.at(f, places...)
 		if end := int64(places[len(places)-1].Block); f.newestFirst {
 			last = end - 1
 		} else {
@@ -264,7 +267,7 @@ var receiptsTable = &table{
 	open: func(f *filter) (rows, error) {
 		return openTransactions(f, receiptHash, nil, rowSource[types.Receipt]{
 			one: f.chain.Ledger.ReceiptAt,
-			all: func(b *types.Block) []*types.Receipt { return f.chain.Ledger.ReceiptsByHash(b.Hash()) },
+			all: func(b *types.Block) ([]*types.Receipt, error) { return f.chain.Ledger.ReceiptsByHash(f.ctx, b.Hash()) },
 			row: func(_ *types.Header, _ int, r *types.Receipt) row { return receiptRow{r} },
 		})
 	},

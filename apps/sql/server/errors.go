@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
@@ -31,6 +32,10 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.QueryCanceled, Message: "canceling statement due to user request"}
 	case errors.Is(err, apps.ErrPassed):
 		return &dialect.Error{Code: dialect.SerializationFailure, Message: err.Error(), Hint: "Read the tables of other applications with the first statement of a transaction."}
+	case errors.Is(err, filestore.ErrUnavailable): // the one class that drivers and frameworks repeat
+		return &dialect.Error{Code: dialect.SerializationFailure, Message: err.Error()}
+	case errors.Is(err, filestore.ErrPruned):
+		return &dialect.Error{Code: notInState, Message: err.Error(), Hint: "Add a condition on the block's number, or ask a node that has the whole history."}
 	case errors.Is(err, port.ErrNoMemory):
 		return &dialect.Error{Code: dialect.OutOfMemory, Message: err.Error()}
 	case errors.Is(err, access.ErrLogin):

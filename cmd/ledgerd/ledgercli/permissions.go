@@ -337,6 +337,12 @@ func (p *permissionsClient) listed() ([]common.Address, error) {
 // changes returns all events PermissionsChanged. If they are too many for one answer, the node's error
 // names a range of blocks that fits.
 func (p *permissionsClient) changes() (all []types.Log, _ error) {
+	var earliest struct{ Number hexutil.Uint64 }
+	if err := p.Client.Client().CallContext(p.ctx, &earliest, "eth_getHeaderByNumber", gethrpc.EarliestBlockNumber); err != nil {
+		return nil, err
+	} else if earliest.Number > 0 {
+		return nil, fmt.Errorf("this node has pruned the blocks before %d, so the list would lack accounts; ask a node that has the whole history", earliest.Number)
+	}
 	q := ethereum.FilterQuery{
 		FromBlock: big.NewInt(gethrpc.EarliestBlockNumber.Int64()), // after a state dump, that is not block 0
 		Addresses: []common.Address{contracts.PermissionsAddress},

@@ -20,7 +20,7 @@ const (
 // Where a subscription without a cursor starts. It may also start at a block number, as a
 // hexadecimal quantity.
 const (
-	StartEarliest = "earliest" // at block 0
+	StartEarliest = "earliest" // at block 0, or at the oldest block that the node has
 	StartLatest   = "latest"   // after the head
 )
 
@@ -137,7 +137,7 @@ const (
 	CodeOtherHistory   Code = "cursor_other_history" // the chain restarted, or its log recovered
 	CodeBeyondHead     Code = "cursor_beyond_head"   // this node does not have the block yet
 	CodePruned         Code = "history_pruned"       // this node lacks the block
-	CodeOverloaded     Code = "overloaded"           // too many clients; retry later or elsewhere
+	CodeOverloaded     Code = "overloaded"           // too many clients, or old blocks are unavailable; retry later or elsewhere
 	CodeInternal       Code = "internal"             // the node could not read its data
 )
 
