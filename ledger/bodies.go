@@ -1,7 +1,9 @@
 package ledger
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"math/big"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -11,31 +13,110 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"ledgerd/apps/kit/filestore"
+	"ledgerd/consensus"
+	"ledgerd/ledger/blockstore"
 	"ledgerd/ledger/chaindb"
+	"ledgerd/ledger/index"
 )
+
+// openClosed opens the parts of a store that concern closed files.
+func (l *Ledger) openClosed(s *store) (err error) {
+	s.backfill = index.OpenBackfill(s.kv)
+	s.closed, err = blockstore.Open(s.kv, blockstore.Options{
+		Files: l.opts.Files, First: l.firstBlock(), Window: l.opts.BlockHistory, Needed: l.metered, FileBytes: l.opts.fileBytes, Logger: l.opts.Logger,
+	})
+	return err
+}
+
+// closesFiles reports whether the next block may have the layouts that version 1.0 cannot read. A development
+// chain never has them, because it often removes blocks.
+func (l *Ledger) closesFiles() bool { return l.dev == nil && l.NextParameters().Rules > oldestRules }
+
+// closeFiles moves old blocks into closed files until ctx ends.
+func (l *Ledger) closeFiles(ctx context.Context) error {
+	return ignoreEnd(ctx, l.store.closed.Run(ctx, func() *types.Header {
+		if !l.closesFiles() {
+			return nil
+		}
+		return l.CurrentHeader()
+	}))
+}
+
+// Files implements filestore.Lister.
+func (l *Ledger) Files() filestore.List { return l.store.closed.Files() }
+
+// ClosedUpTo returns the LSN of the newest block in a closed file, also after a power failure, or 0. It reads only
+// a header.
+func (l *Ledger) ClosedUpTo() consensus.LSN {
+	if h := l.HeaderByNumber(l.store.closed.Durable()); h != nil {
+		return l.lsnOf(h)
+	}
+	return 0
+}
 
 // readStored returns the value of a stored block in chaindb.Bodies or chaindb.Receipts. All reads of
 // transactions and receipts end here, except that a search of logs first tries its own iterators. If ctx has
 // ended, readStored still returns what this node's disk has.
 //
 // Errors: filestore.ErrUnavailable, an *index.PrunedError, consensus.ErrCorrupt, and ctx's.
-func (l *Ledger) readStored(_ context.Context, table byte, hash common.Hash, number uint64) ([]byte, error) {
+func (l *Ledger) readStored(ctx context.Context, table byte, hash common.Hash, number uint64) ([]byte, error) {
 	read, what := rawdb.ReadBodyRLP, "body is"
 	if table == chaindb.Receipts {
 		read, what = rawdb.ReadReceiptsRLP, "receipts are"
 	}
-	if value := read(l.store.db, hash, number); len(value) > 0 {
-		return value, nil
+	if !l.store.closed.Has(number) {
+		if value := read(l.store.db, hash, number); len(value) > 0 {
+			return value, nil
+		} else if !l.store.closed.Has(number) { // it may have been closed meanwhile
+			return nil, corrupt("its %s missing", what)
+		}
 	}
-	return nil, corrupt("its %s missing", what)
+	if h := l.readHeader(hash, number); h != nil && h.EmptyBody() {
+		return emptyValue(table, h)
+	}
+	value, err := l.readClosed(ctx, table, number)
+	return bytes.Clone(value), err // a cache must not keep the whole frame
+}
+
+// readClosed is readStored for a block in a closed file. The caller must not change the value.
+func (l *Ledger) readClosed(ctx context.Context, table byte, number uint64) ([]byte, error) {
+	if oldest := l.PrunedBefore(); number < oldest {
+		return nil, &index.PrunedError{Oldest: oldest}
+	}
+	b, err := l.store.closed.Read(ctx, number)
+	if table == chaindb.Receipts {
+		return b.Receipts, err
+	}
+	return b.Body, err
+}
+
+// emptyValue is readStored for an empty block, which needs no file.
+func emptyValue(table byte, h *types.Header) ([]byte, error) {
+	switch {
+	case table == chaindb.Receipts:
+		return rlp.EncodeToBytes(types.Receipts{})
+	case h.WithdrawalsHash != nil:
+		return rlp.EncodeToBytes(&types.Body{Withdrawals: types.Withdrawals{}})
+	}
+	return rlp.EncodeToBytes(&types.Body{})
 }
 
 // PrunedBefore returns the oldest block whose transactions and receipts this node serves, or 0 if it has
 // dropped none.
-func (l *Ledger) PrunedBefore() uint64 { return 0 }
+func (l *Ledger) PrunedBefore() uint64 { return l.store.closed.PrunedBefore() }
 
-// checkIndexed returns an index.ErrNotIndexed if the indexes still lack a block in [from, to] that is not pruned.
-func (l *Ledger) checkIndexed(_, _ uint64) error { return nil }
+// checkIndexed returns an index.ErrNotIndexed if the indexes still lack a block in [from, to]. If all such blocks
+// are pruned, they stay missing, and the error is an *index.PrunedError.
+func (l *Ledger) checkIndexed(from, to uint64) error {
+	switch missing, oldest := min(to, l.store.backfill.Unindexed()), l.PrunedBefore(); {
+	case missing < max(from, l.firstBlock()):
+		return nil
+	case missing < oldest:
+		return &index.PrunedError{Oldest: oldest}
+	}
+	return fmt.Errorf("%w, or search from block %d on", index.ErrNotIndexed, l.store.backfill.Unindexed()+1)
+}
 
 // decodeBlock reads the block of a header without the caches. Errors: as of readStored.
 func (l *Ledger) decodeBlock(ctx context.Context, hash common.Hash, h *types.Header) (*types.Block, error) {

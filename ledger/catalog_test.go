@@ -281,7 +281,7 @@ func TestPrefix(t *testing.T) {
 			for _, hash := range []common.Hash{b.Hash(), tx} {
 				p, ok := index.ParsePrefix(fmt.Sprintf("%x", hash)[:digits])
 				require.True(t, ok)
-				blocks, txs, err := l.Hashes(p, 1000)
+				blocks, txs, err := l.Hashes(t.Context(), p, 1000)
 				require.NoError(t, err)
 				require.Contains(t, append(blocks, txs...), hash)
 				for _, found := range append(blocks, txs...) {

@@ -19,7 +19,8 @@
 // With a period, a block stays open for the entries of that time (openblock.go), and transactions beyond its
 // gas wait for a later one (gas.go). Entries without an included transaction begin no block.
 //
-// The chain may begin with a prefix that another client has made (prefix.go).
+// The chain may begin with a prefix that another client has made (prefix.go). The transactions and receipts of
+// old blocks move into closed files (package blockstore), which may leave the disk. Headers and indexes stay.
 //
 // Invariants:
 //
@@ -49,6 +50,7 @@
 //     state hash, the snapshots and the stored applied LSN all cover both (span.go).
 //  12. The first state and the blocks give all later states, without the log. So the ledger executes
 //     the blocks of a snapshot again, for the states before it (package history).
+//  13. Apply, Restore and RegistryBlock read no closed file.
 //
 // The log of a development chain also has commands. They may make empty blocks, change the state
 // without a block, and remove the newest blocks. Package dev has their code. The ledger knows it

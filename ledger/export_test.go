@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/history"
 	"ledgerd/ledger/keyhint"
 )
@@ -124,3 +125,23 @@ func (l *Ledger) IgnoreHints() {
 
 // ForgetRecent empties the caches of blocks.
 func (l *Ledger) ForgetRecent() { l.recent.purge() }
+
+// WithFileBytes returns the options with smaller closed files.
+func (o Options) WithFileBytes(n int) Options {
+	o.fileBytes = n
+	return o
+}
+
+// CloseFiles closes and prunes all that is due, as Run does in the background.
+func (l *Ledger) CloseFiles() (err error) {
+	for more := true; more && err == nil; {
+		more, err = l.store.closed.Advance(l.CurrentHeader())
+	}
+	l.store.closed.Prune(l.CurrentHeader().Number.Uint64())
+	return err
+}
+
+// Backfill indexes the blocks of a snapshot, as Run does in the background.
+func (l *Ledger) Backfill(ctx context.Context) error { return l.backfill(ctx) }
+
+func (l *Ledger) Database() *chaindb.DB { return l.store.kv }

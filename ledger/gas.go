@@ -303,6 +303,12 @@ func (l *Ledger) deferred(tx *types.Transaction, earlier uint64) bool {
 	return l.mustWait(tx) != nil
 }
 
+// metered reports whether the gas of the block h still counts after head. Such a block stays in the database and in
+// snapshots also without a budget, because the next segment may set one.
+func (l *Ledger) metered(h, head *types.Header) bool {
+	return l.lsnOf(h) > 0 && h.Time+budget.Horizon > head.Time
+}
+
 // loadMeter fills the meter from the recent blocks, unless it has followed them. The caller holds exec, and no
 // block is open.
 func (l *Ledger) loadMeter() error {
@@ -314,7 +320,7 @@ func (l *Ledger) loadMeter() error {
 		return err
 	}
 	var recent []common.Hash
-	for h := head; l.lsnOf(h) > 0 && h.Time+budget.Horizon > head.Time; {
+	for h := head; l.metered(h, head); {
 		if first, _ := l.idleRun(h.Number.Uint64()); first != nil {
 			h = first
 		} else if h.GasUsed > 0 {

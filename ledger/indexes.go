@@ -15,6 +15,7 @@ import (
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/index"
 	"ledgerd/vm"
 )
@@ -32,7 +33,23 @@ func (l *Ledger) openIndexes(head uint64) error {
 
 // buildCatalog adds the blocks that were stored without the catalog.
 func (l *Ledger) buildCatalog(ctx context.Context) error {
-	return ignoreEnd(ctx, l.indexes.BuildCatalog(ctx, indexedChain{l}, l.opts.Logger))
+	err := l.indexes.BuildCatalog(ctx, indexedChain{l}, l.opts.Logger)
+	if index.Pruned(err) {
+		l.opts.Logger.Error("cannot build the catalog without the old blocks; set ledger.block_history = 0 until it is built, or ledger.catalog = false", "err", err)
+		return nil
+	}
+	return ignoreEnd(ctx, err)
+}
+
+// backfill indexes the blocks of a snapshot with closed files.
+func (l *Ledger) backfill(ctx context.Context) error {
+	return ignoreEnd(ctx, l.store.backfill.Run(ctx, l.firstBlock(), func(ctx context.Context, number uint64) (b index.Block, err error) {
+		if b.Block, err = l.storedBlock(ctx, number); err == nil {
+			b.Signer = l.executor.SignerOf(b.Number(), b.Time())
+			b.RawReceipts, err = l.readStored(ctx, chaindb.Receipts, b.Hash(), number)
+		}
+		return b, err
+	}, l.opts.Logger))
 }
 
 // indexedChain implements index.Chain and index.Source.
@@ -45,6 +62,10 @@ func (c indexedChain) HeaderRLP(number uint64) (common.Hash, []byte) {
 
 func (c indexedChain) Stored(ctx context.Context, table byte, number uint64) (common.Hash, []byte, error) {
 	hash := c.canonicalHash(number)
+	if c.store.closed.Has(number) { // a search needs neither the header nor a copy
+		value, err := c.readClosed(ctx, table, number)
+		return hash, value, c.readError(hash, err)
+	}
 	value, err := c.readStored(ctx, table, hash, number)
 	return hash, value, c.readError(hash, err)
 }

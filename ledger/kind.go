@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/blockfile"
 	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/statestore"
@@ -34,13 +35,14 @@ func Kind() apps.Kind {
 		TightClockRules: 7,              // for the block period
 		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
 		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency, Audit: audit, MaxWork: maxWork,
-		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
+		Doc: "Storage of blocks and state.",
 		Settings: func() any {
 			o := &Options{Catalog: true, ProofWindow: 5 * time.Minute, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
 			o.ensureDefaults()
 			return o
 		},
-		Open: openApp,
+		Files: blockfile.Format(),
+		Open:  openApp,
 	}
 }
 
@@ -72,6 +74,7 @@ func openApp(env apps.Env) (apps.App, error) {
 	}
 	opts := *env.Settings.(*Options)
 	opts.Fatal, opts.Logger, opts.Pool.Logger, opts.Registerer = env.Fatal, env.Logger, env.Logger, env.Metrics
+	opts.Files = env.Files
 	placePool(&opts.Pool, env)
 	opts.Turn = func(block uint64) (int, bool) { return heartbeatTurn(env, block) }
 	if err := unfinished(env.Dir); err != nil && !env.Offline {

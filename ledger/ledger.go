@@ -23,6 +23,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/genesis"
@@ -39,10 +40,14 @@ const App = genesis.AppLedger
 type Options struct {
 	CacheBytes    int    `setting:"cache,bytes" range:"16MiB..1024GiB" doc:"Memory for the caches of blocks and state."`
 	StateHistory  uint64 `setting:"state_history" range:"0..1000000000000" doc:"Number of newest blocks whose state can be queried, at least 128; 0 for all (an archive). If some of these states are missing, as after a restore, the node executes the old blocks again in the background."`
+	BlockHistory  uint64 `setting:"block_history" range:"0..1000000000000" doc:"Number of newest blocks whose transactions and receipts the node keeps at least; 0 for all. It deletes older ones file by file, and answers with the error for pruned history (EIP-4444). Headers and indexes stay."`
 	ArchiveProofs bool   `setting:"archive_proofs" doc:"Keeps the tries of these states, for eth_getProof on old blocks (about 3 KB per transaction)."`
 	Catalog       bool   `setting:"catalog" doc:"Keeps lists of contracts, tokens and their holders, and sums for time series, for the explorer. Switched on later, the node adds the older blocks in the background."`
 
 	ProofWindow time.Duration `setting:"proof_window" range:"0s..1h" doc:"How long eth_getProof still answers for a block that is not among the newest 128, counted from the next block. The node must have its state, and must not have restarted since."`
+
+	// Files gets the transactions and receipts of old blocks (package blockstore). nil: they stay in the store.
+	Files *filestore.Store
 
 	// PipelineDepth is the number of executed blocks that may wait to be written. Default 4.
 	PipelineDepth int
@@ -67,8 +72,9 @@ type Options struct {
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 
-	fs       vfs.FS      // of the store; tests replace it
-	original Development // see Core.Original
+	fs        vfs.FS      // of the store; tests replace it
+	fileBytes int         // blockstore.Options.FileBytes
+	original  Development // see Core.Original
 }
 
 // ensureDefaults replaces zero values by the defaults.
@@ -156,6 +162,7 @@ var _ interface {
 	apps.HashHistory
 	apply.BatchInterval
 	apply.Prefetcher
+	filestore.Lister
 } = (*Ledger)(nil)
 
 // Open opens or creates the ledger in dir, at the newest stored block. Errors:
@@ -199,6 +206,9 @@ func (l *Ledger) open() (err error) {
 	l.config, l.executor = config, vm.NewExecutor(config, l)
 	l.executor.Continue(prefix)
 	l.executor.SetInitialCodeSize(l.genesis.Ledger.MaxCodeSize)
+	if err := l.openClosed(l.store); err != nil {
+		return fmt.Errorf("ledger: %w", err)
+	}
 	var setup *Setup
 	if l.genesis.Ledger.Cheats {
 		if setup, err = l.develop(); err != nil {
@@ -270,6 +280,8 @@ func (l *Ledger) work(ctx context.Context, applier *apply.Applier, log apps.LogR
 	}
 	g.Go(func() error { l.pool.Run(ctx, applier.Quorum); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
+	g.Go(func() error { return l.closeFiles(ctx) })
+	g.Go(func() error { return l.backfill(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
 	g.Go(func() error { return l.store.past.Run(ctx) })
 	return g.Wait()

@@ -28,6 +28,12 @@ func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
 		}
 		return float64(l.store.past.Remaining())
 	})
+	set.GaugeFunc("unindexed_blocks", "Old blocks that the node must still index after a snapshot. Searches in them fail until then.", func() float64 {
+		if l.CurrentHeader() == nil {
+			return 0
+		}
+		return max(0, float64(l.store.backfill.Unindexed()+1)-float64(max(l.firstBlock(), l.PrunedBefore())))
+	})
 	set.GaugeFunc("history_failed", "1 if the node cannot execute the old blocks again. Its messages say why.", func() float64 {
 		if l.CurrentHeader() == nil || l.store.past.Err() == nil {
 			return 0

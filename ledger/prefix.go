@@ -145,7 +145,9 @@ func (l *Ledger) openAfterPrefix(ctx context.Context, dir string) (*Ledger, erro
 			return nil, err
 		}
 	}
-	second, err := Open(dir, l.genesis, l.aside())
+	opts := l.aside()
+	opts.Files = nil // it must leave nothing behind
+	second, err := Open(dir, l.genesis, opts)
 	if err != nil || end.Dump || end.Block == 0 {
 		return second, err
 	}

@@ -185,47 +185,47 @@ func (l *Ledger) ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Re
 }
 
 // Transaction returns an included transaction and its place, nil if no published block holds it. While the
-// indexes lack blocks, an unknown hash is an index.ErrNotIndexed.
+// indexes lack blocks, a hash that the pool and the open block do not know either has the error of checkIndexed.
 func (l *Ledger) Transaction(ctx context.Context, hash common.Hash) (*index.Included, error) {
 	unindexed := l.checkIndexed(0, math.MaxUint64) // first, because the indexes may become complete meanwhile
-	block, h := l.lookUp(hash)
-	if h == nil {
-		return nil, unindexed
+	if unindexed != nil && (l.pool.Get(hash) != nil || l.OpenTransaction(hash) != nil) {
+		unindexed = nil
 	}
-	i, err := l.indexOf(ctx, block, h, hash)
-	if i < 0 {
+	at, err := l.lookUp(ctx, hash)
+	if at == nil {
+		return nil, cmp.Or(err, unindexed)
+	}
+	if at.Tx, err = l.readTransaction(ctx, at.BlockHash, at.Header, at.Index); at.Tx == nil {
 		return nil, err
 	}
-	tx, err := l.readTransaction(ctx, block, h, uint64(i))
-	if tx == nil {
-		return nil, err
-	}
-	return &index.Included{Tx: tx, Header: h, BlockHash: block, Index: uint64(i)}, nil
+	return at, nil
 }
 
-// IncludedIn returns the published block that holds a transaction, as far as the indexes know; otherwise nil. It
-// never waits for a closed file, so the paths of new transactions may call it.
+// IncludedIn returns the published block that holds a transaction, if that block is indexed and on this node's
+// disk; otherwise nil. It never waits for a closed file, so the paths of new transactions may call it.
 func (l *Ledger) IncludedIn(hash common.Hash) *types.Header {
-	block, h := l.lookUp(hash)
-	if h == nil {
-		return nil
-	}
 	ended, end := context.WithCancel(context.Background())
 	end()
-	if i, err := l.indexOf(ended, block, h, hash); i < 0 && err == nil { // see dropBlocks
-		return nil
+	if at, _ := l.lookUp(ended, hash); at != nil {
+		return at.Header
 	}
-	return h
+	return nil
 }
 
-// lookUp returns the published block that the index names for a transaction, or a nil header.
-func (l *Ledger) lookUp(tx common.Hash) (common.Hash, *types.Header) {
-	number := rawdb.ReadTxLookupEntry(l.store.db, tx)
-	if number == nil {
-		return common.Hash{}, nil
+// lookUp returns the place of a transaction without the transaction, or nil. It fails only if the transaction may
+// be in a block that cannot be read.
+func (l *Ledger) lookUp(ctx context.Context, tx common.Hash) (_ *index.Included, failed error) {
+	for _, number := range slices.Backward(index.Lookup(l.store.db, tx)) {
+		block := l.canonicalHash(number)
+		if h := l.readHeader(block, number); h != nil {
+			i, err := l.indexOf(ctx, block, h, tx)
+			if i >= 0 {
+				return &index.Included{Header: h, BlockHash: block, Index: uint64(i)}, nil
+			}
+			failed = cmp.Or(failed, err)
+		}
 	}
-	block := l.canonicalHash(*number)
-	return block, l.readHeader(block, *number)
+	return nil, failed
 }
 
 // TransactionAt returns the transaction with an index in a block, nil if there is none. It decodes no

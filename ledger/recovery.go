@@ -46,6 +46,7 @@ func (l *Ledger) recover(setup *Setup) error {
 	} else if root != wanted {
 		return fmt.Errorf("ledger: %w: block %d has stateRoot %v, its state is %v", apply.ErrDivergence, number, wanted, root)
 	}
+	l.store.closed.Prune(head.Number.Uint64())
 	l.setNewest(head)
 	if err := l.recoverSpan(head); err != nil {
 		return fmt.Errorf("ledger: %w", err)

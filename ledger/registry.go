@@ -45,15 +45,13 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 	if err != nil {
 		return b, false, err
 	}
-	q := index.LogQuery{From: before + 1, To: last, Addresses: []common.Address{contracts.RegistryAddress}, Limit: 1}
-	for len(b.Changes) == 0 && q.From <= q.To {
-		logs, next, err := l.SearchLogs(ctx, q) // the logs of one block, because of the limit
-		if err != nil {
+	for number := before; len(b.Changes) == 0 && number < last; {
+		var logs []*types.Log
+		if number, logs, err = l.registryLogs(ctx, number+1, last); err != nil {
 			return b, false, err
 		}
-		b.Changes, q.From = registryChanges(logs), next
-		if len(b.Changes) > 0 {
-			end, err := l.endOf(l.HeaderByNumber(logs[0].BlockNumber))
+		if b.Changes = registryChanges(logs); len(b.Changes) > 0 {
+			end, err := l.endOf(l.HeaderByNumber(number))
 			if err != nil {
 				return b, false, err
 			}
@@ -61,6 +59,22 @@ func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b a
 		}
 	}
 	return b, len(b.Changes) > 0, nil
+}
+
+// registryLogs searches some of the first blocks in [from, to]. It returns the last of them, and that block's logs
+// of the Registry contract; the others have none. It needs neither a closed file nor a complete index.
+func (l *Ledger) registryLogs(ctx context.Context, from, to uint64) (uint64, []*types.Log, error) {
+	if old := max(l.store.closed.Last(), l.store.backfill.Unindexed()); from <= old {
+		return l.store.closed.RegistryLogs(from, min(to, old))
+	}
+	// The limit leaves the logs of one block.
+	logs, _, err := l.SearchLogs(ctx, index.LogQuery{From: from, To: to, Addresses: []common.Address{contracts.RegistryAddress}, Limit: 1})
+	if err != nil && from <= l.store.closed.Last() { // a file was closed meanwhile
+		return l.registryLogs(ctx, from, to)
+	} else if len(logs) > 0 {
+		to = logs[0].BlockNumber
+	}
+	return to, logs, err
 }
 
 // numberAt returns the number of the newest published block that is from lsn or an earlier entry.

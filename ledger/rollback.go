@@ -29,7 +29,7 @@ import (
 // meanwhile (consensus.Recovery), the log may continue with other entries.
 //
 //	Run        compares the ledger with the log, and returns a rollbackTarget if blocks are not from it
-//	prepare    stores the block to go back to
+//	prepare    takes the affected blocks out of closed files, and stores the block to go back to
 //	Open       removes the later blocks and restores the earlier state
 //
 // Each step can be repeated after a crash. The state must be kept that far back
@@ -177,6 +177,9 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segmen
 func (l *Ledger) prepareRollback(r *rollbackTarget) error {
 	// The next block may begin with trimmed entries, which cannot be applied again. It is then open again.
 	next, err := l.spanUpTo(context.Background(), r.Block+1, r.LSN)
+	if err == nil {
+		err = l.store.closed.Reopen(context.Background(), l.HeaderByNumber(r.Block))
+	}
 	if err != nil {
 		return fmt.Errorf("ledger: roll back: %w", err)
 	}
@@ -251,8 +254,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 		// Without the body, lookup entries stay behind, as in dropBlocks.
 		if b, err := l.decodeBlock(context.Background(), hash, head); err == nil {
 			for _, tx := range b.Transactions() {
-				rawdb.DeleteTxLookupEntry(batch, tx.Hash())
-				if err := batch.Delete(revertKey(tx.Hash())); err != nil {
+				if err := errors.Join(index.ForgetLookup(db, batch, tx.Hash(), to), batch.Delete(revertKey(tx.Hash()))); err != nil {
 					return err
 				}
 			}
@@ -282,7 +284,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 func (l *Ledger) dropBlocks(to uint64, head common.Hash) error {
 	batch := l.store.db.NewBatch()
 	rawdb.WriteHeadBlockHash(batch, head)
-	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, sendersPrefix, spanPrefix} {
+	for _, table := range []byte{chaindb.Headers, chaindb.Bodies, chaindb.Receipts, chaindb.Senders, spanPrefix} {
 		if err := batch.DeleteRange(append([]byte{table}, chaindb.Number(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}

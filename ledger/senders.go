@@ -11,13 +11,12 @@ import (
 	"ledgerd/vm"
 )
 
-// The ledger stores the senders of a block's transactions, 20 bytes each, under this prefix and the
-// block's number and hash. So a reader of an old block recovers nothing. No hash covers the senders,
-// so snapshots leave them out. Readers recover the senders of blocks from a snapshot.
-const sendersPrefix = 0xf6
+// The ledger stores the senders of a block's transactions in chaindb.Senders, 20 bytes each. So a reader of an old
+// block recovers nothing. No hash covers the senders, so snapshots and closed files leave them out. Readers recover
+// the senders of blocks from a snapshot, and of blocks whose file has left the disk.
 
 func sendersKey(number uint64, hash common.Hash) []byte {
-	return slices.Concat([]byte{sendersPrefix}, chaindb.Number(number), hash[:])
+	return slices.Concat([]byte{chaindb.Senders}, chaindb.Number(number), hash[:])
 }
 
 // writeSenders stores the senders of a block, if it has any and all are known.

@@ -16,14 +16,17 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/ledger/chaindb"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 )
 
 // A snapshot is the key-value store at one moment. It has the newest accounts and slots, but
 // neither tries nor old states. The receiver computes the tries at once, and the old states in the
-// background (package history).
+// background (package history). If the store names closed files, the snapshot also lacks the keys that
+// an index.Backfill derives from the blocks.
 //
 //	+------------------------+------------+-----------+-------------+
 //	| "ledgerd snapshot v2\n" | network id | head hash | applied LSN |
@@ -47,17 +50,31 @@ var ErrBadSnapshot = fmt.Errorf("%w: bad snapshot", consensus.ErrCorrupt)
 
 // capture is the state of a ledger at one moment. It implements apps.Snapshot.
 type capture struct {
-	iters   [2]ethdb.Iterator // over the store at that moment, before and after the old states
+	store   *chaindb.Iterator // at that moment
+	files   filestore.List
 	network consensus.NetworkID
 	head    common.Hash
 	applied consensus.LSN
 }
 
 // Release implements apps.Snapshot.
-func (c *capture) Release() {
-	for _, iter := range c.iters {
-		iter.Release()
+func (c *capture) Release() { c.store.Release() }
+
+// Files implements filestore.Lister.
+func (c *capture) Files() filestore.List { return c.files }
+
+// skip returns the end of a table that the snapshot leaves out, or nil if a key is in no such table. These tables
+// may be most of the store, so they are not even read.
+func (c *capture) skip(key []byte) []byte {
+	switch {
+	case statestore.IsOld(key):
+		return statestore.AfterOld()
+	case key[0] == chaindb.Senders:
+		return []byte{chaindb.Senders + 1}
+	case len(c.files.Closed) > 0:
+		return index.AfterDerived(key)
 	}
+	return nil
 }
 
 // Write implements apps.Snapshot.
@@ -72,15 +89,18 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 	}
 	write([]byte(snapshotMagic), c.network[:], c.head[:], chaindb.Number(uint64(c.applied)))
 	var lengths [8]byte
-	for _, iter := range c.iters {
-		for err == nil && ctx.Err() == nil && iter.Next() && !statestore.IsOld(iter.Key()) {
-			if key, value := iter.Key(), iter.Value(); !statestore.Local(key) && key[0] != sendersPrefix {
-				write(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(lengths[:0], uint32(len(key))), uint32(len(value))), key, value)
-			}
+	for more := c.store.Next(); more && err == nil && ctx.Err() == nil; {
+		if end := c.skip(c.store.Key()); end != nil {
+			more = c.store.Seek(end)
+			continue
 		}
-		if err := errors.Join(iter.Error(), ctx.Err(), err); err != nil {
-			return fmt.Errorf("ledger: snapshot: %w", err)
+		if key, value := c.store.Key(), c.store.Value(); !statestore.Local(key) {
+			write(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(lengths[:0], uint32(len(key))), uint32(len(value))), key, value)
 		}
+		more = c.store.Next()
+	}
+	if err := errors.Join(c.store.Error(), ctx.Err(), err); err != nil {
+		return fmt.Errorf("ledger: snapshot: %w", err)
 	}
 	write(binary.BigEndian.AppendUint32(nil, snapshotEnd))
 	if err = out.Flush(); err == nil {
@@ -113,14 +133,15 @@ func (l *Ledger) Capture(ctx context.Context) (apps.Snapshot, error) {
 	if err := l.putProgress(); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
-	iters := [2]ethdb.Iterator{l.store.db.NewIterator(nil, nil), l.store.db.NewIterator(nil, statestore.AfterOld())}
-	return &capture{iters, id, l.exec.head.Hash(), l.Applied()}, nil
+	store, files := l.store.closed.Capture()
+	return &capture{store, files, id, l.exec.head.Hash(), l.Applied()}, nil
 }
 
 // Restore implements apps.App. The ledger must be at its genesis. Restore writes the snapshot
 // beside the empty ledger and verifies it: the checksum, the network, the hash of the head block,
 // that block's state root, which is computed from the accounts, slots and codes, and all earlier blocks
-// with their receipts. Only then the snapshot replaces the ledger. The indexes are not verified.
+// with their receipts, or the names of their closed files. Only then the snapshot replaces the ledger.
+// The indexes are not verified.
 func (l *Ledger) Restore(ctx context.Context, r io.Reader) error {
 	l.exec.Lock()
 	defer l.exec.Unlock()
@@ -175,7 +196,14 @@ func (l *Ledger) verifySnapshot(ctx context.Context, s *store, head common.Hash)
 	if at, root := s.state.Head(); at != number || root != header.Root {
 		return fmt.Errorf("%w: block %d has stateRoot %v, the state is %v of block %d", ErrBadSnapshot, number, header.Root, root, at)
 	}
-	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, config: l.config, first: l.first}, query: &VerifyQuery{}}
+	if err := l.openClosed(s); err != nil {
+		return fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+	}
+	if err := index.Restored(s.kv, number, s.closed.Last() == 0); err != nil {
+		return err
+	}
+	s.backfill = index.OpenBackfill(s.kv)
+	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, config: l.config, first: l.first}, query: &VerifyQuery{}, skipFiles: true}
 	if err := check.checkPrefix(header); err != nil {
 		return fmt.Errorf("%w: %v", ErrBadSnapshot, err)
 	}
@@ -184,6 +212,9 @@ func (l *Ledger) verifySnapshot(ctx context.Context, s *store, head common.Hash)
 		if check.parent, err = check.block(ctx, new(Verified), n, rawdb.ReadCanonicalHash(s.db, n)); err != nil {
 			return fmt.Errorf("%w: block %d: %w", ErrBadSnapshot, n, err)
 		}
+	}
+	if err := s.closed.Check(ctx, header); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w: %w", ErrBadSnapshot, err)
 	}
 	return ctx.Err()
 }
@@ -232,7 +263,7 @@ func (l *Ledger) readSnapshot(ctx context.Context, db ethdb.Database, r io.Reade
 		if _, err := io.ReadFull(in, pair); err != nil {
 			return bad("it is cut off: %w", err)
 		}
-		if pair[0] == sendersPrefix {
+		if pair[0] == chaindb.Senders {
 			return bad("it has senders, which nothing proves")
 		}
 		if err := statestore.CheckForeign(pair[:keyLen], pair[keyLen:]); err != nil {
@@ -275,7 +306,8 @@ func (l *Ledger) exchange(fresh string) error {
 	if err != nil {
 		return err
 	}
+	err = l.openClosed(s)
 	l.store = s
 	l.recent.purge()
-	return nil
+	return err
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/blockstore"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/history"
@@ -37,13 +38,17 @@ var (
 // chainData is the directory of the database in the ledger's.
 const chainData = "chaindata"
 
-// store is the data on disk: blocks in go-ethereum's schema, indexes and the state. There is no
-// freezer for old blocks, because its readers wait while it writes (ADR 012).
+// store is the data on disk: blocks in go-ethereum's schema, indexes and the state. Old blocks go to
+// closed files and not to go-ethereum's freezer, whose readers wait while it writes (ADR 012).
 type store struct {
 	kv    *chaindb.DB
 	db    ethdb.Database // kv, for package rawdb
 	state *statestore.Store
 	past  *history.History // the states before the oldest one of state
+
+	// Set by Ledger.openClosed.
+	closed   *blockstore.Store
+	backfill *index.Backfill
 }
 
 // openStore opens or creates the store in dir.
@@ -207,7 +212,7 @@ func putApplied(w ethdb.KeyValueWriter, lsn consensus.LSN) error {
 
 // writeBlocks stores the blocks of one entry with their receipts, indexes and states in one batch
 // (invariant 2). The batch is not synced.
-func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *index.Writer) error {
+func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *index.Writer, packed bool) error {
 	batch := s.db.NewBatch()
 	defer batch.Close() // pebble reuses its memory
 	// Only a development chain has several blocks.
@@ -218,7 +223,7 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer, indexes *in
 			return fmt.Errorf("ledger: block %d: %w", b.block.NumberU64(), err)
 		}
 		indexed = append(indexed, index.Block{
-			Block: b.block, Signer: signer, Receipts: b.receipts, RawReceipts: receipts, Logs: b.logs,
+			Block: b.block, Signer: signer, Receipts: b.receipts, RawReceipts: receipts, Logs: b.logs, Packed: packed,
 			Touched: b.touched, Created: b.created, Latencies: b.latencies,
 		})
 	}
@@ -245,7 +250,6 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, receipts []byte, signer
 	rawdb.WriteBlock(batch, b.block)
 	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
-	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
 	if b.span != nil {
 		if err := errors.Join(putSpan(batch, spanKey(b.block.NumberU64()), b.span), batch.Delete(keyOpen)); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -14,6 +15,7 @@ import (
 
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
 	"ledgerd/vm/foreign"
@@ -131,6 +133,8 @@ type verification struct {
 	*Ledger
 	query  *VerifyQuery
 	parent *types.Header // nil before block 0
+
+	skipFiles bool // check only the header of a block in a closed file
 }
 
 func corrupt(format string, args ...any) error {
@@ -144,7 +148,7 @@ func (c *verification) block(ctx context.Context, v *Verified, number uint64, ha
 	if header == nil {
 		return nil, corrupt("its header is missing")
 	}
-	if err := c.header(header, number, hash); err != nil || number <= c.base() {
+	if err := c.header(header, number, hash); err != nil || number <= c.base() || c.skipFiles && c.store.closed.Has(number) {
 		return header, err
 	}
 	block, err := c.content(ctx, header, hash)
@@ -242,7 +246,7 @@ func (c *verification) content(ctx context.Context, h *types.Header, hash common
 	}
 	indexed := c.checkIndexed(number, number) == nil
 	for _, tx := range block.Transactions() {
-		if at := rawdb.ReadTxLookupEntry(c.store.db, tx.Hash()); indexed && (at == nil || *at != number) {
+		if indexed && !slices.Contains(index.Lookup(c.store.db, tx.Hash()), number) {
 			return nil, corrupt("its transaction %v is not found by its hash", tx.Hash())
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/statestore"
 	"ledgerd/test/testenv"
 )
@@ -160,7 +161,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			other.Status ^= 1
 			rawdb.WriteReceipts(db, hash, 40, append(types.Receipts{&other}, receipts[1:]...))
 		}, "receiptsRoot", consensus.ErrCorrupt},
-		{"index", func(db ethdb.Database, _ *entries) { rawdb.DeleteTxLookupEntry(db, tx) }, "is not found by its hash", consensus.ErrCorrupt},
+		{"index", func(db ethdb.Database, _ *entries) { require.NoError(t, index.ForgetLookup(db, db, tx, 0)) }, "is not found by its hash", consensus.ErrCorrupt},
 		{"state root", func(db ethdb.Database, _ *entries) {
 			header := block.Header()
 			header.Root[0] ^= 1

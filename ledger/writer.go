@@ -49,7 +49,7 @@ func (w *writer) run(l *Ledger) (err error) {
 			return err
 		}
 		if b.block != nil {
-			if err := l.store.writeBlocks(append(b.before, b), l.executor.SignerOf(b.block.Number(), b.block.Time()), l.indexes); err != nil {
+			if err := l.store.writeBlocks(append(b.before, b), l.executor.SignerOf(b.block.Number(), b.block.Time()), l.indexes, l.closesFiles()); err != nil {
 				return err
 			}
 		}

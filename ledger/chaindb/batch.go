@@ -28,6 +28,14 @@ func (b *batch) Put(key, value []byte) error {
 	return b.b.Set(key, value, nil)
 }
 
+// Append adds bytes to the end of a key's value without reading it. A missing key counts as empty. The batch must
+// be a DB's.
+func Append(to ethdb.Batch, key, value []byte) error {
+	b := to.(*batch)
+	b.size += len(key) + len(value)
+	return b.b.Merge(key, value, nil) // pebble's default merger concatenates
+}
+
 func (b *batch) Delete(key []byte) error {
 	b.size += len(key)
 	return b.b.Delete(key, nil)

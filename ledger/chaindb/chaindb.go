@@ -157,7 +157,18 @@ func (d *DB) DeleteRange(start, end []byte) error {
 
 // Compact compacts the keys in [start, end); nil is no bound.
 func (d *DB) Compact(start, end []byte) error {
-	return d.use(func() error { return d.db.Compact(context.Background(), start, orLast(end), true) })
+	return d.CompactContext(context.Background(), start, end)
+}
+
+// CompactContext is Compact, but returns when ctx ends.
+func (d *DB) CompactContext(ctx context.Context, start, end []byte) error {
+	return d.use(func() error { return d.db.Compact(ctx, start, orLast(end), true) })
+}
+
+// DiskUsage estimates the bytes that the keys from start to end take in tables.
+func (d *DB) DiskUsage(start, end []byte) (bytes uint64, err error) {
+	err = d.use(func() error { bytes, err = d.db.EstimateDiskUsage(start, end); return err })
+	return bytes, err
 }
 
 func orLast(end []byte) []byte {

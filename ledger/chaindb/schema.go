@@ -13,6 +13,7 @@ const (
 	Headers  = 'h'
 	Bodies   = 'b'
 	Receipts = 'r'
+	Senders  = 0xf6 // our own
 )
 
 // BlockKeyLen is the length of a key in these tables.

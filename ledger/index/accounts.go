@@ -18,10 +18,11 @@ import (
 )
 
 // The account index lists the transactions that involve an account. It uses the postings of the log
-// index (postings.go) with two more kinds, and with values: the ascending positions of the
+// index (postings.go) with more kinds, and with values: the ascending positions of the
 // transactions in the block, each as an unsigned varint of the difference to the previous one.
 //
 //	kind 's'   the account sent the transaction
+//	kind 'r'   the account is its recipient; only in the packed layout (packed.go)
 //	kind 't'   the transaction touched the account in another way (vm.Result.Touched)
 //
 // A touched account was called, created, paid or delegated to at any depth, even if that was
@@ -34,42 +35,36 @@ import (
 var keyAddressSince = []byte("\xf0address-index-1-since")
 
 const (
-	postingSender  = 's'
-	postingTouched = 't'
+	postingSender    = 's'
+	postingRecipient = 'r'
+	postingTouched   = 't' // the last of all kinds; see AfterDerived
 )
 
-// addressPostings are the postings of one block: for each value the encoded positions of
-// transactions.
-type addressPostings map[postingValue][]byte
+var accountKinds = [...]byte{postingSender, postingRecipient, postingTouched}
 
-// postingsOf makes the postings of a block. touched is from the block's execution, or nil if the
-// block was not executed here.
-func postingsOf(signer types.Signer, block *types.Block, receipts types.Receipts, touched [][]common.Address) addressPostings {
-	txs := block.Transactions()
-	postings := make(addressPostings, 2*len(txs))
-	last := make(map[postingValue]int, 2*len(txs))
-	add := func(kind byte, a common.Address, i int) {
-		p := newPosting(kind, a[:])
-		before, known := last[p]
-		if known && before == i {
-			return
-		}
-		last[p] = i
-		postings[p] = binary.AppendUvarint(postings[p], uint64(i-before))
+// accountPostings are postings of one block.
+type accountPostings map[postingValue]positionList
+
+type positionList struct {
+	encoded []byte
+	last    int
+}
+
+// add adds the transaction with an index, which is not below the earlier ones.
+func (all accountPostings) add(kind byte, a common.Address, i int) {
+	p := newPosting(kind, a[:])
+	if list, known := all[p]; !known || list.last != i {
+		all[p] = positionList{binary.AppendUvarint(list.encoded, uint64(i-list.last)), i}
 	}
-	for i, tx := range txs {
-		if from, err := types.Sender(signer, tx); err == nil {
-			add(postingSender, from, i)
-		}
-		accounts := shownBy
-		if touched != nil {
-			accounts = func(*types.Transaction, *types.Receipt) []common.Address { return touched[i] }
-		}
-		for _, a := range accounts(tx, receipts[i]) {
-			add(postingTouched, a, i)
+}
+
+func (all accountPostings) write(w ethdb.Batch, b *Block) error {
+	for p, list := range all { // in any order: they are keys of one batch
+		if err := b.put(w, p, list.encoded); err != nil {
+			return err
 		}
 	}
-	return postings
+	return nil
 }
 
 // shownBy returns the accounts that are visible in a transaction and its receipt.
@@ -95,19 +90,41 @@ func shownBy(tx *types.Transaction, r *types.Receipt) []common.Address {
 	return all
 }
 
-// writeAccountIndex adds the postings of a block to the block's batch.
-func writeAccountIndex(w ethdb.KeyValueWriter, b *Block) error {
-	number := b.NumberU64()
-	// In any order: they are keys of one batch.
-	for p, positions := range postingsOf(b.Signer, b.Block, b.Receipts, b.Touched) {
-		if err := w.Put(binary.BigEndian.AppendUint64(p[:], number), positions); err != nil {
-			return err
+// writeParties adds the postings of a block's senders and recipients to a batch.
+func writeParties(w ethdb.Batch, b *Block) error {
+	postings := make(accountPostings, len(b.Transactions()))
+	for i, tx := range b.Transactions() {
+		if from, err := types.Sender(b.Signer, tx); err == nil {
+			postings.add(postingSender, from, i)
+		}
+		if to := tx.To(); to != nil && b.Packed {
+			postings.add(postingRecipient, *to, i)
+		}
+	}
+	return postings.write(w, b)
+}
+
+// writeTouched adds the postings of a block's other accounts to a batch.
+func writeTouched(w ethdb.Batch, b *Block) error {
+	postings := make(accountPostings)
+	for i, tx := range b.Transactions() {
+		var touched []common.Address
+		if b.Touched != nil {
+			touched = b.Touched[i]
+		} else {
+			touched = shownBy(tx, b.Receipts[i])
+		}
+		to := tx.To()
+		for _, a := range touched {
+			if !b.Packed || to == nil || a != *to {
+				postings.add(postingTouched, a, i)
+			}
 		}
 	}
 	if b.Touched == nil && len(b.Receipts) > 0 {
-		return w.Put(keyAddressSince, chaindb.Number(number+1))
+		return errors.Join(postings.write(w, b), w.Put(keyAddressSince, chaindb.Number(b.NumberU64()+1)))
 	}
-	return nil
+	return postings.write(w, b)
 }
 
 // TransactionPlace is the place of an included transaction.
@@ -195,43 +212,33 @@ func (s *accountScan) backwards(from, to uint64) (found []TransactionPlace, more
 // once it has at least most of them, at the end of a block. next is then the next block with a
 // posting; otherwise it is to+1.
 func (s *accountScan) scan(from, to uint64, most int) (found []TransactionPlace, next uint64, err error) {
-	senders := newPostingList(s.db, newPosting(postingSender, s.account[:]), from, to)
-	touched := newPostingList(s.db, newPosting(postingTouched, s.account[:]), from, to)
-	defer func() { senders.iter.Release(); touched.iter.Release() }()
-	if err := errors.Join(senders.step(), touched.step()); err != nil {
-		return nil, 0, err
-	}
-	for !senders.done || !touched.done {
-		if err := s.ctx.Err(); err != nil {
+	kinds := newUnion(s.db, accountCriteria([][]common.Address{{s.account}})[0], from, to)
+	defer kinds.release()
+	for {
+		number, ok, err := kinds.seek(s.ctx, from)
+		if err != nil {
 			return nil, 0, err
-		}
-		number := to
-		for _, list := range []*postingList{senders, touched} {
-			if !list.done {
-				number = min(number, list.number)
-			}
+		} else if !ok {
+			return found, to + 1, nil
 		}
 		if most > 0 && len(found) >= most {
 			return found, number, nil
 		}
 		var positions []int
-		for _, list := range []*postingList{senders, touched} {
+		for _, list := range kinds.lists {
 			if list.done || list.number != number {
 				continue
 			}
-			if positions, err = appendPositions(positions, list.iter.Value()); err != nil {
+			if positions, err = appendPositions(positions, list.value); err != nil {
 				return nil, 0, fmt.Errorf("ledger: index of accounts, block %d: %w", number, err)
-			}
-			if err := list.step(); err != nil {
-				return nil, 0, err
 			}
 		}
 		slices.Sort(positions)
 		for _, i := range slices.Compact(positions) {
 			found = append(found, TransactionPlace{number, i})
 		}
+		from = number + 1
 	}
-	return found, to + 1, nil
 }
 
 func appendPositions(positions []int, encoded []byte) ([]int, error) {
@@ -288,7 +295,7 @@ func (r *Reader) TransactionBySenderAndNonce(ctx context.Context, sender common.
 func firstPosting(db ethdb.Iteratee, value postingValue, from, to uint64) (uint64, bool, error) {
 	list := newPostingList(db, value, from, to)
 	defer list.iter.Release()
-	err := list.step()
+	err := list.seek(from)
 	return list.number, !list.done, err
 }
 
@@ -340,9 +347,11 @@ func (r *Reader) AccountBlocks(ctx context.Context, lists [][]common.Address, fr
 
 func accountCriteria(lists [][]common.Address) (criteria [][]postingValue) {
 	for _, list := range lists {
-		any := make(map[postingValue]struct{}, 2*len(list))
+		any := make(map[postingValue]struct{}, len(accountKinds)*len(list))
 		for _, a := range list {
-			any[newPosting(postingSender, a[:])], any[newPosting(postingTouched, a[:])] = struct{}{}, struct{}{}
+			for _, kind := range accountKinds {
+				any[newPosting(kind, a[:])] = struct{}{}
+			}
 		}
 		if len(any) > 0 {
 			criteria = append(criteria, slices.Collect(maps.Keys(any)))

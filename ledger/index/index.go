@@ -76,6 +76,7 @@ type Block struct {
 	Receipts    types.Receipts
 	RawReceipts []byte // Receipts in RLP, as they are stored
 	Logs        []*types.Log
+	Packed      bool // it gets the layout of packed.go, and so must all later blocks
 
 	Touched   [][]common.Address // vm.Result.Touched; nil: the block was not executed here
 	Created   []vm.Creation
@@ -117,7 +118,7 @@ func (w *Writer) Write(batch ethdb.Batch, blocks []Block) error {
 	}
 	for i := range blocks {
 		b := &blocks[i]
-		err := errors.Join(writeLogIndex(batch, b.NumberU64(), b.Hash(), b.RawReceipts, len(b.Logs)), writeAccountIndex(batch, b))
+		err := errors.Join(writeDerived(batch, b), writeTouched(batch, b))
 		if err == nil && w.catalog != nil {
 			err = w.catalog.write(batch, b)
 		}
@@ -129,6 +130,11 @@ func (w *Writer) Write(batch ethdb.Batch, blocks []Block) error {
 		return fmt.Errorf("%w: %w", consensus.ErrFailed, err)
 	}
 	return nil
+}
+
+// writeDerived adds the keys that need no execution (AfterDerived).
+func writeDerived(w ethdb.Batch, b *Block) error {
+	return errors.Join(writeLookups(w, b), writeLogIndex(w, b), writeParties(w, b))
 }
 
 // BeginAfter makes the indexes begin after a block of another chain, whose transactions are unknown.

@@ -1,7 +1,6 @@
 package index
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -27,6 +26,7 @@ import (
 // compared in full. The postings of a value are adjacent and in block order, so a query is an
 // intersection of sorted lists. They are written in the block's own batch, so the index always
 // matches the head. Tried and dropped: go-ethereum's filtermaps cost 11 ms and more per head.
+// This is the layout of version 1.0; packed.go has the newer one.
 const (
 	postingPrefix   = 0xf1 // go-ethereum's schema uses letters only
 	postingAddress  = 'a'
@@ -64,21 +64,18 @@ const (
 	hintRarity = 16
 )
 
-// writeLogIndex adds a block's postings to the block's batch. The receipts are in RLP, as stored.
-func writeLogIndex(w ethdb.KeyValueWriter, number uint64, hash common.Hash, receipts []byte, logs int) error {
-	if logs == 0 {
-		return nil
-	}
-	type posting struct {
+// writeLogIndex adds a block's postings to a batch.
+func writeLogIndex(w ethdb.Batch, b *Block) error {
+	type seen struct {
 		logs int
 		hint hint
 	}
-	postings := make(map[postingValue]posting, 3+logs)
-	postings[newPosting(postingAny, nil)] = posting{}
+	hash, logs := b.Hash(), len(b.Logs)
+	postings := make(map[postingValue]seen, 3+logs)
 	add := func(value postingValue, at logSpot) {
 		p := postings[value]
 		switch p.logs++; {
-		case p.logs*hintRarity > logs:
+		case b.Packed || p.logs*hintRarity > logs:
 			p.hint = nil
 		case p.logs == 1:
 			p.hint = at.append(append(make(hint, 0, 16), hash[:hintHashLen]...))
@@ -87,19 +84,19 @@ func writeLogIndex(w ethdb.KeyValueWriter, number uint64, hash common.Hash, rece
 		}
 		postings[value] = p
 	}
-	err := eachLog(receipts, func(l *storedLog, at logSpot) error {
+	err := eachLog(b.RawReceipts, func(l *storedLog, at logSpot) error {
 		add(addressPosting(common.Address(l.address)), at)
 		for i := range len(l.topics) / storedTopicLen {
 			add(topicPosting(i, *l.topic(i)), at)
 		}
 		return nil
 	})
-	if err != nil {
+	if err != nil || len(postings) == 0 {
 		return err
 	}
-	key := make([]byte, 0, postingKeyLen)
+	postings[newPosting(postingAny, nil)] = seen{}
 	for value, p := range postings { // the order does not matter: they are keys of one batch
-		if err := w.Put(binary.BigEndian.AppendUint64(append(key, value[:]...), number), p.hint); err != nil {
+		if err := b.put(w, value, p.hint); err != nil {
 			return err
 		}
 	}
@@ -214,7 +211,7 @@ func (u *union) hint(number uint64) (only hint) {
 		if found {
 			return nil
 		}
-		only, found = l.iter.Value(), true
+		only, found = l.value, true
 	}
 	return only
 }
@@ -237,13 +234,15 @@ func (u *union) seek(ctx context.Context, target uint64) (first uint64, ok bool,
 
 // postingList walks the block numbers of one value.
 type postingList struct {
-	db     ethdb.Iteratee
-	value  postingValue
-	to     uint64
-	iter   ethdb.Iterator
-	number uint64
-	valid  bool // number is the current position
-	done   bool
+	db         ethdb.Iteratee
+	of         postingValue
+	to         uint64
+	iter       ethdb.Iterator
+	all, ahead []posting // under the iterator's key
+
+	posting // the current one, if valid
+	valid   bool
+	done    bool
 }
 
 // stepsBeforeSeek is the number of Next calls before a new iterator is opened at the target: a step
@@ -251,34 +250,29 @@ type postingList struct {
 const stepsBeforeSeek = 16
 
 func newPostingList(db ethdb.Iteratee, v postingValue, from, to uint64) *postingList {
-	return &postingList{db: db, value: v, to: to, iter: db.NewIterator(v[:], binary.BigEndian.AppendUint64(nil, from))}
+	return &postingList{db: db, of: v, to: to, iter: db.NewIterator(v[:], chaindb.Number(from))}
 }
 
-func (l *postingList) seek(target uint64) error {
-	for steps := 0; !l.done && (!l.valid || l.number < target); steps++ {
-		if steps == stepsBeforeSeek {
-			l.iter.Release()
-			l.iter = l.db.NewIterator(l.value[:], binary.BigEndian.AppendUint64(nil, target))
+// seek moves to the first posting from the block target on, unless the list is there or further.
+func (l *postingList) seek(target uint64) (err error) {
+	for steps := 0; !l.done && (!l.valid || l.number < target); {
+		if len(l.ahead) > 0 {
+			l.posting, l.ahead, l.valid = l.ahead[0], l.ahead[1:], true
+			l.done = l.number > l.to
+			continue
 		}
-		if err := l.step(); err != nil {
+		if steps++; steps == stepsBeforeSeek {
+			l.iter.Release()
+			l.iter = l.db.NewIterator(l.of[:], chaindb.Number(target))
+		}
+		if l.done = !l.iter.Next(); l.done {
+			return l.iter.Error()
+		}
+		if l.all, err = unpack(l.all, l.iter.Key(), l.iter.Value()); err != nil {
 			return err
 		}
+		l.ahead = l.all
 	}
-	return nil
-}
-
-func (l *postingList) step() error {
-	if !l.iter.Next() {
-		l.done = true
-		return l.iter.Error()
-	}
-	key := l.iter.Key()
-	if len(key) != postingKeyLen || !bytes.HasPrefix(key, l.value[:]) {
-		l.done = true
-		return nil
-	}
-	l.number, l.valid = binary.BigEndian.Uint64(key[postingValueLen:]), true
-	l.done = l.number > l.to
 	return nil
 }
 
@@ -289,8 +283,15 @@ func forgetPostings(db ethdb.KeyValueStore, to uint64) error {
 	defer it.Release()
 	batch := db.NewBatch()
 	for it.Next() {
-		if k := it.Key(); len(k) == postingKeyLen && binary.BigEndian.Uint64(k[postingValueLen:]) > to {
-			if err := batch.Delete(k); err != nil {
+		if k := it.Key(); len(k) >= postingKeyLen && binary.BigEndian.Uint64(k[postingValueLen:]) > to {
+			all, err := unpack(nil, k, it.Value())
+			var kept []byte // only a packed key has earlier blocks
+			for _, p := range all {
+				if p.number <= to {
+					kept = p.pack(kept, k)
+				}
+			}
+			if err := errors.Join(err, replace(batch, k, kept)); err != nil {
 				return err
 			}
 		}

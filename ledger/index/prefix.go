@@ -2,9 +2,14 @@ package index
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"ledgerd/ledger/chaindb"
 )
 
 // A Prefix is the beginning of a hash or an address, in hexadecimal digits.
@@ -36,9 +41,9 @@ func (p Prefix) Matches(value []byte) bool {
 }
 
 // Hashes returns the published blocks and transactions whose hashes begin with p, at most most of
-// each.
-func (r *Reader) Hashes(p Prefix, most int) (blocks, transactions []common.Hash, err error) {
-	// go-ethereum's prefixes of block numbers and of transaction lookups, by hash.
+// each. It finds only transactions that are indexed and not pruned. Errors: as of Chain.Stored.
+func (r *Reader) Hashes(ctx context.Context, p Prefix, most int) (blocks, transactions []common.Hash, err error) {
+	// go-ethereum's prefix of block numbers by hash.
 	err = r.keysWith([]byte("H"), p, common.HashLength, most, func(hash []byte) bool {
 		if r.chain.HeaderByHash(common.Hash(hash)) == nil {
 			return false
@@ -49,11 +54,46 @@ func (r *Reader) Hashes(p Prefix, most int) (blocks, transactions []common.Hash,
 	if err != nil {
 		return nil, nil, err
 	}
-	err = r.keysWith([]byte("l"), p, common.HashLength, most, func(hash []byte) bool {
+	err = r.keysWith([]byte{wholeLookupPrefix}, p, common.HashLength, most, func(hash []byte) bool {
 		transactions = append(transactions, common.Hash(hash))
 		return true
 	})
-	return blocks, transactions, err
+	short, unread := p, error(nil)
+	if len(p.bytes) >= lookupHashLen {
+		short = Prefix{p.bytes[:lookupHashLen], -1}
+	}
+	err = cmp.Or(err, r.keysWith([]byte{lookupPrefix}, short, lookupHashLen, most, func(start []byte) bool {
+		if unread == nil {
+			transactions, unread = r.appendHashes(ctx, transactions, start, p)
+		}
+		return true
+	}))
+	slices.SortFunc(transactions, common.Hash.Cmp)
+	transactions = slices.Compact(transactions)
+	return blocks, transactions[:min(most, len(transactions))], cmp.Or(err, unread)
+}
+
+// appendHashes appends the matching transactions of the blocks that a packed lookup names.
+func (r *Reader) appendHashes(ctx context.Context, found []common.Hash, start []byte, p Prefix) ([]common.Hash, error) {
+	for _, number := range packedLookup(r.db, common.Hash(common.RightPadBytes(start, common.HashLength))) {
+		if number < r.chain.PrunedBefore() || number > r.head() {
+			continue
+		}
+		_, value, err := r.chain.Stored(ctx, chaindb.Bodies, number)
+		if err != nil {
+			return nil, err
+		}
+		body, err := SplitBody(value)
+		if err != nil {
+			return nil, err
+		}
+		for _, tx := range body.txs {
+			if hash := crypto.Keccak256Hash(tx); p.Matches(hash[:]) {
+				found = append(found, hash)
+			}
+		}
+	}
+	return found, nil
 }
 
 // ContractsWith returns the contracts in the catalog whose addresses begin with p, at most most.

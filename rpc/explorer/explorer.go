@@ -31,7 +31,7 @@ type Index interface {
 	LastWithTransactions(ctx context.Context, number uint64) (uint64, error)
 	// Hashes returns the blocks and the transactions whose hashes have a prefix, at most most of
 	// each.
-	Hashes(p index.Prefix, most int) (blocks, transactions []common.Hash, err error)
+	Hashes(ctx context.Context, p index.Prefix, most int) (blocks, transactions []common.Hash, err error)
 
 	// The catalog of the ledger. The errors are index.ErrNoCatalog and index.ErrCatalogBuilding.
 

@@ -105,7 +105,7 @@ func (s *searching) hashes(ctx context.Context) error {
 	if !ok || len(digits) < minDigits || len(digits) > digitsOfHash {
 		return nil
 	}
-	blocks, txs, err := s.api.Index.Hashes(prefix, maxOfKind)
+	blocks, txs, err := s.api.Index.Hashes(ctx, prefix, maxOfKind)
 	if err != nil {
 		return err
 	}
