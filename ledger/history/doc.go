@@ -1,5 +1,5 @@
 // Package history executes old blocks again, for the states that the ledger's state store lacks. A
-// snapshot has all blocks, but only the newest state (ADR 039).
+// snapshot has or names all blocks, but only the newest state (ADR 039).
 //
 //	block   First                     End                      head
 //	        ├──── executed ────►······┼── the ledger's state ───►
