@@ -80,17 +80,22 @@ func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i in
 // timeReplay times how a ledger replays a log of b.N blocks, and returns the processor time of all
 // cores.
 func timeReplay(b *testing.B, l *ledger.Ledger, log *apptest.Log) time.Duration {
-	var before, after syscall.Rusage
 	b.ResetTimer()
-	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
+	before := cpuTime(b)
 	applier, stop := apptest.Start(b, log, ledger.App, l, true)
 	require.NoError(b, applier.WaitApplied(b.Context(), consensus.LSN(b.N)))
 	require.NoError(b, l.Drain(b.Context()))
-	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
+	used := cpuTime(b) - before
 	b.StopTimer()
 	stop()
 	require.EqualValues(b, b.N, l.CurrentHeader().Number.Uint64())
-	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
+	return used
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 // BenchmarkGrowth measures blocks of 200 transfers to random accounts, in a state of 10,000 and of

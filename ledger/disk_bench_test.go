@@ -2,11 +2,11 @@ package ledger_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/big"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -25,7 +25,7 @@ import (
 )
 
 // BenchmarkDisk measures the bytes of a token's transfer in each table after a compaction, in the closed files
-// and in a snapshot. The transfers are between 1,000 accounts.
+// and in a snapshot, and its processor time in each stage. The transfers are between 1,000 accounts.
 //
 //	go test ./ledger -run '^$' -bench Disk/rules=7/block=100$ -benchtime 1000000x
 func BenchmarkDisk(b *testing.B) {
@@ -57,24 +57,35 @@ func measureDisk(b *testing.B, rules uint32, block int) {
 			nonces[from]++
 		}
 		log.Now = func() uint64 { return 1_700_000_000_000 + uint64(done/block)*60_000 }
-		lsn := log.Put(consensus.Record{App: ledger.App, Payload: batch.Encode(raws)})
-		must(l.Apply(b.Context(), apptest.Unbatched(must(log.Follow(b.Context(), lsn, 1))...)))
+		log.Put(consensus.Record{App: ledger.App, Payload: batch.Encode(raws)})
 	}
-	require.NoError(b, l.Drain(b.Context()))
-	if begun := time.Now(); rules > genesis.OldestRules {
-		require.NoError(b, l.CloseFiles())
-		closing, size, closed := time.Since(begun), 0, float64(max(1, l.Files().Next-1))*float64(block)
+	before := cpuTime(b)
+	report := func(stage string) {
+		b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), stage+"-ns/op")
+		before = cpuTime(b)
+	}
+	for _, e := range must(log.Follow(b.Context(), 1, b.N)) {
+		must(l.Apply(b.Context(), apptest.Unbatched(e)))
+	}
+	require.NoError(b, errors.Join(l.Drain(b.Context()), l.Database().Compact(nil, nil)))
+	report("apply")
+	if size := 0; rules > genesis.OldestRules {
+		require.NoError(b, errors.Join(l.CloseFiles(), l.Database().Compact(nil, nil)))
+		report("close")
 		for _, f := range l.Files().Closed {
 			size += len(must(files.Load(b.Context(), f)))
 		}
-		b.ReportMetric(float64(size)/closed, "files-B/op")
-		b.ReportMetric(float64(closing)/closed, "close-ns/op")
-		b.ReportMetric(float64(time.Since(begun)-closing)/closed, "verify-ns/op")
+		report("verify")
+		b.ReportMetric(float64(size)/float64(max(1, l.Files().Next-1))/float64(block), "files-B/op")
+	}
+	for stage, topics := range map[string][][]common.Hash{"all-logs": nil, "one-sender": {nil, {common.BytesToHash(address(0).Bytes())}}} {
+		_, _, err := l.SearchLogs(b.Context(), index.LogQuery{To: headNumber(l), Topics: topics})
+		require.NoError(b, err)
+		report(stage)
 	}
 	var snapshot bytes.Buffer
 	apptest.WriteSnapshot(b, l, &snapshot)
 	b.ReportMetric(float64(snapshot.Len())/float64(b.N), "snapshot-B/op")
-	require.NoError(b, l.Database().Compact(nil, nil))
 	for name, tables := range map[string]string{"headers": "hH", "blocks": "br", "lookups": "l\xf9", "postings": "\xf1", "catalog": "\xf3", "senders": "\xf6"} {
 		size := uint64(0)
 		for _, table := range []byte(tables) {
