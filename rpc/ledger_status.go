@@ -41,12 +41,16 @@ type transactionStatus struct {
 // it, while other nodes say "pending", or that it is executed and waits for the end of its block.
 func (api *ledgerAPI) TransactionStatus(ctx context.Context, hash common.Hash) (transactionStatus, error) {
 	s := api.backend.TransactionStatus(hash)
+	if s.State == ledger.TransactionUnknown || s.State == ledger.TransactionDropped { // an old block may have it
+		if in, err := api.backend.Transaction(ctx, hash); in != nil {
+			s = ledger.TransactionStatus{State: ledger.TransactionIncluded, BlockHash: in.BlockHash}
+		} else if err != nil && s.State == ledger.TransactionUnknown {
+			return transactionStatus{}, err
+		}
+	}
 	answer := transactionStatus{Status: transactionStates[s.State], Reason: s.Reason}
 	if s.State == ledger.TransactionIncluded {
 		answer.BlockHash = &s.BlockHash
-	} else if s.State == ledger.TransactionUnknown { // unless the node has not indexed all blocks yet
-		_, err := api.backend.Transaction(ctx, hash)
-		return answer, err
 	}
 	return answer, nil
 }

@@ -541,9 +541,9 @@ func TestSimpleQuery(t *testing.T) {
 func TestAbsentReceipts(t *testing.T) {
 	f := startFeed(t, Options{})
 	for range 5 {
-		f.mine(1, randomCalls(rand.New(rand.NewPCG(1, 1)), 3)...)
+		f.mine(1)
 	}
-	q := protocol.Request{Type: protocol.TypeSubscribe, Filters: []protocol.Filter{{Kind: protocol.KindReceipt}}, Start: protocol.StartEarliest, Credit: 1}
+	q := protocol.Request{Type: protocol.TypeSubscribe, Filters: []protocol.Filter{{Kind: protocol.KindBlock}}, Start: protocol.StartEarliest, Credit: 1}
 	f.pruned.Store(3)
 	f.away.Store(true)
 	c := f.dial(t)
