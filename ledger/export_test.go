@@ -85,6 +85,8 @@ func (l *Ledger) ReplaceBlock(b *types.Block) {
 
 func (l *Ledger) History() *history.History { return l.store.past }
 
+func (l *Ledger) OweBlocks() error { return (&app{Ledger: l}).OweBlocks() }
+
 func (l *Ledger) SyncStore() error { return l.store.db.SyncKeyValue() }
 
 // Attached reports whether Run has compared the ledger with its log.

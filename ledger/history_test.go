@@ -3,6 +3,7 @@ package ledger_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/big"
 	"os"
@@ -110,6 +111,24 @@ func TestHistory(t *testing.T) {
 	t.Run("proofs", func(t *testing.T) {
 		l, _ := restore(t, ledger.Options{ArchiveProofs: true})
 		requireHistory(t, l)
+	})
+	t.Run("a full join executes blocks whose states it does not keep", func(t *testing.T) {
+		opts := ledger.Options{StateHistory: 128}
+		l, dir := restore(t, opts)
+		require.NoError(t, l.OweBlocks())
+		longer := s.upTo(s.last())
+		for i := range uint64(130) {
+			longer.send(1000, count(0, 150+i))
+		}
+		require.Zero(t, longer.play(l).History().Remaining())
+		require.NoError(t, l.SyncStore())
+		dir = copyDir(t, dir)
+		l = reopen(t, dir, opts)
+		require.GreaterOrEqual(t, l.History().Remaining(), uint64(150))
+		require.NoError(t, l.History().Run(t.Context()))
+		require.NoError(t, errors.Join(l.History().Err(), l.SyncStore()))
+		require.False(t, l.HasTable(statestore.TableHistory))
+		require.Zero(t, reopen(t, copyDir(t, dir), opts).History().Remaining())
 	})
 	t.Run("follows state_history", func(t *testing.T) {
 		l, dir := restore(t, ledger.Options{StateHistory: 130})

@@ -6,15 +6,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"sort"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/consensus/disk"
 	"ledgerd/ledger/blockfile"
 	"ledgerd/ledger/budget"
 	"ledgerd/ledger/genesis"
@@ -58,6 +62,7 @@ var _ interface {
 	apps.PeerServer
 	apply.Blockchain
 	apply.Imported
+	apply.Recorder
 	apply.RegistrySource
 } = (*app)(nil)
 
@@ -154,10 +159,27 @@ func (a *app) SkipsBlocks() error {
 	switch {
 	case a.base() > 0:
 		return errors.New("the chain began with a dump, whose state is in no snapshot")
-	case a.opts.StateHistory > 0:
-		return errors.New("this node might not execute all old blocks, because ledger.state_history is not 0")
+	case a.opts.BlockHistory > 0:
+		return errors.New("this node does not copy the old blocks, because ledger.block_history is not 0")
 	}
 	return nil
+}
+
+// owedFile lies in the ledger's directory from OweBlocks until all blocks are executed.
+const owedFile = "UNVERIFIED"
+
+// OweBlocks implements statesync.Chain.
+func (a *app) OweBlocks() error {
+	return errors.Join(os.WriteFile(filepath.Join(a.dir, owedFile), nil, 0o600), disk.SyncDir(vfs.Default, a.dir))
+}
+
+// Recorded implements apply.Recorder. No block has the commands of a development chain. After a dump, a new node
+// can verify the chain only by the log (SkipsBlocks).
+func (a *app) Recorded() consensus.LSN {
+	if a.dev != nil || a.base() > 0 {
+		return 0
+	}
+	return a.ClosedUpTo()
 }
 
 // VerifyBlocks implements statesync.Chain.

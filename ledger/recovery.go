@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -80,7 +82,11 @@ func (l *Ledger) recover(setup *Setup) error {
 // openHistory opens s.past, for the ledger's blocks up to end. keep says which states and tries stay.
 func (l *Ledger) openHistory(s *store, end uint64, keep statestore.Options) error {
 	keep.CacheMiB, keep.RootPerTx = max(1, l.opts.CacheBytes>>23), !l.config.IsByzantium(common.Big1)
-	past, err := history.Open(s.db, oldBlocks{l}, history.Options{First: l.base(), End: end, State: keep, Logger: l.opts.Logger})
+	opts, owed := history.Options{First: l.base(), End: end, State: keep, Logger: l.opts.Logger}, filepath.Join(l.dir, owedFile)
+	if _, err := os.Stat(owed); err == nil {
+		opts.Settle = func() error { return os.Remove(owed) }
+	}
+	past, err := history.Open(s.db, oldBlocks{l}, opts)
 	if err != nil {
 		return fmt.Errorf("ledger: open the old states: %w", err)
 	}

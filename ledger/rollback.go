@@ -93,7 +93,15 @@ func (l *Ledger) compare(ctx context.Context, log apps.LogReader) error {
 	if !recoveredAfter(log.Segments(), l.lsnOf(newest)) {
 		return l.unexplained(ctx, log, tail, number, last)
 	}
-	return &rollbackTarget{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed()), Head: number}
+	var dropped consensus.LSN // like trimmed entries, these cannot be applied again
+	if log, drops := log.(interface {
+		Dropped(app string) (consensus.LSN, error)
+	}); drops {
+		if dropped, err = log.Dropped(App); err != nil {
+			return fmt.Errorf("ledger: %w", err)
+		}
+	}
+	return &rollbackTarget{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed(), dropped), Head: number}
 }
 
 // unexplained returns the error for a head that is not from the log although the log was never

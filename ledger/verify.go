@@ -60,7 +60,7 @@ type Verified struct {
 	// Executed blocks with the same state root; for the others the trie is not kept.
 	StateRoots uint64
 	// Blocks that match their log entry, by the log's digests; the entries of the others are
-	// trimmed.
+	// trimmed, or lack their payloads.
 	Entries uint64
 }
 
@@ -257,7 +257,7 @@ func (c *verification) content(ctx context.Context, h *types.Header, hash common
 const verifyStep = 8
 
 // entry checks the log's digests from the parent's entry to the block's, and the block against its
-// entry. It returns false if an entry is trimmed or no log was given.
+// entry. It returns false if an entry is trimmed, if its payload is dropped, or if no log was given.
 func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool, err error) {
 	at, ok := c.positionOf(b.Header())
 	if !ok || c.query.Log == nil {
@@ -283,6 +283,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 	var raws [][]byte // transactions of the entries that the block is made of, up to next
 	heartbeat, first := false, at.LSN-at.Span
 	changed := at.Epoch > max(before.Epoch, 1) || before.Span > 0 // a segment may have asked for a block
+	bare := false                                                 // an entry lacks its payload
 	for next := before.LSN + 1; next <= at.LSN; {
 		entries, err := c.query.Log.Read(ctx, next, min(at.LSN+1, next+verifyStep))
 		switch {
@@ -301,6 +302,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 				return false, err
 			}
 			if consensus.Names(e.Record.App, App) {
+				bare = bare || e.Record.Dropped != nil
 				more, txs, command := c.transactionsOf(e)
 				if e.LSN <= first && (!room.put(txs) || command) {
 					raws, heartbeat = nil, false
@@ -313,7 +315,10 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 				}
 			}
 			if digest, next = e.Digest, next+1; e.LSN == at.LSN {
-				return true, sameEntries(b, at, e, raws, heartbeat || changed)
+				if err := sameTransactions(b, e, raws, heartbeat || changed); err == nil || !bare {
+					return true, cmp.Or(sameEnd(at, e), err)
+				}
+				return false, sameEnd(at, e)
 			}
 			if command, invalid := c.command(e.Record.Payload); e.LSN < first && (!e.More || command != nil || invalid != nil) {
 				room, raws, heartbeat = c.newSpace(b.GasLimit()), nil, false
@@ -336,7 +341,7 @@ func (c *verification) further(ctx context.Context, b *types.Block, at Position)
 	if _, command, err := c.decode(entries[0].Record); err != nil || command == nil || command.Blocks < 2 {
 		return false, corrupt("its parent is from lsn %d too, which is no command to make several blocks", at.LSN)
 	}
-	return true, cmp.Or(sameDigest(b, entries[0]), sameEntries(b, at, entries[0], nil, true))
+	return true, cmp.Or(sameDigest(b, entries[0]), sameEnd(at, entries[0]), sameTransactions(b, entries[0], nil, true))
 }
 
 // transactionsOf returns the records of transactions in an entry, and those that decode. raws is
@@ -376,14 +381,19 @@ func sameDigest(b *types.Block, e consensus.Entry) error {
 	return nil
 }
 
-// sameEntries checks that a block was made from entries with these transactions. e is the last of
+// sameEnd checks that a block with a position has ended at an entry.
+func sameEnd(at Position, e consensus.Entry) error {
+	if !consensus.Names(e.Record.App, App) || e.Epoch != at.Epoch || e.UnixMilli != at.UnixMilli {
+		return corrupt("the entry at lsn %d is of %q in epoch %d, millisecond %d; the block says epoch %d, millisecond %d", e.LSN, e.Record.App, e.Epoch, e.UnixMilli, at.Epoch, at.UnixMilli)
+	}
+	return nil
+}
+
+// sameTransactions checks that a block was made from entries with these transactions. e is the last of
 // the entries; heartbeat reports whether one of them has no transactions. Transactions that are not
 // in the block were skipped.
-func sameEntries(b *types.Block, at Position, e consensus.Entry, raws [][]byte, heartbeat bool) error {
-	switch {
-	case !consensus.Names(e.Record.App, App) || e.Epoch != at.Epoch || e.UnixMilli != at.UnixMilli:
-		return corrupt("the entry at lsn %d is of %q in epoch %d, millisecond %d; the block says epoch %d, millisecond %d", e.LSN, e.Record.App, e.Epoch, e.UnixMilli, at.Epoch, at.UnixMilli)
-	case len(b.Transactions()) == 0 && !heartbeat:
+func sameTransactions(b *types.Block, e consensus.Entry, raws [][]byte, heartbeat bool) error {
+	if len(b.Transactions()) == 0 && !heartbeat {
 		return corrupt("the block is empty, and its entries up to lsn %d have %d transactions and no heartbeat", e.LSN, len(raws))
 	}
 	for _, tx := range b.Transactions() {

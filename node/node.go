@@ -353,14 +353,14 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	archive, err := retention.OpenArchive(n.log, retention.ArchiveOptions{
-		Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Files: n.files, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
+		Essential: n.essentialNames(), Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Files: n.files, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
 	})
 	if err != nil {
 		return err
 	}
 	n.onClose(archive.CloseBackup)
 	n.archive.Store(archive)
-	n.apps.Attach(n.log, archive.FromGenesis())
+	n.apps.Attach(n.log, archive.FromGenesis)
 	if n.peers != nil { // from here on, the other nodes read the log, append to it, and propose segments
 		n.peers.Node.Serve(archive.ForPeers(n.status))
 		n.onClose(func() error { n.peers.Node.Serve(nil); return nil })

@@ -62,7 +62,8 @@
 // asks the others. If no node has the payload, it takes the entry without it, unless this node
 // needs the payload (Options.Needs). A slow node has Options.PayloadTimeout to answer.
 //
-// Honest nodes drop a needed payload only if it has changed nothing. The follower believes that once
+// Honest nodes send an entry without a needed payload only if it has changed nothing. If they have
+// dropped other such payloads, they report those entries as trimmed. The follower believes the former once
 // more members have sent the entry without it than may lie. If too few do, and as many have trimmed the entry, the
 // state is "trimmed" too.
 //

@@ -15,7 +15,7 @@ func (l *loglet) needs(e consensus.Entry) bool {
 }
 
 // ineffective returns, by their digests, the entries whose needed payloads have changed nothing. An honest
-// node drops no others, so more members must lack a payload than may lie. Only the newest members count,
+// node sends no others without them, so more members must lack a payload than may lie. Only the newest members count,
 // because the earlier ones may be gone, and any number of them may lie.
 func (l *loglet) ineffective(ctx context.Context, entries []consensus.Entry) map[consensus.Digest]bool {
 	var asked []consensus.Entry

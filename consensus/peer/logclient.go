@@ -303,12 +303,21 @@ func (c *LogClient) tail(ctx context.Context, consistency consensus.Consistency)
 // Fetch returns entries that start at from: at least one, at most those before end, and as many as
 // fit one answer. hint is the member to ask first; 0: any. If no member has the entries, the error
 // joins the members' errors, such as ErrTrimmed and ErrUnwritten.
-func (c *LogClient) Fetch(ctx context.Context, hint uint64, from, end consensus.LSN) (entries []consensus.Entry, err error) {
+func (c *LogClient) Fetch(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
+	return c.fetch(ctx, hint, from, end, false)
+}
+
+// FetchStored is Fetch for the repair of entries that this node has already. They may lack any payload.
+func (c *LogClient) FetchStored(ctx context.Context, from, end consensus.LSN) ([]consensus.Entry, error) {
+	return c.fetch(ctx, 0, from, end, true)
+}
+
+func (c *LogClient) fetch(ctx context.Context, hint uint64, from, end consensus.LSN, repair bool) (entries []consensus.Entry, err error) {
 	if from == 0 || from >= end {
 		return nil, fmt.Errorf("fetch lsn %d to %d: %w", from, end, consensus.ErrInvalid)
 	}
 	err = c.ask(ctx, hint, func(ctx context.Context, log peerpbconnect.LogClient) error {
-		resp, err := log.Read(ctx, connect.NewRequest(&peerpb.ReadRequest{From: uint64(from), End: uint64(end)}))
+		resp, err := log.Read(ctx, connect.NewRequest(&peerpb.ReadRequest{From: uint64(from), End: uint64(end), Repair: repair}))
 		if err == nil {
 			if entries, err = decodeEntries(resp.Msg, from, end); err != nil {
 				return nonsense(err)

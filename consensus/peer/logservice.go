@@ -26,6 +26,7 @@ import (
 //	Attest(ctx, consensus.LSN) ([]byte, error)
 //	Prepare(ctx, consensus.Prepare) (consensus.Ready, error)
 //	Admit(ctx, ed25519.PublicKey, store.Admission) error
+//	Stored(ctx, consensus.LSN, int) ([]consensus.Entry, error)
 //	Health() consensus.Health
 //	DigestAt(ctx, consensus.LSN) (consensus.Digest, error)
 //
@@ -56,6 +57,10 @@ type (
 	}
 	digester interface {
 		DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest, error)
+	}
+	// Stored is Follow for a repair, which also takes entries that Follow refuses for their missing payloads.
+	storer interface {
+		Stored(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error)
 	}
 	healthReporter interface{ Health() consensus.Health }
 	admitter       interface {
@@ -260,7 +265,11 @@ func (s logService) Read(ctx context.Context, req *connect.Request[peerpb.ReadRe
 		if from >= tail { // otherwise Follow would wait
 			return fmt.Errorf("read lsn %d: tail is %d: %w", from, tail, consensus.ErrUnwritten)
 		}
-		entries, err := log.Follow(ctx, from, chunk(from, end))
+		read := log.Follow
+		if stored, ok := log.(storer); ok && req.Msg.GetRepair() {
+			read = stored.Stored
+		}
+		entries, err := read(ctx, from, chunk(from, end))
 		out.Entries = encodeEntries(entries).Entries
 		return err
 	})

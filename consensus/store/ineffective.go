@@ -10,8 +10,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// An essential application must be able to replay the log from the genesis, so DropPayloads never comes
-// to it. But an entry that has changed nothing replays alike without its payload. The application marks
+// An essential application cannot replay the log before the point of DropPayloads, so that comes to it
+// late or never. But an entry that has changed nothing replays alike without its payload. The application marks
 // such an entry as ineffective (keyMarked), and the store drops the payload later (keyEmptied).
 
 // minMarkedBytes is the length from which a payload is worth its mark and its hash.

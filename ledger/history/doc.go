@@ -13,5 +13,6 @@
 //  2. Each block is one batch. After a crash, the execution continues after the last written block.
 //  3. The execution takes no lock of the ledger, and rests for as long as it works.
 //  4. A block that fails ends only the history. Otherwise one old block would stop all restored nodes.
-//  5. The second store is deleted once statestore.Options.History asks for none of its states.
+//  5. The second store is deleted once statestore.Options.History asks for none of its states, but not
+//     before a full join has executed all blocks (Options.Settle).
 package history

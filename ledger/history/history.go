@@ -32,12 +32,14 @@ type Chain interface {
 	Execute(ctx context.Context, s *statestore.Store, number uint64) error
 }
 
-// Options describe a history. All fields are needed.
+// Options describe a history. Only Settle may be nil.
 type Options struct {
 	First  uint64             // the block of the chain's first state
 	End    uint64             // the last block to execute: the oldest one whose state the ledger has
 	State  statestore.Options // its History counts from Chain.Newest, and is 0 or at least statestore.Recent
 	Logger *slog.Logger
+	// Settle makes Run execute all blocks, also if none of their states is kept. Run calls it afterwards.
+	Settle func() error
 }
 
 // A History has the states before Options.End. The zero value has none, and wants none. One goroutine at
@@ -49,12 +51,14 @@ type History struct {
 
 	state  atomic.Pointer[statestore.Store] // nil: not begun, or deleted
 	failed atomic.Pointer[error]
+	owed   atomic.Bool // Options.Settle is still to be called
 }
 
 // Open opens the history in a pebble database. It deletes stored states that are damaged, or do not suit
 // the options any more. The error is the database's.
 func Open(db ethdb.Database, chain Chain, opts Options) (*History, error) {
 	h := &History{db: rawdb.NewTable(db, string([]byte{statestore.TableHistory})), chain: chain, opts: opts}
+	h.owed.Store(opts.Settle != nil)
 	keys := h.db.NewIterator(nil, nil)
 	stored, err := keys.Next(), keys.Error()
 	if keys.Release(); !stored {
@@ -78,7 +82,7 @@ func (h *History) from() uint64 {
 	return h.opts.First
 }
 
-func (h *History) wanted() bool { return h.from() < h.opts.End }
+func (h *History) wanted() bool { return h.owed.Load() || h.from() < h.opts.End }
 
 // reached returns the newest executed block.
 func (h *History) reached() uint64 {
@@ -107,6 +111,11 @@ func (h *History) Run(ctx context.Context) (err error) {
 			h.opts.Logger.Error("cannot execute the old blocks again, so their states stay missing", "err", err)
 		case h.wanted():
 			h.opts.Logger.Info("the old blocks are executed again, and all state roots match", "block", h.opts.End)
+		}
+	}
+	if h.Remaining() == 0 && h.owed.Swap(false) {
+		if err := h.opts.Settle(); err != nil {
+			return err
 		}
 	}
 	if h.opts.State.History == 0 || h.state.Load() == nil {

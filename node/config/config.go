@@ -52,7 +52,7 @@ type Node struct {
 	GCPercent   int           `setting:"gc_percent" reload:"yes" range:"10..10000" doc:"Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."`
 	ScrubRate   int64         `setting:"scrub_rate,bytes" reload:"yes" doc:"Bytes a second at which the node reads its stored data again, to find and repair damage early. The default covers 150 GB in a week. \"0B\" stops the scrub."`
 	StopTimeout time.Duration `setting:"stop_timeout" range:"1s..1h" doc:"Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."`
-	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log. If no node has the log's beginning, it executes all blocks of a snapshot instead, and ends with an error if it cannot. \"snapshot\" accepts another node's snapshot in any case."`
+	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log. If no node has the log's beginning with the ledger's payloads, it executes all blocks of a snapshot instead, and ends with an error if it cannot. \"snapshot\" accepts another node's snapshot in any case."`
 }
 
 // JoinSnapshot is the value of node.join for a node that starts from another node's snapshot.
@@ -150,7 +150,7 @@ type Apps struct {
 	Port
 	Serve       []string      `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
 	Expose      []string      `setting:"expose" doc:"Only for a network without the application access: the applications whose data local clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
-	Retain      uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
+	Retain      uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger stay until closed files hold their blocks."`
 	RetainBytes int64         `setting:"retain_bytes,bytes" reload:"yes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
 	RetainTime  time.Duration `setting:"retain_time" reload:"yes" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
 	AuditTime   time.Duration `setting:"audit_time" reload:"yes" range:"0s..876000h" doc:"Age up to which this node keeps its audit trail (docs/audit.md). \"0s\" for no limit."`

@@ -27,7 +27,7 @@ type Verification struct {
 	Equal    bool          `json:"equal"`
 	// Dropped: the log no longer has the entries or payloads of the application, so they were not replayed.
 	Dropped bool `json:"dropped,omitempty"`
-	// FromBlocks: the log lacks its beginning, so the chain's blocks were executed instead.
+	// FromBlocks: the log lacks its beginning or old payloads, so the chain's blocks were executed instead.
 	FromBlocks bool `json:"fromBlocks,omitempty"`
 
 	Block *uint64 `json:"block,omitempty"` // number of the head; nil if the application is no chain
@@ -39,7 +39,7 @@ type Verification struct {
 // Verify replays the log of a home into new applications in a temporary directory, and compares each
 // with the stored one. The results are in the order of the applications' names. Verify calls progress
 // with an application, its current LSN and its last one. If neither the log nor the backup has the
-// beginning, a statesync.Chain executes its blocks instead, and progress gets their numbers.
+// beginning with its payloads, a statesync.Chain executes its blocks instead, and progress gets their numbers.
 //
 // Errors: consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one;
 // consensus.ErrTrimmed if the beginning is gone and there is no chain; apply.ErrLogBehind if the
@@ -74,11 +74,15 @@ func Verify(ctx context.Context, opts node.Options, progress func(app string, do
 		if name == consensus.AppAtomic { // it has no state
 			continue
 		}
-		stored, verify := running[name], verifyApp
-		if _, isChain := stored.App.(statesync.Chain); isChain && fromBlocks {
-			verify = verifyBlocks
+		stored, tell := running[name], func(done, total uint64) { progress(name, done, total) }
+		_, isChain := stored.App.(statesync.Chain)
+		v, err := Verification{}, consensus.ErrTrimmed
+		if !isChain || !fromBlocks {
+			v, err = verifyApp(ctx, s, stored, filepath.Join(dir, name), tell)
 		}
-		v, err := verify(ctx, s, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
+		if isChain && errors.Is(err, consensus.ErrTrimmed) {
+			v, err = verifyBlocks(ctx, s, stored, filepath.Join(dir, name+".blocks"), tell)
+		}
 		if v.Dropped = !stored.Kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
 			return nil, fmt.Errorf("verify application %s: %w", name, err)
 		}
@@ -108,7 +112,7 @@ func checkEnd(ctx context.Context, s *node.Stopped) error {
 	return nil
 }
 
-// verifyBlocks is verifyApp for a statesync.Chain whose log lacks its beginning. A difference is an error.
+// verifyBlocks is verifyApp for a statesync.Chain that the log cannot replay. A difference is an error.
 func verifyBlocks(ctx context.Context, s *node.Stopped, stored supervisor.Instance, dir string, progress func(done, total uint64)) (Verification, error) {
 	// The node's own log, because the archive would search the backup for each old block.
 	if err := stored.App.(statesync.Chain).VerifyBlocks(ctx, dir, s.Log.Log.Read, progress); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
@@ -30,6 +31,7 @@ type ArchiveOptions struct {
 	Config     *config.Config
 	Home       home.Home
 	Files      *tiering.Files // gets the writer of the backup
+	Essential  []string       // the applications of invariant 4
 	Copy       bool           // the node is a copy, which leaves the backup of its network alone
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -39,15 +41,16 @@ type ArchiveOptions struct {
 // backup, it is the log itself. Its methods may be called concurrently.
 type Archive struct {
 	*virtual.Log
-	place    *backup.Backup
-	backup   *backup.Writer                                // nil: none
-	snapshot func(context.Context) (*snapshot.File, error) // for the writer; set by New
+	essential []string
+	place     *backup.Backup
+	backup    *backup.Writer                                // nil: none
+	snapshot  func(context.Context) (*snapshot.File, error) // for the writer; set by New
 }
 
 // OpenArchive opens the backup that the settings name, if any. It does not reach the backup's place, so
 // a node starts while the place is away. The caller calls CloseBackup before it closes the log.
 func OpenArchive(log *virtual.Log, opts ArchiveOptions) (*Archive, error) {
-	a, c := &Archive{Log: log}, opts.Config.Backup
+	a, c := &Archive{Log: log, essential: opts.Essential}, opts.Config.Backup
 	if c.URL == "" || opts.Copy {
 		return a, nil
 	} else if opts.Home == "" {
@@ -193,14 +196,51 @@ func (a *Archive) Source() store.Source {
 	}
 }
 
-// FromGenesis returns the archive for a replay, to which nothing seems trimmed. The replay fails at the
-// first entry that the archive lacks.
-func (a *Archive) FromGenesis() apply.SharedLog { return fromGenesis{a} }
+// replayableAfter returns the LSN after which the essential applications can replay this node's own log.
+func (a *Archive) replayableAfter() consensus.LSN {
+	after := a.Log.Trimmed()
+	for _, app := range a.essential {
+		dropped, err := a.Log.Dropped(app)
+		if err != nil { // the log has failed or is closed
+			return math.MaxInt64
+		}
+		after = max(after, dropped)
+	}
+	return after
+}
 
-type fromGenesis struct{ *Archive }
+// replayable returns entries that have just been read, or consensus.ErrTrimmed if they would mislead one of some
+// essential applications (invariant 4). The backup may have such entries too, from a node that has begun it late.
+func (a *Archive) replayable(entries []consensus.Entry, apps ...string) ([]consensus.Entry, error) {
+	bare := slices.IndexFunc(entries, func(e consensus.Entry) bool {
+		return e.Record.Dropped != nil && slices.ContainsFunc(apps, func(app string) bool { return consensus.Names(e.Record.App, app) })
+	})
+	if bare >= 0 && entries[bare].LSN <= a.replayableAfter() {
+		return nil, fmt.Errorf("the payload of lsn %d is %w", entries[bare].LSN, consensus.ErrTrimmed)
+	}
+	return entries, nil
+}
+
+// FromGenesis returns the archive for the replay of an application, to which nothing seems trimmed. The replay fails at the
+// first entry that the archive lacks.
+func (a *Archive) FromGenesis(app string) apply.SharedLog { return fromGenesis{a, app} }
+
+type fromGenesis struct {
+	*Archive
+	app string
+}
 
 // Trimmed implements apply.SharedLog.
 func (fromGenesis) Trimmed() consensus.LSN { return 0 }
+
+// FollowApp implements apply.SharedLog.
+func (l fromGenesis) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	entries, err := l.Archive.FollowApp(ctx, app, from, limit)
+	if err != nil || app != "" && app != l.app || !slices.Contains(l.essential, l.app) {
+		return entries, err
+	}
+	return l.replayable(entries, l.app)
+}
 
 // ForPeers returns the archive as the other nodes see it. status returns the node's status with its Health.
 func (a *Archive) ForPeers(status func() consensus.Status) peer.Log { return servedLog{a, status} }
@@ -215,24 +255,40 @@ func (l servedLog) Health() consensus.Health { return l.status().Health }
 
 // Follow reports an entry that the backup fails to serve as trimmed, so that the other node fetches a snapshot.
 func (l servedLog) Follow(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	if from > l.Trimmed() && from <= l.servedAfter() { // a new node must not begin what it cannot finish
+		return nil, fmt.Errorf("the payloads from lsn %d on are %w", from, consensus.ErrTrimmed)
+	}
 	entries, err := l.Archive.Follow(ctx, from, limit)
-	if err != nil && ctx.Err() == nil && from <= l.Trimmed() {
+	if err == nil {
+		return l.replayable(entries, l.essential...)
+	} else if ctx.Err() == nil && from <= l.Trimmed() {
 		err = fmt.Errorf("lsn %d is %w", from, consensus.ErrTrimmed)
 	}
 	return entries, err
 }
 
-// Status counts the entries in a working backup as not trimmed, so that a node that is behind reads them.
-// Where members may be Byzantine, such a node needs a snapshot, because the backup has no proofs of the engine.
+// Stored is an optional method of peer.Log.
+func (l servedLog) Stored(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	return l.Archive.Follow(ctx, from, limit)
+}
+
+// Status implements peer.Log.
 func (l servedLog) Status() consensus.Status {
 	s := l.status()
-	s.Health = consensus.Health{} // not every caller may see it
+	s.Health, s.Trimmed = consensus.Health{}, l.servedAfter() // not every caller may see the health
+	return s
+}
+
+// servedAfter counts the entries in a working backup as not trimmed, so that a node that is behind reads them.
+// Where members may be Byzantine, such a node needs a snapshot, because the backup has no proofs of the engine.
+func (l servedLog) servedAfter() consensus.LSN {
+	after := l.replayableAfter()
 	needsProofs := func(seg consensus.Segment) bool { return seg.Spec.Faults == consensus.ByzantineFaults }
-	if l.backup == nil || s.Trimmed == 0 || slices.ContainsFunc(l.Segments(), needsProofs) {
-		return s
+	if l.backup == nil || after == 0 || slices.ContainsFunc(l.Segments(), needsProofs) {
+		return after
 	}
 	if first := l.backup.First(); first > 0 {
-		s.Trimmed = min(s.Trimmed, first-1)
+		return min(after, first-1)
 	}
-	return s
+	return after
 }

@@ -12,9 +12,12 @@
 //
 //  1. The log is trimmed only below the oldest kept snapshot, and only where no application needs the
 //     entries after a power failure. The same holds for the dropped payloads of each application.
-//     An essential application loses only payloads that have changed nothing, and needs no snapshot.
+//     An essential application loses the payloads that its closed files replace, below a snapshot of all
+//     applications. Its payloads that have changed nothing go without a snapshot.
 //  2. Neither runs ahead of the node's backup, nor of what the engine needs for other members.
 //  3. The applications never read through the Archive, so they never wait for the backup.
+//  4. An essential application takes an entry without a payload for one that has changed nothing. So to
+//     other nodes and to a replay, the log is trimmed as far as that may be false.
 //
 // The package has no locks. Each chore has its own goroutine, so a slow one holds up no other.
 package retention

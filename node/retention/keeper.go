@@ -98,8 +98,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	start("reclaim", k.log.Reclaim)
 	for _, kind := range k.opts.Catalog.Apps {
 		if kind.Essential {
-			start("payloads of "+kind.Name, k.boundIneffective(kind.Name))
-		} else if kind.Name != consensus.AppAtomic {
+			start("ineffective payloads of "+kind.Name, k.boundIneffective(kind.Name))
+		}
+		if kind.Name != consensus.AppAtomic {
 			start("payloads of "+kind.Name, func(ctx context.Context) error { return k.boundPayloads(ctx, kind.Name) })
 		}
 	}

@@ -3,6 +3,8 @@ package retention
 import (
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"sort"
 	"time"
 
@@ -16,14 +18,19 @@ import (
 	"ledgerd/node/specs"
 )
 
-// This file bounds the payloads of an application that is not essential. The entries stay, so a new
-// node can still replay the essential applications from the genesis. It gets the others from a
-// snapshot.
+// This file bounds the payloads of the applications. The entries stay, with the hashes of their payloads.
+// A node that lacks a payload continues that application from a snapshot.
 //
 // When the payloads exceed a limit of bytes or of age, the node drops them down to half of the limit.
 // So drops are rare, and a node that is briefly away finds its payloads. The node never drops a
 // payload after the application's oldest kept snapshot, because a repair and a skip replay from there.
 // So it also makes snapshots, often enough for the oldest to lie within the limits.
+//
+// An essential application cannot be replaced alone, so a node that lacks its payload begins again with a
+// snapshot of all applications. That is expensive, so the drop waits for absent members.
+
+// absentFactor times apps.retain_bytes is how many payloads of an essential application wait for a member.
+const absentFactor = 16
 
 // boundPayloads makes a snapshot of an application if one is due, and drops its old payloads.
 func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
@@ -31,13 +38,23 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	if !runs || r.Applier.Problem() != nil || !r.Applier.Checked() || !k.apps.Checked() {
 		return nil
 	}
+	needless, together := r.Applier.Durable(), []string{name}
+	if r.Kind.Essential {
+		recorder, records := r.App.(apply.Recorder)
+		if !records || recorder.Recorded() == 0 {
+			return nil
+		}
+		together = k.healthyApps()
+		// The members confirm a snapshot by sending its last entry, so that one stays whole.
+		needless = min(needless, recorder.Recorded(), k.decided(), before(k.snapshots.Oldest(together...), 1))
+	}
 	dropped, err := k.log.Dropped(name)
 	if err != nil {
 		return err
 	}
 	p := payloads{
 		limits: k.opts.Config.Now().Apps, keep: k.opts.Config.Snapshot.Keep, now: k.opts.Now(),
-		gone: max(dropped, k.log.Trimmed(), r.From-1), applied: r.Applier.Applied(), snapshots: k.snapshots.Of(name),
+		gone: max(dropped, k.log.Trimmed(), r.From-1), applied: r.Applier.Applied(), snapshots: k.snapshots.Of(together...),
 		bytes: func(after consensus.LSN) int64 { return k.log.PayloadBytes(name, after) },
 		time:  func(lsn consensus.LSN) time.Time { return k.timeOf(ctx, lsn) },
 	}
@@ -49,7 +66,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 			k.snapshots.Discard(old)
 		}
 	}
-	if point := p.point(k.spare(min(k.snapshots.Oldest(name), r.Applier.Durable()))); point > p.gone {
+	if point := p.point(k.spare(min(k.snapshots.Oldest(name), needless))); point > p.gone && !(r.Kind.Essential && k.awaitsMember(ctx, p, point)) {
 		if err := recall(ctx, r.App, point); err != nil {
 			return err
 		}
@@ -60,7 +77,8 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		k.drops.Add(1)
 		k.opts.Logger.Info("payloads dropped", "part", "log", "app", name, "from", p.gone+1, "to", point)
 	}
-	if !p.snapshotDue() {
+	// A recovery or a new application may have left no snapshot with which another node can begin.
+	if stranded := r.Kind.Essential && p.newest().LSN < dropped; !stranded && !p.snapshotDue() {
 		return nil
 	}
 	// The snapshot may use half of the reserve, because it is the way to free space.
@@ -69,8 +87,35 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	if usage, err := vfs.Default.GetDiskUsage(string(k.opts.Home)); err == nil && usage.AvailBytes < uint64(need) {
 		return fmt.Errorf("%w: a snapshot may need %d MiB, %d MiB are free", consensus.ErrNoSpace, need>>20, usage.AvailBytes>>20)
 	}
-	_, err = k.snapshots.Make(ctx, name)
+	_, err = k.snapshots.Make(ctx, together...)
 	return err
+}
+
+// awaitsMember reports whether a drop must wait, because another member may still lack the entries up to an LSN.
+func (k *Keeper) awaitsMember(ctx context.Context, p payloads, upTo consensus.LSN) bool {
+	if k.opts.Peers == nil || p.bytes(p.gone)/absentFactor >= p.limits.RetainBytes {
+		return false
+	}
+	return slices.ContainsFunc(specs.Last(k.log).Members, func(m consensus.Member) bool {
+		if m.NodeKey.Equal(k.opts.Peers.PublicKey()) {
+			return false
+		}
+		ctx, cancel := context.WithTimeout(ctx, chorePause)
+		defer cancel()
+		status, err := k.opts.Peers.All.Status(ctx, m)
+		return err != nil || status.Tail <= upTo
+	})
+}
+
+// decided returns the LSN up to which the log has the votes on atomic entries. Without its payload, an essential
+// application cannot vote again.
+func (k *Keeper) decided() consensus.LSN {
+	if !specs.Last(k.log).Runs(consensus.AppAtomic) {
+		return math.MaxInt64
+	} else if decisions, runs := k.apps.Running()[consensus.AppAtomic]; runs {
+		return decisions.Applier.Durable()
+	}
+	return 0
 }
 
 // recall makes an application independent of the payloads up to an LSN.
@@ -100,9 +145,7 @@ func (k *Keeper) boundIneffective(name string) func(context.Context) error {
 		if target == 0 && (large || old || dropsNow > drops) {
 			marked, drops, last, target = markedNow, dropsNow, k.opts.Now(), r.Applier.Applied()
 		}
-		// Without its payload the application cannot vote on an atomic entry again, so the log must have the votes.
-		decisions, decides := running[consensus.AppAtomic]
-		if target == 0 || k.spare(target) < target || specs.Last(k.log).Runs(consensus.AppAtomic) && (!decides || decisions.Applier.Durable() < target) {
+		if target == 0 || min(k.spare(target), k.decided()) < target {
 			return nil
 		}
 		k.opts.BeforeDrop()

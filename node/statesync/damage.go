@@ -53,9 +53,7 @@ func (s *Syncer) sources(backup store.Source) (all []store.Source) {
 	if s.opts.Peers != nil {
 		for _, m := range s.opts.Peers.All.Known(specs.Last(s.log).Members) {
 			node := s.opts.Peers.Node.LogClient(func() []consensus.Member { return []consensus.Member{m} })
-			all = append(all, func(ctx context.Context, from, end consensus.LSN) ([]consensus.Entry, error) {
-				return node.Fetch(ctx, 0, from, end)
-			})
+			all = append(all, node.FetchStored)
 		}
 	}
 	if backup != nil {

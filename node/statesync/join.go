@@ -85,8 +85,10 @@ func (c *client) whole(i snapshot.Info) bool {
 // A Chain is an apply.Blockchain whose snapshots have all blocks. It can verify its history without the
 // log's beginning, by executing these blocks.
 type Chain interface {
-	// SkipsBlocks returns why the application would not execute all blocks of a snapshot again, or nil.
+	// SkipsBlocks returns why the application cannot execute all blocks of a snapshot again, or nil.
 	SkipsBlocks() error
+	// OweBlocks makes a restored application execute all blocks from its next start on, whatever states it keeps.
+	OweBlocks() error
 	// VerifyBlocks executes all blocks from the first state on, in the new directory dir, and compares
 	// each result with its header. It also compares the stored state with the head, and the blocks with
 	// the entries that read still has; read is the log's Read. progress gets block numbers. Errors:
@@ -97,20 +99,23 @@ type Chain interface {
 // ErrNoFullJoin means that a new node cannot get the history that its settings ask for (invariant 4).
 var ErrNoFullJoin = errors.New(`node.join is "full", but no other node has offered the beginning of the log`)
 
-// checkFullJoin returns an ErrNoFullJoin if the node must not take a snapshot. Its log ends before tail.
-func (s *Syncer) checkFullJoin(tail consensus.LSN) error {
+// joinsFully reports whether the node is new, and must verify the whole history. Its log ends before tail.
+func (s *Syncer) joinsFully(tail consensus.LSN) bool {
 	_, err := os.Stat(s.opts.Home.LogDir() + store.DamagedSuffix)
-	if wasReset := err == nil; wasReset || tail > 1 || s.opts.Config.Node.Join == config.JoinSnapshot {
-		return nil
-	}
+	wasReset := err == nil
+	return !wasReset && tail <= 1 && s.opts.Config.Node.Join != config.JoinSnapshot
+}
+
+// checkFullJoin returns the name of the Chain whose blocks replace the log, or an ErrNoFullJoin.
+func (s *Syncer) checkFullJoin() (app string, _ error) {
 	why := errors.New("the network has no chain whose blocks could replace the log")
 	for _, r := range s.apps.Running() {
 		if chain, ok := r.App.(Chain); ok {
-			why = chain.SkipsBlocks()
+			app, why = r.Kind.Name, chain.SkipsBlocks()
 		}
 	}
 	if why == nil {
-		return nil
+		return app, nil
 	}
-	return fmt.Errorf(`%w, and %w; set node.join = "snapshot" to accept a state that the members have signed`, ErrNoFullJoin, why)
+	return "", fmt.Errorf(`%w, and %w; set node.join = "snapshot" to accept a state that the members have signed`, ErrNoFullJoin, why)
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/store"
@@ -17,7 +18,8 @@ import (
 	"ledgerd/node/snapshot"
 )
 
-// A node was away, and all other nodes have trimmed its next entries. It continues from a snapshot:
+// A node was away, and all other nodes have trimmed its next entries, or have dropped the payloads that an
+// essential application needs. It continues from a snapshot:
 //
 //	Syncer     fetch a newer snapshot, verify it, and let a quorum confirm it
 //	           report a Rejoin; until then, the node serves its old data
@@ -36,6 +38,8 @@ import (
 type Rejoin struct {
 	Path string
 	LSN  consensus.LSN
+
+	chain string // the application that owes its blocks, if this is a full join
 }
 
 func (r *Rejoin) Error() string { return fmt.Sprintf("restart from a snapshot at lsn %d", r.LSN) }
@@ -65,8 +69,12 @@ func (s *Syncer) watchBehind(ctx context.Context, failed bool) error {
 		if time.Since(since) < delay {
 			continue
 		}
-		if err := s.checkFullJoin(status.Tail); err != nil {
-			return err
+		var chain string
+		if s.joinsFully(status.Tail) {
+			var err error
+			if chain, err = s.checkFullJoin(); err != nil {
+				return err
+			}
 		}
 		r, err := s.fetchAhead(ctx, from, status)
 		switch {
@@ -74,6 +82,7 @@ func (s *Syncer) watchBehind(ctx context.Context, failed bool) error {
 			return nil
 		case err == nil:
 			s.opts.Logger.Warn("the other nodes have trimmed the next entries; continuing from a snapshot", "lsn", uint64(status.Tail), "snapshot", uint64(r.LSN))
+			r.chain = chain
 			return r
 		case !told:
 			s.opts.Logger.Warn("the other nodes have trimmed the next entries, and no newer snapshot is confirmed yet", "lsn", uint64(status.Tail), "err", err)
@@ -127,16 +136,34 @@ func (in *Installer) replace(ctx context.Context, r *Rejoin) (err error) {
 			return err
 		}
 		if member, err = in.staysMember(st, state); err == nil {
-			whole = st.Trimmed() == 0
+			whole = in.isWhole(st)
 			err = store.Rejoin(ctx, opts, state, st, member)
 		}
 		return errors.Join(err, st.Close())
+	}
+	if r.chain != "" {
+		t.Finish = func(dir string) error {
+			app, err := t.OpenApp(dir, r.chain, f.State.Segments)
+			if err != nil {
+				return err
+			}
+			return errors.Join(app.(Chain).OweBlocks(), app.Close())
+		}
 	}
 	if _, err := f.Restore(ctx, t, func(uint64, uint64) {}); err != nil {
 		return err
 	}
 	in.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "member", member || in.hostedMember(f.State.Segments))
 	return f.Keep(in.opts.Home.SnapshotsDir()) // for repairs
+}
+
+// isWhole reports whether a log has entries that the essential applications can replay from the genesis. It may
+// then be the last such copy.
+func (in *Installer) isWhole(st *store.Store) bool {
+	return st.Trimmed() == 0 && !slices.ContainsFunc(in.opts.Catalog.Apps, func(k apps.Kind) bool {
+		dropped, _ := st.Dropped(k.Name) // in doubt, the log stays
+		return k.Essential && dropped > 0
+	})
 }
 
 // hostedMember reports whether this node is a member of a hosted last segment. Such a member keeps

@@ -64,6 +64,16 @@ func (st *States) unopenable(name, dir string, cause error) error {
 	return st.markDamaged(dir, cause)
 }
 
+// checkPayloads is markDamaged for an essential application that stands before dropped payloads, for example because
+// its directory was removed. It would take these entries for ones that have changed nothing.
+func (s *Supervisor) checkPayloads(r *Instance) error {
+	dropped, err := s.log.Dropped(r.Kind.Name)
+	if err != nil || r.App.Applied() >= dropped {
+		return err
+	}
+	return s.states.markDamaged(r.dir, fmt.Errorf("it has applied the log up to lsn %d, but its payloads up to lsn %d are %w", r.App.Applied(), dropped, consensus.ErrTrimmed))
+}
+
 // aheadFile marks a state that was ahead of the quorum's log, and so may be the last copy of acknowledged writes.
 // Without the mark, the node would vote at each start, until the log has passed the state and hides the loss.
 const aheadFile = "AHEAD"

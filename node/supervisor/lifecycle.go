@@ -180,6 +180,9 @@ func (s *Supervisor) open(segments []consensus.Segment, r *Instance) (err error)
 	} else if r.App.Applied() < r.From-1 {
 		err = r.App.Advance(context.Background(), r.From-1)
 	}
+	if err == nil && kind.Essential {
+		err = s.checkPayloads(r)
+	}
 	if err == nil {
 		r.Applier, err = s.dispatcher.Add(kind.Name, r.App, opts)
 	}

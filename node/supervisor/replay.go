@@ -37,12 +37,12 @@ func (s *Supervisor) Replay(ctx context.Context, of Instance, replica apps.App, 
 	if err := replica.Advance(ctx, of.From-1); err != nil {
 		return err
 	}
-	return s.replay(ctx, of.Kind.Name, replica, apply.OptionsOf(of.Kind), prefix{SharedLog: s.history, last: last}, progress)
+	return s.replay(ctx, of.Kind.Name, replica, apply.OptionsOf(of.Kind), prefix{SharedLog: s.history(of.Kind.Name), last: last}, progress)
 }
 
 // replay applies a whole prefix to an application.
 func (s *Supervisor) replay(ctx context.Context, name string, app apps.App, opts apply.AppOptions, log prefix, progress func(done, total uint64)) error {
-	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: s.votes, Verify: s.history, Ordering: func(string) bool { return false }})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: s.votes, Verify: s.history(consensus.AppAtomic), Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}

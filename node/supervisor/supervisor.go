@@ -81,7 +81,7 @@ type Supervisor struct {
 	dryRuns *DryRuns
 
 	log        *virtual.Log
-	history    apply.SharedLog // the log from the genesis on, for replays
+	history    func(app string) apply.SharedLog // the log from the genesis on, for replays
 	votes      *votes.Local
 	dispatcher *apply.Dispatcher
 	trail      *audit.Trail
@@ -175,7 +175,7 @@ func New(opts Options) *Supervisor {
 
 // Attach gives the supervisor the open log. history is the same log with the entries that only the
 // backup still has.
-func (s *Supervisor) Attach(log *virtual.Log, history apply.SharedLog) {
+func (s *Supervisor) Attach(log *virtual.Log, history func(app string) apply.SharedLog) {
 	s.log, s.history = log, history
 }
 

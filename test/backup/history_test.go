@@ -98,7 +98,7 @@ func TestHistorySurvivesARestore(t *testing.T) {
 	send(6)
 	send(7)
 
-	n.refusesFullJoin("ledger.state_history is not 0", "LEDGERD_LEDGER_STATE_HISTORY=128")
+	n.refusesFullJoin("ledger.block_history is not 0", "LEDGERD_LEDGER_BLOCK_HISTORY=128")
 	n.Nodes[1].Start("LEDGERD_NODE_JOIN=full")
 	n.Nodes[1].AwaitMessage(t, "all state roots match")
 	n.Nodes[1].Reach(member.Last())

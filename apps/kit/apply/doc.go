@@ -43,7 +43,7 @@
 //     right to it (Command.Policy).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it. The exception is an entry that an Essential application
-//     has called ineffective (apps.Cost).
+//     has called ineffective (apps.Cost). The node never replays the other dropped payloads of a Recorder.
 //  9. An entry is applied under the rules that its segment names (Batch.Rules), by every later program.
 //     An application stops before an entry whose rules the program lacks (rules.go).
 //

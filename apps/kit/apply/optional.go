@@ -88,6 +88,12 @@ type Blockchain interface {
 	FirstDifference(replica apps.App) Head
 }
 
+// A Recorder is an Essential App whose own data can replace old payloads, as blocks replace their transactions.
+type Recorder interface {
+	// Recorded returns the LSN up to which durable closed files replace the payloads, or 0. It does not block.
+	Recorded() consensus.LSN
+}
+
 // A Head describes a block.
 type Head struct {
 	Block     uint64

@@ -73,7 +73,7 @@ func printVerifications(w io.Writer, all []offline.Verification) {
 			continue
 		}
 		if v.FromBlocks {
-			fmt.Fprintln(w, "source       all blocks, because the log lacks its beginning")
+			fmt.Fprintln(w, "source       all blocks, because the log lacks its beginning or old payloads")
 		}
 		fmt.Fprintf(w, "stored       %v\nreplayed     %v\n", v.Stored, v.Replayed)
 		switch {

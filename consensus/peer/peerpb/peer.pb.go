@@ -601,7 +601,8 @@ func (x *AppendResponse) GetLsn() uint64 {
 type ReadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          uint64                 `protobuf:"fixed64,1,opt,name=from,proto3" json:"from,omitempty"`
-	End           uint64                 `protobuf:"fixed64,2,opt,name=end,proto3" json:"end,omitempty"` // first LSN that is not wanted
+	End           uint64                 `protobuf:"fixed64,2,opt,name=end,proto3" json:"end,omitempty"`      // first LSN that is not wanted
+	Repair        bool                   `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"` // the caller repairs its own entries, so they may lack any payload
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -648,6 +649,13 @@ func (x *ReadRequest) GetEnd() uint64 {
 		return x.End
 	}
 	return 0
+}
+
+func (x *ReadRequest) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
 }
 
 type FollowRequest struct {
@@ -2627,10 +2635,11 @@ const file_peer_proto_rawDesc = "" +
 	"\rAppendRequest\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\"\"\n" +
 	"\x0eAppendResponse\x12\x10\n" +
-	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"3\n" +
+	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"K\n" +
 	"\vReadRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\x06R\x03end\"5\n" +
+	"\x03end\x18\x02 \x01(\x06R\x03end\x12\x16\n" +
+	"\x06repair\x18\x03 \x01(\bR\x06repair\"5\n" +
 	"\rFollowRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x06R\x03end\"#\n" +
