@@ -419,6 +419,9 @@ func (l *Ledger) StateRetention() (states, proofs uint64) {
 	return states, statestore.Recent
 }
 
+// BlockRetention returns the least number of recent blocks whose transactions and receipts are kept; 0: all.
+func (l *Ledger) BlockRetention() uint64 { return l.opts.BlockHistory }
+
 // The other methods implement core.ChainContext, through which the EVM reads the hashes of earlier
 // blocks.
 

@@ -29,6 +29,8 @@ type Backend interface {
 	// returns of how many recent blocks the states and the proofs are kept; 0: all.
 	OldestProof() uint64
 	StateRetention() (states, proofs uint64)
+	// BlockRetention is the same for transactions and receipts.
+	BlockRetention() uint64
 
 	// SubscribeHeads announces new heads; see ledger.HeadEvent.
 	SubscribeHeads(ch chan<- ledger.HeadEvent) event.Subscription

@@ -55,7 +55,7 @@ func keptBlocks(oldest, window uint64) capability {
 func (api *chainAPI) Capabilities() capabilities {
 	head, all := api.backend.CurrentHeader(), keptBlocks(0, 0)
 	if !api.mode.Forked() { // a fork asks its upstream
-		all = keptBlocks(max(api.backend.OldestBlock(), api.backend.PrunedBefore()), 0)
+		all = keptBlocks(max(api.backend.OldestBlock(), api.backend.PrunedBefore()), api.backend.BlockRetention())
 	}
 	states, proofs := api.backend.StateRetention()
 	return capabilities{
