@@ -120,7 +120,7 @@ func TestHistory(t *testing.T) {
 		for i := range uint64(130) {
 			longer.send(1000, count(0, 150+i))
 		}
-		require.Zero(t, longer.play(l).History().Remaining())
+		require.NoError(t, longer.play(l).History().Run(t.Context())) // the debt counts from the next start
 		require.NoError(t, l.SyncStore())
 		dir = copyDir(t, dir)
 		l = reopen(t, dir, opts)

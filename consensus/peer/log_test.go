@@ -392,6 +392,29 @@ func (l byzantine) Follow(context.Context, consensus.LSN, int) ([]consensus.Entr
 	return l.entries, nil
 }
 
+// withoutPayloads is a log whose entries serve only repairs.
+type withoutPayloads struct{ Log }
+
+func (withoutPayloads) Follow(context.Context, consensus.LSN, int) ([]consensus.Entry, error) {
+	return nil, consensus.ErrTrimmed
+}
+
+func (l withoutPayloads) Stored(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	return l.Log.Follow(ctx, from, limit)
+}
+
+func TestFetchStored(t *testing.T) {
+	c, v, client := logCluster(t, nil)
+	appendAll(t, v, 1, 2)
+	c.nodes[2].Serve(withoutPayloads{v})
+	c.nodes[3].Serve(withoutPayloads{v})
+	_, err := client.Fetch(testContext(t), 0, 1, 3)
+	require.ErrorIs(t, err, consensus.ErrTrimmed)
+	entries, err := client.FetchStored(testContext(t), 1, 3)
+	require.NoError(t, err)
+	require.Len(t, entries, 2)
+}
+
 // TestNonsenseAnswers: a gap, another place, too much, nothing. The next member is asked.
 func TestNonsenseAnswers(t *testing.T) {
 	c, v, client := logCluster(t, nil)
