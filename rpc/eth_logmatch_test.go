@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"encoding/json"
 	"math/rand/v2"
 	"slices"
@@ -90,8 +91,8 @@ func TestEncodingsAreShared(t *testing.T) {
 	tx := alice.emit(0, common.Hash{1})
 	server.hub.dispatchTransactions([]*types.Transaction{tx})
 	chain.mine(tx)
-	ev, ok := server.hub.load(1)
-	require.True(t, ok)
+	ev, err := server.hub.load(context.Background(), 1)
+	require.NoError(t, err)
 	server.hub.dispatchHead(ev)
 	same := func(a, b *subscriber) json.RawMessage {
 		ours, theirs := a.takeAll(), b.takeAll()

@@ -90,8 +90,9 @@ func TestAbsentHistory(t *testing.T) {
 	n := startNode(t, Options{})
 	c, tx := n.dial(t, "http"), alice.emit(0, common.Hash{1})
 	block := n.mine(tx)
+	n.mine() // at lsn 4, which the log has not trimmed
 	values := []any{
-		nil, true, "0x0", "0x1", "0x3", 1, tx.Hash(), block.Hash(), alice.address, []string{"trace"}, []int{50},
+		nil, true, "0x0", "0x1", "0x3", "0x5", 1, tx.Hash(), block.Hash(), alice.address, []string{"trace"}, []int{50},
 		map[string]any{"fromBlock": "0x1", "txIndex": "0x0"},
 	}
 	var reading []string
@@ -112,6 +113,7 @@ func TestAbsentHistory(t *testing.T) {
 				require.ErrorAs(t, err, &coded, "%s%v, read %d", name, args, read)
 				require.Equal(t, jsonrpc.CodeLimitExceeded, coded.ErrorCode(), "%s%v: %v", name, args, err)
 				if reading = append(reading, name); name != "log_entries" { // it shows the entry without the block
+					n.server.rewards.Purge()
 					n.failRead(read, &index.PrunedError{Oldest: 2})
 					code, message, _ := callError(t, c, name, args...)
 					require.Equal(t, jsonrpc.CodePruned, code, "%s%v: %s", name, args, message)
@@ -119,11 +121,10 @@ func TestAbsentHistory(t *testing.T) {
 			}
 		}
 	}
-	require.Subset(t, reading, []string{
+	require.Subset(t, slices.Compact(reading), []string{
 		"eth_getLogs", "eth_feeHistory", "eth_getTransactionReceipt", "debug_traceCall", "trace_filter", "ots_searchTransactionsBefore",
 		"ledger_transactions", "ledger_contracts", "log_entries",
 	})
-	t.Log(len(slices.Compact(reading)), "methods read blocks")
 }
 
 // TestFilterKeepsItsCursor: the logs of a failed poll come with the next one.
