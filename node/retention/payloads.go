@@ -38,15 +38,16 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	if !runs || r.Applier.Problem() != nil || !r.Applier.Checked() || !k.apps.Checked() {
 		return nil
 	}
-	needless, together := r.Applier.Durable(), []string{name}
+	needless, together, snapshotHelps := r.Applier.Durable(), []string{name}, true
 	if r.Kind.Essential {
 		recorder, records := r.App.(apply.Recorder)
 		if !records || recorder.Recorded() == 0 {
 			return nil
 		}
 		together = k.healthyApps()
+		oldest := k.snapshots.Oldest(together...)
 		// The members confirm a snapshot by sending its last entry, so that one stays whole.
-		needless = min(needless, recorder.Recorded(), k.decided(), before(k.snapshots.Oldest(together...), 1))
+		needless, snapshotHelps = min(needless, recorder.Recorded(), k.decided(), before(oldest, 1)), oldest <= recorder.Recorded()
 	}
 	dropped, err := k.log.Dropped(name)
 	if err != nil {
@@ -66,7 +67,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 			k.snapshots.Discard(old)
 		}
 	}
-	if point := p.point(k.spare(min(k.snapshots.Oldest(name), needless))); point > p.gone && !(r.Kind.Essential && k.awaitsMember(ctx, p, point)) {
+	if point := p.point(k.spare(min(k.snapshots.Oldest(name), needless))); point > p.gone && (!r.Kind.Essential || !k.awaitsMember(ctx, p, point)) {
 		if err := recall(ctx, r.App, point); err != nil {
 			return err
 		}
@@ -78,7 +79,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		k.opts.Logger.Info("payloads dropped", "part", "log", "app", name, "from", p.gone+1, "to", point)
 	}
 	// A recovery or a new application may have left no snapshot with which another node can begin.
-	if stranded := r.Kind.Essential && p.newest().LSN < dropped; !stranded && !p.snapshotDue() {
+	if stranded := r.Kind.Essential && p.newest().LSN < dropped; !stranded && (!snapshotHelps || !p.snapshotDue()) {
 		return nil
 	}
 	// The snapshot may use half of the reserve, because it is the way to free space.

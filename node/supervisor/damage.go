@@ -71,7 +71,7 @@ func (s *Supervisor) checkPayloads(r *Instance) error {
 	if err != nil || r.App.Applied() >= dropped {
 		return err
 	}
-	return s.states.markDamaged(r.dir, fmt.Errorf("it has applied the log up to lsn %d, but its payloads up to lsn %d are %w", r.App.Applied(), dropped, consensus.ErrTrimmed))
+	return s.states.markDamaged(r.dir, fmt.Errorf("%w: it has applied the log up to lsn %d, but its payloads are dropped up to lsn %d", consensus.ErrCorrupt, r.App.Applied(), dropped))
 }
 
 // aheadFile marks a state that was ahead of the quorum's log, and so may be the last copy of acknowledged writes.
