@@ -1,0 +1,256 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"math/big"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/ledger/budget"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// fullTransfers is the size at which the homes are compared, with the default limits of payloads.
+const fullTransfers = 5_000_000
+
+// TestLedgerInABucket compares a member that evicts its blocks with observers that keep all, keep a window, or join
+// later. LEDGERD_TRANSFERS sets the size. Few transfers get a longer input, so that they fill three files.
+func TestLedgerInABucket(t *testing.T) {
+	testenv.Shard(t, "history")
+	transfers := testenv.Number(t, "LEDGERD_TRANSFERS", 2000)
+	c, b := newChain(t, 1, "--observers", "3", "--apps", "topics"), newBucket(t)
+	if transfers < fullTransfers {
+		c.Env = append(c.Env, "LEDGERD_APPS_RETAIN_BYTES=4MiB")
+	}
+	evicting, whole, window, joining := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
+	c.Env = append(c.Env, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")
+	b.evictInto(t, evicting, "ledger")
+	c.Start(evicting, whole, window)
+	c.transfer(1, 0)
+	old, oldTx, last := c.transfer(1, 0), c.sent[1], uint64(0)
+	for len(c.sent) < transfers {
+		last = c.transfer(min(transfers/40, 1000), max(3*blockFileBytes/transfers-200, 0))
+		whole.Reach(evicting.Last())
+		window.Reach(evicting.Last())
+	}
+	c.awaitClosed(last)
+	for _, r := range c.Nodes[:2] {
+		testenv.Eventually(t, "the payloads are dropped", func() bool { return hasDropped(r) })
+	}
+	c.awaitZero(evicting, blockFiles("local"))
+	require.Positive(t, evicting.Metric(blockFiles("evicted")))
+
+	// The snapshots so far contain a minute of open blocks at full speed. New ones show the size of a quiet chain.
+	for _, r := range c.Nodes[:2] {
+		homeBytes(t, r)
+		for range 2 {
+			_, err := ask(r, "log_snapshot")
+			require.NoError(t, err)
+			r.Reach(r.Last() + 3)
+		}
+	}
+	// A start empties the caches, and deletes the databases' obsolete files.
+	restart := func(r *process.Replica, env ...string) { r.Terminate(t); r.Start(env...) }
+	restart(evicting)
+	restart(whole)
+	small, large := homeBytes(t, evicting), homeBytes(t, whole)
+	t.Logf("%d transfers in %d blocks: the home with eviction takes %.2f of the other one", transfers, last, float64(small)/float64(large))
+	if transfers >= fullTransfers && 3*small > large {
+		t.Error("the home with eviction takes more than a third")
+	}
+
+	restart(window, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
+	c.checkWindow(window, old, oldTx)
+	window.Terminate(t)
+
+	b.delay.Store(int64(50 * time.Millisecond))
+	before := b.fileReads.Load()
+	_, err := evicting.Client.TransactionReceipt(t.Context(), oldTx)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, b.fileReads.Load()-before, "requests for an old receipt")
+	restart(evicting)
+	c.measureIndexer(last, whole, evicting)
+	b.delay.Store(0)
+	whole.Reach(evicting.Last())
+	c.requireSameReads(min(transfers/10, 10_000), last, whole, evicting)
+
+	whole.Terminate(t)
+	b.away.Store(true)
+	restart(evicting)
+	for _, request := range readsOf(old, oldTx) {
+		c.requireCode(jsonrpc.CodeLimitExceeded, evicting, request...)
+	}
+	c.requireSQLState(evicting, "40001")
+	c.transfer(1, 0)
+	consumer := c.consumeLogs(evicting)
+	testenv.Eventually(t, "the consumer meets the outage", func() bool { return consumer.fetches.Load() > 0 })
+	b.away.Store(false)
+	require.Equal(t, old, consumer.firstBlock())
+	whole.Start()
+	whole.Reach(evicting.Last())
+
+	begin := time.Now()
+	joining.Start("LEDGERD_NODE_JOIN=snapshot")
+	joining.Reach(evicting.Last())
+	t.Logf("a new node serves after %v", time.Since(begin))
+	c.awaitZero(joining, "ledgerd_ledger_unindexed_blocks")
+	c.awaitZero(joining, blockFiles("missing"))
+	t.Logf("it has all files and indexes after %v", time.Since(begin))
+	c.requireSameReads(60, last, whole, joining)
+}
+
+// awaitClosed waits until the head is so much younger than a block that its file may close.
+func (c *chain) awaitClosed(block uint64) {
+	timeOf := func(number *big.Int) uint64 {
+		h, err := c.Nodes[0].Client.HeaderByNumber(c.T.Context(), number)
+		require.NoError(c.T, err)
+		return h.Time
+	}
+	due := timeOf(new(big.Int).SetUint64(block)) + budget.Horizon + 5
+	testenv.Eventually(c.T, "a minute of heartbeats", func() bool { return timeOf(nil) > due })
+}
+
+// homeBytes returns the size of a home, and logs its parts.
+func homeBytes(t *testing.T, r *process.Replica) int64 {
+	sizes := map[string]int64{"": 0, "data/log": 0, "data/apps": 0, "files": 0, "snapshots": 0}
+	for part := range sizes {
+		_ = filepath.Walk(filepath.Join(r.Home, part), func(_ string, info fs.FileInfo, err error) error { // files come and go
+			if err == nil {
+				sizes[part] += info.Size()
+			}
+			return nil
+		})
+	}
+	t.Logf("bytes of %s: %v", r.Name, sizes)
+	return sizes[""]
+}
+
+// checkWindow checks a node that has pruned a block with a transaction.
+func (c *chain) checkWindow(r *process.Replica, block uint64, tx common.Hash) {
+	c.awaitZero(r, blockFiles("local"))
+	var earliest *types.Header
+	testenv.Eventually(c.T, "the window begins later", func() bool {
+		require.NoError(c.T, r.Client.Client().Call(&earliest, "eth_getBlockByNumber", "earliest", false))
+		return earliest.Number.Uint64() > block
+	})
+	for _, request := range readsOf(block, tx) {
+		c.requireCode(jsonrpc.CodePruned, r, request...)
+	}
+	newest := c.transfer(1, 0)
+	r.Reach(c.Nodes[0].Last())
+	for _, request := range [][]any{
+		{"eth_getLogs", map[string]any{"fromBlock": "earliest", "toBlock": "earliest"}}, {"eth_getHeaderByNumber", hexutil.Uint64(block)},
+		{"eth_feeHistory", 1024, "latest", []int{50}}, {"ledger_transactions", nil, nil, 100}, {"ledger_events", map[string]any{}, nil, 100},
+	} {
+		_, err := ask(r, request...)
+		require.NoError(c.T, err, request)
+	}
+	c.requireSQLState(r, "55000")
+	require.NoError(c.T, c.query(r, fmt.Sprintf("SELECT * FROM chain.logs WHERE block_number >= %d ORDER BY block_number DESC", earliest.Number)))
+	first := c.consumeLogs(r).firstBlock()
+	require.True(c.T, earliest.Number.Uint64() <= first && first <= newest, "the topic begins with block %d", first)
+	require.Contains(c.T, c.Refused("permissions", "show", "--rpc", r.HTTP), "has pruned the blocks")
+}
+
+func (c *chain) query(r *process.Replica, text string) error {
+	conn, err := pgx.Connect(c.T.Context(), r.SQL+"?sslmode=disable&user=tester&dbname=ledger")
+	require.NoError(c.T, err)
+	defer conn.Close(c.T.Context())
+	_, err = conn.Exec(c.T.Context(), text)
+	return err
+}
+
+// requireSQLState requires that each table fails to read the old blocks.
+func (c *chain) requireSQLState(r *process.Replica, state string) {
+	for _, table := range []string{"blocks", "transactions", "receipts", "logs", "token_transfers"} {
+		require.ErrorContains(c.T, c.query(r, "SELECT * FROM chain."+table), "SQLSTATE "+state, table)
+	}
+}
+
+// A logConsumer reads the topic chain.logs from its start, at one node.
+type logConsumer struct {
+	t       testing.TB
+	client  *kgo.Client
+	fetches atomic.Int64
+}
+
+func (c *chain) consumeLogs(r *process.Replica) *logConsumer {
+	consumer := &logConsumer{t: c.T}
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, r.Address(process.PortKafka))
+	}
+	var err error
+	consumer.client, err = kgo.NewClient(kgo.Dialer(dial), kgo.ConsumeTopics("chain.logs"), kgo.WithHooks(consumer))
+	require.NoError(c.T, err)
+	c.T.Cleanup(consumer.client.Close)
+	return consumer
+}
+
+// OnBrokerRead implements kgo.HookBrokerRead.
+func (l *logConsumer) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.Fetch.Int16() {
+		l.fetches.Add(1)
+	}
+}
+
+// firstBlock returns the block of the first message, and ends the consumer.
+func (l *logConsumer) firstBlock() uint64 {
+	defer l.client.Close()
+	fetched := l.client.PollRecords(testenv.Context(l.t), 1)
+	require.NoError(l.t, fetched.Err())
+	return uint64(fetched.Records()[0].Offset >> 24)
+}
+
+// measureIndexer reads all logs at two nodes, and reports the rates and the time of a new transfer meanwhile.
+func (c *chain) measureIndexer(last uint64, nodes ...*process.Replica) {
+	latencies := func(more func(done int) bool) string {
+		var all []time.Duration
+		for len(all) == 0 || more(len(all)) {
+			begin := time.Now()
+			c.transfer(1, 0)
+			all = append(all, time.Since(begin))
+		}
+		slices.Sort(all)
+		return fmt.Sprintf("%d new transfers take %v in the median, and %v at p99", len(all), all[len(all)/2], all[len(all)*99/100])
+	}
+	c.T.Log("without an indexer,", latencies(func(done int) bool { return done < 100 }))
+	counts := make([]int, len(nodes))
+	for i, r := range nodes {
+		var indexer errgroup.Group
+		var took atomic.Int64
+		indexer.Go(func() error {
+			defer func(begin time.Time) { took.Store(int64(time.Since(begin))) }(time.Now())
+			const step = 10 // blocks, which have at most 10,000 logs
+			for from := uint64(0); from <= last; from += step {
+				logs, err := ask(r, "eth_getLogs", map[string]any{"fromBlock": hexutil.Uint64(from), "toBlock": hexutil.Uint64(min(from+step-1, last))})
+				if counts[i] += strings.Count(logs, "logIndex"); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		meanwhile := latencies(func(int) bool { return took.Load() == 0 })
+		require.NoError(c.T, indexer.Wait())
+		require.Positive(c.T, counts[i])
+		require.Equal(c.T, counts[0], counts[i])
+		c.T.Logf("an indexer at %s reads %.0f logs a second; %s", r.Name, float64(counts[i])/time.Duration(took.Load()).Seconds(), meanwhile)
+	}
+}
