@@ -353,7 +353,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	archive, err := retention.OpenArchive(n.log, retention.ArchiveOptions{
-		Essential: n.essentialNames(), Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Files: n.files, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
+		Genesis: g, Config: n.opts.Config, Home: n.opts.Home, Files: n.files, Copy: n.isCopy, Logger: logger, Registerer: n.registry,
 	})
 	if err != nil {
 		return err

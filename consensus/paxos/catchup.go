@@ -142,6 +142,9 @@ func (d *driver) answerFetch(from int, m *fetch) error {
 	answer := &entries{base: d.seg.BaseDigest, applied: end.slot, next: end.next}
 	if first := max(m.next, d.seg.Base); first < end.next {
 		answer.list, err = d.store.Read(context.Background(), first, end.next)
+		if err == nil && first <= d.store.ReplayableAfter() {
+			err = consensus.ErrTrimmed
+		}
 	}
 	switch {
 	case err == nil:

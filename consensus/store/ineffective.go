@@ -14,6 +14,21 @@ import (
 // late or never. But an entry that has changed nothing replays alike without its payload. The application marks
 // such an entry as ineffective (keyMarked), and the store drops the payload later (keyEmptied).
 
+// ReplayableAfter returns the LSN after which each missing payload of an essential application is ineffective. To a
+// node that would apply them, the entries up to there count as trimmed. A sender asks after it has read the entries,
+// because a drop may be running.
+func (s *Store) ReplayableAfter() consensus.LSN {
+	after := s.Trimmed()
+	for _, app := range s.opts.Essential {
+		dropped, err := s.Dropped(app)
+		if err != nil { // the store has failed or is closed, so it vouches for no entry
+			return s.Next() - 1
+		}
+		after = max(after, dropped)
+	}
+	return after
+}
+
 // minMarkedBytes is the length from which a payload is worth its mark and its hash.
 const minMarkedBytes = 256
 

@@ -40,6 +40,7 @@ type Options struct {
 	NetworkID consensus.NetworkID // must match the directory's log
 	Genesis   consensus.Spec      // of the first segment; used only to create the log
 	Window    int                 // W, a constant of the network; 0: DefaultWindow
+	Essential []string            // the applications that ReplayableAfter considers
 
 	// Checkpoint pins the log's segments up to an epoch; zero: there is none. Chain holds
 	// the segments that are known from elsewhere, from the genesis on. The log's segment list may be

@@ -189,7 +189,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 	}
 	v.store, err = store.Open(ctx, store.Options{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
-		Checkpoint: opts.Checkpoint, Segments: opts.Segments, Damage: opts.Damage, Usage: accounts,
+		Checkpoint: opts.Checkpoint, Segments: opts.Segments, Damage: opts.Damage, Usage: accounts, Essential: opts.Essential,
 		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
 		OnTail:   func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
 		OnReport: v.reports.ordered,
@@ -449,6 +449,12 @@ func (v *Log) MarkIneffective(e consensus.Entry) error { return v.store.MarkInef
 func (v *Log) DropIneffective(ctx context.Context, app string, upTo consensus.LSN) (int, error) {
 	return v.store.DropIneffective(ctx, app, upTo)
 }
+
+// ReplayableAfter is store.Store.ReplayableAfter.
+func (v *Log) ReplayableAfter() consensus.LSN { return v.store.ReplayableAfter() }
+
+// Essential returns Options.Essential.
+func (v *Log) Essential() []string { return v.opts.Essential }
 
 // MarkedBytes is store.Store.MarkedBytes.
 func (v *Log) MarkedBytes() int64 { return v.store.MarkedBytes() }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"slices"
 	"time"
 
@@ -31,7 +30,6 @@ type ArchiveOptions struct {
 	Config     *config.Config
 	Home       home.Home
 	Files      *tiering.Files // gets the writer of the backup
-	Essential  []string       // the applications of invariant 4
 	Copy       bool           // the node is a copy, which leaves the backup of its network alone
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -41,16 +39,15 @@ type ArchiveOptions struct {
 // backup, it is the log itself. Its methods may be called concurrently.
 type Archive struct {
 	*virtual.Log
-	essential []string
-	place     *backup.Backup
-	backup    *backup.Writer                                // nil: none
-	snapshot  func(context.Context) (*snapshot.File, error) // for the writer; set by New
+	place    *backup.Backup
+	backup   *backup.Writer                                // nil: none
+	snapshot func(context.Context) (*snapshot.File, error) // for the writer; set by New
 }
 
 // OpenArchive opens the backup that the settings name, if any. It does not reach the backup's place, so
 // a node starts while the place is away. The caller calls CloseBackup before it closes the log.
 func OpenArchive(log *virtual.Log, opts ArchiveOptions) (*Archive, error) {
-	a, c := &Archive{Log: log, essential: opts.Essential}, opts.Config.Backup
+	a, c := &Archive{Log: log}, opts.Config.Backup
 	if c.URL == "" || opts.Copy {
 		return a, nil
 	} else if opts.Home == "" {
@@ -196,26 +193,13 @@ func (a *Archive) Source() store.Source {
 	}
 }
 
-// replayableAfter returns the LSN after which the essential applications can replay this node's own log.
-func (a *Archive) replayableAfter() consensus.LSN {
-	after := a.Log.Trimmed()
-	for _, app := range a.essential {
-		dropped, err := a.Log.Dropped(app)
-		if err != nil { // the log has failed or is closed
-			return math.MaxInt64
-		}
-		after = max(after, dropped)
-	}
-	return after
-}
-
 // replayable returns entries that have just been read, or consensus.ErrTrimmed if they would mislead one of some
 // essential applications (invariant 4). The backup may have such entries too, from a node that has begun it late.
 func (a *Archive) replayable(entries []consensus.Entry, apps ...string) ([]consensus.Entry, error) {
 	bare := slices.IndexFunc(entries, func(e consensus.Entry) bool {
 		return e.Record.Dropped != nil && slices.ContainsFunc(apps, func(app string) bool { return consensus.Names(e.Record.App, app) })
 	})
-	if bare >= 0 && entries[bare].LSN <= a.replayableAfter() {
+	if bare >= 0 && entries[bare].LSN <= a.ReplayableAfter() {
 		return nil, fmt.Errorf("the payload of lsn %d is %w", entries[bare].LSN, consensus.ErrTrimmed)
 	}
 	return entries, nil
@@ -236,7 +220,7 @@ func (fromGenesis) Trimmed() consensus.LSN { return 0 }
 // FollowApp implements apply.SharedLog.
 func (l fromGenesis) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
 	entries, err := l.Archive.FollowApp(ctx, app, from, limit)
-	if err != nil || app != "" && app != l.app || !slices.Contains(l.essential, l.app) {
+	if err != nil || app != "" && app != l.app || !slices.Contains(l.Essential(), l.app) {
 		return entries, err
 	}
 	return l.replayable(entries, l.app)
@@ -260,7 +244,7 @@ func (l servedLog) Follow(ctx context.Context, from consensus.LSN, limit int) ([
 	}
 	entries, err := l.Archive.Follow(ctx, from, limit)
 	if err == nil {
-		return l.replayable(entries, l.essential...)
+		return l.replayable(entries, l.Essential()...)
 	} else if ctx.Err() == nil && from <= l.Trimmed() {
 		err = fmt.Errorf("lsn %d is %w", from, consensus.ErrTrimmed)
 	}
@@ -282,7 +266,7 @@ func (l servedLog) Status() consensus.Status {
 // servedAfter counts the entries in a working backup as not trimmed, so that a node that is behind reads them.
 // Where members may be Byzantine, such a node needs a snapshot, because the backup has no proofs of the engine.
 func (l servedLog) servedAfter() consensus.LSN {
-	after := l.replayableAfter()
+	after := l.ReplayableAfter()
 	needsProofs := func(seg consensus.Segment) bool { return seg.Spec.Faults == consensus.ByzantineFaults }
 	if l.backup == nil || after == 0 || slices.ContainsFunc(l.Segments(), needsProofs) {
 		return after

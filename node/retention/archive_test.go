@@ -16,7 +16,7 @@ import (
 func TestDroppedPayloadsCountAsTrimmed(t *testing.T) {
 	ctx := t.Context()
 	log, err := virtual.Open(ctx, virtual.Options{
-		NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: local.Name}, Window: 1024,
+		NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: local.Name}, Window: 1024, Essential: []string{"ledger"},
 		Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(t, err)
@@ -30,7 +30,7 @@ func TestDroppedPayloadsCountAsTrimmed(t *testing.T) {
 	_, err = log.DropIneffective(ctx, "ledger", 4)
 	require.NoError(t, errors.Join(err, log.DropPayloads(ctx, "ledger", 2), log.DropPayloads(ctx, "kv", 4)))
 
-	a := &Archive{Log: log, essential: []string{"ledger"}}
+	a := &Archive{Log: log}
 	served := servedLog{a, log.Status}
 	require.EqualValues(t, 2, served.Status().Trimmed)
 	_, err = served.Follow(ctx, 1, 1)
