@@ -46,9 +46,9 @@ func (l *Ledger) closeFiles(ctx context.Context) error {
 // Files implements filestore.Lister.
 func (l *Ledger) Files() filestore.List { return l.store.closed.Files() }
 
-// ClosedUpTo returns the LSN of the newest block in a closed file, also after a power failure, or 0. It reads only
+// closedUpTo returns the LSN of the newest block in a closed file, also after a power failure, or 0. It reads only
 // a header.
-func (l *Ledger) ClosedUpTo() consensus.LSN {
+func (l *Ledger) closedUpTo() consensus.LSN {
 	if h := l.HeaderByNumber(l.store.closed.Durable()); h != nil {
 		return l.lsnOf(h)
 	}

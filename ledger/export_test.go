@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps"
+	"ledgerd/consensus"
 	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/history"
 	"ledgerd/ledger/keyhint"
@@ -84,6 +85,8 @@ func (l *Ledger) ReplaceBlock(b *types.Block) {
 }
 
 func (l *Ledger) History() *history.History { return l.store.past }
+
+func (l *Ledger) ClosedUpTo() consensus.LSN { return l.closedUpTo() }
 
 func (l *Ledger) OweBlocks() error { return (&app{Ledger: l}).OweBlocks() }
 

@@ -179,7 +179,7 @@ func (a *app) Recorded() consensus.LSN {
 	if a.dev != nil || a.base() > 0 {
 		return 0
 	}
-	return a.ClosedUpTo()
+	return a.closedUpTo()
 }
 
 // VerifyBlocks implements statesync.Chain.

@@ -25,19 +25,16 @@ func (e *PrunedError) Error() string {
 
 func (e *PrunedError) Unwrap() error { return filestore.ErrPruned }
 
-// Temporary reports whether a read of old blocks has failed, and may succeed later.
-func Temporary(err error) bool { return errors.Is(err, filestore.ErrUnavailable) }
-
 // Pruned reports whether err is a *PrunedError.
 func Pruned(err error) bool { return errors.Is(err, filestore.ErrPruned) }
 
 // Absent reports whether a read has failed only because this node lacks old blocks, for now or for good.
-func Absent(err error) bool { return Temporary(err) || Pruned(err) }
+func Absent(err error) bool { return errors.Is(err, filestore.ErrUnavailable) || Pruned(err) }
 
-// Await repeats a read while its error is Temporary, or until ctx ends.
+// Await repeats a read while its error is a filestore.ErrUnavailable, or until ctx ends.
 func Await(ctx context.Context, read func() error) error {
 	for {
-		if err := read(); !Temporary(err) {
+		if err := read(); !errors.Is(err, filestore.ErrUnavailable) {
 			return err
 		}
 		if err := wait.Sleep(ctx, time.Second); err != nil {
