@@ -89,8 +89,8 @@ func (p *payer) pay(tx *types.Transaction, value int) (apply.Committed, error) {
 func (p *payer) status(tx *types.Transaction) int {
 	l := ledgerOf(p.Node)
 	for n := range l.CurrentHeader().Number.Uint64() {
-		receipts, err := l.ReceiptsByHash(t.Context(), l.HeaderByNumber(n+1).Hash())
-		require.NoError(t, err)
+		receipts, err := l.ReceiptsByHash(p.Context(), l.HeaderByNumber(n+1).Hash())
+		require.NoError(p.T, err)
 		for _, r := range receipts {
 			if r.TxHash == tx.Hash() {
 				return int(r.Status)

@@ -90,7 +90,7 @@ func TestAbsentHistory(t *testing.T) {
 	n := startNode(t, Options{})
 	c, tx := n.dial(t, "http"), alice.emit(0, common.Hash{1})
 	block := n.mine(tx)
-	n.mine() // at lsn 4, which the log has not trimmed
+	n.apply() // an entry at lsn 4, which the log has not trimmed
 	values := []any{
 		nil, true, "0x0", "0x1", "0x3", "0x5", 1, tx.Hash(), block.Hash(), alice.address, []string{"trace"}, []int{50},
 		map[string]any{"fromBlock": "0x1", "txIndex": "0x0"},

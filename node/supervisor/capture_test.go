@@ -32,7 +32,7 @@ func TestCaptureOpensNewApplications(t *testing.T) {
 	require.NoError(t, err)
 	defer log.Close()
 	s := New(testOptions(t, counter.Kind(), log.Segments))
-	s.Attach(log, log)
+	s.Attach(log, nil)
 	require.NoError(t, s.Open())
 	s.Reconcile()
 	ctx, stop := context.WithCancel(t.Context())

@@ -43,7 +43,9 @@ func TestLedgerWithoutPayloads(t *testing.T) {
 
 			for _, r := range c.Nodes[members-1:] { // a member and an observer return, and a new node joins
 				r.Start()
-				if engine != "comet" || r != away[0] { // CometBFT has kept its own blocks for the member
+				if engine == "comet" && r == away[0] { // CometBFT has kept its own blocks for the member
+					testenv.Eventually(t, "the member drops the payloads too", func() bool { return hasDropped(r) })
+				} else {
 					r.AwaitMessage(t, "continued from a snapshot")
 				}
 				r.Reach(first.Last())
