@@ -68,7 +68,9 @@ func RegistryLogs(receipts []byte) (_ []byte, err error) {
 }
 
 // Format returns the checks of files.
-func Format() *filestore.Format { return &filestore.Format{Hash: hashOf, Intact: intact} }
+func Format() *filestore.Format {
+	return &filestore.Format{Hash: hashOf, Intact: intact, Chained: true}
+}
 
 func readerOf(data []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(data), 0, int64(len(data)))

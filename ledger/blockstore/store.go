@@ -251,7 +251,8 @@ func (s *Store) stays(h, head *types.Header) bool {
 }
 
 // Check returns a consensus.ErrCorrupt unless a database from another node, whose headers are verified, matches
-// the names of its files. It reads no file. Only other nodes can confirm that the newest name is the network's.
+// the names of its files. It reads no file. Only other nodes can confirm that the newest name is the network's
+// (filestore.Format.Chained).
 func (s *Store) Check(ctx context.Context, head *types.Header) error {
 	l := s.list.Load()
 	for i, f := range l.files {

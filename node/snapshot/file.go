@@ -128,8 +128,9 @@ type part struct {
 	StateHash  consensus.Digest `json:"Fingerprint"`
 	Signatures []Signature
 	// The last ListSize bytes of the part list its closed files.
-	ListSize   int64            `json:",omitzero"`
-	ListSHA256 consensus.Digest `json:",omitzero"`
+	ListSize       int64            `json:",omitzero"`
+	ListSHA256     consensus.Digest `json:",omitzero"`
+	ListSignatures []Signature      `json:",omitzero"` // of File.ListAttestation
 
 	at int64 // offset in the file
 }
@@ -159,6 +160,9 @@ func (s Source) writeParts(ctx context.Context, out *sumWriter, state store.LogS
 		from, listed := out.size, &t.Parts[i]
 		if err := p.Write(ctx, out); err != nil {
 			return fmt.Errorf("application %s: %w", p.App, err)
+		}
+		if a, needed := listAttestation(state, kind, listOf(p.Snapshot)); needed && s.Prove != nil {
+			proving.Go(func() { listed.ListSignatures = s.Prove(ctx, a) })
 		}
 		if list := encodeList(listOf(p.Snapshot)); list != nil {
 			listed.ListSize, listed.ListSHA256 = int64(len(list)), sha256.Sum256(list)

@@ -4,9 +4,12 @@ import (
 	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
 )
@@ -26,6 +29,10 @@ type Attestation struct {
 
 // fileState is the State of the attestation by which a maker signs its file.
 const fileState = "/file"
+
+// ClosedFile follows an apply.StateName in the State of an attestation about a closed file. The file's ID follows in
+// decimal, and StateHash is the hash in its name.
+const ClosedFile = "/closed/"
 
 func attestationOf(log store.LogState, state string, stateHash consensus.Digest) Attestation {
 	return Attestation{log.Network, log.LSN, log.Digest(), state, stateHash}
@@ -73,6 +80,21 @@ func (f *File) Attestation(app string) (Attestation, []Signature) {
 		return attestationOf(f.State, app, f.State.StateHash()), f.table.LogSignatures
 	}
 	return attestationOf(f.State, apply.StateName(f.State.Segments, app), p.StateHash), p.Signatures
+}
+
+// ListAttestation is Attestation for the newest closed file of an application. It is needed only if the state hash
+// does not prove the names of the files (filestore.Format.Chained).
+func (f *File) ListAttestation(kind apps.Kind) (a Attestation, _ []Signature, needed bool) {
+	a, needed = listAttestation(f.State, kind, f.Files[kind.Name])
+	return a, f.parts[kind.Name].ListSignatures, needed
+}
+
+func listAttestation(log store.LogState, kind apps.Kind, list filestore.List) (_ Attestation, needed bool) {
+	if kind.Files == nil || !kind.Files.Chained || len(list.Closed) == 0 {
+		return Attestation{}, false
+	}
+	newest := list.Closed[len(list.Closed)-1]
+	return attestationOf(log, fmt.Sprint(apply.StateName(log.Segments, kind.Name), ClosedFile, newest.ID), newest.Hash), true
 }
 
 // Maker returns the key of the node that has signed the file's bytes, or nil.

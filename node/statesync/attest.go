@@ -4,8 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"ledgerd/apps"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/wait"
@@ -44,8 +49,9 @@ func (s *Syncer) attestation(ctx context.Context, state string, lsn consensus.LS
 		}))
 		return a, err
 	}
+	name, id, ofFile := strings.Cut(state, snapshot.ClosedFile)
 	for _, r := range s.apps.Running() {
-		if r.StateName() != state || !r.Applier.Checked() {
+		if r.StateName() != name || !r.Applier.Checked() {
 			continue
 		}
 		if err = r.Applier.Problem(); err == nil {
@@ -54,12 +60,31 @@ func (s *Syncer) attestation(ctx context.Context, state string, lsn consensus.LS
 		if err != nil {
 			return a, fmt.Errorf("%w: %v", peer.ErrNotServing, err)
 		}
-		if a.StateHash, err = r.Applier.StateHashAt(lsn); err == nil {
+		if ofFile {
+			a.StateHash, err = closedHash(ctx, r.App, id)
+		} else {
+			a.StateHash, err = r.Applier.StateHashAt(lsn)
+		}
+		if err == nil {
 			a.Digest, err = s.log.DigestAt(ctx, lsn)
 		}
 		return a, err
 	}
 	return a, fmt.Errorf("%w: this node does not run the state %.64q", peer.ErrNotServing, state)
+}
+
+// closedHash returns the hash of the closed file with a decimal ID. It waits if this node may still close that file.
+func closedHash(ctx context.Context, app apps.App, decimal string) (consensus.Digest, error) {
+	lister, lists := app.(filestore.Lister)
+	for id, err := strconv.ParseInt(decimal, 10, 64); lists && err == nil; err = wait.Sleep(ctx, 100*time.Millisecond) {
+		list := lister.Files()
+		if i, found := slices.BinarySearchFunc(list.Closed, id, func(f filestore.File, id int64) int { return cmp.Compare(f.ID, id) }); found {
+			return list.Closed[i].Hash, nil
+		} else if id < list.Next {
+			break
+		}
+	}
+	return consensus.Digest{}, fmt.Errorf("%w: this node has no closed file %.20q", peer.ErrNotServing, decimal)
 }
 
 // RunsElsewhere reports whether another honest member has applied the log up to an LSN to a state,

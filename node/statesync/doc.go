@@ -19,7 +19,7 @@
 // Invariants:
 //
 //  1. A node uses a state of another node only if one more member than may be Byzantine has attested
-//     its state hash.
+//     its state hash, and the names of the closed files that this hash does not prove.
 //  2. A snapshot replaces the data of a home completely or not at all. It replaces data with log
 //     entries only if it is ahead of them, and if the new log takes over the node's votes.
 //  3. A node that has offered an unusable, slow or outsized snapshot is asked last, so a Byzantine

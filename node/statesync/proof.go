@@ -38,15 +38,21 @@ func (c *client) prove(ctx context.Context, f *snapshot.File, segments []consens
 	if !slices.ContainsFunc(signers, consensus.Spec.HasAuthors) {
 		return nil
 	}
-	for _, app := range apps {
-		a, signatures := f.Attestation(app)
-		if !slices.ContainsFunc(signers, func(spec consensus.Spec) bool {
+	signed := func(a snapshot.Attestation, signatures []snapshot.Signature) bool {
+		return slices.ContainsFunc(signers, func(spec consensus.Spec) bool {
 			_, proven := c.complete(ctx, spec, a, signatures)
 			return proven
-		}) {
+		})
+	}
+	for _, app := range apps {
+		if !signed(f.Attestation(app)) {
 			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
 		}
-		if kind, _ := c.opts.Catalog.App(app); kind.TrustsWriters {
+		kind, _ := c.opts.Catalog.App(app)
+		if a, signatures, needed := f.ListAttestation(kind); needed && !signed(a, signatures) {
+			return fmt.Errorf("%w: fewer than %d members have signed its closed files of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
+		}
+		if kind.TrustsWriters {
 			if m, member := then.Spec.Member(f.Maker()); !member || !writes(segments, app, m) {
 				return fmt.Errorf("%w: %s takes snapshots only from the members that it trusts", snapshot.ErrUnproven, app)
 			}

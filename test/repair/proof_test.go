@@ -4,20 +4,28 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/big"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
+	"ledgerd/ledger/blockstore"
+	"ledgerd/ledger/budget"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/node/offline"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // forge puts a key at a stopped member, past the log, and makes a snapshot there. So the snapshot has
@@ -72,6 +80,59 @@ func testForgedSnapshot(t *testing.T, engine string) {
 	n.Nodes[joiner].Start("LEDGERD_NODE_JOIN=snapshot")
 	n.awaitKey(joiner, "owner", "alice")
 	require.Contains(t, n.Nodes[joiner].Stderr(), "fewer than 2 members have signed its state of kv")
+	require.Contains(t, n.Nodes[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
+}
+
+// recut gives a stopped member a file with only block 1 instead of its closed files, and makes a snapshot there.
+func (n *network) recut(i int) {
+	t := n.t
+	db, err := chaindb.Open(filepath.Join(n.folders(i, "ledger")[0], "state", "chaindata"), chaindb.Options{})
+	require.NoError(t, err)
+	files, err := filestore.Open(filepath.Join(n.Nodes[i].Home, "files", "ledger"), filestore.Options{})
+	require.NoError(t, err)
+	blocks, err := blockstore.Open(db, blockstore.Options{Files: files, First: 1, FileBytes: 1, Needed: func(_, _ *types.Header) bool { return false }})
+	require.NoError(t, err)
+	require.NoError(t, blocks.Reopen(t.Context(), &types.Header{Number: common.Big0}))
+	_, err = blocks.Advance(&types.Header{Number: common.Big2})
+	require.NoError(t, errors.Join(err, db.Close()))
+	n.Must("snapshot", "create", "--home", n.Nodes[i].Home)
+}
+
+// TestForgedCuts: one member offers the newest snapshot, with the true chain in files that no other node has. A
+// new node joins by the older snapshot of an honest member, and reads the old blocks.
+func TestForgedCuts(t *testing.T) {
+	testenv.Shard(t, "faults")
+	const byzantine, joiner = 3, 4
+	n := newNetwork(t, process.Binary(t), 4, nil, "--engine", "comet", "--apps", "kv", "--observers", "1", "--heartbeat", "5s")
+	client, key := n.Nodes[0].Client, n.Keys(t)[0]
+	var sent []common.Hash
+	receipt := func(node int, tx common.Hash) {
+		testenv.Retry(t, "a receipt", func() error { _, err := n.Nodes[node].Client.TransactionReceipt(t.Context(), tx); return err })
+	}
+	for nonce := range uint64(66) { // one file
+		tx := types.MustSignNewTx(key, types.LatestSignerForChainID(big.NewInt(1337)),
+			&types.LegacyTx{Nonce: nonce, To: &common.Address{1}, Gas: 1_400_000, GasPrice: big.NewInt(1e10), Data: make([]byte, 128_000)})
+		require.NoError(t, client.SendTransaction(t.Context(), tx))
+		sent = append(sent, tx.Hash())
+		receipt(0, tx.Hash())
+	}
+	head := func() float64 { return n.Nodes[0].Metric("ledgerd_ledger_head_block") }
+	for range budget.Horizon / 5 {
+		before := head()
+		testenv.Eventually(t, "a heartbeat", func() bool { return head() > before })
+	}
+	testenv.Eventually(t, "a closed file", func() bool { return n.Nodes[0].Metric(`ledgerd_files_bytes{app="ledger",state="local"}`) > 0 })
+	var honest logapi.SnapshotInfo
+	n.rpc(0, &honest, "log_snapshot")
+	n.put(byzantine, "later", "value")
+	n.Nodes[byzantine].Terminate(t)
+	n.recut(byzantine)
+	n.Nodes[byzantine].Start()
+	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[joiner].Home, "data")))
+
+	n.Nodes[joiner].Start("LEDGERD_NODE_JOIN=snapshot")
+	receipt(joiner, sent[0])
+	require.Contains(t, n.Nodes[joiner].Stderr(), "fewer than 2 members have signed its closed files of ledger")
 	require.Contains(t, n.Nodes[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
 }
 

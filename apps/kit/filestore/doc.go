@@ -13,7 +13,7 @@
 //
 //  1. The replicated state does not know where a file is. Each node decides that alone.
 //  2. A state proves the Name of each of its files, and the Name proves the content. So a file may come from
-//     anywhere, and the Store verifies it before anybody reads a byte of it.
+//     anywhere, and the Store verifies it before anybody reads a byte of it. See also Format.Chained.
 //  3. A file under its Name is complete, also after a power failure. The application adds a file before its
 //     stored state names it.
 //  4. Only the node removes files. A file is garbage once the application's List has Retired it, and no kept

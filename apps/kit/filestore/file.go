@@ -20,6 +20,9 @@ type Format struct {
 	Hash func(data []byte) consensus.Digest
 	// Intact is a quicker check for accidental damage, by checksums within the file. nil: Hash is quick enough.
 	Intact func(data []byte) bool
+	// Chained is for an application whose state hash does not prove the names. Instead, each name must prove all
+	// earlier ones, and no file may be retired. The members then attest the newest name of each snapshot too.
+	Chained bool
 }
 
 // A Name identifies a file on all nodes.
