@@ -34,6 +34,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
 	"ledgerd/test/testenv"
@@ -49,10 +50,11 @@ type Instance interface {
 }
 
 // InMemory returns a Harness.New for an application that keeps its files in Env.FS. A crash loses
-// half of the data that was not synced.
+// half of the data that was not synced. With Kind.Files, each replica has a store, which fetches from the others.
 func InMemory(kind apps.Kind) func(testing.TB) Instance {
+	stores := new(sync.Map)
 	return func(testing.TB) Instance {
-		return &inMemory{kind: kind, fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2))}
+		return &inMemory{kind: kind, fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2)), stores: stores}
 	}
 }
 
@@ -61,6 +63,10 @@ type inMemory struct {
 	fs   *vfs.MemFS
 	rng  *rand.Rand
 	app  apps.App
+
+	files   *filestore.Store
+	stores  *sync.Map // the *filestore.Store of each *inMemory
+	fetches atomic.Int64
 }
 
 // Open implements Instance.
@@ -71,6 +77,9 @@ func (i *inMemory) Open(t testing.TB) apps.App {
 	}
 	if i.kind.Settings != nil {
 		env.Settings = i.kind.Settings()
+	}
+	if i.kind.Files != nil {
+		env.Files = i.openFiles(t)
 	}
 	var err error
 	i.app, err = i.kind.Open(env)
@@ -130,6 +139,7 @@ func Run(t *testing.T, h Harness) {
 	t.Run("MissingPayloads", func(t *testing.T) { h.testMissing(t, log, want) })
 	t.Run("ProposeReadsItsOwnWrite", h.testPropose)
 	t.Run("Tables", func(t *testing.T) { h.testTables(t, log) })
+	t.Run("ClosedFiles", func(t *testing.T) { h.testFiles(t, log, want) })
 	if h.Parts != nil {
 		t.Run("Parts", h.testParts)
 	}
