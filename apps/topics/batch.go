@@ -40,6 +40,7 @@ const (
 var order = binary.BigEndian
 
 func (b Batch) base() int64       { return int64(order.Uint64(b)) }
+func (b Batch) size() int64       { return 12 + int64(order.Uint32(b[8:])) }
 func (b Batch) end() int64        { return b.base() + int64(b.lastDelta()) + 1 }
 func (b Batch) is(bit int) bool   { return int(b[22])&bit != 0 }
 func (b Batch) lastDelta() int32  { return int32(order.Uint32(b[23:])) }
@@ -73,7 +74,7 @@ func cutBatch(b []byte) (first Batch, rest []byte) {
 	if len(b) < headerBytes {
 		return nil, b
 	}
-	size := 12 + int64(order.Uint32(b[8:]))
+	size := Batch(b).size()
 	if size < headerBytes || size > int64(len(b)) {
 		return nil, b
 	}

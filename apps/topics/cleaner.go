@@ -90,7 +90,7 @@ func (c *pass) noteKeys(ctx context.Context) error {
 		if e.end <= c.before.cleaned || e.base >= c.finish.Cleaned {
 			continue
 		}
-		data, err := c.request.LoadFile(e.described())
+		data, err := c.request.LoadFile(ctx, e.described())
 		if err != nil {
 			return err
 		}
@@ -127,18 +127,15 @@ func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
 	var run []extent // the previous segment, if any, and the segment at from
 	err = c.view(func(p *partition) {
 		if i := p.segmentAt(from); i < len(p.segments) {
-			for _, s := range p.segments[max(i-1, 0) : i+1] {
-				run = append(run, s.extent)
-			}
+			run = pin(extentsOf(p.segments[max(i-1, 0) : i+1]))
 		}
-		pin(run)
 	})
 	if run == nil {
 		return never, err
 	}
 	defer c.request.files.unpin(run)
 	e := run[len(run)-1]
-	data, err := c.request.LoadFile(e.described())
+	data, err := c.request.LoadFile(ctx, e.described())
 	if err != nil {
 		return 0, err
 	}

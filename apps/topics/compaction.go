@@ -2,6 +2,7 @@ package topics
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -45,6 +46,26 @@ func (m *machine) compacted(id PartitionID) (*partition, error) {
 	return p, cmp.Or(m.administer(), m.meter.Charge(p.steps()+len(p.segments)/64+len(p.aborts)/64, 0))
 }
 
+// awaitRewritten fetches the missing segments of a cleaner's command, while clients can still read.
+func (s *Store) awaitRewritten(ctx context.Context, command []byte) {
+	c, all, kind := codec{b: command, reading: true}, kinds(), int32(-1)
+	c.take(c.length(0)) // the client
+	if integer(&c, &kind); kind < 0 || int(kind) >= len(all) || all[kind] != (*rewrite)(nil) {
+		return
+	}
+	var op rewrite
+	decode(c.b, &op.Partition, &op.Base, &op.Files) // the edits follow
+	// Only Apply changes the state, so it needs no lock to read it.
+	if p := s.mu.partition(op.Partition); p != nil && p.topic.compact {
+		for i, old := range p.segments[p.segmentAt(op.Base):] {
+			if i >= min(len(op.Files), 2) || old.file.ID != op.Files[i] {
+				return
+			}
+			s.AwaitFile(ctx, old.described())
+		}
+	}
+}
+
 func (op *rewrite) apply(m *machine, _ *Result) error {
 	p, err := m.compacted(op.Partition)
 	if err != nil {
@@ -70,18 +91,19 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 	}
 
 	last, replaced := old[len(old)-1], slices.Clone(old)
-	next := &segment{id: p.id, extent: extent{content: content{int64(len(data)), hashFile(data)}, base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
+	next := &segment{id: p.id, extent: extent{marks: marks{summed: !m.old}, base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
 	for _, s := range old {
 		p.retire(m, s)
 	}
 	if p.segments = slices.Delete(p.segments, first, first+len(old)); len(data) > 0 {
 		for b := range batches(data) {
-			next.maxTime = max(next.maxTime, b.maxTime())
+			next.add(b)
 		}
 		next.file = m.newFile()
-		m.tx.WriteFile(&next.file.File, 0, data)
+		m.tx.WriteFile(next.file, 0, data)
 		next.inherit(m, replaced, size)
 		m.add(next)
+		next.close(m)
 		p.segments = slices.Insert(p.segments[:len(p.segments)-1], first, next) // add has put it last
 	}
 	p.aborts = slices.DeleteFunc(p.aborts, func(a *abort) bool {
@@ -100,7 +122,7 @@ func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (d
 	edits := op.Edits
 	data = make([]byte, 0, size)
 	for _, s := range old {
-		loaded, err := m.tx.LoadFile(s.described())
+		loaded, err := m.load(s.described())
 		if err != nil {
 			return nil, nil, kerr.KafkaStorageError
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"ledgerd/apps/kit/diskstate"
 )
 
 // A Config is an immutable map of the options set for a topic, by name.
@@ -58,8 +60,8 @@ var options = []Option{
 	{Name: "follower.replication.throttled.replicas", Default: "", Type: kmsg.ConfigTypeList, NoEffect: true},
 	{Name: "index.interval.bytes", Default: "16384", Type: kmsg.ConfigTypeInt, NoEffect: true, most: math.MaxInt32},
 	{Name: "leader.replication.throttled.replicas", Default: "", Type: kmsg.ConfigTypeList, NoEffect: true},
-	{Name: "local.retention.bytes", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
-	{Name: "local.retention.ms", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
+	{Name: "local.retention.bytes", Default: "-2", Type: kmsg.ConfigTypeLong, least: -2, most: never},
+	{Name: "local.retention.ms", Default: "-2", Type: kmsg.ConfigTypeLong, least: -2, most: never},
 	{Name: "max.compaction.lag.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, least: 1, most: never},
 	{Name: "max.decompressed.message.bytes", Default: "2147483639", Type: kmsg.ConfigTypeInt, least: 1, most: math.MaxInt32 - 8, newer: true},
 	{Name: "max.message.bytes", Default: "1048588", Type: kmsg.ConfigTypeInt, most: math.MaxInt32},
@@ -75,9 +77,9 @@ var options = []Option{
 	{Name: "preallocate", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
 	{Name: "remote.copy.lag.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -1, most: never, newer: true},
 	{Name: "remote.copy.lag.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -1, most: never, newer: true},
-	{Name: "remote.log.copy.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, newer: true},
-	{Name: "remote.log.delete.on.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}, newer: true},
-	{Name: "remote.storage.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+	{Name: "remote.log.copy.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, words: []string{"true", "false"}, newer: true},
+	{Name: "remote.log.delete.on.disable", Default: "false", Type: kmsg.ConfigTypeBoolean, words: []string{"true", "false"}, newer: true},
+	{Name: "remote.storage.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, words: []string{"true", "false"}},
 	{Name: "retention.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, least: math.MinInt64, most: never},
 	{Name: "retention.ms", Default: week, Type: kmsg.ConfigTypeLong, least: -1, most: never},
 	{Name: "segment.bytes", Default: strconv.Itoa(maxSegmentBytes), Type: kmsg.ConfigTypeInt, least: 14, most: math.MaxInt32},
@@ -139,8 +141,30 @@ func splitList(value string) []string {
 func (c Config) Value(name string) string {
 	if value, set := c[name]; set {
 		return value
+	} else if name == "segment.bytes" {
+		return strconv.FormatInt(c.maxSegmentBytes(), 10)
 	}
 	return findOption(name, false).Default
+}
+
+func (c Config) is(name string) bool { return strings.EqualFold(c[name], "true") }
+
+// number returns the value of an option, or never for a negative one.
+func (c Config) number(name string) int64 {
+	n, _ := strconv.ParseInt(c.Value(name), 10, 64) // check has parsed it
+	if whole, local := strings.CutPrefix(name, "local."); local && n == -2 {
+		return c.number(whole)
+	} else if n < 0 {
+		return never
+	}
+	return n
+}
+
+func (c Config) maxSegmentBytes() int64 {
+	if c.is("remote.storage.enable") { // no command rewrites its segments
+		return diskstate.MaxFileBytes
+	}
+	return maxSegmentBytes
 }
 
 // A Change changes one option of a Config (KIP-339).
@@ -177,8 +201,25 @@ func (c Config) with(changes []Change, old bool) (Config, error) {
 	}
 	if p := next.policy(); p.minLag > p.maxLag && !old {
 		return nil, Refuse(kerr.InvalidConfig, "min.compaction.lag.ms is above max.compaction.lag.ms")
+	} else if p.remote && p.compact {
+		return nil, Refuse(kerr.InvalidConfig, "a topic with remote.storage.enable=true cannot be compacted")
+	} else if p.remote {
+		return next, cmp.Or(next.checkLocal("bytes"), next.checkLocal("ms"))
 	}
 	return next, nil
+}
+
+// checkLocal has Kafka's checks of a remote topic's options with a unit.
+func (c Config) checkLocal(unit string) error {
+	switch whole, local, lag := c.number("retention."+unit), c.number("local.retention."+unit), c.number("remote.copy.lag."+unit); {
+	case local > whole:
+		return Refuse(kerr.InvalidConfig, "local.retention.%s must not exceed retention.%[1]s", unit)
+	case local != whole && c.is("remote.log.copy.disable"):
+		return Refuse(kerr.InvalidConfig, "with remote.log.copy.disable=true, local.retention.%s must be -2 or equal retention.%[1]s", unit)
+	case lag != never && lag > local:
+		return Refuse(kerr.InvalidConfig, "remote.copy.lag.%s must not exceed local.retention.%[1]s", unit)
+	}
+	return nil
 }
 
 func editList(have, words []string, add bool) string {
@@ -201,6 +242,8 @@ type Policy struct {
 	retentionMillis, retentionBytes int64 // never: no limit
 	segmentMillis, segmentBytes     int64
 	tombstoneMillis, minLag, maxLag int64
+	remote, deleteOnDisable         bool
+	localMillis, localBytes         int64 // of a remote topic; never: no limit
 
 	// Apply does not use these.
 	dirtyRatio          float64
@@ -209,18 +252,14 @@ type Policy struct {
 }
 
 func (c Config) policy() Policy {
-	number := func(name string) int64 {
-		if n, _ := strconv.ParseInt(c.Value(name), 10, 64); n >= 0 { // check has parsed it
-			return n
-		}
-		return never
-	}
-	cleanup := splitList(c.Value("cleanup.policy"))
+	number, cleanup := c.number, splitList(c.Value("cleanup.policy"))
 	p := Policy{
 		compact: slices.Contains(cleanup, "compact"), delete: slices.Contains(cleanup, "delete"),
 		maxMessageBytes: min(int(number("max.message.bytes")), MaxBatchBytes), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
 		retentionMillis: number("retention.ms"), retentionBytes: number("retention.bytes"),
-		segmentMillis: number("segment.ms"), segmentBytes: min(number("segment.bytes"), maxSegmentBytes),
+		segmentMillis: number("segment.ms"), segmentBytes: min(number("segment.bytes"), c.maxSegmentBytes()),
+		remote: c.is("remote.storage.enable"), deleteOnDisable: c.is("remote.log.delete.on.disable"),
+		localMillis: number("local.retention.ms"), localBytes: number("local.retention.bytes"),
 		tombstoneMillis: number("delete.retention.ms"), minLag: number("min.compaction.lag.ms"), maxLag: number("max.compaction.lag.ms"),
 		maxBefore: number("message.timestamp.before.max.ms"), maxAfter: number("message.timestamp.after.max.ms"), maxRecordBytes: number("max.decompressed.message.bytes"),
 	}

@@ -25,14 +25,16 @@
 //     after the stored state has dropped the file (package diskstate).
 //  4. Apply never decompresses. The accepting node inspects a batch. For compaction, a single node
 //     reads the segments and proposes the edits.
-//  5. A lagging node catches up before reporting an unknown topic, offset or member.
+//  5. A lagging node catches up before reporting an unknown topic, offset or member, or an unavailable file.
 //  6. Sessions and transactions time out on the apps.Clock, and so survive an outage and a change
 //     of the engine. Retention follows the time of the entries.
-//  7. Without clients, the only commands delete expired segments and finish compaction.
+//  7. Without clients, the only commands delete expired segments, close idle ones and finish compaction.
 //  8. No offset, window or transactional id goes before its retention time, except a window that its
 //     transaction has fenced. A client gets room only from its own dead objects.
 //  9. In a group with the protocol "consumer", a partition has at most one owner, whatever the
 //     nodes propose. Assignors and patterns run only on the node that takes a heartbeat.
+//  10. The state says which segments are closed, but not where a node has them (package filestore). Apply reads
+//     only segments of compacted topics, and these topics were never remote.
 //
 // # Files
 //
@@ -41,6 +43,7 @@
 //	limits.go                        parameters, and how dead producers make room
 //	topic.go, config.go              topics and their options
 //	partition.go, files.go           segments and retention
+//	tiers.go                         when segments close, and remote topics
 //	produce.go, transaction.go       idempotent producers and transactions
 //	part.go                          messages as a part of an atomic commit
 //	group.go, offsets.go             consumer groups; heartbeat.go has the node's part

@@ -14,7 +14,7 @@ import (
 
 // limits are the bounds that depend on the rules or on the parameters. Times are in milliseconds.
 type limits struct {
-	memory [pools]int64 // in bytes; 0: the default
+	bytes [pools]int64 // 0: the default
 
 	// The least times for which unused objects stay.
 	offsetRetention      int64 // offsets.retention.minutes
@@ -31,7 +31,7 @@ type sizes struct {
 
 	maxOpen    int          // open transactions of a partition, whose row lists them
 	maxOffsets int          // of a group
-	maxPool    [pools]int64 // of the default for limits.memory
+	maxPool    [pools]int64 // of the default for limits.bytes
 }
 
 var (
@@ -52,7 +52,7 @@ const (
 )
 
 // poolParams has the parameter that sets the limit of each pool.
-var poolParams = [pools]string{messagePool: apps.QuotaParam, topicPool: "topic_memory", groupPool: "group_memory", producerPool: "producer_memory"}
+var poolParams = [pools]string{messagePool: apps.QuotaParam, topicPool: "topic_memory", groupPool: "group_memory", producerPool: "producer_memory", remotePool: "remote_quota"}
 
 // limitsOf returns the limits under a version of the rules, with valid parameters.
 func limitsOf(rules uint32, params map[string]string) *limits {
@@ -91,14 +91,18 @@ func (l *limits) setters() map[string]func(string) error {
 		"producer_retention":    duration(&l.producerRetention, producerExpiry),
 		"transaction_retention": duration(&l.transactionRetention, never),
 		maxTimeoutParam:         duration(&l.maxTransactionMillis, math.MaxInt32),
+		poolParams[remotePool]: func(value string) (err error) {
+			l.bytes[remotePool], err = apps.ParseLimit(value)
+			return err
+		},
 	}
-	for p := topicPool; p < pools; p++ {
+	for p := topicPool; p < remotePool; p++ {
 		all[poolParams[p]] = func(value string) error {
 			bytes, err := apps.ParseLimit(value)
 			if err != nil || bytes < minPool || bytes > maxMemory {
 				return fmt.Errorf("want a size from %v to %v, have %q", consensus.ByteSize(minPool), consensus.ByteSize(maxMemory), value)
 			}
-			l.memory[p] = bytes
+			l.bytes[p] = bytes
 			return nil
 		}
 	}
@@ -117,10 +121,10 @@ func ValidateSpec(s consensus.Spec, params map[string]string) error {
 
 // poolLimit returns the limit of a pool under a quota, in bytes.
 func (l *limits) poolLimit(p pool, quota int64) int64 {
-	if p == messagePool {
-		return quota
+	if p.hasMessages() {
+		return cmp.Or(l.bytes[p], quota)
 	}
-	return cmp.Or(l.memory[p], min(max(quota/4, minPool), l.maxPool[p]))
+	return cmp.Or(l.bytes[p], min(max(quota/4, minPool), l.maxPool[p]))
 }
 
 // Pools implements apps.Pooled. Dead producers count, because they make room only for their own client.

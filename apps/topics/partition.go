@@ -38,6 +38,7 @@ type partition struct {
 	epochs     []epochStart // ascending
 	open       []openStart  // of the open transactions; ascending
 	cleaning
+	tiered int64 // earlier options have made the segments below this offset evictable
 
 	topic    *topic
 	segments []*segment // ascending; the last takes the appends
@@ -59,6 +60,7 @@ func (o *openStart) fields(c *codec)  { c.walk(&o.producer, &o.offset) }
 
 func (p *partition) fields(c *codec) {
 	c.walk(&p.id, &p.start, &p.end, &p.cleaning, &p.epochs, &p.open)
+	c.optional(p.tiered > 0, &p.tiered)
 }
 
 func (p *partition) key() string          { return p.id.key(partitionKey) }
@@ -109,19 +111,39 @@ type segment struct {
 	id PartitionID
 	extent
 	portions []portion
+	unclosed int64 // as counted in state.unclosed
 }
 
 // An extent is a segment at one moment. Later appends do not change the extent's bytes.
 type extent struct {
-	file *file
+	file *diskstate.File
 	content
+	marks
 	base, end       int64 // the offset range of the batches, maybe with gaps
 	maxTime         int64 // of the records
 	opened, written int64 // log time of the first and the last append
 }
 
+// marks are zero under OldestRules.
+type marks struct {
+	sum    headerSum
+	summed bool // false for a segment that has begun under OldestRules
+	closed bool // it takes no more batches
+	remote bool // it counts in remotePool
+}
+
+func (k *marks) fields(c *codec) { c.walk(&k.sum, &k.summed, &k.closed, &k.remote) }
+
+// add notes a batch at the end of the file.
+func (e *extent) add(b Batch) {
+	if e.content.add(b); e.summed {
+		e.sum = e.sum.add(b)
+	}
+	e.maxTime = max(e.maxTime, b.maxTime())
+}
+
 func (e extent) described() diskstate.Extent {
-	return diskstate.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
+	return diskstate.Extent{File: e.file, Size: e.size, Hash: e.hash, Closed: e.closed}
 }
 
 // fileBytes is the quota overhead of a segment. The overhead bounds memory and inodes.
@@ -129,14 +151,15 @@ const fileBytes = 8 << 10
 
 func (s *segment) fields(c *codec) {
 	if s.file == nil {
-		s.file = new(file)
+		s.file = new(diskstate.File)
 	}
 	c.walk(&s.id, &s.file.ID, &s.size, &s.hash, &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
-	c.optional(len(s.portions) > 0, &s.portions)
+	c.optional(len(s.portions) > 0 || s.marks != marks{}, &s.portions)
+	c.optional(s.marks != marks{}, &s.marks)
 }
 
 func (s *segment) key() string          { return s.id.key(segmentKey, s.base) }
-func (s *segment) weigh() (pool, int64) { return messagePool, s.size + fileBytes }
+func (s *segment) weigh() (pool, int64) { return poolOf(s.remote), weightOf(s.size, s.remote) }
 
 func (s *segment) link(st *state) bool {
 	p := st.parent(s.id)
@@ -146,9 +169,9 @@ func (s *segment) link(st *state) bool {
 	return p != nil
 }
 
-func (p *partition) extents() []extent {
-	all := make([]extent, len(p.segments))
-	for i, s := range p.segments {
+func extentsOf(segments []*segment) []extent {
+	all := make([]extent, len(segments))
+	for i, s := range segments {
 		all[i] = s.extent
 	}
 	return all
@@ -169,7 +192,7 @@ func pin(all []extent) []extent {
 
 func (f files) unpin(all []extent) {
 	for _, e := range all {
-		f.Unpin(&e.file.File)
+		f.Unpin(e.file)
 	}
 }
 
@@ -241,7 +264,7 @@ func (p *partition) rolls(m *machine, bytes int) bool {
 		return true
 	}
 	last := p.segments[len(p.segments)-1]
-	return last.size+int64(bytes) > p.topic.segmentBytes || m.unix >= after(last.opened, p.topic.segmentMillis)
+	return last.closed || last.remote != p.topic.remote || last.size+int64(bytes) > p.topic.segmentBytes || m.unix >= after(last.opened, p.topic.segmentMillis)
 }
 
 // append assigns offsets to b in place, and writes b for a holder.
@@ -253,21 +276,24 @@ func (p *partition) append(m *machine, b Batch, h share.Holder) {
 	bytes := int64(len(b))
 	if p.rolls(m, len(b)) {
 		bytes += fileBytes + rowBytes
-		m.add(&segment{id: p.id, extent: extent{file: m.newFile(), base: p.end, maxTime: -1, opened: m.unix}})
+		if len(p.segments) > 0 {
+			p.segments[len(p.segments)-1].close(m)
+		}
+		m.add(&segment{id: p.id, extent: extent{file: m.newFile(), marks: marks{summed: !m.old, remote: p.topic.remote}, base: p.end, maxTime: -1, opened: m.unix}})
 	}
 	s := p.segments[len(p.segments)-1]
-	m.tx.WriteFile(&s.file.File, s.size, b)
+	m.tx.WriteFile(s.file, s.size, b)
 	s.add(b)
 	s.charge(m, h, bytes)
-	s.end, s.maxTime, s.written = b.end(), max(s.maxTime, b.maxTime()), m.unix
+	s.end, s.written = b.end(), m.unix
 	p.end, p.bytes = b.end(), p.bytes+int64(len(b))
 	m.touch(s)
 	m.touch(p)
 }
 
-func (m *machine) newFile() *file {
+func (m *machine) newFile() *diskstate.File {
 	m.serial++
-	return &file{File: diskstate.File{ID: m.serial}}
+	return &diskstate.File{ID: m.serial}
 }
 
 // due returns when the first segment or abort expires. Retention counts from the log time of the
@@ -319,6 +345,6 @@ func (p *partition) dropBelow(m *machine, offset int64) error {
 // retire removes a segment's pair and file. The caller unlinks the segment.
 func (p *partition) retire(m *machine, s *segment) {
 	p.bytes -= s.size
-	m.tx.DeleteFile(&s.file.File)
+	m.tx.DeleteFile(s.file)
 	m.remove(s)
 }

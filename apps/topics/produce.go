@@ -132,18 +132,18 @@ func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
 
 // reserve finds room for everything the append adds.
 func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) error {
-	bytes := int64(len(op.Batch))
+	bytes, remote := int64(len(op.Batch)), p.topic.remote
 	if p.rolls(m, len(op.Batch)) {
-		bytes += fileBytes + rowBytes
+		bytes = weightOf(bytes, remote) + rowBytes
 	}
-	if err := m.room(messagePool, bytes); err != nil {
+	if err := m.room(poolOf(remote), bytes); err != nil {
 		return err
 	}
 	if w != nil && !m.old {
 		m.touch(w) // see reclaim
 	}
 	if t != nil && !t.has(p.id) {
-		if err := t.prepareAdd(m, 1, nil); err != nil {
+		if err := t.prepareAdd(m, []PartitionID{p.id}, nil); err != nil {
 			return err
 		}
 	}

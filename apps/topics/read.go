@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/port"
 )
 
@@ -89,6 +92,8 @@ type Query struct {
 	MaxBytes   int
 	AtLeastOne bool // return the first batch even beyond MaxBytes
 	Committed  bool // read_committed: the batches end at Bounds.Stable
+	// With Downloads, the Slice has no batches while their file is on its way. nil: Read waits for the file.
+	Downloads *Downloads
 }
 
 // A Slice is the answer to a Query.
@@ -100,7 +105,7 @@ type Slice struct {
 }
 
 // Read returns batches, and reserves twice their memory in port.ReservationOf(ctx). Errors:
-// kerr.OffsetOutOfRange with the Slice's Bounds, and port.ErrNoMemory.
+// kerr.OffsetOutOfRange with the Slice's Bounds, filestore.ErrUnavailable and port.ErrNoMemory.
 func (p Partition) Read(ctx context.Context, q Query) (s Slice, err error) {
 	read := p.readStored
 	if p.Source != nil {
@@ -111,17 +116,25 @@ func (p Partition) Read(ctx context.Context, q Query) (s Slice, err error) {
 			return s, err
 		}
 		return read(ctx, q)
+	} else if p.caughtUpAfter(ctx, err) {
+		return read(ctx, q)
 	}
 	return s, err
 }
 
+// caughtUpAfter reports whether a file was unavailable, and this node has caught up since. The other nodes may
+// have deleted the file (invariant 5).
+func (p Partition) caughtUpAfter(ctx context.Context, err error) bool {
+	return errors.Is(err, filestore.ErrUnavailable) && p.Source == nil && p.Sync(ctx) == nil
+}
+
 func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error) {
 	for from := q.From; ; {
-		var segment []extent
+		var segment []extent // and the next ones
 		err := p.view(func(stored *partition) {
 			s.Bounds = stored.bounds()
 			if i := stored.segmentAt(from); i < len(stored.segments) && from < s.Limit(q.Committed) {
-				segment = pin([]extent{stored.segments[i].extent})
+				segment = pin(extentsOf(stored.segments[i:min(i+1+readAhead, len(stored.segments))]))
 			}
 		})
 		if err == nil && (q.From < s.Start || q.From > s.End) {
@@ -132,8 +145,12 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 			return s, err
 		}
 		var next int64
-		s.Batches, next, err = p.request.files.cut(ctx, segment[0], Query{from, q.MaxBytes, q.AtLeastOne, false}, s.Limit(q.Committed))
-		if p.request.files.unpin(segment); err != nil {
+		p.request.files.prefetch(segment)
+		done, err := q.Downloads.try(ctx, p.request.DB, segment[0], func(fetching context.Context) (err error) {
+			s.Batches, next, err = p.request.files.cut(fetching, segment[0], Query{From: from, MaxBytes: q.MaxBytes, AtLeastOne: q.AtLeastOne}, s.Limit(q.Committed), reserved(ctx))
+			return err
+		})
+		if p.request.files.unpin(segment); err != nil || !done {
 			return s, err
 		}
 		if len(s.Batches) == 0 && next > from { // compaction has left a gap at the end of the segment
@@ -157,35 +174,50 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 	}
 }
 
+// An allocator returns the memory for some bytes of batches.
+type allocator func(bytes int) ([]byte, error)
+
+func unreserved(bytes int) ([]byte, error) { return make([]byte, bytes), nil }
+
+func reserved(ctx context.Context) allocator {
+	return func(bytes int) ([]byte, error) {
+		if err := port.ReservationOf(ctx).Await(ctx, 2*bytes); err != nil {
+			return nil, err
+		}
+		return make([]byte, bytes), nil
+	}
+}
+
 // cut returns a segment's batches for q, below limit. next is the offset for the following query.
-func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found []byte, next int64, err error) {
-	boundaries, err := f.boundaries(e)
+func (f files) cut(ctx context.Context, e extent, q Query, limit int64, allocate allocator) (found []byte, next int64, err error) {
+	boundaries, err := f.boundaries(ctx, e)
+	if err == nil && !f.AtHand(e.file) { // so that the reader holds no memory during the fetch
+		err = f.ReadFile(ctx, e.file, func(io.ReaderAt) error { return nil })
+	}
 	if err != nil {
 		return nil, 0, err
 	}
 	first := sort.Search(len(boundaries), func(i int) bool { return boundaries[i].offset > q.From }) - 1
-	from, to := boundaries[first].position, e.size
-	if reach := from + indexBytes + int64(q.MaxBytes); reach < to {
+	from, to := boundaries[first], batchBoundary{position: e.size, sum: e.sum}
+	if reach := from.position + indexBytes + int64(q.MaxBytes); reach < e.size {
 		end := max(sort.Search(len(boundaries), func(i int) bool { return boundaries[i].position > reach })-1, first+1)
 		if end < len(boundaries) {
-			to = boundaries[end].position
+			to = boundaries[end]
 		}
 	}
-	if !q.AtLeastOne && to-from > int64(q.MaxBytes)+2*indexBytes { // the next batch is too large
+	if !q.AtLeastOne && to.position-from.position > int64(q.MaxBytes)+2*indexBytes { // the next batch is too large
 		return nil, q.From, nil
 	}
-	if err := port.ReservationOf(ctx).Await(ctx, 2*int(to-from)); err != nil {
-		return nil, 0, err
+	data, err := allocate(int(to.position - from.position))
+	if err == nil {
+		err = f.read(ctx, e, from, to, data)
 	}
-	data, err := f.ReadFile(&e.file.File, from, to)
 	if err != nil {
 		return nil, 0, err
 	}
 	begin, size := 0, 0
 	for next = q.From; begin+size < len(data); {
 		switch b, _ := cutBatch(data[begin+size:]); {
-		case b == nil || b.check() != nil:
-			return nil, 0, f.Damaged(&e.file.File)
 		case b.end() <= q.From:
 			begin += len(b)
 		case b.base() >= limit, size+len(b) > q.MaxBytes && (size > 0 || !q.AtLeastOne):
@@ -200,6 +232,9 @@ func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found [
 	return data[begin:], next, nil
 }
 
+// searchTimeout is below the 30 s for which clients wait, so that they learn why a search has failed.
+const searchTimeout = 20 * time.Second
+
 // Search returns the offset and timestamp of the first message at or after unixMilli, or -1, -1.
 func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found int64, err error) {
 	if p.Source != nil {
@@ -208,6 +243,8 @@ func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found i
 		}
 		return offset, found, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
 	offset, found = -1, -1
 	for from := int64(0); offset < 0 && err == nil; {
 		var segment []extent
@@ -223,7 +260,7 @@ func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found i
 		if segment == nil {
 			break
 		}
-		offset, found, from, err = p.request.files.search(segment[0], from, unixMilli)
+		offset, found, from, err = p.request.files.search(ctx, segment[0], from, unixMilli)
 		p.request.files.unpin(segment)
 		err = cmp.Or(err, ctx.Err())
 	}
@@ -231,13 +268,13 @@ func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found i
 }
 
 // search looks at a few batches of a segment. If offset is -1, the search goes on at next.
-func (f files) search(e extent, from, unixMilli int64) (offset, found, next int64, err error) {
-	boundaries, err := f.boundaries(e)
+func (f files) search(ctx context.Context, e extent, from, unixMilli int64) (offset, found, next int64, err error) {
+	boundaries, err := f.boundaries(ctx, e)
 	if err != nil {
 		return -1, -1, 0, err
 	}
 	earlier := max(sort.Search(len(boundaries), func(i int) bool { return boundaries[i].maxTime >= unixMilli })-1, 0)
-	data, next, err := f.cut(context.Background(), e, Query{From: max(from, boundaries[earlier].offset), MaxBytes: indexBytes, AtLeastOne: true}, never)
+	data, next, err := f.cut(ctx, e, Query{From: max(from, boundaries[earlier].offset), MaxBytes: indexBytes, AtLeastOne: true}, never, unreserved)
 	offset, found = -1, -1
 	for b := range batches(data) {
 		if b.maxTime() < unixMilli || offset >= 0 {
@@ -347,7 +384,7 @@ type frozen struct {
 }
 
 func (p *partition) freeze() *frozen {
-	return &frozen{p.topic.Topic, p.id.Index, p.bounds(), p.cleaning, pin(p.extents()), p.abortedIn(0, never)}
+	return &frozen{p.topic.Topic, p.id.Index, p.bounds(), p.cleaning, pin(extentsOf(p.segments)), p.abortedIn(0, never)}
 }
 
 // LeaderEpoch returns the number of recoveries of the log. Consumers use the epoch to detect

@@ -47,19 +47,22 @@ func (s *segment) charge(m *machine, h share.Holder, bytes int64) {
 	gone := s.portions[least]
 	s.portions = slices.Delete(s.portions, least, least+1)
 	s.charge(m, gone.holder.Organisation(), gone.bytes)
-	m.shares[messagePool].Add(gone.holder, -gone.counted)
+	m.shares[poolOf(s.remote)].Add(gone.holder, -gone.counted)
 	s.count(m.state)
 }
 
-// count brings the shares up to date with a segment.
+// count brings the shares up to date with a segment. The first portion pays for what a small remote segment lacks.
 func (s *segment) count(st *state) {
 	for i := range s.portions {
 		p := &s.portions[i]
+		bytes := p.bytes
 		if s.gone {
-			p.bytes = 0
+			bytes = 0
+		} else if i == 0 {
+			bytes += weightOf(s.size, s.remote) - weightOf(s.size, false)
 		}
-		st.shares[messagePool].Add(p.holder, p.bytes-p.counted)
-		p.counted = p.bytes
+		st.shares[poolOf(s.remote)].Add(p.holder, bytes-p.counted)
+		p.counted = bytes
 	}
 }
 
@@ -75,7 +78,11 @@ func (s *segment) inherit(m *machine, old []*segment, size int64) {
 	s.charge(m, m.sender.Holder, after-before)
 }
 
-var errShare = Refuse(kerr.PolicyViolation, "the client or its organisation has filled its share of %s.%s; delete messages, or see docs/shares.md", App, apps.QuotaParam)
+var errShare = shareFilled(messagePool)
+
+func shareFilled(p pool) error {
+	return Refuse(kerr.PolicyViolation, "the client or its organisation has filled its share of %s.%s; delete messages, or see docs/shares.md", App, poolParams[p])
+}
 
 // withinLimit returns how many of the first operations the client's own limit topics.quota allows, which
 // Apply does not know. If that is none, the error says why.
@@ -87,7 +94,7 @@ func (r *Request) withinLimit(ctx context.Context, ops []Op) (n int, err error) 
 	err = r.confirm(ctx, func() error {
 		r.mu.RLock()
 		defer r.mu.RUnlock()
-		own := r.mu.shares[messagePool].Of(sender.Holder)
+		own := r.mu.shares[messagePool].Of(sender.Holder) + r.mu.shares[remotePool].Of(sender.Holder)
 		for n = 0; n < len(ops); n++ {
 			if op, ok := ops[n].(*Produce); ok && !r.mu.repeats(op) {
 				if own += int64(len(op.Batch)); own > sender.Limit {

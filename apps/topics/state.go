@@ -22,17 +22,19 @@ type state struct {
 	meta
 	topics       map[string]*topic  // without deleted topics
 	byID         map[TopicID]*topic // with deleted topics
+	remote       map[*topic]bool    // of byID, the topics with Policy.remote
 	groups       map[string]*Group
 	windows      map[PartitionID]map[int64]*window // by producer
 	transactions map[string]*transaction
 	committing   map[string]map[*transaction]bool // the open transactions, by each of their groups
 
-	used    [pools]int64       // the sum of row.weight
-	shares  [pools]share.Table // the same by row.client, and by the portions of segments
-	queues  [queues]queue.Queue[*row]
-	spares  map[share.Holder]*spares // by row.client; none is empty
-	aborts  int64                    // of all partitions
-	scratch []byte                   // a copy of the batch being appended
+	used     [pools]int64       // the sum of row.weight
+	shares   [pools]share.Table // the same by row.client, and by the portions of segments
+	queues   [queues]queue.Queue[*row]
+	spares   map[share.Holder]*spares // by row.client; none is empty
+	aborts   int64                    // of all partitions
+	unclosed int64                    // the bytes of the segments in the line sizeableFiles
+	scratch  []byte                   // a copy of the batch being appended
 }
 
 // meta is diskstate.Tx.Meta.
@@ -41,14 +43,18 @@ type meta struct {
 	serial      int64 // the last file id
 	producer    int64 // the last id of a producer
 	leaderEpoch int32 // the number of recoveries of the log
+	upgraded    bool  // an entry has had newer rules than OldestRules
 }
 
-func (m *meta) fields(c *codec) { c.walk(&m.changed, &m.serial, &m.producer, &m.leaderEpoch) }
+func (m *meta) fields(c *codec) {
+	c.walk(&m.changed, &m.serial, &m.producer, &m.leaderEpoch)
+	c.optional(m.upgraded, &m.upgraded)
+}
 
 func newState() *state {
 	return &state{
 		topics: make(map[string]*topic), byID: make(map[TopicID]*topic), groups: make(map[string]*Group),
-		windows: make(map[PartitionID]map[int64]*window), spares: make(map[share.Holder]*spares),
+		windows: make(map[PartitionID]map[int64]*window), spares: make(map[share.Holder]*spares), remote: make(map[*topic]bool),
 		transactions: make(map[string]*transaction), committing: make(map[string]map[*transaction]bool),
 	}
 }
@@ -83,10 +89,12 @@ func after(t, duration int64) int64 { return t + min(duration, never-t) }
 type line int8
 
 const (
-	timeouts  line = iota // on the apps.Clock, paused during an outage; the dispatcher ticks when due
-	retention             // on log time; a node appends an empty command when due
-	idle                  // on log time; waits for the next entry, and so costs no entry
-	producers             // as idle; under OldestRules, the first may go early to make room
+	timeouts      line = iota // on the apps.Clock, paused during an outage; the dispatcher ticks when due
+	retention                 // on log time; a node appends an empty command when due
+	idle                      // on log time; waits for the next entry, and so costs no entry
+	producers                 // as idle; under OldestRules, the first may go early to make room
+	sizeableFiles             // as retention, for open segments; OldestRules close none
+	smallFiles                // the same
 	queues
 )
 
@@ -98,12 +106,15 @@ const (
 	topicPool                // topics and partitions
 	groupPool                // groups and offsets
 	producerPool             // sequence numbers and transactions
+	remotePool               // the segments of remote topics
 	pools
 )
 
+func (p pool) hasMessages() bool { return p == messagePool || p == remotePool }
+
 const (
 	defaultQuota = 4 << 30
-	// The other pools are in memory. By default, each gets a quarter of the quota, from minPool to sizes.maxPool.
+	// The pools without messages are in memory. By default, each gets a quarter of the quota, from minPool to sizes.maxPool.
 	minPool  = 1 << 20
 	rowBytes = 384 // memory of an object in addition to the pair
 	rowSteps = 8   // of the meter, to store an object
@@ -139,6 +150,7 @@ func (s *state) account(r *row, bytes int) {
 	s.shares[pool].Add(r.client, size-r.weight)
 	if segment, ok := r.object.(*segment); ok {
 		segment.count(s)
+		segment.countUnclosed(s)
 	}
 	if _, ok := r.object.(*abort); ok && r.gone {
 		s.aborts--
@@ -169,7 +181,8 @@ func (s *state) next(l line) int64 {
 type machine struct {
 	*state
 	*limits
-	tx *diskstate.Tx
+	tx   *diskstate.Tx
+	load func(diskstate.Extent) ([]byte, error) // Tx.LoadFile
 
 	now, unix  int64 // milliseconds on the apps.Clock, and of the entry
 	old        bool  // the entry has OldestRules
@@ -187,7 +200,7 @@ type machine struct {
 func (m *machine) add(o object) {
 	r := o.stored()
 	r.object, r.name = o, o.key()
-	if pool, _ := o.weigh(); pool != messagePool {
+	if pool, _ := o.weigh(); !pool.hasMessages() {
 		r.client = m.client
 	}
 	o.link(m.state)
@@ -235,12 +248,23 @@ func (m *machine) flush() {
 
 // expire does the due work, as far as the meter allows.
 func (m *machine) expire() {
-	for l, now := range [queues]int64{timeouts: m.now, retention: m.unix, idle: m.unix, producers: m.unix} {
-		for m.next(line(l)) <= now && m.meter.Err() == nil {
+	for l := range queues {
+		for m.isDue(l) && m.meter.Err() == nil {
 			_ = m.queues[l][0].object.(mortal).expire(m) // the meter keeps its error
 			m.flush()
 		}
 	}
+}
+
+// isDue reports whether the first object of a line is due.
+func (m *machine) isDue(l line) bool {
+	switch {
+	case l == timeouts:
+		return m.next(l) <= m.now
+	case l >= sizeableFiles && m.old:
+		return false
+	}
+	return m.next(l) <= m.unix || l == sizeableFiles && m.unclosed > maxUnclosedBytes
 }
 
 // room reserves bytes in a pool for new objects, or refuses them.
@@ -273,7 +297,7 @@ func (m *machine) reserve(p pool, bytes, limit int64) error {
 // fits reports whether the command's client may have more bytes of a pool.
 func (m *machine) fits(p pool, bytes, limit int64) bool {
 	switch {
-	case p == messagePool:
+	case p.hasMessages():
 		return m.allows(m.sender.Holder, p, bytes, limit)
 	case m.old: // a named client has half of the pool
 		return m.allows(m.sender.Holder.Organisation(), p, bytes, limit) && (m.client == "" || m.shares[p].Of(m.client)+m.growth[p]+bytes <= limit/2)
@@ -296,10 +320,10 @@ func (m *machine) shortage(p pool, bytes, limit int64) error {
 		own, advice = consensus.ByteSize(m.limit(p)/2).String(), ""
 	}
 	switch full := m.used[p]+m.growth[p]+bytes > limit; {
-	case p == messagePool && full:
-		return errQuota
-	case p == messagePool:
-		return errShare
+	case p.hasMessages() && full:
+		return Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, poolParams[p])
+	case p.hasMessages():
+		return shareFilled(p)
 	case m.allows(m.sender.Holder.Organisation(), p, bytes, limit):
 		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %s%s", m.client, what, own, advice)
 	case !full:
@@ -307,8 +331,6 @@ func (m *machine) shortage(p pool, bytes, limit int64) error {
 	}
 	return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v%s", what, consensus.ByteSize(m.limit(p)), advice)
 }
-
-var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, apps.QuotaParam)
 
 // administer refuses an administrative operation if the command's node lacks the right.
 func (m *machine) administer() error {
@@ -387,6 +409,14 @@ func (i *image) Files() (all []diskstate.Extent) {
 		}
 	}
 	return all
+}
+
+// NextFile implements diskstate.FileImage.
+func (i *image) NextFile() int64 {
+	if !i.upgraded {
+		return 0
+	}
+	return i.serial + 1
 }
 
 // Show implements diskstate.Image.

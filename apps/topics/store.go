@@ -43,34 +43,38 @@ type Store struct {
 	}
 }
 
-// Open opens or creates the state in env.Dir. Missing or short segment files give a
+// Open opens or creates the state in env.Dir. A missing or short open segment gives a
 // consensus.ErrCorrupt. sources names the node's Sources service, if any.
 func Open(env apps.Env, sources string) (_ *Store, err error) {
 	s := &Store{env: env, source: sources, heartbeats: newHeartbeats()}
 	s.watchers.byKey = make(map[string]map[*chan<- struct{}]bool)
 	s.DB, err = diskstate.Open(env.Dir, diskstate.Options{
-		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, HashFile: hashFile,
+		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, HashFile: hashFile, Files: env.Files,
 		NewImage: func() diskstate.Image { return &image{state: newState(), store: s} },
 	})
 	if err != nil {
 		return nil, err
 	}
-	s.files = files{s.DB}
+	s.files = files{s.DB, new(indexes)}
 	return s, nil
 }
 
 // Apply implements apps.App. The result of a command is an error, or a []Result.
-func (s *Store) Apply(_ context.Context, b apps.Batch) ([]any, error) {
+func (s *Store) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
 	s.enter(entry.Epoch, b.Rules)
 	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), limits: s.epoch.limits}
 	m.old = b.Rules == OldestRules
 	results := make([]any, len(b.Commands))
+	for _, c := range b.Commands {
+		s.awaitRewritten(ctx, c.Payload)
+	}
 	err := s.Update(b, func(tx *diskstate.Tx) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		m.state, m.tx = s.mu.state, tx
-		m.changed, m.leaderEpoch = int64(entry.LSN), s.epoch.recoveries
+		m.load = func(e diskstate.Extent) ([]byte, error) { return tx.LoadFile(ctx, e) }
+		m.changed, m.leaderEpoch, m.upgraded = int64(entry.LSN), s.epoch.recoveries, m.upgraded || !m.old
 		for i, c := range b.Commands {
 			results[i] = m.applyCommand(c)
 		}
@@ -100,11 +104,11 @@ func (s *Store) enter(epoch consensus.Epoch, rules uint32) {
 	}
 }
 
-// Size implements apps.Sized.
+// Size implements apps.Sized. The segments of remote topics have their own quota.
 func (s *Store) Size() (size int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, used := range s.mu.used {
+	for _, used := range s.mu.used[:remotePool] {
 		size += used
 	}
 	return size

@@ -32,7 +32,7 @@ func history(i int) []byte {
 	writer := &writer{name: fmt.Sprint("w", round), Producer: Producer{ID: int64(round + 1)}, sequences: make(map[PartitionID]int32)}
 	batch := plainBatch(fmt.Sprint(i), strings.Repeat("x", i)).packed(byte(i % 5))
 	return command([]Op{
-		creation(name, 2, "segment.bytes", "500", "retention.ms", "20000"),
+		creation(name, 2, "segment.bytes", "500", "retention.ms", "20000", "remote.storage.enable", fmt.Sprint(name == "t1"), "local.retention.bytes", "0"),
 		writer.init(2 * time.Second),
 		&Produce{Partition: at(name, 0), Batch: batch},
 		writer.produce(at(name, 1), batch),
@@ -107,6 +107,9 @@ func (h hostile) op() Op {
 		who.Member = apptest.Pick(h.Dice, g.Leader, g.Members[h.IntN(len(g.Members))].ID)
 	}
 	changes := several(h, 3, func() Change {
+		if h.Rarely(4) {
+			return Change{Name: "remote.storage.enable", Value: fmt.Sprint(h.Rarely(2))}
+		}
 		return Change{apptest.Pick(h.Dice, options...).Name, apptest.Pick(h.Dice, "compact", "delete", "LogAppendTime", "14", fmt.Sprint(h.Number())), kmsg.IncrementalAlterConfigOp(h.Size(4))}
 	})
 	offsets := func() Commit {

@@ -143,9 +143,10 @@ func (r *tableReader) Rows(ctx context.Context, table string, in apps.KeyRange) 
 // messages yields the rows of a partition, and reports whether more rows are wanted.
 func (r *tableReader) messages(ctx context.Context, p *frozen, yield func([]any, error) bool) bool {
 	aborted := indexAborts(p.aborted)
-	for _, e := range p.segments {
+	for i, e := range p.segments {
+		r.files.prefetch(p.segments[i:])
 		for from := max(p.Start, e.base); from < min(e.end, p.Stable); {
-			data, next, err := r.files.cut(context.Background(), e, Query{From: from, MaxBytes: 256 << 10, AtLeastOne: true}, p.Stable)
+			data, next, err := r.files.cut(ctx, e, Query{From: from, MaxBytes: 256 << 10, AtLeastOne: true}, p.Stable, unreserved)
 			if err = cmp.Or(err, ctx.Err()); err != nil {
 				yield(nil, err)
 				return false

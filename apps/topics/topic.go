@@ -36,21 +36,35 @@ type topic struct {
 	row
 	Topic
 	deleted    bool // partitions are then removed in reverse order
+	wasRemote  bool // so some node may lack its files, and Apply must not read them
 	partitions []*partition
 }
 
 // maxPartitions bounds the partitions of a topic, so that creation fits a command's budget.
 const maxPartitions = 4096
 
-func (t *topic) fields(c *codec)      { c.walk(&t.Name, &t.ID, &t.Partitions, &t.Config, &t.deleted) }
+func (t *topic) fields(c *codec) {
+	c.walk(&t.Name, &t.ID, &t.Partitions, &t.Config, &t.deleted)
+	c.optional(t.wasRemote, &t.wasRemote)
+}
+
 func (t *topic) key() string          { return topicKey + string(t.ID[:]) }
 func (t *topic) weigh() (pool, int64) { return topicPool, 0 }
 
 func (t *topic) link(s *state) bool {
-	if t.Policy, s.byID[t.ID] = t.Config.policy(), t; !t.deleted {
+	if s.byID[t.ID] = t; !t.deleted {
 		s.topics[t.Name] = t
 	}
+	t.setPolicy(s, t.Config.policy())
 	return true
+}
+
+func (t *topic) setPolicy(s *state, p Policy) {
+	if t.Policy = p; p.remote {
+		t.wasRemote, s.remote[t] = true, true
+	} else {
+		delete(s.remote, t)
+	}
 }
 
 func (t *topic) due() (line, int64) {
@@ -70,6 +84,7 @@ func (t *topic) expire(m *machine) error {
 	}
 	m.remove(t)
 	delete(m.byID, t.ID)
+	delete(m.remote, t)
 	return nil
 }
 
@@ -212,10 +227,17 @@ func (op *Configure) apply(m *machine, _ *Result) error {
 		return err
 	}
 	growth := len(encode(nil, &config)) - len(encode(nil, &t.Config))
-	if err := cmp.Or(m.meter.Charge(2*len(t.partitions), 0), m.roomToGrow(topicPool, int64(growth))); err != nil || op.ValidateOnly {
+	if err := cmp.Or(m.meter.Charge(2*len(t.partitions), 0), m.roomToGrow(topicPool, int64(growth))); err != nil {
 		return err
 	}
-	t.Config, t.Policy = config, config.policy()
+	policy := config.policy()
+	changeTiers, err := t.prepareTiers(m, &policy)
+	if err != nil || op.ValidateOnly {
+		return err
+	}
+	changeTiers()
+	t.Config = config
+	t.setPolicy(m.state, policy)
 	m.touch(t)
 	for _, p := range t.partitions {
 		m.schedule(&p.row)

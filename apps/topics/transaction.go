@@ -167,7 +167,8 @@ func (m *machine) owned(name string, p Producer, stale error) (*transaction, err
 }
 
 // prepareAdd checks and pays for a number of new partitions, and for groups that may be new.
-func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) error {
+func (t *transaction) prepareAdd(m *machine, added []PartitionID, groups []string) error {
+	partitions := len(added)
 	steps, bytes := rowSteps+len(t.offsets)/4+len(groups), t.bytes()
 	if !m.old {
 		steps += partitions * markerSteps // in advance, because nobody pays for a timeout
@@ -192,7 +193,13 @@ func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) er
 		return Refuse(kerr.PolicyViolation, "a transaction has at most %d partitions and %d groups", m.maxPartitionsInOne, maxGroupsInOne)
 	}
 	// The markers are written even beyond the quota, so room is checked now.
-	return cmp.Or(m.room(messagePool, int64(partitions)*fileBytes), m.roomToGrow(producerPool, int64(growth)))
+	remote := int64(0)
+	for _, id := range added {
+		if p := m.partition(id); p != nil && p.topic.remote {
+			remote += fileBytes
+		}
+	}
+	return cmp.Or(m.room(messagePool, int64(partitions)*fileBytes), m.room(remotePool, remote), m.roomToGrow(producerPool, int64(growth)))
 }
 
 func (t *transaction) begin(m *machine) {
@@ -349,12 +356,12 @@ func (op *AddToTransaction) apply(m *machine, _ *Result) error {
 	if err != nil {
 		return err
 	}
-	added := 0
+	var added []PartitionID
 	for _, id := range op.Partitions {
 		if m.partition(id) == nil {
 			return kerr.UnknownTopicOrPartition
 		} else if !t.has(id) {
-			added++
+			added = append(added, id)
 		}
 	}
 	if err := t.prepareAdd(m, added, op.Groups); err != nil {
@@ -384,7 +391,7 @@ func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
 	if !op.Adds && !slices.Contains(t.groups, op.Group) {
 		return errGroupNotAdded
 	}
-	if err := cmp.Or(op.prepare(m, true), t.prepareAdd(m, 0, []string{op.Group}), m.meter.Charge(2*len(t.offsets), 0)); err != nil {
+	if err := cmp.Or(op.prepare(m, true), t.prepareAdd(m, nil, []string{op.Group}), m.meter.Charge(2*len(t.offsets), 0)); err != nil {
 		return err
 	}
 	next := transaction{offsets: make([]pendingOffset, 0, len(t.offsets)+len(op.Offsets))}

@@ -59,13 +59,21 @@ func (r *Request) administers(topic string) bool {
 	return r.env.NodeKey == nil || apps.PolicyOf(r.env.Segments(), App, r.env.NodeKey).Allows(access.Admin, TopicResource, topic)
 }
 
-// retain proposes an empty command when a segment has expired, because Apply knows only the time of
-// entries. If the command deletes nothing, this node's clock is ahead, and retain backs off.
+// retain proposes an empty command when a segment is due to go or to close, because Apply knows only the time
+// of entries. If the command changes nothing, this node's clock is ahead, and retain backs off.
 func (r *Request) retain(ctx context.Context) {
-	next := func() (due, size int64) {
+	type sizes struct {
+		bytes int64
+		open  int
+	}
+	next := func() (due int64, size sizes) {
+		upgraded := r.Upgraded()
 		r.mu.RLock()
 		defer r.mu.RUnlock()
-		return r.mu.next(retention), r.mu.used[messagePool] + r.mu.used[topicPool]
+		if due = r.mu.next(retention); upgraded {
+			due = min(due, r.mu.next(sizeableFiles), r.mu.next(smallFiles))
+		}
+		return due, sizes{r.mu.used[messagePool] + r.mu.used[remotePool] + r.mu.used[topicPool], len(r.mu.queues[sizeableFiles]) + len(r.mu.queues[smallFiles])}
 	}
 	for pause := workPoll; wait.Sleep(ctx, pause) == nil; {
 		due, size := next()

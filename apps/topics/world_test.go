@@ -2,9 +2,12 @@ package topics
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,13 +18,14 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apptest"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 )
 
 const beginning = 1_700_000_000_000 // of the log's time in tests
 
 func kind() apps.Kind {
-	return apps.Kind{Name: App, Open: func(env apps.Env) (apps.App, error) {
+	return apps.Kind{Name: App, Files: FileFormat(), Open: func(env apps.Env) (apps.App, error) {
 		env.Offline = true // the tests do the background work themselves
 		return Open(env, "")
 	}}
@@ -42,7 +46,8 @@ type world struct {
 	client   string
 	rules    uint32
 
-	refusedBy string // of the last command
+	bucket    sync.Map // the bytes of evicted files, by name
+	refusedBy string   // of the last command
 }
 
 func newWorld(t testing.TB) *world {
@@ -57,8 +62,19 @@ func newWorld(t testing.TB) *world {
 }
 
 func (w *world) open() (err error) {
+	files, err := filestore.Open("files/topics", filestore.Options{
+		Format: *FileFormat(), FS: w.fs, CacheBytes: 1 << 30, Keep: func(f filestore.File) bool { return f.Tier == filestore.Local },
+		Fetch: func(_ context.Context, f filestore.File) ([]byte, error) {
+			if data, found := w.bucket.Load(f.Name); found {
+				return data.([]byte), nil
+			}
+			return nil, fs.ErrNotExist
+		},
+	})
+	require.NoError(w, err)
+	w.Cleanup(func() { files.Close() })
 	w.Store, err = Open(apps.Env{
-		FS: w.fs, Dir: "apps/topics", Offline: true, Logger: slog.New(slog.DiscardHandler),
+		FS: w.fs, Files: files, Dir: "apps/topics", Offline: true, Logger: slog.New(slog.DiscardHandler),
 		Params: func(consensus.Epoch) map[string]string { return w.params }, Segments: func() []consensus.Segment { return w.segments },
 		Fatal: func(err error) { w.fatal.Store(&err) },
 	}, "")
@@ -168,12 +184,13 @@ func (w *world) fileCount() int {
 	require.NoError(w, w.checkpoint())
 	names, err := w.fs.List(w.env.Dir + ".files")
 	require.NoError(w, err)
-	return len(names)
+	return len(names) + len(w.Files().Closed)
 }
 
 func (w *world) checkpoint() error {
 	s, err := w.Capture(w.Context())
 	if err == nil {
+		s.(filestore.Lister).Files() // waits for the closed files
 		s.Release()
 	}
 	return err

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/statehash"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
@@ -48,6 +49,8 @@ type Options struct {
 	// HashFile is for an application that keeps bulk data in files, in the directory with the name of the
 	// DB's and ".files". It returns the Extent.Hash of some bytes. NewImage must return a FileImage.
 	HashFile func([]byte) consensus.Digest
+	// Files is apps.Env.Files, whose Format has HashFile. It gets the closed files. nil: the state keeps them.
+	Files *filestore.Store
 }
 
 // An Image is a copy of the whole state in memory, while it is loaded. An error of Put or Finish
@@ -147,7 +150,7 @@ func (s *state) decodeSummary(b []byte) error {
 }
 
 // Open opens the state in a directory, and creates it if there is none. The error for a missing or
-// short File is a consensus.ErrCorrupt.
+// short File is a consensus.ErrCorrupt, unless Options.Files is in charge of it.
 func Open(dir string, opts Options) (*DB, error) {
 	db, err := disk.OpenPebble(dir, disk.PebbleOptions(opts.FS, opts.Fatal))
 	if err != nil {
@@ -266,20 +269,23 @@ func (d *DB) update(change func(*Tx)) error {
 	tx := &Tx{batch: d.db.NewIndexedBatch(), next: d.now(), files: d.files}
 	defer tx.batch.Close()
 	tx.Meta = tx.next.meta
+	var files fileChanges
 	if change(tx); d.files != nil {
-		d.files.endUpdate(tx)
+		files = d.files.endUpdate(tx)
 	}
 	if tx.err != nil {
 		return tx.err
 	}
-	tx.next.meta = tx.Meta
+	if tx.next.meta = tx.Meta; d.files != nil {
+		return d.hold(tx.batch, files, &tx.next, false)
+	}
 	return d.commit(tx.batch, &tx.next, false)
 }
 
 // commit writes a batch together with the state after it. It syncs if forced to, or if a sync is due.
 func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
 	if d.files != nil {
-		return d.hold(batch, next, force)
+		return d.hold(batch, fileChanges{}, next, force)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -306,6 +312,12 @@ func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
 		d.mu.durable = next.applied
 	}
 	return nil
+}
+
+// sync makes the present state durable.
+func (d *DB) sync() error {
+	batch, now := d.db.NewBatch(), d.now()
+	return errors.Join(d.commit(batch, &now, true), batch.Close())
 }
 
 // Advance implements apps.App. It syncs too, because no node trims the log above Durable.
@@ -373,6 +385,7 @@ func (d *DB) Close() error {
 	}
 	if d.files != nil {
 		defer d.files.closed.Store(true)
+		defer d.files.movers.Wait()
 	}
 	released := make(chan struct{})
 	go func() { d.life.users.Wait(); close(released) }()
@@ -382,8 +395,7 @@ func (d *DB) Close() error {
 	case <-time.After(releaseTimeout):
 		closeFiles = func() error { return fmt.Errorf("close %s: a reader is still open", d.dir) }
 	}
-	batch, last := d.db.NewBatch(), d.now()
-	if err := errors.Join(d.commit(batch, &last, true), batch.Close()); err != nil {
+	if err := d.sync(); err != nil {
 		return err
 	}
 	return closeFiles()

@@ -17,6 +17,8 @@
 //     the quota, or that panics.
 //  6. With Options.HashFile, no pair reaches the disk before the File that it describes. A file is
 //     deleted only after the stored pairs have dropped it. Restore checks each file against its pair.
+//  7. With Options.Files, a closed file moves to that store after the stored pairs have called it closed, and
+//     before a snapshot names it. Open and Restore need no such file. The DB is a filestore.Lister.
 //
 // # Formats
 //
@@ -33,7 +35,7 @@
 //	length 4 | 'p' key | length 4 | value     for each pair
 //	0 4 | SHA-256 of all bytes before
 //
-// The files of a state precede that:
+// The files of a state precede that. With Options.Files, the closed ones are left out:
 //
 //	ID 8 | length 8 | bytes                   for each file
 //	0 8 | 0 8

@@ -32,11 +32,12 @@ func blobOf(id int64) []byte { return []byte("blob " + strconv.FormatInt(id, 10)
 
 func (i *blobImage) Put(key string, value []byte, hash consensus.Digest) error {
 	id, err := strconv.ParseInt(key, 10, 64)
-	i.extents[id], i.pairs[id] = Extent{&File{ID: id}, int64(len(blobOf(id))), consensus.Digest(value)}, hash
+	i.extents[id], i.pairs[id] = Extent{&File{ID: id}, int64(len(blobOf(id))), consensus.Digest(value), false}, hash
 	return err
 }
 
 func (*blobImage) Finish([]byte) error { return nil }
+func (*blobImage) NextFile() int64     { return 0 }
 func (i *blobImage) Show()             { i.of.shown = i }
 
 func (i *blobImage) Files() (all []Extent) {
@@ -62,7 +63,7 @@ func (b *blobs) playTo(t *testing.T, last consensus.LSN) {
 	for b.Applied() < last {
 		id, i := int64(b.Applied()+1), b.shown
 		require.NoError(t, b.Update(apps.Batch{Entries: []consensus.Entry{{LSN: b.Applied() + 1}}}, func(tx *Tx) {
-			e := Extent{&File{ID: id}, int64(len(blobOf(id))), sha256.Sum256(blobOf(id))}
+			e := Extent{&File{ID: id}, int64(len(blobOf(id))), sha256.Sum256(blobOf(id)), false}
 			tx.WriteFile(e.File, 0, blobOf(id))
 			i.extents[id], i.pairs[id] = e, tx.Replace(strconv.FormatInt(id, 10), consensus.Digest{}, e.Hash[:])
 			if old, found := i.extents[id-3]; found {
@@ -114,7 +115,7 @@ func TestPinnedFileStays(t *testing.T) {
 	first.File.Pin()
 	b.playTo(t, 5)
 	b.snapshot(t)
-	data, err := b.LoadFile(first)
+	data, err := b.LoadFile(t.Context(), first)
 	require.NoError(t, err)
 	require.Equal(t, blobOf(1), data)
 	b.Unpin(first.File)

@@ -3,6 +3,7 @@ package diskstate
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -23,8 +24,7 @@ func (d *DB) Capture(context.Context) (apps.Snapshot, error) {
 		return nil, err
 	}
 	defer d.life.users.Done()
-	batch, now := d.db.NewBatch(), d.now() // a sync lets the node drop the payloads that the snapshot covers
-	if err := errors.Join(d.commit(batch, &now, true), batch.Close()); err != nil {
+	if err := d.sync(); err != nil { // so that the node can drop the payloads that the snapshot covers
 		return nil, err
 	}
 	r, err := d.Read()
@@ -83,6 +83,11 @@ func (d *DB) Restore(ctx context.Context, r io.Reader) error {
 		return err
 	}
 	defer d.life.users.Done()
+	if d.files != nil { // matchFiles needs a stored image and a quiet directory, also if the snapshot is refused
+		if err := cmp.Or(d.sync(), d.move()); err != nil {
+			return err
+		}
+	}
 	batch, l := d.db.NewBatch(), d.newLoader()
 	defer batch.Close()
 	err := d.readAll(ctx, bufio.NewReaderSize(r, 1<<16), l, batch)
@@ -116,7 +121,7 @@ func (d *DB) readAll(ctx context.Context, r io.Reader, l *loader, batch *pebble.
 	if err != nil {
 		return err
 	}
-	return checkStaged(staged, l.image.(FileImage))
+	return d.files.checkStaged(staged, l.image.(FileImage))
 }
 
 // A loader builds a state and the application's image from pairs.

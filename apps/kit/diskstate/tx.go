@@ -25,8 +25,7 @@ type Tx struct {
 	next  state
 	err   error
 
-	files   *directory
-	deleted []*File
+	files *directory
 
 	meter   *apps.Meter // of the running command
 	running bool        // in Run

@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 )
 
@@ -86,6 +87,8 @@ func Unavailable(w http.ResponseWriter, err error) {
 		status, text = http.StatusTooManyRequests, "too many requests wait for the log; nothing has changed"
 	case errors.Is(err, consensus.ErrNoSpace):
 		text = "the disk of this node is almost full; nothing has changed, ask another node"
+	case errors.Is(err, filestore.ErrUnavailable):
+		text = filestore.ErrUnavailable.Error()
 	case errors.Is(err, context.DeadlineExceeded):
 		text = "the log does not answer, it may have no quorum; nothing has changed"
 	}

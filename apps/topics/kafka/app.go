@@ -58,6 +58,7 @@ func Kind(sources string) apps.Kind {
 		Settings:      defaultSettings,
 		Path:          topicshttp.Path,
 		Audit:         topics.Audit,
+		Files:         topics.FileFormat(),
 		Shares:        true,
 		Outcome:       topics.Outcome,
 		Large:         topics.Large,

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
@@ -223,6 +224,8 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 func (r *request) code(err error) int16 {
 	if errors.Is(err, apps.ErrFormerWriter) {
 		err = cmp.Or(r.elsewhere(), err)
+	} else if errors.Is(err, filestore.ErrUnavailable) {
+		err, r.outcome = r.storageError(), metric.Failed
 	} else if topics.Abortable(err) && (r.version >= 11 || r.key != produceKey && r.version >= 4) { // of Produce and TxnOffsetCommit
 		err = kerr.TransactionAbortable
 	}
@@ -240,6 +243,14 @@ func (r *request) code(err error) int16 {
 		return kerr.RequestTimedOut.Code
 	}
 	return 0
+}
+
+// storageError returns the error after which clients repeat a read. As in Kafka, an old client gets one that it knows.
+func (r *request) storageError() error {
+	if kmsg.Key(r.key) == kmsg.Fetch && r.version < 6 {
+		return kerr.NotLeaderForPartition
+	}
+	return kerr.KafkaStorageError
 }
 
 // elsewhere returns the error after which clients look up the broker for this request again. It is nil

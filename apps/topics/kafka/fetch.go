@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus/wait"
@@ -40,14 +41,18 @@ func (r *request) fetch(ctx context.Context, in *kmsg.FetchRequest, out *kmsg.Fe
 	timeout := time.After(min(time.Duration(in.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	sources, final := r.sources(ctx, in, out)
 	final = final || in.MaxWaitMillis <= 0 || len(sources) == 0
-	var wake chan struct{}
+	wake, watches := make(chan struct{}, 1), false
+	downloads := &topics.Downloads{Wake: wake}
+	defer downloads.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for reserved := r.reservation.Size(); r.failed == nil; r.reservation.Release(r.reservation.Size() - reserved) {
-		bytes, ready := r.readAll(ctx, in, sources)
+		bytes, ready := r.readAll(ctx, in, sources, downloads)
 		if r.answerBytes = bytes + 64*len(sources); final || ready || bytes >= int(in.MinBytes) {
 			return
 		}
-		if wake == nil { // and read again, because a message may have come meanwhile
-			wake = make(chan struct{}, 1)
+		if !watches { // and read again, because a message may have come meanwhile
+			watches = true
 			for _, s := range sources {
 				defer s.Watch(wake)()
 			}
@@ -106,18 +111,21 @@ func (r *request) atEpoch(ctx context.Context, t topics.Topic, unknown error, in
 
 // readAll fills the response. ready means the fetch should not wait for more. A client counts on its own
 // limit. So the partitions that maxFetchBytes has left out come first in the connection's next fetch.
-func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []source) (bytes int, ready bool) {
+func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []source, downloads *topics.Downloads) (bytes int, ready bool) {
 	limit, committed := min(int(in.MaxBytes), maxFetchBytes), in.IsolationLevel == readCommitted
 	waited := r.conn.leftOut
 	if r.conn.leftOut = make(map[topics.PartitionID]int); len(waited) > 0 {
 		slices.SortStableFunc(sources, func(a, b source) int { return waited[b.Key()] - waited[a.Key()] })
 	}
 	for _, s := range sources {
-		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed}
+		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed, Downloads: downloads}
 		slice, err := s.Read(ctx, q)
 		switch {
 		case errors.Is(err, port.ErrNoMemory): // the client asks again
 			slice.Batches, err, limit = nil, nil, -1
+		case errors.Is(err, filestore.ErrUnavailable): // the fetch waits, because some clients repeat it without a pause
+			*s.out = emptyFetch(s.Index, r.code(err))
+			continue
 		case err != nil && !topics.IsRefusal(err): // such as a source that is being rebuilt
 			r.conn.complain("cannot read a partition", r.conn.RemoteAddr(), err)
 			err = kerr.NotLeaderForPartition
@@ -187,9 +195,18 @@ func (r *request) findOffset(ctx context.Context, in *kmsg.ListOffsetsRequest, p
 	case err != nil:
 	case at == latest:
 		offset = limit
-	case at == earliest, at == earliestLocal && in.Version >= 8:
+	case at == earliest:
 		offset = bounds.Start
-	case at == latestTiered && in.Version >= 9, at == pendingUpload && in.Version >= 11:
+	case at == earliestLocal && in.Version >= 8:
+		localStart, _ := p.Tiers()
+		offset = max(bounds.Start, localStart)
+	case at == latestTiered && in.Version >= 9:
+		_, closedEnd := p.Tiers()
+		offset = closedEnd - 1
+	case at == pendingUpload && in.Version >= 11:
+		if _, closedEnd := p.Tiers(); closedEnd > 0 {
+			offset = max(bounds.Start, closedEnd)
+		}
 	case at == greatestTime && in.Version >= 7:
 		offset, found, err = p.Latest(ctx)
 	case at >= 0:

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/apptest"
 	"ledgerd/apps/topics"
 	"ledgerd/consensus"
@@ -77,7 +78,11 @@ func newLog() *apptest.Log {
 }
 
 func start(t *testing.T, log *apptest.Log, memory int64) *node {
-	a := apptest.InMemory(Kind(""))(t).Open(t).(*app)
+	return startKind(t, Kind(""), log, memory)
+}
+
+func startKind(t *testing.T, kind apps.Kind, log *apptest.Log, memory int64) *node {
+	a := apptest.InMemory(kind)(t).Open(t).(*app)
 	n := &node{t, listentest.OpenWithin(t, listen.DefaultOptions(), memory), &slowLog{Log: log}, a}
 	applier, stop := apptest.Start(t, n.log, topics.App, a, false)
 	ctx, cancel := context.WithCancel(context.Background())
