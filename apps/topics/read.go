@@ -94,6 +94,8 @@ type Query struct {
 	Committed  bool // read_committed: the batches end at Bounds.Stable
 	// With Downloads, the Slice has no batches while their file is on its way. nil: Read waits for the file.
 	Downloads *Downloads
+	// Buffer returns memory for the batches, with any content. nil: it is new.
+	Buffer func(bytes int) []byte
 }
 
 // A Slice is the answer to a Query.
@@ -147,7 +149,7 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 		var next int64
 		p.request.files.prefetch(segment)
 		done, err := q.Downloads.try(ctx, p.request.DB, segment[0], func(fetching context.Context) (err error) {
-			s.Batches, next, err = p.request.files.cut(fetching, segment[0], Query{From: from, MaxBytes: q.MaxBytes, AtLeastOne: q.AtLeastOne}, s.Limit(q.Committed), reserved(ctx))
+			s.Batches, next, err = p.request.files.cut(fetching, segment[0], Query{From: from, MaxBytes: q.MaxBytes, AtLeastOne: q.AtLeastOne}, s.Limit(q.Committed), reserved(ctx, q.Buffer))
 			return err
 		})
 		if p.request.files.unpin(segment); err != nil || !done {
@@ -179,12 +181,14 @@ type allocator func(bytes int) ([]byte, error)
 
 func unreserved(bytes int) ([]byte, error) { return make([]byte, bytes), nil }
 
-func reserved(ctx context.Context) allocator {
+func reserved(ctx context.Context, buffer func(int) []byte) allocator {
 	return func(bytes int) ([]byte, error) {
 		if err := port.ReservationOf(ctx).Await(ctx, 2*bytes); err != nil {
 			return nil, err
+		} else if buffer != nil {
+			return buffer(bytes), nil
 		}
-		return make([]byte, bytes), nil
+		return unreserved(bytes)
 	}
 }
 

@@ -100,10 +100,11 @@ func (a *app) Handler(p apps.Log) http.Handler {
 
 type server struct {
 	*app
-	log   apps.Log
-	port  port.Port
-	apis  map[int16]api
-	peers *ensemble.Directory
+	log     apps.Log
+	port    port.Port
+	apis    map[int16]api
+	peers   *ensemble.Directory
+	buffers buffers
 
 	complaints rate.Sometimes // about clients that get no reason
 	requests   *metric.Requests

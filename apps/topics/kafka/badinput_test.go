@@ -160,7 +160,7 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		frame, err := readFrame(t.Context(), in, length, nil)
+		frame, err := new(buffers).readFrame(t.Context(), in, length, nil)
 		if err != nil {
 			return
 		}

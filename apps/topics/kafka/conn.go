@@ -110,7 +110,7 @@ func (c *conn) read(ctx context.Context) error {
 			err = f.reservation.Await(ctx, port.FreeBytes)
 		}
 		if err == nil {
-			f.bytes, err = readFrame(ctx, in, length, f.reservation)
+			f.bytes, err = c.buffers.readFrame(ctx, in, length, f.reservation)
 		}
 		if err == nil {
 			select {
@@ -164,6 +164,7 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 	defer func() {
 		for _, r := range requests {
 			r.observe(time.Since(begin))
+			r.giveBack()
 		}
 	}()
 	if c.trusted.Load() { // an untrusted client stays unauthenticated at the port, and is closed soon
@@ -180,7 +181,7 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 	if c.apis[r.key].handle(port.WithReservation(ctx, r.reservation), r, answer); r.failed != nil {
 		return r.failed
 	}
-	return cmp.Or(c.write(r.reservation, appendAnswer(make([]byte, 0, 256+r.answerBytes), r.header, answer)), r.last)
+	return cmp.Or(c.write(r.reservation, appendAnswer(r.borrow(256 + r.answerBytes)[:0], r.header, answer)), r.last)
 }
 
 func (c *conn) write(reservation *port.Reservation, answer []byte) error {
@@ -198,6 +199,7 @@ type request struct {
 	body        kmsg.Request
 	reservation *port.Reservation
 
+	borrowed    [][]byte       // of server.buffers
 	answerBytes int            // about the size of a large answer
 	failed      error          // closes the connection without an answer (invariant 2)
 	last        error          // closes the connection after the answer
@@ -208,6 +210,9 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 	r := &request{Request: c.NewRequest(c.log, c.client), conn: c, reservation: f.reservation}
 	if r.header, r.body, err = decode(f.bytes, c.apis, f.reservation); err != nil {
 		return nil, err
+	}
+	if r.key == produceKey { // its commands copy the batches
+		r.borrowed = append(r.borrowed, f.bytes)
 	}
 	if r.key != apiVersionsKey && r.key != saslHandshakeKey && r.key != saslAuthenticateKey {
 		if err := c.admit(); err != nil {

@@ -113,12 +113,15 @@ func (r *request) atEpoch(ctx context.Context, t topics.Topic, unknown error, in
 // limit. So the partitions that maxFetchBytes has left out come first in the connection's next fetch.
 func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []source, downloads *topics.Downloads) (bytes int, ready bool) {
 	limit, committed := min(int(in.MaxBytes), maxFetchBytes), in.IsolationLevel == readCommitted
+	r.giveBack() // the batches of the last call
 	waited := r.conn.leftOut
 	if r.conn.leftOut = make(map[topics.PartitionID]int); len(waited) > 0 {
 		slices.SortStableFunc(sources, func(a, b source) int { return waited[b.Key()] - waited[a.Key()] })
 	}
+	buffer := r.borrow
 	for _, s := range sources {
-		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed, Downloads: downloads}
+		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed}
+		q.Downloads, q.Buffer = downloads, buffer
 		slice, err := s.Read(ctx, q)
 		switch {
 		case errors.Is(err, port.ErrNoMemory): // the client asks again

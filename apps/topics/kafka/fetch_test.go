@@ -1,7 +1,9 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -76,4 +78,24 @@ func TestEvictedPartition(t *testing.T) {
 	failed := call("GET", "/topics/old")
 	require.Equal(t, http.StatusServiceUnavailable, failed.Code)
 	require.Contains(t, failed.Body.String(), filestore.ErrUnavailable.Error())
+}
+
+// TestReusedBuffers: large requests of several clients at once keep their own bytes.
+func TestReusedBuffers(t *testing.T) {
+	n := start(t, newLog(), 1<<30)
+	for client := range 4 {
+		c, name := n.dial(), fmt.Sprint(client)
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c.T = t
+			require.NoError(t, c.create(name, 1))
+			for i := range 12 {
+				batch := batchOf(bytes.Repeat([]byte{byte(client), byte(i)}, minReusedBytes/2+3000*i))
+				require.NoError(t, c.produce(production(name, batch)))
+				got, err := c.fetch(name, int64(i))
+				require.NoError(t, err)
+				require.True(t, bytes.Equal(batch[16:], got.RecordBatches[16:]), "offset %d", i)
+			}
+		})
+	}
 }

@@ -45,13 +45,13 @@ func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 }
 
 // readFrame reads the rest of a frame, and reserves the memory.
-func readFrame(ctx context.Context, in io.Reader, length int, reservation *port.Reservation) (frame []byte, err error) {
+func (all *buffers) readFrame(ctx context.Context, in io.Reader, length int, reservation *port.Reservation) (frame []byte, err error) {
 	for len(frame) < length {
 		size := min(max(2*len(frame), firstRead), length)
 		if err := reservation.Await(ctx, size); err != nil {
 			return nil, err
 		}
-		larger := make([]byte, size)
+		larger := all.get(size)
 		have := copy(larger, frame)
 		reservation.Release(have)
 		reservation.BeginWait()
