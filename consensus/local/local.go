@@ -159,6 +159,9 @@ func (l *Loglet) Append(ctx context.Context, r consensus.Record) (consensus.Offs
 		return 0, err
 	}
 	defer l.room.Release(p.size)
+	if len(r.Payload) >= store.FilePayloadBytes {
+		l.replica.Key(r) // the store remembers the hash, so the committer only writes
+	}
 	if err := l.enqueue(p); err != nil {
 		return 0, err
 	}
