@@ -417,8 +417,8 @@ nats:
 	cd test/kafka/programs && $(GO) build -o $(CURDIR)/bin/kafka/ ./load tool
 
 .PHONY: bench-topics
-bench-topics: nats ## the topics beside NATS JetStream: a part of bench-peers that writes no file
-	$(GO) test ./test/peers -run '^$$' -bench Topics -benchtime 1x -timeout 1h
+bench-topics: nats apache-kafka ## the topics beside Apache Kafka and NATS JetStream: a part of bench-peers that writes no file
+	$(GO) test ./test/peers -run '^$$' -bench 'Kafka|Topics' -benchtime 1x -timeout 1h
 
 .PHONY: bench-atomic
 bench-atomic: ## atomic commits beside their parts alone; writes its tables of docs/performance.md
@@ -438,7 +438,7 @@ bench-hosts: ## the hosted engines beside Raft, which writes its table of docs/p
 	LEDGERD_SCALE=full $(GO) test ./test/testnet -count=1 -v -run '^TestThroughAllEngines$$' -timeout 1h
 
 .PHONY: bench-peers
-bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
+bench-peers: geth etcd-programs nats apache-kafka test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, Kafka, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
 		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
@@ -448,7 +448,7 @@ bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installe
 bench-ledger:
 	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions|Period'
 bench-apps:
-	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
+	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Kafka|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
 
 .PHONY: clean
 clean: ## remove what was built and fetched

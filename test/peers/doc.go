@@ -14,7 +14,7 @@
 // during the runs: latencies of two runs with different disks must not be compared. After each run
 // the balances of all receivers are checked.
 //
-// Further benchmarks compare with etcd, NATS, PostgreSQL and ZooKeeper, and measure networks and their limit, an hour
+// Further benchmarks compare with etcd, Kafka, NATS, PostgreSQL and ZooKeeper, and measure networks and their limit, an hour
 // of load, a large chain, an overload, idle applications, atomic commits, and Paxos beside Raft.
 // docs/performance.md has their tables.
 package peers
