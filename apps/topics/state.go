@@ -33,7 +33,7 @@ type state struct {
 	queues   [queues]queue.Queue[*row]
 	spares   map[share.Holder]*spares // by row.client; none is empty
 	aborts   int64                    // of all partitions
-	unclosed int64                    // the bytes of the segments in the line sizeableFiles
+	unclosed int64                    // what counts for maxUnclosedBytes
 	scratch  []byte                   // a copy of the batch being appended
 }
 

@@ -20,10 +20,11 @@ import (
 // and a file. So a segment closes when the next one begins, and in two more cases:
 //
 //   - It has been idle for idleMillis. A segment with an nth of a sizeable one's bytes waits n times as long.
-//   - The sizeable open segments exceed maxUnclosedBytes together, and it has been idle the longest of them.
+//   - The sizeable open segments exceed maxUnclosedBytes together, and it has been idle the longest of them. A remote
+//     segment counts with a quarter of its size, because remote topics have far more segments.
 const (
 	idleMillis       = int64(time.Hour / time.Millisecond)
-	maxUnclosedBytes = 64 << 20
+	maxUnclosedBytes = 16 << 20
 	sizeableBytes    = 256 << 10
 	// leastRemoteBytes is sizeableBytes for a remote topic, and the least that a segment counts in remotePool.
 	leastRemoteBytes = 1 << 20
@@ -66,7 +67,10 @@ func (s *segment) close(m *machine) {
 func (s *segment) countUnclosed(st *state) {
 	st.unclosed, s.unclosed = st.unclosed-s.unclosed, 0
 	if l, at := s.due(); l == sizeableFiles && at != never && !s.gone {
-		st.unclosed, s.unclosed = st.unclosed+s.size, s.size
+		if s.unclosed = s.size; s.remote {
+			s.unclosed /= 4
+		}
+		st.unclosed += s.unclosed
 	}
 }
 
