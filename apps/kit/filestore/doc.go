@@ -15,7 +15,7 @@
 //  2. A state proves the Name of each of its files, and the Name proves the content. So a file may come from
 //     anywhere, and the Store verifies it before anybody reads a byte of it. See also Format.Chained.
 //  3. A file under its Name is complete, also after a power failure. The application adds a file before its
-//     stored state names it.
+//     List names it.
 //  4. Only the node removes files. A file is garbage once the application's List has Retired it, and no kept
 //     snapshot names it.
 //  5. A damaged file is replaced alone, and stays until then. A read that no source can serve fails with
