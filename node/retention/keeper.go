@@ -1,17 +1,20 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
@@ -95,6 +98,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		})
 	}
 	start("snapshot", func(ctx context.Context) error { return errors.Join(k.makeDue(ctx), k.trim(ctx)) })
+	start("deleted files", k.release)
 	start("reclaim", k.log.Reclaim)
 	for _, kind := range k.opts.Catalog.Apps {
 		if kind.Essential {
@@ -153,6 +157,19 @@ func (k *Keeper) makeDue(ctx context.Context) error {
 	}
 	_, err := k.snapshots.Make(ctx)
 	return err
+}
+
+// release replaces the snapshots that keep too many deleted files on the disk. Under a steady load, those of
+// boundPayloads keep about apps.retain_bytes, and go by themselves.
+func (k *Keeper) release(ctx context.Context) error {
+	limit := cmp.Or(2*k.opts.Config.Now().Apps.RetainBytes, math.MaxInt64)
+	if usage, err := vfs.Default.GetDiskUsage(string(k.opts.Home)); err == nil && usage.AvailBytes < 2*uint64(k.opts.Config.Log.Reserve) {
+		limit = 0
+	}
+	if !k.apps.Checked() {
+		return nil
+	}
+	return k.snapshots.Release(ctx, limit)
 }
 
 // snapshotForBackup implements backup.WriterOptions.Snapshot.

@@ -96,14 +96,52 @@ func (m *Manager) Unnamed(ctx context.Context, app string, retired []filestore.N
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	named := make(map[filestore.Name]bool)
 	m.mu.Lock()
-	for _, lists := range m.mu.files {
-		retired = slices.DeleteFunc(retired, func(name filestore.Name) bool { _, named := lists[app].Find(name); return named })
+	for _, kept := range m.mu.files {
+		kept.retired[app] = 0
+		for _, name := range retired {
+			if f, found := kept.lists[app].Find(name); found {
+				named[name], kept.retired[app] = true, kept.retired[app]+f.Size
+			}
+		}
 	}
 	m.mu.Unlock()
-	for _, name := range retired {
+	for _, name := range slices.DeleteFunc(retired, func(name filestore.Name) bool { return named[name] }) {
 		if err := remove(name); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// keptFiles are the closed files of a kept snapshot, by application.
+type keptFiles struct {
+	lists   map[string]filestore.List
+	retired map[string]int64 // bytes on the disk, as of the last call of Unnamed
+}
+
+// Release replaces each snapshot that keeps more bytes of retired files on the disk than limit, and than its own
+// size. So a deletion frees the disk even if nothing else causes a snapshot. Errors: as of Make.
+func (m *Manager) Release(ctx context.Context, limit int64) error {
+	for _, old := range slices.Backward(m.List()) {
+		var retired int64
+		m.mu.Lock()
+		for _, size := range m.mu.files[old].retired {
+			retired += size
+		}
+		m.mu.Unlock()
+		if retired <= max(limit, old.Size) {
+			continue
+		}
+		apps := m.usableIn(old)
+		if m.Newest(apps...) <= old.LSN {
+			if _, err := m.Make(ctx, apps...); err != nil {
+				return err
+			}
+		}
+		if m.Newest(apps...) > old.LSN {
+			m.Discard(old)
 		}
 	}
 	return nil
@@ -113,7 +151,7 @@ func (m *Manager) Unnamed(ctx context.Context, app string, retired []filestore.N
 func (m *Manager) ClosedBytes(i Info) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return closedBytes(m.mu.files[i])
+	return closedBytes(m.mu.files[i].lists)
 }
 
 func closedBytes(lists map[string]filestore.List) (size int64) {

@@ -18,7 +18,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/disk"
 	"ledgerd/consensus/peer"
@@ -43,8 +42,8 @@ type Manager struct {
 	making chan struct{} // holds a token while a snapshot is made
 	mu     struct {
 		sync.Mutex
-		list  []Info                             // newest first
-		files map[Info]map[string]filestore.List // File.Files of each
+		list  []Info // newest first
+		files map[Info]keptFiles
 	}
 }
 
@@ -98,7 +97,7 @@ func Remove(path string) error { return ignoreMissing(os.Remove(path)) }
 // still of use (apply.Continues).
 func OpenManager(dir string, keep int, source Source, usable func(app string, lsn consensus.LSN) bool, logger *slog.Logger) (*Manager, error) {
 	m := &Manager{dir: dir, keep: max(keep, 1), source: source, usable: usable, logger: logger, making: make(chan struct{}, 1)}
-	m.mu.files = make(map[Info]map[string]filestore.List)
+	m.mu.files = make(map[Info]keptFiles)
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open snapshots: %w", err)
@@ -140,7 +139,7 @@ func (m *Manager) load(i Info) error {
 func (m *Manager) add(f *File) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.files[f.Info] = f.Files
+	m.mu.files[f.Info] = keptFiles{f.Files, make(map[string]int64)}
 	if i := f.Info; !slices.Contains(m.mu.list, i) {
 		at, _ := slices.BinarySearchFunc(m.mu.list, i, func(a, b Info) int { return cmp.Compare(b.LSN, a.LSN) })
 		m.mu.list = slices.Insert(m.mu.list, at, i)
@@ -245,12 +244,16 @@ func (m *Manager) Make(ctx context.Context, apps ...string) (Info, error) {
 		return Info{}, err
 	}
 	for _, old := range m.List() {
-		apps := slices.DeleteFunc(strings.Split(old.Apps, ","), func(app string) bool { return !m.usable(app, old.LSN) })
-		if len(apps) == 0 || slices.Index(m.Of(apps...), old) >= m.keep {
+		if apps := m.usableIn(old); len(apps) == 0 || slices.Index(m.Of(apps...), old) >= m.keep {
 			m.Discard(old)
 		}
 	}
 	return c, nil
+}
+
+// usableIn returns the applications that can continue from a snapshot.
+func (m *Manager) usableIn(i Info) []string {
+	return slices.DeleteFunc(strings.Split(i.Apps, ","), func(app string) bool { return !m.usable(app, i.LSN) })
 }
 
 // Path returns the name of the file of a snapshot.
