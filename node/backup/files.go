@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"path"
@@ -96,6 +98,17 @@ func (p Point) File(ctx context.Context, app string, f filestore.File) ([]byte, 
 		return nil, nil
 	}
 	return content, err
+}
+
+// ID is not 0, and equal for nodes that share a place. It covers the oldest key, because directories on different
+// machines may have the same path.
+func (b *Backup) ID() uint64 {
+	text := b.url
+	if ring := b.keys.ring.Load(); ring != nil && len(ring.secrets) > 0 {
+		text += ring.secrets[len(ring.secrets)-1].Recipient().String()
+	}
+	sum := sha256.Sum256([]byte(text))
+	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
 // URL returns the place of the point's backup.

@@ -2,8 +2,6 @@ package tiering
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -113,9 +111,10 @@ func (a *app) survey() *survey {
 			}
 		}
 	}
-	if a.evicts || s.Evicted > 0 {
-		sum := sha256.Sum256([]byte(a.opts.Config.Backup.URL))
-		s.Place = binary.BigEndian.Uint64(sum[:]) | 1
+	if a.place != nil && (a.evicts || s.Evicted > 0) {
+		if place, err := a.place(); err == nil {
+			s.Place = place.ID()
+		}
 	}
 	for state, size := range map[string]uint64{"local": s.Local, "evicted": s.Evicted, "missing": s.Missing, "pruned": s.Pruned, "stored": s.Stored} {
 		a.bytes.WithLabelValues(a.name, state).Set(float64(size))

@@ -19,7 +19,7 @@ type FileHealth struct {
 	Missing Quantity `json:"missing"`         // it must still copy or repair them
 	Pruned  Quantity `json:"pruned"`          // its operator has given them up, and its backup lacks them
 	Stored  Quantity `json:"stored"`          // read back from its backup, whether they are evicted or not
-	Place   Quantity `json:"place,omitempty"` // equal for members that evict into the same backup.url
+	Place   Quantity `json:"place,omitempty"` // equal for members that evict into the same backup.url with the same key
 }
 
 func newFileHealth(f consensus.FileHealth) FileHealth {
