@@ -89,6 +89,9 @@ const (
 // NoQuota is the quota of an application that is not Sized.
 const NoQuota = math.MaxInt64
 
+// RemoteQuotaParam is a ByteSize too. In an application that has it, it bounds the closed files that a node may evict.
+const RemoteQuotaParam = "remote_quota"
+
 // ParseLimit returns the bytes in a value of QuotaParam or RateParam.
 func ParseLimit(value string) (int64, error) {
 	size, err := consensus.ParseByteSize(value)

@@ -52,7 +52,7 @@ const (
 )
 
 // poolParams has the parameter that sets the limit of each pool.
-var poolParams = [pools]string{messagePool: apps.QuotaParam, topicPool: "topic_memory", groupPool: "group_memory", producerPool: "producer_memory", remotePool: "remote_quota"}
+var poolParams = [pools]string{messagePool: apps.QuotaParam, topicPool: "topic_memory", groupPool: "group_memory", producerPool: "producer_memory", remotePool: apps.RemoteQuotaParam}
 
 // limitsOf returns the limits under a version of the rules, with valid parameters.
 func limitsOf(rules uint32, params map[string]string) *limits {

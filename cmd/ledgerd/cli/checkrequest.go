@@ -5,11 +5,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/request"
@@ -33,7 +35,7 @@ func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Aske
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
 		} else if err == nil {
-			check.consequences = append(c.consequences(ctx, client, q), f.formerFounders(q)...)
+			check.consequences = slices.Concat(c.consequences(ctx, client, q), f.formerFounders(q), f.smallDisks(ctx, q))
 		}
 		return err
 	})
@@ -41,6 +43,34 @@ func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Aske
 		check.dryRuns, err = f.tryUpgrade(ctx, q)
 	}
 	return check, err
+}
+
+// smallDisks warns of the members that do not evict, and have no room for a remote quota that a request changes.
+func (f *reconfigureFlags) smallDisks(ctx context.Context, q request.Asked) (lines []request.Line) {
+	warn := func(format string, args ...any) {
+		lines = append(lines, request.Line{About: apps.Warning, Text: printable(fmt.Sprintf(format, args...))})
+	}
+	for _, name := range slices.Sorted(maps.Keys(q.Spec.Apps)) {
+		last, _ := consensus.DecodeParams(q.Last.Apps[name]) // the node refuses malformed ones
+		next, _ := consensus.DecodeParams(q.Spec.Apps[name])
+		value := next[apps.RemoteQuotaParam]
+		quota, err := apps.ParseLimit(value)
+		if err != nil || value == last[apps.RemoteQuotaParam] {
+			continue
+		}
+		var p logapi.Positions
+		if err := f.ask(func(client logapi.Client) (err error) { p, err = client.Progress(ctx); return err }); err != nil {
+			warn("the node does not say whose disks are too small for %s: %v", value, err)
+		}
+		for _, m := range p.Members {
+			for _, app := range m.Apps {
+				if room := m.DiskFree + app.Files.Local; app.Name == name && app.Files.Place == 0 && m.DiskSize > 0 && room < logapi.Quantity(quota) {
+					warn("%s does not evict %s, and its disk has room for %s of %s; see docs/history.md", m.Name, name, roughSize(room), value)
+				}
+			}
+		}
+	}
+	return lines
 }
 
 // problems lists the reasons for which the request would fail now.

@@ -228,7 +228,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
-		lines := append(request.Compare(f.catalog, q.Last, q.Spec), f.formerFounders(q)...)
+		lines := slices.Concat(request.Compare(f.catalog, q.Last, q.Spec), f.formerFounders(q), f.smallDisks(ctx, q))
 		if len(q.Spec.Organisations) > 1 {
 			_ = f.ask(func(client logapi.Client) error { lines = append(lines, c.consequences(ctx, client, q)...); return nil })
 		}
