@@ -37,11 +37,12 @@ func NewInstaller(log store.Options, states States, opts Options) *Installer {
 	return &Installer{client{opts: opts}, states, log}
 }
 
-// Restore replaces the home's data by the content of a file that the caller trusts. The results are
+// restore replaces the home's data by the content of a file that the caller trusts. The errors are
 // as of snapshot.File.Restore.
-func (in *Installer) Restore(ctx context.Context, f *snapshot.File, progress func(done, total uint64)) (_ *apply.Head, err error) {
+func (in *Installer) restore(ctx context.Context, f *snapshot.File) (err error) {
 	defer disk.Guard(&err)
-	return f.Restore(ctx, in.Target(), progress)
+	_, err = f.Restore(ctx, in.Target(), func(uint64, uint64) {})
+	return err
 }
 
 // Target returns the home's data as the target of a restore, for a caller that adds steps of its own.

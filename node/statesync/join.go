@@ -67,7 +67,7 @@ func (in *Installer) joinOnce(ctx context.Context, from *fetcher) error {
 		if err := in.confirm(ctx, f); err != nil {
 			return err
 		}
-		if _, err := in.Restore(ctx, f, func(uint64, uint64) {}); err != nil {
+		if err := in.restore(ctx, f); err != nil {
 			return err
 		}
 		in.opts.Logger.Info("joined by a snapshot", "lsn", uint64(f.LSN), "epoch", uint64(f.State.Segments[len(f.State.Segments)-1].Epoch), "bytes", f.Size)
