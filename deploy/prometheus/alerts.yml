@@ -232,6 +232,16 @@ groups:
             Some older positions may be lost. `ledgerd backup verify` names the objects. Check the storage, and put the
             objects back if you have a copy. Otherwise the alert ends when the retention has passed them.
 
+      - alert: LedgerdHistoryMissing
+        expr: ledgerd_files_bytes{state="missing"} > 0 and delta(ledgerd_files_bytes{state="missing"}[5m]) >= 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks old data of {{ $labels.app }}, and does not get them."
+          action: >-
+            Search the node's messages for "closed files". Check its disk, its backup and the other nodes. Turn off no
+            other node before `ledgerd doctor` finds the whole history.
+
       - alert: LedgerdOutboxBlocked
         expr: ledgerd_postgres_blocked_outboxes > 0
         for: 5m

@@ -229,6 +229,15 @@ tests:
       - {expr: *firing, eval_time: 14m, exp_samples: []}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="LedgerdBackupDamaged", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdHistoryMissing: against a new node that copies"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_files_bytes{job="ledgerd", instance="a", app="topics", state="missing"}', values: 99x17}
+      - {series: 'ledgerd_files_bytes{job="ledgerd", instance="b", app="topics", state="missing"}', values: 99-1x17}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - {expr: *firing, eval_time: 17m, exp_samples: [{labels: '{alertname="LedgerdHistoryMissing", job="ledgerd", instance="a", app="topics", state="missing"}', value: 1}]}
+
   - name: "LedgerdOutboxBlocked: against a short wait"
     interval: 1m
     input_series:
