@@ -62,7 +62,7 @@ function Applications({ status, members }: { status: LogStatus; members: Progres
       <header>
         <h2>Applications</h2>
       </header>
-      <div class="sheet">
+      <div class="sheet" tabIndex={0} role="region" aria-label="Table of applications">
         <table aria-label="Applications">
           <thead>
             <tr>
@@ -113,7 +113,7 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
         {versions.length > 1 && <span class="tag no">mixed versions</span>}
         <a href={logURL}>Log</a>
       </header>
-      <div class="sheet">
+      <div class="sheet" tabIndex={0} role="region" aria-label="Table of members">
         <table aria-label="Members">
           <thead>
             <tr>
