@@ -213,8 +213,11 @@ func (b *Backup) put(ctx context.Context, key ed25519.PrivateKey, name string, c
 }
 
 func (b *Backup) putCopy(ctx context.Context, key ed25519.PrivateKey, name string, n int, content []byte, replace bool) error {
-	data := slices.Concat([]byte(magic), key.Public().(ed25519.PublicKey), ed25519.Sign(key, signedMessage(name, content)), content)
-	data, err := b.keys.encrypt(name, data)
+	header := []byte(magic)
+	if !isFile(name) {
+		header = slices.Concat(header, key.Public().(ed25519.PublicKey), ed25519.Sign(key, signedMessage(name, content)))
+	}
+	data, err := b.keys.encrypt(name, append(header, content...))
 	if err != nil {
 		return b.failed("encrypt", name, err)
 	}
@@ -292,21 +295,33 @@ func (b *Backup) getCopy(ctx context.Context, name string, n int, check check) (
 	if data, err = b.decrypt(name, data); err != nil {
 		return nil, damage{err, name}
 	}
-	var version uint32
-	if _, err := fmt.Sscanf(string(data[:min(len(data), 32)]), magicPrefix+"%d\n", &version); err != nil || len(data) < headerBytes {
-		return nil, b.bad(name, "is damaged, or no object of a backup")
-	}
-	signer, content := data[len(magic):][:ed25519.PublicKeySize], data[headerBytes:]
-	signed := ed25519.Verify(signer, signedMessage(name, content), data[headerBytes-ed25519.SignatureSize:headerBytes])
-	if err := consensus.CheckVersion("the backup's object "+name, version, format); err != nil && !signed { // the signed message has the version too
+	content, signer, err := b.unwrap(name, data)
+	if err != nil {
 		return nil, err
-	} else if err != nil || !signed {
-		return nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
 	}
 	if err = check(name, content, signer); err == nil && b.sound != nil {
 		err = b.sound(name, data)
 	}
 	return content, err
+}
+
+// unwrap verifies the header of a decrypted object. A closed file has no signer (invariant 10).
+func (b *Backup) unwrap(name string, data []byte) (content []byte, signer ed25519.PublicKey, _ error) {
+	if content, ok := bytes.CutPrefix(data, []byte(magic)); ok && isFile(name) {
+		return content, nil, nil
+	}
+	var version uint32
+	if _, err := fmt.Sscanf(string(data[:min(len(data), 32)]), magicPrefix+"%d\n", &version); err != nil || len(data) < headerBytes || isFile(name) {
+		return nil, nil, b.bad(name, "is damaged, or no object of a backup")
+	}
+	signer, content = data[len(magic):][:ed25519.PublicKeySize], data[headerBytes:]
+	signed := ed25519.Verify(signer, signedMessage(name, content), data[headerBytes-ed25519.SignatureSize:headerBytes])
+	if err := consensus.CheckVersion("the backup's object "+name, version, format); err != nil && !signed { // the signed message has the version too
+		return nil, nil, err
+	} else if err != nil || !signed {
+		return nil, nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
+	}
+	return content, signer, nil
 }
 
 func (b *Backup) decrypt(name string, data []byte) ([]byte, error) {

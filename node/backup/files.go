@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
@@ -30,6 +31,8 @@ type Files interface {
 }
 
 const filesDir = "files"
+
+func isFile(name string) bool { return strings.HasPrefix(name, filesDir+"/") }
 
 func (b *Backup) filesOf(app string) string { return path.Join(filesDir, b.genesis.ID.String(), app) }
 
@@ -59,7 +62,7 @@ func (b *Backup) ListFiles(ctx context.Context, app string) (map[string][]filest
 func (b *Backup) verifies(verify func([]byte) error) check {
 	return func(name string, content []byte, _ ed25519.PublicKey) error {
 		if err := verify(content); err != nil {
-			return b.bad(name, "is foreign: %v", err)
+			return b.bad(name, "is damaged or foreign: %v", err)
 		}
 		return nil
 	}
@@ -81,8 +84,8 @@ func (b *Backup) ReadFile(ctx context.Context, app string, name filestore.Name, 
 	return content, nil
 }
 
-// loadFile is ReadFile by the format in b.Catalog.
-func (b *Backup) loadFile(ctx context.Context, app string, name filestore.Name) ([]byte, error) {
+// LoadFile is ReadFile by the format in b.Catalog.
+func (b *Backup) LoadFile(ctx context.Context, app string, name filestore.Name) ([]byte, error) {
 	content, err := b.ReadFile(ctx, app, name, func(data []byte) error { return b.Catalog.VerifyFile(app, name, data) })
 	return content, cmp.Or(err, ctx.Err())
 }
@@ -90,7 +93,7 @@ func (b *Backup) loadFile(ctx context.Context, app string, name filestore.Name) 
 // File returns the verified content of a closed file. It returns nil for a bad or missing object, and reports
 // that to Backup.Skipped, because the loss of one file must not prevent a restore.
 func (p Point) File(ctx context.Context, app string, f filestore.File) ([]byte, error) {
-	content, err := p.timeline.backup.loadFile(ctx, app, f.Name)
+	content, err := p.timeline.backup.LoadFile(ctx, app, f.Name)
 	if damaged(err) {
 		if f.Tier != filestore.Pruned {
 			p.timeline.backup.skip(err)
@@ -168,7 +171,7 @@ func (v *verifier) file(ctx context.Context, app string, name filestore.Name) (m
 	if missing, seen := v.files[object]; seen {
 		return missing, nil
 	}
-	if _, err = v.backup.loadFile(ctx, app, name); errors.Is(err, s3.ErrNoObject) {
+	if _, err = v.backup.LoadFile(ctx, app, name); errors.Is(err, s3.ErrNoObject) {
 		missing, err = err, nil
 	} else {
 		v.Files++
