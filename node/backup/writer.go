@@ -206,10 +206,10 @@ func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	w.outdated.Store(false)
 	defer func() { w.outdated.CompareAndSwap(false, err != nil) }()
 	w.mu.Lock()
-	b, copied := w.backup, w.mu.cursor.last.LSN
+	b, copied := w.backup, w.mu.safe > 0 || w.mu.cursor.last.Digest != consensus.Digest{} // a cursor that has only skipped has no digest
 	w.mu.Unlock()
 	l, err := b.list(ctx)
-	lost := err != nil || copied > 0 && len(l.chunks)+len(l.snapshots) == 0
+	lost := err != nil || copied && len(l.chunks)+len(l.snapshots) == 0
 	w.mu.Lock()
 	w.mu.lost = lost
 	w.mu.Unlock()

@@ -257,6 +257,18 @@ func TestAwayForAnHour(t *testing.T) {
 	})
 }
 
+// TestIdleLogWithoutEntries: a node that has joined by a snapshot has nothing to copy, but has not lost its backup.
+func TestIdleLogWithoutEntries(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.trimmed = w.append("before the join")
+		writer, _ := w.writer(0)
+		time.Sleep(time.Minute)
+		lsn, _, err := writer.status()
+		require.NoError(t, err)
+		require.Equal(t, w.trimmed, lsn)
+	})
+}
+
 func TestIdleLogCostsLittle(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		writer, _ := w.writer(time.Minute)
