@@ -16,6 +16,7 @@ import (
 	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/node"
+	"ledgerd/node/backup"
 	"ledgerd/node/home"
 	"ledgerd/node/offline"
 	"ledgerd/node/snapshot"
@@ -56,6 +57,7 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 	Printing(c, cmd, func(ctx context.Context, _ []string) (offline.Made, error) {
 		bar := NewProgress(c.Stderr, "writing")
 		defer bar.End()
+		var own snapshot.Loader
 		if !cmd.Flags().Changed("rpc") {
 			if f.home == "" {
 				return offline.Made{}, Usagef("--home or --rpc is missing; see `%s --help`", cmd.CommandPath())
@@ -69,6 +71,9 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 			if !errors.Is(err, home.ErrInUse) || strings.HasSuffix(opts.Config.RPC.Listen, ":0") || opts.Config.RPC.Listen == "" {
 				return made, err
 			}
+			files := homeFiles{home: opts.Home, catalog: c.Program.Catalog(), find: func() (*backup.Backup, error) { return placeFlags{}.find(ctx, c, opts) }}
+			defer files.close()
+			own = files.load
 		}
 		if without != nil {
 			return offline.Made{}, Usagef("--without needs a stopped node; a running node leaves out the applications that have failed")
@@ -76,7 +81,7 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 		if !cmd.Flags().Changed("timeout") {
 			f.timeout = time.Hour // the node answers when the snapshot is made
 		}
-		return f.snapshot(ctx, c.Program.Catalog(), out, cmd.Flags().Changed("rpc"), bar)
+		return f.snapshot(ctx, c.Program.Catalog(), out, own, bar)
 	}, func(w io.Writer, made offline.Made) {
 		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
 		if made.Head != nil {
@@ -89,9 +94,38 @@ A running node makes the snapshot itself. With --rpc, the client needs the right
 	return cmd
 }
 
-// snapshot lets a running node make a snapshot, and copies it with its closed files to out, unless that is "". The file of a
-// remote node is downloaded.
-func (f *RPCFlags) snapshot(ctx context.Context, catalog specs.Catalog, out string, remote bool, bar *Progress) (made offline.Made, err error) {
+// homeFiles reads closed files from the home of a running node, or from its backup. That needs no rights of a client.
+type homeFiles struct {
+	home    home.Home
+	catalog specs.Catalog
+	find    func() (*backup.Backup, error)
+	place   *backup.Backup // place and failed are the results of find, after the first file that the disk has lacked
+	failed  error
+}
+
+func (h *homeFiles) load(ctx context.Context, app string, f filestore.File) ([]byte, error) {
+	data, err := os.ReadFile(filepath.Join(h.home.FilesDir(app), f.String()))
+	if err == nil && h.catalog.VerifyFile(app, f.Name, data) == nil {
+		return data, nil
+	}
+	if h.place == nil && h.failed == nil {
+		h.place, h.failed = h.find()
+	}
+	if h.failed != nil {
+		return nil, h.failed
+	}
+	return h.place.LoadFile(ctx, app, f.Name)
+}
+
+func (h *homeFiles) close() {
+	if h.place != nil {
+		_ = h.place.Close() // nothing was written
+	}
+}
+
+// snapshot lets a running node make a snapshot, and copies it with its closed files to out, unless that is "". own is nil
+// for a remote node, whose files are downloaded.
+func (f *RPCFlags) snapshot(ctx context.Context, catalog specs.Catalog, out string, own snapshot.Loader, bar *Progress) (made offline.Made, err error) {
 	client, err := f.dial()
 	if err != nil {
 		return made, err
@@ -111,6 +145,7 @@ func (f *RPCFlags) snapshot(ctx context.Context, catalog specs.Catalog, out stri
 	if out == "" {
 		return made, nil
 	}
+	remote := own == nil
 	if remote {
 		file = out + ".part"
 		defer snapshot.Remove(file) //nolint:errcheck // its name says that it is of no use
@@ -120,8 +155,7 @@ func (f *RPCFlags) snapshot(ctx context.Context, catalog specs.Catalog, out stri
 	}
 	info, err := snapshot.BundleFile(ctx, file, out, remote, func(ctx context.Context, app string, closed filestore.File) ([]byte, error) {
 		if !remote {
-			data, err := os.ReadFile(filepath.Join(home.Home(f.home).FilesDir(app), closed.String()))
-			if err == nil && catalog.VerifyFile(app, closed.Name, data) == nil {
+			if data, err := own(ctx, app, closed); err == nil {
 				return data, nil
 			}
 		}
