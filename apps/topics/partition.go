@@ -291,8 +291,12 @@ func (p *partition) append(m *machine, b Batch, h share.Holder) {
 	m.touch(p)
 }
 
+// newFile returns a file whose ID is at least the log's time. So it also retires the files that an abandoned history
+// has left on the disk and in the backup, such as the one before a restore.
 func (m *machine) newFile() *diskstate.File {
-	m.serial++
+	if m.serial++; !m.old {
+		m.serial = max(m.serial, m.unix)
+	}
 	return &diskstate.File{ID: m.serial}
 }
 

@@ -241,7 +241,7 @@ func TestDamagedFiles(t *testing.T) {
 		w := newWorld(t)
 		w.do(creation("a", 1))
 		w.do(&Produce{Partition: at("a", 0), Batch: plainBatch("value")})
-		return w, w.env.Dir + ".files/000000000001"
+		return w, fmt.Sprintf("%s.files/%012d", w.env.Dir, w.mu.serial)
 	}
 	flip := func(w *world, path string) {
 		f, err := w.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)

@@ -246,7 +246,7 @@ func TestCompactionAfterJoin(t *testing.T) {
 		w.do(creation("a", 1, "cleanup.policy", "compact", "segment.bytes", "14"))
 		w.produce(id, "0", "1", "2")
 		w.evict(filestore.Local)
-		first := w.listed().Closed[0].Name
+		first, second := w.listed().Closed[0].Name, w.listed().Closed[1].Name
 		data, _ := w.bucket.Load(first)
 		w.bucket.Clear()
 		time.AfterFunc(20*time.Second, func() {
@@ -255,9 +255,9 @@ func TestCompactionAfterJoin(t *testing.T) {
 				w.bucket.Store(first, data)
 			}
 		})
-		w.do(&rewrite{id, 0, []int64{1}, []edit{{0, 1, nil}}})
+		w.do(&rewrite{id, 0, []int64{first.ID}, []edit{{0, 1, nil}}})
 
-		b := apps.Batch{Rules: Rules, Entries: []consensus.Entry{{LSN: w.Applied() + 1}}, Commands: []apps.Command{{Payload: command(&rewrite{id, 1, []int64{2}, nil})}}}
+		b := apps.Batch{Rules: Rules, Entries: []consensus.Entry{{LSN: w.Applied() + 1}}, Commands: []apps.Command{{Payload: command(&rewrite{id, 1, []int64{second.ID}, nil})}}}
 		_, err := w.Apply(t.Context(), b)
 		require.ErrorIs(t, err, filestore.ErrUnavailable)
 		require.NotErrorIs(t, err, consensus.ErrCorrupt, "the node would repair from a snapshot that needs the file too")
