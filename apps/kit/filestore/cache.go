@@ -3,7 +3,9 @@ package filestore
 import (
 	"container/list"
 	"errors"
+	"maps"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -17,9 +19,11 @@ type cache struct {
 	adding sync.Mutex // locked before mu
 	mu     struct {
 		sync.Mutex
-		order  list.List // of cached, the last used first
-		byName map[Name]*list.Element
-		bytes  int64
+		order    list.List // of cached, the last used first
+		byName   map[Name]*list.Element
+		bytes    int64
+		left     map[Name]time.Time // the files that have made room within returnTime
+		returned time.Time          // when one of those last came back
 	}
 }
 
@@ -33,7 +37,7 @@ const leastCachedBytes = 64 << 10
 
 func newCache(fs vfs.FS, dir string, limit int64) *cache {
 	c := &cache{fs: fs, dir: dir, limit: limit}
-	c.mu.byName = make(map[Name]*list.Element)
+	c.mu.byName, c.mu.left = make(map[Name]*list.Element), make(map[Name]time.Time)
 	return c
 }
 
@@ -48,6 +52,16 @@ func (c *cache) use(name Name) bool {
 		c.mu.order.MoveToFront(e)
 	}
 	return has
+}
+
+// If a file comes back within returnTime after it has made room, the cache counts as crowded for crowdedTime.
+const returnTime, crowdedTime = 5 * time.Second, time.Minute
+
+// crowded reports whether the readers displace each other's files.
+func (c *cache) crowded() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.mu.returned) < crowdedTime
 }
 
 // add adds or replaces a file, unless it exceeds the whole cache.
@@ -94,8 +108,14 @@ func (c *cache) makeRoom(entry cached) (gone []Name) {
 	if e, has := c.mu.byName[entry.name]; has {
 		forget(e)
 	}
+	now := time.Now()
+	maps.DeleteFunc(c.mu.left, func(_ Name, at time.Time) bool { return now.Sub(at) > returnTime })
+	if _, returns := c.mu.left[entry.name]; returns {
+		c.mu.returned = now
+	}
 	for c.mu.bytes+entry.size > c.limit {
 		forget(c.mu.order.Back())
+		c.mu.left[gone[len(gone)-1]] = now
 	}
 	return gone
 }

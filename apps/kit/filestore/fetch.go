@@ -50,10 +50,11 @@ func (all *fetches) init() {
 	all.room, all.mu.byName = semaphore.NewWeighted(fetchBytes), make(map[Name]*fetch)
 }
 
-// Prefetch begins to fetch files that a reader will soon want, unless many fetches run. It does not block.
+// Prefetch begins to fetch files that a reader will soon want, unless many fetches run or the cache is too
+// small for its readers. It does not block.
 func (s *Store) Prefetch(files ...File) {
 	for _, f := range files {
-		if !s.Has(f.Name) {
+		if !s.cache.crowded() && !s.Has(f.Name) {
 			s.begin(f, maxPrefetches)
 		}
 	}

@@ -93,6 +93,20 @@ func TestCacheKeepsTheLastUsed(t *testing.T) {
 	})
 }
 
+// TestReadAheadYields: the cache has room for the files of three readers, but not for their next ones.
+func TestReadAheadYields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var from source
+		s := open(t, Options{Fetch: from.fetch, Keep: func(File) bool { return false }, CacheBytes: 4 * leastCachedBytes})
+		for i := range int64(60) {
+			s.Prefetch(file(i%3 + 10))
+			require.NoError(t, read(t.Context(), s, i%3))
+			time.Sleep(time.Second / 4)
+		}
+		require.Less(t, from.calls.Load(), int32(15))
+	})
+}
+
 func TestReadersShareAFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var from source
