@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus/metric"
+	"ledgerd/ledger/index"
 )
 
 // metrics are the ledger's figures. Dashboards depend on their names.
@@ -23,7 +24,7 @@ func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
 	})
 	set.GaugeFunc("durable_lsn", "LSN up to which the ledger survives a power cut without the log.", func() float64 { return float64(l.Durable()) })
 	set.GaugeFunc("history_remaining_blocks", "Old blocks that the node must still execute again for their states, as after a restore.", func() float64 {
-		if l.CurrentHeader() == nil { // the store is being opened
+		if l.CurrentHeader() == nil || index.Pruned(l.store.past.Err()) { // without a header, the store is being opened
 			return 0
 		}
 		return float64(l.store.past.Remaining())
@@ -35,7 +36,7 @@ func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
 		return max(0, float64(l.store.backfill.Unindexed()+1)-float64(max(l.firstBlock(), l.PrunedBefore())))
 	})
 	set.GaugeFunc("history_failed", "1 if the node cannot execute the old blocks again. Its messages say why.", func() float64 {
-		if l.CurrentHeader() == nil || l.store.past.Err() == nil {
+		if l.CurrentHeader() == nil || l.store.past.Err() == nil || index.Pruned(l.store.past.Err()) {
 			return 0
 		}
 		return 1

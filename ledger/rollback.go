@@ -183,11 +183,11 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segmen
 
 // prepareRollback stores the result of Run. The ledger must then be closed; the next Open rolls back.
 func (l *Ledger) prepareRollback(r *rollbackTarget) error {
+	if err := l.store.closed.Reopen(context.Background(), l.HeaderByNumber(r.Block)); err != nil {
+		return fmt.Errorf("ledger: roll back to block %d, which needs the closed files since then from the backup or from a running node: %w", r.Block, err)
+	}
 	// The next block may begin with trimmed entries, which cannot be applied again. It is then open again.
 	next, err := l.spanUpTo(context.Background(), r.Block+1, r.LSN)
-	if err == nil {
-		err = l.store.closed.Reopen(context.Background(), l.HeaderByNumber(r.Block))
-	}
 	if err != nil {
 		return fmt.Errorf("ledger: roll back: %w", err)
 	}

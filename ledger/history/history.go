@@ -106,6 +106,9 @@ func (h *History) Run(ctx context.Context) (err error) {
 		switch err := index.Await(ctx, func() error { return h.Build(ctx, h.pacer(ctx)) }); {
 		case err != nil && errors.Is(err, ctx.Err()):
 			return nil
+		case index.Pruned(err):
+			h.failed.Store(&err)
+			h.opts.Logger.Info("the states before the snapshot stay missing, because ledger.block_history has pruned their blocks")
 		case err != nil:
 			h.failed.Store(&err)
 			h.opts.Logger.Error("cannot execute the old blocks again, so their states stay missing", "err", err)

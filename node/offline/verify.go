@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
@@ -28,6 +29,7 @@ type Verification struct {
 	// Dropped: the log no longer has the entries or payloads of the application, so they were not replayed.
 	Dropped bool `json:"dropped,omitempty"`
 	// FromBlocks: the log lacks its beginning or old payloads, so the chain's blocks were executed instead.
+	// With Dropped, the node has pruned some of these blocks.
 	FromBlocks bool `json:"fromBlocks,omitempty"`
 
 	Block *uint64 `json:"block,omitempty"` // number of the head; nil if the application is no chain
@@ -83,7 +85,9 @@ func Verify(ctx context.Context, opts node.Options, progress func(app string, do
 		if isChain && errors.Is(err, consensus.ErrTrimmed) {
 			v, err = verifyBlocks(ctx, s, stored, filepath.Join(dir, name+".blocks"), tell)
 		}
-		if v.Dropped = !stored.Kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
+		if errors.Is(err, filestore.ErrPruned) {
+			v = Verification{App: name, LSN: stored.App.Applied(), Dropped: true, FromBlocks: true}
+		} else if v.Dropped = !stored.Kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
 			return nil, fmt.Errorf("verify application %s: %w", name, err)
 		}
 		all = append(all, v)

@@ -68,7 +68,10 @@ func printVerifications(w io.Writer, all []offline.Verification) {
 		if v.Block != nil {
 			fmt.Fprintf(w, "block        %d\n", *v.Block)
 		}
-		if v.Dropped {
+		if v.Dropped && v.FromBlocks {
+			fmt.Fprintln(w, "not replayed: its old blocks are pruned (ledger.block_history)")
+			continue
+		} else if v.Dropped {
 			fmt.Fprintln(w, "not replayed: its payloads were dropped from the log (apps.retain, log.retain, or a restore)")
 			continue
 		}
