@@ -149,14 +149,28 @@ func (k *Keeper) Warnings() (all []string) {
 	return all
 }
 
-// makeDue makes a snapshot of all applications if snapshot.every asks for one.
+// makeDue makes a snapshot of all applications if snapshot.every asks for one, or if new nodes need one.
 func (k *Keeper) makeDue(ctx context.Context) error {
 	every, newest, applied := k.opts.Config.Now().Snapshot.Every, k.snapshots.Newest(k.healthyApps()...), min(k.apps.Applied(), k.log.Status().Tail-1)
-	if every == 0 || applied < newest || uint64(applied-newest) < every {
+	if (every == 0 || applied < newest || uint64(applied-newest) < every) && !k.unconfirmable(newest, applied) {
 		return nil
 	}
 	_, err := k.snapshots.Make(ctx)
 	return err
+}
+
+// unconfirmable reports whether a new node would need this node's newest snapshot, and whether a member has left
+// since. The new node asks the snapshot's own members to confirm it.
+func (k *Keeper) unconfirmable(newest, applied consensus.LSN) bool {
+	if newest == 0 || applied <= newest || !k.apps.Checked() || k.log.ReplayableAfter() == 0 {
+		return false
+	}
+	segments := k.log.Segments()
+	then, now := consensus.SegmentsAt(segments, newest), consensus.SegmentsAt(segments, applied)
+	return slices.ContainsFunc(then[len(then)-1].Spec.Members, func(m consensus.Member) bool {
+		_, stays := now[len(now)-1].Spec.Member(m.NodeKey)
+		return !stays && len(m.NodeKey) > 0
+	})
 }
 
 // release replaces the snapshots that keep too many deleted files on the disk. Under a steady load, those of
