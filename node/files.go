@@ -80,12 +80,18 @@ func (r *reconfigurations) awaitFiles(ctx context.Context, q consensus.Request) 
 // backups. An application that has not reached the segment does not know its files yet. That matters only if
 // some node reports files of it, so an application without files may have failed.
 func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers []consensus.Status) error {
-	withFiles := make(map[string]bool)
-	for _, s := range answers {
+	withFiles, pruned := make(map[string]bool), make(map[string]bool)
+	for i, s := range answers {
 		for _, app := range s.Health.Apps {
 			if f := app.Files; last.Spec.Runs(app.Name) && max(f.Local, f.Evicted, f.Missing) > 0 {
 				withFiles[app.Name] = true
 			}
+			pruned[app.Name] = pruned[app.Name] || app.Files.Pruned > 0 && members[i].InSegment
+		}
+	}
+	for name := range withFiles {
+		if m, found := lastHolder(name, members, answers); found && pruned[name] {
+			return fmt.Errorf("only %v, which leaves, has the whole history of %s; a member must still copy it, and must not prune it", m, name)
 		}
 	}
 	var reasons []string
@@ -109,4 +115,20 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 		return nil
 	}
 	return errors.New(strings.Join(reasons, "; "))
+}
+
+// lastHolder returns a former member that has all files of an application, if no member has them.
+func lastHolder(app string, members []logapi.MemberStatus, answers []consensus.Status) (holder consensus.Member, found bool) {
+	whole := func(a consensus.AppHealth) bool {
+		return a.Name == app && max(a.Files.Local, a.Files.Evicted) > 0 && max(a.Files.Missing, a.Files.Pruned) == 0
+	}
+	for i, m := range members {
+		if !slices.ContainsFunc(answers[i].Health.Apps, whole) {
+			continue
+		} else if m.InSegment {
+			return consensus.Member{}, false
+		}
+		holder, found = m.Member, true
+	}
+	return holder, found
 }
