@@ -44,8 +44,10 @@ func (w *Writer) doChores(ctx context.Context) error {
 		failed = w.putSnapshot(ctx)
 	}
 	if s, due := w.unverified(t); due {
-		_, err := w.verifySnapshot(ctx, t.listing, s)
-		failed = cmp.Or(err, failed)
+		lists, err := w.verifySnapshot(ctx, t.listing, s)
+		if failed = cmp.Or(err, failed); err == nil {
+			w.guard(lists)
+		}
 	}
 	if mergeDue() {
 		if err := w.merge(ctx, t); err != nil {
@@ -88,7 +90,7 @@ func (w *Writer) snapshotDue(t *Timeline) bool {
 	// of a place.
 	rank := slices.IndexFunc(slices.Concat(t.tip.Spec.Members, t.tip.Spec.Observers), func(m consensus.Member) bool { return m.NodeKey.Equal(w.opts.Key.Public()) })
 	every := w.opts.SnapshotEvery + w.opts.SnapshotEvery/32*time.Duration(max(rank, 0))
-	if !found || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(every.Milliseconds()) {
+	if !found || w.opts.Files != nil && w.opts.Files.Broken() || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(every.Milliseconds()) {
 		return true
 	}
 	size := int64(0)
@@ -132,6 +134,7 @@ func (w *Writer) putSnapshot(ctx context.Context) error {
 		}
 	}
 	w.learnSound(w.backup.snapshotName(s))
+	w.guard(f.Files)
 	w.opts.Logger.Info("snapshot in the backup", "lsn", uint64(s.LSN), "bytes", f.Size)
 	return nil
 }

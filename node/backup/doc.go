@@ -58,7 +58,8 @@
 //     encrypted for the offline recipients. A key file that lacks the KEY of a listed keyring writes nothing.
 //     No key takes the place of a signature of invariant 2.
 //  10. A closed file is verified by its name, so it has no signature. A Writer stores the files of a snapshot
-//     before the snapshot, unless its node lacks them. Health counts those as damaged.
+//     before the snapshot, unless its node lacks them. Health counts those as damaged. If such a file can no
+//     longer be stored, because it is retired, the Writer makes a new snapshot.
 //  11. A Writer deletes a closed file only if both the oldest snapshot and its node's state have retired it. No
 //     later state names such a file, so a deletion cannot race with another node's eviction.
 package backup

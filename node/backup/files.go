@@ -24,6 +24,11 @@ import (
 type Files interface {
 	// BackUp stores the files that a snapshot names, as far as the node has them.
 	BackUp(ctx context.Context, f *snapshot.File) error
+	// Guard takes the lists of the backup's newest snapshot.
+	Guard(lists map[string]filestore.List)
+	// Broken reports whether the backup lacks a file of those lists that has been retired since. Nobody stores it
+	// again, but the replay of a restore may read it. Broken does not block.
+	Broken() bool
 	// Retired reports whether the node knows that an application will never need a file again.
 	Retired(app string, name filestore.Name) bool
 	// Lacking returns the number of files that a restore would lack. It does not block.
@@ -96,7 +101,7 @@ func (p Point) File(ctx context.Context, app string, f filestore.File) ([]byte, 
 	content, err := p.timeline.backup.LoadFile(ctx, app, f.Name)
 	if damaged(err) {
 		if f.Tier != filestore.Pruned {
-			p.timeline.backup.skip(err)
+			p.timeline.backup.skip(fmt.Errorf("%w; the result lacks the data of this file", err))
 		}
 		return nil, nil
 	}
@@ -114,8 +119,14 @@ func (b *Backup) ID() uint64 {
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
-// URL returns the place of the point's backup.
-func (p Point) URL() string { return p.timeline.backup.url }
+// FilesAt lists an application's closed files in the point's backup, if that has a URL. Otherwise it returns none.
+func (p Point) FilesAt(ctx context.Context, url, app string) ([]filestore.Name, error) {
+	if p.timeline.backup.url != url {
+		return nil, nil
+	}
+	all, err := p.timeline.backup.ListFiles(ctx, app)
+	return all[app], err
+}
 
 // errNotReady means that a Writer has not yet stored the node's key and segments, which come before any file.
 var errNotReady = errors.New("the backup is not ready for closed files")
@@ -137,6 +148,12 @@ func (w *Writer) PutFile(ctx context.Context, app string, name filestore.Name, c
 	return w.mend(ctx, w.backup.fileName(app, name), content, 1, w.backup.verifies(verify))
 }
 
+func (w *Writer) guard(lists map[string]filestore.List) {
+	if w.opts.Files != nil {
+		w.opts.Files.Guard(lists)
+	}
+}
+
 // pruneFiles deletes the files that were retired at the oldest snapshot, w.base. The files are listed before the
 // segments, because an application that is added again uses the same IDs again.
 func (w *Writer) pruneFiles(ctx context.Context) error {
@@ -150,6 +167,11 @@ func (w *Writer) pruneFiles(ctx context.Context) error {
 	}
 	if tips := w.backup.tips(t.listing); tips[len(tips)-1].dir != t.tip.dir || len(t.snapshots) == 0 || t.snapshots[0].LSN != w.base.LSN {
 		return nil
+	}
+	for s, parts := range t.listing.snapshots { // of another timeline, whose files this one may have retired
+		if slices.Contains(parts, s.parts) && !slices.Contains(t.snapshots, s) && !t.listing.ignored[w.backup.snapshotName(s)] {
+			return nil
+		}
 	}
 	since := t.Segments()[len(consensus.SegmentsAt(t.Segments(), w.base.LSN))-1:]
 	var names []string
@@ -183,15 +205,19 @@ func (v *verifier) file(ctx context.Context, app string, name filestore.Name) (m
 
 // namedFiles verifies the files that a snapshot names, and returns the errors of the missing ones.
 func (v *verifier) namedFiles(ctx context.Context, lists map[string]filestore.List) (all []error, _ error) {
+	pruned := 0
 	for app, list := range lists {
 		for _, f := range list.Closed {
 			if missing, err := v.file(ctx, app, f.Name); err != nil {
 				return nil, err
 			} else if missing != nil && f.Tier != filestore.Pruned {
 				all = append(all, missing)
+			} else if missing != nil {
+				pruned++
 			}
 		}
 	}
+	v.Pruned = max(v.Pruned, pruned)
 	return all, nil
 }
 

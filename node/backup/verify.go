@@ -21,6 +21,7 @@ type Report struct {
 	Chunks    int                 `json:"chunks"`
 	Snapshots int                 `json:"snapshots"`
 	Files     int                 `json:"files"`     // closed files
+	Pruned    int                 `json:"pruned"`    // closed files that the backup lacks, and that a snapshot's node had pruned
 	Timelines []Span              `json:"timelines"` // oldest first
 	// Problems has an error for each bad object and each gap. Most are an ErrBad.
 	Problems []error `json:"-"`

@@ -104,9 +104,13 @@ func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOption
 		return err
 	}
 	defer f.Close()
-	target.Files = func(app string, list filestore.List) (err error) {
+	target.Files = func(app string, list filestore.List) error {
 		progress := func(done, total uint64) { how.Progress("fetching the files of "+app, done, total) }
-		missing[app], err = h.Files().Restore(ctx, app, list, p.URL() == h.Options.Config.Backup.URL, p.File, progress)
+		stored, err := p.FilesAt(ctx, h.Options.Config.Backup.URL, app)
+		if err != nil {
+			return err
+		}
+		missing[app], err = h.Files().Restore(ctx, app, list, stored, p.File, progress)
 		return err
 	}
 	target.MakeLog = func(ctx context.Context, store store.Options, state store.LogState) error {

@@ -107,7 +107,7 @@ func (h *lockedHome) restore(ctx context.Context, f *snapshot.File, trust bool, 
 	}
 	last, target, missing := f.State.Segments[len(f.State.Segments)-1], h.Installer().Target(), 0
 	target.Files = func(app string, list filestore.List) error {
-		lacking, err := h.Files().Restore(ctx, app, list, false, h.bundled(f), progress)
+		lacking, err := h.Files().Restore(ctx, app, list, nil, h.bundled(f), progress)
 		if missing += lacking; err == nil && lacking > 0 && len(last.Spec.Members) == 0 && h.Options.Config.Backup.URL == "" {
 			err = fmt.Errorf("%w: it only names %d files of %s, and this node has no source for them; make the snapshot with --out, or copy the directory files of its home", snapshot.ErrBad, lacking, app)
 		}

@@ -36,12 +36,14 @@ type app struct {
 	pinned  atomic.Pointer[filestore.List] // of a snapshot on its way to the backup
 	failing [2]atomic.Bool                 // by loop
 	awayAt  atomic.Int64                   // when the backup last failed to answer a read, in Unix seconds
+	missed  chan struct{}                  // is notified when another node asks in vain for a retired file
 	storing singleflight.Group             // by file
 }
 
 func (t *Files) openApp(kind apps.Kind) (_ *app, err error) {
 	c := t.opts.Config.Backup
 	a := &app{Files: t, name: kind.Name, format: *kind.Files, evicts: slices.Contains(c.Evict, kind.Name), logger: t.opts.Logger.With("app", kind.Name)}
+	a.missed = make(chan struct{}, 1)
 	a.last.Store(new(survey))
 	a.pinned.Store(new(filestore.List))
 	if a.record, err = loadRecord(t.opts.Home, a.name, c.URL); err != nil {
@@ -81,7 +83,8 @@ type survey struct {
 	of *apply.Applier // nil: the application has not run, or is removed
 	filestore.List
 	consensus.FileHealth
-	lacking uint64 // files that are neither sound on the disk nor stored
+	lacking  uint64           // files that are neither sound on the disk nor stored
+	replayed []filestore.File // retired since the backup's newest snapshot, so a restore may still read them
 }
 
 // survey renews a.last. It keeps the list of an application that does not run.
@@ -109,6 +112,11 @@ func (a *app) survey() *survey {
 			if s.Missing += size; !stored {
 				s.lacking++
 			}
+		}
+	}
+	for _, f := range a.record.guarded() {
+		if s.Retired(f.Name) {
+			s.replayed = append(s.replayed, f)
 		}
 	}
 	if a.place != nil && (a.evicts || s.Evicted > 0) {
@@ -148,6 +156,25 @@ func (a *app) collect(ctx context.Context, snapshots *snapshot.Manager) error {
 		}
 		return a.store.Remove(name)
 	})
+}
+
+// offerPause bounds the snapshots that other nodes can cause.
+const offerPause = 5 * time.Minute
+
+// offer makes a snapshot for a node that has missed a retired file. If its replay reads that file, as a compaction
+// does, it can only continue from a later state.
+func (a *app) offer(ctx context.Context, snapshots *snapshot.Manager) {
+	for {
+		select {
+		case <-a.missed:
+		case <-ctx.Done():
+			return
+		}
+		if _, err := snapshots.Make(ctx, a.name); err != nil && ctx.Err() == nil {
+			a.logger.Warn("cannot make a snapshot for a node that lacks a deleted file", "err", err)
+		}
+		_ = wait.Sleep(ctx, offerPause)
+	}
 }
 
 const (
@@ -191,7 +218,7 @@ func (a *app) fetch(ctx context.Context, f filestore.File) ([]byte, error) {
 		return err
 	}
 	backupLast := a.place != nil
-	if backupLast && !a.alone() && time.Since(time.Unix(a.awayAt.Load(), 0)) > awayFor {
+	if o, known := a.record.get(f.Name); backupLast && known && !o.Lost && !a.alone() && time.Since(time.Unix(a.awayAt.Load(), 0)) > awayFor {
 		short, cancel := context.WithTimeout(ctx, backupPatience)
 		defer cancel()
 		if err := try(short, fromBackup, a.readBack); err == nil {
@@ -242,9 +269,10 @@ func (a *app) verifier(name filestore.Name, known sum) func([]byte) error {
 // stores the file first.
 func (a *app) backUp(ctx context.Context, f filestore.File) error {
 	_, err, _ := a.storing.Do(f.String(), func() (_ any, err error) {
+		var unread error
 		if _, known := a.record.get(f.Name); known || !a.sound(f.Name) {
-			if _, err := a.readBack(ctx, f.Name); !badObject(err) {
-				return nil, err
+			if _, unread = a.readBack(ctx, f.Name); !badObject(unread) {
+				return nil, unread
 			}
 		}
 		var data []byte
@@ -254,7 +282,7 @@ func (a *app) backUp(ctx context.Context, f filestore.File) error {
 			data, err = a.askPeers(ctx, f.Name) // past the cache, which belongs to the clients
 		}
 		if err != nil {
-			return nil, err
+			return nil, errors.Join(unread, err)
 		}
 		return nil, a.writer.PutFile(ctx, a.name, f.Name, data, a.verifier(f.Name, sumOf(data)))
 	})

@@ -93,7 +93,7 @@ func (m *mover) copy(ctx context.Context, f filestore.File) error {
 // round does some of the work that is due. It returns an error while the last attempt for any file has failed.
 func (m *mover) round(ctx context.Context) error {
 	s := m.last.Load()
-	if len(s.Closed) == 0 || !m.current(s) {
+	if len(s.Closed)+len(s.replayed) == 0 || !m.current(s) {
 		return nil
 	}
 	var unlisted error
@@ -103,7 +103,7 @@ func (m *mover) round(ctx context.Context) error {
 	}
 	err := m.moveAll(ctx, s.Closed, writes && unlisted == nil)
 	if writes && unlisted == nil {
-		err = cmp.Or(err, m.scrub(ctx, s.Closed))
+		err = cmp.Or(err, m.scrub(ctx, s.replayed), m.scrub(ctx, s.Closed))
 	}
 	if time.Since(m.savedAt) > time.Duration(len(s.Closed))*time.Millisecond { // about 100 kB a second
 		m.savedAt, err = time.Now(), cmp.Or(err, m.record.save())

@@ -17,6 +17,7 @@ import (
 
 	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // TunnelPrefix and an application's name make the name of the tunnel for its files. Like a snapshot, they go to
@@ -201,6 +202,9 @@ func (a *app) serve(ctx context.Context, from ed25519.PublicKey, name filestore.
 			data, _ = a.readBack(ctx, name) // the other node learns only that this one lacks the file
 		case <-ctx.Done():
 		}
+	}
+	if data == nil && !a.format.Chained && a.last.Load().Retired(name) {
+		wait.Notify(a.missed)
 	}
 	return send(bytes.NewReader(data), int64(len(data)))
 }

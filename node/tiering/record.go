@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,7 @@ type record struct {
 	mu        struct {
 		sync.Mutex
 		objects map[filestore.Name]object
+		guarded []filestore.File // of the backup's newest snapshot
 		unsaved bool
 	}
 }
@@ -45,6 +47,7 @@ func sumOf(data []byte) sum { return blake2b.Sum256(data) }
 type savedRecord struct {
 	URL     string
 	Objects map[filestore.Name]object
+	Guarded []filestore.File
 }
 
 // loadRecord returns the record for a backup's URL. After an error, that is an empty one.
@@ -60,7 +63,7 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 	defer f.Close()
 	saved := savedRecord{Objects: make(map[filestore.Name]object)} // so that a damaged length allocates nothing
 	if err = gob.NewDecoder(f).Decode(&saved); err == nil && saved.URL == url {
-		r.mu.objects = saved.Objects
+		r.mu.objects, r.mu.guarded = saved.Objects, saved.Guarded
 	}
 	return r, err
 }
@@ -89,11 +92,23 @@ func (r *record) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedRecord{r.url, maps.Clone(r.mu.objects)}
+	saved := savedRecord{r.url, maps.Clone(r.mu.objects), r.mu.guarded}
 	r.mu.unsaved = false
 	r.mu.Unlock()
 	encode := func(to io.Writer) error { return gob.NewEncoder(to).Encode(saved) }
 	return errors.Join(os.MkdirAll(filepath.Dir(r.path), 0o700), home.WriteFileWith(r.path, 0o600, encode))
+}
+
+func (r *record) guard(files []filestore.File) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.guarded, r.mu.unsaved = files, r.mu.unsaved || !slices.Equal(files, r.mu.guarded)
+}
+
+func (r *record) guarded() []filestore.File {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.guarded
 }
 
 func (r *record) get(name filestore.Name) (o object, known bool) {

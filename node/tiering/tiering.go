@@ -119,6 +119,7 @@ func (t *Files) Run(ctx context.Context, snapshots *snapshot.Manager) {
 	for _, a := range t.apps {
 		loops.Go(func() { a.repeat(ctx, 0, func(ctx context.Context) error { return a.collect(ctx, snapshots) }) })
 		loops.Go(func() { a.repeat(ctx, 1, newMover(a).round) })
+		loops.Go(func() { a.offer(ctx, snapshots) })
 	}
 	loops.Wait()
 	for _, a := range t.apps {
@@ -200,6 +201,24 @@ func (t *Files) BackUp(ctx context.Context, s *snapshot.File) error {
 	return nil
 }
 
+// Guard implements backup.Files.
+func (t *Files) Guard(lists map[string]filestore.List) {
+	for name, a := range t.apps {
+		a.record.guard(lists[name].Closed)
+		a.survey()
+	}
+}
+
+// Broken implements backup.Files.
+func (t *Files) Broken() bool {
+	for _, a := range t.apps {
+		if slices.ContainsFunc(a.last.Load().replayed, func(f filestore.File) bool { return !a.record.stored(f.Name) }) {
+			return true
+		}
+	}
+	return false
+}
+
 // Retired implements backup.Files.
 func (t *Files) Retired(app string, name filestore.Name) bool {
 	return t.apps[app] != nil && t.apps[app].last.Load().Retired(name)
@@ -214,11 +233,16 @@ func (t *Files) Lacking() (files uint64) {
 }
 
 // Restore puts the files of a restored state on the disk of a stopped node. source returns a verified file, or nil
-// if it lacks it. own means that source is the node's own backup, where the evictable files may stay. Restore returns
+// if it lacks it. stored are the files in the node's own backup, where the evictable ones may stay. Restore returns
 // the number of files that the node still lacks. progress gets numbers of files.
-func (t *Files) Restore(ctx context.Context, app string, list filestore.List, own bool, source snapshot.Loader, progress func(done, total uint64)) (lacking int, err error) {
-	a := t.apps[app]
-	wanted := slices.DeleteFunc(slices.Clone(list.Closed), func(f filestore.File) bool { return f.Tier == filestore.Pruned || own && !a.belongsOnDisk(f) })
+func (t *Files) Restore(ctx context.Context, app string, list filestore.List, stored []filestore.Name, source snapshot.Loader, progress func(done, total uint64)) (lacking int, err error) {
+	a, stays := t.apps[app], make(map[filestore.Name]bool)
+	for _, name := range stored {
+		stays[name] = true
+	}
+	wanted := slices.DeleteFunc(slices.Clone(list.Closed), func(f filestore.File) bool { // the mover stores a pruned file, if there is a backup
+		return f.Tier == filestore.Pruned && t.place == nil || stays[f.Name] && !a.belongsOnDisk(f)
+	})
 	var mu sync.Mutex
 	var done uint64
 	err = forEach(ctx, wanted, func(ctx context.Context, f filestore.File) error {
@@ -228,7 +252,7 @@ func (t *Files) Restore(ctx context.Context, app string, list filestore.List, ow
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if done++; !a.sound(f.Name) {
+		if done++; !a.sound(f.Name) && f.Tier != filestore.Pruned {
 			lacking++
 		}
 		progress(done, uint64(len(wanted)))

@@ -306,6 +306,49 @@ func TestRetentionOfObjects(t *testing.T) {
 	})
 }
 
+// TestLostRetiredObject: a restore replays the compaction that has retired a file, and would stop without it.
+func TestLostRetiredObject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, t.TempDir())
+		n.write(old, recent)
+		n.name(recent)
+		require.Len(t, n.snapshots.List(), 1)
+		require.NoError(t, os.Remove(n.object(old)))
+		time.Sleep(listEvery)
+		require.Len(t, n.snapshots.List(), 2)
+		require.False(t, n.Broken())
+	})
+}
+
+func TestSnapshotForALateNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ahead := start(t, "")
+		ahead.write(recent)
+		late := start(t, "", ahead)
+		late.name(recent, file(3, filestore.Local))
+		require.Empty(t, ahead.snapshots.List())
+		late.name(old, recent)
+		require.Len(t, ahead.snapshots.List(), 1)
+	})
+}
+
+func TestRestoreCopiesWhatTheBackupLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, lost := start(t, t.TempDir()), file(3, filestore.Evictable)
+		source := func(_ context.Context, _ string, f filestore.File) ([]byte, error) {
+			if f == lost {
+				return nil, nil
+			}
+			return content(f.ID), nil
+		}
+		list := filestore.List{Closed: []filestore.File{pruned, old, recent, lost}}
+		lacking, err := n.Restore(t.Context(), notes, list, []filestore.Name{old.Name, recent.Name}, source, func(uint64, uint64) {})
+		require.NoError(t, err)
+		require.Equal(t, 1, lacking)
+		require.Equal(t, map[filestore.Name]filestore.Copy{pruned.Name: {}, recent.Name: {}}, n.Store(notes).All())
+	})
+}
+
 // TestBundle: the file for an operator has the evicted files too.
 func TestBundle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -323,7 +366,7 @@ func TestBundle(t *testing.T) {
 			bundled := func(_ context.Context, app string, file filestore.File) ([]byte, error) {
 				return f.Bundled(app, file.Name)
 			}
-			if _, err = fresh.Restore(t.Context(), notes, f.Files[notes], false, bundled, func(uint64, uint64) {}); err == nil {
+			if _, err = fresh.Restore(t.Context(), notes, f.Files[notes], nil, bundled, func(uint64, uint64) {}); err == nil {
 				fresh.reads(old)
 				fresh.reads(recent)
 			}

@@ -280,6 +280,9 @@ func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool)
 		if r.Files > 0 {
 			fmt.Fprintf(w, "history     %d closed files\n", r.Files)
 		}
+		if r.Pruned > 0 {
+			fmt.Fprintf(w, "incomplete  the backup lacks %d closed files from before its node's window\n", r.Pruned)
+		}
 		for _, s := range r.Timelines {
 			fmt.Fprintf(w, "timeline %-2d from lsn %d (%s) to lsn %d (%s)\n", s.Timeline, s.From.LSN, s.From.Time(), s.To.LSN, s.To.Time())
 		}
