@@ -22,14 +22,14 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      70_200,
-		"cmd":       9_900,
-		"consensus": 49_800,
+		"apps":      72_400,
+		"cmd":       10_000,
+		"consensus": 49_900,
 		"contracts": 550,
-		"ledger":    24_700,
-		"node":      28_750,
-		"rpc":       24_100,
-		"test":      7_100,
+		"ledger":    26_600,
+		"node":      31_200,
+		"rpc":       24_400,
+		"test":      7_200,
 		"testnet":   1_000,
 		"vm":        4_700,
 		"web":       200,

@@ -125,7 +125,7 @@ func (n *network) loseDisks() {
 }
 
 func (n *network) wipe(node int) {
-	for _, name := range []string{"data", "local", "snapshots"} {
+	for _, name := range []string{"data", "files", "local", "snapshots"} {
 		testenv.Retry(n.t, "no child process writes", func() error { return os.RemoveAll(filepath.Join(n.Nodes[node].Home, name)) })
 	}
 }

@@ -1,11 +1,14 @@
 package history
 
 import (
+	"cmp"
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +26,7 @@ type bucket struct {
 	delay     atomic.Int64 // of each request, in nanoseconds
 	away      atomic.Bool  // each request fails
 	fileReads atomic.Int64 // requests that read a closed file
+	files     sync.Map     // their paths
 }
 
 func newBucket(t *testing.T) *bucket {
@@ -34,6 +38,7 @@ func newBucket(t *testing.T) *bucket {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/files/") {
 			b.fileReads.Add(1)
+			b.files.Store(r.URL.Path, true)
 		}
 		if b.away.Load() || wait.Sleep(r.Context(), time.Duration(b.delay.Load())) != nil {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -51,4 +56,15 @@ func newBucket(t *testing.T) *bucket {
 func (b *bucket) evictInto(t *testing.T, r *process.Replica, app string) {
 	b.place.Admit(t, r.Home)
 	r.Env = append(r.Env, "LEDGERD_BACKUP_URL="+b.place.Address, "LEDGERD_BACKUP_EVICT="+app, "LEDGERD_BACKUP_SCRUB_PER_DAY=0B")
+}
+
+// download reads each closed file that a node has read, one after the other. It has the delay, but not the proxy's cost.
+func (b *bucket) download(ctx context.Context) error {
+	for path := range b.files.Range {
+		_, err := b.place.Servers.(*hosts.BucketServers).Request(http.MethodGet, strings.TrimPrefix(path.(string), "/log"))
+		if err = cmp.Or(err, wait.Sleep(ctx, time.Duration(b.delay.Load()))); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,15 +1,9 @@
 package history
 
 import (
-	"context"
 	"fmt"
-	"io/fs"
 	"math/big"
-	"net"
-	"path/filepath"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,8 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/ledger/budget"
 	"ledgerd/rpc/jsonrpc"
@@ -68,16 +60,15 @@ func TestLedgerInABucket(t *testing.T) {
 		}
 	}
 	// A start empties the caches, and deletes the databases' obsolete files.
-	restart := func(r *process.Replica, env ...string) { r.Terminate(t); r.Start(env...) }
-	restart(evicting)
-	restart(whole)
+	restart(t, evicting)
+	restart(t, whole)
 	small, large := homeBytes(t, evicting), homeBytes(t, whole)
 	t.Logf("%d transfers in %d blocks: the home with eviction takes %.2f of the other one", transfers, last, float64(small)/float64(large))
 	if transfers >= fullTransfers && 3*small > large {
 		t.Error("the home with eviction takes more than a third")
 	}
 
-	restart(window, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
+	restart(t, window, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
 	c.checkWindow(window, old, oldTx)
 	window.Terminate(t)
 
@@ -86,7 +77,7 @@ func TestLedgerInABucket(t *testing.T) {
 	_, err := evicting.Client.TransactionReceipt(t.Context(), oldTx)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.fileReads.Load()-before, "requests for an old receipt")
-	restart(evicting)
+	restart(t, evicting)
 	c.measureIndexer(last, whole, evicting)
 	b.delay.Store(0)
 	whole.Reach(evicting.Last())
@@ -94,7 +85,7 @@ func TestLedgerInABucket(t *testing.T) {
 
 	whole.Terminate(t)
 	b.away.Store(true)
-	restart(evicting)
+	restart(t, evicting)
 	for _, request := range readsOf(old, oldTx) {
 		c.requireCode(jsonrpc.CodeLimitExceeded, evicting, request...)
 	}
@@ -126,21 +117,6 @@ func (c *chain) awaitClosed(block uint64) {
 	}
 	due := timeOf(new(big.Int).SetUint64(block)) + budget.Horizon + 5
 	testenv.Eventually(c.T, "a minute of heartbeats", func() bool { return timeOf(nil) > due })
-}
-
-// homeBytes returns the size of a home, and logs its parts.
-func homeBytes(t *testing.T, r *process.Replica) int64 {
-	sizes := map[string]int64{"": 0, "data/log": 0, "data/apps": 0, "files": 0, "snapshots": 0}
-	for part := range sizes {
-		_ = filepath.Walk(filepath.Join(r.Home, part), func(_ string, info fs.FileInfo, err error) error { // files come and go
-			if err == nil {
-				sizes[part] += info.Size()
-			}
-			return nil
-		})
-	}
-	t.Logf("bytes of %s: %v", r.Name, sizes)
-	return sizes[""]
 }
 
 // checkWindow checks a node that has pruned a block with a transaction.
@@ -189,26 +165,13 @@ func (c *chain) requireSQLState(r *process.Replica, state string) {
 type logConsumer struct {
 	t       testing.TB
 	client  *kgo.Client
-	fetches atomic.Int64
+	fetches fetchCounter
 }
 
 func (c *chain) consumeLogs(r *process.Replica) *logConsumer {
 	consumer := &logConsumer{t: c.T}
-	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, r.Address(process.PortKafka))
-	}
-	var err error
-	consumer.client, err = kgo.NewClient(kgo.Dialer(dial), kgo.ConsumeTopics("chain.logs"), kgo.WithHooks(consumer))
-	require.NoError(c.T, err)
-	c.T.Cleanup(consumer.client.Close)
+	consumer.client = kafkaAt(c.T, r, kgo.ConsumeTopics("chain.logs"), kgo.WithHooks(&consumer.fetches))
 	return consumer
-}
-
-// OnBrokerRead implements kgo.HookBrokerRead.
-func (l *logConsumer) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	if key == kmsg.Fetch.Int16() {
-		l.fetches.Add(1)
-	}
 }
 
 // firstBlock returns the block of the first message, and ends the consumer.
@@ -221,23 +184,11 @@ func (l *logConsumer) firstBlock() uint64 {
 
 // measureIndexer reads all logs at two nodes, and reports the rates and the time of a new transfer meanwhile.
 func (c *chain) measureIndexer(last uint64, nodes ...*process.Replica) {
-	latencies := func(more func(done int) bool) string {
-		var all []time.Duration
-		for len(all) == 0 || more(len(all)) {
-			begin := time.Now()
-			c.transfer(1, 0)
-			all = append(all, time.Since(begin))
-		}
-		slices.Sort(all)
-		return fmt.Sprintf("%d new transfers take %v in the median, and %v at p99", len(all), all[len(all)/2], all[len(all)*99/100])
-	}
-	c.T.Log("without an indexer,", latencies(func(done int) bool { return done < 100 }))
+	send := func() { c.transfer(1, 0) }
+	c.T.Log("without an indexer,", latencies(send, func(done int) bool { return done < 100 }))
 	counts := make([]int, len(nodes))
 	for i, r := range nodes {
-		var indexer errgroup.Group
-		var took atomic.Int64
-		indexer.Go(func() error {
-			defer func(begin time.Time) { took.Store(int64(time.Since(begin))) }(time.Now())
+		took, meanwhile := beside(c.T, send, func() error {
 			const step = 10 // blocks, which have at most 10,000 logs
 			for from := uint64(0); from <= last; from += step {
 				logs, err := ask(r, "eth_getLogs", map[string]any{"fromBlock": hexutil.Uint64(from), "toBlock": hexutil.Uint64(min(from+step-1, last))})
@@ -247,10 +198,8 @@ func (c *chain) measureIndexer(last uint64, nodes ...*process.Replica) {
 			}
 			return nil
 		})
-		meanwhile := latencies(func(int) bool { return took.Load() == 0 })
-		require.NoError(c.T, indexer.Wait())
 		require.Positive(c.T, counts[i])
 		require.Equal(c.T, counts[0], counts[i])
-		c.T.Logf("an indexer at %s reads %.0f logs a second; %s", r.Name, float64(counts[i])/time.Duration(took.Load()).Seconds(), meanwhile)
+		c.T.Logf("an indexer at %s reads %.0f logs a second; %s", r.Name, float64(counts[i])/took.Seconds(), meanwhile)
 	}
 }

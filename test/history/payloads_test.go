@@ -92,3 +92,29 @@ func TestPayloadsWaitForAMember(t *testing.T) {
 	away.Reach(first.Last())
 	require.NotContains(t, away.Stderr(), "continued from a snapshot")
 }
+
+// TestJoinAfterNewMembers: the members of the snapshot that has allowed the drop are gone, and cannot confirm it.
+func TestJoinAfterNewMembers(t *testing.T) {
+	testenv.Shard(t, "history")
+	t.Parallel()
+	c := newChain(t, 1, "--observers", "2", "--apps", "kv")
+	c.Env = append(c.Env, "LEDGERD_APPS_RETAIN_BYTES=256KiB")
+	founder, heir, fresh := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	c.Start(founder)
+	for range blockFileBytes/500_000 + 1 {
+		c.transfer(10, 50_000)
+	}
+	testenv.Eventually(t, "the payloads are dropped", func() bool { return hasDropped(founder) })
+	heir.Start()
+	heir.Reach(founder.Last())
+	founder.Reconfigure("--add", heir.Card(), "--remove", founder.Name)
+	c.Kill(founder)
+
+	fresh.Env = []string{"LEDGERD_NODE_JOIN=snapshot", "LEDGERD_LEDGER_BLOCK_HISTORY=5", "LEDGERD_LEDGER_STATE_HISTORY=0"}
+	fresh.Start()
+	fresh.Reach(heir.Last())
+	fresh.AwaitMessage(t, "has pruned their blocks")
+	require.Zero(t, fresh.Metric("ledgerd_ledger_history_failed"))
+	fresh.Terminate(t)
+	require.Contains(t, inHome(c.Cluster, fresh, "verify"), "its old blocks are pruned")
+}

@@ -87,6 +87,7 @@ func (r *Replica) runs() bool { return r.Node != nil && r.alive() }
 func (r *Replica) LoseDisk() {
 	r.cluster.Kill(r)
 	require.NoError(r.cluster.T, os.RemoveAll(filepath.Join(r.Home, "data")))
+	require.NoError(r.cluster.T, os.RemoveAll(filepath.Join(r.Home, "files")))
 }
 
 // A Server is a log server of a [Cluster], running or not.

@@ -137,6 +137,10 @@ var shards = []part{
 		folders: words("node/backup test/backup test/kept test/monitoring test/movein test/setup"), before: words("etcd-programs client-programs"),
 	},
 	{
+		name: "history", about: "old blocks and messages in SeaweedFS: outages, lost objects, joins and restores; a log without the ledger's payloads",
+		folders: words("node/tiering test/history"),
+	},
+	{
 		name: "release", about: "equal checksums, the package under systemd, the images, deploy/, the tour, and a renamed module",
 		folders: words("test/module test/release"), before: words("release bin/debian client-programs"),
 	},
