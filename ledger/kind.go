@@ -190,7 +190,7 @@ func (a *app) VerifyBlocks(ctx context.Context, dir string, read func(context.Co
 	if err := errors.Join(a.MissingImport(), a.verifyState(ctx)); err != nil {
 		return err
 	}
-	if _, err := a.Verify(ctx, VerifyQuery{To: a.Head().Block, Log: readFunc(read)}); err != nil {
+	if _, err := a.Verify(ctx, VerifyQuery{From: a.PrunedBefore(), To: a.Head().Block, Log: readFunc(read)}); err != nil {
 		return err
 	}
 	scratch, err := openKeyValues(dir, &a.opts)

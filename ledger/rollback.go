@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -183,8 +184,14 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, segments []consensus.Segmen
 
 // prepareRollback stores the result of Run. The ledger must then be closed; the next Open rolls back.
 func (l *Ledger) prepareRollback(r *rollbackTarget) error {
-	if err := l.store.closed.Reopen(context.Background(), l.HeaderByNumber(r.Block)); err != nil {
-		return fmt.Errorf("ledger: roll back to block %d, which needs the closed files since then from the backup or from a running node: %w", r.Block, err)
+	patience, cancel := context.WithTimeout(context.Background(), 30*time.Second) // the other nodes restart for their own rollback
+	defer cancel()
+	err := index.Await(patience, func() error { return l.store.closed.Reopen(context.Background(), l.HeaderByNumber(r.Block)) })
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("ledger: roll back: neither the backup nor another node delivers the blocks around %d. If they are gone for good, move %s away, "+
+			"and the node continues from a snapshot", r.Block, l.dir)
+	} else if err != nil {
+		return fmt.Errorf("ledger: roll back: %w", err)
 	}
 	// The next block may begin with trimmed entries, which cannot be applied again. It is then open again.
 	next, err := l.spanUpTo(context.Background(), r.Block+1, r.LSN)

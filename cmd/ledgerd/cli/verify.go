@@ -69,7 +69,7 @@ func printVerifications(w io.Writer, all []offline.Verification) {
 			fmt.Fprintf(w, "block        %d\n", *v.Block)
 		}
 		if v.Dropped && v.FromBlocks {
-			fmt.Fprintln(w, "not replayed: its old blocks are pruned (ledger.block_history)")
+			fmt.Fprintln(w, "not replayed: its old blocks are pruned (ledger.block_history); the state and the other blocks match their hashes")
 			continue
 		} else if v.Dropped {
 			fmt.Fprintln(w, "not replayed: its payloads were dropped from the log (apps.retain, log.retain, or a restore)")
