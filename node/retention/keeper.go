@@ -152,18 +152,22 @@ func (k *Keeper) Warnings() (all []string) {
 // makeDue makes a snapshot of all applications if snapshot.every asks for one, or if new nodes need one.
 func (k *Keeper) makeDue(ctx context.Context) error {
 	every, newest, applied := k.opts.Config.Now().Snapshot.Every, k.snapshots.Newest(k.healthyApps()...), min(k.apps.Applied(), k.log.Status().Tail-1)
-	if (every == 0 || applied < newest || uint64(applied-newest) < every) && !k.unconfirmable(newest, applied) {
+	if (every == 0 || applied < newest || uint64(applied-newest) < every) && !k.strands(newest, applied) {
 		return nil
 	}
 	_, err := k.snapshots.Make(ctx)
 	return err
 }
 
-// unconfirmable reports whether a new node would need this node's newest snapshot, and whether a member has left
-// since. The new node asks the snapshot's own members to confirm it.
-func (k *Keeper) unconfirmable(newest, applied consensus.LSN) bool {
-	if newest == 0 || applied <= newest || !k.apps.Checked() || k.log.ReplayableAfter() == 0 {
+// strands reports whether a new node could begin neither with this node's log nor with its newest snapshot. A recovery
+// or a new application may have left none after the dropped payloads. Or a member has left since, and the new
+// node would ask that member to confirm the snapshot.
+func (k *Keeper) strands(newest, applied consensus.LSN) bool {
+	switch after := k.log.ReplayableAfter(); {
+	case after == 0 || applied <= newest || applied < after || !k.apps.Checked():
 		return false
+	case newest < after:
+		return after > k.log.Trimmed()
 	}
 	segments := k.log.Segments()
 	then, now := consensus.SegmentsAt(segments, newest), consensus.SegmentsAt(segments, applied)

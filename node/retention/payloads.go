@@ -46,6 +46,9 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		}
 		together = k.healthyApps()
 		oldest := k.snapshots.Oldest(together...)
+		if k.alone() && len(k.snapshots.Of(together...)) < min(2, k.opts.Config.Snapshot.Keep) { // one may be damaged
+			oldest = 0
+		}
 		// The members confirm a snapshot by sending its last entry, so that one stays whole.
 		needless, snapshotHelps = min(needless, recorder.Recorded(), k.decided(), before(oldest, 1)), oldest <= recorder.Recorded()
 	}
@@ -63,7 +66,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		return nil
 	}
 	for _, old := range p.outdated() {
-		if old.Apps == name {
+		if old.Apps == name && (!r.Kind.Essential || !k.alone()) {
 			k.snapshots.Discard(old)
 		}
 	}
@@ -78,8 +81,7 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 		k.drops.Add(1)
 		k.opts.Logger.Info("payloads dropped", "part", "log", "app", name, "from", p.gone+1, "to", point)
 	}
-	// A recovery or a new application may have left no snapshot with which another node can begin.
-	if stranded := r.Kind.Essential && p.newest().LSN < dropped; !stranded && (!snapshotHelps || !p.snapshotDue()) {
+	if !snapshotHelps || !p.snapshotDue() {
 		return nil
 	}
 	// The snapshot may use half of the reserve, because it is the way to free space.
@@ -90,6 +92,12 @@ func (k *Keeper) boundPayloads(ctx context.Context, name string) error {
 	}
 	_, err = k.snapshots.Make(ctx, together...)
 	return err
+}
+
+// alone reports whether neither another node nor a backup has a copy of the state.
+func (k *Keeper) alone() bool {
+	spec := specs.Last(k.log)
+	return len(spec.Members)+len(spec.Observers) <= 1 && k.opts.Config.Backup.URL == ""
 }
 
 // awaitsMember reports whether a drop must wait, because another member may still lack the entries up to an LSN.
