@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -61,6 +62,7 @@ func (n *Node) readClosedFile(ctx context.Context, app string, name filestore.Na
 func (r *reconfigurations) awaitFiles(ctx context.Context, q consensus.Request) error {
 	same := func(a, b consensus.Member) bool { return a.ID == b.ID && a.NodeKey.Equal(b.NodeKey) }
 	var lacks error
+	var before []consensus.Status
 	for pause := 20 * time.Millisecond; ; wait.Backoff(ctx, nil, &pause, time.Second) {
 		segments := r.log.Segments()
 		if len(segments) != int(q.Epoch) || r.peers == nil || slices.EqualFunc(segments[q.Epoch-2].Spec.Members, q.Spec.Members, same) {
@@ -68,7 +70,12 @@ func (r *reconfigurations) awaitFiles(ctx context.Context, q consensus.Request) 
 		}
 		members := everMembers(segments[q.Epoch-2:])
 		answers := r.askMembers(ctx, members)
-		if ctx.Err() != nil {
+		for i := range before {
+			if !members[i].InSegment && answers[i].Health.Apps == nil { // it has its files also while it restarts
+				answers[i] = before[i]
+			}
+		}
+		if before = answers; ctx.Err() != nil {
 			return errors.Join(lacks, ctx.Err())
 		} else if lacks = lacksFiles(segments[q.Epoch-1], members, answers); lacks == nil {
 			return nil
@@ -80,18 +87,20 @@ func (r *reconfigurations) awaitFiles(ctx context.Context, q consensus.Request) 
 // backups. An application that has not reached the segment does not know its files yet. That matters only if
 // some node reports files of it, so an application without files may have failed.
 func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers []consensus.Status) error {
-	withFiles, pruned := make(map[string]bool), make(map[string]bool)
-	for i, s := range answers {
+	withFiles := make(map[string]bool)
+	for _, s := range answers {
 		for _, app := range s.Health.Apps {
 			if f := app.Files; last.Spec.Runs(app.Name) && max(f.Local, f.Evicted, f.Missing) > 0 {
 				withFiles[app.Name] = true
 			}
-			pruned[app.Name] = pruned[app.Name] || app.Files.Pruned > 0 && members[i].InSegment
 		}
 	}
-	for name := range withFiles {
-		if m, found := lastHolder(name, members, answers); found && pruned[name] {
-			return fmt.Errorf("only %v, which leaves, has the whole history of %s; a member must still copy it, and must not prune it", m, name)
+	pruned := prunedByAll(members, answers)
+	for i, s := range answers {
+		for _, app := range s.Health.Apps {
+			if pruned[app.Name] && whole(app.Files) {
+				return fmt.Errorf("only %v, which leaves, has the whole history of %s; a member must still copy it, and must not prune it", members[i].Member, app.Name)
+			}
 		}
 	}
 	var reasons []string
@@ -117,18 +126,20 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 	return errors.New(strings.Join(reasons, "; "))
 }
 
-// lastHolder returns a former member that has all files of an application, if no member has them.
-func lastHolder(app string, members []logapi.MemberStatus, answers []consensus.Status) (holder consensus.Member, found bool) {
-	whole := func(a consensus.AppHealth) bool {
-		return a.Name == app && max(a.Files.Local, a.Files.Evicted) > 0 && max(a.Files.Missing, a.Files.Pruned) == 0
-	}
-	for i, m := range members {
-		if !slices.ContainsFunc(answers[i].Health.Apps, whole) {
-			continue
-		} else if m.InSegment {
-			return consensus.Member{}, false
+func whole(f consensus.FileHealth) bool {
+	return max(f.Local, f.Evicted) > 0 && max(f.Missing, f.Pruned) == 0
+}
+
+// prunedByAll returns the applications of which a present member has pruned files, and none has all.
+func prunedByAll(members []logapi.MemberStatus, answers []consensus.Status) map[string]bool {
+	pruned, kept := make(map[string]bool), make(map[string]bool)
+	for i, s := range answers {
+		for _, app := range s.Health.Apps {
+			if members[i].InSegment {
+				pruned[app.Name], kept[app.Name] = pruned[app.Name] || app.Files.Pruned > 0, kept[app.Name] || whole(app.Files)
+			}
 		}
-		holder, found = m.Member, true
 	}
-	return holder, found
+	maps.DeleteFunc(pruned, func(name string, some bool) bool { return !some || kept[name] })
+	return pruned
 }

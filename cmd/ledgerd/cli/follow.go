@@ -166,7 +166,7 @@ func (l *follower) fate() string {
 	case !l.taken:
 		return "no node has received the request"
 	case l.last.Switched:
-		return "the new segment orders; `ledgerd log members` lists the members that may be turned off"
+		return "the new segment orders; `ledgerd log members` lists the members that may be turned off, and `ledgerd log status` the history that the others lack"
 	case l.last.Base != nil:
 		return "the old segment has ended, and the next members continue by themselves; check with `ledgerd log segments`"
 	}
