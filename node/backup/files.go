@@ -184,6 +184,15 @@ func (w *Writer) pruneFiles(ctx context.Context) error {
 			}
 		}
 	}
+	copies, err := w.backup.store.list(ctx, copiesDir) // from a time with add_only
+	if err != nil {
+		return w.backup.failed("list", copiesDir, err)
+	}
+	for _, o := range copies {
+		if parts := strings.SplitN(o.Key, "/", 3); slices.Contains(names, parts[len(parts)-1]) {
+			names = slices.Insert(names, 0, o.Key)
+		}
+	}
 	return w.backup.remove(ctx, names)
 }
 

@@ -11,6 +11,7 @@
 //	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
 //	H/files           a directory NAME with the closed files of an application, which its state and the
 //	                  snapshots name, and NAME.stored, which says what the backup has (package tiering)
+//	H/files.kept      links to the closed files of an earlier H/data
 //	H/local           a directory NAME for each application, with files that belong to this node
 //	H/local/access    the secrets of DIGEST-MD5 (package clients)
 //	H/local/log       the requests that wait for signatures (package pending)

@@ -81,6 +81,9 @@ func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots
 // FilesDir is the directory of an application's closed files, which its state and the snapshots share.
 func (h Home) FilesDir(app string) string { return filepath.Join(string(h), "files", app) }
 
+// KeptFilesDir has the closed files of the earlier DataDirs that the operator has taken away.
+func (h Home) KeptFilesDir(app string) string { return filepath.Join(string(h), "files.kept", app) }
+
 // AuditDir returns the directory of the audit trail. It outlives the data, which a snapshot may replace.
 func (h Home) AuditDir() string { return filepath.Join(string(h), "audit") }
 

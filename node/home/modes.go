@@ -44,7 +44,7 @@ func (h Home) Exposed() []string {
 // dirs returns the directories that ledgerd keeps directly in the home. Among them are earlier data that
 // a restore or the operator has renamed, such as data.old.
 func (h Home) dirs() []string {
-	dirs := []string{h.DataDir(), h.SnapshotsDir(), h.FilesDir(""), h.LocalDir(""), h.RegistryDir(), h.AuditDir(), string(h.Next())}
+	dirs := []string{h.DataDir(), h.SnapshotsDir(), h.FilesDir(""), h.KeptFilesDir(""), h.LocalDir(""), h.RegistryDir(), h.AuditDir(), string(h.Next())}
 	entries, _ := os.ReadDir(string(h))
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), "data.") || strings.HasPrefix(e.Name(), "data-") {

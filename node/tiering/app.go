@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
+	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -53,10 +57,42 @@ func (t *Files) openApp(kind apps.Kind) (_ *app, err error) {
 		Format: a.format, Fetch: a.fetch, CacheBytes: c.Cache, Repaired: t.opts.Repaired, Logger: a.logger,
 		Keep: func(f filestore.File) bool {
 			f, listed := a.last.Load().Find(f.Name)
-			return listed && a.belongsOnDisk(f) && a.room() == nil
+			return listed && a.belongsOnDisk(f) && a.spare() > 0
 		},
 	})
-	return a, err
+	if err != nil {
+		return nil, err
+	}
+	return a, a.keepInherited()
+}
+
+// keepInherited links the files into a second directory if the home has no log. The operator has then moved the data
+// away, and may want them back, but the next state would retire their files (invariant 5).
+func (a *app) keepInherited() error {
+	files, dir := a.store.All(), a.opts.Home.KeptFilesDir(a.name)
+	if _, err := os.Stat(a.opts.Home.LogDir()); len(files) == 0 || !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	kept, err := filestore.Open(dir, filestore.Options{})
+	if err != nil {
+		return err
+	}
+	for name := range files {
+		if err := kept.Link(name, filepath.Join(a.opts.Home.FilesDir(a.name), name.String())); err != nil {
+			return err
+		}
+	}
+	a.logger.Warn("the closed files of the earlier data are kept; delete them together with those data", "dir", dir)
+	return kept.Sync()
+}
+
+// inherited returns a verified file of keepInherited, or nil.
+func (a *app) inherited(name filestore.Name) []byte {
+	data, err := os.ReadFile(filepath.Join(a.opts.Home.KeptFilesDir(a.name), name.String()))
+	if err != nil || a.format.Verify(name, data) != nil {
+		return nil
+	}
+	return data
 }
 
 func (a *app) belongsOnDisk(f filestore.File) bool {
@@ -69,13 +105,13 @@ func (a *app) sound(name filestore.Name) bool {
 	return local && !c.Damaged
 }
 
-// room returns an error if old files would bring the disk near the point where the node refuses writes.
-func (a *app) room() error {
+// spare returns the bytes that old files may take before the disk nears the point where the node refuses writes.
+func (a *app) spare() int64 {
 	usage, err := vfs.Default.GetDiskUsage(string(a.opts.Home))
-	if err == nil && usage.AvailBytes < uint64(2*a.opts.Config.Log.Reserve+8*filestore.MaxBytes) {
-		return fmt.Errorf("%w for missing files: %d MiB are free; enlarge the disk, or see backup.evict", consensus.ErrNoSpace, usage.AvailBytes>>20)
+	if err != nil {
+		return math.MaxInt64
 	}
-	return nil
+	return int64(usage.AvailBytes) - 2*a.opts.Config.Log.Reserve - 8*filestore.MaxBytes
 }
 
 // A survey says which files a state has, and where they are. It is never changed.
@@ -146,6 +182,7 @@ func (a *app) removed() bool {
 // collect makes a survey, and removes the files that nothing names.
 func (a *app) collect(ctx context.Context, snapshots *snapshot.Manager) error {
 	names, s := slices.Collect(maps.Keys(a.store.All())), a.survey()
+	a.store.FitCache(s.List, a.spare())
 	gone := s.of == nil && a.removed()
 	if names = slices.DeleteFunc(names, func(name filestore.Name) bool { return !gone && !s.Retired(name) }); len(names) == 0 {
 		return nil
@@ -208,7 +245,10 @@ const backupPatience, awayFor = 10 * time.Second, 30 * time.Second
 
 // fetch implements filestore.Options.Fetch.
 func (a *app) fetch(ctx context.Context, f filestore.File) ([]byte, error) {
-	var data []byte
+	data := a.inherited(f.Name)
+	if data != nil {
+		return data, nil
+	}
 	var errs []error
 	try := func(ctx context.Context, source string, read func(context.Context, filestore.Name) ([]byte, error)) (err error) {
 		if data, err = read(ctx, f.Name); err == nil {
@@ -278,7 +318,7 @@ func (a *app) backUp(ctx context.Context, f filestore.File) error {
 		var data []byte
 		if a.store.Has(f.Name) {
 			data, err = a.store.Load(ctx, f)
-		} else {
+		} else if data = a.inherited(f.Name); data == nil {
 			data, err = a.askPeers(ctx, f.Name) // past the cache, which belongs to the clients
 		}
 		if err != nil {

@@ -17,6 +17,7 @@
 //  3. The node removes no file of an application that is not running well, unless the network has removed
 //     the application.
 //  4. The node serves other nodes from its disk and its backup, and never asks a third node for them.
+//  5. Data that the operator has moved out of the home lose no file of the disk.
 //
 // No lock of this package is held during I/O, or while another is taken.
 package tiering

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ledgerd/apps/kit/filestore"
+	"ledgerd/consensus"
 )
 
 const (
@@ -78,10 +79,8 @@ func (m *mover) move(ctx context.Context, f filestore.File, s steps) (err error)
 
 // copy brings a missing or damaged file to the disk.
 func (m *mover) copy(ctx context.Context, f filestore.File) error {
-	if _, replaces := m.store.Local(f.Name); !replaces {
-		if err := m.room(); err != nil {
-			return err
-		}
+	if _, replaces := m.store.Local(f.Name); !replaces && m.spare() <= 0 {
+		return fmt.Errorf("%w for missing files; enlarge the disk, or see backup.evict", consensus.ErrNoSpace)
 	}
 	data, err := m.store.Load(ctx, f)
 	if err != nil || m.sound(f.Name) {

@@ -209,10 +209,10 @@ func (t *Files) Guard(lists map[string]filestore.List) {
 	}
 }
 
-// Broken implements backup.Files.
+// Broken implements backup.Files. While the node lacks files, the next snapshot would be no better.
 func (t *Files) Broken() bool {
 	for _, a := range t.apps {
-		if slices.ContainsFunc(a.last.Load().replayed, func(f filestore.File) bool { return !a.record.stored(f.Name) }) {
+		if s := a.last.Load(); s.lacking == 0 && slices.ContainsFunc(s.replayed, func(f filestore.File) bool { return !a.record.stored(f.Name) }) {
 			return true
 		}
 	}

@@ -320,6 +320,30 @@ func TestLostRetiredObject(t *testing.T) {
 	})
 }
 
+func TestJoinMakesTwoSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, newest := start(t, t.TempDir()), file(3, filestore.Local)
+		n.name(old, recent, newest)
+		n.name(recent, newest)
+		require.Len(t, n.snapshots.List(), 1)
+		n.write(newest)
+		require.Len(t, n.snapshots.List(), 2)
+	})
+}
+
+func TestDataMovedAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, "")
+		n.write(old)
+		next, err := Open(n.opts) // the home has no log
+		require.NoError(t, errors.Join(err, next.Close()))
+		n.write(recent)
+		require.False(t, n.Store(notes).Has(old.Name))
+		n.name(old)
+		n.has(consensus.FileHealth{Local: 1})
+	})
+}
+
 func TestSnapshotForALateNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ahead := start(t, "")

@@ -21,6 +21,7 @@ type cache struct {
 		sync.Mutex
 		order    list.List // of cached, the last used first
 		byName   map[Name]*list.Element
+		room     int64 // the limit, or less on a full disk
 		bytes    int64
 		left     map[Name]time.Time // the files that have made room within returnTime
 		returned time.Time          // when one of those last came back
@@ -38,6 +39,7 @@ const leastCachedBytes = 64 << 10
 func newCache(fs vfs.FS, dir string, limit int64) *cache {
 	c := &cache{fs: fs, dir: dir, limit: limit}
 	c.mu.byName, c.mu.left = make(map[Name]*list.Element), make(map[Name]time.Time)
+	c.mu.room = limit
 	return c
 }
 
@@ -72,9 +74,7 @@ func (c *cache) add(name Name, data []byte) error {
 	}
 	c.adding.Lock()
 	defer c.adding.Unlock()
-	for _, old := range c.makeRoom(entry) {
-		_ = c.fs.Remove(c.path(old)) // or the next Open does
-	}
+	c.remove(c.makeRoom(entry))
 	if err := c.write(c.path(name), data); err != nil {
 		return errors.Join(err, ignoreMissing(c.fs.Remove(c.path(name))))
 	}
@@ -100,22 +100,49 @@ func (c *cache) write(path string, data []byte) error {
 func (c *cache) makeRoom(entry cached) (gone []Name) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	forget := func(e *list.Element) {
-		old := c.mu.order.Remove(e).(cached)
-		delete(c.mu.byName, old.name)
-		c.mu.bytes, gone = c.mu.bytes-old.size, append(gone, old.name)
-	}
 	if e, has := c.mu.byName[entry.name]; has {
-		forget(e)
+		gone = append(gone, c.forget(e))
 	}
 	now := time.Now()
 	maps.DeleteFunc(c.mu.left, func(_ Name, at time.Time) bool { return now.Sub(at) > returnTime })
 	if _, returns := c.mu.left[entry.name]; returns {
 		c.mu.returned = now
 	}
-	for c.mu.bytes+entry.size > c.limit {
-		forget(c.mu.order.Back())
+	for c.mu.bytes+entry.size > c.mu.room {
+		gone = append(gone, c.forget(c.mu.order.Back()))
 		c.mu.left[gone[len(gone)-1]] = now
 	}
 	return gone
+}
+
+// forget needs c.mu.
+func (c *cache) forget(e *list.Element) Name {
+	old := c.mu.order.Remove(e).(cached)
+	delete(c.mu.byName, old.name)
+	c.mu.bytes -= old.size
+	return old.name
+}
+
+// FitCache deletes the cached files that a list has retired. Until the next call, the cache grows by at most spare
+// bytes. If spare is negative, it shrinks now, but keeps room for one file.
+func (s *Store) FitCache(l List, spare int64) {
+	c := s.cache
+	c.adding.Lock()
+	defer c.adding.Unlock()
+	var gone []Name
+	c.mu.Lock()
+	c.mu.room = min(c.limit, max(c.mu.bytes+min(spare, c.limit), MaxBytes))
+	for name, e := range c.mu.byName {
+		if l.Retired(name) {
+			gone = append(gone, c.forget(e))
+		}
+	}
+	c.mu.Unlock()
+	c.remove(append(gone, c.makeRoom(cached{})...))
+}
+
+func (c *cache) remove(names []Name) {
+	for _, name := range names {
+		_ = c.fs.Remove(c.path(name)) // or the next Open does
+	}
 }

@@ -150,8 +150,11 @@ func (s *Store) obtain(ctx context.Context, f File) ([]byte, error) {
 // mend returns a file of the disk that is sound, perhaps with the help of its parity. It marks a damaged one.
 func (s *Store) mend(name Name) (data []byte, err error) {
 	c, local := s.Local(name)
-	if !local {
-		return nil, nil
+	if !local { // but the operator may have put it back
+		if data, err = s.loadFile(s.path(name), name); data != nil {
+			err = errors.Join(s.Add(name, data), s.Sync())
+		}
+		return data, err
 	}
 	if data, err = s.loadFile(s.path(name), name); data == nil && err == nil && c.Protected {
 		s.changing.Lock()

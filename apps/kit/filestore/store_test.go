@@ -93,6 +93,22 @@ func TestCacheKeepsTheLastUsed(t *testing.T) {
 	})
 }
 
+func TestCacheFitsTheDisk(t *testing.T) {
+	s := open(t, Options{CacheBytes: 1 << 30})
+	for id := range int64(3) {
+		require.NoError(t, s.cache.add(Name{ID: id + 1}, make([]byte, MaxBytes/2)))
+	}
+	for _, c := range []struct {
+		next, spare int64
+		files       int
+	}{{0, 0, 3}, {0, -1 << 30, 2}, {3, 1 << 30, 1}} {
+		s.FitCache(List{Next: c.next}, c.spare)
+		names, err := s.fs.List(s.cache.dir)
+		require.NoError(t, err)
+		require.Len(t, names, c.files)
+	}
+}
+
 // TestReadAheadYields: the cache has room for the files of three readers, but not for their next ones.
 func TestReadAheadYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
