@@ -98,7 +98,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	require.NoError(t, n.Drain(t.Context()))
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
 	// See TestReconfiguration, test/etcd, test/access and test/outside.
-	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_rehearse": true, "log_audit": true}
+	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_readClosedFile": true, "log_rehearse": true, "log_audit": true}
 	for _, tc := range []struct {
 		method string
 		args   []any

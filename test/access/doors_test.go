@@ -63,6 +63,7 @@ var doors = []door{
 	{"log_audit", "log:admin", rpcRefusal, call("log_audit", `{"app":"log"}`, "reconfigure")},
 	{"log_rehearse", "log:admin", rpcRefusal, call("log_rehearse", `"0x", "id"`, "bytes wanted")},
 	{"log_snapshot", "log:admin", rpcRefusal, call("log_snapshot", "1", "too many arguments")},
+	{"log_readClosedFile", "log:admin", rpcRefusal, call("log_readClosedFile", `"topics", "../node.key", "0x0"`, "want the name ID-HASH")},
 	{"log_readSnapshot", "log:admin", rpcRefusal, call("log_readSnapshot", `"0x", "0x0"`, "keeps no snapshot")},
 	{"log_read", "log:read kv:raw", rpcRefusal + `|"withheld":true`, entry("log_read", hex.EncodeToString([]byte(secret)))},
 	{"log_entries", "log:read kv:raw", rpcRefusal + `|"summary":\[\]`, entry("log_entries", secret)},

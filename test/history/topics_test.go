@@ -188,6 +188,10 @@ func TestTopicsSurvive(t *testing.T) {
 	testenv.Eventually(t, "the objects are stored again", func() bool { _, _, code := m.Run(verify...); return code == 0 })
 
 	inHome(m.Cluster, founders[0], "snapshot", "create", "--out", "whole.snapshot")
+	download := []string{"snapshot", "create", "--rpc", founders[1].HTTP, "--out", "downloaded.snapshot"}
+	require.Contains(t, m.Refused(download...), "lacks the right")
+	restart(t, founders[1], "LEDGERD_APPS_EXPOSE=*")
+	m.Must(download...)
 
 	// The only next member cannot store the files at first, so the old ones must stay.
 	obstacle := filepath.Join(places[3], "files")
@@ -208,8 +212,11 @@ func TestTopicsSurvive(t *testing.T) {
 	restart(t, heir)
 	require.NoError(t, m.consume(heir))
 
-	m.Must("snapshot", "restore", "--home", late.Home, "whole.snapshot")
-	require.Len(t, objectsIn(t, late.Home), len(objects))
+	for _, bundle := range []string{"whole.snapshot", "downloaded.snapshot"} {
+		late.LoseDisk()
+		m.Must("snapshot", "restore", "--home", late.Home, bundle)
+		require.Len(t, objectsIn(t, late.Home), len(objects))
+	}
 
 	m.produce(heir, 4)
 	m.restore(heir)
