@@ -183,3 +183,21 @@ func TestWatchWaitsForMemory(t *testing.T) {
 	require.NoError(t, second(c.Delete(t.Context(), "k15", clientv3.WithRange("k43")))) // the pairs fit, or their answer
 	require.ErrorContains(t, second(w.Recv()), "raise node.memory")
 }
+
+// TestWaitingWatchReadsOnce: a stream that lacks memory does not read the previous pairs again for each attempt.
+func TestWaitingWatchReadsOnce(t *testing.T) {
+	const keys = 15
+	n, c := startFilled(t, 200_000)
+	w := openWatch(t, c)
+	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true})
+	other := n.port.Memory().Open("", io.NopCloser(nil))
+	require.NoError(t, other.Reserve(8<<20)) // the pairs fit, but not their answer
+	require.NoError(t, second(c.Delete(t.Context(), "k0", clientv3.WithRange("k15"))))
+	n.awaitMemory("the events are refused", func(s port.MemoryStats) bool { return s.Refused > 0 })
+	reads := sums(t, etcdMetrics)["etcd_mvcc_range_total"]
+	require.GreaterOrEqual(t, reads, float64(keys))
+	n.awaitMemory("the stream tries again", func(s port.MemoryStats) bool { return s.Refused > 1 })
+	require.Equal(t, reads, sums(t, etcdMetrics)["etcd_mvcc_range_total"])
+	other.Close()
+	require.Len(t, w.next().Events, keys)
+}

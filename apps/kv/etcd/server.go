@@ -51,6 +51,7 @@ type server struct {
 	overdue  chan struct{}  // closed stopGrace after the connections
 
 	streaming context.Context // ends when the stop begins
+	repeating sync.Mutex      // is held by the one stream that reads previous pairs again after a refusal of memory
 
 	// For the metrics:
 	lastLeader           atomic.Uint64

@@ -306,16 +306,13 @@ func (s *watchStream) send(w *watching, revision int64, events []*mvccpb.Event) 
 	}
 	s.events.Add(int64(len(events)))
 	w.quiet = false
-	return s.patiently(func() error {
+	needed := 0
+	return s.patiently(func() (err error) {
 		resp := s.response(w.id, revision)
 		if resp.Events = events; w.previous {
 			reservation := s.reservation.Patient()
 			defer reservation.Close()
-			var err error
-			if resp.Events, err = s.withPrevious(events, reservation); err == nil && !w.fragment {
-				err = reserveWithRoom(reservation, 0, proto.Size(resp))
-			}
-			if err != nil {
+			if needed, err = s.addPrevious(resp, w.fragment, reservation, needed); err != nil {
 				return noMemory(err)
 			}
 		}
@@ -362,12 +359,23 @@ func (s *watchStream) awaitPace(events int) error {
 	}
 }
 
-// withPrevious returns copies of events with the pair before each change, and charges a reservation for
-// them. Other watches share the originals.
-func (s *watchStream) withPrevious(events []*mvccpb.Event, reservation *port.Reservation) ([]*mvccpb.Event, error) {
-	all := make([]*mvccpb.Event, len(events))
-	for i, e := range events {
-		all[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
+// addPrevious replaces the events of an answer by copies with the pair before each change, because other watches
+// share the originals. It charges an empty reservation for the pairs, and returns the bytes that it has needed so far.
+//
+// The size is known only after the pairs are read. If all receivers of a large deletion repeated their attempts at once,
+// each would take a part of the budget, and none would finish. So repetitions take turns, and begin only if the budget
+// has the bytes that the last attempt has needed.
+func (s *watchStream) addPrevious(resp *etcdserverpb.WatchResponse, fragment bool, reservation *port.Reservation, neededLast int) (needed int, err error) {
+	if neededLast > 0 {
+		s.repeating.Lock()
+		defer s.repeating.Unlock()
+		if err := reservation.Reserve(neededLast); err != nil {
+			return neededLast, err
+		}
+		reservation.Release(neededLast)
+	}
+	resp.Events = slices.Clone(resp.Events)
+	for i, e := range resp.Events {
 		if e.Type == mvccpb.Event_PUT && e.Kv.CreateRevision == e.Kv.ModRevision {
 			continue // a new key
 		}
@@ -375,12 +383,17 @@ func (s *watchStream) withPrevious(events []*mvccpb.Event, reservation *port.Res
 		if err != nil || len(before.KVs) == 0 { // it may be compacted
 			continue
 		}
-		if err := reservation.Await(s.to.Context(), sizeOfPairs(before.KVs)); err != nil {
-			return nil, err
+		needed += sizeOfPairs(before.KVs)
+		if err := reservation.Resize(needed); err != nil {
+			return needed, err
 		}
-		all[i].PrevKv = before.KVs[0]
+		resp.Events[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv, PrevKv: before.KVs[0]}
 	}
-	return all, nil
+	if fragment {
+		return needed, nil
+	}
+	size := proto.Size(resp)
+	return needed + answerCopies*size, reserveWithRoom(reservation, 0, size)
 }
 
 // sendFragments sends the events of one answer in several, each below the limit if possible. It counts the sent events.
