@@ -111,7 +111,7 @@ func TestManyLargeRequests(t *testing.T) {
 	s, ctx := startAlone(t), testenv.Context(t)
 	value := make([]byte, 1_000_000)
 	for i := range 40 {
-		_, err := s.etcd.Put(ctx, fmt.Sprint("large/", i), string(value))
+		_, err := s.etcd.Put(testenv.Context(t), fmt.Sprint("large/", i), string(value))
 		require.NoError(t, err)
 	}
 	owner, err := zookeeper.Connect(s.zookeeper, zookeeper.Session{Timeout: 40 * time.Second})
@@ -195,7 +195,7 @@ func TestManyLargeRequests(t *testing.T) {
 // TestRequestsThatGrow: small requests become large when they are decoded or answered. The node stays
 // within its memory.
 func TestRequestsThatGrow(t *testing.T) {
-	s, ctx := startAlone(t), testenv.Context(t)
+	s, ctx := startAlone(t), t.Context() // all steps together take many seconds, so each has its own timeout
 	atOnce := func(clients int, request func()) {
 		var all sync.WaitGroup
 		for range clients {
@@ -221,11 +221,12 @@ func TestRequestsThatGrow(t *testing.T) {
 	txn := &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{}}, 700_000)}
 	nested := &etcdserverpb.TxnRequest{Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: txn}}}}
 	atOnce(testenv.Size(2, 2, 50), func() {
-		_, err := etcdserverpb.NewKVClient(s.etcd.ActiveConnection()).Txn(ctx, nested)
+		_, err := etcdserverpb.NewKVClient(s.etcd.ActiveConnection()).Txn(testenv.Context(t), nested)
 		assert.ErrorContains(t, err, "too many operations")
 	})
 
 	atOnce(testenv.Size(2, 2, 60), func() {
+		ctx := testenv.Context(t)
 		db, err := pgx.Connect(ctx, s.SQL)
 		if assert.NoError(t, err) {
 			defer db.Close(ctx)
@@ -236,23 +237,25 @@ func TestRequestsThatGrow(t *testing.T) {
 	})
 
 	for i := range 40 {
-		_, err := s.etcd.Put(ctx, fmt.Sprint("large/", i), string(make([]byte, 1_000_000)))
+		_, err := s.etcd.Put(testenv.Context(t), fmt.Sprint("large/", i), string(make([]byte, 1_000_000)))
 		require.NoError(t, err)
 	}
-	watches := make(chan clientv3.WatchChan, 40)
-	for range cap(watches) {
+	// etcd's client resumes a watch without events at the revision of its creation, which must not have a large key.
+	_, err := s.etcd.Put(testenv.Context(t), "small", "")
+	require.NoError(t, err)
+	// Each answer takes 80 MB until it is sent, so the node must serve the watches one after the other.
+	answers := make(chan clientv3.WatchResponse, testenv.Size(16, 16, 40))
+	for range cap(answers) {
 		client := dialStore(t, clientv3.Config{Endpoints: []string{s.KV}})
 		watch := client.Watch(ctx, "large/", clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
-		require.True(t, (<-watch).Created)
-		watches <- watch
+		require.True(t, testenv.Receive(t, watch).Created)
+		go func() { answers <- <-watch }()
 	}
-	_, err := s.etcd.Delete(ctx, "large/", clientv3.WithPrefix())
+	_, err = s.etcd.Delete(testenv.Context(t), "large/", clientv3.WithPrefix())
 	require.NoError(t, err)
-	atOnce(cap(watches), func() {
-		if answer := <-<-watches; answer.Err() == nil {
-			assert.Len(t, answer.Events, 40)
-		} else {
-			assert.ErrorContains(t, answer.Err(), "out of memory for requests")
-		}
-	})
+	for range cap(answers) {
+		answer := testenv.Receive(t, answers)
+		require.NoError(t, answer.Err())
+		require.Equal(t, 40, len(answer.Events)) // Len would print 40 MB
+	}
 }
