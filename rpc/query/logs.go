@@ -140,7 +140,7 @@ func (c *Chain) SomeLogs(ctx context.Context, q index.LogQuery) (logs []*types.L
 	switch {
 	case err == nil:
 		return ethjson.NotNil(logs), next, false, nil
-	case ctx.Err() != nil || bounded.Err() == nil:
+	case ctx.Err() != nil || bounded.Err() == nil || next == q.From && index.Absent(err):
 		return nil, 0, false, err
 	case next == q.From:
 		return nil, 0, false, ethjson.LimitExceeded("query timed out after %v without getting past block %#x; name an address or a topic", c.Limits.LogTimeout, q.From)

@@ -215,15 +215,11 @@ func (d *DB) ReadFile(ctx context.Context, file *File, read func(io.ReaderAt) er
 	if named.Tier == filestore.Evictable {
 		slots = f.oldReads
 	}
-	err := f.store.Read(ctx, named, func(r *io.SectionReader) error {
+	return f.store.Read(ctx, named, func(r *io.SectionReader) error {
 		slots <- struct{}{}
 		defer func() { <-slots }()
 		return read(r)
 	})
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%w (%w)", filestore.ErrUnavailable, err)
-	}
-	return err
 }
 
 // LoadFile returns the verified bytes of a pinned extent, which the caller must not change. Errors: as of ReadFile.

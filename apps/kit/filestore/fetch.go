@@ -70,6 +70,9 @@ func (s *Store) await(ctx context.Context, f File) ([]byte, error) {
 	case <-shared.done:
 		return shared.data, shared.err
 	default:
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // the source is slow, and not the request too large
+			return nil, fmt.Errorf("file %d: %w (%w)", f.ID, ErrUnavailable, ctx.Err())
+		}
 		return nil, ctx.Err()
 	}
 }

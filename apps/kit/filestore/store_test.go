@@ -182,3 +182,14 @@ func FuzzParseName(f *testing.F) {
 		}
 	})
 }
+
+// TestSlowSource: a reader that runs out of time learns that the file is the cause, and that it may try again.
+func TestSlowSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, Options{Fetch: new(source).fetch})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.ErrorIs(t, read(ctx, s, 1), ErrUnavailable)
+		require.NoError(t, read(t.Context(), s, 1))
+	})
+}
