@@ -212,6 +212,18 @@ func (r run) upTo(lsn consensus.LSN) run {
 	return run{r.before, r.entries[:min(lsn, r.last().LSN)-r.entries[0].LSN+1]}
 }
 
+// upToLastDropped ends the run with the last group that lacks a payload, if there is one. No entry of a partial chunk
+// counts for a restore, so a snapshot among the later entries would seem to have a gap after it.
+func (r run) upToLastDropped() run {
+	end, lacks := r.last().LSN, false
+	for _, e := range r.entries {
+		if lacks = lacks || e.Record.Dropped != nil; lacks && !e.More {
+			end, lacks = e.LSN, false
+		}
+	}
+	return r.upTo(end)
+}
+
 // encode returns the chunk of the run, with its content.
 func (r run) encode(dir string) (c chunk, content []byte) {
 	c = chunk{dir: dir, first: r.entries[0].LSN, last: positionOf(r.last())}

@@ -421,6 +421,7 @@ func (w *Writer) copyChunk(ctx context.Context, tail consensus.LSN) error {
 	if err != nil {
 		return err
 	}
+	r = r.upToLastDropped()
 	made, err := w.putRun(ctx, c.timeline.path[r.last().Epoch-1].dir, r)
 	if err != nil {
 		return err

@@ -515,3 +515,16 @@ func TestUnreadableEntriesAreNotOffered(t *testing.T) {
 		require.Zero(t, writer.First())
 	})
 }
+
+// TestBeginAfterDroppedPayloads: a snapshot from before the first whole chunk would count as damaged for a week.
+func TestBeginAfterDroppedPayloads(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		dropped := w.write(time.Minute, 10*time.Second)
+		require.NoError(t, w.log.DropPayloads(t.Context(), "a", dropped))
+		w.write(time.Minute, 10*time.Second)
+		w.writer(0)
+		time.Sleep(time.Minute)
+		timeline, _ := w.sound()
+		require.Equal(t, dropped+1, timeline.whole[0].first)
+	})
+}
