@@ -29,3 +29,18 @@ func TestLacksFiles(t *testing.T) {
 		require.NoError(t, lacksFiles(last, members, answers))
 	}
 }
+
+// TestSilentKeeperOfHistory: a former member may have what the members have pruned, also after later reconfigurations.
+func TestSilentKeeperOfHistory(t *testing.T) {
+	heir, leaver := consensus.Member{ID: 2, NodeKey: []byte("heir")}, consensus.Member{ID: 1, NodeKey: []byte("leaver")}
+	log := new(scriptedLog)
+	for i, m := range []consensus.Member{leaver, heir, heir} {
+		log.segments = append(log.segments, consensus.Segment{Epoch: consensus.Epoch(i + 1), Spec: consensus.Spec{Members: []consensus.Member{m}}})
+	}
+	r := newReconfigurations(log, heir.NodeKey, answers{})
+	defer r.Close()
+	for pruned := range uint64(2) {
+		log.status.Health.Apps = []consensus.AppHealth{{Name: "ledger", Files: consensus.FileHealth{Local: 1, Pruned: pruned}}}
+		require.Equal(t, pruned == 0, r.Members(t.Context())[1].MayStop)
+	}
+}

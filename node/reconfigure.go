@@ -284,8 +284,7 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 		return slices.ContainsFunc(members, func(s logapi.MemberStatus) bool { return s.InSegment && s.ID == m.ID && s.Epoch >= last.Epoch })
 	})
 	for i, m := range members {
-		_, justLeft := segments[max(len(segments)-2, 0)].Spec.Member(m.NodeKey)
-		copied := complete && (!pruned || !justLeft || answers[i].Health.Apps != nil) // a silent one may have what the others have pruned
+		copied := complete && (!pruned || answers[i].Health.Apps != nil) // a silent one may have what the others have pruned
 		members[i].MayStop = !m.InSegment && last.Spec.HoldsHistory(over) && (!m.Server && copied || m.Server && last.Spec.MembersSuffice())
 	}
 	return members
