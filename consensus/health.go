@@ -27,13 +27,16 @@ type AppHealth struct {
 }
 
 // FileHealth says where a node has the closed files of an application, in bytes. Each file counts for one of
-// Local, Evicted, Missing and Pruned.
+// Local, Evicted, Unverified, Missing and Pruned.
 type FileHealth struct {
 	Local   uint64 // on the disk
 	Evicted uint64 // only in the node's backup
-	Missing uint64 // the node must still copy or repair them
-	Pruned  uint64 // the operator has given them up, and the node's backup lacks them
-	Stored  uint64 // read back from the node's backup
+	// Unverified files should be only in the backup too. But the node has never read them there, or has not listed
+	// them since its start or since the last reconfiguration.
+	Unverified uint64
+	Missing    uint64 // the node must still copy or repair them, or its backup does not answer
+	Pruned     uint64 // the operator has given them up, and the node's backup lacks them
+	Stored     uint64 // read back from the node's backup
 	// Place is equal for nodes that evict into a backup with the same URL. It is 0 unless the node evicts.
 	Place uint64
 }

@@ -90,7 +90,7 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 	withFiles := make(map[string]bool)
 	for _, s := range answers {
 		for _, app := range s.Health.Apps {
-			if f := app.Files; last.Spec.Runs(app.Name) && max(f.Local, f.Evicted, f.Missing) > 0 {
+			if last.Spec.Runs(app.Name) && hasFiles(app.Files) {
 				withFiles[app.Name] = true
 			}
 		}
@@ -98,7 +98,7 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 	pruned := prunedByAll(members, answers)
 	for i, s := range answers {
 		for _, app := range s.Health.Apps {
-			if pruned[app.Name] && whole(app.Files) {
+			if pruned[app.Name] && !members[i].InSegment && hasFiles(app.Files) && app.Files.Pruned == 0 { // also if its backup is away now
 				return fmt.Errorf("only %v, which leaves, has the whole history of %s; a member must still copy it, and must not prune it", members[i].Member, app.Name)
 			}
 		}
@@ -115,7 +115,9 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 			case at < 0 || reports[at].Problem != "" || reports[at].Applied+1 < last.Base:
 				reasons = append(reasons, fmt.Sprintf("%v does not report the state of %s", m, name))
 			case reports[at].Files.Missing > 0:
-				reasons = append(reasons, fmt.Sprintf("%v must still copy %d MiB of %s", m, (reports[at].Files.Missing-1)>>20+1, name))
+				reasons = append(reasons, fmt.Sprintf("%v must still copy %d MiB of %s, or reach them in its backup", m, (reports[at].Files.Missing-1)>>20+1, name))
+			case reports[at].Files.Unverified > 0:
+				reasons = append(reasons, fmt.Sprintf("%v must still verify the files of %s in its backup", m, name))
 			}
 		}
 		return len(reasons) == before
@@ -126,8 +128,12 @@ func lacksFiles(last consensus.Segment, members []logapi.MemberStatus, answers [
 	return errors.New(strings.Join(reasons, "; "))
 }
 
+func hasFiles(f consensus.FileHealth) bool {
+	return max(f.Local, f.Evicted, f.Unverified, f.Missing) > 0
+}
+
 func whole(f consensus.FileHealth) bool {
-	return max(f.Local, f.Evicted) > 0 && max(f.Missing, f.Pruned) == 0
+	return hasFiles(f) && max(f.Unverified, f.Missing, f.Pruned) == 0
 }
 
 // prunedByAll returns the applications of which a present member has pruned files, and none has all.

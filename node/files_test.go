@@ -21,10 +21,12 @@ func TestLacksFiles(t *testing.T) {
 	for want, answer := range map[string]consensus.Status{
 		"does not report":       report(5, files{Local: 1}),
 		"must still copy 1 MiB": report(9, files{Local: 1, Missing: 1}),
+		"must still verify":     report(9, files{Evicted: 1, Unverified: 1}),
 		"has the whole history": window,
 	} {
 		require.ErrorContains(t, lacksFiles(last, members, []consensus.Status{answer, whole}), want)
 	}
+	require.ErrorContains(t, lacksFiles(last, members, []consensus.Status{window, report(9, files{Missing: 2})}), "whole history", "the leaver's backup is away")
 	for _, answers := range [][]consensus.Status{{report(9, files{Evicted: 2}), whole}, {window, window}, {report(9, files{}), whole}, {{}, {}}} {
 		require.NoError(t, lacksFiles(last, members, answers))
 	}

@@ -14,7 +14,7 @@ func encodeHealth(h consensus.Health) *peerpb.Health {
 		out.Apps = append(out.Apps, &peerpb.AppHealth{
 			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota,
 			Problem: strings.ToValidUTF8(a.Problem, "?"), // protobuf refuses other strings
-			Files:   &peerpb.FileHealth{Local: f.Local, Evicted: f.Evicted, Missing: f.Missing, Pruned: f.Pruned, Stored: f.Stored, Place: f.Place},
+			Files:   &peerpb.FileHealth{Local: f.Local, Evicted: f.Evicted, Unverified: f.Unverified, Missing: f.Missing, Pruned: f.Pruned, Stored: f.Stored, Place: f.Place},
 		})
 	}
 	if b := h.Backup; b != nil {
@@ -35,7 +35,7 @@ func decodeHealth(in *peerpb.Health) consensus.Health {
 		f := a.GetFiles()
 		h.Apps = append(h.Apps, consensus.AppHealth{
 			Name: a.GetName(), Applied: consensus.LSN(a.GetApplied()), Commands: a.GetCommands(), Bytes: a.GetBytes(), Quota: a.GetQuota(), Problem: a.GetProblem(),
-			Files: consensus.FileHealth{Local: f.GetLocal(), Evicted: f.GetEvicted(), Missing: f.GetMissing(), Pruned: f.GetPruned(), Stored: f.GetStored(), Place: f.GetPlace()},
+			Files: consensus.FileHealth{Local: f.GetLocal(), Evicted: f.GetEvicted(), Unverified: f.GetUnverified(), Missing: f.GetMissing(), Pruned: f.GetPruned(), Stored: f.GetStored(), Place: f.GetPlace()},
 		})
 	}
 	if b := in.GetBackup(); b != nil {

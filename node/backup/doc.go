@@ -62,4 +62,6 @@
 //     longer be stored, because it is retired, the Writer makes a new snapshot.
 //  11. A Writer deletes a closed file only if both the oldest snapshot and its node's state have retired it. No
 //     later state names such a file, so a deletion cannot race with another node's eviction.
+//  12. A Writer begins no new backup at a URL into which its node has evicted files. So an empty mount point never
+//     takes the only copy of a file.
 package backup

@@ -216,7 +216,7 @@ func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	if err != nil {
 		return nil, err
 	} else if lost {
-		return nil, fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", b.url)
+		return nil, w.errLost()
 	}
 	reread := time.Since(w.mendedAt) > w.opts.ScrubPeriod
 	if err := w.joinPlace(ctx, reread); err != nil {
@@ -245,6 +245,16 @@ func (w *Writer) refresh(ctx context.Context) (_ *Timeline, err error) {
 	return t, nil
 }
 
+func (w *Writer) evicted() bool { return w.opts.Files != nil && w.opts.Files.Evicted() }
+
+// errLost says what to do about a place that has become empty (invariant 12).
+func (w *Writer) errLost() error {
+	if w.evicted() {
+		return fmt.Errorf("%s has lost the backup, with closed files that this node has evicted; mount its disk, or give the node another backup.url to begin a new backup", w.backup.url)
+	}
+	return fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", w.backup.url)
+}
+
 // vitalCopies is the number of copies of the genesis, the keyring and each segment, which no restore can
 // go around.
 const vitalCopies = 2
@@ -256,7 +266,10 @@ func (w *Writer) joinPlace(ctx context.Context, reread bool) error {
 	name := networksDir + "/" + b.genesis.ID.String()
 	_, err := b.getCopy(ctx, name, 0, anyWriter)
 	if damaged(err) {
-		if _, err = b.get(ctx, name, anyWriter); err == nil || errors.Is(err, s3.ErrNoObject) {
+		_, err = b.get(ctx, name, anyWriter)
+		if errors.Is(err, s3.ErrNoObject) && w.evicted() {
+			return w.errLost()
+		} else if err == nil || errors.Is(err, s3.ErrNoObject) {
 			if err = b.put(ctx, w.opts.Key, name, b.genesis.Text); err == nil {
 				_, err = b.get(ctx, name, anyWriter)
 			}

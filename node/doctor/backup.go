@@ -47,7 +47,7 @@ func (r *Report) checkHistory(p logapi.Positions) {
 	for _, m := range p.Members {
 		for _, app := range m.Apps {
 			if app.Files.Missing > 0 {
-				r.add(warning, check, "wait while the number falls; else read that member's messages", "%s must still copy or repair %d bytes of %s", m.Name, app.Files.Missing, app.Name)
+				r.add(warning, check, "wait while the number falls; else read that member's messages", "%s must still copy or repair %d bytes of %s, or cannot reach them in its backup", m.Name, app.Files.Missing, app.Name)
 			}
 		}
 	}

@@ -38,10 +38,12 @@ type app struct {
 
 	last    atomic.Pointer[survey]
 	pinned  atomic.Pointer[filestore.List] // of a snapshot on its way to the backup
-	failing [2]atomic.Bool                 // by loop
-	awayAt  atomic.Int64                   // when the backup last failed to answer a read, in Unix seconds
-	missed  chan struct{}                  // is notified when another node asks in vain for a retired file
-	storing singleflight.Group             // by file
+	listing atomic.Pointer[listing]
+	doubts  atomic.Bool        // a read from the backup has failed since the listing
+	failing [2]atomic.Bool     // by loop
+	awayAt  atomic.Int64       // when the backup last failed to answer a read, in Unix seconds
+	missed  chan struct{}      // is notified when another node asks in vain for a retired file
+	storing singleflight.Group // by file
 }
 
 func (t *Files) openApp(kind apps.Kind) (_ *app, err error) {
@@ -49,6 +51,7 @@ func (t *Files) openApp(kind apps.Kind) (_ *app, err error) {
 	a := &app{Files: t, name: kind.Name, format: *kind.Files, evicts: slices.Contains(c.Evict, kind.Name), logger: t.opts.Logger.With("app", kind.Name)}
 	a.missed = make(chan struct{}, 1)
 	a.last.Store(new(survey))
+	a.listing.Store(new(listing))
 	a.pinned.Store(new(filestore.List))
 	if a.record, err = loadRecord(t.opts.Home, a.name, c.URL); err != nil {
 		a.logger.Warn("the node has lost its record of the stored files, and reads them from the backup again", "err", err)
@@ -116,36 +119,40 @@ func (a *app) spare() int64 {
 
 // A survey says which files a state has, and where they are. It is never changed.
 type survey struct {
-	of *apply.Applier // nil: the application has not run, or is removed
+	of    *apply.Applier  // nil: the application has not run, or is removed
+	epoch consensus.Epoch // of the log's last segment
 	filestore.List
 	consensus.FileHealth
-	lacking  uint64           // files that are neither sound on the disk nor stored
+	lacking  uint64           // files that are neither sound on the disk nor in the backup
 	replayed []filestore.File // retired since the backup's newest snapshot, so a restore may still read them
 }
 
 // survey renews a.last. It keeps the list of an application that does not run.
 func (a *app) survey() *survey {
 	state, applier := a.opts.Running(a.name)
-	s := &survey{of: applier}
+	s, listing := &survey{of: applier, epoch: a.epoch()}, a.listing.Load()
 	if lister, ok := state.(filestore.Lister); ok {
 		s.List = lister.Files()
 	} else if last := a.last.Load(); !a.removed() {
 		s.of, s.List = last.of, last.List
 	}
 	for _, f := range s.Closed {
-		size, stored := uint64(min(max(f.Size, 1), filestore.MaxBytes)), a.record.stored(f.Name)
-		if stored {
+		o, known := a.record.get(f.Name)
+		size, inBackup := uint64(min(max(f.Size, 1), filestore.MaxBytes)), o.sound() || known && o == object{}
+		if o.sound() {
 			s.Stored += size
 		}
-		switch {
+		switch evicted := inBackup && listing.err == nil && !a.belongsOnDisk(f); { // invariant 6
 		case a.sound(f.Name):
 			s.Local += size
-		case stored && !a.belongsOnDisk(f):
+		case evicted && o.sound() && listing.epoch == s.epoch:
 			s.Evicted += size
+		case evicted:
+			s.Unverified += size
 		case f.Tier == filestore.Pruned:
 			s.Pruned += size
 		default:
-			if s.Missing += size; !stored {
+			if s.Missing += size; !inBackup {
 				s.lacking++
 			}
 		}
@@ -155,12 +162,12 @@ func (a *app) survey() *survey {
 			s.replayed = append(s.replayed, f)
 		}
 	}
-	if a.place != nil && (a.evicts || s.Evicted > 0) {
+	if a.place != nil && (a.evicts || s.Evicted+s.Unverified > 0) {
 		if place, err := a.place(); err == nil {
 			s.Place = place.ID()
 		}
 	}
-	for state, size := range map[string]uint64{"local": s.Local, "evicted": s.Evicted, "missing": s.Missing, "pruned": s.Pruned, "stored": s.Stored} {
+	for state, size := range map[string]uint64{"local": s.Local, "evicted": s.Evicted, "unverified": s.Unverified, "missing": s.Missing, "pruned": s.Pruned, "stored": s.Stored} {
 		a.bytes.WithLabelValues(a.name, state).Set(float64(size))
 	}
 	a.last.Store(s)
@@ -286,6 +293,9 @@ func (a *app) readBack(ctx context.Context, name filestore.Name) ([]byte, error)
 	data, err := place.ReadFile(ctx, a.name, name, a.verifier(name, o.Sum))
 	if badObject(err) && a.record.lose(name) {
 		a.logger.Error("the backup has lost a closed file; the node stores it again, if it finds a copy", "err", err)
+	}
+	if err != nil && o.sound() {
+		a.doubts.Store(true)
 	}
 	return data, err
 }

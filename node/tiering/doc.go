@@ -18,6 +18,8 @@
 //     the application.
 //  4. The node serves other nodes from its disk and its backup, and never asks a third node for them.
 //  5. Data that the operator has moved out of the home lose no file of the disk.
+//  6. A file counts as evicted only after a successful listing of the backup that began in the log's last segment,
+//     and while no later listing has failed. So a reconfiguration releases no member on old evidence.
 //
 // No lock of this package is held during I/O, or while another is taken.
 package tiering

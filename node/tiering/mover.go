@@ -21,8 +21,10 @@ const (
 	// A file that has failed waits as long as it has been failing, up to maxRetryPause.
 	maxRetryPause = time.Minute
 
-	listEvery   = 10 * time.Minute // bounds the time for which the node misses a deleted object
-	scrubPeriod = 24 * time.Hour
+	listEvery = 10 * time.Minute // bounds the time for which the node misses a deleted object
+	// After a failure of the backup, the next listing comes after doubtPause, and listPause more for each file.
+	doubtPause, listPause = 2 * time.Second, time.Millisecond
+	scrubPeriod           = 24 * time.Hour
 	// requestBytes is the least cost of reading an object again, so that the rate also bounds the requests.
 	requestBytes = 64 << 10
 )
@@ -30,9 +32,9 @@ const (
 // A mover brings the files of an application to where they belong. One goroutine calls it.
 type mover struct {
 	*app
-	listedAt, savedAt, paidAt time.Time
-	credit                    float64 // bytes that backup.scrub_per_day allows, as of paidAt
-	failed                    map[filestore.Name]failure
+	savedAt, paidAt time.Time
+	credit          float64 // bytes that backup.scrub_per_day allows, as of paidAt
+	failed          map[filestore.Name]failure
 }
 
 type failure struct {
@@ -95,11 +97,14 @@ func (m *mover) round(ctx context.Context) error {
 	if len(s.Closed)+len(s.replayed) == 0 || !m.current(s) {
 		return nil
 	}
-	var unlisted error
-	writes := m.writer != nil && m.writer.Ready() == nil // the writer reports its own failures
-	if writes && time.Since(m.listedAt) > listEvery {
-		unlisted = m.list(ctx, s.List)
+	writes := m.writer != nil && m.writer.Ready() == nil                    // the writer reports its own failures
+	if m.place != nil && (writes || !m.record.empty()) && m.listingDue(s) { // a new place has nothing to list yet
+		m.doubts.Store(false)
+		l := &listing{epoch: m.epoch(), begun: time.Now()}
+		l.err = m.list(ctx, s.List)
+		m.listing.Store(l)
 	}
+	unlisted := m.listing.Load().err
 	err := m.moveAll(ctx, s.Closed, writes && unlisted == nil)
 	if writes && unlisted == nil {
 		err = cmp.Or(err, m.scrub(ctx, s.replayed), m.scrub(ctx, s.Closed))
@@ -164,6 +169,21 @@ func (m *mover) moveSome(ctx context.Context, due []filestore.File, writes, only
 	})
 }
 
+// A listing is the last attempt to compare the record with the backup. It is zero before the first one.
+type listing struct {
+	epoch consensus.Epoch // of the log's last segment, when it began
+	begun time.Time
+	err   error
+}
+
+func (m *mover) listingDue(s *survey) bool {
+	last, pause := m.listing.Load(), listEvery
+	if m.doubts.Load() || m.writer != nil && m.writer.Health().Failing {
+		pause = min(pause, doubtPause+time.Duration(len(s.Closed))*listPause)
+	}
+	return last.err != nil || last.epoch != m.epoch() || time.Since(last.begun) > pause
+}
+
 // list compares the record with the objects in the backup.
 func (m *mover) list(ctx context.Context, files filestore.List) error {
 	place, err := m.place()
@@ -175,7 +195,6 @@ func (m *mover) list(ctx context.Context, files filestore.List) error {
 	if err != nil {
 		return err
 	}
-	m.listedAt = begun
 	if lost := m.record.compare(listed[m.name], begun, files); lost > 0 {
 		m.logger.Error("the backup has lost closed files; the node stores them again, if it finds copies", "files", lost)
 	}

@@ -218,6 +218,8 @@ func (t *Files) turnOf(node ed25519.PublicKey) chan struct{} {
 	return turn.(chan struct{})
 }
 
+func (t *Files) epoch() consensus.Epoch { return consensus.Epoch(len(t.opts.Segments())) }
+
 func (t *Files) members() []consensus.Member {
 	segments := t.opts.Segments()
 	return segments[len(segments)-1].Spec.Members

@@ -36,9 +36,12 @@ type object struct {
 	Sum       sum   // of the content that the node has verified
 	UnixMilli int64 // when it last did so
 	Lost      bool  // the object has been bad or missing since
+	Suspect   bool  // it was lost, but a later listing has shown it
 }
 
 func (o object) sound() bool { return o.UnixMilli != 0 && !o.Lost }
+
+func (o object) lost() object { return object{Sum: o.Sum, UnixMilli: o.UnixMilli, Lost: true} }
 
 type sum [blake2b.Size256]byte
 
@@ -77,13 +80,29 @@ func Stored(h home.Home, catalog specs.Catalog, url string) (map[string][]filest
 		if err != nil {
 			return nil, err
 		}
-		for name, o := range r.mu.objects {
-			if o.UnixMilli != 0 {
-				all[kind.Name] = append(all[kind.Name], name)
-			}
+		if names := r.everStored(); len(names) > 0 {
+			all[kind.Name] = names
 		}
 	}
 	return all, nil
+}
+
+// everStored returns the files that the node has verified in the backup, also if it has missed them since.
+func (r *record) everStored() (names []filestore.Name) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, o := range r.mu.objects {
+		if o.UnixMilli != 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (r *record) empty() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.mu.objects) == 0
 }
 
 func (r *record) save() error {
@@ -135,7 +154,7 @@ func (r *record) lose(name filestore.Name) bool {
 	defer r.mu.Unlock()
 	o, known := r.mu.objects[name]
 	if known && !o.Lost {
-		r.mu.objects[name], r.mu.unsaved = object{o.Sum, o.UnixMilli, true}, true
+		r.mu.objects[name], r.mu.unsaved = o.lost(), true
 	}
 	return o.sound()
 }
@@ -148,7 +167,7 @@ func (r *record) compare(listing []filestore.Name, begun time.Time, state filest
 	r.mu.objects = make(map[filestore.Name]object, len(listing))
 	for _, name := range listing {
 		if r.mu.objects[name] = before[name]; before[name].Lost { // somebody may have brought it back
-			r.mu.objects[name] = object{}
+			r.mu.objects[name] = object{Suspect: true}
 		}
 		delete(before, name)
 	}
@@ -159,7 +178,7 @@ func (r *record) compare(listing []filestore.Name, begun time.Time, state filest
 		}
 		r.mu.unsaved = true
 		if _, needed := state.Find(name); needed {
-			if r.mu.objects[name] = (object{o.Sum, o.UnixMilli, true}); o.sound() {
+			if r.mu.objects[name] = o.lost(); o.sound() {
 				lost++
 			}
 		}

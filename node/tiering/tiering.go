@@ -45,6 +45,7 @@ type Options struct {
 // Writer is the part of *backup.Writer that stores closed files.
 type Writer interface {
 	Ready() error
+	Health() consensus.BackupHealth
 	PutFile(ctx context.Context, app string, name filestore.Name, content []byte, verify func([]byte) error) error
 }
 
@@ -67,7 +68,7 @@ func Open(opts Options) (*Files, error) {
 	t, set := &Files{opts: opts, apps: make(map[string]*app)}, metric.NewSet(opts.Registerer, "files")
 	t.bytes = metric.Add(set, prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "ledgerd_files_bytes",
-		Help: "Closed files of an application. Each is local, evicted, missing or pruned. It is also stored, once the node has read it back from its backup.",
+		Help: "Closed files of an application. Each is local, evicted, unverified, missing or pruned. It is also stored, once the node has read it back from its backup.",
 	}, []string{"app", "state"}))
 	t.fetches = set.Counters("fetches_total", "Closed files that the disk and the cache have lacked, by their source: backup, peer, or none.", "source")
 	for _, source := range []string{fromBackup, fromPeer, fromNone} {
@@ -143,12 +144,12 @@ func (t *Files) Close() (err error) {
 	return err
 }
 
-// Health says where the files of an application were at the last survey. It waits only for a state that has
-// had none, which must not seem complete.
+// Health says where the files of an application were at the last survey. It waits only for a state or a segment
+// that has had none, which must not seem complete.
 func (t *Files) Health(app string) (h consensus.FileHealth) {
 	if a := t.apps[app]; a != nil {
 		s := a.last.Load()
-		if _, now := t.opts.Running(app); now != nil && now != s.of {
+		if _, now := t.opts.Running(app); now != nil && (now != s.of || s.epoch != t.epoch()) {
 			s = a.survey()
 		}
 		h = s.FileHealth
@@ -222,6 +223,18 @@ func (t *Files) Broken() bool {
 // Retired implements backup.Files.
 func (t *Files) Retired(app string, name filestore.Name) bool {
 	return t.apps[app] != nil && t.apps[app].last.Load().Retired(name)
+}
+
+// Evicted implements backup.Files.
+func (t *Files) Evicted() bool {
+	for _, a := range t.apps {
+		gone := func(name filestore.Name) bool { return !a.sound(name) && !a.last.Load().Retired(name) }
+		// A window removes files too. Without it, a retired file would count until the application runs.
+		if (a.evicts || a.format.Chained) && slices.ContainsFunc(a.record.everStored(), gone) {
+			return true
+		}
+	}
+	return false
 }
 
 // Lacking implements backup.Files.

@@ -59,13 +59,14 @@ func (*state) Release()                               {}
 // A node has a real log, real snapshots and perhaps a real backup, in fake time.
 type node struct {
 	*Files
-	t         *testing.T
-	key       ed25519.PublicKey
-	log       *virtual.Log
-	state     atomic.Pointer[state]
-	failed    atomic.Bool // the application
-	snapshots *snapshot.Manager
-	backup    *backup.Backup
+	t            *testing.T
+	key          ed25519.PublicKey
+	log          *virtual.Log
+	state        atomic.Pointer[state]
+	failed       atomic.Bool // the application
+	reconfigured atomic.Bool // the log seems to have a second segment
+	snapshots    *snapshot.Manager
+	backup       *backup.Backup
 }
 
 // start starts a node that evicts into a place, unless that is "". It can ask the others.
@@ -87,7 +88,7 @@ func start(t *testing.T, place string, others ...*node) *node {
 		c.Backup.URL, c.Backup.Evict = place, []string{notes}
 	}
 	n.Files, err = Open(Options{
-		Home: home.Home(t.TempDir()), Genesis: g, Catalog: catalog, Config: c, Segments: n.log.Segments, Logger: logger,
+		Home: home.Home(t.TempDir()), Genesis: g, Catalog: catalog, Config: c, Segments: n.segments, Logger: logger,
 		Running: func(string) (apps.App, *apply.Applier) {
 			if n.failed.Load() {
 				return nil, nil
@@ -105,11 +106,19 @@ func start(t *testing.T, place string, others ...*node) *node {
 	var running sync.WaitGroup
 	if place != "" {
 		w := n.newWriter(key)
+		n.UseWriter(w)
 		running.Go(func() { w.Run(t.Context()) })
 	}
 	running.Go(func() { n.Run(t.Context(), n.snapshots) })
 	t.Cleanup(func() { running.Wait(); require.NoError(t, errors.Join(n.Close(), n.log.Close())) })
 	return n
+}
+
+func (n *node) segments() []consensus.Segment {
+	if n.reconfigured.Load() {
+		return slices.Repeat(n.log.Segments(), 2)
+	}
+	return n.log.Segments()
 }
 
 func (n *node) connect(others []*node) {
@@ -145,7 +154,6 @@ func (n *node) newWriter(key ed25519.PrivateKey) *backup.Writer {
 		},
 	})
 	require.NoError(n.t, err)
-	n.UseWriter(w)
 	return w
 }
 
@@ -222,6 +230,76 @@ func TestEvictionReadsBack(t *testing.T) {
 		n.has(consensus.FileHealth{Evicted: 1, Stored: 1})
 		n.reads(old)
 		require.Empty(t, n.Warnings())
+	})
+}
+
+// TestAbsentBackup: files do not count as evicted on old evidence (invariant 6).
+func TestAbsentBackup(t *testing.T) {
+	for name, notice := range map[string]func(*node){
+		"a write of the log": func(n *node) { n.name(old) },
+		"a read": func(n *node) {
+			_, err := n.Load(n.t.Context(), notes, old)
+			require.ErrorIs(n.t, err, filestore.ErrUnavailable)
+		},
+		"a reconfiguration": func(n *node) {
+			n.reconfigured.Store(true)
+			require.Zero(n.t, n.Health(notes).Evicted)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				place := t.TempDir()
+				n := start(t, place)
+				n.write(old)
+				require.NoError(t, os.Rename(place, place+".away"))
+				notice(n)
+				time.Sleep(2 * doubtPause)
+				require.EqualValues(t, 1, n.Health(notes).Missing)
+
+				require.NoError(t, os.Rename(place+".away", place))
+				time.Sleep(2 * maxRetryPause)
+				n.has(consensus.FileHealth{Evicted: 1, Stored: 1})
+			})
+		})
+	}
+}
+
+// TestEmptyMountPoint: a node that starts without its backup's disk does not evict into the directory below.
+func TestEmptyMountPoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		place := t.TempDir()
+		n := start(t, place)
+		n.write(old)
+		require.NoError(t, errors.Join(os.Rename(place, place+".away"), os.Mkdir(place, 0o700)))
+		_, key, err := ed25519.GenerateKey(nil)
+		require.NoError(t, err)
+		restarted := n.newWriter(key)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		restarted.Run(ctx)
+		require.True(t, restarted.Health().Failing)
+		require.NoError(t, os.Remove(place), "it is still empty")
+	})
+}
+
+// TestMovedBackup: an object that the node has yet to read is not damaged. One that it has found bad stays missing.
+func TestMovedBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, t.TempDir())
+		n.write(old)
+		a := n.apps[notes]
+		synctest.Wait()
+		a.record.compare(nil, time.Now(), filestore.List{}) // as with another URL
+		a.record.compare([]filestore.Name{old.Name}, time.Now(), filestore.List{})
+		require.EqualValues(t, 1, a.survey().Unverified)
+		require.Zero(t, n.Lacking())
+
+		require.NoError(t, os.Truncate(n.object(old), 10))
+		time.Sleep(time.Minute)
+		for range listEvery / time.Second {
+			n.has(consensus.FileHealth{Missing: 1})
+			time.Sleep(time.Second)
+		}
 	})
 }
 

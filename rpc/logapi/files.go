@@ -14,16 +14,17 @@ import (
 
 // FileHealth says where a member has the closed files of an application, in bytes (docs/history.md).
 type FileHealth struct {
-	Local   Quantity `json:"local"`           // on its disk
-	Evicted Quantity `json:"evicted"`         // only in its backup
-	Missing Quantity `json:"missing"`         // it must still copy or repair them
-	Pruned  Quantity `json:"pruned"`          // its operator has given them up, and its backup lacks them
-	Stored  Quantity `json:"stored"`          // read back from its backup, whether they are evicted or not
-	Place   Quantity `json:"place,omitempty"` // equal for members that evict into the same backup.url with the same key
+	Local      Quantity `json:"local"`           // on its disk
+	Evicted    Quantity `json:"evicted"`         // only in its backup
+	Unverified Quantity `json:"unverified"`      // they should be in its backup, and it has yet to confirm that
+	Missing    Quantity `json:"missing"`         // it must still copy or repair them, or its backup does not answer
+	Pruned     Quantity `json:"pruned"`          // its operator has given them up, and its backup lacks them
+	Stored     Quantity `json:"stored"`          // read back from its backup, whether they are evicted or not
+	Place      Quantity `json:"place,omitempty"` // equal for members that evict into the same backup.url with the same key
 }
 
 func newFileHealth(f consensus.FileHealth) FileHealth {
-	return FileHealth{Quantity(f.Local), Quantity(f.Evicted), Quantity(f.Missing), Quantity(f.Pruned), Quantity(f.Stored), Quantity(f.Place)}
+	return FileHealth{Quantity(f.Local), Quantity(f.Evicted), Quantity(f.Unverified), Quantity(f.Missing), Quantity(f.Pruned), Quantity(f.Stored), Quantity(f.Place)}
 }
 
 // A HistoryRisk says that the closed files of an application have at most one complete copy.
@@ -37,7 +38,7 @@ func (p Positions) HistoryRisks() (risks []HistoryRisk) {
 	reports := make(map[string][]FileHealth)
 	for _, m := range p.Members {
 		for _, app := range m.Apps {
-			if f := app.Files; max(f.Local, f.Evicted, f.Missing, f.Pruned) > 0 {
+			if f := app.Files; max(f.Local, f.Evicted, f.Unverified, f.Missing, f.Pruned) > 0 {
 				reports[app.Name] = append(reports[app.Name], f)
 			}
 		}
@@ -46,7 +47,7 @@ func (p Positions) HistoryRisks() (risks []HistoryRisk) {
 		complete := slices.DeleteFunc(reports[name], func(f FileHealth) bool { return f.Missing > 0 || f.Pruned > 0 })
 		if len(complete) == 0 {
 			risks = append(risks, HistoryRisk{true, fmt.Sprintf("no member that answers has the whole history of %s, on its disk or in its backup", name)})
-		} else if !slices.ContainsFunc(complete, func(f FileHealth) bool { return f.Evicted == 0 || f.Place != complete[0].Place }) {
+		} else if !slices.ContainsFunc(complete, func(f FileHealth) bool { return max(f.Evicted, f.Unverified) == 0 || f.Place != complete[0].Place }) {
 			risks = append(risks, HistoryRisk{false, fmt.Sprintf("one backup and its key are the only copy of the old data of %s", name)})
 		}
 	}

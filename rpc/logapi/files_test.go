@@ -17,6 +17,7 @@ func TestHistoryRisks(t *testing.T) {
 		"one member has all":     {[]FileHealth{window, whole}, nil},
 		"a bucket and a disk":    {[]FileHealth{evicted(1), whole}, nil},
 		"two buckets":            {[]FileHealth{evicted(1), evicted(3)}, nil},
+		"a moved bucket":         {[]FileHealth{{Unverified: 2, Place: 1}}, []bool{false}},
 		"one bucket":             {[]FileHealth{evicted(1), evicted(1), window}, []bool{false}},
 		"windows and a newcomer": {[]FileHealth{window, window, joining, {}}, []bool{true}},
 	} {

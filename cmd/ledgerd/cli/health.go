@@ -42,9 +42,9 @@ func printHealth(w io.Writer, p logapi.Positions) {
 			if app.Problem != "" {
 				fmt.Fprintf(w, "stopped\t%s on %s: %s\n", printable(app.Name), m.Name, printable(app.Problem))
 			}
-			if f := app.Files; max(f.Evicted, f.Missing, f.Pruned) > 0 {
-				fmt.Fprintf(w, "history\t%s on %s: %s local, %s evicted, %s missing, %s pruned\n", printable(app.Name), m.Name,
-					roughSize(f.Local), roughSize(f.Evicted), roughSize(f.Missing), roughSize(f.Pruned))
+			if f := app.Files; max(f.Evicted, f.Unverified, f.Missing, f.Pruned) > 0 {
+				fmt.Fprintf(w, "history\t%s on %s: %s local, %s evicted, %s unverified, %s missing, %s pruned\n", printable(app.Name), m.Name,
+					roughSize(f.Local), roughSize(f.Evicted), roughSize(f.Unverified), roughSize(f.Missing), roughSize(f.Pruned))
 			}
 		}
 	}

@@ -1235,6 +1235,7 @@ type FileHealth struct {
 	Pruned        uint64                 `protobuf:"varint,4,opt,name=pruned,proto3" json:"pruned,omitempty"`
 	Stored        uint64                 `protobuf:"varint,5,opt,name=stored,proto3" json:"stored,omitempty"`
 	Place         uint64                 `protobuf:"fixed64,6,opt,name=place,proto3" json:"place,omitempty"`
+	Unverified    uint64                 `protobuf:"varint,7,opt,name=unverified,proto3" json:"unverified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1307,6 +1308,13 @@ func (x *FileHealth) GetStored() uint64 {
 func (x *FileHealth) GetPlace() uint64 {
 	if x != nil {
 		return x.Place
+	}
+	return 0
+}
+
+func (x *FileHealth) GetUnverified() uint64 {
+	if x != nil {
+		return x.Unverified
 	}
 	return 0
 }
@@ -2689,7 +2697,7 @@ const file_peer_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x121\n" +
-	"\x05files\x18\a \x01(\v2\x1b.ledgerd.peer.v1.FileHealthR\x05files\"\x9c\x01\n" +
+	"\x05files\x18\a \x01(\v2\x1b.ledgerd.peer.v1.FileHealthR\x05files\"\xbc\x01\n" +
 	"\n" +
 	"FileHealth\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\x04R\x05local\x12\x18\n" +
@@ -2697,7 +2705,10 @@ const file_peer_proto_rawDesc = "" +
 	"\amissing\x18\x03 \x01(\x04R\amissing\x12\x16\n" +
 	"\x06pruned\x18\x04 \x01(\x04R\x06pruned\x12\x16\n" +
 	"\x06stored\x18\x05 \x01(\x04R\x06stored\x12\x14\n" +
-	"\x05place\x18\x06 \x01(\x06R\x05place\"\xcf\x01\n" +
+	"\x05place\x18\x06 \x01(\x06R\x05place\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\a \x01(\x04R\n" +
+	"unverified\"\xcf\x01\n" +
 	"\fBackupHealth\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x1d\n" +
 	"\n" +
