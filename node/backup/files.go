@@ -31,7 +31,7 @@ type Files interface {
 	Broken() bool
 	// Retired reports whether the node knows that an application will never need a file again.
 	Retired(app string, name filestore.Name) bool
-	// Evicted reports whether the node has given up its copy of a file that it has stored at the backup's URL.
+	// Evicted reports whether the node lacks its own copy of a file that it has seen at the backup's URL.
 	Evicted() bool
 	// Lacking returns the number of files that a restore would lack. It does not block.
 	Lacking() uint64

@@ -138,7 +138,8 @@ func (a *app) survey() *survey {
 	}
 	for _, f := range s.Closed {
 		o, known := a.record.get(f.Name)
-		size, inBackup := uint64(min(max(f.Size, 1), filestore.MaxBytes)), o.sound() || known && o == object{}
+		unread := o == object{} && (known || a.place != nil && listing.begun.IsZero())
+		size, inBackup := uint64(min(max(f.Size, 1), filestore.MaxBytes)), o.sound() || unread
 		if o.sound() {
 			s.Stored += size
 		}

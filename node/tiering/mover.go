@@ -98,7 +98,7 @@ func (m *mover) round(ctx context.Context) error {
 		return nil
 	}
 	writes := m.writer != nil && m.writer.Ready() == nil                    // the writer reports its own failures
-	if m.place != nil && (writes || !m.record.empty()) && m.listingDue(s) { // a new place has nothing to list yet
+	if m.place != nil && m.listingDue(s, writes) {
 		m.doubts.Store(false)
 		l := &listing{epoch: m.epoch(), begun: time.Now()}
 		l.err = m.list(ctx, s.List)
@@ -176,9 +176,11 @@ type listing struct {
 	err   error
 }
 
-func (m *mover) listingDue(s *survey) bool {
-	last, pause := m.listing.Load(), listEvery
-	if m.doubts.Load() || m.writer != nil && m.writer.Health().Failing {
+func (m *mover) listingDue(s *survey, writes bool) bool {
+	last, pause, failing := m.listing.Load(), listEvery, m.writer != nil && m.writer.Health().Failing
+	if last.begun.IsZero() { // a new place has nothing to list until the writer has tried to begin a backup
+		return writes || failing || m.writer == nil
+	} else if failing || m.doubts.Load() {
 		pause = min(pause, doubtPause+time.Duration(len(s.Closed))*listPause)
 	}
 	return last.err != nil || last.epoch != m.epoch() || time.Since(last.begun) > pause

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -65,7 +66,7 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 	}
 	defer f.Close()
 	saved := savedRecord{Objects: make(map[filestore.Name]object)} // so that a damaged length allocates nothing
-	if err = gob.NewDecoder(f).Decode(&saved); err == nil && saved.URL == url {
+	if err = gob.NewDecoder(f).Decode(&saved); err == nil && strings.TrimRight(saved.URL, "/") == strings.TrimRight(url, "/") {
 		r.mu.objects, r.mu.guarded = saved.Objects, saved.Guarded
 	}
 	return r, err
@@ -80,29 +81,20 @@ func Stored(h home.Home, catalog specs.Catalog, url string) (map[string][]filest
 		if err != nil {
 			return nil, err
 		}
-		if names := r.everStored(); len(names) > 0 {
-			all[kind.Name] = names
+		for name, o := range r.mu.objects {
+			if o.UnixMilli != 0 {
+				all[kind.Name] = append(all[kind.Name], name)
+			}
 		}
 	}
 	return all, nil
 }
 
-// everStored returns the files that the node has verified in the backup, also if it has missed them since.
-func (r *record) everStored() (names []filestore.Name) {
+// names returns the files that the node has seen in the backup, also if it has missed them since.
+func (r *record) names() []filestore.Name {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for name, o := range r.mu.objects {
-		if o.UnixMilli != 0 {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-func (r *record) empty() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.mu.objects) == 0
+	return slices.Collect(maps.Keys(r.mu.objects))
 }
 
 func (r *record) save() error {
@@ -164,6 +156,7 @@ func (r *record) compare(listing []filestore.Name, begun time.Time, state filest
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.mu.objects
+	r.mu.unsaved = r.mu.unsaved || len(listing) > len(before)
 	r.mu.objects = make(map[filestore.Name]object, len(listing))
 	for _, name := range listing {
 		if r.mu.objects[name] = before[name]; before[name].Lost { // somebody may have brought it back

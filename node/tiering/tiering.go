@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
@@ -230,7 +231,7 @@ func (t *Files) Evicted() bool {
 	for _, a := range t.apps {
 		gone := func(name filestore.Name) bool { return !a.sound(name) && !a.last.Load().Retired(name) }
 		// A window removes files too. Without it, a retired file would count until the application runs.
-		if (a.evicts || a.format.Chained) && slices.ContainsFunc(a.record.everStored(), gone) {
+		if (a.evicts || a.format.Chained) && slices.ContainsFunc(a.record.names(), gone) {
 			return true
 		}
 	}
@@ -271,7 +272,10 @@ func (t *Files) Restore(ctx context.Context, app string, list filestore.List, st
 		progress(done, uint64(len(wanted)))
 		return err
 	})
-	return lacking, errors.Join(err, a.store.Sync())
+	if len(stored) > 0 { // the first start must know that it relies on the backup
+		a.record.compare(stored, time.Now(), list)
+	}
+	return lacking, errors.Join(err, a.store.Sync(), a.record.save())
 }
 
 // transfers run at a time. Each needs memory for a few copies of its file.

@@ -294,6 +294,13 @@ func TestMovedBackup(t *testing.T) {
 		require.EqualValues(t, 1, a.survey().Unverified)
 		require.Zero(t, n.Lacking())
 
+		opts := n.opts
+		opts.Home = home.Home(t.TempDir())
+		unlisted, err := Open(opts)
+		require.NoError(t, err)
+		require.EqualValues(t, 1, unlisted.Health(notes).Unverified)
+		require.NoError(t, unlisted.Close())
+
 		require.NoError(t, os.Truncate(n.object(old), 10))
 		time.Sleep(time.Minute)
 		for range listEvery / time.Second {
@@ -448,6 +455,13 @@ func TestRestoreCopiesWhatTheBackupLacks(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, 1, lacking)
 		require.Equal(t, map[filestore.Name]filestore.Copy{pruned.Name: {}, recent.Name: {}}, n.Store(notes).All())
+
+		opts, c := n.opts, *n.opts.Config
+		opts.Config, c.Backup.URL = &c, c.Backup.URL+"/"
+		started, err := Open(opts)
+		require.NoError(t, err)
+		require.True(t, started.Evicted(), "so it begins no new backup on an empty mount point")
+		require.NoError(t, started.Close())
 	})
 }
 
