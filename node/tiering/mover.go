@@ -97,7 +97,7 @@ func (m *mover) round(ctx context.Context) error {
 	if len(s.Closed)+len(s.replayed) == 0 || !m.current(s) {
 		return nil
 	}
-	writes := m.writer != nil && m.writer.Ready() == nil                    // the writer reports its own failures
+	writes := m.writer != nil && m.writer.Ready() == nil // the writer reports its own failures
 	if m.place != nil && m.listingDue(s, writes) {
 		m.doubts.Store(false)
 		l := &listing{epoch: m.epoch(), begun: time.Now()}
