@@ -98,6 +98,10 @@ func TestLedgerInABucket(t *testing.T) {
 	whole.Start()
 	whole.Reach(evicting.Last())
 
+	for _, r := range c.Nodes[:2] { // or the new node would replay the writes beside the indexer, which can be 100,000
+		_, err := ask(r, "log_snapshot")
+		require.NoError(t, err)
+	}
 	begin := time.Now()
 	joining.Start("LEDGERD_NODE_JOIN=snapshot")
 	joining.Reach(evicting.Last())
