@@ -456,8 +456,10 @@ func TestRestoreCopiesWhatTheBackupLacks(t *testing.T) {
 		require.Equal(t, 1, lacking)
 		require.Equal(t, map[filestore.Name]filestore.Copy{pruned.Name: {}, recent.Name: {}}, n.Store(notes).All())
 
-		opts, c := n.opts, *n.opts.Config
-		opts.Config, c.Backup.URL = &c, c.Backup.URL+"/"
+		opts := n.opts
+		opts.Config = config.Default()
+		opts.Config.Backup = n.opts.Config.Backup
+		opts.Config.Backup.URL += "/"
 		started, err := Open(opts)
 		require.NoError(t, err)
 		require.True(t, started.Evicted(), "so it begins no new backup on an empty mount point")
