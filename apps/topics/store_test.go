@@ -213,27 +213,30 @@ func TestPowerFailure(t *testing.T) {
 			each()
 		}
 	}
+	type crash struct {
+		durable consensus.LSN // before the crash
+		disk    *vfs.MemFS
+	}
 	w := newWorld(t)
-	var disks []*vfs.MemFS
+	var crashes []crash
 	run(w, func() {
-		if rng.IntN(50) == 0 {
-			disks = append(disks, w.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * rng.IntN(3), RNG: rng}))
+		if w.Applied()%43 == 0 { // also 258 and 516, while a checkpoint may be running
+			durable := w.Durable()
+			crashes = append(crashes, crash{durable, w.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50 * (len(crashes) % 3), RNG: rng})})
 		}
 	})
-	resumed := 0
-	for _, disk := range disks {
-		other := &world{TB: t, fs: disk, quota: w.quota, segments: w.segments}
+	// A checkpoint runs in the background for any time, but it ends before the next one begins.
+	require.Positive(t, crashes[len(crashes)-1].durable)
+	for _, crash := range crashes {
+		other := &world{TB: t, fs: crash.disk, quota: w.quota, segments: w.segments}
 		require.NoError(t, other.open())
-		if other.Applied() > 0 {
-			resumed++
-		}
+		require.GreaterOrEqual(t, other.Applied(), crash.durable)
 		other.snapshot() // reads and checks all files
 		run(other, func() {})
 		require.Equal(t, w.digest(), other.digest())
 		require.Equal(t, w.snapshot(), other.snapshot())
 		require.NoError(t, other.Close())
 	}
-	require.Greater(t, resumed, len(disks)/2)
 }
 
 func TestDamagedFiles(t *testing.T) {
