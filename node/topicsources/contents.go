@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/index"
@@ -27,7 +28,9 @@ func missing(number uint64, cause error) error {
 // retriable gives a failed read of the ledger a code that clients repeat. After a block is pruned, the repetition
 // meets the new start of the topic.
 func retriable(err error) error {
-	if index.Absent(err) || errors.Is(err, consensus.ErrCorrupt) {
+	if errors.Is(err, filestore.ErrUnavailable) { // the ports treat it like a segment that is away
+		return fmt.Errorf("%w: %w", errUnavailable, err)
+	} else if index.Pruned(err) || errors.Is(err, consensus.ErrCorrupt) {
 		return fmt.Errorf("%w: %v", errUnavailable, err)
 	}
 	return err
