@@ -168,7 +168,9 @@ func (s *Store) mend(name Name) (data []byte, err error) {
 		}
 	}
 	if err == nil {
-		s.note(name, func(c *Copy) { c.Damaged = data == nil })
+		s.changing.Lock()
+		defer s.changing.Unlock()
+		s.mark(name, data == nil)
 	}
 	return data, err
 }

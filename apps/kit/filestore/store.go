@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"strings"
 	"sync"
 
@@ -70,7 +71,8 @@ type Copy struct {
 	Protected bool // by a parity
 }
 
-const paritySuffix, partSuffix = ".parity", ".part"
+// Beside a file lie its parity, an empty mark if it is damaged, and the parts that are being written.
+const paritySuffix, damagedSuffix, partSuffix = ".parity", ".damaged", ".part"
 
 // Open opens the store in a directory, which the first file creates.
 func Open(dir string, opts Options) (*Store, error) {
@@ -89,11 +91,12 @@ func Open(dir string, opts Options) (*Store, error) {
 		}
 	}
 	for _, text := range names {
-		of, isParity := strings.CutSuffix(text, paritySuffix)
-		name, _ := ParseName(of)
-		if _, there := s.mu.local[name]; isParity && there {
-			s.mu.local[name] = Copy{Protected: true}
-		} else if isParity || strings.HasSuffix(text, partSuffix) {
+		suffix := path.Ext(text)
+		name, _ := ParseName(strings.TrimSuffix(text, suffix))
+		describes := suffix == paritySuffix || suffix == damagedSuffix
+		if c, there := s.mu.local[name]; describes && there {
+			s.mu.local[name] = Copy{Damaged: c.Damaged || suffix == damagedSuffix, Protected: c.Protected || suffix == paritySuffix}
+		} else if describes || suffix == partSuffix {
 			err = cmp.Or(err, s.fs.Remove(s.fs.PathJoin(dir, text)))
 		}
 	}
@@ -145,7 +148,7 @@ func (s *Store) install(name Name, write func(part string) error) error {
 	return nil
 }
 
-// change replaces or removes a file, after its parity.
+// change replaces or removes a file, after its parity and before its mark.
 func (s *Store) change(name Name, exists bool, do func() error) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -154,12 +157,34 @@ func (s *Store) change(name Name, exists bool, do func() error) error {
 	} else if err := do(); err != nil {
 		return err
 	}
+	s.mark(name, false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.local[name] = (Copy{}); !exists {
 		delete(s.mu.local, name)
 	}
 	return nil
+}
+
+// mark records for the next start whether a file is damaged. Otherwise the file would count as sound until somebody
+// reads it. A stale mark costs only a verification. The caller holds s.changing.
+func (s *Store) mark(name Name, damaged bool) {
+	if c, local := s.Local(name); !local || c.Damaged == damaged {
+		return
+	}
+	s.note(name, func(c *Copy) { c.Damaged = damaged })
+	mark := s.path(name) + damagedSuffix
+	if !damaged {
+		_ = s.fs.Remove(mark)
+		return
+	}
+	f, err := s.fs.Create(mark, vfs.WriteCategoryUnspecified)
+	if err == nil {
+		err = errors.Join(f.Close(), disk.SyncDir(s.fs, s.dir))
+	}
+	if err != nil {
+		s.opts.Logger.Warn("a restart will forget that a closed file is damaged", "file", s.path(name), "err", err)
+	}
 }
 
 func ignoreMissing(err error) error {

@@ -156,12 +156,15 @@ func TestDamagedFileIsRepairedAlone(t *testing.T) {
 		require.NoError(t, read(t.Context(), s, 1))
 		require.ErrorIs(t, s.Scrub(t.Context(), bare, disk.Unpaced), consensus.ErrCorrupt)
 		require.Equal(t, map[Name]Copy{protected.Name: {Protected: true}, bare.Name: {Damaged: true}}, s.All())
+		require.Equal(t, s.All(), open(t, Options{FS: s.fs}).All(), "after a restart")
 
 		from.away.Store(false)
 		time.Sleep(2 * failureAge)
 		require.NoError(t, s.Scrub(t.Context(), bare, disk.Unpaced))
 		require.Equal(t, 2, repairs)
-		require.NoError(t, read(t.Context(), open(t, Options{FS: s.fs}), 2))
+		restarted := open(t, Options{FS: s.fs})
+		require.Equal(t, map[Name]Copy{protected.Name: {Protected: true}, bare.Name: {}}, restarted.All())
+		require.NoError(t, read(t.Context(), restarted, 2))
 	})
 }
 
