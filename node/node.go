@@ -195,8 +195,8 @@ func (n *Node) logOpen() {
 // Open opens the home, the log, the applications, the ports and the services. The node serves
 // clients only after Run.
 //
-// Errors: home.ErrInUse, home.ErrNotHome, consensus.ErrNotMember, consensus.ErrWrongNetwork (the
-// data belong to another genesis), consensus.ErrVersion, consensus.ErrCheckpoint,
+// Errors: home.ErrInUse, home.ErrNotHome, home.ErrRestoring, consensus.ErrNotMember, consensus.ErrWrongNetwork
+// (the data belong to another genesis), consensus.ErrVersion, consensus.ErrCheckpoint,
 // consensus.ErrCorrupt, consensus.ErrLocked, listen.ErrListen, specs.ErrUnknown, and the errors of an
 // essential application.
 func Open(ctx context.Context, opts Options) (*Node, error) {
@@ -268,10 +268,15 @@ type places struct {
 	log, apps string
 }
 
-// place opens the home and its closed files.
+// place opens the home and its closed files, unless a restore has yet to fill the home.
 func (n *Node) place() error {
 	if err := n.lockHome(); err != nil {
 		return err
+	}
+	if h := n.opts.Home; h != "" {
+		if _, err := os.Stat(h.RestoreMarker()); err == nil {
+			return fmt.Errorf("%w; run it again, or delete %s to start without its data", home.ErrRestoring, h.RestoreMarker())
+		}
 	}
 	return n.openFiles()
 }

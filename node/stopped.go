@@ -29,7 +29,11 @@ type Locked struct {
 // Lock locks the home of a stopped node. Errors: as of home.Home.Open.
 func Lock(opts Options) (*Locked, error) {
 	n := newNode(opts)
-	if err := n.place(); err != nil {
+	err := n.lockHome()
+	if err == nil {
+		err = n.openFiles()
+	}
+	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	n.newSupervisor()

@@ -24,6 +24,8 @@ var (
 	ErrExists = errors.New("already has a node; nothing was overwritten")
 	// ErrNotHome is returned by Open for a directory that Create has not completed.
 	ErrNotHome = errors.New("is not the home of a node")
+	// ErrRestoring means that the home has a RestoreMarker.
+	ErrRestoring = errors.New("a restore of this home was interrupted")
 	// ErrCannotCreate wraps the reason why a directory or a file could not be made.
 	ErrCannotCreate = errors.New("cannot create")
 )
@@ -65,6 +67,10 @@ func (h Home) IsServer() bool {
 
 // DataDir is the directory that a restore replaces.
 func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
+
+// RestoreMarker exists from the beginning of a restore until the new data replace DataDir. Without it, a start after a
+// crash would begin an empty log.
+func (h Home) RestoreMarker() string { return filepath.Join(h.DataDir(), "RESTORING") }
 
 // ScrubFile returns the file with the progress of the scrub.
 func (h Home) ScrubFile() string { return filepath.Join(h.LogDir(), "scrub") }

@@ -57,7 +57,7 @@ type AppState struct {
 // snapshot.File.Restore and home.Home.Open.
 func RestoreBackup(ctx context.Context, opts node.Options, p backup.Point, how RestoreOptions) ([]AppState, error) {
 	missing := make(map[string]int)
-	if err := withHome(opts, func(h *lockedHome) error { return h.fill(ctx, p, how, missing) }); err != nil {
+	if err := withEmptyHome(ctx, opts, func(h *lockedHome) error { return h.fill(ctx, p, how, missing) }); err != nil {
 		return nil, err
 	}
 	states, err := replayRestored(ctx, opts, p.LSN, how.Progress)
@@ -72,9 +72,6 @@ func RestoreBackup(ctx context.Context, opts node.Options, p backup.Point, how R
 
 // fill makes the log and the states of the point's snapshot. It counts the missing files by application.
 func (h *lockedHome) fill(ctx context.Context, p backup.Point, how RestoreOptions, missing map[string]int) (err error) {
-	if err := h.Installer().Unused(ctx); err != nil {
-		return err
-	}
 	spec := p.Segments[len(p.Segments)-1].Spec
 	for _, name := range slices.Sorted(maps.Keys(spec.Apps)) {
 		if _, err := h.catalog.Runs(spec, name); errors.Is(err, consensus.ErrVersion) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"os"
 	"time"
 
 	"ledgerd/consensus"
@@ -36,6 +37,27 @@ func withHome(opts node.Options, use func(*lockedHome) error) (err error) {
 	}
 	defer func() { err = errors.Join(err, locked.Close()) }()
 	return use(&lockedHome{Locked: locked, catalog: opts.Program.Catalog(), clock: engine.NewClock(nil, locked.Options.Logger)})
+}
+
+// withEmptyHome calls fill with a locked home that has applied no entry, or returns a home.ErrExists. fill replaces
+// the directory of the data. If a crash or ctx interrupts it, the node does not start until a later fill succeeds.
+func withEmptyHome(ctx context.Context, opts node.Options, fill func(*lockedHome) error) error {
+	return withHome(opts, func(h *lockedHome) error {
+		if err := h.Installer().Unused(ctx); err != nil {
+			return err
+		}
+		marker := opts.Home.RestoreMarker()
+		if _, err := os.Stat(marker); err == nil {
+			return fill(h)
+		} else if err := home.WriteFile(marker, nil, 0o644); err != nil {
+			return err
+		}
+		err := fill(h)
+		if err != nil && ctx.Err() == nil { // a refusal leaves the home as it was
+			return errors.Join(err, os.RemoveAll(marker))
+		}
+		return err
+	})
 }
 
 // withStore calls use with the log and the public key of a stopped node.

@@ -78,10 +78,7 @@ type Restored struct {
 // progress with the current step and its progress. Other errors: as of snapshot.OpenBundle,
 // snapshot.File.Restore and home.Home.Open.
 func Restore(ctx context.Context, opts node.Options, path string, trust bool, progress func(what string, done, total uint64)) (r Restored, err error) {
-	err = withHome(opts, func(h *lockedHome) error {
-		if err := h.Installer().Unused(ctx); err != nil {
-			return err
-		}
+	err = withEmptyHome(ctx, opts, func(h *lockedHome) error {
 		f, err := snapshot.OpenBundle(ctx, path, func(done, total uint64) { progress("reading", done, total) })
 		if err != nil {
 			return err

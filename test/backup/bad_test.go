@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -145,7 +146,7 @@ func TestReadOnlyRestore(t *testing.T) {
 		change(t, path, flip)
 	}
 
-	from := readOnlyBucket(t, n.place)
+	from := readOnlyBucket(t, n.place, func(*http.Request) {})
 	first := n.restore("--home", "node0", "--from", from, "--key", "admin.key")
 	require.Equal(t, first.Apps, n.restore("--home", "node1", "--from", from, "--recovery", first.Recovery).Apps)
 	n.Start()
@@ -164,10 +165,42 @@ func TestReadOnlyRestore(t *testing.T) {
 	require.Contains(t, n.Must("backup", "retention", "--home", "node0", "--set"), "retain = 1h")
 }
 
-// readOnlyBucket serves a directory as a bucket that refuses each write, and returns its URL.
-func readOnlyBucket(t *testing.T, dir string) string {
+// TestInterruptedRestore: a supervisor starts the node after a power cut or a reboot. It must not begin an empty log.
+func TestInterruptedRestore(t *testing.T) {
+	testenv.Shard(t, "operations")
+	n := newNetwork(t, 1)
+	n.backUp(0)
+	n.Start()
+	n.put(0, "first", 1)
+	n.backedUp(0)
+	n.loseDisks()
+	halfway := make(chan struct{})
+	hanging := readOnlyBucket(t, n.place, func(r *http.Request) {
+		if _, err := os.Stat(n.Path("node0/snapshots")); err == nil {
+			select {
+			case halfway <- struct{}{}:
+			case <-r.Context().Done():
+			}
+			<-r.Context().Done()
+		}
+	})
+	for _, signal := range []os.Signal{os.Kill, syscall.SIGTERM} {
+		n.wipe(0)
+		restore := n.Command("restore", "--home", "node0", "--from", hanging, "--key", "admin.key")
+		require.NoError(t, restore.Start())
+		testenv.Receive(t, halfway)
+		require.NoError(t, restore.Process.Signal(signal))
+		require.Error(t, restore.Wait())
+		n.fails(2, "was interrupted; run it again", "start", "--home", "node0")
+	}
+	n.restoreAll("--key", "admin.key")
+	require.Equal(t, []string{"first"}, keysOf(t, n.Nodes[0].Node))
+}
+
+// readOnlyBucket serves a directory as a bucket that refuses each write, and returns its URL. It calls before with each request.
+func readOnlyBucket(t *testing.T, dir string, before func(*http.Request)) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet {
+		if before(r); r.Method != http.MethodGet {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		} else if key, ok := strings.CutPrefix(r.URL.Path, "/bucket/"); ok {

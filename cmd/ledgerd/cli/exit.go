@@ -121,7 +121,7 @@ func is(targets ...error) func(error) bool {
 
 func isUsage(err error) bool {
 	return errors.As(err, new(usageError)) || errors.As(err, new(*config.Error)) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork) ||
-		errors.Is(err, backup.ErrKey) || errors.Is(err, backup.ErrRange) || errors.Is(err, statesync.ErrNoFullJoin)
+		errors.Is(err, backup.ErrKey) || errors.Is(err, backup.ErrRange) || errors.Is(err, statesync.ErrNoFullJoin) || errors.Is(err, home.ErrRestoring)
 }
 
 func isUnavailable(err error) bool {
