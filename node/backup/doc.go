@@ -43,7 +43,7 @@
 //     node keys, any key may sign.
 //  3. A chunk has whole groups of one segment, except that it may begin at a trim point. Chunks may
 //     overlap.
-//  4. A Writer continues a chunk only if the chunk's last digest is in the node's log.
+//  4. A Writer continues a chunk only if the chunk's last digest is in the node's log. Otherwise it takes no closed file.
 //  5. A snapshot has all applications of its segment, and exists once its last part does.
 //  6. A Writer deletes a chunk only after it has read back a larger one with the same entries, or if the
 //     chunk is older than the oldest snapshot that the place's retention needs. The Writer downloads and

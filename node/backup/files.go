@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -121,22 +122,36 @@ func (b *Backup) ID() uint64 {
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }
 
+// Resolve returns one spelling for the URLs of a place, as the file system is now. For a directory that does not
+// exist, it resolves the links of the parents.
+func Resolve(url string) string {
+	if !filepath.IsAbs(url) {
+		return strings.TrimRight(url, "/")
+	} else if resolved, err := filepath.EvalSymlinks(url); err == nil {
+		return resolved
+	} else if url = filepath.Clean(url); filepath.Dir(url) == url {
+		return url
+	}
+	return filepath.Join(Resolve(filepath.Dir(url)), filepath.Base(url))
+}
+
 // FilesAt lists an application's closed files in the point's backup, if that has a URL. Otherwise it returns none.
 func (p Point) FilesAt(ctx context.Context, url, app string) ([]filestore.Name, error) {
-	if p.timeline.backup.url != url {
+	if Resolve(p.timeline.backup.url) != Resolve(url) {
 		return nil, nil
 	}
 	all, err := p.timeline.backup.ListFiles(ctx, app)
 	return all[app], err
 }
 
-// errNotReady means that a Writer has not yet stored the node's key and segments, which come before any file.
+// errNotReady means that a Writer has not yet stored the node's key and segments, which come before any file, or
+// that the place may have another history.
 var errNotReady = errors.New("the backup is not ready for closed files")
 
 // Ready returns an error unless the node may store closed files, and may rely on the stored ones.
 func (w *Writer) Ready() error {
 	t := w.listed.Load()
-	if t == nil || len(t.path) < len(w.log.Segments()) || w.backup.keys.ring.Load() != w.joined.Load() {
+	if t == nil || !w.continues.Load() || len(t.path) < len(w.log.Segments()) || w.backup.keys.ring.Load() != w.joined.Load() {
 		return errNotReady
 	} else if err := t.abandoned(); err != nil { // the later timeline would delete this one's files
 		return fmt.Errorf("%w: %w", errNotReady, err)

@@ -64,6 +64,7 @@ type Writer struct {
 	outdated  atomic.Bool               // an object has gone, or has become bad or sound, since the listing
 	retention atomic.Pointer[Retention] // of the place
 	joined    atomic.Pointer[keyring]   // as of the last joinKeys
+	continues atomic.Bool               // the last comparison has found no other history in the place (invariant 4)
 	mendedAt  time.Time                 // of the genesis and the segments; guarded by listing
 
 	cursor    cursor                    // of the goroutine that copies
@@ -337,7 +338,8 @@ func (w *Writer) copyEntries(ctx context.Context) error {
 		*c = cursor{timeline: t, whole: 1, abandoned: t.abandoned()}
 	}
 	for {
-		if ahead, err := w.passListed(ctx); err != nil || ahead {
+		ahead, err := w.passListed(ctx)
+		if w.continues.Store(err == nil); err != nil || ahead {
 			return err
 		}
 		if c.last.LSN+1 >= tail {

@@ -362,6 +362,7 @@ func TestAnotherHistory(t *testing.T) {
 		lsn, _, err := writer.status()
 		require.ErrorContains(t, err, "another history")
 		require.Zero(t, lsn)
+		require.ErrorIs(t, writer.Ready(), errNotReady, "or the node would evict into the place")
 		after, _ := w.counts()
 		require.Equal(t, before, after)
 		_, span := w.sound()

@@ -110,11 +110,13 @@ func (a *app) sound(name filestore.Name) bool {
 
 // spare returns the bytes that old files may take before the disk nears the point where the node refuses writes.
 func (a *app) spare() int64 {
-	usage, err := vfs.Default.GetDiskUsage(string(a.opts.Home))
-	if err != nil {
-		return math.MaxInt64
+	dir := a.opts.Home.FilesDir(a.name)
+	for _, dir := range []string{dir, filepath.Dir(dir), string(a.opts.Home)} { // the first that exists; each may be a mount point
+		if usage, err := vfs.Default.GetDiskUsage(dir); err == nil {
+			return int64(usage.AvailBytes) - 2*a.opts.Config.Log.Reserve - 8*filestore.MaxBytes
+		}
 	}
-	return int64(usage.AvailBytes) - 2*a.opts.Config.Log.Reserve - 8*filestore.MaxBytes
+	return math.MaxInt64
 }
 
 // A survey says which files a state has, and where they are. It is never changed.

@@ -9,27 +9,42 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/crypto/blake2b"
 
 	"ledgerd/apps/kit/filestore"
+	"ledgerd/node/backup"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 )
 
 // A record is what a node knows about the objects with an application's files (invariant 2). It is saved as a gob,
-// so that a restart does not read the backup again. Its loss costs only that reading.
+// so that a restart does not read the backup again, and begins no new backup at a place that had the only copies.
 type record struct {
-	path, url string
-	mu        struct {
+	path   string
+	place  place
+	former []formerPlace
+	mu     struct {
 		sync.Mutex
 		objects map[filestore.Name]object
 		guarded []filestore.File // of the backup's newest snapshot
 		unsaved bool
 	}
+}
+
+// A place is a backup's URL as the operator has written it, and after backup.Resolve. A link may lead elsewhere later.
+type place struct{ URL, Resolved string }
+
+func (p place) is(other place) bool {
+	return p.URL == other.URL || p.Resolved == other.Resolved || backup.Resolve(p.URL) == other.Resolved
+}
+
+// A formerPlace has files that the node has not found at a later URL.
+type formerPlace struct {
+	Place place
+	Names []filestore.Name
 }
 
 // An object is zero if only a listing has shown it.
@@ -49,14 +64,15 @@ type sum [blake2b.Size256]byte
 func sumOf(data []byte) sum { return blake2b.Sum256(data) }
 
 type savedRecord struct {
-	URL     string
+	Place   place
 	Objects map[filestore.Name]object
 	Guarded []filestore.File
+	Former  []formerPlace
 }
 
 // loadRecord returns the record for a backup's URL. After an error, that is an empty one.
 func loadRecord(h home.Home, app, url string) (*record, error) {
-	r := &record{path: h.FilesDir(app) + ".stored", url: url}
+	r := &record{path: h.FilesDir(app) + ".stored", place: place{url, backup.Resolve(url)}}
 	r.mu.objects = make(map[filestore.Name]object)
 	f, err := os.Open(r.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -66,10 +82,24 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 	}
 	defer f.Close()
 	saved := savedRecord{Objects: make(map[filestore.Name]object)} // so that a damaged length allocates nothing
-	if err = gob.NewDecoder(f).Decode(&saved); err == nil && strings.TrimRight(saved.URL, "/") == strings.TrimRight(url, "/") {
-		r.mu.objects, r.mu.guarded = saved.Objects, saved.Guarded
+	if err := gob.NewDecoder(f).Decode(&saved); err != nil {
+		return r, err
 	}
-	return r, err
+	if saved.Place.is(r.place) {
+		r.mu.objects, r.mu.guarded, r.mu.unsaved = saved.Objects, saved.Guarded, saved.Place != r.place
+	} else {
+		saved.Former = append(saved.Former, formerPlace{saved.Place, slices.Collect(maps.Keys(saved.Objects))})
+	}
+	for _, former := range saved.Former {
+		if !former.Place.is(r.place) {
+			r.former = append(r.former, former)
+			continue
+		}
+		for _, name := range former.Names {
+			r.mu.objects[name] = r.mu.objects[name] // a new one is as from a listing
+		}
+	}
+	return r, nil
 }
 
 // Stored returns the files that the node of a home has stored in the backup with a URL, by application. The node
@@ -103,9 +133,15 @@ func (r *record) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedRecord{r.url, maps.Clone(r.mu.objects), r.mu.guarded}
+	saved := savedRecord{Place: r.place, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded}
 	r.mu.unsaved = false
 	r.mu.Unlock()
+	for _, former := range r.former {
+		former.Names = slices.DeleteFunc(slices.Clone(former.Names), func(name filestore.Name) bool { return saved.Objects[name].sound() })
+		if len(former.Names) > 0 {
+			saved.Former = append(saved.Former, former)
+		}
+	}
 	encode := func(to io.Writer) error { return gob.NewEncoder(to).Encode(saved) }
 	return errors.Join(os.MkdirAll(filepath.Dir(r.path), 0o700), home.WriteFileWith(r.path, 0o600, encode))
 }

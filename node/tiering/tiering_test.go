@@ -455,15 +455,42 @@ func TestRestoreCopiesWhatTheBackupLacks(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, 1, lacking)
 		require.Equal(t, map[filestore.Name]filestore.Copy{pruned.Name: {}, recent.Name: {}}, n.Store(notes).All())
+		require.True(t, n.reliesOn(n.backup.URL(), func(*record) {}), "so it begins no new backup on an empty mount point")
+	})
+}
 
-		opts := n.opts
-		opts.Config = config.Default()
-		opts.Config.Backup = n.opts.Config.Backup
-		opts.Config.Backup.URL += "/"
-		started, err := Open(opts)
-		require.NoError(t, err)
-		require.True(t, started.Evicted(), "so it begins no new backup on an empty mount point")
-		require.NoError(t, started.Close())
+// reliesOn opens the node's files once more, with another URL, and returns Evicted. It saves the record after a change.
+func (n *node) reliesOn(url string, change func(*record)) bool {
+	opts := n.opts
+	opts.Config = config.Default()
+	opts.Config.Backup = n.opts.Config.Backup
+	opts.Config.Backup.URL = url
+	started, err := Open(opts)
+	require.NoError(n.t, err)
+	relies := started.Evicted()
+	change(started.apps[notes].record)
+	require.NoError(n.t, errors.Join(started.apps[notes].record.save(), started.Close()))
+	return relies
+}
+
+// TestOnePlaceHasManyURLs: neither a spelling nor a detour makes a node forget where its only copies are.
+func TestOnePlaceHasManyURLs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		parent, links := t.TempDir(), t.TempDir()
+		place, other, same := filepath.Join(parent, "backup"), t.TempDir(), func(*record) {}
+		require.NoError(t, errors.Join(os.Mkdir(place, 0o700), os.Symlink(place, links+"/place"), os.Symlink(parent, links+"/parent")))
+		n := start(t, place)
+		n.write(old)
+		for _, url := range []string{place + "/", parent + "//backup", parent + "/./backup/.", links + "/place", links + "/parent/backup"} {
+			require.True(t, n.reliesOn(url, same), url)
+		}
+		require.NoError(t, os.Remove(links+"/parent"))
+		require.True(t, n.reliesOn(place, same), "the last URL leads nowhere now")
+
+		require.False(t, n.reliesOn(other, func(r *record) { r.confirm(recent.Name, sum{}) }))
+		require.True(t, n.reliesOn(place, same))
+		n.reliesOn(other, func(r *record) { r.confirm(old.Name, sum{}) })
+		require.False(t, n.reliesOn(place, same), "the file has moved")
 	})
 }
 
