@@ -52,7 +52,7 @@ func (c *chain) recipient() common.Hash {
 	return common.BytesToHash(crypto.Keccak256(fmt.Append(nil, c.random.IntN(1000)))[:common.AddressLength])
 }
 
-// transfer sends transfers with further bytes of input in one request, and returns the block of the last one. The
+// transfer sends transfers with further bytes of input in requests of 1,000, and returns the block of the last one. The
 // first transaction of the chain creates the token instead.
 func (c *chain) transfer(count, padding int) (block uint64) {
 	var batch []gethrpc.BatchElem
@@ -68,7 +68,9 @@ func (c *chain) transfer(count, padding int) (block uint64) {
 		c.sent, batch = append(c.sent, tx.Hash()), append(batch, gethrpc.BatchElem{Method: "eth_sendRawTransaction", Args: []any{hexutil.Bytes(raw)}, Result: new(common.Hash)})
 	}
 	client := c.Nodes[0].Client
-	require.NoError(c.T, client.Client().BatchCall(batch))
+	for request := range slices.Chunk(batch, 1000) {
+		require.NoError(c.T, client.Client().BatchCall(request))
+	}
 	for _, call := range batch {
 		require.NoError(c.T, call.Error)
 	}
@@ -128,13 +130,6 @@ func (c *chain) requireSameReads(count int, last uint64, whole, other *process.R
 			}
 			return err
 		})
-	}
-}
-
-// awaitZero waits for as long as a gauge keeps falling.
-func (c *chain) awaitZero(r *process.Replica, gauge string) {
-	for left := r.Metric(gauge); left > 0; left = r.Metric(gauge) {
-		testenv.Eventually(c.T, gauge+" falls", func() bool { return r.Metric(gauge) < left })
 	}
 }
 

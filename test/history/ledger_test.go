@@ -2,7 +2,9 @@ package history
 
 import (
 	"fmt"
+	"io"
 	"math/big"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -14,40 +16,51 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/ledger/budget"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
+	"ledgerd/testnet"
 )
 
 // fullTransfers is the size at which the homes are compared, with the default limits of payloads.
 const fullTransfers = 5_000_000
 
-// TestLedgerInABucket compares a member that evicts its blocks with observers that keep all, keep a window, or join
-// later. LEDGERD_TRANSFERS sets the size. Few transfers get a longer input, so that they fill three files.
+// TestLedgerInABucket compares a member that evicts its blocks with an observer that keeps all, and with one that joins
+// later. The first observer keeps only a window in the end. LEDGERD_TRANSFERS sets the size. Few transfers get a longer
+// input, so that they fill three files. LEDGERD_BLOCK_PERIOD, in seconds, makes blocks of up to 5,000 transfers.
 func TestLedgerInABucket(t *testing.T) {
 	testenv.Shard(t, "history")
 	transfers := testenv.Number(t, "LEDGERD_TRANSFERS", 2000)
-	c, b := newChain(t, 1, "--observers", "3", "--apps", "topics"), newBucket(t)
+	c, b := newChain(t, 1, "--observers", "2", "--apps", "topics"), newBucket(t)
 	if transfers < fullTransfers {
 		c.Env = append(c.Env, "LEDGERD_APPS_RETAIN_BYTES=4MiB")
 	}
-	evicting, whole, window, joining := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
+	evicting, whole, joining := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	c.Env = append(c.Env, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")
 	b.evictInto(t, evicting, "ledger")
-	c.Start(evicting, whole, window)
+	c.Start(evicting, whole)
 	c.transfer(1, 0)
 	old, oldTx, last := c.transfer(1, 0), c.sent[1], uint64(0)
+	perBlock, reads := min(transfers/40, 1000), min(transfers/10, 10_000) // at most
+	period := testenv.Number(t, "LEDGERD_BLOCK_PERIOD", 0)
+	if period > 0 {
+		perBlock, reads = 5000, 300 // a read of such a block has megabytes
+		c.Must(evicting.Reconfiguration("--block-period", fmt.Sprint(period, "s"))...)
+	}
 	for len(c.sent) < transfers {
-		last = c.transfer(min(transfers/40, 1000), max(3*blockFileBytes/transfers-200, 0))
+		last = c.transfer(perBlock, max(3*blockFileBytes/transfers-200, 0))
 		whole.Reach(evicting.Last())
-		window.Reach(evicting.Last())
+	}
+	if period > 0 { // or the times of new transfers would show only the period
+		c.Must(evicting.Reconfiguration("--block-period", "0s")...)
 	}
 	c.awaitClosed(last)
 	for _, r := range c.Nodes[:2] {
 		testenv.Eventually(t, "the payloads are dropped", func() bool { return hasDropped(r) })
 	}
-	c.awaitZero(evicting, blockFiles("local"))
+	awaitZero(t, evicting, blockFiles("local"))
 	require.Positive(t, evicting.Metric(blockFiles("evicted")))
 
 	// The snapshots so far contain a minute of open blocks at full speed. New ones show the size of a quiet chain.
@@ -68,20 +81,16 @@ func TestLedgerInABucket(t *testing.T) {
 		t.Error("the home with eviction takes more than a third")
 	}
 
-	restart(t, window, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
-	c.checkWindow(window, old, oldTx)
-	window.Terminate(t)
-
 	b.delay.Store(int64(50 * time.Millisecond))
 	before := b.fileReads.Load()
 	_, err := evicting.Client.TransactionReceipt(t.Context(), oldTx)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.fileReads.Load()-before, "requests for an old receipt")
 	restart(t, evicting)
-	c.measureIndexer(last, whole, evicting)
+	c.measureIndexer(last, uint64(min(10_000/perBlock, 10)), whole, evicting)
 	b.delay.Store(0)
 	whole.Reach(evicting.Last())
-	c.requireSameReads(min(transfers/10, 10_000), last, whole, evicting)
+	c.requireSameReads(reads, last, whole, evicting)
 
 	whole.Terminate(t)
 	b.away.Store(true)
@@ -90,6 +99,12 @@ func TestLedgerInABucket(t *testing.T) {
 		c.requireCode(jsonrpc.CodeLimitExceeded, evicting, request...)
 	}
 	c.requireSQLState(evicting, "40001")
+	page, err := http.Get("http://" + evicting.Address(testnet.PortApps) + "/topics/chain.logs")
+	require.NoError(t, err)
+	defer page.Body.Close()
+	require.Equal(t, http.StatusServiceUnavailable, page.StatusCode)
+	text, _ := io.ReadAll(page.Body) // a part lacks the cause
+	require.Contains(t, string(text), filestore.ErrUnavailable.Error())
 	c.transfer(1, 0)
 	consumer := c.consumeLogs(evicting)
 	testenv.Eventually(t, "the consumer meets the outage", func() bool { return consumer.fetches.Load() > 0 })
@@ -106,10 +121,13 @@ func TestLedgerInABucket(t *testing.T) {
 	joining.Start("LEDGERD_NODE_JOIN=snapshot")
 	joining.Reach(evicting.Last())
 	t.Logf("a new node serves after %v", time.Since(begin))
-	c.awaitZero(joining, "ledgerd_ledger_unindexed_blocks")
-	c.awaitZero(joining, blockFiles("missing"))
+	awaitZero(t, joining, "ledgerd_ledger_unindexed_blocks")
+	awaitZero(t, joining, blockFiles("missing"))
 	t.Logf("it has all files and indexes after %v", time.Since(begin))
 	c.requireSameReads(60, last, whole, joining)
+
+	restart(t, whole, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
+	c.checkWindow(whole, old, oldTx)
 }
 
 // awaitClosed waits until the head is so much younger than a block that its file may close.
@@ -125,7 +143,7 @@ func (c *chain) awaitClosed(block uint64) {
 
 // checkWindow checks a node that has pruned a block with a transaction.
 func (c *chain) checkWindow(r *process.Replica, block uint64, tx common.Hash) {
-	c.awaitZero(r, blockFiles("local"))
+	awaitZero(c.T, r, blockFiles("local"))
 	var earliest *types.Header
 	testenv.Eventually(c.T, "the window begins later", func() bool {
 		require.NoError(c.T, r.Client.Client().Call(&earliest, "eth_getBlockByNumber", "earliest", false))
@@ -186,14 +204,14 @@ func (l *logConsumer) firstBlock() uint64 {
 	return uint64(fetched.Records()[0].Offset >> 24)
 }
 
-// measureIndexer reads all logs at two nodes, and reports the rates and the time of a new transfer meanwhile.
-func (c *chain) measureIndexer(last uint64, nodes ...*process.Replica) {
+// measureIndexer reads all logs at two nodes, in steps of blocks that have at most 10,000 logs. It reports the rates,
+// and the time of a new transfer meanwhile.
+func (c *chain) measureIndexer(last, step uint64, nodes ...*process.Replica) {
 	send := func() { c.transfer(1, 0) }
 	c.T.Log("without an indexer,", latencies(send, func(done int) bool { return done < 100 }))
 	counts := make([]int, len(nodes))
 	for i, r := range nodes {
 		took, meanwhile := beside(c.T, send, func() error {
-			const step = 10 // blocks, which have at most 10,000 logs
 			for from := uint64(0); from <= last; from += step {
 				logs, err := ask(r, "eth_getLogs", map[string]any{"fromBlock": hexutil.Uint64(from), "toBlock": hexutil.Uint64(min(from+step-1, last))})
 				if counts[i] += strings.Count(logs, "logIndex"); err != nil {

@@ -16,11 +16,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 func restart(t *testing.T, r *process.Replica, env ...string) {
 	r.Terminate(t)
 	r.Start(env...)
+}
+
+// awaitZero waits for as long as a gauge keeps falling.
+func awaitZero(t testing.TB, r *process.Replica, gauge string) {
+	for left := r.Metric(gauge); left > 0; left = r.Metric(gauge) {
+		testenv.Eventually(t, gauge+" falls", func() bool { return r.Metric(gauge) < left })
+		time.Sleep(100 * time.Millisecond) // or the scrapes would compete with the node's work
+	}
 }
 
 // inHome runs a command with a node's home and variables, and returns its output.

@@ -153,6 +153,51 @@ func TestTopicsInABucket(t *testing.T) {
 	require.NoError(t, consumer.Wait())
 }
 
+// TestJoinWithManySegments reports when a new node serves, and when it has all files. LEDGERD_SEGMENTS sets their
+// number. Each has one small message, so 65,536 of them stand for the state of a TiB.
+func TestJoinWithManySegments(t *testing.T) {
+	testenv.Shard(t, "history")
+	const partitions, valueBytes = 64, 300
+	m, closed := newMarket(t, 1, "--observers", "1"), testenv.Number(t, "LEDGERD_SEGMENTS", 4*partitions)
+	member, joining := m.Nodes[0], m.Nodes[1]
+	m.Start(member)
+	m.Must(member.Reconfiguration("--app-param", "topics.remote_quota=1024GiB")...)
+	client := kafkaAt(t, member, kgo.DefaultProduceTopic(trades), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	_, err := kadm.NewClient(client).CreateTopic(testenv.Context(t), partitions, -1, map[string]*string{
+		"remote.storage.enable": new("true"), "segment.bytes": new(fmt.Sprint(valueBytes)),
+	}, trades)
+	require.NoError(t, err)
+	for offset := range closed/partitions + 1 {
+		records, value := make([]*kgo.Record, partitions), message(offset)[:valueBytes]
+		for i := range records {
+			records[i] = &kgo.Record{Partition: int32(i), Value: value}
+		}
+		require.NoError(t, client.ProduceSync(testenv.Context(t), records...).FirstErr())
+	}
+	testenv.Eventually(t, "the segments are closed files", func() bool { return member.Metric(segments("local")) >= float64(closed*valueBytes) })
+	begin := time.Now()
+	_, err = ask(member, "log_snapshot")
+	require.NoError(t, err)
+	t.Logf("a snapshot of %d segments takes %v", closed, time.Since(begin))
+
+	begin = time.Now()
+	joining.Start("LEDGERD_NODE_JOIN=snapshot")
+	oldest := kafkaAt(t, joining, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{trades: {0: kgo.NewOffset().At(0)}}))
+	fetched := oldest.PollRecords(testenv.Context(t), 1)
+	require.NoError(t, fetched.Err())
+	require.Equal(t, message(0)[:valueBytes], fetched.Records()[0].Value)
+	oldest.Close()
+	t.Logf("a new node serves the oldest message after %v", time.Since(begin))
+	awaitZero(t, joining, segments("missing"))
+	testenv.Eventually(t, "the new node has all files", func() bool { return joining.Metric(segments("local")) == member.Metric(segments("local")) })
+	t.Logf("it has all files after %v", time.Since(begin))
+
+	joining.Terminate(t)
+	begin = time.Now()
+	joining.Start()
+	t.Logf("it starts again in %v", time.Since(begin))
+}
+
 // TestTopicsSurvive: no message is lost through kills, lost objects, new members and a restore.
 func TestTopicsSurvive(t *testing.T) {
 	testenv.Shard(t, "history")
