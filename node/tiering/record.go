@@ -28,6 +28,7 @@ type record struct {
 	former []formerPlace
 	mu     struct {
 		sync.Mutex
+		seenAt  place // where a listing last had files; a link may lead to an empty mount point now
 		objects map[filestore.Name]object
 		guarded []filestore.File // of the backup's newest snapshot
 		unsaved bool
@@ -73,7 +74,7 @@ type savedRecord struct {
 // loadRecord returns the record for a backup's URL. After an error, that is an empty one.
 func loadRecord(h home.Home, app, url string) (*record, error) {
 	r := &record{path: h.FilesDir(app) + ".stored", place: place{url, backup.Resolve(url)}}
-	r.mu.objects = make(map[filestore.Name]object)
+	r.mu.seenAt, r.mu.objects = r.place, make(map[filestore.Name]object)
 	f, err := os.Open(r.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -86,7 +87,7 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 		return r, err
 	}
 	if saved.Place.is(r.place) {
-		r.mu.objects, r.mu.guarded, r.mu.unsaved = saved.Objects, saved.Guarded, saved.Place != r.place
+		r.mu.seenAt, r.mu.objects, r.mu.guarded = saved.Place, saved.Objects, saved.Guarded
 	} else {
 		saved.Former = append(saved.Former, formerPlace{saved.Place, slices.Collect(maps.Keys(saved.Objects))})
 	}
@@ -133,7 +134,7 @@ func (r *record) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedRecord{Place: r.place, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded}
+	saved := savedRecord{Place: r.mu.seenAt, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded}
 	r.mu.unsaved = false
 	r.mu.Unlock()
 	for _, former := range r.former {
@@ -191,6 +192,9 @@ func (r *record) lose(name filestore.Name) bool {
 func (r *record) compare(listing []filestore.Name, begun time.Time, state filestore.List) (lost int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if len(listing) > 0 && r.mu.seenAt != r.place {
+		r.mu.seenAt, r.mu.unsaved = r.place, true
+	}
 	before := r.mu.objects
 	r.mu.unsaved = r.mu.unsaved || len(listing) > len(before)
 	r.mu.objects = make(map[filestore.Name]object, len(listing))

@@ -482,10 +482,11 @@ func TestOnePlaceHasManyURLs(t *testing.T) {
 		n := start(t, place)
 		n.write(old)
 		for _, url := range []string{place + "/", parent + "//backup", parent + "/./backup/.", links + "/place", links + "/parent/backup"} {
-			require.True(t, n.reliesOn(url, same), url)
+			require.True(t, n.reliesOn(url, func(r *record) { r.compare([]filestore.Name{old.Name}, time.Now(), filestore.List{}) }), url)
 		}
 		require.NoError(t, os.Remove(links+"/parent"))
-		require.True(t, n.reliesOn(place, same), "the last URL leads nowhere now")
+		require.True(t, n.reliesOn(links+"/parent/backup", func(r *record) { r.guard([]filestore.File{old}) }), "it leads nowhere now")
+		require.True(t, n.reliesOn(place, same))
 
 		require.False(t, n.reliesOn(other, func(r *record) { r.confirm(recent.Name, sum{}) }))
 		require.True(t, n.reliesOn(place, same))
