@@ -301,7 +301,8 @@ func TestRestartsLoseNoHash(t *testing.T) {
 	c.wantPool()
 }
 
-// sendUntilPromised sends a batch to the nodes from at on, until one answers, and returns that node.
+// sendUntilPromised sends a batch to the nodes from at on, until one answers, and returns that node. Like a client,
+// it also leaves a node that is still catching up after its start.
 func (c *cluster) sendUntilPromised(at int, txs []*types.Transaction) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
 	defer cancel()
@@ -314,7 +315,10 @@ func (c *cluster) sendUntilPromised(at int, txs []*types.Transaction) (int, erro
 		calls[i] = gethrpc.BatchElem{Method: "eth_sendRawTransaction", Args: []any{hexutil.Bytes(raw)}, Result: new(common.Hash)}
 	}
 	repeated := false
-	for ; c.client(at).Client().BatchCallContext(ctx, calls) != nil; at++ {
+	starting := func(call gethrpc.BatchElem) bool {
+		return call.Error != nil && strings.Contains(call.Error.Error(), "catching up after its start")
+	}
+	for ; c.client(at).Client().BatchCallContext(ctx, calls) != nil || slices.ContainsFunc(calls, starting); at++ {
 		if repeated = true; ctx.Err() != nil {
 			return at, ctx.Err()
 		}
