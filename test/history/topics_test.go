@@ -115,11 +115,15 @@ func TestTopicsInABucket(t *testing.T) {
 	restart(t, node)
 	m.create(trades, segmentBytes)
 	m.create("news", segmentBytes)
-	for m.sent < mib*perMiB {
+	begin := time.Now()
+	for copied := consensus.LSN(0); m.sent < mib*perMiB; copied = node.Last() {
 		m.produce(node, stepMiB)
 		m.awaitEvicted(segmentBytes, node)
+		// The log keeps what the backup lacks, so the producer stays at most one step ahead of the backup.
+		testenv.Eventually(t, "the backup has the step before", func() bool { return node.Metric("ledgerd_backup_lsn") >= float64(copied) })
 		require.Less(t, homeBytes(t, node), int64(2<<30))
 	}
+	t.Logf("the node takes, stores and evicts %.0f MiB/s", float64(mib)/time.Since(begin).Seconds())
 	require.Contains(t, m.Must("log", "status", "--rpc", node.HTTP), "one backup and its key are the only copy")
 
 	b.delay.Store(int64(50 * time.Millisecond))
