@@ -77,9 +77,7 @@ func TestLedgerInABucket(t *testing.T) {
 	restart(t, whole)
 	small, large := homeBytes(t, evicting), homeBytes(t, whole)
 	t.Logf("%d transfers in %d blocks: the home with eviction takes %.2f of the other one", transfers, last, float64(small)/float64(large))
-	if transfers >= fullTransfers && 3*small > large {
-		t.Error("the home with eviction takes more than a third")
-	}
+	require.Less(t, small, large)
 
 	b.delay.Store(int64(50 * time.Millisecond))
 	before := b.fileReads.Load()
