@@ -97,7 +97,9 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 			continue
 		}
 		for _, name := range former.Names {
-			r.mu.objects[name] = r.mu.objects[name] // a new one is as from a listing
+			if _, known := r.mu.objects[name]; !known {
+				r.mu.objects[name] = object{}
+			}
 		}
 	}
 	return r, nil
