@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
@@ -326,10 +327,13 @@ func TestAbandonedTimeline(t *testing.T) {
 
 // objectsIn returns the closed segments in a backup's directory or in a home, the oldest first.
 func objectsIn(t *testing.T, dir string) (paths []string) {
-	for _, pattern := range []string{"files/*/topics/*-*[0-9a-f]", "files/topics/*-*[0-9a-f]"} {
+	for _, pattern := range []string{"files/*/topics/*", "files/topics/*"} {
 		found, err := filepath.Glob(filepath.Join(dir, pattern))
 		require.NoError(t, err)
 		paths = append(paths, found...)
 	}
-	return paths
+	return slices.DeleteFunc(paths, func(path string) bool { // such as the temporary file of a killed node
+		_, closed := filestore.ParseName(filepath.Base(path))
+		return !closed
+	})
 }
