@@ -46,7 +46,7 @@ func (p Positions) HistoryRisks() (risks []HistoryRisk) {
 	for _, name := range slices.Sorted(maps.Keys(reports)) {
 		complete := slices.DeleteFunc(reports[name], func(f FileHealth) bool { return f.Missing > 0 || f.Pruned > 0 })
 		if len(complete) == 0 {
-			risks = append(risks, HistoryRisk{true, fmt.Sprintf("no member that answers has the whole history of %s, on its disk or in its backup", name)})
+			risks = append(risks, HistoryRisk{true, fmt.Sprintf("no member that answers can vouch for the whole history of %s; each reports missing or pruned files", name)})
 		} else if !slices.ContainsFunc(complete, func(f FileHealth) bool { return max(f.Evicted, f.Unverified) == 0 || f.Place != complete[0].Place }) {
 			risks = append(risks, HistoryRisk{false, fmt.Sprintf("one backup and its key are the only copy of the old data of %s", name)})
 		}
