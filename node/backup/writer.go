@@ -251,7 +251,7 @@ func (w *Writer) evicted() bool { return w.opts.Files != nil && w.opts.Files.Evi
 // errLost says what to do about a place that has become empty (invariant 12).
 func (w *Writer) errLost() error {
 	if w.evicted() {
-		return fmt.Errorf("%s has lost the backup, with closed files that this node has evicted; mount its disk, or give the node another backup.url to begin a new backup", w.backup.url)
+		return fmt.Errorf("%s has lost the backup, with closed files that this node has evicted; mount its disk, or give the node a backup.url that it has never used to begin a new backup", w.backup.url)
 	}
 	return fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", w.backup.url)
 }

@@ -23,12 +23,13 @@ import (
 // A record is what a node knows about the objects with an application's files (invariant 2). It is saved as a gob,
 // so that a restart does not read the backup again, and begins no new backup at a place that had the only copies.
 type record struct {
-	path   string
-	place  place
-	former []formerPlace
-	mu     struct {
+	path      string
+	place     place
+	used      []place          // where files have ever been; a path does not say which disk it led to, so all stay
+	elsewhere []filestore.Name // seen at the used places, if this one is new
+	mu        struct {
 		sync.Mutex
-		seenAt  place // where a listing last had files; a link may lead to an empty mount point now
+		seenAt  place // where the node last saw a file; a link may lead to an empty mount point now
 		objects map[filestore.Name]object
 		guarded []filestore.File // of the backup's newest snapshot
 		unsaved bool
@@ -40,12 +41,6 @@ type place struct{ URL, Resolved string }
 
 func (p place) is(other place) bool {
 	return p.URL == other.URL || p.Resolved == other.Resolved || backup.Resolve(p.URL) == other.Resolved
-}
-
-// A formerPlace has files that the node has not found at a later URL.
-type formerPlace struct {
-	Place place
-	Names []filestore.Name
 }
 
 // An object is zero if only a listing has shown it.
@@ -65,10 +60,11 @@ type sum [blake2b.Size256]byte
 func sumOf(data []byte) sum { return blake2b.Sum256(data) }
 
 type savedRecord struct {
-	Place   place
-	Objects map[filestore.Name]object
-	Guarded []filestore.File
-	Former  []formerPlace
+	Place     place
+	Objects   map[filestore.Name]object
+	Guarded   []filestore.File
+	Used      []place
+	Elsewhere []filestore.Name
 }
 
 // loadRecord returns the record for a backup's URL. After an error, that is an empty one.
@@ -86,21 +82,22 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 	if err := gob.NewDecoder(f).Decode(&saved); err != nil {
 		return r, err
 	}
+	r.elsewhere, r.used = saved.Elsewhere, saved.Used
+	if len(saved.Objects) > 0 && !slices.Contains(r.used, saved.Place) {
+		r.used = append(r.used, saved.Place)
+	}
 	if saved.Place.is(r.place) {
 		r.mu.seenAt, r.mu.objects, r.mu.guarded = saved.Place, saved.Objects, saved.Guarded
 	} else {
-		saved.Former = append(saved.Former, formerPlace{saved.Place, slices.Collect(maps.Keys(saved.Objects))})
+		r.elsewhere = slices.AppendSeq(r.elsewhere, maps.Keys(saved.Objects))
 	}
-	for _, former := range saved.Former {
-		if !former.Place.is(r.place) {
-			r.former = append(r.former, former)
-			continue
-		}
-		for _, name := range former.Names {
+	if slices.ContainsFunc(r.used, func(p place) bool { return p.is(r.place) }) { // any file may be here
+		for _, name := range r.elsewhere {
 			if _, known := r.mu.objects[name]; !known {
 				r.mu.objects[name] = object{}
 			}
 		}
+		r.elsewhere = nil
 	}
 	return r, nil
 }
@@ -136,13 +133,12 @@ func (r *record) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedRecord{Place: r.mu.seenAt, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded}
+	saved := savedRecord{Place: r.mu.seenAt, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded, Used: r.used}
 	r.mu.unsaved = false
 	r.mu.Unlock()
-	for _, former := range r.former {
-		former.Names = slices.DeleteFunc(slices.Clone(former.Names), func(name filestore.Name) bool { return saved.Objects[name].sound() })
-		if len(former.Names) > 0 {
-			saved.Former = append(saved.Former, former)
+	for _, name := range r.elsewhere {
+		if _, here := saved.Objects[name]; !here {
+			saved.Elsewhere = append(saved.Elsewhere, name)
 		}
 	}
 	encode := func(to io.Writer) error { return gob.NewEncoder(to).Encode(saved) }
@@ -176,7 +172,8 @@ func (r *record) stored(name filestore.Name) bool {
 func (r *record) confirm(name filestore.Name, content sum) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.objects[name], r.mu.unsaved = object{Sum: content, UnixMilli: time.Now().UnixMilli()}, true
+	r.mu.objects[name] = object{Sum: content, UnixMilli: time.Now().UnixMilli()}
+	r.mu.seenAt, r.mu.unsaved = r.place, true
 }
 
 // lose notes a bad or missing object, and reports whether it was sound before.

@@ -491,7 +491,25 @@ func TestOnePlaceHasManyURLs(t *testing.T) {
 		require.False(t, n.reliesOn(other, func(r *record) { r.confirm(recent.Name, sum{}) }))
 		require.True(t, n.reliesOn(place, same))
 		n.reliesOn(other, func(r *record) { r.confirm(old.Name, sum{}) })
-		require.False(t, n.reliesOn(place, same), "the file has moved")
+		require.True(t, n.reliesOn(place, same), "both paths may have led to one disk")
+		require.True(t, n.reliesOn(links+"/parent/backup", same), "a spelling from before")
+		require.False(t, n.reliesOn(t.TempDir(), same))
+	})
+}
+
+// TestLinkLeadsElsewhere: a URL that has served two disks makes a node forget neither.
+func TestLinkLeadsElsewhere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second, link := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "mnt")
+		require.NoError(t, os.Symlink(first, link))
+		n := start(t, link)
+		n.write(old)
+		store := func(r *record) { r.confirm(recent.Name, sum{}) }
+		require.True(t, n.reliesOn(link, store))
+		require.False(t, n.reliesOn(second, store))
+		require.NoError(t, errors.Join(os.Remove(link), os.Symlink(second, link)))
+		require.True(t, n.reliesOn(link, store))
+		require.True(t, n.reliesOn(first, store))
 	})
 }
 
