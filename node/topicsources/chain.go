@@ -146,7 +146,7 @@ func (s *chainSource) Read(ctx context.Context, from int64, maxBytes int) ([]top
 	}
 	p := page{room: maxBytes}
 	err = s.read(ctx, uint64(from/s.stride), uint64(from%s.stride), uint64((end-1)/s.stride), &p)
-	if err = cmp.Or(err, p.err); err != nil {
+	if err = cmp.Or(err, p.err); err != nil && len(p.messages) == 0 { // otherwise the next read meets the error
 		return nil, retriable(err)
 	}
 	return p.messages, nil

@@ -97,17 +97,24 @@ func TestLedgerInABucket(t *testing.T) {
 		c.requireCode(jsonrpc.CodeLimitExceeded, evicting, request...)
 	}
 	c.requireSQLState(evicting, "40001")
-	page, err := http.Get("http://" + evicting.Address(testnet.PortApps) + "/topics/chain.logs")
-	require.NoError(t, err)
-	defer page.Body.Close()
-	require.Equal(t, http.StatusServiceUnavailable, page.StatusCode)
-	text, _ := io.ReadAll(page.Body) // a part lacks the cause
-	require.Contains(t, string(text), filestore.ErrUnavailable.Error())
+	status, text := c.get(evicting, "/topics/chain.logs")
+	require.Equal(t, http.StatusServiceUnavailable, status)
+	require.Contains(t, text, filestore.ErrUnavailable.Error())
 	c.transfer(1, 0)
 	consumer := c.consumeLogs(evicting)
 	testenv.Eventually(t, "the consumer meets the outage", func() bool { return consumer.fetches.Load() > 0 })
 	b.away.Store(false)
 	require.Equal(t, old, consumer.firstBlock())
+
+	// A reader gets the blocks of the one file in the cache, and then the error.
+	restart(t, evicting)
+	_, err = evicting.Client.TransactionReceipt(t.Context(), oldTx)
+	require.NoError(t, err)
+	b.away.Store(true)
+	_, text = c.get(evicting, "/topics/chain.logs/events")
+	require.Contains(t, text, oldTx.Hex())
+	require.Contains(t, text, fmt.Sprintf(`{"error":%q}`, filestore.ErrUnavailable))
+	b.away.Store(false)
 	whole.Start()
 	whole.Reach(evicting.Last())
 
@@ -126,6 +133,16 @@ func TestLedgerInABucket(t *testing.T) {
 
 	restart(t, whole, "LEDGERD_LEDGER_BLOCK_HISTORY=1")
 	c.checkWindow(whole, old, oldTx)
+}
+
+// get returns the answer of a node's port for applications.
+func (c *chain) get(r *process.Replica, path string) (status int, body string) {
+	page, err := http.Get("http://" + r.Address(testnet.PortApps) + path)
+	require.NoError(c.T, err)
+	defer page.Body.Close()
+	text, err := io.ReadAll(page.Body)
+	require.NoError(c.T, err)
+	return page.StatusCode, string(text)
 }
 
 // awaitClosed waits until the head is so much younger than a block that its file may close.

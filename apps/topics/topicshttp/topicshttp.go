@@ -32,6 +32,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/filestore"
 	"ledgerd/apps/kit/httpapi"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/topics"
@@ -328,6 +329,9 @@ func (r *request) follow(ctx context.Context) error {
 		if p.Source != nil { // the other application may have taken the right
 			err = cmp.Or(err, p.Source.Check(ctx))
 		}
+	}
+	if errors.Is(err, filestore.ErrUnavailable) {
+		err = filestore.ErrUnavailable // without Kafka's code and the backup's details
 	}
 	data, _ := json.Marshal(map[string]string{"error": cmp.Or(err, context.Cause(ctx)).Error()})
 	_ = stream.Send("", data) // the client may have gone
