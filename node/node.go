@@ -273,10 +273,8 @@ func (n *Node) place() error {
 	if err := n.lockHome(); err != nil {
 		return err
 	}
-	if h := n.opts.Home; h != "" {
-		if _, err := os.Stat(h.RestoreMarker()); err == nil {
-			return fmt.Errorf("%w; run it again, or delete %s to start without its data", home.ErrRestoring, h.RestoreMarker())
-		}
+	if err := n.opts.Home.CheckRestored(); err != nil {
+		return err
 	}
 	return n.openFiles()
 }

@@ -72,6 +72,14 @@ func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
 // crash would begin an empty log.
 func (h Home) RestoreMarker() string { return filepath.Join(h.DataDir(), "RESTORING") }
 
+// CheckRestored returns an ErrRestoring if the home has a RestoreMarker.
+func (h Home) CheckRestored() error {
+	if _, err := os.Stat(h.RestoreMarker()); h != "" && err == nil {
+		return fmt.Errorf("%w; run it again, or delete %s to start without its data", ErrRestoring, h.RestoreMarker())
+	}
+	return nil
+}
+
 // ScrubFile returns the file with the progress of the scrub.
 func (h Home) ScrubFile() string { return filepath.Join(h.LogDir(), "scrub") }
 

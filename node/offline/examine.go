@@ -15,7 +15,7 @@ import (
 )
 
 // StoredSegments returns the segments of a stopped node. A node without a log has only the first one.
-// Errors: home.ErrInUse, and as of store.Open.
+// Errors: home.ErrInUse, home.ErrRestoring, and as of store.Open.
 func StoredSegments(ctx context.Context, opts node.Options) ([]consensus.Segment, error) {
 	segments := opts.FirstSegments()
 	err := withStoredLog(ctx, opts, func(store *store.Store) error {
@@ -53,6 +53,9 @@ func withStoredLog(ctx context.Context, opts node.Options, use func(*store.Store
 		return err
 	}
 	defer lock.Close()
+	if err := opts.Home.CheckRestored(); err != nil {
+		return err
+	}
 	if _, err := os.Stat(opts.Home.LogDir()); errors.Is(err, fs.ErrNotExist) {
 		return use(nil)
 	}

@@ -28,8 +28,18 @@ type lockedHome struct {
 	peers   *peering.Peers // nil before callFrom, and in a network without members
 }
 
-// withHome calls use with the locked home of a node.
-func withHome(opts node.Options, use func(*lockedHome) error) (err error) {
+// withHome calls use with the locked home of a node, or returns a home.ErrRestoring.
+func withHome(opts node.Options, use func(*lockedHome) error) error {
+	return withLock(opts, func(h *lockedHome) error {
+		if err := opts.Home.CheckRestored(); err != nil {
+			return err
+		}
+		return use(h)
+	})
+}
+
+// withLock is withHome for a home that may await the end of a restore.
+func withLock(opts node.Options, use func(*lockedHome) error) (err error) {
 	defer disk.Guard(&err)
 	locked, err := node.Lock(opts)
 	if err != nil {
@@ -42,7 +52,7 @@ func withHome(opts node.Options, use func(*lockedHome) error) (err error) {
 // withEmptyHome calls fill with a locked home that has applied no entry, or returns a home.ErrExists. fill replaces
 // the directory of the data. If a crash or ctx interrupts it, the node does not start until a later fill succeeds.
 func withEmptyHome(ctx context.Context, opts node.Options, fill func(*lockedHome) error) error {
-	return withHome(opts, func(h *lockedHome) error {
+	return withLock(opts, func(h *lockedHome) error {
 		if err := h.Installer().Unused(ctx); err != nil {
 			return err
 		}

@@ -192,6 +192,10 @@ func TestInterruptedRestore(t *testing.T) {
 		require.NoError(t, restore.Process.Signal(signal))
 		require.Error(t, restore.Wait())
 		n.fails(2, "was interrupted; run it again", "start", "--home", "node0")
+		n.fails(2, "was interrupted; run it again", "log", "recover", "status", "--home", "node0")
+		report, err := n.Command("doctor", "--home", "node0").Output()
+		require.Error(t, err)
+		require.Contains(t, string(report), "was interrupted; run it again")
 	}
 	n.restoreAll("--key", "admin.key")
 	require.Equal(t, []string{"first"}, keysOf(t, n.Nodes[0].Node))
