@@ -39,7 +39,7 @@ func (r *Report) checkHistory(p logapi.Positions) {
 	const check = "history"
 	for _, risk := range p.HistoryRisks() {
 		if risk.Lost {
-			r.add(problem, check, "start a member that has it, or bring back its backup; see docs/history.md", "%s", risk.Text)
+			r.add(problem, check, "start a member that has it, or bring back its backup; if files are pruned, keep one member without ledger.block_history; see docs/history.md", "%s", risk.Text)
 		} else {
 			r.add(warning, check, "give each member its own bucket, or turn on the bucket's versioning; keep a copy of the key", "%s", risk.Text)
 		}
