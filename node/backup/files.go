@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -123,8 +124,11 @@ func (b *Backup) ID() uint64 {
 }
 
 // Resolve returns one spelling for the URLs of a place, as the file system is now. For a directory that does not
-// exist, it resolves the links of the parents.
-func Resolve(url string) string {
+// exist, it follows the links as far as they lead.
+func Resolve(url string) string { return resolve(url, new(40)) }
+
+// resolve follows at most so many dangling links, because they may form a loop.
+func resolve(url string, links *int) string {
 	if !filepath.IsAbs(url) {
 		return strings.TrimRight(url, "/")
 	} else if resolved, err := filepath.EvalSymlinks(url); err == nil {
@@ -132,7 +136,15 @@ func Resolve(url string) string {
 	} else if url = filepath.Clean(url); filepath.Dir(url) == url {
 		return url
 	}
-	return filepath.Join(Resolve(filepath.Dir(url)), filepath.Base(url))
+	parent := resolve(filepath.Dir(url), links)
+	target, err := os.Readlink(url)
+	if err != nil || *links == 0 {
+		return filepath.Join(parent, filepath.Base(url))
+	} else if !filepath.IsAbs(target) {
+		target = filepath.Join(parent, target)
+	}
+	*links--
+	return resolve(target, links)
 }
 
 // FilesAt lists an application's closed files in the point's backup, if that has a URL. Otherwise it returns none.

@@ -56,6 +56,9 @@ func (t *Files) openApp(kind apps.Kind) (_ *app, err error) {
 	if a.record, err = loadRecord(t.opts.Home, a.name, c.URL); err != nil {
 		a.logger.Warn("the node has lost its record of the stored files, and reads them from the backup again", "err", err)
 	}
+	if a.evicts {
+		a.record.rely(true)
+	}
 	a.store, err = filestore.Open(t.opts.Home.FilesDir(a.name), filestore.Options{
 		Format: a.format, Fetch: a.fetch, CacheBytes: c.Cache, Repaired: t.opts.Repaired, Logger: a.logger,
 		Keep: func(f filestore.File) bool {
@@ -159,6 +162,9 @@ func (a *app) survey() *survey {
 				s.lacking++
 			}
 		}
+	}
+	if state != nil && !a.evicts && s.Missing == 0 {
+		a.record.rely(false)
 	}
 	for _, f := range a.record.guarded() {
 		if s.Retired(f.Name) {

@@ -32,6 +32,7 @@ type record struct {
 		seenAt  place // where the node last saw a file; a link may lead to an empty mount point now
 		objects map[filestore.Name]object
 		guarded []filestore.File // of the backup's newest snapshot
+		relied  bool             // the node has evicted, and has not had all files on its disk since
 		unsaved bool
 	}
 }
@@ -65,6 +66,7 @@ type savedRecord struct {
 	Guarded   []filestore.File
 	Used      []place
 	Elsewhere []filestore.Name
+	Relied    bool
 }
 
 // loadRecord returns the record for a backup's URL. After an error, that is an empty one.
@@ -82,7 +84,7 @@ func loadRecord(h home.Home, app, url string) (*record, error) {
 	if err := gob.NewDecoder(f).Decode(&saved); err != nil {
 		return r, err
 	}
-	r.elsewhere, r.used = saved.Elsewhere, saved.Used
+	r.elsewhere, r.used, r.mu.relied = saved.Elsewhere, saved.Used, saved.Relied
 	if len(saved.Objects) > 0 && !slices.Contains(r.used, saved.Place) {
 		r.used = append(r.used, saved.Place)
 	}
@@ -133,7 +135,7 @@ func (r *record) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedRecord{Place: r.mu.seenAt, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded, Used: r.used}
+	saved := savedRecord{Place: r.mu.seenAt, Objects: maps.Clone(r.mu.objects), Guarded: r.mu.guarded, Used: r.used, Relied: r.mu.relied}
 	r.mu.unsaved = false
 	r.mu.Unlock()
 	for _, name := range r.elsewhere {
@@ -143,6 +145,18 @@ func (r *record) save() error {
 	}
 	encode := func(to io.Writer) error { return gob.NewEncoder(to).Encode(saved) }
 	return errors.Join(os.MkdirAll(filepath.Dir(r.path), 0o700), home.WriteFileWith(r.path, 0o600, encode))
+}
+
+func (r *record) rely(relied bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.relied, r.mu.unsaved = relied, r.mu.unsaved || relied != r.mu.relied
+}
+
+func (r *record) relied() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.relied
 }
 
 func (r *record) guard(files []filestore.File) {

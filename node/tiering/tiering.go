@@ -231,7 +231,7 @@ func (t *Files) Evicted() bool {
 	for _, a := range t.apps {
 		gone := func(name filestore.Name) bool { return !a.sound(name) && !a.last.Load().Retired(name) }
 		// A window removes files too. Without it, a retired file would count until the application runs.
-		if (a.evicts || a.format.Chained) && slices.ContainsFunc(a.record.names(), gone) {
+		if (a.record.relied() || a.format.Chained) && slices.ContainsFunc(a.record.names(), gone) {
 			return true
 		}
 	}

@@ -510,6 +510,14 @@ func TestLinkLeadsElsewhere(t *testing.T) {
 		require.NoError(t, errors.Join(os.Remove(link), os.Symlink(second, link)))
 		require.True(t, n.reliesOn(link, store))
 		require.True(t, n.reliesOn(first, store))
+
+		require.NoError(t, errors.Join(os.Remove(link), os.Symlink(link, link)))
+		require.False(t, n.reliesOn(link+"/loop", store))
+		dangling := filepath.Join(t.TempDir(), "new")
+		require.NoError(t, errors.Join(os.Remove(second), os.Symlink(second, dangling)))
+		require.True(t, n.reliesOn(dangling, store), "the directory may be made later")
+		n.opts.Config.Backup.Evict = nil
+		require.True(t, n.reliesOn(first, store), "the files are not back yet")
 	})
 }
 

@@ -27,7 +27,7 @@ var (
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    26_600,
-		"node":      31_400,
+		"node":      31_500,
 		"rpc":       24_400,
 		"test":      7_200,
 		"testnet":   1_000,
