@@ -54,6 +54,7 @@ func senderOf(tx *types.Transaction) common.Address {
 // logs.
 type testChain struct {
 	away   atomic.Bool   // no receipt can be read
+	lost   atomic.Uint64 // a search fails at this block, unless it is 0
 	pruned atomic.Uint64 // earlier blocks have no receipts
 
 	heads event.FeedOf[ledger.HeadEvent]
@@ -218,6 +219,9 @@ func (c *testChain) SearchLogs(_ context.Context, q index.LogQuery) (found []*ty
 	defer c.mu.Unlock()
 	c.searches = append(c.searches, q)
 	for next = q.From; next <= q.To && next < uint64(len(c.blocks)); next++ {
+		if next > 0 && next == c.lost.Load() {
+			return found, next, filestore.ErrUnavailable
+		}
 		var here []*types.Log
 		for _, r := range c.receipts[next] {
 			for _, l := range r.Logs {

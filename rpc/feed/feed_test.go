@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/index"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/test/testenv"
 )
@@ -561,6 +562,25 @@ func TestAbsentReceipts(t *testing.T) {
 	_, refused = c.closed()
 	require.Equal(t, protocol.CodePruned, refused.Code)
 	require.EqualValues(t, 3, parse(t, refused.Cursor).Block)
+}
+
+// TestLogsBeforeAnAbsentBlock: a subscriber gets all that can be read, and then the error.
+func TestLogsBeforeAnAbsentBlock(t *testing.T) {
+	f, rng := startFeed(t, Options{}), rand.New(rand.NewPCG(1, 1))
+	for range 100 {
+		f.mine(1, randomCalls(rng, 3)...)
+	}
+	f.lost.Store(10)
+	readable, _, err := f.SearchLogs(t.Context(), index.LogQuery{To: 9, Limit: 100})
+	require.NoError(t, err)
+	require.NotEmpty(t, readable)
+	c := f.dial(t)
+	c.subscribe(protocol.Request{Filters: []protocol.Filter{{Kind: protocol.KindLog}}, Start: protocol.StartEarliest, Credit: 100})
+	for _, l := range readable {
+		require.Equal(t, l.BlockNumber, position(t, c.event()).Block)
+	}
+	_, refused := c.closed()
+	require.Equal(t, protocol.CodeOverloaded, refused.Code)
 }
 
 // TestPruned: a cursor before the oldest block is refused with the oldest valid cursor, also if the

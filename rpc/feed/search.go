@@ -65,6 +65,9 @@ func (f *Feed) findLogs(q index.LogQuery) find {
 				found = append(found, entry.BlockNumber)
 			}
 		}
+		if err != nil && len(found) > 0 { // these blocks are readable, and the next search meets the error
+			return found, found[len(found)-1] + 1, nil
+		}
 		return found, next, err
 	}
 }
