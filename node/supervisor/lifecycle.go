@@ -162,11 +162,13 @@ func (s *Supervisor) open(segments []consensus.Segment, r *Instance) (err error)
 	}
 	opts := apply.OptionsOf(kind)
 	opts.Segments, opts.Trail = segments, s.trail.Of(kind.Name)
-	if !kind.Essential && !s.opts.Stopped && s.opts.Home != "" {
+	if note := recoveryNote(filepath.Join(r.dir, recoveryFile)); !kind.Essential && s.opts.Stopped {
+		opts.Recoveries = keptNote{note}
+	} else if !kind.Essential && s.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, s.opts.Version); err != nil {
 			return err
 		}
-		opts.Applying, opts.Recoveries = r.marker.set, recoveryNote(filepath.Join(r.dir, recoveryFile))
+		opts.Applying, opts.Recoveries = r.marker.set, note
 	}
 	damaged, report := context.WithCancelCause(context.Background())
 	r.App, err = s.states.open(kind, r.dir, local, s.metricsOf(kind.Name), report)
@@ -297,3 +299,8 @@ func (path recoveryNote) Load() (identity consensus.Digest) {
 func (path recoveryNote) Store(identity consensus.Digest) {
 	_ = os.WriteFile(string(path), []byte(identity.String()), 0o600)
 }
+
+// A keptNote is the note of a stopped node. Only a start changes it.
+type keptNote struct{ recoveryNote }
+
+func (keptNote) Store(consensus.Digest) {}

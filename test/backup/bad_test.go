@@ -199,6 +199,12 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 	n.restoreAll("--key", "admin.key")
 	require.Equal(t, []string{"first"}, keysOf(t, n.Nodes[0].Node))
+
+	// A crash may leave the state ahead of the log. That is no divergence, although the restore was a recovery.
+	n.put(0, "second", 20)
+	n.Nodes[0].Kill()
+	_, complaint, _ := n.Run("snapshot", "create", "--home", "node0")
+	require.NotContains(t, complaint, "diverged")
 }
 
 // readOnlyBucket serves a directory as a bucket that refuses each write, and returns its URL. It calls before with each request.
