@@ -18,6 +18,9 @@ type PartKind struct {
 	// nil: only the application itself makes
 	// its parts.
 	Make func(ctx context.Context, app App, log Log, request []byte) (command []byte, err error)
+	// Explain returns the error for the client of a refused command. It runs at the client's node, outside
+	// of Apply, so it may look things up for a Reason. It may be nil.
+	Explain func(ctx context.Context, app App, command []byte, refusal error) error
 	// Describe replaces Kind.Describe for parts. It may be nil.
 	Describe func(command []byte) string
 	// Casts means that Apply calls Vote.Cast and not Vote.Decide, so it never waits for a participant.
@@ -51,6 +54,19 @@ var (
 	// ErrExists means that a name is taken.
 	ErrExists = errors.New("exists already")
 )
+
+// A Reason is the refusal of a part, with what a program needs to go on.
+type Reason struct {
+	Err   error
+	Class string         // in camel case, such as "nonceTooHigh"; "": the class of Err
+	Hint  string         // the remedy, in sentences for people
+	Facts map[string]any // for encoding/json
+}
+
+func (r *Reason) Error() string { return r.Err.Error() }
+
+// Unwrap returns Err.
+func (r *Reason) Unwrap() error { return r.Err }
 
 // Classify returns an error with the text of err that is also a class, for errors.Is.
 func Classify(class, err error) error { return classified{err, class} }

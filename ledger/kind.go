@@ -38,7 +38,7 @@ func Kind() apps.Kind {
 		DefaultPolicy:   App + ":admin", // the chain's permissions bound the accounts
 		TightClockRules: 7,              // for the block period
 		ValidateParams:  validateParams, ValidateSpec: validateSpec, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
-		Parts: &apps.PartKind{Make: makePart, Describe: describePart}, Urgency: txpool.Urgency, Audit: audit, MaxWork: maxWork,
+		Parts: &apps.PartKind{Make: makePart, Explain: explainPart, Describe: describePart}, Urgency: txpool.Urgency, Audit: audit, MaxWork: maxWork,
 		Doc: "Storage of blocks and state.",
 		Settings: func() any {
 			o := &Options{Catalog: true, ProofWindow: 5 * time.Minute, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}

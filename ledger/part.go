@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/index"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
@@ -49,7 +50,7 @@ func makePart(ctx context.Context, a apps.App, _ apps.Log, request []byte) ([]by
 		return nil, apps.Classify(consensus.ErrInvalid, err)
 	}
 	if err := l.checkBudget(tx); err != nil {
-		return nil, err
+		return nil, explainPart(ctx, a, raw, err)
 	}
 	if l.genesis.Ledger.StrictTimestamps && l.dev == nil { // otherwise timestamps would run ahead of the clock
 		err = wait.Sleep(ctx, time.Until(time.Unix(int64(l.CurrentHeader().Time), 0)))
@@ -87,6 +88,67 @@ func (l *Ledger) checkBudget(tx *types.Transaction) error {
 		return err
 	}
 	return chain.Screen(tx)
+}
+
+// explainPart implements apps.PartKind.Explain. docs/atomic.md has the classes and their facts.
+func explainPart(ctx context.Context, a apps.App, raw []byte, refusal error) error {
+	l := Of(a)
+	tx, err := l.executor.DecodeSigned(raw)
+	if err != nil {
+		return refusal
+	}
+	sender, _ := types.Sender(l.executor.Signer(), tx) // checkPart has checked the signature
+	r := &apps.Reason{Err: refusal, Facts: map[string]any{"transactionHash": tx.Hash(), "from": sender, "nonce": tx.Nonce()}}
+	switch reverted, ran := errors.AsType[revert](refusal); {
+	case ran:
+		r.Class, r.Hint = classReverted, hintReverted
+		if e, ok := errors.AsType[*vm.RevertError](reverted); ok && len(e.Data()) <= maxRevertBytes {
+			r.Facts["data"] = hexutil.Bytes(e.Data())
+		}
+	case errors.Is(refusal, core.ErrNonceTooLow):
+		l.explainUsedNonce(ctx, tx, r)
+	case errors.Is(refusal, core.ErrNonceTooHigh):
+		r.Class, r.Hint = "nonceTooHigh", "An earlier nonce of the account is unused. Do not count nonces yourself; sign with the result of chain.next_nonce."
+	case errors.Is(refusal, core.ErrInsufficientFunds), errors.Is(refusal, core.ErrInsufficientFundsForTransfer):
+		r.Class = "insufficientFunds"
+	case errors.Is(refusal, vm.ErrSendNotPermitted), errors.Is(refusal, vm.ErrDeployNotPermitted), errors.Is(refusal, vm.ErrJudgeRefused):
+		r.Err = apps.Classify(access.ErrDenied, refusal)
+	default:
+		return refusal
+	}
+	_ = poolChain{l}.ReadState(func(st txpool.StateReader) error { r.Facts["nextNonce"] = st.GetNonce(sender); return nil }) // or the fact is missing
+	return r
+}
+
+const (
+	classReverted  = "reverted"
+	hintReverted   = "The transaction has used up its nonce. Nothing else of the commit is applied."
+	maxRevertBytes = 16 << 10 // of the fact "data"
+)
+
+// explainUsedNonce tells a repetition from a lost race. If it cannot, the refusal gets no class, because a client
+// signs again after a lost race, and would pay twice.
+func (l *Ledger) explainUsedNonce(ctx context.Context, tx *types.Transaction, r *apps.Reason) {
+	var in *index.Included
+	var receipt *types.Receipt
+	err := cmp.Or(l.AwaitBlockOf(ctx, tx.Hash()), l.Drain(ctx))
+	if err == nil {
+		in, err = l.Transaction(ctx, tx.Hash())
+	}
+	if in != nil {
+		receipt, err = l.ReceiptAt(ctx, in.BlockHash, in.Index)
+	}
+	switch {
+	case err != nil || in != nil && receipt == nil:
+		r.Hint = "This node cannot tell now whether the nonce was used by this very transaction. Repeat the commit with the same transaction."
+	case in == nil:
+		r.Err, r.Hint = apps.Classify(apps.ErrConflict, r.Err), "Another transaction has used the nonce. Sign again, with the result of chain.next_nonce."
+	case receipt.Status == types.ReceiptStatusSuccessful:
+		r.Err, r.Class, r.Facts["blockNumber"] = fmt.Errorf("transaction %v is in block %d already: %w", tx.Hash(), in.Header.Number, r.Err), "repeated", in.Header.Number
+	default:
+		r.Err, r.Facts["blockNumber"] = fmt.Errorf("transaction %v has reverted in block %d: %w", tx.Hash(), in.Header.Number, r.Err), in.Header.Number
+		r.Class, r.Hint = classReverted, hintReverted
+	}
 }
 
 func describePart(raw []byte) string { return "transaction " + crypto.Keccak256Hash(raw).Hex() }

@@ -30,12 +30,13 @@ type SharedLog interface {
 	Reconfigurer
 }
 
-// Atomic makes and explains atomic commits. Its first three methods are *apply.Dispatcher's. All
+// Atomic makes and explains atomic commits. Its first four methods are *apply.Dispatcher's. All
 // may be called concurrently.
 type Atomic interface {
 	Atomic() error
 	MakeParts(ctx context.Context, requests map[string]json.RawMessage) (apply.Transaction, error)
 	Commit(ctx context.Context, tx apply.Transaction) (apply.Committed, error)
+	Explain(ctx context.Context, tx apply.Transaction, err error) error
 	// Verdicts returns a reader for one request.
 	Verdicts() Verdicts
 	// DescribePart returns a line for people about an application's part of a transaction.

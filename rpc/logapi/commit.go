@@ -2,6 +2,7 @@ package logapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -81,6 +82,8 @@ type Refusal struct {
 	Class string    `json:"class"` // such as "conflict"; docs/json-rpc.md lists the classes
 	// The milliseconds after which the same commit may succeed, if the application knows them.
 	RetryAfter Quantity `json:"retryAfter,omitempty"`
+	// What the application adds for programs, such as the hash of a transaction and the data of its revert.
+	Facts map[string]any `json:"facts,omitempty"`
 }
 
 // refusalClasses has the class and the code of a refusal, by its first matching cause.
@@ -136,7 +139,8 @@ func (api *logAPI) commit(ctx context.Context, parts Parts) (done apply.Committe
 	if err != nil {
 		return done, err
 	}
-	return api.opts.Atomic.Commit(ctx, tx)
+	done, err = api.opts.Atomic.Commit(ctx, tx)
+	return done, api.opts.Atomic.Explain(ctx, tx, err)
 }
 
 // admitCommit checks the caller and the shape of a commit. MakeParts checks each part's rights.
@@ -193,6 +197,9 @@ func commitError(err error) error {
 			refusal.Class, code = class.name, class.code
 			break
 		}
+	}
+	if r, ok := errors.AsType[*apps.Reason](err); ok {
+		refusal.Class, refusal.Facts = cmp.Or(r.Class, refusal.Class), r.Facts
 	}
 	return &jsonrpc.Error{Code: code, Message: jsonrpc.Shorten(err.Error(), maxReasonRunes), Data: refusal, Busy: refusal.Class == "busy" || refusal.Class == "quota"}
 }

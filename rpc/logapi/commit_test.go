@@ -36,6 +36,8 @@ func (a fakeAtomic) Of(_ context.Context, _ consensus.Entry, transactions int) (
 	return a.verdicts[:transactions], nil
 }
 
+func (fakeAtomic) Explain(_ context.Context, _ apply.Transaction, err error) error { return err }
+
 func (fakeAtomic) MakeParts(_ context.Context, requests map[string]json.RawMessage) (apply.Transaction, error) {
 	tx := make(apply.Transaction)
 	for app, request := range requests {

@@ -102,7 +102,10 @@ func (h *Dispatcher) MakeParts(ctx context.Context, requests map[string]json.Raw
 		if size := len(requests[p.name]); size > maxRequestBytes {
 			err = fmt.Errorf("%w: a request of %d bytes", consensus.ErrTooLarge, size)
 		} else {
-			tx[p.name], err = p.makePart(ctx, requests[p.name])
+			err = p.whileOpen(ctx, func(ctx context.Context) (err error) {
+				tx[p.name], err = p.opts.Parts.Make(ctx, p.app, p, requests[p.name])
+				return err
+			})
 		}
 		if err != nil {
 			return nil, &PartError{App: p.name, Err: err}
@@ -114,19 +117,34 @@ func (h *Dispatcher) MakeParts(ctx context.Context, requests map[string]json.Raw
 // maxRequestBytes bounds the JSON of a part. It has room for a whole record in hexadecimal.
 const maxRequestBytes = 2 * consensus.MaxRecordBytes
 
-// makePart calls PartKind.Make. The application stays open meanwhile.
-func (p *Applier) makePart(ctx context.Context, request []byte) ([]byte, error) {
+// whileOpen calls f and keeps the application open meanwhile, or returns apps.ErrStopped.
+func (p *Applier) whileOpen(ctx context.Context, f func(context.Context) error) error {
 	if !p.making.TryRLock() {
-		return nil, apps.ErrStopped
+		return apps.ErrStopped
 	}
 	defer p.making.RUnlock()
 	if p.running.Err() != nil {
-		return nil, apps.ErrStopped
+		return apps.ErrStopped
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.running, cancel)()
-	return p.opts.Parts.Make(ctx, p.app, p, request)
+	return f(ctx)
+}
+
+// Explain returns an error of Commit after PartKind.Explain, which may wait until ctx ends.
+func (h *Dispatcher) Explain(ctx context.Context, tx Transaction, err error) error {
+	refusal, refused := errors.AsType[*PartError](err)
+	if !refused {
+		return err
+	}
+	if p := h.applier(refusal.App); p != nil && p.opts.Parts != nil && p.opts.Parts.Explain != nil {
+		_ = p.whileOpen(ctx, func(ctx context.Context) error { // otherwise the refusal stays as it is
+			err = &PartError{refusal.App, refusal.LSN, p.opts.Parts.Explain(ctx, p.app, tx[p.name], refusal.Err)}
+			return nil
+		})
+	}
+	return err
 }
 
 // Commit appends a transaction, and returns after its parts can be read on this node. Waiting transactions
