@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path"
@@ -24,17 +25,17 @@ import (
 
 // pinnedSettings are on the server's command line, where ALTER SYSTEM cannot change them.
 func pinnedSettings(s *server) map[string]string {
-	return map[string]string{
+	pinned := logfile.Settings() // the node reads the messages (abandonedWait, session.divert)
+	maps.Copy(pinned, map[string]string{
 		// Commits wait for the node, and no crash ends the wait unnoticed.
 		"synchronous_standby_names": slot, "synchronous_commit": "on", "restart_after_crash": "off",
 		"fsync": strconv.FormatBool(!s.temporary), "full_page_writes": "on", "max_slot_wal_keep_size": "-1",
-		// The node reads the warnings (abandonedWait).
-		"log_destination": "stderr", "logging_collector": "off", "log_min_messages": "warning", "log_line_prefix": logfile.LinePrefix, "lc_messages": "C",
 		// The node is the primary of a standby.
 		"primary_conninfo": fmt.Sprintf("host=%s port=%d user=%s", s.sockets, portFeed, nodeRole), "primary_slot_name": "",
 		"hot_standby": "on", "recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": "100ms",
 		"listen_addresses": "127.0.0.1", "port": strconv.Itoa(s.port), "unix_socket_directories": s.ownSockets(), "ssl": "off",
-	}
+	})
+	return pinned
 }
 
 // defaultSettings begin postgresql.conf. The operator's settings follow.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/time/rate"
 
 	"ledgerd/apps/postgres/process"
@@ -19,7 +20,8 @@ import (
 const (
 	maxLineBytes   = 4 << 10
 	maxPhraseBytes = 64
-	keptLines      = 6 // for the error of a server that has ended
+	maxNotifiers   = 1 << 14 // more than a server has sessions
+	keptLines      = 6       // for the error of a server that has ended
 )
 
 // A Pipe reads the standard error of a server. Its methods are safe for concurrent use.
@@ -28,27 +30,32 @@ type Pipe struct {
 	reader  *os.File
 	raw     syscall.RawConn
 	logger  *slog.Logger
-	file    *File         // gets everything; may be nil
+	file    *File         // may be nil
 	loud    *rate.Limiter // of the lines above the level debug, which any role can forge
+
+	notifiers *lru.Cache[string, string] // by process id, the virtual transaction of its last NOTIFY
 
 	mu struct {
 		sync.Mutex
 		buffer [64 << 10]byte
 		line   []byte // the start of a line, or the end of a very long one
+		long   bool   // line is such an end
+		quiet  bool   // the present message is below WARNING
 		last   []string
 		count  uint64
 	}
 }
 
-// NewPipe returns a Pipe and its end for the server, which the caller closes. The Pipe copies everything to
-// file, which may be nil, and counts phrases of up to 64 bytes. The caller runs Follow.
+// NewPipe returns a Pipe and its end for the server, which the caller closes. The Pipe copies the messages from
+// WARNING on to file, which may be nil, and counts phrases of up to 64 bytes. The caller runs Follow.
 func NewPipe(logger *slog.Logger, file *File, phrases ...string) (*Pipe, *os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
 	}
-	raw, _ := r.SyscallConn() // fails only for nil
-	return &Pipe{phrases: phrases, reader: r, raw: raw, logger: logger, file: file, loud: rate.NewLimiter(1, 100)}, w, nil
+	raw, _ := r.SyscallConn()                             // fails only for nil
+	notifiers, _ := lru.New[string, string](maxNotifiers) // the size is positive
+	return &Pipe{phrases: phrases, reader: r, raw: raw, logger: logger, file: file, loud: rate.NewLimiter(1, 100), notifiers: notifiers}, w, nil
 }
 
 // Close ends Follow.
@@ -66,31 +73,90 @@ func (p *Pipe) drain(fd uintptr) (ended bool) {
 		if n <= 0 {
 			return n == 0
 		}
-		p.file.add(p.mu.buffer[:n])
+		var kept []byte
 		for part := range bytes.Lines(p.mu.buffer[:n]) {
-			p.add(part)
+			kept = p.add(kept, part)
+		}
+		if kept != nil {
+			p.file.add(kept)
 		}
 	}
 }
 
-// add takes a line or a part of it. The caller holds mu.
-func (p *Pipe) add(part []byte) {
+// add takes a line or a part of it, and appends what belongs into the file to kept. The caller holds mu.
+func (p *Pipe) add(kept, part []byte) []byte {
 	p.mu.line = append(p.mu.line, part...)
 	if slices.ContainsFunc(p.phrases, func(phrase string) bool { return bytes.Contains(p.mu.line, []byte(phrase)) }) {
 		p.mu.count++
 	}
-	if part[len(part)-1] == '\n' {
-		p.log(string(bytes.TrimSpace(p.mu.line[:min(len(p.mu.line), maxLineBytes)])))
+	ends := part[len(part)-1] == '\n'
+	if !p.mu.long && (ends || len(p.mu.line) > maxLineBytes) {
+		part = p.begin(p.mu.line)
+	} else if !p.mu.long {
+		return kept
+	}
+	if !p.mu.quiet {
+		kept = append(kept, part...)
+	}
+	if p.mu.long = !ends; ends {
 		p.mu.line = p.mu.line[:0]
-	} else if len(p.mu.line) > maxLineBytes {
-		p.mu.line = slices.Delete(p.mu.line, 0, len(p.mu.line)-maxPhraseBytes)
+	} else {
+		p.mu.line = slices.Delete(p.mu.line, 0, max(len(p.mu.line)-maxPhraseBytes, 0))
+	}
+	return kept
+}
+
+// Settings returns the settings that the server must have. The level debug1 shows each NOTIFY (ADR 050).
+func Settings() map[string]string {
+	return map[string]string{
+		"log_destination": "stderr", "logging_collector": "off", "lc_messages": "C",
+		"log_line_prefix": "%v|%m [%p] %e %q%u@%d ", "log_min_messages": "debug1", "trace_notify": "on",
 	}
 }
 
-// LinePrefix is the log_line_prefix that the server must have.
-const LinePrefix = "%m [%p] %e %q%u@%d "
+var (
+	transaction = regexp.MustCompile(`^(-?\d+/\d+)?\|`)
+	notifies    = regexp.MustCompile(`^\S+ \S+ \S+ \[(\d+)\] .* DEBUG:  Async_(?:Notify|Listen|Unlisten)`)
 
-// lineStart finds the SQLSTATE and the severity after LinePrefix.
+	loudLabels  = []string{"LOG:  ", "WARNING:  ", "ERROR:  ", "FATAL:  ", "PANIC:  "}
+	laterLabels = []string{"DETAIL:  ", "HINT:  ", "QUERY:  ", "CONTEXT:  ", "LOCATION:  ", "STATEMENT:  ", "BACKTRACE:  "}
+	quietLabels = []string{"DEBUG:  ", "INFO:  ", "NOTICE:  "}
+)
+
+// begin handles the start of a line, and returns it without the virtual transaction. A louder label anywhere in the
+// line wins, because the name of a database may look like a label, and must not hide the lines of an audit.
+func (p *Pipe) begin(line []byte) []byte {
+	prefix := transaction.Find(line)
+	line = line[len(prefix):]
+	text := string(line[:min(len(line), maxLineBytes)])
+	has := func(label string) bool { return strings.Contains(text, label) }
+	switch {
+	case strings.HasPrefix(text, "\t"):
+	case slices.ContainsFunc(loudLabels, has):
+		p.mu.quiet = false
+	case !slices.ContainsFunc(laterLabels, has):
+		p.mu.quiet = slices.ContainsFunc(quietLabels, has)
+	}
+	if prefix != nil && has("DEBUG:  Async_") {
+		if m := notifies.FindStringSubmatch(text); m != nil {
+			p.notifiers.Add(strings.Clone(m[1]), string(prefix[:len(prefix)-1]))
+		}
+	}
+	if !p.mu.quiet {
+		p.log(strings.TrimSpace(text))
+	}
+	return line
+}
+
+// Notifier returns the virtual transaction, as in pg_locks, in which a process has last run NOTIFY, LISTEN or
+// UNLISTEN before the call; or "".
+func (p *Pipe) Notifier(pid string) string {
+	_, _ = p.Count() // reads the lines
+	found, _ := p.notifiers.Get(pid)
+	return found
+}
+
+// lineStart finds the SQLSTATE and the severity after the log_line_prefix.
 var lineStart = regexp.MustCompile(`^\S+ \S+ \S+ \[\d+\] (\w{5} ).*?([A-Z]+:  )`)
 
 // log passes a line on to the node's messages. Most lines are errors of clients, and may quote their

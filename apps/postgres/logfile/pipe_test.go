@@ -4,6 +4,7 @@ package logfile
 
 import (
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -30,6 +31,45 @@ func TestPhraseInALongLine(t *testing.T) {
 	require.Zero(t, write(strings.Repeat("x", maxLineBytes)+"the phr"))
 	require.EqualValues(t, 1, write("ase\n"))
 	require.EqualValues(t, 1, write("another line\n"))
+}
+
+// TestQuietMessages: the lines below WARNING show who has notified, and stay out of the file.
+func TestQuietMessages(t *testing.T) {
+	file := New("log", 1<<20, nil)
+	p, server, err := NewPipe(slog.New(slog.DiscardHandler), file)
+	require.NoError(t, err)
+	defer p.Close()
+	defer server.Close()
+	const start, long = "2026-01-01 00:00:00.000 UTC [7] 00000 shop@", 3 * maxLineBytes
+	var want, got string
+	for _, line := range []struct {
+		prefix, text string
+		kept         bool
+	}{
+		{"3/17|", start + "shop DEBUG:  Async_Notify(jobs)\n", false},
+		{"3/17|", start + "shop CONTEXT:  PL/pgSQL function\n", false},
+		{"3/18|", start + "shop NOTICE:  " + strings.Repeat("x", long) + "\n", false},
+		{"", "\t3/18|" + start + "shop DEBUG:  Async_Notify(forged)\n", false},
+		{"3/18|", start + "DEBUG:   LOG:  AUDIT: " + strings.Repeat("y", long) + "\n", true},
+		{"3/18|", start + "DEBUG:   STATEMENT:  SELECT\n", true},
+		{"", "\t1\n", true},
+		{"|", "2026-01-01 00:00:00.000 UTC [5] 00000 DEBUG:  checkpoint sync\n", false},
+		{"", "a library's complaint\n", true},
+	} {
+		for part := range slices.Chunk([]byte(line.prefix+line.text), 1000) {
+			_, err := server.Write(part)
+			require.NoError(t, err)
+			require.Empty(t, p.Notifier("5"))
+		}
+		if line.kept {
+			want += line.text
+		}
+	}
+	for len(file.queue) > 0 {
+		got += string(<-file.queue)
+	}
+	require.Equal(t, want, got)
+	require.Equal(t, "3/17", p.Notifier("7"))
 }
 
 // TestFlood: any role can raise the error of a full disk. That does not fill the node's messages, and hides no phrase.
