@@ -1,5 +1,5 @@
--- The functions for atomic commits (docs/postgres.md). planFunctions runs this text again whenever it
--- changes, and users' objects may depend on the functions. A paragraph that begins with a function
+-- The functions for atomic commits (docs/postgres.md), and the Indexer's. planFunctions runs this text again
+-- whenever it changes, and users' objects may depend on the functions. A paragraph that begins with a function
 -- outside the schema atomic may be left out, and its schema may get another name. So no function calls it.
 --
 -- The parts of a transaction are lines in two local settings. So savepoints undo them, and SERIALIZABLE
@@ -31,6 +31,8 @@ DECLARE place tid := atomic.place(); found_seal bigint := atomic.seal(current_se
 BEGIN
   IF NOT EXISTS (SELECT FROM atomic.armed WHERE ctid = place AND token = NEW.token AND seal = found_seal) THEN
     RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
+  ELSIF found_seal = atomic.seal('', '') THEN -- atomic.defer has taken the parts
+    DELETE FROM atomic.armed WHERE ctid = place;
   ELSIF NEW.at = statement_timestamp() THEN -- deferred once more, and fired again: this is a commit
     RAISE 'this transaction writes to other applications, and cannot end in this way' USING ERRCODE = '2D000',
       HINT = 'Use BEGIN, and send COMMIT as a statement of its own. The network must have atomic commits turned on.';
@@ -85,10 +87,11 @@ CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
 BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
+CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN RETURN (SELECT atomic.ask(jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)]))); END $$;
 
 CREATE OR REPLACE FUNCTION atomic.read_key(key text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
-DECLARE got jsonb := (SELECT atomic.read('SELECT value, revision FROM kv.current WHERE key = $1',
-  CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END));
+DECLARE got jsonb := atomic.look_up('key', CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END);
 BEGIN
   PERFORM atomic.add('kv', jsonb_build_object('compare', jsonb_build_array(jsonb_build_object('key', atomic.base64(key), 'target', 'MOD',
     'mod_revision', coalesce(got->>'revision', '0')))), concat('compare ', got->>'revision', ' ', key)) WHERE checked;
@@ -110,7 +113,7 @@ CREATE OR REPLACE FUNCTION kv.get_for_update(key text) RETURNS text LANGUAGE sql
 CREATE OR REPLACE FUNCTION atomic.write_node(op text, path text, data text) RETURNS void LANGUAGE sql
 RETURN atomic.add('zookeeper', jsonb_build_array(jsonb_strip_nulls(jsonb_build_object('op', op, 'path', path, 'dataBase64', data))));
 CREATE OR REPLACE FUNCTION atomic.read_node(path text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
-DECLARE got jsonb := (SELECT atomic.read('SELECT data, mzxid FROM zookeeper.nodes WHERE path = $1', path));
+DECLARE got jsonb := atomic.look_up('znode', path);
 BEGIN
   PERFORM atomic.add('zookeeper', jsonb_build_array(jsonb_build_object('op', 'check', 'path', path, 'mzxid', coalesce((got->>'mzxid')::bigint, 0)))) WHERE checked;
   RETURN got->>'data';
@@ -128,27 +131,73 @@ CREATE OR REPLACE FUNCTION zookeeper.get(path text) RETURNS text LANGUAGE sql RE
 
 CREATE OR REPLACE FUNCTION zookeeper.get_for_update(path text) RETURNS text LANGUAGE sql RETURN atomic.read_node(path, true);
 
-CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.send(signed text) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM atomic.add('ledger', to_jsonb(signed));
   RETURN (SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}');
+END $$;
+
+CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE sql RETURN atomic.send(signed);
+CREATE OR REPLACE FUNCTION chain.send(signed bytea) RETURNS text LANGUAGE sql RETURN atomic.send('0x' || encode(signed, 'hex'));
+
+-- The lock lasts through PREPARE, so the next holder reads the nonce after this commit.
+CREATE OR REPLACE FUNCTION chain.next_nonce(address text) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF address IS NULL OR address !~ '^0x[0-9a-fA-F]{40}$' THEN
+    RAISE 'an address is 0x and 40 hexadecimal digits' USING ERRCODE = '22023';
+  END IF;
+  PERFORM pg_advisory_xact_lock(hashtextextended('ledgerd nonce ' || lower(address), 0));
+  RETURN coalesce(atomic.look_up('account', lower(address))->>'nonce', '0');
 END $$;
 
 CREATE OR REPLACE FUNCTION chain.query(query text) RETURNS SETOF jsonb LANGUAGE sql BEGIN ATOMIC SELECT atomic.read(query); END;
 
 CREATE OR REPLACE FUNCTION atomic.message(topic text, key text, value text) RETURNS jsonb LANGUAGE sql
 RETURN jsonb_strip_nulls(jsonb_build_object('topic', topic, 'keyBase64', atomic.base64(key), 'valueBase64', value));
-CREATE OR REPLACE FUNCTION atomic.store(message jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION atomic.wake() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  INSERT INTO atomic.outbox (topic, message) VALUES (message->>'topic', message);
   IF current_setting('ledgerd.enqueued', true) IS DISTINCT FROM 'on' THEN
     RAISE INFO '%', set_config('ledgerd.enqueued', 'on', true) USING ERRCODE = 'LD002'; -- hintOutbox
   END IF;
+END $$;
+CREATE OR REPLACE FUNCTION atomic.store(message jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO atomic.outbox (topic, message) VALUES (message->>'topic', message);
+  PERFORM atomic.wake();
 END $$;
 CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp BEGIN ATOMIC
   SELECT atomic.ask(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user));
   SELECT atomic.store(message);
 END;
+
+-- defer moves the parts so far into the outbox, and reports whether there were any. The node checks them.
+CREATE OR REPLACE FUNCTION atomic.defer() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE place tid := atomic.place(); older text := current_setting('ledgerd.older_parts', true); parts text := current_setting('ledgerd.parts', true);
+BEGIN
+  IF (older || parts <> '') IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+  UPDATE atomic.armed SET seal = atomic.seal('', '') WHERE ctid = place AND seal = atomic.seal(older, parts) RETURNING ctid INTO place;
+  IF NOT FOUND THEN
+    RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
+  END IF;
+  INSERT INTO atomic.outbox (topic, message)
+  SELECT answer->>0, answer->>1 FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user)) WITH ORDINALITY AS t(answer, n) ORDER BY n;
+  PERFORM set_config('ledgerd.older_parts', '', true), set_config('ledgerd.parts', '', true), set_config('ledgerd.token', place::text, true), atomic.wake();
+  RETURN true;
+END $$;
+-- divert calls defer if PREPARE would fail, and returns the cause. notifier is as in logfile.Pipe.Notifier.
+CREATE OR REPLACE FUNCTION atomic.divert(notifier text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE cause text := coalesce((SELECT min(CASE
+    WHEN virtualtransaction = notifier THEN 'NOTIFY or LISTEN'
+    WHEN classid = 'pg_namespace'::regclass AND objid = pg_my_temp_schema() THEN 'a temporary object'
+    WHEN relation >= 16384 THEN (SELECT CASE WHEN relpersistence = 't' THEN 'a temporary object' WHEN relkind = 'f' THEN (
+      SELECT 'a foreign table' FROM pg_foreign_table, pg_foreign_server s, pg_foreign_data_wrapper w, pg_proc p
+      WHERE ftrelid = relation AND s.oid = ftserver AND w.oid = srvfdw AND p.oid = fdwhandler AND prosrc = 'postgres_fdw_handler') END FROM pg_class WHERE oid = relation) END)
+  FROM pg_lock_status() WHERE pid = pg_backend_pid()), (SELECT min('a cursor WITH HOLD') FROM pg_cursor() WHERE is_holdable AND creation_time >= now()));
+BEGIN
+  RETURN CASE WHEN cause IS NOT NULL THEN CASE WHEN atomic.defer() THEN cause END END;
+END $$;
 
 CREATE OR REPLACE FUNCTION topics.publish(topic text, key text, value text) RETURNS void LANGUAGE sql RETURN atomic.add('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
 CREATE OR REPLACE FUNCTION topics.publish(topic text, key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.add('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
@@ -202,6 +251,8 @@ END $$;
 CREATE OR REPLACE FUNCTION topics.capture(t regclass, topic text DEFAULT NULL) RETURNS text LANGUAGE sql RETURN atomic.capture(t, topic, true);
 
 CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM atomic.capture(t, NULL, false); END $$;
+
+{{indexes}}
 
 REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.ask, atomic.store, atomic.record FROM PUBLIC;
 DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extension

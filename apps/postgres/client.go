@@ -235,6 +235,34 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 	}
 }
 
+// LogIn implements Host. The session takes the path of one that another node has passed on.
+func (w *writer) LogIn(ctx context.Context, database, role string, client *access.Client) (*pgconn.PgConn, error) {
+	embedded, _ := w.embedded() // it has the caller
+	params := map[string]string{"application_name": "ledgerd index", "client_encoding": "UTF8", "role": "none", "ledger.standby": "off"}
+	return connectAs(ctx, role, database, params, func(ctx context.Context) (net.Conn, error) {
+		node, _ := client.Relay()
+		serve, release := func(ctx context.Context, conn net.Conn) {
+			embedded.ServeRelayed(ctx, conn, node, client.Credential().ID())
+		}, func() {}
+		if client == nil {
+			if role == nodeRole || w.enforced() {
+				return nil, access.ErrLogin
+			}
+			l, err := w.awaitLink(ctx, request{Kind: askSession, Login: authenticated, Database: database, User: role}, false, patience)
+			if err != nil {
+				return nil, err
+			}
+			serve, release = l.relay, func() { l.Close() }
+		}
+		near, far := net.Pipe()
+		if !w.commits.spawn(func(ctx context.Context) { serve(ctx, far) }) {
+			release()
+			return nil, errDeposed
+		}
+		return near, nil
+	})
+}
+
 // link connects to the writer, or to this node's server.
 func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 	now, ended := a.term()
@@ -262,6 +290,7 @@ type endpoint struct {
 	writer  *writer // nil: the server is a standby
 	closed  chan struct{}
 	clients sync.Map                // the *access.Client of each named session, by the id of its server process
+	readers shelf                   // sessions of the embedded database for lookups, by *access.Client
 	shown   atomic.Pointer[pending] // a standby has replayed the end of this transaction, and of all earlier ones
 
 	catalogue struct {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps"
@@ -41,6 +42,7 @@ const (
 type flight struct {
 	database, gid string
 	parts         apply.Transaction
+	ledger        []byte // that one of the parts, which others may read at any time
 	part          part
 	proposed      time.Time // first
 
@@ -54,6 +56,10 @@ type commits struct {
 	proposed atomic.Pointer[[]*flight] // unfinished, by ascending serial; replaced under mu
 	pool     pool
 	blocked  sync.Map // has each queue whose last commit has failed
+	enqueues sync.Map // by the OID of a database, whether its outbox has had rows in this term; absent: unknown
+
+	review  func(context.Context, string, *pgconn.PgConn) (bool, error) // of the Indexer; may be nil
+	reviews atomic.Bool                                                 // it has reported work
 
 	finishing  sync.Map // has an ending for each call of finish, by its gid
 	reopening  sync.Mutex
@@ -74,6 +80,9 @@ func (a *App) dispatcher() *apply.Dispatcher { return a.applier.Load().Dispatche
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 	c := &w.commits
+	if embedded, ok := w.embedded(); ok && embedded.Indexer() != nil {
+		c.review = embedded.Indexer().Lead(w)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.start = func(job func(context.Context) error) { g.Go(func() error { return job(ctx) }) }
@@ -90,11 +99,24 @@ func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 	})
 }
 
+// Go implements Host.
+func (w *writer) Go(job func(context.Context)) { w.commits.spawn(job) }
+
+// spawn runs a job until the term ends, or reports false if it has ended.
+func (c *commits) spawn(job func(context.Context)) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.start != nil {
+		c.mu.start(func(ctx context.Context) error { job(ctx); return nil })
+	}
+	return c.mu.start != nil
+}
+
 // launch prepares a transaction, and commits it with its parts in the background. run sends a text to
 // the transaction's session. It returns the text's last value, or no error if only that is missing.
 // client is nil for the node itself.
 func (w *writer) launch(client *access.Client, database, xid, nonce string, parts apply.Transaction, run func(string) (string, error)) (_ *flight, err error) {
-	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, done: make(chan struct{})}
+	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, ledger: parts[ledgerApp], done: make(chan struct{})}
 	if f.part.Xid, err = strconv.ParseUint(xid, 10, 64); err != nil {
 		return nil, err
 	}

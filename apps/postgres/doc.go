@@ -26,6 +26,7 @@
 //
 // A transaction may have parts for other applications (atomic.sql). The writer's node then turns its
 // COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
+// If PostgreSQL cannot prepare the transaction, its messages and keys follow it (outbox.go).
 //
 // With the WAL of a commit, the writer appends who has changed which tables (package witness).
 // The node probes its server (health.go), and ends the work of a role that exhausts it (package sentry).

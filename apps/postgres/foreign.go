@@ -44,6 +44,34 @@ type Embedded interface {
 	Client(name string) (known, revoked bool)
 	// Settings returns apps.Env.Settings as of the last reload.
 	Settings() any
+	// Indexer returns nil on a node without a chain.
+	Indexer() Indexer
+}
+
+// An Indexer copies the chain into the tables of users (ADR 050). Its methods may be called concurrently.
+type Indexer interface {
+	// Functions returns paragraphs for atomic.sql, in the schemas atomic and chain. They include the function
+	// atomic.followed, which has a row while the objects must not be removed.
+	Functions() string
+	// Answer answers the field Indexer of an argument of atomic.ask, with a value for encoding/json. client is nil in an
+	// open network. A *pgconn.PgError keeps its code.
+	Answer(ctx context.Context, client *access.Client, question json.RawMessage) (any, error)
+	// Lead begins the work of a term. The writer calls review for each database: at first, after a commit
+	// that has called atomic.wake, and now and then once review has reported work. conn is as in Host.Administer, or nil
+	// if the database lacks the functions.
+	Lead(Host) (review func(ctx context.Context, database string, conn *pgconn.PgConn) (works bool, err error))
+}
+
+// A Host is the writer during one term.
+type Host interface {
+	// Go runs a job with a context that ends with the term. It does nothing afterwards.
+	Go(job func(context.Context))
+	// Administer calls f in a transaction of the node's superuser, if the database has the functions. f must touch
+	// no object of a user.
+	Administer(ctx context.Context, database string, f func(*pgconn.PgConn) error) error
+	// LogIn returns a session of a role, with all the limits of a client's own. client is from access.Gate.ActFor, or nil
+	// in an open network.
+	LogIn(ctx context.Context, database, role string, client *access.Client) (*pgconn.PgConn, error)
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The
@@ -242,8 +270,8 @@ func (have *inventory) planAll(script *strings.Builder, o offer) {
 	if !have.schemas[foreignSchema] {
 		script.WriteString(makeServer)
 	}
-	if have.plan(script, o.tables); o.atomic {
-		have.planFunctions(script)
+	if have.plan(script, o.tables); o.hasFunctions(atomicSchema) {
+		have.planFunctions(script, o)
 	}
 	if o.optIn && !have.shares { // a writer of 1.0 would take a shared schema for a user's
 		script.WriteString(fragments.Replace(sharing))

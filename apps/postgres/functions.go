@@ -2,18 +2,21 @@ package postgres
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	_ "embed" // for atomic.sql
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"golang.org/x/crypto/sha3"
 
@@ -30,6 +33,7 @@ var functions string
 
 const (
 	atomicSchema = "atomic"
+	ledgerApp    = "ledger"
 	// maxPartsBytes bounds the JSON of a transaction's parts, whose bytes are in base64.
 	maxPartsBytes = 2 * consensus.MaxRecordBytes
 )
@@ -38,7 +42,7 @@ var functionName = regexp.MustCompile(`(?m)^CREATE OR REPLACE FUNCTION (\w+)\.(\
 
 // planFunctions writes the statements that install the functions, unless the database has them. It
 // leaves out a function whose schema or name belongs to a user.
-func (have *inventory) planFunctions(script *strings.Builder) {
+func (have *inventory) planFunctions(script *strings.Builder, o offer) {
 	free := func(schema string) bool {
 		if _, exists := have.schemas[schema]; !exists && !have.roles[schema] {
 			text := makeSchema
@@ -54,10 +58,10 @@ func (have *inventory) planFunctions(script *strings.Builder) {
 		return
 	}
 	var paragraphs []string
-	for paragraph := range strings.SplitSeq(functions, "\n\n") {
+	for paragraph := range strings.SplitSeq(strings.Replace(functions, "{{indexes}}", o.indexes, 1), "\n\n") {
 		if m := functionName.FindStringSubmatch(paragraph); m != nil && m[1] != atomicSchema {
 			schema := have.names.of(m[1])
-			if schema == "" || !free(schema) || have.taken[pathOf(schema, m[2])+"()"] {
+			if schema == "" || !o.hasFunctions(m[1]) || !free(schema) || have.taken[pathOf(schema, m[2])+"()"] {
 				continue
 			}
 			paragraph = strings.ReplaceAll(paragraph, "FUNCTION "+m[1]+".", "FUNCTION "+quoteName(schema)+".")
@@ -160,6 +164,9 @@ var states = []struct {
 	{apps.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {apps.ErrStopped, "57P03"},
 }
 
+// reasons has the SQLSTATE for each apps.Reason.Class of the ledger (docs/atomic.md).
+var reasons = map[string]string{"reverted": "LD101", "repeated": "LD102", "nonceTooHigh": "LD103", "insufficientFunds": "LD104"}
+
 func errorResponse(err error) *pgproto3.ErrorResponse {
 	m := &pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "P0001", Message: strings.ReplaceAll(err.Error(), "\x00", "")}
 	for _, s := range slices.Backward(states) {
@@ -167,35 +174,60 @@ func errorResponse(err error) *pgproto3.ErrorResponse {
 			m.Code = s.code
 		}
 	}
+	facts := make(map[string]any)
 	if r, ok := errors.AsType[*refusal](err); ok {
 		m.Code = r.code
-	} else if code := stateOf(err); code != "" {
-		m.Code = code
+	} else if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		m.Code, m.Message, m.Hint = e.Code, strings.ReplaceAll(e.Message, "\x00", ""), e.Hint
 	} else if p, ok := errors.AsType[*apply.PartError](err); ok && p.LSN != 0 {
-		m.Detail = fmt.Sprintf("The refused commit is at LSN %d of the log.", p.LSN)
+		m.Detail, facts["lsn"] = fmt.Sprintf("The refused commit is at LSN %d of the log.", p.LSN), p.LSN
+	}
+	if r, ok := errors.AsType[*apps.Reason](err); ok {
+		maps.Copy(facts, r.Facts)
+		detail, _ := json.Marshal(facts) // as Reason demands
+		m.Code, m.Hint, m.Detail = cmp.Or(reasons[r.Class], m.Code), r.Hint, string(detail)
 	}
 	return m
 }
 
-// A question is the argument of atomic.ask. It has Hash, Messages, Query or Inventory.
+// hashOf returns the hash of a signed transaction.
+func hashOf(signed []byte) string {
+	h := sha3.NewLegacyKeccak256()
+	h.Write(signed)
+	return fmt.Sprintf("%#x", h.Sum(nil))
+}
+
+// A question is the argument of atomic.ask. It has Hash, Messages, Parts, Query, Lookup, Inventory or Indexer.
 type question struct {
 	Hash     []byte          // a signed transaction
 	Messages json.RawMessage // to check for the topics
-	Role     *string         // of the session that enqueues them; nil: check only their size
+	Parts    string          // the lines of atomic.defer
+	Role     *string         // of the session that enqueues either; nil: check only the size of Messages
 	Query    string          // for the embedded database; each row becomes an object of texts
+	Lookup   string          // names one of lookups in its place
 	Args     [][]byte
+	Indexer  json.RawMessage
 
 	Inventory [][]string      // of a database in which ledgerd_install runs
 	Schemas   json.RawMessage // the argument of that call
 }
+
+// lookups are the queries that leave nothing in their session, which the next one of the client may use. To open a
+// session costs thirty times as much.
+var lookups = map[string]string{
+	"key":     "SELECT value, revision FROM kv.current WHERE key = $1",
+	"znode":   "SELECT data, mzxid FROM zookeeper.nodes WHERE path = $1",
+	"account": "SELECT nonce FROM chain.accounts WHERE address = $1",
+}
+
+// At most maxReaders such sessions are idle, each for keepReader.
+const maxReaders, keepReader = 32, time.Minute
 
 // questionTimeout bounds an answer, because a cancel does not interrupt dblink.
 const questionTimeout = 30 * time.Second
 
 // serveQuestions serves a connection of atomic.ask.
 func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
-	defer cancel()
 	client := a.clientOf(conn)
 	serveQueries(conn, 2*maxPartsBytes, func(b *pgproto3.Backend, text string) bool {
 		var q question
@@ -217,41 +249,91 @@ func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
 	})
 }
 
-func (a *App) answer(ctx context.Context, client *access.Client, q question, yield func(any) error) (err error) {
+// answer answers a question. serving ends with the server.
+func (a *App) answer(serving context.Context, client *access.Client, q question, yield func(any) error) (err error) {
+	ctx, cancel := context.WithTimeout(serving, questionTimeout)
+	defer cancel()
 	embedded, has := a.embedded()
-	switch e := a.endpoint.Load(); {
+	e := a.endpoint.Load()
+	switch writes := q.Messages != nil || q.Parts != ""; {
 	case q.Hash != nil:
-		h := sha3.NewLegacyKeccak256()
-		h.Write(q.Hash)
-		return yield(fmt.Sprintf("%#x", h.Sum(nil)))
+		return yield(hashOf(q.Hash))
+	case q.Indexer != nil && has && embedded.Indexer() != nil:
+		if client == nil && a.enforced() {
+			return &refusal{"42501", "permission denied: only a named client may use indexes; connect again"}
+		}
+		answer, err := embedded.Indexer().Answer(ctx, client, q.Indexer)
+		if err != nil {
+			return err
+		}
+		return yield(answer)
 	case q.Inventory != nil && has:
 		script, err := newInventory(q.Inventory).planInstall(a.offer(embedded), q.Schemas)
 		if err != nil {
 			return err
 		}
 		return yield(script)
-	case q.Messages != nil && e != nil && e.writer != nil:
+	case writes && e != nil && e.writer != nil:
 		if q.Role == nil {
 			client = nil
 		} else if err := e.permitParts(ctx, client, *q.Role); err != nil {
 			return err
+		} else if q.Parts != "" {
+			return e.writer.deferParts(ctx, client, []byte(q.Parts), yield)
 		}
 		_, err = a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages})
 		return err
-	case q.Messages != nil:
+	case writes:
 		return &refusal{"25006", "a standby cannot write to topics"}
-	case q.Query == "" || !has:
+	case cmp.Or(q.Query, lookups[q.Lookup]) == "" || !has:
 		return fmt.Errorf("%w: nothing to read", consensus.ErrInvalid)
+	case e == nil:
+		return &refusal{"57P03", "the server admits no clients now"}
 	}
-	near, far := net.Pipe()
-	served := make(chan struct{})
-	go func() { embedded.ServeForeign(ctx, far, client); close(served) }()
-	defer func() { near.Close(); <-served }()
-	conn, err := connect(ctx, embeddedDatabase, func(context.Context) (net.Conn, error) { return near, nil })
-	if err != nil {
+	var conn *pgconn.PgConn
+	if q.Query == "" && client.Err() == nil {
+		conn = e.readers.take(func(one pooled) bool { return one.key == client })
+	}
+	if conn != nil && read(ctx, conn, lookups[q.Lookup], q.Args, yield) != nil { // the node may have ended the idle session
+		_ = conn.Close(ctx) // the next attempt has the error
+		conn = nil
+	}
+	if conn == nil {
+		if conn, err = e.openReader(serving, embedded, client); err != nil {
+			return err
+		}
+		err = read(ctx, conn, cmp.Or(q.Query, lookups[q.Lookup]), q.Args, yield)
+	}
+	if err != nil || q.Query != "" {
+		_ = conn.Close(ctx) // the result is known
 		return err
 	}
-	result := conn.ExecParams(ctx, q.Query, q.Args, nil, nil, nil)
+	e.readers.put(ctx, client, conn, keepReader)
+	e.readers.makeRoom(ctx, maxReaders)
+	return nil
+}
+
+// openReader returns a client's session of the embedded database, which ends with ctx or with the endpoint.
+func (e *endpoint) openReader(ctx context.Context, embedded Embedded, client *access.Client) (*pgconn.PgConn, error) {
+	near, far := net.Pipe()
+	e.server.background.Go(func() {
+		ctx, cancel := e.context(ctx)
+		defer cancel()
+		embedded.ServeForeign(ctx, far, client)
+	})
+	dialed := false // a cancel request would dial again; the end of the connection cancels too
+	return connect(ctx, embeddedDatabase, func(context.Context) (net.Conn, error) {
+		if dialed {
+			return nil, net.ErrClosed
+		}
+		dialed = true
+		return near, nil
+	})
+}
+
+// read yields each row of a query as an object of texts.
+func read(ctx context.Context, conn *pgconn.PgConn, query string, args [][]byte, yield func(any) error) (err error) {
+	result := conn.ExecParams(ctx, query, args, nil, nil, nil)
 	for err == nil && result.NextRow() {
 		row := make(map[string]any)
 		for i, column := range result.FieldDescriptions() {

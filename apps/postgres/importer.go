@@ -21,12 +21,23 @@ type offer struct {
 	tables []ForeignTable
 	atomic bool // the functions of atomic.sql too
 	optIn  bool // only for the databases that ask; false under the rules of 1.0
+	// indexes is Indexer.Functions, or "". They need the schemas atomic and chain of atomic.sql.
+	indexes string
 }
 
 func (a *App) offer(embedded Embedded) offer {
 	spec, _ := a.rules()
 	_, atomic := spec.Apps[consensus.AppAtomic]
-	return offer{embedded.ForeignTables(), atomic, spec.Rules[Name] >= notedRules}
+	o := offer{tables: embedded.ForeignTables(), atomic: atomic, optIn: spec.Rules[Name] >= notedRules}
+	if indexer := embedded.Indexer(); indexer != nil && o.optIn {
+		o.indexes = indexer.Functions()
+	}
+	return o
+}
+
+// hasFunctions reports whether the offer has the functions of a schema.
+func (o offer) hasFunctions(schema string) bool {
+	return o.atomic || o.indexes != "" && (schema == atomicSchema || schema == "chain")
 }
 
 // schemas returns the usual names of the offer's schemas, sorted.
@@ -35,8 +46,8 @@ func (o offer) schemas() []string {
 	for _, t := range o.tables {
 		all[t.Schema] = true
 	}
-	if o.atomic {
-		for _, m := range functionNames() {
+	for _, m := range functionNames() {
+		if o.hasFunctions(m[1]) {
 			all[m[1]] = true
 		}
 	}

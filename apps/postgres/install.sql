@@ -23,6 +23,10 @@ BEGIN
     LOCK atomic.outbox;
     IF EXISTS (TABLE atomic.outbox) THEN
       RAISE 'the outbox has messages that are not published yet' USING ERRCODE = '55006';
+    ELSIF to_regproc('atomic.followed') IS NOT NULL THEN
+      IF EXISTS (SELECT FROM atomic.followed()) THEN
+        RAISE 'the writer fills an index of this database; call chain.unfollow first' USING ERRCODE = '55006';
+      END IF;
     END IF;
   END IF;
   FOR step IN SELECT type, string_agg(format('ALTER EXTENSION plpgsql DROP %s %s;', kind, identity), '') AS release,

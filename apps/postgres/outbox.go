@@ -1,17 +1,24 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -19,8 +26,15 @@ import (
 // The writer deletes the oldest rows of atomic.outbox and publishes them in one atomic commit. So each
 // message arrives once, and there is no position to keep. Logical decoding would show commits that
 // the log may still refuse, and its slots do not survive a takeover.
+//
+// A transaction that PostgreSQL cannot prepare commits alone, with its messages and keys in the outbox
+// (session.divert). An atomic commit then waits for the rows of its own topics and keys, to keep their order.
 
-const topicsApp = "topics"
+const (
+	topicsApp, kvApp = "topics", "kv"
+	// keysTopic stands for all keys in the outbox. It is no valid name of a topic.
+	keysTopic = "kv:"
+)
 
 // A queue is the messages of a topic in a database's outbox. The topic "" stands for the list of topics.
 type queue struct{ database, topic string }
@@ -36,19 +50,155 @@ const (
 	hasOutbox  = `SELECT FROM pg_tables WHERE schemaname = 'atomic' AND tablename = 'outbox' AND tableowner = current_user`
 	listTopics = `WITH RECURSIVE t(topic) AS (SELECT min(topic) FROM atomic.outbox
 	UNION ALL SELECT (SELECT min(topic) FROM atomic.outbox WHERE topic > t.topic) FROM t WHERE topic IS NOT NULL) SELECT topic FROM t WHERE topic IS NOT NULL`
-	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER (ORDER BY id) AS total
-	FROM (SELECT id, octet_length(message) AS size FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT $2) AS o
-), gone AS (DELETE FROM atomic.outbox WHERE topic = $1 AND id = ANY (ARRAY(SELECT id FROM oldest WHERE total = size OR total < 262144)) RETURNING id, message)
+	// keyOfRow is the key of a row in base64, or NULL for a message. A commit can write a key only once.
+	keyOfRow   = `CASE WHEN topic = '` + keysTopic + `' THEN split_part(message, '"', 6) END`
+	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER (ORDER BY id) AS total, count(key) OVER (PARTITION BY key ORDER BY id) AS writes
+	FROM (SELECT id, octet_length(message) AS size, ` + keyOfRow + ` AS key FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT $2) AS o
+), gone AS (DELETE FROM atomic.outbox WHERE topic = $1 AND id = ANY (ARRAY(
+	SELECT id FROM oldest WHERE (total = size OR total < 262144) AND id < ALL (SELECT id FROM oldest WHERE writes > 1))) RETURNING id, message)
 SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned(), count(*), min(id) FROM gone`
+	// findNewest returns the newest row up to the id $3 with one of the topics $1 and of the keys $2 (null: any),
+	// and whether there are rows at all.
+	findNewest = `SELECT max((SELECT id FROM atomic.outbox WHERE topic = t AND id <= $3::bigint
+	AND ($2::jsonb = 'null' OR coalesce($2::jsonb ? (` + keyOfRow + `), true)) ORDER BY id DESC LIMIT 1)), (SELECT min(topic) FROM atomic.outbox) IS NOT NULL
+FROM jsonb_array_elements_text($1) AS t`
 )
+
+// A deferral is a row for the outbox.
+type deferral struct {
+	topic   string
+	key     []byte // only with keysTopic
+	message json.RawMessage
+}
+
+// requestOf returns the request for a list of an outbox's messages.
+func requestOf(topic, list string) map[string]json.RawMessage {
+	if topic == keysTopic {
+		return map[string]json.RawMessage{kvApp: []byte(`{"success":` + list + "}")}
+	}
+	return map[string]json.RawMessage{topicsApp: []byte(list)}
+}
+
+const cureForParts = "Only topics.publish, kv.put and kv.delete can follow such a transaction, through the outbox. For the other writes and for checked reads, " +
+	"use a transaction of their own; it may read with chain.query, kv.get and zookeeper.get."
+
+// deferralsOf returns the rows for the messages and the plain writes of keys in a result of mergeParts, and
+// the applications whose requests have anything else.
+func deferralsOf(requests map[string]json.RawMessage) (all []deferral, others []string) {
+	for _, app := range slices.Sorted(maps.Keys(requests)) {
+		var messages []json.RawMessage
+		var txn struct{ Success []keyWrite }
+		switch {
+		case app == topicsApp && json.Unmarshal(requests[app], &messages) == nil:
+			for _, m := range messages {
+				var to struct{ Topic string }
+				_ = json.Unmarshal(m, &to) // makeParts refuses it too
+				if to.Topic == keysTopic {
+					to.Topic = ""
+				}
+				all = append(all, deferral{topic: to.Topic, message: m})
+			}
+		case app == kvApp && apps.DecodeRequest(requests[app], &txn) == nil && !slices.ContainsFunc(txn.Success, keyWrite.invalid):
+			for _, write := range txn.Success {
+				m, _ := json.Marshal(write) // never fails; keyOfRow depends on its form
+				all = append(all, deferral{keysTopic, cmp.Or(write.Put, write.Delete).Key, m})
+			}
+		default:
+			others = append(others, app)
+		}
+	}
+	return all, others
+}
+
+// A keyWrite is a RequestOp of etcd, as kv.put and kv.delete make it.
+type keyWrite struct {
+	Put    *keyValue `json:"request_put,omitempty"`
+	Delete *keyValue `json:"request_delete_range,omitempty"`
+}
+
+type keyValue struct {
+	Key   []byte `json:"key"`
+	Value []byte `json:"value,omitempty"`
+}
+
+func (w keyWrite) invalid() bool { return (w.Put == nil) == (w.Delete == nil) }
+
+// deferParts yields the topic and the message of each row for the lines of a transaction's parts, if its
+// client could make that write now.
+func (w *writer) deferParts(ctx context.Context, client *access.Client, lines []byte, yield func(any) error) error {
+	requests, err := mergeParts(lines)
+	if err != nil {
+		return err
+	}
+	all, others := deferralsOf(requests)
+	if others != nil || !w.noted() {
+		return &refusal{"0A000", fmt.Sprintf("this transaction cannot commit atomically, and has a part for %s. %s", strings.Join(others, " and "), cureForParts)}
+	}
+	for _, d := range all {
+		request := requestOf(d.topic, "["+string(d.message)+"]")
+		if _, err := w.makeParts(ctx, client, request); err != nil {
+			return err
+		} else if d.topic == keysTopic && client != nil { // the node delivers it without a user of etcd
+			if _, err := w.makeParts(ctx, nil, request); err != nil {
+				return &refusal{"0A000", fmt.Sprintf("keys cannot follow through the outbox while etcd's own users are on; write them in a transaction of their own (%v)", err)}
+			}
+		}
+		if err := yield([]string{d.topic, string(d.message)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// outboxPatience is how long an atomic commit waits for the outbox.
+const outboxPatience = 10 * time.Second
+
+// awaitOutbox returns when a database's outbox has delivered what it has now for the topics and keys of requests.
+func (w *writer) awaitOutbox(ctx context.Context, database, oid string, requests map[string]json.RawMessage) error {
+	if used, known := w.commits.enqueues.Load(oid); known && used == false && oid != "" {
+		return nil
+	}
+	all, others := deferralsOf(requests)
+	topics, keys := make(map[string]bool), [][]byte{}
+	for _, d := range all {
+		if topics[d.topic] = true; d.key != nil {
+			keys = append(keys, d.key)
+		}
+	}
+	if slices.Contains(others, kvApp) { // it may concern any key
+		topics[keysTopic], keys = true, nil
+	}
+	topicList, _ := json.Marshal(slices.Collect(maps.Keys(topics))) // never fails
+	keyList, _ := json.Marshal(keys)
+	for newest, begun := fmt.Sprint(math.MaxInt64), time.Now(); len(topics) > 0; {
+		var found [][]string
+		err := w.Administer(ctx, database, func(conn *pgconn.PgConn) (err error) {
+			found, err = rows(ctx, conn, findNewest, string(topicList), string(keyList), newest)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		w.commits.enqueues.LoadOrStore(oid, field(found, 1) == "t")
+		if newest = field(found, 0); newest == "" {
+			break
+		} else if time.Since(begun) > outboxPatience {
+			return &refusal{"55006", fmt.Sprintf("an earlier write to one of this transaction's topics or keys still waits in the outbox, with the id %s; "+
+				"the messages of the writer's node have the reason", newest)}
+		} else if err := wait.Sleep(ctx, poll/20); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // errOff blocks the queues of a network without atomic commits.
 var errOff = errors.New("atomic commits are off; turn them on, or end the capture of tables with topics.release")
 
-// scanOutboxes wakes all queues. Without atomic commits it does so only once, to report what waits.
+// scanOutboxes wakes all queues. Without atomic commits and indexes it does so only once, to report what waits.
 func (w *writer) scanOutboxes(ctx context.Context) {
 	for scanned := false; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
-		if !scanned || w.dispatcher().Atomic() == nil {
+		if !scanned || w.dispatcher().Atomic() == nil || w.commits.reviews.Load() {
 			databases, err := w.server.ask(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
 			scanned = err == nil
 			for _, row := range databases {
@@ -118,29 +268,57 @@ func (c *commits) blockedQueues() (n int) {
 	return n
 }
 
+// Administer implements Host. f may also end the transaction.
+func (w *writer) Administer(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
+	return w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
+		if _, err := rows(ctx, conn, "BEGIN; "+lockObjects+" IN ROW SHARE MODE"); err != nil {
+			return err
+		} else if found, err := rows(ctx, conn, hasOutbox); len(found) == 0 {
+			return errors.Join(err, conn.Close(ctx)) // nobody needs it again
+		} else if err := f(conn); err != nil || conn.TxStatus() == wire.Idle {
+			return err
+		}
+		return conn.Exec(ctx, "COMMIT").Close()
+	})
+}
+
+// survey wakes the queues of a database, and lets the Indexer look at it.
+func (w *writer) survey(ctx context.Context, database string) error {
+	c, installed := &w.commits, false
+	review := func(conn *pgconn.PgConn) (err error) {
+		works := false
+		if c.review != nil {
+			works, err = c.review(ctx, database, conn)
+		}
+		c.reviews.CompareAndSwap(false, works)
+		return err
+	}
+	err := w.Administer(ctx, database, func(conn *pgconn.PgConn) error {
+		found, err := rows(ctx, conn, listTopics)
+		for _, row := range found {
+			w.wake(queue{database, row[0]})
+		}
+		installed = true
+		return cmp.Or(err, review(conn))
+	})
+	if err == nil && !installed {
+		return review(nil)
+	} else if err != nil { // the next scan tries again
+		c.reviews.Store(true)
+	}
+	return err
+}
+
 // drain publishes at most limit of a queue's oldest messages. It returns how many it has tried, and the
 // id of the first one.
 func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, oldest string, err error) {
+	if q.topic == "" {
+		return 0, "", w.survey(ctx, q.database)
+	}
 	var f *flight
-	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) (err error) {
-		if _, err := rows(ctx, conn, "BEGIN; "+lockObjects+" IN ROW SHARE MODE"); err != nil {
-			return err
-		}
-		defer func() {
-			if err == nil && f == nil && !conn.IsClosed() {
-				err = conn.Exec(ctx, "ROLLBACK").Close()
-			}
-		}()
-		found, err := rows(ctx, conn, hasOutbox)
-		if len(found) == 0 {
-			return errors.Join(err, conn.Close(ctx)) // nobody needs it again
-		} else if q.topic == "" {
-			found, err = rows(ctx, conn, listTopics)
-			for _, row := range found {
-				w.wake(queue{q.database, row[0]})
-			}
-			return err
-		} else if w.dispatcher().Atomic() != nil {
+	err = w.Administer(ctx, q.database, func(conn *pgconn.PgConn) (err error) {
+		var found [][]string
+		if w.dispatcher().Atomic() != nil {
 			found, err = rows(ctx, conn, "SELECT id FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT 1", q.topic)
 			if count, oldest = len(found), field(found, 0); count > 0 {
 				return errOff
@@ -152,7 +330,7 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 		}
 		count, _ = strconv.Atoi(field(found, 2)) // the server has made the number
 		oldest = field(found, 3)
-		parts, err := w.makeParts(ctx, nil, map[string]json.RawMessage{topicsApp: []byte(field(found, 0))})
+		parts, err := w.makeParts(ctx, nil, requestOf(q.topic, field(found, 0)))
 		if err == nil {
 			f, err = w.launch(nil, q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
 				results, err := conn.Exec(ctx, text).ReadAll()

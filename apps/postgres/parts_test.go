@@ -252,5 +252,5 @@ func TestPoolIsBounded(t *testing.T) {
 	for _, database := range []string{"postgres", "template1"} {
 		require.NoError(t, p.use(t.Context(), s.endpoint.Load().server, database, func(*pgconn.PgConn) error { return nil }))
 	}
-	require.Nil(t, p.take(func(one pooled) bool { return one.database == "postgres" }))
+	require.Nil(t, p.take(func(one pooled) bool { return one.key == "postgres" }))
 }

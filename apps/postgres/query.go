@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"ledgerd/apps/postgres/process"
 )
@@ -40,10 +42,10 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 		params["transaction_timeout"] = "0"
 	}
 	dial := func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) }
-	conn, err := connectWith(ctx, database, params, dial)
+	conn, err := connectAs(ctx, nodeRole, database, params, dial)
 	if stateOf(err) == "0A000" { // MULE_INTERNAL has no conversion to UTF8
 		params["client_encoding"] = "SQL_ASCII"
-		return connectWith(ctx, database, params, dial)
+		return connectAs(ctx, nodeRole, database, params, dial)
 	}
 	return conn, err
 }
@@ -64,17 +66,24 @@ func sessionParams(database string) map[string]string {
 // connect is server.connect through dial. For embeddedDatabase, dial must lead to the node.
 func connect(ctx context.Context, database string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
 	if database == embeddedDatabase {
-		return connectWith(ctx, database, nil, dial)
+		return connectAs(ctx, nodeRole, database, nil, dial)
 	}
-	return connectWith(ctx, database, sessionParams(database), dial)
+	return connectAs(ctx, nodeRole, database, sessionParams(database), dial)
 }
 
-func connectWith(ctx context.Context, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
+func connectAs(ctx context.Context, role, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig("host=/ sslmode=disable target_session_attrs=any user=" + nodeRole)
 	if err != nil {
 		return nil, err
 	}
-	config.Database, config.RuntimeParams = database, params
+	config.User, config.Database, config.RuntimeParams = role, database, params
+	if role != nodeRole { // the role's triggers can raise messages of a gigabyte
+		config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+			f := pgproto3.NewFrontend(r, w)
+			f.SetMaxBodyLen(maxPartsBytes)
+			return f
+		}
+	}
 	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
 	return pgconn.ConnectConfig(ctx, config)
 }
@@ -163,14 +172,19 @@ func stateOf(err error) string {
 type pool struct {
 	slots  chan struct{} // has a token for each connection in the first second of its use
 	shares sync.Map      // by database, a channel with a token for each connection in use
-	mu     sync.Mutex
-	idle   []pooled
+	shelf
+}
+
+// A shelf keeps idle connections for a time.
+type shelf struct {
+	mu   sync.Mutex
+	idle []pooled // the oldest first
 }
 
 type pooled struct {
-	database string
-	conn     *pgconn.PgConn
-	expiry   *time.Timer
+	key    any
+	conn   *pgconn.PgConn
+	expiry *time.Timer
 }
 
 // A database whose owner holds the node up gets only its share of the pool.
@@ -194,9 +208,9 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	conn := p.take(func(one pooled) bool { return one.database == database })
+	conn := p.take(func(one pooled) bool { return one.key == database })
 	if conn == nil {
-		p.makeRoom(ctx)
+		p.makeRoom(ctx, cap(p.slots)-len(p.slots))
 		if database == "" {
 			conn, err = s.connectAny(ctx)
 		} else {
@@ -214,25 +228,30 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 		_ = conn.Close(ctx) // also ends its transaction
 		return err
 	}
+	p.put(ctx, database, conn, time.Second)
+	return nil
+}
+
+// put keeps a connection under a comparable key, and closes it after a time.
+func (p *shelf) put(ctx context.Context, key any, conn *pgconn.PgConn, keep time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.idle = append(p.idle, pooled{database, conn, time.AfterFunc(time.Second, func() {
+	p.idle = append(p.idle, pooled{key, conn, time.AfterFunc(keep, func() {
 		if p.take(func(one pooled) bool { return one.conn == conn }) != nil {
 			_ = conn.Close(context.WithoutCancel(ctx)) // nothing depends on it
 		}
 	})})
-	return nil
 }
 
-// makeRoom closes the oldest idle connection if the pool has more connections than slots.
-func (p *pool) makeRoom(ctx context.Context) {
-	if conn := p.take(func(one pooled) bool { return one == p.idle[0] && len(p.idle)+len(p.slots) > cap(p.slots) }); conn != nil {
+// makeRoom closes the oldest connection if there are more than most.
+func (p *shelf) makeRoom(ctx context.Context, most int) {
+	if conn := p.take(func(one pooled) bool { return one == p.idle[0] && len(p.idle) > most }); conn != nil {
 		_ = conn.Close(ctx) // nothing depends on it
 	}
 }
 
 // take removes the newest idle connection that matches, and returns it or nil. matches runs under mu.
-func (p *pool) take(matches func(pooled) bool) *pgconn.PgConn {
+func (p *shelf) take(matches func(pooled) bool) *pgconn.PgConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, one := range slices.Backward(p.idle) {

@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/postgres/backlog"
 	"ledgerd/apps/postgres/wire"
@@ -203,7 +205,10 @@ func (s *session) answer(kind byte, body []byte, whole bool) (hidden bool, err e
 	case kind == 'N':
 		parts, outbox := bytes.Contains(body, []byte(hintParts)), bytes.Contains(body, []byte(hintOutbox))
 		s.mu.marked = s.mu.marked || parts
-		s.enqueued.CompareAndSwap(false, outbox)
+		if outbox {
+			s.enqueued.Store(true)
+			s.writer.commits.enqueues.Store(s.oid, true)
+		}
 		return parts || outbox, nil
 	case kind == 'S' || kind == 'A' || kind == 'E' && bytes.HasPrefix(body, []byte("SFATAL\x00")):
 		if name, value := cutName(body); kind == 'S' && string(name) == "session_authorization" && s.role == "" {
@@ -547,7 +552,8 @@ func (s *session) confirm(ctx context.Context, portal []byte) error {
 const readParts = `SET CONSTRAINTS ALL IMMEDIATE; SELECT '%s', pg_catalog.pg_current_xact_id_if_assigned(),
 pg_catalog.encode(pg_catalog.convert_to(pg_catalog.current_database(), pg_catalog.getdatabaseencoding()), 'base64'),
 pg_catalog.encode(pg_catalog.convert_to(pg_catalog.left(pg_catalog.concat(
-	pg_catalog.current_setting('ledgerd.older_parts', true), pg_catalog.current_setting('ledgerd.parts', true)), %d), 'UTF8'), 'base64')`
+	pg_catalog.current_setting('ledgerd.older_parts', true), pg_catalog.current_setting('ledgerd.parts', true)), %d), 'UTF8'), 'base64'),
+pg_catalog.pg_backend_pid(), pg_catalog.to_regproc('atomic.divert')`
 
 // commit ends a transaction with parts, or returns errOrdinary. After success, the client has CommandComplete.
 func (s *session) commit(ctx context.Context, replaced byte) error {
@@ -556,17 +562,23 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	var f *flight
 	switch row := e.row.Values; {
 	case err != nil:
-	case len(row) != 4 || string(row[0]) != nonce:
+	case len(row) != 6 || string(row[0]) != nonce:
 		return errors.Join(errProtocol, s.Close())
 	case row[1] == nil || len(row[3]) == 0: // a savepoint has dropped the parts, or the mark is forged
 		return errOrdinary
 	default:
 		database, _ := base64.StdEncoding.DecodeString(string(row[2])) // the server has encoded both
 		lines, _ := base64.StdEncoding.DecodeString(string(row[3]))
-		f, err = s.prepare(ctx, replaced, string(database), string(row[1]), nonce, lines)
+		var requests map[string]json.RawMessage
+		if requests, err = mergeParts(lines); err == nil && row[5] != nil {
+			err = s.divert(ctx, replaced, string(row[4]), requests)
+		}
+		if err == nil {
+			f, err = s.prepare(ctx, replaced, string(database), string(row[1]), nonce, requests)
+		}
 	}
 	if err != nil {
-		if status, _ := s.state(); status != wire.Idle {
+		if status, _ := s.state(); status != wire.Idle && !errors.Is(err, errOrdinary) {
 			_, _ = s.run(ctx, replaced, "ROLLBACK") // fails only with the session
 		}
 		return err
@@ -574,28 +586,59 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	select {
 	case <-f.done:
 	case <-time.After(quorumTimeout):
-		return &refusal{"40003", "the atomic commit has no outcome yet; all of it or nothing will be applied"}
+		return doubtOf(f.ledger)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	if f.err != nil {
-		return f.err
+		ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+		defer cancel()
+		return s.writer.dispatcher().Explain(ctx, f.parts, f.err)
 	}
 	s.wakeOutbox()
 	var messages []pgproto3.BackendMessage
 	for app, result := range f.result.Results {
 		if r, ok := result.(interface{ Warning() string }); ok && r.Warning() != "" && !s.warned {
 			s.warned = true
-			messages = append(messages, &pgproto3.NoticeResponse{Severity: "NOTICE", SeverityUnlocalized: "NOTICE", Code: "01000", Message: app + ": " + r.Warning()})
+			messages = append(messages, notice(app+": "+r.Warning()))
 		}
 	}
 	return s.tell(nil, append(messages, &pgproto3.CommandComplete{CommandTag: []byte("COMMIT")})...)
 }
 
+// doubtOf returns the error for a commit without an outcome, whose part for the ledger may be nil.
+func doubtOf(signed []byte) error {
+	doubt := &apps.Reason{
+		Err:  &refusal{"40003", "the atomic commit has no outcome yet; all of it or nothing will be applied"},
+		Hint: "Its rows stay locked until then. Repeat it only if a unique key of yours would refuse the repetition.",
+	}
+	if signed != nil {
+		doubt.Facts = map[string]any{"transactionHash": hashOf(signed)}
+	}
+	return doubt
+}
+
+// divert moves the parts into the outbox and returns errOrdinary, if they fit there and PREPARE would fail. It cannot
+// try PREPARE first, because a failure ends the transaction. No function shows a pending NOTIFY, so the server's messages do.
+func (s *session) divert(ctx context.Context, replaced byte, pid string, requests map[string]json.RawMessage) error {
+	if _, others := deferralsOf(requests); others != nil || !s.writer.noted() {
+		return nil
+	}
+	e, err := s.run(ctx, replaced, "SELECT atomic.divert('"+s.writer.server.messages.Notifier(pid)+"')")
+	if err != nil || len(e.row.Values) != 1 || e.row.Values[0] == nil {
+		return err
+	}
+	text := fmt.Sprintf("the transaction has used %s, so it commits alone; its messages and keys follow through the outbox", e.row.Values[0])
+	return cmp.Or(s.tell(nil, notice(text)), errOrdinary)
+}
+
+func notice(text string) *pgproto3.NoticeResponse {
+	return &pgproto3.NoticeResponse{Severity: "NOTICE", SeverityUnlocalized: "NOTICE", Code: "01000", Message: text}
+}
+
 // prepare checks the parts of the session's transaction, and launches its commit.
-func (s *session) prepare(ctx context.Context, replaced byte, database, xid, nonce string, lines []byte) (*flight, error) {
-	requests, err := mergeParts(lines)
-	if err == nil && (!s.permitted || s.writer.enforced()) { // the network may have got clients since
+func (s *session) prepare(ctx context.Context, replaced byte, database, xid, nonce string, requests map[string]json.RawMessage) (_ *flight, err error) {
+	if !s.permitted || s.writer.enforced() { // the network may have got clients since
 		err = s.endpoint.permitParts(ctx, s.named, s.role)
 		s.permitted = err == nil
 	}
@@ -603,12 +646,20 @@ func (s *session) prepare(ctx context.Context, replaced byte, database, xid, non
 	if err == nil {
 		parts, err = s.writer.makeParts(ctx, s.named, requests)
 	}
+	if err == nil {
+		err = s.writer.awaitOutbox(ctx, database, s.oid, requests)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return s.writer.launch(s.named, database, xid, nonce, parts, func(text string) (string, error) {
 		e, err := s.run(ctx, replaced, text)
-		if !e.prepared {
+		var m pgproto3.ErrorResponse
+		if len(e.failure) > headerBytes && m.Decode(e.failure[headerBytes:]) == nil && m.Code == "0A000" {
+			m.Hint = cureForParts
+			b, _ := m.Encode(nil) // it has just been decoded
+			return "", serverError(b)
+		} else if !e.prepared {
 			return "", cmp.Or(err, errors.New("the transaction is not prepared"))
 		}
 		return string(bytes.Join(e.row.Values, nil)), nil

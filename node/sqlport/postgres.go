@@ -126,3 +126,6 @@ func (s *service) trySettings(c *config.Config) error {
 }
 
 var _ postgres.Embedded = (*service)(nil)
+
+// Indexer implements postgres.Embedded.
+func (s *service) Indexer() postgres.Indexer { return nil }

@@ -50,6 +50,7 @@ func TestAtomic(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE TABLE paid (id bigint PRIMARY KEY)")
 	t.Run("functions", r.testFunctions)
 	t.Run("ends", r.testEnds)
+	t.Run("alone", r.testAlone)
 	t.Run("drivers", r.testDrivers)
 	t.Run("refusals", r.testRefusals)
 	t.Run("serializable", r.testSerializable)
@@ -177,10 +178,8 @@ func (r *atomicRig) testEnds(t *testing.T) {
 		{"DO $$ BEGIN PERFORM kv.put('late', 'do'); COMMIT; END $$", "2D000"},
 		{"BEGIN | INSERT INTO late VALUES (8) | COMMIT", "2D000"},
 		{"BEGIN | PAY | INSERT INTO once VALUES (1), (1) | COMMIT", "23505"},
-		{"BEGIN | PAY | NOTIFY paid | COMMIT", "0A000"},
-		{"BEGIN | PAY | CREATE TEMP TABLE scratch () | COMMIT", "0A000"},
-		{"BEGIN | PAY | DECLARE c CURSOR WITH HOLD FOR SELECT 1 | COMMIT", "0A000"},
-		{"BEGIN | PAY | TABLE kv.current | COMMIT", "0A000"},
+		{"BEGIN | PAY | NOTIFY paid | SELECT zookeeper.create('/never', '') | COMMIT", "0A000"},
+		{"BEGIN | PAY | NOTIFY paid | RESET ledgerd.parts | SELECT kv.put('other', '') | COMMIT", "2D000"},
 	} {
 		t.Run(fmt.Sprintf("%.70s", one.script), func(t *testing.T) {
 			id, pay := r.payment()
@@ -195,6 +194,53 @@ func (r *atomicRig) testEnds(t *testing.T) {
 	}
 	require.Equal(t, "7", postgres.Value[string](t, c, "SELECT kv.get('late')"))
 	require.Zero(t, postgres.Value[int](t, c, "SELECT count(*) FROM atomic.armed"))
+}
+
+// testAlone: a transaction that PostgreSQL cannot prepare commits alone, and its messages and keys follow in order.
+func (r *atomicRig) testAlone(t *testing.T) {
+	config, err := pgx.ParseConfig(r.url(r.other))
+	require.NoError(t, err)
+	var notices []string
+	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { notices = append(notices, n.Message) }
+	c, err := pgx.ConnectConfig(t.Context(), config)
+	require.NoError(t, err)
+	defer c.Close(t.Context())
+	postgres.Exec(t, c, `SET client_min_messages = error; CREATE TABLE jobs (n int);
+		CREATE FUNCTION announce() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NOTIFY jobs; RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER announce AFTER INSERT ON jobs INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION announce()`)
+	for _, one := range [][2]string{
+		{"BEGIN | NOTIFY paid | PAY | COMMIT", "NOTIFY"},
+		{"BEGIN; PAY; SELECT pg_notify('paid', ''); COMMIT", "NOTIFY"},
+		{"BEGIN ISOLATION LEVEL SERIALIZABLE | PAY | INSERT INTO jobs VALUES (1) | COMMIT", "NOTIFY"},
+		{"BEGIN | PAY | LISTEN other | COMMIT | UNLISTEN *", "LISTEN"},
+		{"BEGIN | SELECT number FROM chain.blocks WHERE number = 0 | PAY | COMMIT", "a foreign table"},
+		{"BEGIN | PAY | CREATE TEMP TABLE scratch () | COMMIT", "a temporary"},
+		{"BEGIN | PAY | TABLE scratch | COMMIT", "a temporary"},
+		{"BEGIN | PAY | DECLARE c CURSOR WITH HOLD FOR SELECT 1 | COMMIT", "WITH HOLD"},
+		{"BEGIN | NOTIFY paid | ROLLBACK | NOTIFY paid | BEGIN | PAY | COMMIT", ""},
+	} {
+		id, pay := r.payment()
+		notices = nil
+		require.NoError(t, try(t, c, strings.Split(strings.Replace(one[0], "PAY", pay, 1), " | ")...), one[0])
+		require.Equal(t, one[1] != "", len(notices) == 1 && strings.Contains(notices[0], one[1]), "%s: %q", one[0], notices)
+		awaitRows(t, c, "", "TABLE atomic.outbox")
+		r.requirePaid(t, id, true)
+	}
+	requireCode(t, try(t, c, "BEGIN; NOTIFY a; SELECT kv.get_for_update('a'); COMMIT"), "0A000", "Only topics.publish")
+	requireCode(t, try(t, c, "BEGIN; NOTIFY a; SELECT topics.publish('kv:', '', ''); COMMIT"), "22023", "topics: ")
+
+	const writes = 60
+	for n := range writes {
+		b := new(pgx.Batch)
+		b.Queue("BEGIN")
+		b.Queue("SELECT kv.put('order', $1), topics.publish('order', '', $1), CASE WHEN $2 THEN pg_notify('a', '') END", fmt.Sprint(n), n%3 != 2)
+		b.Queue("COMMIT")
+		require.NoError(t, c.SendBatch(t.Context(), b).Close())
+	}
+	require.Equal(t, fmt.Sprintf("(%d,%d)", writes-1, writes), sortedRows(t, c, "SELECT value, version FROM kv.current WHERE key = 'order'"))
+	require.Equal(t, fmt.Sprintf("(%d,t)", writes), sortedRows(t, c, `SELECT count(*), bool_and(convert_from(value, 'UTF8') = "offset"::text) FROM topics.messages WHERE topic = 'order'`))
+	postgres.Exec(t, c, "BEGIN; NOTIFY a; SELECT kv.delete('order'), kv.put('bulk/' || g, '') FROM generate_series(1, 300) g; COMMIT")
+	awaitRows(t, c, "(300,)", "SELECT count(*), kv.get('order') FROM kv.current WHERE key LIKE 'bulk/%'")
 }
 
 func (r *atomicRig) testDrivers(t *testing.T) {
@@ -319,7 +365,7 @@ func (r *atomicRig) testRefusals(t *testing.T) {
 		{"chain.send('0x00')", "", "22023", "ledger: "},
 		{"chain.send('" + revert + "'), chain.send('" + revert + "')", "", "22023", "at most one"},
 		{"topics.publish('paid', g::text, repeat('x', 800000)) FROM generate_series(1, 3) g", "", "54000", "topics: "},
-		{"chain.send('" + revert + "')", "", "P0001", "ledger: "},
+		{"chain.send('" + revert + "')", "", "LD101", "ledger: "},
 	} {
 		t.Run(fmt.Sprintf("%.50s", one.call), func(t *testing.T) {
 			id, pay := r.payment()
@@ -496,6 +542,9 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	testenv.Eventually(t, "the metric shows the topic", func() bool { return r.metric(t, writer, blocked) == 1 })
 	postgres.Exec(t, c, "SELECT topics.enqueue('large', g::text, repeat('x', 900000)) FROM generate_series(1, 3) g")
 	r.awaitMessages(t, "large", 3)
+	if testenv.Long() { // it waits for ten seconds
+		requireCode(t, try(t, c, "BEGIN; SELECT topics.publish('small', 'a', ''); COMMIT"), "55006", "waits in the outbox")
+	}
 	postgres.Exec(t, c, "DELETE FROM atomic.outbox WHERE id = (SELECT min(id) FROM atomic.outbox WHERE topic = 'small')")
 	r.awaitMessages(t, "small", 41)
 	require.Equal(t, sortedRows(t, c, "SELECT array_agg(id ORDER BY id) FROM notes WHERE id <> 41"),
@@ -554,6 +603,8 @@ func (r *atomicRig) testTakeovers(t *testing.T) {
 					id, pay := r.payment()
 					if id%7 == 0 {
 						pay += ", zookeeper.delete('/none')"
+					} else if id%3 == 0 {
+						pay += "; NOTIFY paid"
 					}
 					if _, err = c.Exec(ctx, fmt.Sprintf("BEGIN; UPDATE counts SET n = n + 1 WHERE id = %d; %s; COMMIT", i+1, pay)); err == nil {
 						mu.Lock()
@@ -613,6 +664,7 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	r.admin = login("postgres", "*:admin")
 	id, pay := r.payment()
 	requireCode(t, try(t, rows, "BEGIN; "+pay+"; COMMIT"), "42501", "kv:write")
+	requireCode(t, try(t, rows, "BEGIN; NOTIFY paid; "+pay+"; COMMIT"), "42501", "kv:write")
 	requireCode(t, try(t, rows, "SELECT topics.enqueue('paid', '', '')"), "42501", "topics:write")
 	requireCode(t, try(t, shop, "BEGIN; "+pay+", zookeeper.create('/shop', ''); COMMIT"), "42501", "zookeeper:write")
 	requireCode(t, try(t, shop, "SELECT zookeeper.get('/taken')"), "42501", "")

@@ -94,6 +94,17 @@ func (r *rig) settle(t *testing.T) {
 	}
 }
 
+// awaitRows waits until sortedRows has a result.
+func awaitRows(t *testing.T, c *pgx.Conn, want, query string) {
+	t.Helper()
+	testenv.Retry(t, query, func() error {
+		if got := sortedRows(t, c, query); got != want {
+			return fmt.Errorf("got %s, want %s", got, want)
+		}
+		return nil
+	})
+}
+
 // awaitEnd waits until processes have ended, even if nobody has collected them.
 func awaitEnd(t *testing.T, pids []int) {
 	t.Helper()
