@@ -113,6 +113,9 @@ func (s *service) Client(name string) (known, revoked bool) { return s.node.Guar
 // Settings implements postgres.Embedded.
 func (s *service) Settings() any { return s.node.Options().Config.Now().Settings(postgres.Name) }
 
+// Indexer implements postgres.Embedded.
+func (s *service) Indexer() postgres.Indexer { return s.indexer }
+
 // trySettings returns a *config.Error if PostgreSQL would not start with c.
 func (s *service) trySettings(c *config.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -126,6 +129,3 @@ func (s *service) trySettings(c *config.Config) error {
 }
 
 var _ postgres.Embedded = (*service)(nil)
-
-// Indexer implements postgres.Embedded.
-func (s *service) Indexer() postgres.Indexer { return nil }

@@ -28,6 +28,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/ethrpc"
+	"ledgerd/node/sqlport/indexer"
 	"ledgerd/rpc/registry"
 )
 
@@ -71,11 +72,12 @@ func Service() node.Service {
 }
 
 type service struct {
-	node   *node.Node
-	ledger chain.Ledger // nil without a chain
-	server *server.Server
-	gate   *access.Gate // for the sessions that do not come through port
-	port   port.Port    // nil: only the foreign tables are served
+	node    *node.Node
+	ledger  chain.Ledger     // nil without a chain
+	indexer postgres.Indexer // likewise
+	server  *server.Server
+	gate    *access.Gate // for the sessions that do not come through port
+	port    port.Port    // nil: only the foreign tables are served
 }
 
 func open(n *node.Node, port port.Port) (node.Runner, error) {
@@ -85,6 +87,7 @@ func open(n *node.Node, port port.Port) (node.Runner, error) {
 	if eth := ethrpc.Of(n); eth != nil {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, EventsOf(eth.Contracts), eth.Changed
+		s.indexer = &indexer.Indexer{Ledger: eth.Ledger, Changed: eth.Changed, Sync: s.syncLedger, Gate: s.gate, Logger: n.Options().Logger.With("part", name)}
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()
@@ -147,6 +150,15 @@ func (s *service) sync(ctx context.Context) error {
 		err = wait.Sleep(ctx, time.Millisecond)
 	}
 	return err
+}
+
+// syncLedger waits until this node shows every block that any node has shown.
+func (s *service) syncLedger(ctx context.Context) error {
+	tail, err := s.node.Log().Tail(ctx, consensus.Consistent)
+	if err != nil {
+		return err
+	}
+	return s.ledger.Wait(ctx, tail-1)
 }
 
 // chainLedger adapts the ledger to chain.Ledger.

@@ -30,6 +30,14 @@ func TestAtomicGuide(t *testing.T) {
 	guide.Follow(t, "docs/atomic.md", searchPath(t))
 }
 
+// TestIndexerGuide follows docs/indexer.md: an old and a new event fire a trigger.
+func TestIndexerGuide(t *testing.T) {
+	testenv.Shard(t, "indexer")
+	testenv.Need(t, "psql")
+	testenv.Postgres(t, "postgres")
+	guide.Follow(t, "docs/indexer.md", searchPath(t))
+}
+
 // searchPath returns the variable PATH with ledgerd and Foundry's cast.
 func searchPath(t *testing.T) string {
 	casts, _ := filepath.Glob(filepath.Join(process.Bin(t, ".."), "test/clients/node_modules/@foundry-rs/cast-*/bin"))

@@ -121,6 +121,21 @@ func (g *Gate) identify(ctx context.Context, p Proof) (*Client, error) {
 // and policy bound them too, and its organisation decides who is a Visitor.
 func (g *Gate) Via(node string) *Gate { return &Gate{g.guard, g.opts, &node} }
 
+// ActFor returns the client with a name, for work that the client has left to this node. It is the client as after
+// a login at the member that has added it. Errors: ErrLogin if it has no valid credential; ErrUnavailable.
+func (g *Gate) ActFor(ctx context.Context, name string) (*Client, error) {
+	r := g.guard.roster.Load()
+	if r.Table == nil {
+		return nil, ErrUnavailable
+	}
+	for _, c := range r.named[name] {
+		if c.Err() == nil {
+			return g.Via(r.Table[name].Member).Login(ctx, Proof{Name: name, Relayed: c.credential.ID()})
+		}
+	}
+	return nil, fmt.Errorf("%w: the client %.80q is unknown or revoked, or its credentials have expired", ErrLogin, name)
+}
+
 // errOtherNode means that a command with --home has reached a node with another home.
 var errOtherNode = fmt.Errorf("%w: the token is of another node's operator, so this node has another home", ErrLogin)
 

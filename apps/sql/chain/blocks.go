@@ -62,6 +62,9 @@ func timeOf(timestamp uint64) blockTime {
 	return blockTime(timestamp)
 }
 
+// TimeOf returns the time of a block's timestamp.
+func TimeOf(timestamp uint64) time.Time { return time.Unix(int64(timeOf(timestamp)), 0).UTC() }
+
 func (t blockTime) appendText(out []byte) []byte {
 	return functions.AppendTime(out, time.Unix(int64(t), 0))
 }

@@ -36,7 +36,7 @@ var batchArguments = func() abi.Arguments {
 func eventTables(events []Event) (all []*table) {
 	seen := make(map[string]bool)
 	for _, e := range events {
-		name := snakeCase(e.Contract) + "_" + snakeCase(e.Name) // package abi numbers overloaded events
+		name := SnakeCase(e.Contract) + "_" + SnakeCase(e.Name) // package abi numbers overloaded events
 		if e.Anonymous || len(e.Inputs) > maxArguments || seen[name] || !usableName(name) || strings.Contains(name, ".") {
 			continue
 		}
@@ -49,8 +49,11 @@ func eventTables(events []Event) (all []*table) {
 func eventTable(name string, e abi.Event) *table {
 	columns := slices.Clone(logColumns)
 	topics := map[int]int{} // column → position of its topic
+	taken := func(name string) bool {
+		return slices.ContainsFunc(columns, func(c column) bool { return c.name == name })
+	}
 	for i, in := range e.Inputs {
-		c := column{name: uniqueName(columns, in.Name, i), kind: kindOf(in)}
+		c := column{name: ColumnName(in.Name, i, taken), kind: kindOf(in)}
 		if in.Indexed {
 			c.use = byList
 			topics[len(columns)] = len(topics) + 1
@@ -134,20 +137,20 @@ const document = "JSONB TEXT"
 const maxArguments = 1000
 
 // usableName reports whether PostgreSQL would keep a name as it is. An ABI may have any text.
-func usableName(name string) bool { return name != "" && len(name) <= 63 && isText(name) }
+func usableName(name string) bool { return name != "" && len(name) <= 63 && IsText(name) }
 
-// isText reports whether PostgreSQL's type text can hold a string.
-func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
+// IsText reports whether PostgreSQL's type text can hold a string.
+func IsText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
-// uniqueName returns the name of an argument, or a substitute for an unusable or taken name.
-func uniqueName(taken []column, name string, position int) string {
-	name = snakeCase(name)
+// ColumnName returns the name of the column for an event's argument, or a substitute for an unusable or taken name.
+func ColumnName(name string, position int, taken func(string) bool) string {
+	name = SnakeCase(name)
 	for attempt := 0; ; name += "_" {
 		if !usableName(name) {
 			name = fmt.Sprint("arg", position+attempt*maxArguments)
 			attempt++
 		}
-		if !slices.ContainsFunc(taken, func(c column) bool { return c.name == name }) {
+		if !taken(name) {
 			return name
 		}
 	}
@@ -277,7 +280,7 @@ func columnValue(in abi.Argument, v any) any {
 	case bool, common.Address, common.Hash, []byte:
 		return v
 	case string:
-		if !isText(v) {
+		if !IsText(v) {
 			return `\x` + hex.EncodeToString([]byte(v))
 		}
 		return v
@@ -313,8 +316,8 @@ func columnValue(in abi.Argument, v any) any {
 // backslashes.
 var withoutZeros = strings.NewReplacer(`\\`, `\\`, `\u0000`, `\ufffd`)
 
-// snakeCase returns "token_transfer" for "TokenTransfer".
-func snakeCase(name string) string {
+// SnakeCase returns "token_transfer" for "TokenTransfer".
+func SnakeCase(name string) string {
 	var out strings.Builder
 	letters := []rune(name)
 	for i, c := range letters {

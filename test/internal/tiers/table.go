@@ -110,6 +110,7 @@ var shards = []part{
 		name: "postgres", about: "PostgreSQL under frameworks and faults; the database ledger against PostgreSQL",
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
 	},
+	{name: "indexer", about: "events as tables: 30 takeovers and a restore", before: words("build client-programs")},
 	{name: "postgres-suites", about: "PostgreSQL's regression and isolation suites", before: words("postgres-programs")},
 	{name: "postgres-newest", about: "the tests of the application postgres on the newest PostgreSQL", after: words("postgres-newest")},
 	{

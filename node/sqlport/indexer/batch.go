@@ -1,0 +1,306 @@
+package indexer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/apps/sql/chain"
+	"ledgerd/ledger"
+	"ledgerd/ledger/index"
+)
+
+// A source makes the rows of an index from the chain.
+type source struct {
+	definition
+	ledger   *ledger.Ledger
+	first    uint64                    // the block with the first rows; the children of a factory count from block 0
+	children map[common.Address]uint64 // the block of each one's event
+	skips    []skip
+
+	byTopic   map[common.Hash][]*table
+	anonymous []*table
+}
+
+// A skip sends a log to the rejects, or without Log all logs of a block.
+type skip struct {
+	Block  uint64
+	Log    *uint
+	Reason string
+}
+
+func newSource(d definition, l *ledger.Ledger, first uint64, skips []skip) *source {
+	s := &source{definition: d, ledger: l, first: first, skips: skips, children: make(map[common.Address]uint64), byTopic: make(map[common.Hash][]*table)}
+	for _, t := range d.Tables {
+		if t.Event != nil && t.Event.Anonymous {
+			s.anonymous = append(s.anonymous, t)
+		} else if t.Event != nil {
+			s.byTopic[t.Event.topic] = append(s.byTopic[t.Event.topic], t)
+		}
+	}
+	return s
+}
+
+// The two tables that are not in a definition, and what stands for the deletion of a reject.
+var (
+	rejects, children = &table{Name: rejectsTable}, &table{Name: childrenTable}
+	accepted          = &table{Name: rejectsTable}
+)
+
+// A row is an argument for session.statementFor.
+type row struct {
+	table  *table
+	values [][]byte // texts; nil is NULL
+	block  uint64
+	log    *uint // nil: it comes from no log
+}
+
+// A batch has the rows of the blocks in [from, beyond) for some generations.
+type batch struct {
+	from, beyond uint64
+	generations  [2]int // the first one, and the one after the last
+	rows         []row
+	bytes        int
+}
+
+const (
+	maxBatchBytes  = 4 << 20
+	maxBatchBlocks = 100_000 // so that a search without results shows its progress too
+)
+
+func (b *batch) wants(t *table) bool {
+	return t.Generation >= b.generations[0] && t.Generation < b.generations[1]
+}
+
+// catchesUp reports whether an earlier cursor has passed the blocks.
+func (b *batch) catchesUp() bool { return b.generations[0] > 0 }
+
+func (b *batch) add(t *table, block uint64, log *uint, values ...[]byte) {
+	b.rows = append(b.rows, row{t, values, block, log})
+	for _, v := range values {
+		b.bytes += len(v) + 24
+	}
+}
+
+// read fills a batch, and lowers its end once it has about limit rows. It takes one block at least.
+func (s *source) read(ctx context.Context, b *batch, limit int) error {
+	b.beyond = min(b.beyond, b.from+maxBatchBlocks)
+	from, q := b.from, index.LogQuery{Addresses: s.Addresses, Limit: limit, MaxBytes: maxBatchBytes}
+	if oldest := s.ledger.OldestBlock(); oldest > 0 { // of a fork or a state dump, the ledger has only that header
+		from = max(from, oldest+1)
+	}
+	early := from < s.first
+	if early {
+		if b.beyond = min(b.beyond, s.first); s.Factory == nil || b.catchesUp() {
+			return nil
+		}
+		q.Addresses = []common.Address{*s.Factory}
+	} else if slices.ContainsFunc(s.Tables, func(t *table) bool { return t.Event == nil && b.wants(t) }) {
+		return s.readBlocks(ctx, b, from, limit)
+	} else if s.watchesAll() {
+		q.Topics = make([][]common.Hash, 1)
+		for topic := range s.byTopic {
+			q.Topics[0] = append(q.Topics[0], topic)
+		}
+	}
+	if from >= b.beyond {
+		return nil
+	}
+	q.From, q.To = from, b.beyond-1
+	logs, next, err := s.ledger.SearchLogs(ctx, q)
+	if err != nil && len(logs) > 0 { // the next batch meets the error
+		next, err = logs[len(logs)-1].BlockNumber+1, nil
+	}
+	for b.beyond = next; len(logs) > 0; {
+		n, number := 1, logs[0].BlockNumber
+		for n < len(logs) && logs[n].BlockNumber == number {
+			n++
+		}
+		if s.adopt(b, logs[:n]); !early {
+			s.addLogs(b, logs[:n], timeText(logs[0].BlockTimestamp))
+		}
+		if logs = logs[n:]; b.bytes > maxBatchBytes {
+			b.beyond = number + 1
+			break
+		}
+	}
+	return err
+}
+
+// readBlocks is read for the tables of blocks and of transactions.
+func (s *source) readBlocks(ctx context.Context, b *batch, from uint64, limit int) error {
+	for number := from; number < b.beyond; number++ {
+		var receipts types.Receipts
+		block, err := s.ledger.BlockByNumber(ctx, number)
+		if block != nil && len(block.Transactions()) > 0 {
+			receipts, err = s.ledger.ReceiptsByHash(ctx, block.Hash())
+		}
+		if block == nil || len(receipts) != len(block.Transactions()) {
+			if b.beyond = number; number > from { // the next batch meets the error
+				return nil
+			}
+			return cmp.Or(err, fmt.Errorf("block %d cannot be read", number))
+		} else if err := s.addBlock(b, block, receipts); err != nil {
+			return err
+		} else if len(b.rows) >= limit || b.bytes > maxBatchBytes {
+			b.beyond = number + 1
+		}
+	}
+	return ctx.Err()
+}
+
+func (s *source) addBlock(b *batch, block *types.Block, receipts types.Receipts) error {
+	h, number, when := block.Header(), block.NumberU64(), timeText(block.Time())
+	var logs []*types.Log
+	for _, r := range receipts {
+		logs = append(logs, r.Logs...)
+	}
+	s.adopt(b, logs)
+	wanted := func(name string) *table {
+		i := slices.IndexFunc(s.Tables, func(t *table) bool { return t.Name == name && b.wants(t) })
+		if i < 0 || s.skipped(number, nil) != nil {
+			return nil
+		}
+		return s.Tables[i]
+	}
+	if t := wanted(blocksTable); t != nil {
+		b.add(t, number, nil, decimal(number), hexText(block.Hash().Bytes()), hexText(h.ParentHash[:]), when, decimal(uint64(len(receipts))),
+			decimal(h.GasUsed), decimal(h.GasLimit), bigText(h.BaseFee), hexText(h.Coinbase[:]))
+	}
+	signer, t := s.ledger.Executor().SignerOf(h.Number, h.Time), wanted(transactionsTable)
+	for i, tx := range block.Transactions() {
+		r, recipient := receipts[i], recipientOf(tx, receipts[i])
+		if t != nil && (s.watchesAll() || s.watches(recipient, number) || slices.ContainsFunc(r.Logs, func(l *types.Log) bool { return s.watches(l.Address, number) })) {
+			from, err := types.Sender(signer, tx)
+			if err != nil {
+				return fmt.Errorf("the sender of transaction %v: %w", tx.Hash(), err)
+			}
+			to, created := hexText(recipient[:]), []byte(nil)
+			if tx.To() == nil {
+				to, created = nil, to
+			}
+			b.add(t, number, nil, decimal(number), decimal(uint64(i)), hexText(tx.Hash().Bytes()), when, hexText(from[:]), to, bigText(tx.Value()), decimal(tx.Nonce()),
+				hexText(tx.Data()), strconv.AppendBool(nil, r.Status == types.ReceiptStatusSuccessful), decimal(r.GasUsed), bigText(r.EffectiveGasPrice), created)
+		}
+		s.addLogs(b, r.Logs, when)
+	}
+	return nil
+}
+
+// adopt adds the children in the logs of one block. It comes first, because a constructor's events precede the factory's.
+func (s *source) adopt(b *batch, logs []*types.Log) {
+	for _, l := range logs {
+		if s.Factory == nil || l.Address != *s.Factory || b.catchesUp() {
+			continue
+		}
+		if t, values, _ := s.decode(nil, l); t != nil && t.Child != nil {
+			child := common.HexToAddress(string(values[*t.Child]))
+			if known, ok := s.children[child]; !ok || known >= l.BlockNumber { // a smaller batch may read it again
+				s.children[child] = l.BlockNumber
+				b.add(children, l.BlockNumber, nil, values[*t.Child], decimal(l.BlockNumber))
+			}
+		}
+	}
+}
+
+// watches reports whether an address is one of the definition's, or a child, in a block.
+func (s *source) watches(a common.Address, block uint64) bool {
+	born, isChild := s.children[a]
+	_, listed := slices.BinarySearchFunc(s.Addresses, a, common.Address.Cmp)
+	return listed || isChild && born <= block
+}
+
+var (
+	errNoEvent   = errors.New("the ABI has no event with this topic")
+	errAmbiguous = errors.New("it fits several anonymous events")
+)
+
+// decode returns the table of a log, and appends its arguments to values. Without a table, the error says why the log
+// is a reject, or is nil for a log that does not concern the index.
+func (s *source) decode(values [][]byte, l *types.Log) (found *table, _ [][]byte, misfit error) {
+	watched := s.watches(l.Address, l.BlockNumber)
+	if watched && len(s.byTopic)+len(s.anonymous) > 0 {
+		misfit = errNoEvent
+	}
+	var named []*table
+	if len(l.Topics) > 0 {
+		named = s.byTopic[l.Topics[0]]
+	}
+	for _, t := range named {
+		if t.Child == nil && (watched || s.watchesAll()) || t.Child != nil && s.Factory != nil && l.Address == *s.Factory {
+			all, err := t.Event.decode(values, l.Topics, l.Data)
+			if err == nil {
+				return t, all, nil
+			}
+			misfit = fmt.Errorf("it does not fit the event %s: %w", t.Event.Name, err)
+		}
+	}
+	if !errors.Is(misfit, errNoEvent) {
+		return nil, nil, misfit
+	}
+	var all [][]byte
+	for _, t := range s.anonymous {
+		if fitting, err := t.Event.decode(slices.Clip(values), l.Topics, l.Data); err == nil && found != nil {
+			return nil, nil, errAmbiguous
+		} else if err == nil {
+			found, all, misfit = t, fitting, nil
+		}
+	}
+	return found, all, misfit
+}
+
+func (s *source) addLogs(b *batch, logs []*types.Log, when []byte) {
+	for _, l := range logs {
+		number, index := l.BlockNumber, new(l.Index)
+		place := append(make([][]byte, 0, len(logColumns)+4), decimal(number), decimal(uint64(l.Index)), decimal(uint64(l.TxIndex)), hexText(l.TxHash[:]), when, hexText(l.Address[:]))
+		t, values, misfit := s.decode(place, l)
+		if t != nil && !b.wants(t) {
+			continue
+		} else if skip := s.skipped(number, index); skip != nil && t != nil {
+			t, misfit = nil, errors.New("the owner has skipped it after an error: "+skip.Reason)
+		}
+		switch {
+		case t != nil && b.catchesUp():
+			b.add(accepted, number, index, place[:2]...)
+			fallthrough
+		case t != nil:
+			b.add(t, number, index, values...)
+		case misfit != nil:
+			topics := make([]string, len(l.Topics))
+			for i, topic := range l.Topics {
+				topics[i] = topic.Hex()
+			}
+			b.add(rejects, number, index, append(place, []byte("{"+strings.Join(topics, ",")+"}"), hexText(l.Data), []byte(misfit.Error()))...)
+		}
+	}
+}
+
+// skipped returns the skip for a log, or for a whole block, or nil.
+func (s *source) skipped(block uint64, log *uint) *skip {
+	for i, skip := range s.skips {
+		if skip.Block == block && (skip.Log == nil || log != nil && *skip.Log == *log) {
+			return &s.skips[i]
+		}
+	}
+	return nil
+}
+
+func decimal(n uint64) []byte   { return strconv.AppendUint(nil, n, 10) }
+func hexText(raw []byte) []byte { return appendHex(make([]byte, 0, 2+2*len(raw)), raw) }
+func timeText(at uint64) []byte { return chain.TimeOf(at).AppendFormat(nil, time.DateTime+"-07") }
+
+func bigText(n *big.Int) []byte {
+	if n == nil {
+		return nil
+	}
+	return n.Append(nil, 10)
+}

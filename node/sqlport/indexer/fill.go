@@ -1,0 +1,400 @@
+package indexer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"ledgerd/apps/kit/access"
+	"ledgerd/consensus/wait"
+	"ledgerd/ledger"
+)
+
+const (
+	// lazyCursor is how long blocks without rows may be missing in a cursor. An idle session ends sooner, after
+	// keepSession, so an index without events takes no connection, and does not hold up DROP DATABASE.
+	lazyCursor, keepSession = 3 * time.Second, time.Second
+	// Batches grow while they take less than half of batchTime. One with several blocks ends after hangTime.
+	batchTime, hangTime = time.Second, 15 * time.Second
+	maxBatchRows        = 1 << 14
+	minCopyRows         = 64
+	rowsPerDeferral     = 100
+	// outboxPause follows a commit with messages or keys, so that the outbox keeps up with a key that each block writes.
+	outboxPause = 20 * time.Millisecond
+	maxPause    = 5 * time.Second // between two attempts
+)
+
+// A fill keeps one version of an index current (invariant 3).
+type fill struct {
+	*term
+	entry
+	trouble
+	dismissed chan struct{}
+
+	session   *session // nil: none is open
+	source    *source  // nil: it must be loaded, with the cursors
+	cursors   []cursor // by ascending generation
+	committed time.Time
+
+	limits  map[int]int // the rows of the next batch, by generation; 0: one block
+	suspect uint64      // this block has failed among others, and gets a batch of its own
+	strikes int         // how often the block struck has failed alone
+	struck  uint64
+}
+
+// trouble is the rest of a row of atomic.indexes.
+type trouble struct {
+	Skips  []skip
+	Failed bool // the row has an error, which the next commit removes
+}
+
+// A cursor is a row of an index's table _cursors (invariant 4).
+type cursor struct {
+	generation   int
+	stored, next uint64      // the blocks in between have no rows
+	last         common.Hash // of the block before next
+}
+
+// run fills the index until ctx ends, the fill is dismissed, or the index has stopped.
+func (f *fill) run(ctx context.Context) {
+	ctx, cancel := wait.Until(ctx, f.dismissed)
+	defer cancel()
+	defer f.hangUp(ctx)
+	f.limits = make(map[int]int)
+	for pause := time.Duration(0); ctx.Err() == nil; {
+		changed := f.Changed()
+		more, err := f.step(ctx)
+		if err == nil {
+			if pause = 0; !more {
+				f.rest(ctx, changed)
+			}
+			continue
+		}
+		f.hangUp(ctx)
+		f.source = nil // the commit may have succeeded
+		again, atOnce := f.judge(ctx, err)
+		if !again {
+			return
+		} else if !atOnce {
+			pause = min(2*pause+50*time.Millisecond, maxPause)
+			_ = wait.Sleep(ctx, pause) // the loop notices
+		}
+	}
+}
+
+// rest returns at the next block, or when something is due.
+func (f *fill) rest(ctx context.Context, changed <-chan struct{}) {
+	var due <-chan time.Time
+	if f.session != nil && time.Since(f.committed) > keepSession {
+		f.hangUp(ctx)
+	}
+	if f.session != nil || f.cursors[0].stored < f.cursors[0].next {
+		due = time.After(keepSession / 2)
+	}
+	select {
+	case <-changed:
+	case <-due:
+	case <-ctx.Done():
+	}
+}
+
+func (f *fill) hangUp(ctx context.Context) {
+	if f.session != nil {
+		ctx, cancel := context.WithTimeout(ctx, keepSession)
+		defer cancel()
+		_ = f.session.conn.Close(ctx) // also ends its transaction
+		f.session = nil
+	}
+}
+
+// authorize returns the owner's client if that may read the chain, or nil in an open network.
+func (f *fill) authorize(ctx context.Context) (*access.Client, error) {
+	if !f.Gate.Enforced() {
+		return nil, nil
+	}
+	client, err := f.Gate.ActFor(ctx, f.Owner)
+	if f.session != nil && (f.session.client == nil || f.session.client.Err() != nil) {
+		f.hangUp(ctx)
+	}
+	return client, cmp.Or(err, client.Check(ledger.App, access.Read))
+}
+
+func (f *fill) logIn(ctx context.Context, client *access.Client) error {
+	if f.session != nil {
+		return nil
+	}
+	conn, err := f.host.LogIn(ctx, f.database, f.Owner, client)
+	if err != nil {
+		return err
+	}
+	f.session = &session{entry: f.entry, conn: conn, client: client, prepared: make(map[string]string), inserts: make(map[*table]string)}
+	return conn.Exec(ctx, setLimits).Close()
+}
+
+// step gives each cursor a batch, the late ones first. It reports whether more blocks wait.
+func (f *fill) step(ctx context.Context) (more bool, err error) {
+	client, err := f.authorize(ctx)
+	if err == nil && f.source == nil {
+		if err = f.logIn(ctx, client); err == nil {
+			err = f.load(ctx)
+		}
+	}
+	for i := len(f.cursors) - 1; i >= 0 && err == nil && f.source != nil; i-- {
+		var behind bool
+		behind, err = f.advance(ctx, client, i)
+		more = more || behind
+	}
+	return more, err
+}
+
+// load reads the definition, the cursors and the children.
+func (f *fill) load(ctx context.Context) error {
+	s := f.session
+	if _, err := s.begin(ctx, map[*table]bool{children: true}); err != nil {
+		return err
+	}
+	results, err := s.run(ctx,
+		callOf(fmt.Sprintf("SELECT left(definition::text, %d), first_block FROM %s WHERE first_block >= 0 LIMIT 1", 2*maxDefinitionBytes, s.path("_definition"))),
+		callOf(fmt.Sprintf("SELECT generation, next_block, left(last_hash, 66) FROM %s ORDER BY 1 LIMIT %d", s.path("_cursors"), maxTables)))
+	if err != nil {
+		return err
+	} else if len(results[0].Rows) == 0 || len(results[1].Rows) == 0 {
+		return refuse("55000", "the index has lost its definition or its cursor")
+	}
+	d, err := parseDefinition([]byte(first(results[0], 0)))
+	if err != nil {
+		return err
+	}
+	loaded := newSource(d, f.Ledger, numberOf(first(results[0], 1)), f.Skips)
+	f.cursors = nil
+	for _, row := range results[1].Rows {
+		next := numberOf(field(row, 1))
+		f.cursors = append(f.cursors, cursor{int(numberOf(field(row, 0))), next, next, common.HexToHash(field(row, 2))})
+	}
+	if d.Factory != nil {
+		reader := s.conn.ExecParams(ctx, fmt.Sprintf("SELECT left(address, 42), block_number FROM %s LIMIT %d", s.path(childrenTable), maxChildren+1), nil, nil, nil, nil)
+		for reader.NextRow() {
+			loaded.children[common.HexToAddress(field(reader.Values(), 0))] = numberOf(field(reader.Values(), 1))
+		}
+		if _, err := reader.Close(); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(s.conn.Exec(ctx, "COMMIT").Close(), f.Sync(ctx)); err != nil {
+		return err
+	}
+	f.source, f.committed = loaded, time.Time{}
+	return nil
+}
+
+// maxChildren bounds the memory of a factory's index, at about 60 bytes each.
+const maxChildren = 1_000_000
+
+func numberOf(text string) uint64 {
+	n, _ := strconv.ParseUint(text, 10, 63) // nonsense matches no row, and no block
+	return n
+}
+
+// advance reads one batch for a cursor, and commits it if that is due. It reports whether the cursor is still behind.
+func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behind bool, err error) {
+	c, head := &f.cursors[i], f.Ledger.CurrentHeader()
+	if h := f.Ledger.HeaderByNumber(c.next - 1); c.next > f.Ledger.OldestBlock() && (h == nil || h.Hash() != c.last) {
+		if f.source = nil; c.stored < c.next { // a development chain has removed blocks without rows
+			return true, nil
+		}
+		return false, refuse("55000", "this chain does not have the block %d of the index; drop the index's schema, and make it again", c.next-1)
+	} else if len(f.source.children) > maxChildren {
+		return false, refuse("54000", "the factory has more than %d children; index its events for all addresses", maxChildren)
+	}
+	end := head.Number.Uint64() + 1
+	b := &batch{from: c.next, generations: [2]int{c.generation, math.MaxInt}}
+	if i > 0 {
+		end = f.cursors[i-1].stored
+	}
+	if i+1 < len(f.cursors) {
+		b.generations[1] = f.cursors[i+1].generation
+	}
+	if b.beyond = max(end, b.from); b.from <= f.suspect && f.suspect > 0 {
+		b.beyond = min(b.beyond, max(f.suspect, b.from+1))
+	}
+	if b.from < b.beyond {
+		if err := f.source.read(ctx, b, max(f.limits[c.generation], 1)); err != nil {
+			return false, err
+		}
+		if c.next, c.last = b.beyond, head.Hash(); b.beyond <= head.Number.Uint64() {
+			if h := f.Ledger.HeaderByNumber(b.beyond - 1); h != nil {
+				c.last = h.Hash()
+			}
+		}
+	}
+	arrived := i > 0 && c.next == end
+	if len(b.rows) > 0 || arrived || f.Failed || c.stored < c.next && time.Since(f.committed) > lazyCursor {
+		if err = f.logIn(ctx, client); err == nil {
+			err = f.commit(ctx, i, b, arrived)
+		}
+	}
+	return c.next < end || arrived, err
+}
+
+// A failure is the error of a transaction with rows.
+type failure struct {
+	error
+	batch   *batch
+	culprit *row // may be nil
+}
+
+func (f *failure) Unwrap() error { return f.error }
+
+// commit stores a batch and its cursor (invariant 1). If the cursor has arrived at the one before, it deletes it.
+func (f *fill) commit(ctx context.Context, i int, b *batch, arrived bool) error {
+	s, c, begun, tables := f.session, &f.cursors[i], time.Now(), make(map[*table]bool)
+	for _, r := range b.rows {
+		tables[r.table] = true
+	}
+	ordered, err := s.begin(ctx, tables)
+	if err != nil {
+		return err
+	}
+	const which = " WHERE generation = $1 AND next_block = $2"
+	move := callOf("UPDATE "+s.path("_cursors")+" SET next_block = $3, last_hash = $4"+which, c.generation, c.stored, c.next, c.last.Hex())
+	if arrived {
+		move = callOf("DELETE FROM "+s.path("_cursors")+which, c.generation, c.stored)
+	}
+	if results, err := s.run(ctx, move, callOf("SET LOCAL search_path TO DEFAULT")); err != nil {
+		return err
+	} else if results[0].CommandTag.RowsAffected() != 1 {
+		return errors.New("another session has moved the cursor")
+	}
+	deferred, culprit, err := f.write(ctx, b, ordered)
+	if err != nil {
+		return &failure{err, b, culprit}
+	}
+	c.stored = c.next
+	least := slices.MinFunc(f.cursors, func(a, b cursor) int { return cmp.Compare(a.stored, b.stored) }).stored
+	if _, err := s.run(ctx, callOf("SELECT atomic.advance($1, $2, $3, $4, $5)", f.Schema, f.Version, b.from, b.beyond, least)); err != nil {
+		return err
+	} else if err := s.conn.Exec(ctx, "COMMIT").Close(); err != nil {
+		return &failure{err, b, nil}
+	}
+	f.Skips = slices.DeleteFunc(slices.Clone(f.Skips), func(s skip) bool { return s.Block >= b.from && s.Block < b.beyond })
+	f.source.skips, f.committed, f.Failed = f.Skips, time.Now(), false
+	if took := time.Since(begun); took > batchTime {
+		f.limits[c.generation] = len(b.rows) / 2
+	} else if took < batchTime/2 {
+		f.limits[c.generation] = min(max(f.limits[c.generation], 2*len(b.rows)), maxBatchRows)
+	}
+	if arrived {
+		f.source = nil
+	} else if deferred {
+		return wait.Sleep(ctx, outboxPause)
+	}
+	return nil
+}
+
+func (b *batch) single() bool { return b.rows[0].block == b.rows[len(b.rows)-1].block }
+
+// write sends the rows of a batch, and has the results of session.insert.
+func (f *fill) write(ctx context.Context, b *batch, ordered bool) (deferred bool, culprit *row, err error) {
+	rows, each := b.rows, rowsPerDeferral
+	if len(rows) == 0 {
+		return false, nil, nil
+	} else if !b.single() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, hangTime)
+		defer cancel()
+	} else {
+		ended := make(chan struct{})
+		watch := time.AfterFunc(hangTime, func() { // a trigger can catch the end of its statement_timeout
+			defer close(ended)
+			f.report(ctx, false, &rows[0].block, nil, fmt.Errorf("the triggers for this block have not ended after %v", hangTime))
+		})
+		defer func() {
+			if !watch.Stop() {
+				<-ended
+			}
+		}()
+	}
+	if f.strikes > 0 && f.struck == rows[0].block { // so that the error names its row
+		each = 1
+	} else if !ordered && len(rows) >= minCopyRows {
+		if rows, err = f.session.copy(ctx, rows); err != nil {
+			return false, nil, err
+		}
+	}
+	return f.session.insert(ctx, rows, each)
+}
+
+// judge notes an error. It reports whether the fill goes on, and whether it needs no pause.
+func (f *fill) judge(ctx context.Context, err error) (again, atOnce bool) {
+	refused, _ := errors.AsType[*pgconn.PgError](err)
+	code := cmp.Or(refused, new(pgconn.PgError)).Code
+	loggingIn := errors.As(err, new(*pgconn.ConnectError))
+	passing := refused == nil || loggingIn || slices.ContainsFunc(passingStates, func(prefix string) bool { return strings.HasPrefix(code, prefix) })
+	failed, _ := errors.AsType[*failure](err)
+	var block *uint64
+	var log *uint
+	switch {
+	case ctx.Err() != nil, loggingIn && code == "3D000":
+		return false, false // a review starts the fill under the database's new name, if it has one
+	case code == "LD003": // a review follows if the owner commits
+		return true, false
+	case failed == nil || len(failed.batch.rows) == 0 || errors.As(err, new(*blameless)):
+	case !failed.batch.single():
+		if f.limits[failed.batch.generations[0]] = 0; failed.culprit != nil {
+			f.suspect = failed.culprit.block
+		}
+		return true, true
+	default:
+		if block = &failed.batch.rows[0].block; f.struck != *block {
+			f.struck, f.strikes = *block, 0
+		}
+		if failed.culprit != nil {
+			log = failed.culprit.log
+		}
+		if !passing { // the first failure may be a pause of the machine, or too many messages at once
+			f.strikes++
+			passing = f.strikes < 2
+		}
+	}
+	f.Failed = true
+	return !f.report(ctx, !passing, block, log, err) || passing, false
+}
+
+// passingStates begin the SQLSTATEs of the errors that may end by themselves.
+var passingStates = []string{"08", "40", "53", "55P03", "57P", "58"}
+
+// report shows an error in chain.indexes, and reports whether that has worked.
+func (f *fill) report(ctx context.Context, stopped bool, block *uint64, log *uint, cause error) bool {
+	text := cause.Error()
+	if refused, ok := errors.AsType[*pgconn.PgError](cause); ok {
+		text = strings.TrimSpace(fmt.Sprintf("%s (SQLSTATE %s)\n%s", refused.Message, refused.Code, refused.Where))
+	}
+	args := callOf("", f.Schema, f.Version, stopped, strings.ToValidUTF8(fmt.Sprintf("%.2000s", text), "?"), "", "").args
+	if block != nil {
+		args[4] = decimal(*block)
+	}
+	if log != nil {
+		args[5] = decimal(uint64(*log))
+	}
+	changed := false
+	err := f.host.Administer(ctx, f.database, func(conn *pgconn.PgConn) error {
+		tag, err := conn.ExecParams(ctx, `UPDATE atomic.indexes SET (stopped, error, failed_block, failed_log) = (s, e, b, l)
+			FROM (SELECT $3::boolean, $4::text, nullif($5, '')::bigint, nullif($6, '')::bigint) AS t(s, e, b, l)
+			WHERE schema = $1 AND version = $2 AND (stopped, error, failed_block, failed_log) IS DISTINCT FROM (s, e, b, l)`, args, nil, nil, nil).Close()
+		changed = tag.RowsAffected() > 0
+		return err
+	})
+	if changed && stopped { // the error may quote the owner's data
+		f.Logger.Warn("an index has stopped; chain.indexes() shows the error to its owner", "database", f.database, "index", f.Name)
+	}
+	return err == nil
+}

@@ -1,0 +1,191 @@
+package indexer
+
+import (
+	"context"
+	_ "embed" // for functions.sql
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"ledgerd/apps/kit/access"
+	"ledgerd/apps/postgres"
+	"ledgerd/ledger"
+	"ledgerd/ledger/index"
+)
+
+//go:embed functions.sql
+var functions string
+
+// An Indexer implements postgres.Indexer. It needs all its fields.
+type Indexer struct {
+	Ledger  *ledger.Ledger
+	Changed func() <-chan struct{}      // returns a channel that is closed at the next block
+	Sync    func(context.Context) error // returns when Ledger has each block that any node has shown
+	Gate    *access.Gate
+	Logger  *slog.Logger
+}
+
+var _ postgres.Indexer = (*Indexer)(nil)
+
+// Functions implements postgres.Indexer.
+func (*Indexer) Functions() string { return functions }
+
+// A question is the argument of atomic.ask_indexer. It has one field.
+type question struct {
+	Plan   *request
+	Locate *string // the hash of a transaction
+	Head   bool    // the answer is null without the right to read the chain
+	Follow bool    // asks for that right
+}
+
+// Answer implements postgres.Indexer.
+func (x *Indexer) Answer(ctx context.Context, client *access.Client, text json.RawMessage) (any, error) {
+	var q question
+	if err := json.Unmarshal(text, &q); err != nil {
+		return nil, refuse("22023", "%v", err)
+	}
+	switch denied := client.Check(ledger.App, access.Read); {
+	case q.Plan != nil:
+		return planFor(*q.Plan)
+	case q.Head && denied != nil:
+		return json.RawMessage("null"), nil
+	case denied != nil:
+		return nil, denied
+	case q.Locate != nil:
+		return x.locate(ctx, *q.Locate)
+	}
+	return x.Ledger.CurrentHeader().Number, nil
+}
+
+// A location has a transaction's block, and its keys as in definition.keys.
+type location struct {
+	Block uint64   `json:"block"`
+	Keys  []string `json:"keys"`
+}
+
+// locate returns nil if no block has the transaction after a moment. The caller can be cancelled only between its questions.
+func (x *Indexer) locate(ctx context.Context, text string) (*location, error) {
+	var hash common.Hash
+	if hash.UnmarshalText([]byte(text)) != nil {
+		return nil, refuse("22023", "the hash of a transaction is 0x and 64 hexadecimal digits")
+	}
+	for patience := time.After(200 * time.Millisecond); ; {
+		changed := x.Changed()
+		in, err := x.Ledger.Transaction(ctx, hash)
+		if in != nil {
+			var receipt *types.Receipt
+			if receipt, err = x.Ledger.ReceiptAt(ctx, in.BlockHash, in.Index); receipt != nil {
+				return &location{in.Header.Number.Uint64(), keysOf(in.Tx, receipt)}, nil
+			}
+		}
+		if err != nil && !errors.Is(err, index.ErrNotIndexed) {
+			return nil, refuse("57P03", "this node cannot find the transaction: %v", err)
+		}
+		select {
+		case <-changed:
+		case <-patience:
+			return nil, nil
+		}
+	}
+}
+
+func keysOf(tx *types.Transaction, receipt *types.Receipt) []string {
+	keys := []string{anyKey, "to " + recipientOf(tx, receipt).Hex()}
+	for _, l := range receipt.Logs {
+		if keys = append(keys, l.Address.Hex()); len(l.Topics) > 0 {
+			keys = append(keys, l.Topics[0].Hex())
+		}
+	}
+	return keys
+}
+
+// recipientOf returns the account that a transaction has called or created.
+func recipientOf(tx *types.Transaction, receipt *types.Receipt) common.Address {
+	if to := tx.To(); to != nil {
+		return *to
+	}
+	return receipt.ContractAddress
+}
+
+// An entry is a row of atomic.indexes, with the present name of its schema.
+type entry struct {
+	Schema, Name, Owner, Version string // Schema is the OID
+	database                     string
+}
+
+const (
+	hasEntries  = "SELECT FROM pg_proc WHERE oid = to_regproc('atomic.followed')"
+	listEntries = `SELECT jsonb_build_object('Schema', schema::text, 'Name', name, 'Owner', owner, 'Version', version, 'Skips', skips, 'Failed', error IS NOT NULL)
+FROM atomic.followed() JOIN atomic.indexes USING (schema) WHERE NOT stopped`
+)
+
+// A term has the fills of one term of the writer.
+type term struct {
+	*Indexer
+	host postgres.Host
+	mu   struct {
+		sync.Mutex
+		running map[entry]*fill
+	}
+}
+
+// Lead implements postgres.Indexer.
+func (x *Indexer) Lead(host postgres.Host) func(context.Context, string, *pgconn.PgConn) (bool, error) {
+	t := &term{Indexer: x, host: host}
+	t.mu.running = make(map[entry]*fill)
+	return t.review
+}
+
+// review ends and starts the fills of a database, so that they match its entries.
+func (t *term) review(ctx context.Context, database string, conn *pgconn.PgConn) (works bool, err error) {
+	var found [][][]byte
+	if conn != nil {
+		result := conn.ExecParams(ctx, hasEntries, nil, nil, nil, nil).Read()
+		if result.Err == nil && result.CommandTag.RowsAffected() > 0 {
+			result = conn.ExecParams(ctx, listEntries, nil, nil, nil, nil).Read()
+			found = result.Rows
+		}
+		if result.Err != nil {
+			return false, result.Err
+		}
+	}
+	wanted := make(map[entry]*fill)
+	for _, row := range found {
+		f := &fill{term: t, entry: entry{database: database}}
+		if err := errors.Join(json.Unmarshal(row[0], &f.entry), json.Unmarshal(row[0], &f.trouble)); err != nil {
+			return false, fmt.Errorf("a row of atomic.indexes: %w", err)
+		}
+		wanted[f.entry] = f
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for e, f := range t.mu.running {
+		if e.database == database && wanted[e] == nil {
+			close(f.dismissed)
+			delete(t.mu.running, e)
+		}
+	}
+	for e, f := range wanted {
+		if t.mu.running[e] == nil {
+			t.mu.running[e], f.dismissed = f, make(chan struct{})
+			t.host.Go(func(ctx context.Context) { defer t.forget(f); f.run(ctx) })
+		}
+	}
+	return len(wanted) > 0, nil
+}
+
+// forget lets the next review start a fill again, if its entry still asks for one.
+func (t *term) forget(f *fill) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.running[f.entry] == f {
+		delete(t.mu.running, f.entry)
+	}
+}
