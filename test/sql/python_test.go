@@ -18,6 +18,9 @@ FeatureNotSupported
 [('0', 'a\tb'), ('1', 'a\tb')]
 [3, 4, 5]
 `},
+		{"asyncpg", `[0, 1]
+(1, 1000000000, 'ERC-20')
+`},
 		{"sqlalchemy", `[('block_number', 'BIGINT'), ('time', 'TIMESTAMP'), ('to', 'TEXT'), ('amount', 'NUMERIC')]
 [('ERC-20', Decimal('1000000000'))]
 `},

@@ -50,7 +50,7 @@ var knownSettings = indexSettings([]setting{
 	{"ledger.version", "", nil, false},
 
 	// The server prints and parses values in one way only.
-	{"client_encoding", "UTF8", only("UTF8", `utf-?8|unicode`).or("SQL_ASCII", `sql_ascii`), true},
+	{"client_encoding", "UTF8", only("UTF8", `utf-?8|'utf-8'|unicode`).or("SQL_ASCII", `sql_ascii`), true}, // asyncpg sends the quotes
 	{"DateStyle", "ISO, MDY", only("ISO, MDY", `(iso|mdy|us)( *, *(iso|mdy|us))?`), true},
 	{"IntervalStyle", "postgres", only("postgres", `postgres`), true},
 	{"TimeZone", "UTC", only("UTC", `utc`).or("Etc/UTC", `etc/utc`).or("GMT", `gmt`).or("Etc/GMT", `etc/gmt`).or("<+00>-00", `[+-]?0|<\+00>-00`), true},
