@@ -38,6 +38,21 @@ func TestIndexerGuide(t *testing.T) {
 	guide.Follow(t, "docs/indexer.md", searchPath(t))
 }
 
+// TestFirstService follows docs/first-service.md. In Java and in Python, eight threads place 80 orders
+// through a revert and a takeover, and 79 have exactly one row, event and message. The page installs
+// its own libraries, so the test needs Maven Central and PyPI.
+func TestFirstService(t *testing.T) {
+	testenv.Shard(t, "first-service")
+	for _, program := range []string{"psql", "jq", "java", "keytool", "mvn", "python3"} {
+		testenv.Need(t, program)
+	}
+	testenv.Postgres(t, "postgres")
+	root := filepath.Join(process.Bin(t, ".."), "test")
+	guide.Follow(t, "docs/first-service.md",
+		searchPath(t)+":"+filepath.Join(root, "clients/node_modules/.bin"),            // solcjs
+		"PIP_CONSTRAINT="+filepath.Join(root, "enterprise/programs/requirements.txt")) // pins what web3.py needs
+}
+
 // searchPath returns the variable PATH with ledgerd and Foundry's cast.
 func searchPath(t *testing.T) string {
 	casts, _ := filepath.Glob(filepath.Join(process.Bin(t, ".."), "test/clients/node_modules/@foundry-rs/cast-*/bin"))

@@ -111,6 +111,7 @@ var shards = []part{
 		folders: words("apps/postgres apps/sql test/postgres test/sql"), before: words("postgres-programs client-programs"),
 	},
 	{name: "indexer", about: "events as tables: 30 takeovers and a restore", before: words("build client-programs")},
+	{name: "first-service", about: "the guide's shop in Java and in Python, through a revert and a takeover", before: words("build client-programs")},
 	{name: "postgres-suites", about: "PostgreSQL's regression and isolation suites", before: words("postgres-programs")},
 	{name: "postgres-newest", about: "the tests of the application postgres on the newest PostgreSQL", after: words("postgres-newest")},
 	{
