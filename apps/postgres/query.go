@@ -72,7 +72,8 @@ func connect(ctx context.Context, database string, dial func(context.Context) (n
 }
 
 func connectAs(ctx context.Context, role, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig("host=/ sslmode=disable target_session_attrs=any user=" + nodeRole)
+	// ParseConfig takes what is not given here from the variables PG… of the shell that started the node.
+	config, err := pgconn.ParseConfig("host=/ port=5432 sslmode=disable sslrootcert='' sslnegotiation=postgres target_session_attrs=any user=" + nodeRole)
 	if err != nil {
 		return nil, err
 	}
