@@ -408,6 +408,14 @@ bench-latency: node-present build ## eth_sendRawTransactionSync on an idle node,
 bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## snapshots and many blocks of a development chain, against Anvil and Hardhat Network
 	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run bench-fixtures
 
+.PHONY: bench-indexer
+bench-indexer: node-present build test/clients/node_modules/.ledgerd-installed test/clients/ponder/node_modules/.ledgerd-installed ## chain.index beside Ponder and a plain table, its delay under load, and kv.get (LEDGERD_EVENTS=1000000)
+	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run bench-indexer
+
+test/clients/ponder/node_modules/.ledgerd-installed: test/clients/ponder/package-lock.json
+	cd test/clients/ponder && $(NPM_CI)
+	touch $@
+
 .PHONY: geth
 geth:
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
@@ -452,7 +460,7 @@ bench-apps:
 
 .PHONY: clean
 clean: ## remove what was built and fetched
-	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/kafka/programs/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules test/enterprise/programs/chain/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
+	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/clients/ponder/node_modules test/kafka/programs/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules test/enterprise/programs/chain/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
 
 .PHONY: node-present
 node-present:
