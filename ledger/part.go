@@ -144,9 +144,9 @@ func (l *Ledger) explainUsedNonce(ctx context.Context, tx *types.Transaction, r 
 	case in == nil:
 		r.Err, r.Hint = apps.Classify(apps.ErrConflict, r.Err), "Another transaction has used the nonce. Sign again, with the result of chain.next_nonce."
 	case receipt.Status == types.ReceiptStatusSuccessful:
-		r.Err, r.Class, r.Facts["blockNumber"] = fmt.Errorf("transaction %v is in block %d already: %w", tx.Hash(), in.Header.Number, r.Err), "repeated", in.Header.Number
+		r.Err, r.Class, r.Facts["blockNumber"] = fmt.Errorf("%w (this transaction is in block %d already)", r.Err, in.Header.Number), "repeated", in.Header.Number
 	default:
-		r.Err, r.Facts["blockNumber"] = fmt.Errorf("transaction %v has reverted in block %d: %w", tx.Hash(), in.Header.Number, r.Err), in.Header.Number
+		r.Err, r.Facts["blockNumber"] = fmt.Errorf("%w (this transaction has reverted in block %d)", r.Err, in.Header.Number), in.Header.Number
 		r.Class, r.Hint = classReverted, hintReverted
 	}
 }

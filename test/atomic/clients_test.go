@@ -74,7 +74,7 @@ func TestClients(t *testing.T) {
 			refused, invoice := 2*i+1, 2*i+2
 			signed := c.sign(t, supply+1, c.accessList)
 			err := c.pay(t, fmt.Sprint(refused), signed)
-			require.ErrorContains(t, err, "P0001")
+			require.ErrorContains(t, err, "LD101")
 			require.ErrorContains(t, err, "ledger: ")
 			require.Equal(t, types.ReceiptStatusFailed, s.status(t, signed))
 

@@ -121,7 +121,7 @@ func TestBank(t *testing.T) {
 		b.awaitServers(allNodes...)
 	}
 
-	b.awaitOutcomes("SQL 40001", "SQL 23505", "SQL P0001", "SQL "+inDoubt, "log_commit kv conflict", "log_commit zookeeper exists", "log_commit ledger refused", "log_commit "+inDoubt)
+	b.awaitOutcomes("SQL 40001", "SQL 23505", "SQL LD101", "SQL "+inDoubt, "log_commit kv conflict", "log_commit zookeeper exists", "log_commit ledger reverted", "log_commit "+inDoubt)
 	b.audit(allNodes...)
 	b.requireAgreed(allNodes...)
 	b.verify(allNodes...)
@@ -178,7 +178,7 @@ func TestRestore(t *testing.T) {
 	testenv.Shard(t, "atomic")
 	b := newBank(t, everywhere...)
 	b.work(allNodes...)
-	b.awaitOutcomes("SQL 40001", "SQL P0001")
+	b.awaitOutcomes("SQL 40001", "SQL LD101")
 	source, safe := (b.writer(0)+1)%3, b.acknowledgements()
 	b.awaitApplied(source)
 	backup := b.Path("backup")
@@ -209,7 +209,7 @@ func TestRecover(t *testing.T) {
 	testenv.Shard(t, "atomic")
 	b := newBank(t, everywhere...)
 	b.work(allNodes...)
-	b.awaitOutcomes("SQL 40001", "SQL P0001")
+	b.awaitOutcomes("SQL 40001", "SQL LD101")
 	writer, safe := b.writer(0), b.acknowledgements()
 	survivor := (writer + 1) % 3
 	b.awaitApplied(survivor)
