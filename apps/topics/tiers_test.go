@@ -283,7 +283,10 @@ func TestManySegments(t *testing.T) {
 	const segments = 2048
 	w := manySegments(t, segments)
 	require.LessOrEqual(t, len(w.snapshot()), 160*segments)
-	require.LessOrEqual(t, w.reopen(), 2048*segments, "bytes of heap")
+	heap := w.reopen() - manySegments(t, 1).reopen() // without cgo, pebble's first buffers are on the heap
+	if !testenv.Race {                               // in a random half of those runs all its buffers are
+		require.LessOrEqual(t, heap, 2048*segments, "bytes of heap")
+	}
 	require.Len(t, w.Files().Closed, segments)
 }
 
