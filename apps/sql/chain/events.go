@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
+	"ledgerd/apps/sql/chain/eventlog"
 	"ledgerd/apps/sql/functions"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
@@ -41,12 +41,20 @@ func eventTables(events []Event) (all []*table) {
 			continue
 		}
 		seen[name] = true
-		all = append(all, eventTable(name, e.Event))
+		all = append(all, eventTable(name, guarded(e.Event)))
 	}
 	return all
 }
 
-func eventTable(name string, e abi.Event) *table {
+// An event is what go-ethereum needs to decode a log. Any contract can emit it with any data.
+type event struct {
+	abi.Event
+	safe func(data []byte) bool
+}
+
+func guarded(e abi.Event) *event { return &event{e, eventlog.Guard(e.Inputs)} }
+
+func eventTable(name string, e *event) *table {
 	columns := slices.Clone(logColumns)
 	topics := map[int]int{} // column → position of its topic
 	taken := func(name string) bool {
@@ -62,7 +70,7 @@ func eventTable(name string, e abi.Event) *table {
 	}
 	return &table{
 		schema: "events", name: name, columns: columns, order: []int{logBlock, logIndex}, rows: 1e6,
-		signature: crypto.Keccak256([]byte(e.String()))[:8], event: &e,
+		signature: crypto.Keccak256([]byte(e.String()))[:8], event: e,
 		open: func(f *filter) (rows, error) {
 			search := make([][]common.Hash, 1+len(topics))
 			search[0] = []common.Hash{e.ID}
@@ -73,7 +81,7 @@ func eventTable(name string, e abi.Event) *table {
 				if len(l.Topics) != 1+len(topics) {
 					return nil // the same signature with other indexed arguments
 				}
-				return []row{&eventRow{logRow: l, event: &e}}
+				return []row{&eventRow{logRow: l, event: e}}
 			})
 		},
 	}
@@ -137,10 +145,7 @@ const document = "JSONB TEXT"
 const maxArguments = 1000
 
 // usableName reports whether PostgreSQL would keep a name as it is. An ABI may have any text.
-func usableName(name string) bool { return name != "" && len(name) <= 63 && IsText(name) }
-
-// IsText reports whether PostgreSQL's type text can hold a string.
-func IsText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
+func usableName(name string) bool { return name != "" && len(name) <= 63 && eventlog.IsText(name) }
 
 // ColumnName returns the name of the column for an event's argument, or a substitute for an unusable or taken name.
 func ColumnName(name string, position int, taken func(string) bool) string {
@@ -221,7 +226,7 @@ func topicOf(t abi.Type, text string) (topic common.Hash, ok bool) {
 // eventRow decodes a log when one of the event's arguments is asked for.
 type eventRow struct {
 	*logRow
-	event  *abi.Event
+	event  *event
 	values []any // of the arguments; nil: not decoded yet
 }
 
@@ -236,16 +241,19 @@ func (r *eventRow) value(column int) any {
 }
 
 // decodeEvent returns the values of the arguments. A missing or malformed argument is nil.
-func decodeEvent(e *abi.Event, topics []common.Hash, data []byte) []any {
+func decodeEvent(e *event, topics []common.Hash, data []byte) []any {
 	values := make([]any, len(e.Inputs))
-	plain, err := e.Inputs.NonIndexed().Unpack(data)
+	var plain []any
+	if e.safe(data) {
+		plain, _ = e.Inputs.NonIndexed().Unpack(data) // nil after an error
+	}
 	position := 1
 	for i, in := range e.Inputs {
 		switch {
 		case in.Indexed:
 			values[i] = indexedValue(in, topics[position])
 			position++
-		case err == nil && len(plain) > 0:
+		case len(plain) > 0:
 			values[i], plain = columnValue(in, plain[0]), plain[1:]
 		}
 	}
@@ -280,7 +288,7 @@ func columnValue(in abi.Argument, v any) any {
 	case bool, common.Address, common.Hash, []byte:
 		return v
 	case string:
-		if !IsText(v) {
+		if !eventlog.IsText(v) {
 			return `\x` + hex.EncodeToString([]byte(v))
 		}
 		return v

@@ -1,7 +1,9 @@
 package chain
 
 import (
+	"bytes"
 	"math/big"
+	"slices"
 	"strings"
 	"testing"
 
@@ -43,12 +45,17 @@ func TestHostileNames(t *testing.T) {
 func TestHostileValues(t *testing.T) {
 	dirty := common.MaxHash
 	indexed := newEvent(t, "E", "address indexed a", "bytes4 indexed b", "uint8 indexed c", "uint24 d")
-	require.Equal(t, make([]any, 4), decodeEvent(&indexed, []common.Hash{{}, dirty, dirty, dirty}, dirty[:]))
+	require.Equal(t, make([]any, 4), decodeEvent(guarded(indexed), []common.Hash{{}, dirty, dirty, dirty}, dirty[:]))
 
 	plain := newEvent(t, "E", "string a", "string[] b", "uint24 c")
 	data, err := plain.Inputs.Pack("a\x00\xff", []string{"\x00", `\u0000`}, big.NewInt(7))
 	require.NoError(t, err)
-	require.Equal(t, []any{`\x6100ff`, `["�", "\\u0000"]`, int64(7)}, decodeEvent(&plain, nil, data))
+	require.Equal(t, []any{`\x6100ff`, `["�", "\\u0000"]`, int64(7)}, decodeEvent(guarded(plain), nil, data))
+
+	// All 1,000 offsets lead to the same 32,000 bytes, so 64 KB would be 32 MB.
+	word := func(n int64) []byte { return common.BigToHash(big.NewInt(n)).Bytes() }
+	data = slices.Concat(word(32), word(1000), bytes.Repeat(word(32_000), 1001), make([]byte, 32_000))
+	require.True(t, decodeEvent(guarded(newEvent(t, "E", "bytes[] a")), nil, data)[0] == nil)
 }
 
 // TestSmallTypes: package abi decodes small integers and fixed bytes into many types of Go.
@@ -56,7 +63,7 @@ func TestSmallTypes(t *testing.T) {
 	e := newEvent(t, "E", "uint8 a", "int16 b", "uint32 c", "int64 d", "uint64 e", "bytes2 f")
 	data, err := e.Inputs.Pack(uint8(255), int16(-2), uint32(1<<31), int64(-4), uint64(1<<63), [2]byte{1, 2})
 	require.NoError(t, err)
-	require.Equal(t, []any{int64(255), int64(-2), int64(1 << 31), int64(-4), new(big.Int).SetUint64(1 << 63), []byte{1, 2}}, decodeEvent(&e, nil, data))
+	require.Equal(t, []any{int64(255), int64(-2), int64(1 << 31), int64(-4), new(big.Int).SetUint64(1 << 63), []byte{1, 2}}, decodeEvent(guarded(e), nil, data))
 }
 
 func TestDecoder(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ncruces/go-sqlite3"
 
 	"ledgerd/apps/kit/access"
@@ -38,7 +37,7 @@ type table struct {
 	rows float64 // estimated
 	// signature tells apart the events that a name has had; nil for other tables.
 	signature []byte
-	event     *abi.Event // nil for other tables
+	event     *event // nil for other tables
 	// ofApplication is true if the schema names an application. Such a table ignores the blocks.
 	ofApplication bool
 	// admit is Application.Admit for such a table.

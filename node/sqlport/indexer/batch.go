@@ -3,6 +3,7 @@ package indexer
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/big"
@@ -44,7 +45,7 @@ func newSource(d definition, l *ledger.Ledger, first uint64, skips []skip) *sour
 		if t.Event != nil && t.Event.Anonymous {
 			s.anonymous = append(s.anonymous, t)
 		} else if t.Event != nil {
-			s.byTopic[t.Event.topic] = append(s.byTopic[t.Event.topic], t)
+			s.byTopic[t.Event.Topic] = append(s.byTopic[t.Event.Topic], t)
 		}
 	}
 	return s
@@ -237,7 +238,7 @@ func (s *source) decode(values [][]byte, l *types.Log) (found *table, _ [][]byte
 	}
 	for _, t := range named {
 		if t.Child == nil && (watched || s.watchesAll()) || t.Child != nil && s.Factory != nil && l.Address == *s.Factory {
-			all, err := t.Event.decode(values, l.Topics, l.Data)
+			all, err := t.Event.Decode(values, l.Topics, l.Data)
 			if err == nil {
 				return t, all, nil
 			}
@@ -249,7 +250,7 @@ func (s *source) decode(values [][]byte, l *types.Log) (found *table, _ [][]byte
 	}
 	var all [][]byte
 	for _, t := range s.anonymous {
-		if fitting, err := t.Event.decode(slices.Clip(values), l.Topics, l.Data); err == nil && found != nil {
+		if fitting, err := t.Event.Decode(slices.Clip(values), l.Topics, l.Data); err == nil && found != nil {
 			return nil, nil, errAmbiguous
 		} else if err == nil {
 			found, all, misfit = t, fitting, nil
@@ -294,8 +295,10 @@ func (s *source) skipped(block uint64, log *uint) *skip {
 	return nil
 }
 
-func decimal(n uint64) []byte   { return strconv.AppendUint(nil, n, 10) }
-func hexText(raw []byte) []byte { return appendHex(make([]byte, 0, 2+2*len(raw)), raw) }
+func decimal(n uint64) []byte { return strconv.AppendUint(nil, n, 10) }
+func hexText(raw []byte) []byte {
+	return hex.AppendEncode(append(make([]byte, 0, 2+2*len(raw)), "0x"...), raw)
+}
 func timeText(at uint64) []byte { return chain.TimeOf(at).AppendFormat(nil, time.DateTime+"-07") }
 
 func bigText(n *big.Int) []byte {

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/apps/sql/chain"
+	"ledgerd/apps/sql/chain/eventlog"
 )
 
 // A definition is the JSON in an index's table _definition. Its owner can change it, so it is not trusted.
@@ -25,10 +26,10 @@ type definition struct {
 
 // A table has the logs of an event, or else is the table of blocks or of transactions.
 type table struct {
-	Name       string   `json:"name"`
-	Generation int      `json:"generation"` // invariant 4
-	Event      *event   `json:"event,omitempty"`
-	Columns    []string `json:"columns,omitempty"` // of the event's arguments
+	Name       string          `json:"name"`
+	Generation int             `json:"generation"` // invariant 4
+	Event      *eventlog.Event `json:"event,omitempty"`
+	Columns    []string        `json:"columns,omitempty"` // of the event's arguments
 	// Child is set for the event of the factory, and is the position of the argument with a new contract.
 	Child *int `json:"child,omitempty"`
 }
@@ -73,7 +74,11 @@ func (t *table) columns() []column {
 	}
 	all := slices.Clone(logColumns)
 	for i, name := range t.Columns {
-		all = append(all, column{name, t.Event.types[i].column(t.Event.Inputs[i].Indexed)})
+		c := column{name, t.Event.Column(i)}
+		if t.Event.Inputs[i].Type == "address" {
+			c[1] = addressType
+		}
+		all = append(all, c)
 	}
 	return all
 }
@@ -85,7 +90,7 @@ func parseDefinition(text []byte) (d definition, err error) {
 	}
 	for i := 0; err == nil && i < len(d.Tables); i++ {
 		if t := d.Tables[i]; t.Event != nil {
-			err = t.Event.compile()
+			err = t.Event.Compile()
 		}
 		if t := d.Tables[i]; err == nil && !t.valid() {
 			err = fmt.Errorf("its table %.64q is malformed", t.Name)
@@ -101,8 +106,8 @@ func (t *table) valid() bool {
 	if t.Event == nil {
 		return t.Child == nil && (t.Name == blocksTable || t.Name == transactionsTable)
 	}
-	types := t.Event.types
-	return fixedColumns[t.Name] == nil && len(t.Columns) == len(types) && (t.Child == nil || *t.Child >= 0 && *t.Child < len(types) && types[*t.Child].kind == "address")
+	inputs := t.Event.Inputs
+	return fixedColumns[t.Name] == nil && len(t.Columns) == len(inputs) && (t.Child == nil || *t.Child >= 0 && *t.Child < len(inputs) && inputs[*t.Child].Type == "address")
 }
 
 func (d *definition) watchesAll() bool { return d.Addresses == nil && d.Factory == nil }
@@ -119,7 +124,7 @@ func (d *definition) keys() []string {
 		case t.Event == nil, t.Event.Anonymous && d.Factory != nil:
 			return []string{anyKey}
 		case d.Addresses == nil:
-			keys = append(keys, t.Event.topic.Hex())
+			keys = append(keys, t.Event.Topic.Hex())
 		}
 	}
 	for _, a := range d.Addresses {
@@ -228,7 +233,7 @@ func parseAddress(text string) (a common.Address, _ error) {
 
 func (p *plan) addTables(r request) error {
 	abi := *cmp.Or(r.ABI, new("[]"))
-	events, err := parseEvents(abi)
+	events, err := eventlog.Parse(abi)
 	if err != nil {
 		return err
 	} else if len(events) > maxTables {
@@ -256,14 +261,14 @@ func (p *plan) addTables(r request) error {
 
 // addFactory adds the table of the event in child, which is EVENT.ARGUMENT.
 func (p *plan) addFactory(abi, child string) error {
-	events, err := parseEvents(abi)
+	events, err := eventlog.Parse(abi)
 	if err != nil {
 		return err
 	}
 	name, input, _ := strings.Cut(child, ".")
 	found := false
 	for _, e := range events {
-		i := slices.IndexFunc(e.Inputs, func(a argument) bool { return a.Name == input && a.Type == "address" })
+		i := slices.IndexFunc(e.Inputs, func(a eventlog.Argument) bool { return a.Name == input && a.Type == "address" })
 		if e.Name != name || e.Anonymous || i < 0 {
 			continue
 		} else if old := p.find(e, true); p.generation > 0 && (old == nil || *old.Child != i) {
@@ -278,9 +283,9 @@ func (p *plan) addFactory(abi, child string) error {
 	return nil
 }
 
-func (p *plan) find(e *event, ofFactory bool) *table {
+func (p *plan) find(e *eventlog.Event, ofFactory bool) *table {
 	for _, t := range p.Definition.Tables {
-		if t.Event != nil && t.Event.shape == e.shape && (t.Child != nil) == ofFactory {
+		if t.Event != nil && t.Event.Shape == e.Shape && (t.Child != nil) == ofFactory {
 			return t
 		}
 	}
@@ -288,18 +293,18 @@ func (p *plan) find(e *event, ofFactory bool) *table {
 }
 
 // addEvent adds a table, unless the event has one. A name that is taken or too long gets a hash of the event.
-func (p *plan) addEvent(e *event, child *int) {
+func (p *plan) addEvent(e *eventlog.Event, child *int) {
 	if p.find(e, child != nil) != nil {
 		return
 	}
 	usual := chain.SnakeCase(e.Name)
-	t, hash := &table{Name: usual, Event: e, Child: child}, []byte(e.shape)
+	t, hash := &table{Name: usual, Event: e, Child: child}, []byte(e.Shape)
 	for t.Name == "" || len(t.Name) > maxNameBytes || p.taken[t.Name] || fixedColumns[t.Name] != nil {
 		hash = crypto.Keccak256(hash)
 		t.Name = fmt.Sprintf("%s_%x", strings.ToValidUTF8(usual[:min(len(usual), maxNameBytes-9)], ""), hash[:4])
 	}
 	if t.Name != usual {
-		p.Notices = append(p.Notices, fmt.Sprintf("the event %.64s with the topic %v gets the table %s", e.Name, e.topic, t.Name))
+		p.Notices = append(p.Notices, fmt.Sprintf("the event %.64s with the topic %v gets the table %s", e.Name, e.Topic, t.Name))
 	}
 	taken := make(map[string]bool)
 	for _, c := range logColumns {

@@ -4,7 +4,7 @@
 // An index is a schema of its owner. It has a table for each event, its definition, and its cursors, so a dump
 // has all of it. Only the node's own table atomic.indexes says which indexes the writer fills.
 //
-//	chain.index ── asks for a script ──► plan                    definition.go, abi.go
+//	chain.index ── asks for a script ──► plan                    definition.go
 //	chain.follow ── a row in atomic.indexes ──► review           indexer.go
 //	                                              │ one for each index
 //	                                              ▼
@@ -23,5 +23,4 @@
 //  4. The tables that one call of chain.index adds are a generation. A cursor serves its own generation and the later
 //     ones up to the next cursor. It never passes the cursor before it, and is deleted when it arrives there.
 //  5. Triggers fire in the order of the chain, among the tables of one cursor.
-//  6. Decoding takes time and memory in proportion to a log's size, whatever the ABI and the log are.
 package indexer

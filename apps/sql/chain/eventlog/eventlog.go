@@ -1,4 +1,9 @@
-package indexer
+// Package eventlog decodes the logs of events by the Contract ABI Specification of Solidity, into texts for
+// PostgreSQL's columns. Decoding takes time and memory in proportion to a log's size, whatever the ABI and the log are.
+//
+// The decoder of go-ethereum has no such bound, because offsets may overlap. It also refuses tuples whose names are
+// no identifiers of Go.
+package eventlog
 
 import (
 	"bytes"
@@ -12,35 +17,34 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
-
-	"ledgerd/apps/sql/chain"
 )
 
-// This file decodes logs by the Contract ABI Specification of Solidity. The decoder of go-ethereum does not
-// keep invariant 6, because offsets may overlap, and it refuses tuples whose names are no identifiers of Go.
-
-// An event is an entry of an ABI in JSON.
-type event struct {
+// An Event is an entry of an ABI in JSON. It needs Compile, unless it comes from Parse.
+type Event struct {
 	Type      string     `json:"type,omitempty"`
 	Name      string     `json:"name"`
-	Inputs    []argument `json:"inputs"`
+	Inputs    []Argument `json:"inputs"`
 	Anonymous bool       `json:"anonymous,omitempty"`
 
-	// Set by compile.
-	topic  common.Hash
-	shape  string // the signature, with a mark at each indexed argument; equal shapes are one event
+	// Set by Compile.
+	Topic common.Hash `json:"-"` // the hash of the signature
+	Shape string      `json:"-"` // the signature, with a mark at each indexed argument; equal shapes are one event
+
 	types  []*abiType
 	topics int // of each log
 }
 
-type argument struct {
+// An Argument is an input of an event, or a component of a tuple.
+type Argument struct {
 	Name       string     `json:"name"`
 	Type       string     `json:"type"`
 	Indexed    bool       `json:"indexed,omitempty"`
-	Components []argument `json:"components,omitempty"`
+	Components []Argument `json:"components,omitempty"`
 }
 
 const (
@@ -50,9 +54,9 @@ const (
 	maxHeadBytes = 1 << 24 // more than a block can have
 )
 
-// parseEvents returns the compiled events of an ABI, or of an artifact with the field abi.
-func parseEvents(text string) ([]*event, error) {
-	var artifact struct{ ABI []*event }
+// Parse returns the compiled events of an ABI, or of an artifact with the field abi.
+func Parse(text string) ([]*Event, error) {
+	var artifact struct{ ABI []*Event }
 	err := json.Unmarshal([]byte(text), &artifact.ABI)
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
 		err = json.Unmarshal([]byte(text), &artifact)
@@ -60,16 +64,50 @@ func parseEvents(text string) ([]*event, error) {
 	if err != nil || artifact.ABI == nil {
 		return nil, errors.Join(errors.New("want an ABI in JSON, or an artifact with the field abi"), err)
 	}
-	events := slices.DeleteFunc(artifact.ABI, func(e *event) bool { return e == nil || e.Type != "event" })
+	events := slices.DeleteFunc(artifact.ABI, func(e *Event) bool { return e == nil || e.Type != "event" })
 	for _, e := range events {
-		if err := e.compile(); err != nil {
+		if err := e.Compile(); err != nil {
 			return nil, err
 		}
 	}
 	return events, nil
 }
 
-func (e *event) compile() error {
+// Guard returns a function that reports whether go-ethereum can unpack some data at a cost in proportion to their size.
+// Data with arrays or tuples pass only if Decode accepts them.
+func Guard(inputs abi.Arguments) func(data []byte) bool {
+	e, nested := &Event{Name: "Guarded"}, false
+	for _, in := range inputs.NonIndexed() {
+		e.Inputs, nested = append(e.Inputs, argumentOf(&in.Type)), nested || in.Type.Elem != nil || in.Type.T == abi.TupleTy
+	}
+	err := e.Compile()
+	return func(data []byte) bool {
+		if !nested || err != nil {
+			return !nested
+		}
+		_, misfit := e.Decode(nil, []common.Hash{e.Topic}, data)
+		return misfit == nil
+	}
+}
+
+func argumentOf(t *abi.Type) Argument {
+	if t.Elem != nil {
+		a := argumentOf(t.Elem)
+		a.Type += t.String()[strings.LastIndexByte(t.String(), '['):]
+		return a
+	} else if t.T != abi.TupleTy {
+		return Argument{Type: t.String()}
+	}
+	a := Argument{Type: "tuple"}
+	for _, c := range t.TupleElems {
+		a.Components = append(a.Components, argumentOf(c))
+	}
+	return a
+}
+
+// Compile checks the types of an event. It refuses fixed-point numbers, empty tuples, more than 16 levels, and more than
+// 1,000 arguments.
+func (e *Event) Compile() error {
 	var plain, marked []string
 	if e.types, e.topics = nil, 1; e.Anonymous {
 		e.topics = 0
@@ -87,8 +125,8 @@ func (e *event) compile() error {
 	if names, _ := json.Marshal(e); e.Name == "" || len(e.Inputs) > maxArguments || e.topics > 4 || bytes.Contains(names, []byte(`\u0000`)) {
 		return fmt.Errorf("event %.64q: want names without zero bytes, at most %d arguments, and at most four topics", e.Name, maxArguments)
 	}
-	e.topic = crypto.Keccak256Hash([]byte(e.Name + "(" + strings.Join(plain, ",") + ")"))
-	e.shape = fmt.Sprint(e.Name, marked, e.Anonymous)
+	e.Topic = crypto.Keccak256Hash([]byte(e.Name + "(" + strings.Join(plain, ",") + ")"))
+	e.Shape = fmt.Sprint(e.Name, marked, e.Anonymous)
 	return nil
 }
 
@@ -108,7 +146,7 @@ var (
 	sizedType = regexp.MustCompile(`^(u?int|bytes)([1-9]\d{0,2})$`)
 )
 
-func parseType(name string, components []argument, depth int) (*abiType, error) {
+func parseType(name string, components []Argument, depth int) (*abiType, error) {
 	t := &abiType{name: name, kind: name, head: word}
 	array, sized := arrayType.FindStringSubmatch(name), sizedType.FindStringSubmatch(name)
 	switch {
@@ -148,7 +186,7 @@ func parseType(name string, components []argument, depth int) (*abiType, error) 
 	return t, nil
 }
 
-func (t *abiType) parseTuple(components []argument, depth int) error {
+func (t *abiType) parseTuple(components []Argument, depth int) error {
 	names, keys := make([]string, len(components)), map[string]bool{"": true}
 	t.head = 0
 	for i, c := range components {
@@ -169,18 +207,16 @@ func (t *abiType) parseTuple(components []argument, depth int) error {
 // hashed reports whether a log has only the hash of an indexed value.
 func (t *abiType) hashed() bool { return t.dynamic || t.parts != nil }
 
-// column returns the type of an argument's column. The types are as in the schema events.
-func (t *abiType) column(indexed bool) string {
-	switch {
+// Column returns PostgreSQL's type for the argument at a position.
+func (e *Event) Column(position int) string {
+	switch t := e.types[position]; {
 	case t.kind == "uint" && t.size < 64, t.kind == "int" && t.size <= 64:
 		return "bigint"
 	case t.kind == "uint", t.kind == "int":
 		return "numeric"
 	case t.kind == "bool":
 		return "boolean"
-	case t.kind == "address":
-		return addressType
-	case t.parts != nil && !indexed:
+	case t.parts != nil && !e.Inputs[position].Indexed:
 		return "jsonb"
 	}
 	return "text"
@@ -195,9 +231,9 @@ var (
 	errLong    = errors.New("its data go on after the last value")
 )
 
-// decode appends the text of each argument's column to values. It is as strict as Solidity's own decoder, and so
-// ignores further data, unless the event is anonymous.
-func (e *event) decode(values [][]byte, topics []common.Hash, data []byte) ([][]byte, error) {
+// Decode appends the text of each argument's column to values, in the forms of docs/indexer.md. It is as strict as
+// Solidity's own decoder, and so ignores further data, unless the event is anonymous. An error says why the log does not fit.
+func (e *Event) Decode(values [][]byte, topics []common.Hash, data []byte) ([][]byte, error) {
 	if len(topics) != e.topics {
 		return nil, errTopics
 	} else if !e.Anonymous {
@@ -311,7 +347,7 @@ func (d *decoder) sequence(t *abiType, at int) {
 
 func (d *decoder) text(raw []byte, nested bool) {
 	text := string(raw)
-	if !chain.IsText(text) {
+	if !IsText(text) {
 		text = `\x` + hex.EncodeToString(raw)
 	}
 	if nested {
@@ -320,6 +356,9 @@ func (d *decoder) text(raw []byte, nested bool) {
 	}
 	d.out = append(d.out, text...)
 }
+
+// IsText reports whether PostgreSQL's type text can hold a string.
+func IsText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
 var wordRange = new(big.Int).Lsh(big.NewInt(1), 8*word)
 
