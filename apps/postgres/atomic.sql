@@ -87,8 +87,26 @@ CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
 BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
+-- A lookup keeps its connection, which costs more than its answer. With the extension dblink, a caller could put a connection of
+-- its own under that name, and so lie to a function of another role.
+CREATE OR REPLACE FUNCTION atomic.connections() RETURNS text[] LANGUAGE c AS '$libdir/dblink', 'dblink_get_connections';
+CREATE OR REPLACE FUNCTION atomic.connect(text, text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_connect';
+CREATE OR REPLACE FUNCTION atomic.disconnect(text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_disconnect';
 CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN RETURN (SELECT atomic.ask(jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)]))); END $$;
+DECLARE question jsonb := jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)]);
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'dblink') THEN
+    IF ('ledgerd' = ANY (atomic.connections())) IS NOT TRUE THEN
+      PERFORM atomic.connect('ledgerd', 'service=ledgerd port=4 application_name=' || gen_random_uuid()::text);
+    END IF;
+    BEGIN
+      RETURN (SELECT answer FROM atomic.dblink('ledgerd', question::text) AS t(answer jsonb));
+    EXCEPTION WHEN OTHERS THEN -- a cancel may have left it in the middle of an answer; a lasting error comes again below
+      PERFORM atomic.disconnect('ledgerd');
+    END;
+  END IF;
+  RETURN (SELECT atomic.ask(question));
+END $$;
 
 CREATE OR REPLACE FUNCTION atomic.read_key(key text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE got jsonb := atomic.look_up('key', CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END);
@@ -254,7 +272,7 @@ CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpg
 
 {{indexes}}
 
-REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.ask, atomic.store, atomic.record FROM PUBLIC;
+REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.store, atomic.record FROM PUBLIC;
 DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extension
   FOR object IN SELECT kind || name FROM (
     SELECT 'FUNCTION ', oid::regprocedure::text, tableoid, oid, pronamespace, proowner FROM pg_proc UNION ALL

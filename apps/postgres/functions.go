@@ -212,17 +212,6 @@ type question struct {
 	Schemas   json.RawMessage // the argument of that call
 }
 
-// lookups are the queries that leave nothing in their session, which the next one of the client may use. To open a
-// session costs thirty times as much.
-var lookups = map[string]string{
-	"key":     "SELECT value, revision FROM kv.current WHERE key = $1",
-	"znode":   "SELECT data, mzxid FROM zookeeper.nodes WHERE path = $1",
-	"account": "SELECT nonce FROM chain.accounts WHERE address = $1",
-}
-
-// At most maxReaders such sessions are idle, each for keepReader.
-const maxReaders, keepReader = 32, time.Minute
-
 // questionTimeout bounds an answer, because a cancel does not interrupt dblink.
 const questionTimeout = 30 * time.Second
 
@@ -290,61 +279,5 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 	case e == nil:
 		return &refusal{"57P03", "the server admits no clients now"}
 	}
-	var conn *pgconn.PgConn
-	if q.Query == "" && client.Err() == nil {
-		conn = e.readers.take(func(one pooled) bool { return one.key == client })
-	}
-	if conn != nil && read(ctx, conn, lookups[q.Lookup], q.Args, yield) != nil { // the node may have ended the idle session
-		_ = conn.Close(ctx) // the next attempt has the error
-		conn = nil
-	}
-	if conn == nil {
-		if conn, err = e.openReader(serving, embedded, client); err != nil {
-			return err
-		}
-		err = read(ctx, conn, cmp.Or(q.Query, lookups[q.Lookup]), q.Args, yield)
-	}
-	if err != nil || q.Query != "" {
-		_ = conn.Close(ctx) // the result is known
-		return err
-	}
-	e.readers.put(ctx, client, conn, keepReader)
-	e.readers.makeRoom(ctx, maxReaders)
-	return nil
-}
-
-// openReader returns a client's session of the embedded database, which ends with ctx or with the endpoint.
-func (e *endpoint) openReader(ctx context.Context, embedded Embedded, client *access.Client) (*pgconn.PgConn, error) {
-	near, far := net.Pipe()
-	e.server.background.Go(func() {
-		ctx, cancel := e.context(ctx)
-		defer cancel()
-		embedded.ServeForeign(ctx, far, client)
-	})
-	dialed := false // a cancel request would dial again; the end of the connection cancels too
-	return connect(ctx, embeddedDatabase, func(context.Context) (net.Conn, error) {
-		if dialed {
-			return nil, net.ErrClosed
-		}
-		dialed = true
-		return near, nil
-	})
-}
-
-// read yields each row of a query as an object of texts.
-func read(ctx context.Context, conn *pgconn.PgConn, query string, args [][]byte, yield func(any) error) (err error) {
-	result := conn.ExecParams(ctx, query, args, nil, nil, nil)
-	for err == nil && result.NextRow() {
-		row := make(map[string]any)
-		for i, column := range result.FieldDescriptions() {
-			if row[column.Name] = nil; result.Values()[i] != nil {
-				row[column.Name] = string(result.Values()[i])
-			}
-		}
-		err = yield(row)
-	}
-	if err == nil {
-		_, err = result.Close()
-	}
-	return err
+	return e.readEmbedded(ctx, serving, embedded, client, q, yield)
 }

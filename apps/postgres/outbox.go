@@ -18,7 +18,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
-	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -266,20 +265,6 @@ func (c *commits) blockedQueues() (n int) {
 		n++
 	}
 	return n
-}
-
-// Administer implements Host. f may also end the transaction.
-func (w *writer) Administer(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
-	return w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
-		if _, err := rows(ctx, conn, "BEGIN; "+lockObjects+" IN ROW SHARE MODE"); err != nil {
-			return err
-		} else if found, err := rows(ctx, conn, hasOutbox); len(found) == 0 {
-			return errors.Join(err, conn.Close(ctx)) // nobody needs it again
-		} else if err := f(conn); err != nil || conn.TxStatus() == wire.Idle {
-			return err
-		}
-		return conn.Exec(ctx, "COMMIT").Close()
-	})
 }
 
 // survey wakes the queues of a database, and lets the Indexer look at it.

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,10 +14,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/postgres/process"
+	"ledgerd/apps/postgres/wire"
 )
 
-// This file has the node's own connections to a server.
+// This file has the node's own connections to a server, and to the embedded database.
 
 // address returns the server's TCP address.
 func (s *server) address() string { return fmt.Sprint("127.0.0.1:", s.port) }
@@ -233,6 +236,20 @@ func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgco
 	return nil
 }
 
+// Administer implements Host. f may also end the transaction.
+func (w *writer) Administer(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
+	return w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error {
+		if _, err := rows(ctx, conn, "BEGIN; "+lockObjects+" IN ROW SHARE MODE"); err != nil {
+			return err
+		} else if found, err := rows(ctx, conn, hasOutbox); len(found) == 0 {
+			return errors.Join(err, conn.Close(ctx)) // nobody needs it again
+		} else if err := f(conn); err != nil || conn.TxStatus() == wire.Idle {
+			return err
+		}
+		return conn.Exec(ctx, "COMMIT").Close()
+	})
+}
+
 // put keeps a connection under a comparable key, and closes it after a time.
 func (p *shelf) put(ctx context.Context, key any, conn *pgconn.PgConn, keep time.Duration) {
 	p.mu.Lock()
@@ -263,4 +280,76 @@ func (p *shelf) take(matches func(pooled) bool) *pgconn.PgConn {
 		}
 	}
 	return nil
+}
+
+// lookups are the queries that leave nothing in their session, which the next one of the client may use. To open a
+// session costs thirty times as much.
+var lookups = map[string]string{
+	"key":     "SELECT value, revision FROM kv.current WHERE key = $1",
+	"znode":   "SELECT data, mzxid FROM zookeeper.nodes WHERE path = $1",
+	"account": "SELECT nonce FROM chain.accounts WHERE address = $1",
+}
+
+// At most maxReaders such sessions are idle, each for keepReader.
+const maxReaders, keepReader = 32, time.Minute
+
+// readEmbedded answers a question with Query or Lookup, in a session that may last as long as serving.
+func (e *endpoint) readEmbedded(ctx, serving context.Context, embedded Embedded, client *access.Client, q question, yield func(any) error) (err error) {
+	var conn *pgconn.PgConn
+	if q.Query == "" && client.Err() == nil {
+		conn = e.readers.take(func(one pooled) bool { return one.key == client })
+	}
+	if conn != nil && read(ctx, conn, lookups[q.Lookup], q.Args, yield) != nil { // the node may have ended the idle session
+		_ = conn.Close(ctx) // the next attempt has the error
+		conn = nil
+	}
+	if conn == nil {
+		if conn, err = e.openReader(serving, embedded, client); err != nil {
+			return err
+		}
+		err = read(ctx, conn, cmp.Or(q.Query, lookups[q.Lookup]), q.Args, yield)
+	}
+	if err != nil || q.Query != "" {
+		_ = conn.Close(ctx) // the result is known
+		return err
+	}
+	e.readers.put(ctx, client, conn, keepReader)
+	e.readers.makeRoom(ctx, maxReaders)
+	return nil
+}
+
+// openReader returns a client's session of the embedded database, which ends with ctx or with the endpoint.
+func (e *endpoint) openReader(ctx context.Context, embedded Embedded, client *access.Client) (*pgconn.PgConn, error) {
+	near, far := net.Pipe()
+	e.server.background.Go(func() {
+		ctx, cancel := e.context(ctx)
+		defer cancel()
+		embedded.ServeForeign(ctx, far, client)
+	})
+	dialed := false // a cancel request would dial again; the end of the connection cancels too
+	return connect(ctx, embeddedDatabase, func(context.Context) (net.Conn, error) {
+		if dialed {
+			return nil, net.ErrClosed
+		}
+		dialed = true
+		return near, nil
+	})
+}
+
+// read yields each row of a query as an object of texts.
+func read(ctx context.Context, conn *pgconn.PgConn, query string, args [][]byte, yield func(any) error) (err error) {
+	result := conn.ExecParams(ctx, query, args, nil, nil, nil)
+	for err == nil && result.NextRow() {
+		row := make(map[string]any)
+		for i, column := range result.FieldDescriptions() {
+			if row[column.Name] = nil; result.Values()[i] != nil {
+				row[column.Name] = string(result.Values()[i])
+			}
+		}
+		err = yield(row)
+	}
+	if err == nil {
+		_, err = result.Close()
+	}
+	return err
 }

@@ -49,6 +49,7 @@ func TestAtomic(t *testing.T) {
 	r.reconnect()
 	postgres.Exec(t, r.admin, "CREATE TABLE paid (id bigint PRIMARY KEY)")
 	t.Run("functions", r.testFunctions)
+	t.Run("lookups", r.testLookups)
 	t.Run("ends", r.testEnds)
 	t.Run("alone", r.testAlone)
 	t.Run("drivers", r.testDrivers)
@@ -560,6 +561,19 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	r.awaitMessages(t, "small", 42)
 }
 
+// testLookups: the kept connection of kv.get survives cancels, and is not used where a caller could replace it.
+func (r *atomicRig) testLookups(t *testing.T) {
+	c := postgres.Connect(t, r.url(r.other))
+	postgres.Exec(t, c, "BEGIN; SELECT kv.put('look/1', '1'), kv.put('look/2', '2'); COMMIT")
+	for range 10 {
+		requireCode(t, try(t, c, "SET statement_timeout = 50; SELECT count(kv.get('look/1')) FROM generate_series(1, 100000)"), "57014", "")
+		require.Equal(t, "2", postgres.Value[string](t, c, "SELECT kv.get('look/2')"))
+	}
+	postgres.Exec(t, c, "SELECT kv.get('look/2')", "BEGIN; CREATE EXTENSION dblink; SELECT dblink_disconnect('ledgerd')")
+	require.Equal(t, "(1,)", sortedRows(t, c, "SELECT kv.get('look/1'), dblink_get_connections()"))
+	postgres.Exec(t, c, "ROLLBACK; BEGIN; SELECT kv.delete('look/1'), kv.delete('look/2'); COMMIT")
+}
+
 // testRoles checks the rights in an open network.
 func (r *atomicRig) testRoles(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE ROLE clerk LOGIN; GRANT ALL ON paid TO clerk; CREATE SCHEMA clerk AUTHORIZATION clerk")
@@ -579,7 +593,8 @@ func (r *atomicRig) testRoles(t *testing.T) {
 	require.Equal(t, "clerk", postgres.Value[string](t, r.admin, "SELECT v#>>'{after,m}' FROM "+changes+" WHERE topic LIKE '%moods'"), "who has run the cast")
 	for _, text := range []string{
 		"SELECT topics.capture('paid')", "SELECT topics.release('paid')", "TABLE atomic.outbox", "SELECT atomic.store('{}')", "SELECT atomic.ask('{}')",
-		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "CREATE TRIGGER t AFTER INSERT ON moods EXECUTE FUNCTION atomic.record('paid')",
+		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "SELECT atomic.connect('ledgerd', '')", "SELECT atomic.disconnect('ledgerd')",
+		"CREATE TRIGGER t AFTER INSERT ON moods EXECUTE FUNCTION atomic.record('paid')",
 	} {
 		requireCode(t, try(t, c, text), "42501", "")
 	}

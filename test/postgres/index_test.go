@@ -198,11 +198,12 @@ func (r *atomicRig) testIndexTables(t *testing.T) {
 
 func (r *atomicRig) testIndexRefusals(t *testing.T) {
 	c, shop := r.ownDatabase(t, "refusals"), r.deploy(t).Hex()
-	postgres.Exec(t, c, fmt.Sprintf("SELECT chain.index('Shop', '%s', '%s'), chain.follow('Shop', 1)", shopABI, shop))
+	postgres.Exec(t, c, "CREATE TABLE paid ()", fmt.Sprintf("SELECT chain.index('Shop', '%s', '%s'), chain.follow('Shop', 1)", shopABI, shop))
 	unknown := common.MaxHash.Hex()
 	for _, one := range [][3]string{
 		{`chain.index('a b', 'ABI')`, "42602", "letters"},
 		{`chain.index('public', 'ABI')`, "42501", "belongs to the role"},
+		{`chain.index('Refusals', 'ABI')`, "42P07", "would hide public.paid"},
 		{`chain.index('Other', '{')`, "22023", "want an ABI"},
 		{`chain.index('Other', '[]')`, "22023", "nothing to index"},
 		{`chain.index('Other', '[{"type": "event", "name": "A", "inputs": [{"type": "fixed128x18"}]}]')`, "22023", "not supported"},

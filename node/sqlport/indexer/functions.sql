@@ -95,7 +95,7 @@ $$;
 CREATE OR REPLACE FUNCTION chain.index(name text, abi text DEFAULT NULL, address text DEFAULT NULL, factory text DEFAULT NULL, child text DEFAULT NULL,
   factory_abi text DEFAULT NULL, blocks boolean DEFAULT false, transactions boolean DEFAULT false) RETURNS SETOF text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE schema text := atomic.schema_of(name); old jsonb; plan jsonb; notice text;
+DECLARE schema text := atomic.schema_of(name); old jsonb; plan jsonb; notice text; hidden name;
 BEGIN
   IF getdatabaseencoding() <> 'UTF8' THEN
     RAISE 'an index needs a database with the encoding UTF8' USING ERRCODE = '0A000';
@@ -115,13 +115,22 @@ BEGIN
       CREATE TABLE %1$I._cursors (generation int PRIMARY KEY, next_block bigint NOT NULL DEFAULT 0, last_hash text)', schema);
   END IF;
   PERFORM atomic.make_collation();
-  plan := atomic.ask_indexer(jsonb_build_object('Plan', jsonb_build_object('Schema', schema, 'ABI', abi, 'Address', address, 'Factory', factory, 'Child', child,
-    'FactoryABI', factory_abi, 'Blocks', blocks, 'Transactions', transactions, 'Old', old, 'Taken', ARRAY(
-      SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace(quote_ident(schema)) UNION SELECT typname FROM pg_type WHERE typnamespace = to_regnamespace(quote_ident(schema))))));
+  BEGIN
+    plan := atomic.ask_indexer(jsonb_build_object('Plan', jsonb_build_object('Schema', schema, 'ABI', abi, 'Address', address, 'Factory', factory, 'Child', child,
+      'FactoryABI', factory_abi, 'Blocks', blocks, 'Transactions', transactions, 'Old', old, 'Taken', ARRAY(
+        SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace(quote_ident(schema)) UNION SELECT typname FROM pg_type WHERE typnamespace = to_regnamespace(quote_ident(schema))))));
+  EXCEPTION WHEN OTHERS THEN -- its context would repeat all these calls
+    RAISE '%', SQLERRM USING ERRCODE = SQLSTATE;
+  END;
   FOR notice IN SELECT jsonb_array_elements_text(plan->'notices') LOOP
     RAISE NOTICE '%', notice;
   END LOOP;
-  IF plan->'tables' <> '[]' THEN
+  SELECT min(relname) INTO hidden FROM pg_class WHERE relnamespace = to_regnamespace('public') AND to_regrole(quote_ident(schema)) IS NOT NULL
+    AND (plan->'tables' ? relname OR old IS NULL AND (relname = 'rejects' OR relname = 'children' AND factory IS NOT NULL));
+  IF hidden IS NOT NULL THEN
+    RAISE 'the table %.% would hide public.% from the role %', schema, hidden, hidden, schema USING ERRCODE = '42P07',
+      HINT = 'The default search_path begins with the schema that has the name of the role. Choose another name for the index.';
+  ELSIF plan->'tables' <> '[]' THEN
     EXECUTE plan->>'script';
     EXECUTE format('UPDATE %I._definition SET definition = $1, keys = $2', schema) USING plan->'definition', plan->'keys';
   END IF;
