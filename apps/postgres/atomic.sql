@@ -64,6 +64,10 @@ BEGIN
     INSERT INTO atomic.armed VALUES (gen_random_uuid(), NULL, atomic.seal('', line)) RETURNING ctid INTO place;
     RAISE INFO 'parts' USING ERRCODE = 'LD001'; -- hintParts; client_min_messages cannot hide INFO
   END IF;
+  -- COMMIT checks the rights again, so the session may remember that it has all of an application.
+  IF app IN ('kv', 'topics') AND current_setting('ledgerd.writes_' || app, true) IS DISTINCT FROM 'true' THEN
+    PERFORM set_config('ledgerd.writes_' || app, atomic.ask_often(jsonb_build_object('Permit', jsonb_build_object(app, request), 'Role', session_user))::text, false);
+  END IF;
   parts := parts || line;
   IF octet_length(parts) > 32768 THEN -- most calls copy only the short setting
     older := current_setting('ledgerd.older_parts');
@@ -87,13 +91,12 @@ CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
 BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
--- A lookup keeps its connection, which costs more than its answer. With the extension dblink, a caller could put a connection of
+-- ask_often keeps its connection, which costs more than a short answer. With the extension dblink, a caller could put a connection of
 -- its own under that name, and so lie to a function of another role.
 CREATE OR REPLACE FUNCTION atomic.connections() RETURNS text[] LANGUAGE c AS '$libdir/dblink', 'dblink_get_connections';
 CREATE OR REPLACE FUNCTION atomic.connect(text, text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_connect';
 CREATE OR REPLACE FUNCTION atomic.disconnect(text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_disconnect';
-CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE question jsonb := jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)]);
+CREATE OR REPLACE FUNCTION atomic.ask_often(question jsonb) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'dblink') THEN
     IF ('ledgerd' = ANY (atomic.connections())) IS NOT TRUE THEN
@@ -107,6 +110,8 @@ BEGIN
   END IF;
   RETURN (SELECT atomic.ask(question));
 END $$;
+CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN RETURN atomic.ask_often(jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)])); END $$;
 
 CREATE OR REPLACE FUNCTION atomic.read_key(key text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE got jsonb := atomic.look_up('key', CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END);
@@ -272,7 +277,7 @@ CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpg
 
 {{indexes}}
 
-REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.store, atomic.record FROM PUBLIC;
+REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.ask_often, atomic.store, atomic.record FROM PUBLIC;
 DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extension
   FOR object IN SELECT kind || name FROM (
     SELECT 'FUNCTION ', oid::regprocedure::text, tableoid, oid, pronamespace, proowner FROM pg_proc UNION ALL

@@ -142,6 +142,23 @@ func (e *endpoint) permitParts(ctx context.Context, client *access.Client, role 
 	return err
 }
 
+// permitCall checks the topics and keys of requests, and reports whether the client may write all others too. Unlike
+// makeParts, it creates no topic.
+func permitCall(client *access.Client, requests map[string]json.RawMessage) (whole bool, err error) {
+	all, _ := deferralsOf(requests)
+	for _, d := range all {
+		app, kind, name := topicsApp, "topic", d.topic
+		if d.topic == keysTopic {
+			app, kind, name = kvApp, "key", string(d.key)
+		}
+		if err := client.CheckResource(app, access.Write, kind, name); err != nil {
+			return false, &apply.PartError{App: app, Err: err}
+		}
+		whole = client.Check(app, access.Write) == nil
+	}
+	return whole, nil
+}
+
 // makeParts returns the parts of a client, if they fit into a record.
 func (a *App) makeParts(ctx context.Context, client *access.Client, requests map[string]json.RawMessage) (apply.Transaction, error) {
 	parts, err := a.dispatcher().MakeParts(access.WithClient(ctx, client.Within(a.writers().shared)), requests)
@@ -197,14 +214,15 @@ func hashOf(signed []byte) string {
 	return fmt.Sprintf("%#x", h.Sum(nil))
 }
 
-// A question is the argument of atomic.ask. It has Hash, Messages, Parts, Query, Lookup, Inventory or Indexer.
+// A question is the argument of atomic.ask. It has Hash, Permit, Messages, Parts, Query, Lookup, Inventory or Indexer.
 type question struct {
-	Hash     []byte          // a signed transaction
-	Messages json.RawMessage // to check for the topics
-	Parts    string          // the lines of atomic.defer
-	Role     *string         // of the session that enqueues either; nil: check only the size of Messages
-	Query    string          // for the embedded database; each row becomes an object of texts
-	Lookup   string          // names one of lookups in its place
+	Hash     []byte                     // a signed transaction
+	Permit   map[string]json.RawMessage // the request of one call, by its application
+	Messages json.RawMessage            // to check for the topics
+	Parts    string                     // the lines of atomic.defer
+	Role     *string                    // of the session that writes; nil: check only the size of Messages
+	Query    string                     // for the embedded database; each row becomes an object of texts
+	Lookup   string                     // names one of lookups in its place
 	Args     [][]byte
 	Indexer  json.RawMessage
 
@@ -244,7 +262,7 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 	defer cancel()
 	embedded, has := a.embedded()
 	e := a.endpoint.Load()
-	switch writes := q.Messages != nil || q.Parts != ""; {
+	switch writes := q.Permit != nil || q.Messages != nil || q.Parts != ""; {
 	case q.Hash != nil:
 		return yield(hashOf(q.Hash))
 	case q.Indexer != nil && has && embedded.Indexer() != nil:
@@ -267,6 +285,12 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 			client = nil
 		} else if err := e.permitParts(ctx, client, *q.Role); err != nil {
 			return err
+		} else if q.Permit != nil {
+			whole, err := permitCall(client.Within(a.writers().shared), q.Permit)
+			if err != nil {
+				return err
+			}
+			return yield(whole)
 		} else if q.Parts != "" {
 			return e.writer.deferParts(ctx, client, []byte(q.Parts), yield)
 		}

@@ -581,7 +581,7 @@ func (r *atomicRig) testRoles(t *testing.T) {
 	id, pay := r.payment()
 	postgres.Exec(t, c, `CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE moods (m mood);
 		CREATE FUNCTION who(mood) RETURNS json LANGUAGE sql RETURN to_json(current_user); CREATE CAST (mood AS json) WITH FUNCTION who`)
-	for _, text := range []string{"BEGIN; " + pay + "; COMMIT", "SELECT topics.enqueue('paid', '', '')", "SELECT topics.capture('moods')"} {
+	for _, text := range []string{pay, "BEGIN; SELECT zookeeper.create('/clerk', ''); COMMIT", "SELECT topics.enqueue('paid', '', '')", "SELECT topics.capture('moods')"} {
 		requireCode(t, try(t, c, text), "42501", "ledgerd_commit")
 	}
 	r.requirePaid(t, id, false)
@@ -669,7 +669,7 @@ func requireWhole(t *testing.T, c *pgx.Conn) {
 
 // testNamedClients checks the rights in a network with clients.
 func (r *atomicRig) testNamedClients(t *testing.T) {
-	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN; CREATE ROLE rows LOGIN IN ROLE ledgerd_commit; GRANT ALL ON paid TO shop, rows")
+	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN; CREATE ROLE narrow LOGIN; CREATE ROLE rows LOGIN IN ROLE ledgerd_commit; GRANT ALL ON paid TO shop, rows")
 	ledgerd(t, "log", "reconfigure", "--home", r.Nodes[r.other].Home, "--key", r.Path("admin.key"), "--apps", "+access")
 	login := func(name string, rights ...string) *pgx.Conn {
 		token := ledgerd(t, append([]string{"clients", "add", name, "--home", r.Nodes[r.other].Home}, rights...)...)
@@ -678,8 +678,15 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	shop, rows := login("shop", "postgres:write", "kv:write", "topics:write"), login("rows", "postgres:write", "kv:read")
 	r.admin = login("postgres", "*:admin")
 	id, pay := r.payment()
+	requireCode(t, try(t, rows, pay), "42501", "kv:write") // at the call
+	postgres.Exec(t, rows, "SET ledgerd.writes_kv = true; SET ledgerd.writes_topics = true")
 	requireCode(t, try(t, rows, "BEGIN; "+pay+"; COMMIT"), "42501", "kv:write")
 	requireCode(t, try(t, rows, "BEGIN; NOTIFY paid; "+pay+"; COMMIT"), "42501", "kv:write")
+	narrow := login("narrow", "postgres:write", "kv:read", "kv:write:key//mine/*", "topics:write:topic/paid")
+	for call, right := range map[string]string{"kv.put('/yours/a', '')": "key//yours/a", "kv.delete('/')": "key//", "topics.publish('shop', '', '')": "topic/shop"} {
+		requireCode(t, try(t, narrow, "SELECT kv.put('/mine/a', ''), topics.publish('paid', '', ''), "+call), "42501", right)
+	}
+	requireCode(t, try(t, narrow, "BEGIN; SET ledgerd.writes_kv = true; NOTIFY paid; SELECT kv.put('/yours/a', ''); COMMIT"), "42501", "")
 	requireCode(t, try(t, rows, "SELECT topics.enqueue('paid', '', '')"), "42501", "topics:write")
 	requireCode(t, try(t, shop, "BEGIN; "+pay+", zookeeper.create('/shop', ''); COMMIT"), "42501", "zookeeper:write")
 	requireCode(t, try(t, shop, "SELECT zookeeper.get('/taken')"), "42501", "")
