@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,7 +21,7 @@ import (
 const (
 	maxLineBytes   = 4 << 10
 	maxPhraseBytes = 64
-	maxNotifiers   = 1 << 14 // more than a server has sessions
+	maxSenders     = 1 << 14 // more than a server has sessions
 	keptLines      = 6       // for the error of a server that has ended
 )
 
@@ -34,28 +35,36 @@ type Pipe struct {
 	loud    *rate.Limiter // of the lines above the level debug, which any role can forge
 
 	notifiers *lru.Cache[string, string] // by process id, the virtual transaction of its last NOTIFY
+	senders   *lru.Cache[int, *sender]   // by process id
 
 	mu struct {
 		sync.Mutex
 		buffer [64 << 10]byte
-		line   []byte // the start of a line, or the end of a very long one
-		long   bool   // line is such an end
-		quiet  bool   // the present message is below WARNING
+		open   *sender // of the file's last line, if that has no end yet
 		last   []string
 		count  uint64
 	}
 }
 
+// A sender is a process of the server. The parts of its long messages may have those of other processes between them.
+type sender struct {
+	pid   int    // 0 stands for all, if the system does not tell them apart
+	line  []byte // the start of a line, or the end of a very long one
+	long  bool   // line is such an end
+	quiet bool   // the present message is below WARNING
+}
+
 // NewPipe returns a Pipe and its end for the server, which the caller closes. The Pipe copies the messages from
 // WARNING on to file, which may be nil, and counts phrases of up to 64 bytes. The caller runs Follow.
 func NewPipe(logger *slog.Logger, file *File, phrases ...string) (*Pipe, *os.File, error) {
-	r, w, err := os.Pipe()
+	r, w, err := process.Pipe()
 	if err != nil {
 		return nil, nil, err
 	}
-	raw, _ := r.SyscallConn()                             // fails only for nil
-	notifiers, _ := lru.New[string, string](maxNotifiers) // the size is positive
-	return &Pipe{phrases: phrases, reader: r, raw: raw, logger: logger, file: file, loud: rate.NewLimiter(1, 100), notifiers: notifiers}, w, nil
+	raw, _ := r.SyscallConn()                           // fails only for nil
+	notifiers, _ := lru.New[string, string](maxSenders) // the size is positive
+	senders, _ := lru.New[int, *sender](maxSenders)
+	return &Pipe{phrases: phrases, reader: r, raw: raw, logger: logger, file: file, loud: rate.NewLimiter(1, 100), notifiers: notifiers, senders: senders}, w, nil
 }
 
 // Close ends Follow.
@@ -69,13 +78,18 @@ func (p *Pipe) drain(fd uintptr) (ended bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
-		n := process.ReadNow(fd, p.mu.buffer[:])
+		n, pid := process.ReadNow(fd, p.mu.buffer[:])
 		if n <= 0 {
 			return n == 0
 		}
+		from, known := p.senders.Get(pid)
+		if !known {
+			from = &sender{pid: pid}
+			p.senders.Add(pid, from)
+		}
 		var kept []byte
 		for part := range bytes.Lines(p.mu.buffer[:n]) {
-			kept = p.add(kept, part)
+			kept = p.add(kept, from, part)
 		}
 		if kept != nil {
 			p.file.add(kept)
@@ -84,24 +98,32 @@ func (p *Pipe) drain(fd uintptr) (ended bool) {
 }
 
 // add takes a line or a part of it, and appends what belongs into the file to kept. The caller holds mu.
-func (p *Pipe) add(kept, part []byte) []byte {
-	p.mu.line = append(p.mu.line, part...)
-	if slices.ContainsFunc(p.phrases, func(phrase string) bool { return bytes.Contains(p.mu.line, []byte(phrase)) }) {
+func (p *Pipe) add(kept []byte, from *sender, part []byte) []byte {
+	from.line = append(from.line, part...)
+	if slices.ContainsFunc(p.phrases, func(phrase string) bool { return bytes.Contains(from.line, []byte(phrase)) }) {
 		p.mu.count++
 	}
 	ends := part[len(part)-1] == '\n'
-	if !p.mu.long && (ends || len(p.mu.line) > maxLineBytes) {
-		part = p.begin(p.mu.line)
-	} else if !p.mu.long {
+	if !from.long && (ends || len(from.line) > maxLineBytes) {
+		part = p.begin(from)
+	} else if !from.long {
 		return kept
 	}
-	if !p.mu.quiet {
-		kept = append(kept, part...)
+	if !from.quiet {
+		if p.mu.open != nil && p.mu.open != from {
+			kept = append(kept, '\n')
+		}
+		if from.long && p.mu.open != from { // the rest of a message must not pass for a line of its own
+			kept = append(kept, '\t')
+		}
+		if kept, p.mu.open = append(kept, part...), from; ends {
+			p.mu.open = nil
+		}
 	}
-	if p.mu.long = !ends; ends {
-		p.mu.line = p.mu.line[:0]
+	if from.long = !ends; ends {
+		from.line = nil
 	} else {
-		p.mu.line = slices.Delete(p.mu.line, 0, max(len(p.mu.line)-maxPhraseBytes, 0))
+		from.line = slices.Delete(from.line, 0, max(len(from.line)-maxPhraseBytes, 0))
 	}
 	return kept
 }
@@ -116,7 +138,7 @@ func Settings() map[string]string {
 
 var (
 	transaction = regexp.MustCompile(`^(-?\d+/\d+)?\|`)
-	notifies    = regexp.MustCompile(`^\S+ \S+ \S+ \[(\d+)\] .* DEBUG:  Async_(?:Notify|Listen|Unlisten)`)
+	notifies    = regexp.MustCompile(`^\S+ \S+ \S+ \[(\d+)\] .* DEBUG:  (?:00000: )?Async_(?:Notify|Listen|Unlisten)`) // with the code under log_error_verbosity=verbose
 
 	loudLabels  = []string{"LOG:  ", "WARNING:  ", "ERROR:  ", "FATAL:  ", "PANIC:  "}
 	laterLabels = []string{"DETAIL:  ", "HINT:  ", "QUERY:  ", "CONTEXT:  ", "LOCATION:  ", "STATEMENT:  ", "BACKTRACE:  "}
@@ -125,24 +147,24 @@ var (
 
 // begin handles the start of a line, and returns it without the virtual transaction. A louder label anywhere in the
 // line wins, because the name of a database may look like a label, and must not hide the lines of an audit.
-func (p *Pipe) begin(line []byte) []byte {
-	prefix := transaction.Find(line)
-	line = line[len(prefix):]
+func (p *Pipe) begin(from *sender) []byte {
+	prefix := transaction.Find(from.line)
+	line := from.line[len(prefix):]
 	text := string(line[:min(len(line), maxLineBytes)])
 	has := func(label string) bool { return strings.Contains(text, label) }
 	switch {
 	case strings.HasPrefix(text, "\t"):
 	case slices.ContainsFunc(loudLabels, has):
-		p.mu.quiet = false
+		from.quiet = false
 	case !slices.ContainsFunc(laterLabels, has):
-		p.mu.quiet = slices.ContainsFunc(quietLabels, has)
+		from.quiet = slices.ContainsFunc(quietLabels, has)
 	}
-	if prefix != nil && has("DEBUG:  Async_") {
-		if m := notifies.FindStringSubmatch(text); m != nil {
+	if prefix != nil && has("Async_") {
+		if m := notifies.FindStringSubmatch(text); m != nil && (from.pid == 0 || strconv.Itoa(from.pid) == m[1]) {
 			p.notifiers.Add(strings.Clone(m[1]), string(prefix[:len(prefix)-1]))
 		}
 	}
-	if !p.mu.quiet {
+	if !from.quiet {
 		p.log(strings.TrimSpace(text))
 	}
 	return line

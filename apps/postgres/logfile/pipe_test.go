@@ -4,7 +4,9 @@ package logfile
 
 import (
 	"log/slog"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -40,13 +42,16 @@ func TestQuietMessages(t *testing.T) {
 	require.NoError(t, err)
 	defer p.Close()
 	defer server.Close()
-	const start, long = "2026-01-01 00:00:00.000 UTC [7] 00000 shop@", 3 * maxLineBytes
+	const long = 3 * maxLineBytes
+	pid := strconv.Itoa(os.Getpid())
+	start := "2026-01-01 00:00:00.000 UTC [" + pid + "] 00000 shop@"
 	var want, got string
 	for _, line := range []struct {
 		prefix, text string
 		kept         bool
 	}{
-		{"3/17|", start + "shop DEBUG:  Async_Notify(jobs)\n", false},
+		{"3/16|", start + "shop DEBUG:  Async_Notify(jobs)\n", false},
+		{"3/17|", start + "shop DEBUG:  00000: Async_Notify(jobs)\n", false},
 		{"3/17|", start + "shop CONTEXT:  PL/pgSQL function\n", false},
 		{"3/18|", start + "shop NOTICE:  " + strings.Repeat("x", long) + "\n", false},
 		{"", "\t3/18|" + start + "shop DEBUG:  Async_Notify(forged)\n", false},
@@ -69,7 +74,7 @@ func TestQuietMessages(t *testing.T) {
 		got += string(<-file.queue)
 	}
 	require.Equal(t, want, got)
-	require.Equal(t, "3/17", p.Notifier("7"))
+	require.Equal(t, "3/17", p.Notifier(pid))
 }
 
 // TestFlood: any role can raise the error of a full disk. That does not fill the node's messages, and hides no phrase.

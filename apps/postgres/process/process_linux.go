@@ -3,6 +3,7 @@ package process
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -23,6 +24,31 @@ func CheckListener(conn *net.UnixConn, uid int) error {
 		err = fmt.Errorf("the server's socket belongs to user %d", peer.Uid)
 	}
 	return err
+}
+
+// Pipe is os.Pipe for ReadNow. It is a pair of sockets, so that the kernel keeps the bytes of each process apart.
+func Pipe() (r, w *os.File, err error) {
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = cmp.Or(syscall.SetsockoptInt(ends[0], syscall.SOL_SOCKET, syscall.SO_PASSCRED, 1), syscall.SetNonblock(ends[0], true))
+	r, w = os.NewFile(uintptr(ends[0]), "pipe"), os.NewFile(uintptr(ends[1]), "pipe")
+	if err != nil {
+		return nil, nil, errors.Join(err, r.Close(), w.Close())
+	}
+	return r, w, nil
+}
+
+func receive(fd int, b []byte) (n, sender int, err error) {
+	control := make([]byte, syscall.CmsgSpace(syscall.SizeofUcred)) // no room for the files that a hostile server might send
+	n, length, _, _, err := syscall.Recvmsg(fd, b, control, 0)
+	if messages, _ := syscall.ParseSocketControlMessage(control[:length]); len(messages) > 0 {
+		if from, err := syscall.ParseUnixCredentials(&messages[0]); err == nil {
+			sender = int(from.Pid)
+		}
+	}
+	return n, sender, err
 }
 
 // Peer returns the id of the process at the other end of conn.

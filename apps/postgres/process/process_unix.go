@@ -35,14 +35,15 @@ func Resume(p *os.Process) { _ = p.Signal(syscall.SIGCONT) }
 // Owner returns the user of a file.
 func Owner(info fs.FileInfo) (uid int) { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// ReadNow reads from a pipe without waiting. It returns 0 at the end, and -1 if the pipe is empty.
-func ReadNow(fd uintptr, b []byte) int {
+// ReadNow reads from the result of Pipe without waiting. n is 0 at the end, and -1 if the pipe is empty. All n bytes
+// come from the process sender, which is 0 if the system does not tell.
+func ReadNow(fd uintptr, b []byte) (n, sender int) {
 	for {
-		switch n, err := syscall.Read(int(fd), b); {
+		switch n, sender, err := receive(int(fd), b); {
 		case errors.Is(err, syscall.EAGAIN):
-			return -1
+			return -1, 0
 		case !errors.Is(err, syscall.EINTR):
-			return max(n, 0)
+			return max(n, 0), sender
 		}
 	}
 }

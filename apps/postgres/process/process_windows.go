@@ -25,4 +25,4 @@ func Resume(*os.Process) {}
 func Owner(fs.FileInfo) int { return -1 }
 
 // ReadNow reads nothing.
-func ReadNow(uintptr, []byte) int { return 0 }
+func ReadNow(uintptr, []byte) (n, sender int) { return 0, 0 }
