@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      72_900,
+		"apps":      73_500,
 		"cmd":       10_100,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    26_600,
-		"node":      33_300,
+		"node":      33_100,
 		"rpc":       24_400,
 		"test":      7_200,
 		"testnet":   1_000,

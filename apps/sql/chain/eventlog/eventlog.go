@@ -52,19 +52,29 @@ const (
 	maxArguments = 1000
 	maxDepth     = 16      // of arrays and tuples
 	maxHeadBytes = 1 << 24 // more than a block can have
+	maxTypeBytes = 256
+	maxTextBytes = 32 << 20 // of the values of one log
 )
 
+// maxABIBytes bounds the JSON of an ABI, which takes up to sixty times as much memory when it is parsed.
+const maxABIBytes = 1 << 20
+
 // Parse returns the compiled events of an ABI, or of an artifact with the field abi.
-func Parse(text string) ([]*Event, error) {
-	var artifact struct{ ABI []*Event }
-	err := json.Unmarshal([]byte(text), &artifact.ABI)
+func Parse(text string) (events []*Event, err error) {
+	artifact := struct{ ABI json.RawMessage }{[]byte(text)}
 	if strings.HasPrefix(strings.TrimSpace(text), "{") {
+		artifact.ABI = nil
 		err = json.Unmarshal([]byte(text), &artifact)
 	}
-	if err != nil || artifact.ABI == nil {
+	if len(artifact.ABI) > maxABIBytes {
+		return nil, fmt.Errorf("the ABI has more than %d bytes; keep only its events", maxABIBytes)
+	} else if err == nil && artifact.ABI != nil {
+		err = json.Unmarshal(artifact.ABI, &events)
+	}
+	if err != nil || events == nil {
 		return nil, errors.Join(errors.New("want an ABI in JSON, or an artifact with the field abi"), err)
 	}
-	events := slices.DeleteFunc(artifact.ABI, func(e *Event) bool { return e == nil || e.Type != "event" })
+	events = slices.DeleteFunc(events, func(e *Event) bool { return e == nil || e.Type != "event" })
 	for _, e := range events {
 		if err := e.Compile(); err != nil {
 			return nil, err
@@ -108,6 +118,9 @@ func argumentOf(t *abi.Type) Argument {
 // Compile checks the types of an event. It refuses fixed-point numbers, empty tuples, more than 16 levels, and more than
 // 1,000 arguments.
 func (e *Event) Compile() error {
+	if len(e.Inputs) > maxArguments {
+		return fmt.Errorf("event %.64q has more than %d arguments", e.Name, maxArguments)
+	}
 	var plain, marked []string
 	if e.types, e.topics = nil, 1; e.Anonymous {
 		e.topics = 0
@@ -122,8 +135,8 @@ func (e *Event) Compile() error {
 		}
 		e.types, plain, marked = append(e.types, t), append(plain, t.name), append(marked, fmt.Sprint(t.name, in.Indexed))
 	}
-	if names, _ := json.Marshal(e); e.Name == "" || len(e.Inputs) > maxArguments || e.topics > 4 || bytes.Contains(names, []byte(`\u0000`)) {
-		return fmt.Errorf("event %.64q: want names without zero bytes, at most %d arguments, and at most four topics", e.Name, maxArguments)
+	if names, _ := json.Marshal(e); e.Name == "" || e.topics > 4 || bytes.Contains(names, []byte(`\u0000`)) {
+		return fmt.Errorf("event %.64q: want names without zero bytes, and at most four topics", e.Name)
 	}
 	e.Topic = crypto.Keccak256Hash([]byte(e.Name + "(" + strings.Join(plain, ",") + ")"))
 	e.Shape = fmt.Sprint(e.Name, marked, e.Anonymous)
@@ -147,11 +160,12 @@ var (
 )
 
 func parseType(name string, components []Argument, depth int) (*abiType, error) {
+	if depth > maxDepth || len(name) > maxTypeBytes {
+		return nil, fmt.Errorf("the type %.64q has more than %d levels, or is too long", name, maxDepth)
+	}
 	t := &abiType{name: name, kind: name, head: word}
 	array, sized := arrayType.FindStringSubmatch(name), sizedType.FindStringSubmatch(name)
 	switch {
-	case depth > maxDepth:
-		return nil, fmt.Errorf("a type has more than %d levels", maxDepth)
 	case array != nil:
 		element, err := parseType(array[1], components, depth+1)
 		if err != nil {
@@ -239,7 +253,7 @@ func (e *Event) Decode(values [][]byte, topics []common.Hash, data []byte) ([][]
 	} else if !e.Anonymous {
 		topics = topics[1:]
 	}
-	d, at := decoder{data: data, room: 16*len(data) + 4096, out: make([]byte, 0, 48*len(e.Inputs))}, 0
+	d, at := decoder{data: data, unread: 2 * len(data), room: min(16*len(data)+4096, maxTextBytes), out: make([]byte, 0, 48*len(e.Inputs))}, 0
 	for i, t := range e.types {
 		start := len(d.out)
 		switch {
@@ -262,11 +276,12 @@ func (e *Event) Decode(values [][]byte, topics []common.Hash, data []byte) ([][]
 
 // A decoder appends values to out, until the first error.
 type decoder struct {
-	data []byte
-	end  int // of the bytes that it has read
-	out  []byte
-	room int // bounds out; each value appends a byte at least, so this bounds the time too
-	err  error
+	data   []byte
+	end    int // of the bytes that it has read
+	out    []byte
+	unread int // how many more bytes it may read, also repeatedly; each value reads a word at least
+	room   int // bounds out, which has the names of components too
+	err    error
 }
 
 var zeros [word]byte
@@ -275,6 +290,8 @@ var zeros [word]byte
 func (d *decoder) read(at, n int) []byte {
 	if d.err == nil && at+n > len(d.data) {
 		d.err = errShort
+	} else if d.unread -= n; d.err == nil && d.unread < 0 {
+		d.err = errSwollen
 	}
 	if d.err != nil {
 		return zeros[:min(n, word)]

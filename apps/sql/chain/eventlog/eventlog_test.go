@@ -74,6 +74,19 @@ func TestOverlappingOffsets(t *testing.T) {
 	require.ErrorIs(t, err, errSwollen)
 }
 
+func TestLargeABIs(t *testing.T) {
+	for inputs, want := range map[string]string{
+		strings.Repeat("{},", maxABIBytes/3) + "{}":             "keep only its events",
+		strings.Repeat("{},", maxArguments) + "{}":              "arguments",
+		`{"type": "bool` + strings.Repeat("[]", 100_000) + `"}`: "too long",
+	} {
+		_, err := Parse(`{"abi": [{"type": "event", "name": "E", "inputs": [` + inputs + `]}]}`)
+		require.ErrorContains(t, err, want)
+	}
+	_, err := Parse(`{"abi": [], "bytecode": "` + strings.Repeat("0", maxABIBytes) + `"}`)
+	require.NoError(t, err)
+}
+
 // TestGuard: what passes is what go-ethereum packs, and overlapping offsets do not pass.
 func TestGuard(t *testing.T) {
 	inputsOf := func(text string) (inputs abi.Arguments) {
