@@ -46,9 +46,11 @@ must ask a member in postgres.writers. A handover may still finish after the com
 }
 
 func indexCommand(c cli.Console) *cobra.Command {
-	var url, name, address, factory, child string
+	var url, name, factory, child string
+	var addresses []string
+	var cmd *cobra.Command
 	var blocks, transactions bool
-	cmd := cli.Printing(c, &cobra.Command{
+	cmd = cli.Printing(c, &cobra.Command{
 		Use:   "index DIR CONTRACT",
 		Short: "Make tables for the events of a contract in a build folder",
 		Long: `Calls chain.index with the ABI of a contract in Foundry's out or Hardhat's artifacts, and prints the new tables. A later
@@ -63,6 +65,10 @@ call adds the tables for new events. Create your indexes and triggers then, and 
 			factoryABI, err = readABI(args[0], maker)
 		} else if child != "" {
 			err = cmp.Or(err, errors.New("--child must be CONTRACT.EVENT.ARGUMENT"))
+		}
+		address := strings.Join(addresses, ",")
+		if f := cmd.Flags(); f.Changed("address") && address == "" || f.Changed("factory") && factory == "" { // as from a variable that is not set
+			err = cmp.Or(err, errors.New("the address is empty; leave the flag out to index all contracts"))
 		}
 		config, invalid := pgx.ParseConfig(url)
 		if err = cmp.Or(err, invalid); err != nil {
@@ -91,7 +97,7 @@ call adds the tables for new events. Create your indexes and triggers then, and 
 	f := cmd.Flags()
 	f.StringVar(&url, "url", "", "`URL` of the database; default: from the variables PGHOST, PGUSER and so on")
 	f.StringVar(&name, "name", "", "`NAME` of the index; default: the contract's")
-	f.StringVar(&address, "address", "", "only the events of this `ADDRESS`, or of several with commas between; default: of all")
+	f.StringArrayVar(&addresses, "address", nil, "only the events of this `ADDRESS`, which may be repeated; default: of all")
 	f.StringVar(&factory, "factory", "", "only the events of the contracts that the factory at this `ADDRESS` has made")
 	f.StringVar(&child, "child", "", "where the factory names a new contract, as `CONTRACT.EVENT.ARGUMENT`")
 	f.BoolVar(&blocks, "blocks", false, "add the table of blocks")
@@ -99,18 +105,19 @@ call adds the tables for new events. Create your indexes and triggers then, and 
 	return cmd
 }
 
-// readABI returns the ABI in the files CONTRACT.json below a directory. Unlike the registry, it takes interfaces too.
+// readABI returns the ABI in the files CONTRACT.json, or Foundry's CONTRACT.VERSION.json, below a directory.
+// Unlike the registry, it takes interfaces too.
 func readABI(dir, contract string) (abi string, _ error) {
 	found := ""
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || d.Name() != contract+".json" {
+		if err != nil || d.IsDir() || !strings.HasPrefix(d.Name(), contract+".") || filepath.Ext(path) != ".json" {
 			return err
 		}
 		var artifact struct{ ABI json.RawMessage }
 		if raw, err := os.ReadFile(path); err != nil || json.Unmarshal(raw, &artifact) != nil || artifact.ABI == nil {
 			return err
 		} else if found != "" && abi != string(artifact.ABI) {
-			return fmt.Errorf("%s and %s differ; name the directory of one", found, path)
+			return fmt.Errorf("%s and %s differ; name the directory of one, or remove the other", found, path)
 		}
 		found, abi = path, string(artifact.ABI)
 		return nil
