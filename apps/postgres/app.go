@@ -39,9 +39,10 @@ type App struct {
 	wanted   atomic.Bool                   // a client has asked for a database
 	problem  atomic.Pointer[error]         // the last failure since the server has worked
 
-	echoes   sync.Map             // see echoesOf
-	released atomic.Pointer[head] // see releasedBy
-	called   chan struct{}        // has a token after released is set
+	foreignReads sync.Map             // has the id of each server process, as a text, whose postgres_fdw is in a transaction with this node
+	echoes       sync.Map             // see echoesOf
+	released     atomic.Pointer[head] // see releasedBy
+	called       chan struct{}        // has a token after released is set
 
 	unconfined atomic.Pointer[error] // installation.unconfined of the last server; nil before the first
 
@@ -244,6 +245,7 @@ var (
 	descLag     = gauge("standby_lag_bytes", "WAL in the log that this node's standby has not replayed.")
 	descStored  = gauge("stored_wal_bytes", "WAL that the node keeps for its server, before compression.")
 	descBlocked = gauge("blocked_outboxes", "Topics, counted for each database, to which the writer cannot publish the oldest messages of its outbox.")
+	descFailing = gauge("failing_indexes", "Indexes of chain.index that wait or have stopped after an error, as of the last 15 s. Only the writer counts them.")
 )
 
 // Describe implements prometheus.Collector.
@@ -256,13 +258,14 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	if standby {
 		lag = e.feed.lag()
 	}
-	blocked := 0
+	blocked, failing := 0, 0
 	if e != nil && e.writer != nil {
-		blocked = e.writer.commits.blockedQueues()
+		blocked, failing = e.writer.commits.blockedQueues(), e.writer.commits.failingIndexes()
 	}
 	for desc, value := range map[*prometheus.Desc]float64{
 		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.applier.Load().Quorum() == nil), descStandby: metric.Bool(standby && e.feed.follows.Load()),
 		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin), descBlocked: float64(blocked),
+		descFailing: float64(failing),
 	} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
 	}

@@ -8,6 +8,8 @@
 CREATE UNLOGGED TABLE IF NOT EXISTS atomic.armed (token text, at timestamptz);
 ALTER TABLE atomic.armed ADD IF NOT EXISTS seal bigint;
 CREATE TABLE IF NOT EXISTS atomic.outbox (topic text COLLATE "C", id bigint GENERATED ALWAYS AS IDENTITY, message text NOT NULL, PRIMARY KEY (topic, id));
+ALTER TABLE atomic.outbox ADD IF NOT EXISTS key text COLLATE "C", ADD IF NOT EXISTS sender text, ADD IF NOT EXISTS limited boolean; -- as in storedRow
+CREATE INDEX IF NOT EXISTS outbox_keys ON atomic.outbox (key, id) WHERE key IS NOT NULL;
 ALTER TABLE atomic.outbox ENABLE ROW LEVEL SECURITY; -- against pg_write_all_data
 
 CREATE OR REPLACE FUNCTION atomic.arm(token text, at timestamptz) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
@@ -188,10 +190,12 @@ BEGIN
   INSERT INTO atomic.outbox (topic, message) VALUES (message->>'topic', message);
   PERFORM atomic.wake();
 END $$;
-CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp BEGIN ATOMIC
-  SELECT atomic.ask(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user));
-  SELECT atomic.store(message);
-END;
+CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE answer jsonb := atomic.ask_often(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user));
+BEGIN
+  INSERT INTO atomic.outbox (topic, message, sender, limited) VALUES (message->>'topic', message, answer->>'sender', (answer->'limited')::boolean);
+  PERFORM atomic.wake();
+END $$;
 
 -- defer moves the parts so far into the outbox, and reports whether there were any. The node checks them.
 CREATE OR REPLACE FUNCTION atomic.defer() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -204,14 +208,16 @@ BEGIN
   IF NOT FOUND THEN
     RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
   END IF;
-  INSERT INTO atomic.outbox (topic, message)
-  SELECT answer->>0, answer->>1 FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user)) WITH ORDINALITY AS t(answer, n) ORDER BY n;
+  INSERT INTO atomic.outbox (topic, message, key, sender, limited) SELECT answer->>'topic', answer->>'message', answer->>'key', answer->>'sender', (answer->'limited')::boolean
+  FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user, 'Database', atomic.base64(convert_to(current_database(), getdatabaseencoding()))))
+    WITH ORDINALITY AS t(answer, n) ORDER BY n;
   PERFORM set_config('ledgerd.older_parts', '', true), set_config('ledgerd.parts', '', true), set_config('ledgerd.token', place::text, true), atomic.wake();
   RETURN true;
 END $$;
--- divert calls defer if PREPARE would fail, and returns the cause. notifier is as in logfile.Pipe.Notifier.
-CREATE OR REPLACE FUNCTION atomic.divert(notifier text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
-DECLARE cause text := coalesce((SELECT min(CASE
+-- divert calls defer if PREPARE would fail, and returns the cause. notifier is as in logfile.Pipe.Notifier. reading says that the
+-- transaction has read the node's foreign tables, perhaps in a savepoint whose locks are gone.
+CREATE OR REPLACE FUNCTION atomic.divert(notifier text, reading boolean) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE cause text := coalesce(CASE WHEN reading THEN 'a foreign table' END, (SELECT min(CASE
     WHEN virtualtransaction = notifier THEN 'NOTIFY or LISTEN'
     WHEN classid = 'pg_namespace'::regclass AND objid = pg_my_temp_schema() THEN 'a temporary object'
     WHEN relation >= 16384 THEN (SELECT CASE WHEN relpersistence = 't' THEN 'a temporary object' WHEN relkind = 'f' THEN (

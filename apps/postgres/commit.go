@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps"
@@ -58,8 +57,9 @@ type commits struct {
 	blocked  sync.Map // has each queue whose last commit has failed
 	enqueues sync.Map // by the OID of a database, whether its outbox has had rows in this term; absent: unknown
 
-	review  func(context.Context, string, *pgconn.PgConn) (bool, error) // of the Indexer; may be nil
-	reviews atomic.Bool                                                 // it has reported work
+	review  Review      // may be nil
+	reviews atomic.Bool // it has reported an index
+	failing sync.Map    // by database, the result of its last review
 
 	finishing  sync.Map // has an ending for each call of finish, by its gid
 	reopening  sync.Mutex

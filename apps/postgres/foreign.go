@@ -42,6 +42,8 @@ type Embedded interface {
 	ServeRelayed(ctx context.Context, conn net.Conn, node, authenticated string)
 	// Client is access.Guard.Client.
 	Client(name string) (known, revoked bool)
+	// Deputy is access.Guard.Deputy.
+	Deputy(name string) *access.Client
 	// Settings returns apps.Env.Settings as of the last reload.
 	Settings() any
 	// Indexer returns nil on a node without a chain.
@@ -56,11 +58,14 @@ type Indexer interface {
 	// Answer answers the field Indexer of an argument of atomic.ask, with a value for encoding/json. client is nil in an
 	// open network. A *pgconn.PgError keeps its code.
 	Answer(ctx context.Context, client *access.Client, question json.RawMessage) (any, error)
-	// Lead begins the work of a term. The writer calls review for each database: at first, after a commit
-	// that has called atomic.wake, and now and then once review has reported work. conn is as in Host.Administer, or nil
-	// if the database lacks the functions.
-	Lead(Host) (review func(ctx context.Context, database string, conn *pgconn.PgConn) (works bool, err error))
+	// Lead begins the work of a term.
+	Lead(Host) Review
 }
+
+// A Review counts the followed indexes of a database, and those among them that have an error. The writer calls it for each
+// database: at first, after a commit that has called atomic.wake, and now and then once it has reported an index. conn is as
+// in Host.Administer, or nil if the database lacks the functions.
+type Review func(ctx context.Context, database string, conn *pgconn.PgConn) (followed, failing int, err error)
 
 // A Host is the writer during one term.
 type Host interface {

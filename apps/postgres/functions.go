@@ -219,6 +219,7 @@ type question struct {
 	Hash     []byte                     // a signed transaction
 	Permit   map[string]json.RawMessage // the request of one call, by its application
 	Messages json.RawMessage            // to check for the topics
+	Database []byte                     // with Parts
 	Parts    string                     // the lines of atomic.defer
 	Role     *string                    // of the session that writes; nil: check only the size of Messages
 	Query    string                     // for the embedded database; each row becomes an object of texts
@@ -292,10 +293,12 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 			}
 			return yield(whole)
 		} else if q.Parts != "" {
-			return e.writer.deferParts(ctx, client, []byte(q.Parts), yield)
+			return e.writer.deferParts(ctx, client, string(q.Database), []byte(q.Parts), yield)
 		}
-		_, err = a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages})
-		return err
+		if _, err := a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages}); err != nil {
+			return err
+		}
+		return yield(deferral{}.rowOf(client))
 	case writes:
 		return &refusal{"25006", "a standby cannot write to topics"}
 	case cmp.Or(q.Query, lookups[q.Lookup]) == "" || !has:

@@ -1,17 +1,20 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
 	"net"
 	"reflect"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"ledgerd/apps/postgres/process"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -90,8 +93,27 @@ func (a *App) embedded() (e Embedded, ok bool) {
 
 func (a *App) serveForeign(ctx context.Context, conn net.Conn) {
 	if e, ok := a.embedded(); ok {
-		e.ServeForeign(ctx, conn, a.clientOf(conn))
+		pid, _ := process.Peer(conn.(*net.UnixConn)) // 0 is no process
+		watched := foreignConn{conn, &a.foreignReads, strconv.Itoa(pid)}
+		defer a.foreignReads.CompareAndDelete(watched.pid, conn)
+		e.ServeForeign(ctx, watched, a.clientOf(conn))
 	}
+}
+
+// A foreignConn keeps App.foreignReads up to date, before the server gets each ReadyForQuery.
+type foreignConn struct {
+	net.Conn
+	reading *sync.Map
+	pid     string
+}
+
+func (c foreignConn) Write(b []byte) (int, error) {
+	if bytes.HasSuffix(b, []byte("Z\x00\x00\x00\x05I")) {
+		c.reading.Delete(c.pid)
+	} else {
+		c.reading.Store(c.pid, c.Conn)
+	}
+	return c.Conn.Write(b)
 }
 
 // importInto brings the foreign tables of a database up to date for a role. A failure leaves the old

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -28,10 +30,13 @@ import (
 //
 // A transaction that PostgreSQL cannot prepare commits alone, with its messages and keys in the outbox
 // (session.divert). An atomic commit then waits for the rows of its own topics and keys, to keep their order.
+//
+// The rows go in the name of their client, so they count for its shares. Each client has its own queue of keys, and so
+// holds up another one only if both write the same key.
 
 const (
 	topicsApp, kvApp = "topics", "kv"
-	// keysTopic stands for all keys in the outbox. It is no valid name of a topic.
+	// keysTopic and the name of a client, if any, stand for its keys in the outbox. That is no valid name of a topic.
 	keysTopic = "kv:"
 )
 
@@ -49,19 +54,33 @@ const (
 	hasOutbox  = `SELECT FROM pg_tables WHERE schemaname = 'atomic' AND tablename = 'outbox' AND tableowner = current_user`
 	listTopics = `WITH RECURSIVE t(topic) AS (SELECT min(topic) FROM atomic.outbox
 	UNION ALL SELECT (SELECT min(topic) FROM atomic.outbox WHERE topic > t.topic) FROM t WHERE topic IS NOT NULL) SELECT topic FROM t WHERE topic IS NOT NULL`
-	// keyOfRow is the key of a row in base64, or NULL for a message. A commit can write a key only once.
-	keyOfRow   = `CASE WHEN topic = '` + keysTopic + `' THEN split_part(message, '"', 6) END`
-	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER (ORDER BY id) AS total, count(key) OVER (PARTITION BY key ORDER BY id) AS writes
-	FROM (SELECT id, octet_length(message) AS size, ` + keyOfRow + ` AS key FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT $2) AS o
+	// takeOldest ends before the second write of a key, because a commit can write it only once, and keeps the rows of a
+	// limited sender apart. The last column is the sender, if all rows have the same.
+	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER w AS total, count(key) OVER (PARTITION BY key ORDER BY id) > 1 OR apart <> first_value(apart) OVER w AS cut
+	FROM (SELECT id, octet_length(message) AS size, key, CASE WHEN limited THEN sender ELSE '' END AS apart FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT $2) AS o
+	WINDOW w AS (ORDER BY id)
 ), gone AS (DELETE FROM atomic.outbox WHERE topic = $1 AND id = ANY (ARRAY(
-	SELECT id FROM oldest WHERE (total = size OR total < 262144) AND id < ALL (SELECT id FROM oldest WHERE writes > 1))) RETURNING id, message)
-SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned(), count(*), min(id) FROM gone`
-	// findNewest returns the newest row up to the id $3 with one of the topics $1 and of the keys $2 (null: any),
-	// and whether there are rows at all.
-	findNewest = `SELECT max((SELECT id FROM atomic.outbox WHERE topic = t AND id <= $3::bigint
-	AND ($2::jsonb = 'null' OR coalesce($2::jsonb ? (` + keyOfRow + `), true)) ORDER BY id DESC LIMIT 1)), (SELECT min(topic) FROM atomic.outbox) IS NOT NULL
-FROM jsonb_array_elements_text($1) AS t`
+	SELECT id FROM oldest WHERE (total = size OR total < 262144) AND id < ALL (SELECT id FROM oldest WHERE cut))) RETURNING id, message, coalesce(sender, '') AS sender)
+SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned(), count(*), min(id), CASE WHEN min(sender) = max(sender) THEN min(sender) END FROM gone`
+	// findEarlier takes the JSON of an earlier. It returns the newest such row up to the id $2, whether there are rows at all,
+	// and one of the full queues.
+	findEarlier = `SELECT greatest(
+		(SELECT max((SELECT max(id) FROM atomic.outbox WHERE topic = t AND id <= $2::bigint)) FROM unnest(e.topics) AS t),
+		(SELECT max((SELECT max(id) FROM atomic.outbox WHERE key = k AND id <= $2::bigint AND topic <> ALL (e.own))) FROM unnest(e.keys) AS k),
+		(SELECT max(id) FROM atomic.outbox WHERE e."anyKey" AND key IS NOT NULL AND id <= $2::bigint)),
+	(SELECT min(topic) FROM atomic.outbox) IS NOT NULL,
+	(SELECT min(t) FROM unnest(e.own) AS t WHERE (SELECT count(*) = 5000 OR sum(octet_length(message)) > 4194304 FROM (SELECT message FROM atomic.outbox WHERE topic = t LIMIT 5000) AS o))
+FROM jsonb_to_record($1) AS e(topics text[], keys text[], "anyKey" boolean, own text[])`
 )
+
+// An earlier selects the rows that a transaction must wait for.
+type earlier struct {
+	Topics []string `json:"topics"`
+	Keys   []string `json:"keys"` // as in the column
+	AnyKey bool     `json:"anyKey"`
+	// Own has the topics of the queues that the transaction adds to. Their rows are in order anyway, but they must have room.
+	Own []string `json:"own"`
+}
 
 // A deferral is a row for the outbox.
 type deferral struct {
@@ -72,11 +91,15 @@ type deferral struct {
 
 // requestOf returns the request for a list of an outbox's messages.
 func requestOf(topic, list string) map[string]json.RawMessage {
-	if topic == keysTopic {
+	if strings.HasPrefix(topic, keysTopic) {
 		return map[string]json.RawMessage{kvApp: []byte(`{"success":` + list + "}")}
 	}
 	return map[string]json.RawMessage{topicsApp: []byte(list)}
 }
+
+// cureForUnseen is for a PREPARE that has failed although session.divert could have spared it.
+const cureForUnseen = "The node could not see beforehand that this transaction must commit alone. Keep the settings trace_notify and log_min_messages as they are, " +
+	"or run NOTIFY in the transaction, which makes it commit alone."
 
 const cureForParts = "Only topics.publish, kv.put and kv.delete can follow such a transaction, through the outbox. For the other writes and for checked reads, " +
 	"use a transaction of their own; it may read with chain.query, kv.get and zookeeper.get."
@@ -92,14 +115,14 @@ func deferralsOf(requests map[string]json.RawMessage) (all []deferral, others []
 			for _, m := range messages {
 				var to struct{ Topic string }
 				_ = json.Unmarshal(m, &to) // makeParts refuses it too
-				if to.Topic == keysTopic {
+				if strings.HasPrefix(to.Topic, keysTopic) {
 					to.Topic = ""
 				}
 				all = append(all, deferral{topic: to.Topic, message: m})
 			}
 		case app == kvApp && apps.DecodeRequest(requests[app], &txn) == nil && !slices.ContainsFunc(txn.Success, keyWrite.invalid):
 			for _, write := range txn.Success {
-				m, _ := json.Marshal(write) // never fails; keyOfRow depends on its form
+				m, _ := json.Marshal(write) // never fails
 				all = append(all, deferral{keysTopic, cmp.Or(write.Put, write.Delete).Key, m})
 			}
 		default:
@@ -122,9 +145,26 @@ type keyValue struct {
 
 func (w keyWrite) invalid() bool { return (w.Put == nil) == (w.Delete == nil) }
 
-// deferParts yields the topic and the message of each row for the lines of a transaction's parts, if its
-// client could make that write now.
-func (w *writer) deferParts(ctx context.Context, client *access.Client, lines []byte, yield func(any) error) error {
+// A storedRow is a row of atomic.outbox without its id.
+type storedRow struct {
+	Topic   string `json:"topic"`
+	Message string `json:"message"`
+	Key     string `json:"key,omitempty"`
+	Sender  string `json:"sender,omitempty"`  // the named client for which the write counts
+	Limited bool   `json:"limited,omitempty"` // it has a quota of its own
+}
+
+func (d deferral) rowOf(client *access.Client) storedRow {
+	row := storedRow{Topic: d.topic, Message: string(d.message), Sender: client.Claim().Client, Limited: client.Limit(topicsApp, apps.QuotaParam) != ""}
+	if d.topic == keysTopic {
+		sum := sha256.Sum256(d.key) // a key may be too long for a B-tree
+		row.Topic, row.Key = keysTopic+row.Sender, base64.RawStdEncoding.EncodeToString(sum[:])
+	}
+	return row
+}
+
+// deferParts yields the rows for the lines of a transaction's parts, if its client could make each write now.
+func (w *writer) deferParts(ctx context.Context, client *access.Client, database string, lines []byte, yield func(any) error) error {
 	requests, err := mergeParts(lines)
 	if err != nil {
 		return err
@@ -133,24 +173,24 @@ func (w *writer) deferParts(ctx context.Context, client *access.Client, lines []
 	if others != nil || !w.noted() {
 		return &refusal{"0A000", fmt.Sprintf("this transaction cannot commit atomically, and has a part for %s. %s", strings.Join(others, " and "), cureForParts)}
 	}
+	var e earlier
 	for _, d := range all {
-		request := requestOf(d.topic, "["+string(d.message)+"]")
-		if _, err := w.makeParts(ctx, client, request); err != nil {
+		if _, err := w.makeParts(ctx, client, requestOf(d.topic, "["+string(d.message)+"]")); err != nil {
 			return err
-		} else if d.topic == keysTopic && client != nil { // the node delivers it without a user of etcd
-			if _, err := w.makeParts(ctx, nil, request); err != nil {
-				return &refusal{"0A000", fmt.Sprintf("keys cannot follow through the outbox while etcd's own users are on; write them in a transaction of their own (%v)", err)}
-			}
 		}
-		if err := yield([]string{d.topic, string(d.message)}); err != nil {
+		row := d.rowOf(client)
+		if e.Own = append(e.Own, row.Topic); row.Key != "" && client != nil { // an open network has one queue of keys
+			e.Keys = append(e.Keys, row.Key)
+		}
+		if err := yield(row); err != nil {
 			return err
 		}
 	}
-	return nil
+	return w.awaitEarlier(ctx, database, "", e)
 }
 
-// outboxPatience is how long an atomic commit waits for the outbox.
-const outboxPatience = 10 * time.Second
+// outboxPatience is how long a commit waits for the outbox. It is shorter than the statement_timeout of an index's fill.
+const outboxPatience = 8 * time.Second
 
 // awaitOutbox returns when a database's outbox has delivered what it has now for the topics and keys of requests.
 func (w *writer) awaitOutbox(ctx context.Context, database, oid string, requests map[string]json.RawMessage) error {
@@ -158,37 +198,49 @@ func (w *writer) awaitOutbox(ctx context.Context, database, oid string, requests
 		return nil
 	}
 	all, others := deferralsOf(requests)
-	topics, keys := make(map[string]bool), [][]byte{}
+	e := earlier{AnyKey: slices.Contains(others, kvApp)}
 	for _, d := range all {
-		if topics[d.topic] = true; d.key != nil {
-			keys = append(keys, d.key)
+		if row := d.rowOf(nil); row.Key != "" {
+			e.Keys = append(e.Keys, row.Key)
+		} else {
+			e.Topics = append(e.Topics, row.Topic)
 		}
 	}
-	if slices.Contains(others, kvApp) { // it may concern any key
-		topics[keysTopic], keys = true, nil
+	return w.awaitEarlier(ctx, database, oid, e)
+}
+
+func (w *writer) awaitEarlier(ctx context.Context, database, oid string, e earlier) error {
+	distinct := func(list []string) []string { slices.Sort(list); return append([]string{}, slices.Compact(list)...) }
+	if e.Topics, e.Own = distinct(e.Topics), distinct(e.Own); len(e.Topics)+len(e.Keys)+len(e.Own) == 0 && !e.AnyKey {
+		return nil
 	}
-	topicList, _ := json.Marshal(slices.Collect(maps.Keys(topics))) // never fails
-	keyList, _ := json.Marshal(keys)
-	for newest, begun := fmt.Sprint(math.MaxInt64), time.Now(); len(topics) > 0; {
+	selection, _ := json.Marshal(e) // never fails
+	for newest, begun, round := fmt.Sprint(math.MaxInt64), time.Now(), 0; ; round++ {
 		var found [][]string
 		err := w.Administer(ctx, database, func(conn *pgconn.PgConn) (err error) {
-			found, err = rows(ctx, conn, findNewest, string(topicList), string(keyList), newest)
+			found, err = rows(ctx, conn, findEarlier, string(selection), newest)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 		w.commits.enqueues.LoadOrStore(oid, field(found, 1) == "t")
-		if newest = field(found, 0); newest == "" {
-			break
-		} else if time.Since(begun) > outboxPatience {
+		full, late := field(found, 2), time.Since(begun) > outboxPatience
+		switch newest = cmp.Or(field(found, 0), "0"); {
+		case newest == "0" && full == "":
+			return nil
+		case late && full != "":
+			return &refusal{"53000", fmt.Sprintf("the outbox has too many rows for %s; try again later, or see the messages of the writer's node", full)}
+		case late:
 			return &refusal{"55006", fmt.Sprintf("an earlier write to one of this transaction's topics or keys still waits in the outbox, with the id %s; "+
 				"the messages of the writer's node have the reason", newest)}
-		} else if err := wait.Sleep(ctx, poll/20); err != nil {
+		case round == 0: // in a pipeline, no session has given a hint yet
+			w.wake(queue{database: database})
+		}
+		if err := wait.Sleep(ctx, min(poll/20*time.Duration(round+1), poll)); err != nil {
 			return err
 		}
 	}
-	return nil
 }
 
 // errOff blocks the queues of a network without atomic commits.
@@ -200,6 +252,11 @@ func (w *writer) scanOutboxes(ctx context.Context) {
 		if !scanned || w.dispatcher().Atomic() == nil || w.commits.reviews.Load() {
 			databases, err := w.server.ask(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
 			scanned = err == nil
+			for known := range w.commits.failing.Range {
+				if scanned && !slices.ContainsFunc(databases, func(row []string) bool { return row[0] == known }) {
+					w.commits.failing.Delete(known)
+				}
+			}
 			for _, row := range databases {
 				w.visit(ctx, queue{database: row[0]})
 			}
@@ -246,7 +303,7 @@ func (w *writer) wake(q queue) {
 			case err == nil:
 				c.blocked.Delete(q)
 				limit, pause = min(limit+1, maxDrained), time.Second
-			case count > 1 && (errors.Is(err, consensus.ErrTooLarge) || errors.Is(err, consensus.ErrInvalid) || errors.Is(err, apps.ErrBudget)):
+			case count > 1 && (errors.Is(err, consensus.ErrTooLarge) || errors.Is(err, consensus.ErrInvalid) || errors.Is(err, apps.ErrBudget) || errors.Is(err, apps.ErrQuota)):
 				limit = count / 2 // the topic may take fewer, or the ones before a bad one
 			case q.topic != "" && ctx.Err() == nil: // to skip a message would break the order
 				c.blocked.Store(q, nil)
@@ -267,15 +324,25 @@ func (c *commits) blockedQueues() (n int) {
 	return n
 }
 
+// failingIndexes returns the number of indexes that had an error at their last review.
+func (c *commits) failingIndexes() (n int) {
+	for _, failing := range c.failing.Range {
+		n += failing.(int)
+	}
+	return n
+}
+
 // survey wakes the queues of a database, and lets the Indexer look at it.
 func (w *writer) survey(ctx context.Context, database string) error {
 	c, installed := &w.commits, false
-	review := func(conn *pgconn.PgConn) (err error) {
-		works := false
-		if c.review != nil {
-			works, err = c.review(ctx, database, conn)
+	review := func(conn *pgconn.PgConn) error {
+		if c.review == nil {
+			return nil
 		}
-		c.reviews.CompareAndSwap(false, works)
+		followed, failing, err := c.review(ctx, database, conn)
+		if c.reviews.CompareAndSwap(false, followed > 0); err == nil {
+			c.failing.Store(database, failing)
+		}
 		return err
 	}
 	err := w.Administer(ctx, database, func(conn *pgconn.PgConn) error {
@@ -315,9 +382,13 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 		}
 		count, _ = strconv.Atoi(field(found, 2)) // the server has made the number
 		oldest = field(found, 3)
-		parts, err := w.makeParts(ctx, nil, requestOf(q.topic, field(found, 0)))
+		var sender *access.Client
+		if embedded, ok := w.embedded(); ok {
+			sender = embedded.Deputy(field(found, 4))
+		}
+		parts, err := w.makeParts(ctx, sender, requestOf(q.topic, field(found, 0)))
 		if err == nil {
-			f, err = w.launch(nil, q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
+			f, err = w.launch(sender, q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
 				results, err := conn.Exec(ctx, text).ReadAll()
 				if err != nil {
 					return "", err

@@ -624,7 +624,8 @@ func (s *session) divert(ctx context.Context, replaced byte, pid string, request
 	if _, others := deferralsOf(requests); others != nil || !s.writer.noted() {
 		return nil
 	}
-	e, err := s.run(ctx, replaced, "SELECT atomic.divert('"+s.writer.server.messages.Notifier(pid)+"')")
+	_, reading := s.writer.foreignReads.Load(pid)
+	e, err := s.run(ctx, replaced, fmt.Sprintf("SELECT atomic.divert('%s', %t)", s.writer.server.messages.Notifier(pid), reading))
 	if err != nil || len(e.row.Values) != 1 || e.row.Values[0] == nil {
 		return err
 	}
@@ -657,6 +658,9 @@ func (s *session) prepare(ctx context.Context, replaced byte, database, xid, non
 		var m pgproto3.ErrorResponse
 		if len(e.failure) > headerBytes && m.Decode(e.failure[headerBytes:]) == nil && m.Code == "0A000" {
 			m.Hint = cureForParts
+			if _, others := deferralsOf(requests); others == nil && s.writer.noted() {
+				m.Hint = cureForUnseen
+			}
 			b, _ := m.Encode(nil) // it has just been decoded
 			return "", serverError(b)
 		} else if !e.prepared {

@@ -251,6 +251,16 @@ groups:
           action: >-
             The node's log names the database, the topic, the row and the reason (docs/postgres.md, "The outbox").
 
+      - alert: LedgerdIndexFailing
+        expr: ledgerd_postgres_failing_indexes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "PostgreSQL on {{ $labels.instance }} has tables of events that no longer follow the chain."
+          action: >-
+            The node's log names the database and the index, and `SELECT * FROM chain.indexes()` there shows the error
+            to its owner (docs/indexer.md, "When a trigger fails").
+
       - alert: LedgerdHistoryFailed
         expr: ledgerd_ledger_history_failed > 0
         for: 5m

@@ -247,6 +247,15 @@ tests:
       - {expr: *firing, eval_time: 4m, exp_samples: []}
       - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdOutboxBlocked", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdIndexFailing: against a short wait"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_postgres_failing_indexes{job="ledgerd", instance="a"}', values: 1x6}
+      - {series: 'ledgerd_postgres_failing_indexes{job="ledgerd", instance="b"}', values: 1 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdIndexFailing", job="ledgerd", instance="a"}', value: 1}]}
+
   - name: "LedgerdHistoryFailed"
     interval: 1m
     input_series:

@@ -110,6 +110,9 @@ func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, authent
 // Client implements postgres.Embedded.
 func (s *service) Client(name string) (known, revoked bool) { return s.node.Guard().Client(name) }
 
+// Deputy implements postgres.Embedded.
+func (s *service) Deputy(name string) *access.Client { return s.node.Guard().Deputy(name) }
+
 // Settings implements postgres.Embedded.
 func (s *service) Settings() any { return s.node.Options().Config.Now().Settings(postgres.Name) }
 

@@ -87,7 +87,7 @@ func open(n *node.Node, port port.Port) (node.Runner, error) {
 	if eth := ethrpc.Of(n); eth != nil {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, EventsOf(eth.Contracts), eth.Changed
-		s.indexer = &indexer.Indexer{Ledger: eth.Ledger, Changed: eth.Changed, Sync: s.syncLedger, Gate: s.gate, Logger: n.Options().Logger.With("part", name)}
+		s.indexer = &indexer.Indexer{Ledger: eth.Ledger, Changed: eth.Changed, Sync: s.syncLedger, Gate: s.gate, Memory: n.Memory(), Logger: n.Options().Logger.With("part", name)}
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()

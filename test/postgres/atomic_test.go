@@ -215,6 +215,8 @@ func (r *atomicRig) testAlone(t *testing.T) {
 		{"BEGIN ISOLATION LEVEL SERIALIZABLE | PAY | INSERT INTO jobs VALUES (1) | COMMIT", "NOTIFY"},
 		{"BEGIN | PAY | LISTEN other | COMMIT | UNLISTEN *", "LISTEN"},
 		{"BEGIN | SELECT number FROM chain.blocks WHERE number = 0 | PAY | COMMIT", "a foreign table"},
+		{"BEGIN | SAVEPOINT a | SELECT number FROM chain.blocks WHERE number = 0 | ROLLBACK TO a | PAY | COMMIT", "a foreign table"},
+		{"BEGIN | SET LOCAL log_error_verbosity = verbose | NOTIFY paid | PAY | COMMIT", "NOTIFY"},
 		{"BEGIN | PAY | CREATE TEMP TABLE scratch () | COMMIT", "a temporary"},
 		{"BEGIN | PAY | TABLE scratch | COMMIT", "a temporary"},
 		{"BEGIN | PAY | DECLARE c CURSOR WITH HOLD FOR SELECT 1 | COMMIT", "WITH HOLD"},
@@ -228,16 +230,17 @@ func (r *atomicRig) testAlone(t *testing.T) {
 		r.requirePaid(t, id, true)
 	}
 	requireCode(t, try(t, c, "BEGIN; NOTIFY a; SELECT kv.get_for_update('a'); COMMIT"), "0A000", "Only topics.publish")
-	requireCode(t, try(t, c, "BEGIN; NOTIFY a; SELECT topics.publish('kv:', '', ''); COMMIT"), "22023", "topics: ")
+	requireCode(t, try(t, c, "BEGIN; SET LOCAL trace_notify = off; NOTIFY a; SELECT kv.put('a', ''); COMMIT"), "0A000", "trace_notify")
+	requireCode(t, try(t, c, "BEGIN; NOTIFY a; SELECT topics.publish('kv:shop', '', ''); COMMIT"), "22023", "topics: ")
 
 	const writes = 60
+	b := new(pgx.Batch) // one pipeline
 	for n := range writes {
-		b := new(pgx.Batch)
 		b.Queue("BEGIN")
 		b.Queue("SELECT kv.put('order', $1), topics.publish('order', '', $1), CASE WHEN $2 THEN pg_notify('a', '') END", fmt.Sprint(n), n%3 != 2)
 		b.Queue("COMMIT")
-		require.NoError(t, c.SendBatch(t.Context(), b).Close())
 	}
+	require.NoError(t, c.SendBatch(t.Context(), b).Close())
 	require.Equal(t, fmt.Sprintf("(%d,%d)", writes-1, writes), sortedRows(t, c, "SELECT value, version FROM kv.current WHERE key = 'order'"))
 	require.Equal(t, fmt.Sprintf("(%d,t)", writes), sortedRows(t, c, `SELECT count(*), bool_and(convert_from(value, 'UTF8') = "offset"::text) FROM topics.messages WHERE topic = 'order'`))
 	postgres.Exec(t, c, "BEGIN; NOTIFY a; SELECT kv.delete('order'), kv.put('bulk/' || g, '') FROM generate_series(1, 300) g; COMMIT")
@@ -694,6 +697,32 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	postgres.Exec(t, shop, "BEGIN; "+pay+"; COMMIT", "SELECT topics.enqueue('shop', '', '')")
 	r.requirePaid(t, id, true)
 	r.awaitMessages(t, "shop", 1)
+
+	// What follows through the outbox counts for its client.
+	postgres.Exec(t, r.admin, "CREATE ROLE small LOGIN")
+	small := login("small", "postgres:write", "kv:write", "topics:write", "--limit", "kv.quota=1MiB", "--limit", "topics.quota=1MiB")
+	for _, write := range []string{"kv.put('small/' || random(), repeat('x', 200000))", "topics.publish('spacious', '', repeat('x', 200000))"} {
+		var err error
+		for n := 0; err == nil && n < 10; n++ {
+			err = try(t, small, "BEGIN; NOTIFY a; SELECT "+write+"; COMMIT")
+			awaitRows(t, r.admin, "", "TABLE atomic.outbox")
+		}
+		requireCode(t, err, "53100", "")
+	}
+
+	// The keys of two clients have two queues, and keep their order.
+	for n := range 10 {
+		postgres.Exec(t, narrow, fmt.Sprintf("BEGIN; NOTIFY a; SELECT kv.delete('/mine/' || g) FROM generate_series(1, 300) g; SELECT kv.put('/mine/both', '%d'); COMMIT", n))
+		postgres.Exec(t, shop, "BEGIN; NOTIFY a; SELECT kv.put('/mine/both', 'shop'); COMMIT")
+		awaitRows(t, r.admin, "", "TABLE atomic.outbox")
+		require.Equal(t, "shop", postgres.Value[string](t, r.admin, "SELECT kv.get('/mine/both')"))
+	}
+
+	// A queue that cannot be delivered takes no more when it is full, and holds up no other client.
+	postgres.Exec(t, r.admin, "INSERT INTO atomic.outbox (topic, message) SELECT 'kv:narrow', 'damaged' FROM generate_series(1, 5000)")
+	postgres.Exec(t, shop, "BEGIN; NOTIFY a; SELECT kv.put('/mine/both', 'free'); COMMIT")
+	awaitRows(t, r.admin, "(free)", "SELECT kv.get('/mine/both')")
+	requireCode(t, try(t, narrow, "BEGIN; NOTIFY a; SELECT kv.put('/mine/a', ''); COMMIT"), "53000", "too many rows for kv:narrow")
 }
 
 // TestAtomicBackup restores a node from the files of a moment at which transactions are prepared.

@@ -128,6 +128,7 @@ func TestIndex(t *testing.T) {
 	t.Run("tables", r.testIndexTables)
 	t.Run("refusals", r.testIndexRefusals)
 	t.Run("factory", r.testIndexFactory)
+	t.Run("large", r.testIndexLargeBlock)
 	t.Run("triggers", r.testIndexTriggers)
 	t.Run("failures", r.testIndexFailures)
 	t.Run("outcomes", r.testOutcomes)
@@ -172,6 +173,11 @@ func (r *atomicRig) testIndexTables(t *testing.T) {
 	require.Equal(t, "(1) (4)", sortedRows(t, c, "SELECT invoice_id FROM shop.shipped"))
 	require.Equal(t, "(2) (3)", sortedRows(t, c, "SELECT log_index FROM shop.rejects"))
 	awaitRows(t, c, "(0)", "SELECT generation FROM shop._cursors")
+
+	require.Equal(t, "(t)", sortedRows(t, c, `SELECT DISTINCT (SELECT nonce > 0 FROM chain.accounts WHERE address = (SELECT p.address COLLATE "default")) FROM shop.shipped p`))
+	ledgerd(t, "postgres", "index", filepath.Dir(out), "Shop", "--name", "Two", "--address", shop.Hex(), "--address", stranger.Hex(), "--url", r.urlOf("tables", "tables"))
+	require.Equal(t, 2, postgres.Value[int](t, c, "SELECT jsonb_array_length(definition->'addresses') FROM two._definition"))
+	postgres.Exec(t, c, "DROP SCHEMA two CASCADE")
 
 	standby := postgres.Connect(t, postgres.Standby(r.urlOf("tables", "tables")))
 	awaitRows(t, standby, "(following) (following)", "SELECT state FROM chain.indexes()")
@@ -223,6 +229,17 @@ func (r *atomicRig) testIndexRefusals(t *testing.T) {
 	admin := postgres.Connect(t, r.urlOf("postgres", "refusals"))
 	requireCode(t, try(t, admin, "SELECT chain.follow('Shop')"), "42501", "logged in as its owner")
 
+	// Another role's index, stale row or open transaction holds nothing up.
+	postgres.Exec(t, admin, "CREATE ROLE eve LOGIN; GRANT CREATE ON DATABASE refusals TO eve")
+	eve := postgres.Connect(t, r.urlOf("eve", "refusals"))
+	postgres.Exec(t, eve, fmt.Sprintf("SELECT chain.index(n, '%s'), chain.follow(n) FROM unnest('{gone,odd,kept}'::text[]) AS n", shopABI),
+		`DROP SCHEMA gone CASCADE; DROP TABLE odd._cursors; GRANT USAGE ON SCHEMA odd TO PUBLIC; ALTER SCHEMA odd RENAME TO "Very odd"`,
+		"BEGIN; SELECT chain.retry('kept'), chain.index('fresh', blocks => true)")
+	postgres.Exec(t, c, "SELECT chain.retry('Shop')", "BEGIN; SELECT chain.index('Another', blocks => true); ROLLBACK")
+	await(t, c, r.emit(t, common.HexToAddress(shop), shippedLog(1)))
+	postgres.Exec(t, eve, "ROLLBACK")
+	postgres.Exec(t, admin, "SELECT chain.unfollow(name) FROM chain.indexes() WHERE owner = 'eve'", "DROP SCHEMA kept CASCADE")
+
 	// The triggers of another role's table must not run as the index's owner.
 	postgres.Exec(t, admin, "ALTER TABLE shop.paid OWNER TO ledgerd_commit")
 	r.emit(t, common.HexToAddress(shop), paidLog(1))
@@ -230,6 +247,13 @@ func (r *atomicRig) testIndexRefusals(t *testing.T) {
 	postgres.Exec(t, admin, "ALTER TABLE shop.paid OWNER TO refusals")
 	postgres.Exec(t, c, "UPDATE shop._cursors SET last_hash = ''", "SELECT chain.retry('Shop')")
 	awaitRows(t, c, "(stopped,t)", "SELECT state, error LIKE '%this chain does not have%' FROM chain.indexes()")
+	for _, want := range []float64{1, 0} {
+		testenv.Eventually(t, "the metric counts the index", func() bool {
+			postgres.Exec(t, admin, "SELECT atomic.wake()") // spares the wait for the next review
+			return r.metric(t, r.writer(t), "ledgerd_postgres_failing_indexes") == want
+		})
+		postgres.Exec(t, c, "SELECT chain.unfollow('Shop')")
+	}
 }
 
 func (r *atomicRig) testIndexFactory(t *testing.T) {
@@ -255,6 +279,26 @@ func (r *atomicRig) testIndexFactory(t *testing.T) {
 	await(t, c, r.emit(t, old, shippedLog(2)))
 	require.Equal(t, "(2)", sortedRows(t, c, "SELECT invoice_id FROM mall.shipped"))
 	postgres.Exec(t, c, "SELECT chain.unfollow('Mall')")
+}
+
+// testIndexLargeBlock: a block with more rows than a batch holds is stored in pieces, with and without triggers.
+func (r *atomicRig) testIndexLargeBlock(t *testing.T) {
+	const logs, size = 40, 20_000 // each zero becomes a component with a long name
+	c, shop := r.ownDatabase(t, "large"), r.deploy(t)
+	p := evm.New().Push(32).Op(vm.PUSH0, vm.MSTORE).Push(size/32 - 2).Push(32).Op(vm.MSTORE)
+	for range logs {
+		p.Push(crypto.Keccak256([]byte("Zeros((bool)[])"))).Push(size).Op(vm.PUSH0, vm.LOG1)
+	}
+	receipt := r.transact(t, &shop, evm.New().ReturnViaCodeCopy(p.Bytes()).Bytes())
+	abi := `[{"type": "event", "name": "Zeros", "inputs": [{"name": "list", "type": "tuple[]", "components": [{"type": "bool", "name": "` + strings.Repeat("n", 450) + `"}]}]}]`
+	postgres.Exec(t, c, fmt.Sprintf("SELECT chain.index('a', '%s', '%v'), chain.index('b', '%[1]s', '%[2]v', transactions => true)", abi, shop), `
+		CREATE FUNCTION whole() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ASSERT (SELECT count(*) FROM b.zeros) = 40; RETURN NULL; END $$;
+		CREATE CONSTRAINT TRIGGER whole AFTER INSERT ON b.zeros INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION whole();
+		SELECT chain.follow('a'), chain.follow('b')`)
+	await(t, c, receipt)
+	require.Equal(t, fmt.Sprintf("(%d,%d)", logs, size/32-2),
+		sortedRows(t, c, "SELECT count(*), min(jsonb_array_length(list)) FROM a.zeros JOIN b.zeros USING (log_index, time, transaction_hash, list) WHERE time > '2020-01-01'"))
+	postgres.Exec(t, c, "SELECT chain.unfollow('a'), chain.unfollow('b')")
 }
 
 func (r *atomicRig) testIndexTriggers(t *testing.T) {

@@ -214,6 +214,19 @@ func (g *Guard) enrol(r *roster, next *grant, rights Rights, s standing) *Client
 // Enforced reports whether the network has App.
 func (g *Guard) Enforced() bool { return g.roster.Load().Enforced }
 
+// Deputy returns this process in the name of a client, or nil if that has no credential. It has all rights and no limits
+// of its own, so it is only for writes that the client was allowed to leave to this node. They count for the client.
+func (g *Guard) Deputy(name string) *Client {
+	named := g.roster.Load().named[name]
+	if len(named) == 0 {
+		return nil
+	}
+	deputy := &grant{name: name, live: context.Background(), logger: named[0].logger}
+	deputy.rights.Store(new(NodeRights(nil, "")))
+	deputy.standing.Store(named[0].standing.Load())
+	return &Client{grant: deputy}
+}
+
 // Client reports whether the network has had a client with a name, and whether it is revoked now. It knows
 // none while the table is unknown (invariant 5).
 func (g *Guard) Client(name string) (known, revoked bool) {

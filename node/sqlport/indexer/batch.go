@@ -27,10 +27,16 @@ type source struct {
 	first    uint64                    // the block with the first rows; the children of a factory count from block 0
 	children map[common.Address]uint64 // the block of each one's event
 	skips    []skip
+	bytes    int // of the definition in memory
 
 	byTopic   map[common.Hash][]*table
 	anonymous []*table
 }
+
+// The bytes of memory for each byte of a definition's JSON, and for each child.
+const definitionGrowth, childBytes = 16, 64
+
+func (s *source) memory() int { return s.bytes + childBytes*len(s.children) }
 
 // A skip sends a log to the rejects, or without Log all logs of a block.
 type skip struct {
@@ -62,7 +68,8 @@ type row struct {
 	table  *table
 	values [][]byte // texts; nil is NULL
 	block  uint64
-	log    *uint // nil: it comes from no log
+	log    *uint      // nil: it comes from no log
+	later  *types.Log // if it is set, cut makes the values
 }
 
 // A batch has the rows of the blocks in [from, beyond) for some generations.
@@ -70,11 +77,13 @@ type batch struct {
 	from, beyond uint64
 	generations  [2]int // the first one, and the one after the last
 	rows         []row
-	bytes        int
+	bytes        int // that the rows hold
+	largest      int // the bytes of the largest row's values
 }
 
 const (
 	maxBatchBytes  = 4 << 20
+	rowBytes       = 64      // without its values
 	maxBatchBlocks = 100_000 // so that a search without results shows its progress too
 )
 
@@ -86,10 +95,40 @@ func (b *batch) wants(t *table) bool {
 func (b *batch) catchesUp() bool { return b.generations[0] > 0 }
 
 func (b *batch) add(t *table, block uint64, log *uint, values ...[]byte) {
-	b.rows = append(b.rows, row{t, values, block, log})
-	for _, v := range values {
-		b.bytes += len(v) + 24
+	size := sizeOf(values)
+	b.rows, b.bytes, b.largest = append(b.rows, row{t, values, block, log, nil}), b.bytes+rowBytes+size, max(b.largest, size)
+}
+
+// addLog is add for a log's own row. Beyond maxBatchBytes it keeps the log, whose values may be far larger (invariant 6).
+func (b *batch) addLog(t *table, l *types.Log, values [][]byte) {
+	if b.bytes <= maxBatchBytes {
+		b.add(t, l.BlockNumber, new(l.Index), values...)
+		return
 	}
+	b.rows = append(b.rows, row{t, nil, l.BlockNumber, &l.Index, l})
+	b.bytes, b.largest = b.bytes+rowBytes+index.SizeOfLogs([]*types.Log{l}), max(b.largest, sizeOf(values))
+}
+
+func sizeOf(values [][]byte) (bytes int) {
+	for _, v := range values {
+		bytes += len(v) + 24
+	}
+	return bytes
+}
+
+// memory returns the bytes that a batch needs until its commit. A piece is in its rows, in a text and in messages.
+func (b *batch) memory() int { return b.bytes + 3*(min(b.bytes, maxBatchBytes)+b.largest) }
+
+// cut returns about maxBatchBytes of the first rows with their values, and the other rows.
+func (s *source) cut(rows []row) (piece, rest []row) {
+	for bytes := 0; len(rows) > 0 && bytes <= maxBatchBytes; rows = rows[1:] {
+		r := rows[0]
+		if r.later != nil {
+			_, r.values, _ = s.rowOf(r.later, timeText(r.later.BlockTimestamp))
+		}
+		piece, bytes = append(piece, r), bytes+rowBytes+sizeOf(r.values)
+	}
+	return piece, rows
 }
 
 // read fills a batch, and lowers its end once it has about limit rows. It takes one block at least.
@@ -261,28 +300,32 @@ func (s *source) decode(values [][]byte, l *types.Log) (found *table, _ [][]byte
 
 func (s *source) addLogs(b *batch, logs []*types.Log, when []byte) {
 	for _, l := range logs {
-		number, index := l.BlockNumber, new(l.Index)
-		place := append(make([][]byte, 0, len(logColumns)+4), decimal(number), decimal(uint64(l.Index)), decimal(uint64(l.TxIndex)), hexText(l.TxHash[:]), when, hexText(l.Address[:]))
-		t, values, misfit := s.decode(place, l)
-		if t != nil && !b.wants(t) {
+		t, values, own := s.rowOf(l, when)
+		if t == nil || own != nil && !b.wants(own) {
 			continue
-		} else if skip := s.skipped(number, index); skip != nil && t != nil {
-			t, misfit = nil, errors.New("the owner has skipped it after an error: "+skip.Reason)
+		} else if t != rejects && b.catchesUp() {
+			b.add(accepted, l.BlockNumber, new(l.Index), decimal(l.BlockNumber), decimal(uint64(l.Index)))
 		}
-		switch {
-		case t != nil && b.catchesUp():
-			b.add(accepted, number, index, place[:2]...)
-			fallthrough
-		case t != nil:
-			b.add(t, number, index, values...)
-		case misfit != nil:
-			topics := make([]string, len(l.Topics))
-			for i, topic := range l.Topics {
-				topics[i] = topic.Hex()
-			}
-			b.add(rejects, number, index, append(place, []byte("{"+strings.Join(topics, ",")+"}"), hexText(l.Data), []byte(misfit.Error()))...)
-		}
+		b.addLog(t, l, values)
 	}
+}
+
+// rowOf returns the table and the values for a log, or nil if it does not concern the index. own is the table of its event,
+// also if the owner has skipped it.
+func (s *source) rowOf(l *types.Log, when []byte) (t *table, values [][]byte, own *table) {
+	place := append(make([][]byte, 0, len(logColumns)+4),
+		decimal(l.BlockNumber), decimal(uint64(l.Index)), decimal(uint64(l.TxIndex)), hexText(l.TxHash[:]), when, hexText(l.Address[:]))
+	own, values, misfit := s.decode(place, l)
+	if skip := s.skipped(l.BlockNumber, &l.Index); skip != nil && own != nil {
+		misfit = errors.New("the owner has skipped it after an error: " + skip.Reason)
+	} else if misfit == nil {
+		return own, values, own
+	}
+	topics := make([]string, len(l.Topics))
+	for i, topic := range l.Topics {
+		topics[i] = topic.Hex()
+	}
+	return rejects, append(place, []byte("{"+strings.Join(topics, ",")+"}"), hexText(l.Data), []byte(misfit.Error())), own
 }
 
 // skipped returns the skip for a log, or for a whole block, or nil.

@@ -37,6 +37,7 @@ type table struct {
 const (
 	maxTables          = 500 // a transaction locks each one, with its indexes
 	maxDefinitionBytes = 1 << 20
+	maxStoredBytes     = 2 * maxDefinitionBytes // jsonb adds spaces
 	maxNameBytes       = 63
 )
 
@@ -85,7 +86,9 @@ func (t *table) columns() []column {
 
 // parseDefinition returns a definition with compiled events.
 func parseDefinition(text []byte) (d definition, err error) {
-	if err = json.Unmarshal(text, &d); err == nil && (len(d.Tables) > maxTables || slices.Contains(d.Tables, nil)) {
+	if len(text) > maxStoredBytes {
+		err = errors.New("it is too long")
+	} else if err = json.Unmarshal(text, &d); err == nil && (len(d.Tables) > maxTables || slices.Contains(d.Tables, nil)) {
 		err = errors.New("it has too many tables, or null")
 	}
 	for i := 0; err == nil && i < len(d.Tables); i++ {
@@ -97,7 +100,7 @@ func parseDefinition(text []byte) (d definition, err error) {
 		}
 	}
 	if err != nil {
-		return d, refuse("55000", "the definition of the index is damaged: %v", err)
+		return definition{}, refuse("55000", "the definition of the index is damaged: %v", err)
 	}
 	return d, nil
 }

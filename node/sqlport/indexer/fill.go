@@ -5,16 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 )
@@ -31,6 +34,7 @@ const (
 	// outboxPause follows a commit with messages or keys, so that the outbox keeps up with a key that each block writes.
 	outboxPause = 20 * time.Millisecond
 	maxPause    = 5 * time.Second // between two attempts
+	warnEvery   = 10 * time.Minute
 )
 
 // A fill keeps one version of an index current (invariant 3).
@@ -39,11 +43,12 @@ type fill struct {
 	entry
 	trouble
 	dismissed chan struct{}
+	memory    *port.Reservation
 
-	session   *session // nil: none is open
-	source    *source  // nil: it must be loaded, with the cursors
-	cursors   []cursor // by ascending generation
-	committed time.Time
+	session           *session // nil: none is open
+	source            *source  // nil: it must be loaded, with the cursors
+	cursors           []cursor // by ascending generation
+	committed, warned time.Time
 
 	limits  map[int]int // the rows of the next batch, by generation; 0: one block
 	suspect uint64      // this block has failed among others, and gets a batch of its own
@@ -53,15 +58,16 @@ type fill struct {
 
 // trouble is the rest of a row of atomic.indexes.
 type trouble struct {
-	Skips  []skip
-	Failed bool // the row has an error, which the next commit removes
+	Skips   []skip
+	Failed  bool // the row has an error, which the next commit removes
+	Stopped bool
 }
 
 // A cursor is a row of an index's table _cursors (invariant 4).
 type cursor struct {
-	generation   int
-	stored, next uint64      // the blocks in between have no rows
-	last         common.Hash // of the block before next
+	generation       int
+	stored, next     uint64      // the blocks in between have no rows
+	storedLast, last common.Hash // of the blocks before them
 }
 
 // run fills the index until ctx ends, the fill is dismissed, or the index has stopped.
@@ -69,7 +75,8 @@ func (f *fill) run(ctx context.Context) {
 	ctx, cancel := wait.Until(ctx, f.dismissed)
 	defer cancel()
 	defer f.hangUp(ctx)
-	f.limits = make(map[int]int)
+	f.limits, f.memory = make(map[int]int), f.Memory.Open("index of "+f.Owner, io.NopCloser(nil)) // it never waits for a client, so nothing evicts it
+	defer f.memory.Close()
 	for pause := time.Duration(0); ctx.Err() == nil; {
 		changed := f.Changed()
 		more, err := f.step(ctx)
@@ -81,6 +88,7 @@ func (f *fill) run(ctx context.Context) {
 		}
 		f.hangUp(ctx)
 		f.source = nil // the commit may have succeeded
+		f.memory.Release(f.memory.Size())
 		again, atOnce := f.judge(ctx, err)
 		if !again {
 			return
@@ -163,30 +171,36 @@ func (f *fill) load(ctx context.Context) error {
 		return err
 	}
 	results, err := s.run(ctx,
-		callOf(fmt.Sprintf("SELECT left(definition::text, %d), first_block FROM %s WHERE first_block >= 0 LIMIT 1", 2*maxDefinitionBytes, s.path("_definition"))),
+		callOf(fmt.Sprintf("SELECT left(definition::text, %d), first_block FROM %s WHERE first_block >= 0 LIMIT 1", maxStoredBytes, s.path("_definition"))),
 		callOf(fmt.Sprintf("SELECT generation, next_block, left(last_hash, 66) FROM %s ORDER BY 1 LIMIT %d", s.path("_cursors"), maxTables)))
 	if err != nil {
 		return err
 	} else if len(results[0].Rows) == 0 || len(results[1].Rows) == 0 {
 		return refuse("55000", "the index has lost its definition or its cursor")
 	}
-	d, err := parseDefinition([]byte(first(results[0], 0)))
+	var loaded *source
+	err = f.inTurn(func() (int, error) {
+		d, err := parseDefinition([]byte(first(results[0], 0)))
+		loaded = newSource(d, f.Ledger, numberOf(first(results[0], 1)), f.Skips)
+		loaded.bytes = len(first(results[0], 0)) * definitionGrowth
+		return loaded.memory(), err
+	})
 	if err != nil {
 		return err
 	}
-	loaded := newSource(d, f.Ledger, numberOf(first(results[0], 1)), f.Skips)
 	f.cursors = nil
 	for _, row := range results[1].Rows {
-		next := numberOf(field(row, 1))
-		f.cursors = append(f.cursors, cursor{int(numberOf(field(row, 0))), next, next, common.HexToHash(field(row, 2))})
+		next, last := numberOf(field(row, 1)), common.HexToHash(field(row, 2))
+		f.cursors = append(f.cursors, cursor{int(numberOf(field(row, 0))), next, next, last, last})
 	}
-	if d.Factory != nil {
+	if loaded.Factory != nil {
 		reader := s.conn.ExecParams(ctx, fmt.Sprintf("SELECT left(address, 42), block_number FROM %s LIMIT %d", s.path(childrenTable), maxChildren+1), nil, nil, nil, nil)
-		for reader.NextRow() {
+		for err == nil && reader.NextRow() {
 			loaded.children[common.HexToAddress(field(reader.Values(), 0))] = numberOf(field(reader.Values(), 1))
+			err = f.memory.Resize(loaded.memory())
 		}
-		if _, err := reader.Close(); err != nil {
-			return err
+		if _, ended := reader.Close(); cmp.Or(err, ended) != nil {
+			return cmp.Or(err, ended)
 		}
 	}
 	if err := cmp.Or(s.conn.Exec(ctx, "COMMIT").Close(), f.Sync(ctx)); err != nil {
@@ -196,8 +210,19 @@ func (f *fill) load(ctx context.Context) error {
 	return nil
 }
 
-// maxChildren bounds the memory of a factory's index, at about 60 bytes each.
 const maxChildren = 1_000_000
+
+// inTurn calls read, and reserves the bytes that it returns in place of all earlier ones (invariant 6).
+func (f *fill) inTurn(read func() (bytes int, err error)) error {
+	turn, _ := f.turns.LoadOrStore(f.Owner, new(sync.Mutex))
+	turn.(*sync.Mutex).Lock()
+	defer turn.(*sync.Mutex).Unlock()
+	bytes, err := read()
+	if err != nil {
+		return err
+	}
+	return f.memory.Resize(bytes)
+}
 
 func numberOf(text string) uint64 {
 	n, _ := strconv.ParseUint(text, 10, 63) // nonsense matches no row, and no block
@@ -227,9 +252,15 @@ func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behin
 		b.beyond = min(b.beyond, max(f.suspect, b.from+1))
 	}
 	if b.from < b.beyond {
-		if err := f.source.read(ctx, b, max(f.limits[c.generation], 1)); err != nil {
+		err := f.inTurn(func() (int, error) {
+			err := f.source.read(ctx, b, max(f.limits[c.generation], 1))
+			return f.source.memory() + b.memory(), err
+		})
+		if err != nil {
+			f.limits[c.generation] /= 4
 			return false, err
 		}
+		defer f.memory.Release(b.memory())
 		if c.next, c.last = b.beyond, head.Hash(); b.beyond <= head.Number.Uint64() {
 			if h := f.Ledger.HeaderByNumber(b.beyond - 1); h != nil {
 				c.last = h.Hash()
@@ -278,9 +309,9 @@ func (f *fill) commit(ctx context.Context, i int, b *batch, arrived bool) error 
 	if err != nil {
 		return &failure{err, b, culprit}
 	}
-	c.stored = c.next
-	least := slices.MinFunc(f.cursors, func(a, b cursor) int { return cmp.Compare(a.stored, b.stored) }).stored
-	if _, err := s.run(ctx, callOf("SELECT atomic.advance($1, $2, $3, $4, $5)", f.Schema, f.Version, b.from, b.beyond, least)); err != nil {
+	c.stored, c.storedLast = c.next, c.last
+	least := slices.MinFunc(f.cursors, func(a, b cursor) int { return cmp.Compare(a.stored, b.stored) })
+	if _, err := s.run(ctx, callOf("SELECT atomic.advance($1, $2, $3, $4, $5, $6)", f.Schema, f.Version, b.from, b.beyond, least.stored, least.storedLast.Hex())); err != nil {
 		return err
 	} else if err := s.conn.Exec(ctx, "COMMIT").Close(); err != nil {
 		return &failure{err, b, nil}
@@ -315,7 +346,7 @@ func (f *fill) write(ctx context.Context, b *batch, ordered bool) (deferred bool
 		ended := make(chan struct{})
 		watch := time.AfterFunc(hangTime, func() { // a trigger can catch the end of its statement_timeout
 			defer close(ended)
-			f.report(ctx, false, &rows[0].block, nil, fmt.Errorf("the triggers for this block have not ended after %v", hangTime))
+			f.report(ctx, false, &rows[0].block, nil, fmt.Errorf("the rows of this block are not stored after %v; a trigger may hang", hangTime))
 		})
 		defer func() {
 			if !watch.Stop() {
@@ -325,12 +356,19 @@ func (f *fill) write(ctx context.Context, b *batch, ordered bool) (deferred bool
 	}
 	if f.strikes > 0 && f.struck == rows[0].block { // so that the error names its row
 		each = 1
-	} else if !ordered && len(rows) >= minCopyRows {
-		if rows, err = f.session.copy(ctx, rows); err != nil {
-			return false, nil, err
-		}
 	}
-	return f.session.insert(ctx, rows, each)
+	for len(rows) > 0 && err == nil {
+		var piece []row
+		if piece, rows = f.source.cut(rows); each > 1 && !ordered && len(piece) >= minCopyRows {
+			if piece, err = f.session.copy(ctx, piece); err != nil {
+				break
+			}
+		}
+		var enqueued bool
+		enqueued, culprit, err = f.session.insert(ctx, piece, each, len(rows) == 0)
+		deferred = deferred || enqueued
+	}
+	return deferred, culprit, err
 }
 
 // judge notes an error. It reports whether the fill goes on, and whether it needs no pause.
@@ -370,7 +408,7 @@ func (f *fill) judge(ctx context.Context, err error) (again, atOnce bool) {
 }
 
 // passingStates begin the SQLSTATEs of the errors that may end by themselves.
-var passingStates = []string{"08", "40", "53", "55P03", "57P", "58"}
+var passingStates = []string{"08", "40", "53", "55006", "55P03", "57P", "58"}
 
 // report shows an error in chain.indexes, and reports whether that has worked.
 func (f *fill) report(ctx context.Context, stopped bool, block *uint64, log *uint, cause error) bool {
@@ -393,8 +431,9 @@ func (f *fill) report(ctx context.Context, stopped bool, block *uint64, log *uin
 		changed = tag.RowsAffected() > 0
 		return err
 	})
-	if changed && stopped { // the error may quote the owner's data
-		f.Logger.Warn("an index has stopped; chain.indexes() shows the error to its owner", "database", f.database, "index", f.Name)
+	if changed && (stopped || time.Since(f.warned) > warnEvery) { // the error may quote the owner's data
+		f.Logger.Warn("an index fails; chain.indexes() shows the error to its owner", "database", f.database, "index", f.Name, "stopped", stopped)
+		f.warned = time.Now()
 	}
 	return err == nil
 }

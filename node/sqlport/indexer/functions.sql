@@ -2,7 +2,7 @@
 -- A row says that the writer fills an index. It counts only in its own database, not in a copy, and while the role owns the schema.
 CREATE TABLE IF NOT EXISTS atomic.indexes (
   schema oid PRIMARY KEY, database oid NOT NULL, owner name NOT NULL, version uuid NOT NULL, keys jsonb NOT NULL,
-  next_block bigint NOT NULL, -- the least of its cursors
+  next_block bigint NOT NULL, last_hash text, -- the least of its cursors, and the hash of the block before if the fill has stored it
   skips jsonb NOT NULL DEFAULT '[]', stopped boolean NOT NULL DEFAULT false, failed_block bigint, failed_log bigint, error text);
 ALTER TABLE atomic.indexes ENABLE ROW LEVEL SECURITY; -- against pg_write_all_data
 CREATE OR REPLACE FUNCTION atomic.followed() RETURNS TABLE (schema oid, name name) LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION atomic.followed() RETURNS TABLE (schema oid, name nam
   WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
 $$;
 CREATE OR REPLACE FUNCTION atomic.ask_indexer(question jsonb) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN RETURN (SELECT nullif(atomic.ask(jsonb_build_object('Indexer', question)), 'null')); END $$;
+BEGIN RETURN nullif(atomic.ask_often(jsonb_build_object('Indexer', question)), 'null'); END $$;
 CREATE OR REPLACE FUNCTION atomic.schema_of(name text) RETURNS text LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE schema text := lower(regexp_replace(name COLLATE "C", '(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])', '_', 'g'));
 BEGIN
@@ -22,13 +22,17 @@ END $$;
 -- The collation belongs to the database and not to the node, so a dump restores on any server. All indexes share it, so they can be joined.
 CREATE OR REPLACE FUNCTION atomic.make_collation() RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
 BEGIN
+  IF to_regcollation('chain_types.address') IS NULL THEN
+    PERFORM pg_advisory_xact_lock(hashtextextended('ledgerd collation', 0));
+  END IF;
   IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'chain_types') THEN
     CREATE SCHEMA chain_types AUTHORIZATION pg_database_owner;
     GRANT USAGE ON SCHEMA chain_types TO PUBLIC;
   ELSIF (SELECT NOT pg_has_role(nspowner, 'pg_database_owner', 'MEMBER') AND pg_get_userbyid(nspowner) <> session_user FROM pg_namespace WHERE nspname = 'chain_types') THEN
-    RAISE 'the schema chain_types must belong to the owner of the database, because its owner could drop the addresses of every index' USING ERRCODE = '42501';
+    RAISE 'the schema chain_types must belong to the owner of the database, because its owner could drop the addresses of every index' USING ERRCODE = '42501',
+      HINT = 'A superuser can rename that schema, or drop it.';
   END IF;
-  IF to_regcollation('chain_types.address') IS NULL THEN
+  IF NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'address' AND collnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'chain_types')) THEN
     CREATE COLLATION chain_types.address (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
     ALTER COLLATION chain_types.address OWNER TO pg_database_owner;
     UPDATE pg_collation SET collversion = NULL WHERE oid = 'chain_types.address'::regcollation; -- all versions of ICU order hexadecimal digits alike
@@ -52,17 +56,26 @@ END $$;
 -- steer changes the row of an index. The command is follow, change, unfollow, retry or skip.
 CREATE OR REPLACE FUNCTION atomic.steer(name text, command text, new_keys jsonb DEFAULT NULL, next bigint DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE id oid; role name := (SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = atomic.schema_of(name) AND pg_has_role(session_user, nspowner, 'MEMBER'));
+DECLARE id oid; role name;
 BEGIN
+  IF command = 'unfollow' THEN -- also after the schema has got an odd name, or has lost its tables
+    DELETE FROM atomic.indexes i USING atomic.followed() f WHERE f.schema = i.schema AND f.name = steer.name AND pg_has_role(session_user, owner, 'MEMBER');
+    IF FOUND THEN
+      PERFORM atomic.wake();
+      RETURN;
+    END IF;
+  END IF;
+  role := (SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = atomic.schema_of(name) AND pg_has_role(session_user, nspowner, 'MEMBER'));
   id := atomic.own_index(name, CASE WHEN command = 'follow' OR role IS NULL THEN session_user ELSE role END, true);
-  DELETE FROM atomic.indexes WHERE schema NOT IN (SELECT f.schema FROM atomic.followed() f) OR schema = id AND command = 'unfollow';
+  DELETE FROM atomic.indexes WHERE schema = id AND (command = 'unfollow' OR schema NOT IN (SELECT f.schema FROM atomic.followed() f)) OR schema IN (
+    SELECT schema FROM atomic.indexes WHERE schema NOT IN (SELECT f.schema FROM atomic.followed() f) FOR UPDATE SKIP LOCKED); -- waits for no other role
   IF command = 'follow' THEN
     IF (SELECT count(*) FROM atomic.indexes WHERE owner = role AND schema <> id) >= 100 THEN
       RAISE 'a role may follow at most 100 indexes in a database' USING ERRCODE = '54000';
     END IF;
     INSERT INTO atomic.indexes SELECT id, oid, role, gen_random_uuid(), new_keys, next FROM pg_database WHERE datname = current_database() ON CONFLICT DO NOTHING;
   END IF;
-  UPDATE atomic.indexes SET version = gen_random_uuid(), keys = coalesce(new_keys, keys), next_block = coalesce(next, next_block),
+  UPDATE atomic.indexes SET version = gen_random_uuid(), keys = coalesce(new_keys, keys), next_block = coalesce(next, next_block), last_hash = CASE WHEN next IS NULL THEN last_hash END,
     skips = CASE command WHEN 'skip' THEN skips || jsonb_build_object('Block', failed_block, 'Log', failed_log, 'Reason', left(error, 200)) ELSE skips END,
     stopped = false, failed_block = NULL, failed_log = NULL, error = NULL
   WHERE schema = id AND (command <> 'skip' OR failed_block IS NOT NULL);
@@ -75,21 +88,25 @@ BEGIN
 END $$;
 -- advance is the last statement of a fill's transaction, which has the blocks from first up to beyond. It does not wait for the
 -- owner's transaction, which may wait for the fill's tables.
-CREATE OR REPLACE FUNCTION atomic.advance(id oid, seen uuid, first bigint, beyond bigint, next bigint) RETURNS void
+CREATE OR REPLACE FUNCTION atomic.advance(id oid, seen uuid, first bigint, beyond bigint, next bigint, hash text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  UPDATE atomic.indexes SET next_block = next, failed_block = NULL, failed_log = NULL, error = NULL,
+  UPDATE atomic.indexes SET next_block = next, last_hash = hash, failed_block = NULL, failed_log = NULL, error = NULL,
     skips = jsonb_path_query_array(skips, '$[*] ? (@.Block < $first || @.Block >= $beyond)', jsonb_build_object('first', first, 'beyond', beyond))
   WHERE schema = (SELECT schema FROM atomic.indexes WHERE schema = id AND version = seen AND owner = session_user FOR UPDATE SKIP LOCKED);
   IF NOT FOUND THEN
     RAISE 'the owner is changing the index' USING ERRCODE = 'LD003';
   END IF;
 END $$;
--- behind returns the indexes of a name (NULL: all) that the caller may see, and whether each lacks a transaction with one of some keys in a block.
+-- behind returns the indexes of a name that the caller may see, and whether each lacks a transaction with one of some keys in a block. Without
+-- a name it returns the caller's own, and those of others only if there are none. A development chain may have replaced an index's blocks.
 CREATE OR REPLACE FUNCTION atomic.behind(only_name text, block bigint, any_key text[]) RETURNS TABLE (name name, lacks boolean, stopped boolean)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT name, next_block <= block AND keys ?| any_key, stopped FROM atomic.followed() JOIN atomic.indexes USING (schema)
-  WHERE has_schema_privilege(session_user, schema, 'USAGE') AND (only_name IS NULL OR name = only_name)
+  SELECT name, CASE WHEN NOT keys ?| any_key THEN false WHEN next_block <= block THEN true WHEN last_hash IS NULL THEN false
+    ELSE atomic.ask_indexer(jsonb_build_object('Has', jsonb_build_object('Number', next_block - 1, 'Hash', last_hash))) <> 'true' END, stopped
+  FROM atomic.followed() JOIN atomic.indexes USING (schema)
+  WHERE has_schema_privilege(session_user, schema, 'USAGE')
+    AND coalesce(name = only_name, owner = session_user OR NOT EXISTS (SELECT FROM atomic.followed() JOIN atomic.indexes USING (schema) WHERE owner = session_user))
 $$;
 
 CREATE OR REPLACE FUNCTION chain.index(name text, abi text DEFAULT NULL, address text DEFAULT NULL, factory text DEFAULT NULL, child text DEFAULT NULL,
@@ -100,7 +117,7 @@ BEGIN
   IF getdatabaseencoding() <> 'UTF8' THEN
     RAISE 'an index needs a database with the encoding UTF8' USING ERRCODE = '0A000';
   END IF;
-  PERFORM pg_advisory_xact_lock(hashtextextended('ledgerd index', 0));
+  PERFORM pg_advisory_xact_lock(hashtextextended('ledgerd index ' || schema, 0));
   IF atomic.own_index(name, current_user, false) IS NOT NULL THEN
     EXECUTE format('SELECT definition FROM %I._definition FOR UPDATE', schema) INTO STRICT old;
   ELSE
@@ -166,7 +183,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT nspname, pg_get_userbyid(nspowner), CASE WHEN i.schema IS NULL THEN 'not followed' WHEN stopped THEN 'stopped' WHEN i.error IS NOT NULL THEN 'waiting' ELSE 'following' END,
     nullif(next_block - 1, -1), (SELECT atomic.ask_indexer('{"Head": true}')::bigint), i.failed_block, i.failed_log, CASE WHEN pg_has_role(session_user, nspowner, 'MEMBER') THEN i.error END
   FROM pg_namespace n LEFT JOIN (atomic.followed() f JOIN atomic.indexes i USING (schema)) ON i.schema = n.oid
-  WHERE has_schema_privilege(session_user, n.oid, 'USAGE') AND (SELECT count(*) FROM pg_class WHERE relnamespace = n.oid AND relname IN ('_definition', '_cursors')) = 2 ORDER BY 1
+  WHERE has_schema_privilege(session_user, n.oid, 'USAGE')
+    AND (i.schema IS NOT NULL OR (SELECT count(*) FROM pg_class WHERE relnamespace = n.oid AND relname IN ('_definition', '_cursors')) = 2) ORDER BY 1
 $$;
 
 CREATE OR REPLACE FUNCTION chain.wait(tx text, name text DEFAULT NULL, timeout interval DEFAULT '30s') RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/port"
 	"ledgerd/apps/postgres"
 	"ledgerd/ledger"
 	"ledgerd/ledger/index"
@@ -23,13 +24,16 @@ import (
 //go:embed functions.sql
 var functions string
 
-// An Indexer implements postgres.Indexer. It needs all its fields.
+// An Indexer implements postgres.Indexer. It needs all its exported fields.
 type Indexer struct {
 	Ledger  *ledger.Ledger
 	Changed func() <-chan struct{}      // returns a channel that is closed at the next block
 	Sync    func(context.Context) error // returns when Ledger has each block that any node has shown
 	Gate    *access.Gate
+	Memory  *port.Memory
 	Logger  *slog.Logger
+
+	planning sync.Mutex // bounds the memory of parsed ABIs
 }
 
 var _ postgres.Indexer = (*Indexer)(nil)
@@ -41,12 +45,19 @@ func (*Indexer) Functions() string { return functions }
 type question struct {
 	Plan   *request
 	Locate *string // the hash of a transaction
-	Head   bool    // the answer is null without the right to read the chain
-	Follow bool    // asks for that right
+	Has    *blockID
+	Head   bool // the answer is null without the right to read the chain
+	Follow bool // asks for that right
 }
+
+const maxShortQuestion = 16 << 10 // bytes
 
 // Answer implements postgres.Indexer.
 func (x *Indexer) Answer(ctx context.Context, client *access.Client, text json.RawMessage) (any, error) {
+	if len(text) > maxShortQuestion {
+		x.planning.Lock()
+		defer x.planning.Unlock()
+	}
 	var q question
 	if err := json.Unmarshal(text, &q); err != nil {
 		return nil, refuse("22023", "%v", err)
@@ -58,10 +69,18 @@ func (x *Indexer) Answer(ctx context.Context, client *access.Client, text json.R
 		return json.RawMessage("null"), nil
 	case denied != nil:
 		return nil, denied
+	case q.Has != nil:
+		h := x.Ledger.HeaderByNumber(q.Has.Number)
+		return h != nil && h.Hash() == q.Has.Hash, nil
 	case q.Locate != nil:
 		return x.locate(ctx, *q.Locate)
 	}
 	return x.Ledger.CurrentHeader().Number, nil
+}
+
+type blockID struct {
+	Number uint64
+	Hash   common.Hash
 }
 
 // A location has a transaction's block, and its keys as in definition.keys.
@@ -122,29 +141,30 @@ type entry struct {
 
 const (
 	hasEntries  = "SELECT FROM pg_proc WHERE oid = to_regproc('atomic.followed')"
-	listEntries = `SELECT jsonb_build_object('Schema', schema::text, 'Name', name, 'Owner', owner, 'Version', version, 'Skips', skips, 'Failed', error IS NOT NULL)
-FROM atomic.followed() JOIN atomic.indexes USING (schema) WHERE NOT stopped`
+	listEntries = `SELECT jsonb_build_object('Schema', schema::text, 'Name', name, 'Owner', owner, 'Version', version, 'Skips', skips, 'Failed', error IS NOT NULL, 'Stopped', stopped)
+FROM atomic.followed() JOIN atomic.indexes USING (schema)`
 )
 
 // A term has the fills of one term of the writer.
 type term struct {
 	*Indexer
-	host postgres.Host
-	mu   struct {
+	host  postgres.Host
+	turns sync.Map // a *sync.Mutex for each owner (invariant 6)
+	mu    struct {
 		sync.Mutex
 		running map[entry]*fill
 	}
 }
 
 // Lead implements postgres.Indexer.
-func (x *Indexer) Lead(host postgres.Host) func(context.Context, string, *pgconn.PgConn) (bool, error) {
+func (x *Indexer) Lead(host postgres.Host) postgres.Review {
 	t := &term{Indexer: x, host: host}
 	t.mu.running = make(map[entry]*fill)
 	return t.review
 }
 
 // review ends and starts the fills of a database, so that they match its entries.
-func (t *term) review(ctx context.Context, database string, conn *pgconn.PgConn) (works bool, err error) {
+func (t *term) review(ctx context.Context, database string, conn *pgconn.PgConn) (followed, failing int, err error) {
 	var found [][][]byte
 	if conn != nil {
 		result := conn.ExecParams(ctx, hasEntries, nil, nil, nil, nil).Read()
@@ -153,16 +173,21 @@ func (t *term) review(ctx context.Context, database string, conn *pgconn.PgConn)
 			found = result.Rows
 		}
 		if result.Err != nil {
-			return false, result.Err
+			return 0, 0, result.Err
 		}
 	}
 	wanted := make(map[entry]*fill)
 	for _, row := range found {
 		f := &fill{term: t, entry: entry{database: database}}
 		if err := errors.Join(json.Unmarshal(row[0], &f.entry), json.Unmarshal(row[0], &f.trouble)); err != nil {
-			return false, fmt.Errorf("a row of atomic.indexes: %w", err)
+			return 0, 0, fmt.Errorf("a row of atomic.indexes: %w", err)
 		}
-		wanted[f.entry] = f
+		if f.Failed {
+			failing++
+		}
+		if !f.Stopped {
+			wanted[f.entry] = f
+		}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -178,7 +203,7 @@ func (t *term) review(ctx context.Context, database string, conn *pgconn.PgConn)
 			t.host.Go(func(ctx context.Context) { defer t.forget(f); f.run(ctx) })
 		}
 	}
-	return len(wanted) > 0, nil
+	return len(found), failing, nil
 }
 
 // forget lets the next review start a fill again, if its entry still asks for one.

@@ -25,7 +25,7 @@ type session struct {
 
 // setLimits keeps the owner's own limits. The wait for a lock ends first, because it is no fault of a trigger.
 const setLimits = `SELECT pg_catalog.set_config(name, value, false) FROM (VALUES ('statement_timeout', '10s'), ('lock_timeout', '5s')) AS t(name, value)
-WHERE pg_catalog.current_setting(name) OPERATOR(pg_catalog.=) '0'`
+WHERE EXISTS (SELECT FROM pg_catalog.pg_settings s WHERE s.name OPERATOR(pg_catalog.=) t.name AND setting OPERATOR(pg_catalog.=) '0' AND source OPERATOR(pg_catalog.!~) 'user')`
 
 // A call is a statement with its arguments.
 type call struct {
@@ -87,10 +87,10 @@ func (s *session) path(table string) string { return pgx.Identifier{s.Name, tabl
 
 // inspect returns whether the role owns the schema and some of its tables, and whether one of these has triggers or rules.
 const inspect = `SELECT EXISTS (SELECT FROM pg_namespace WHERE oid = $1 AND nspname = $2 AND pg_get_userbyid(nspowner) = session_user),
-	coalesce(bool_and(pg_get_userbyid(relowner) = session_user AND relkind IN ('r', 'p')), true), bool_or(relhastriggers OR relhasrules OR relrowsecurity OR relkind = 'p')
+	coalesce(bool_and(pg_get_userbyid(relowner) = session_user AND relkind IN ('r', 'p') AND relpersistence = 'p'), true), bool_or(relhastriggers OR relhasrules OR relrowsecurity OR relkind = 'p')
 FROM pg_class WHERE relnamespace = $1 AND relname = ANY ($3::name[])`
 
-var errForeign = refuse("42501", "a table of the index belongs to another role, or is no table; its triggers would run with the rights of the index's owner")
+var errForeign = refuse("42501", "a table of the index belongs to another role, whose triggers would run with the owner's rights; or it is no table, or is unlogged")
 
 // begin begins a transaction with a safe search_path, after the check of invariant 2 for some tables and the index's own two.
 // It reports whether rows must be inserted one by one.
@@ -134,7 +134,7 @@ var deferParts = call{sql: "SELECT atomic.defer()"}
 
 // insert inserts rows in their order, and calls deferParts after each so many. It reports whether the outbox has got
 // rows. After an error, culprit is the row that has caused it, if that is known.
-func (s *session) insert(ctx context.Context, rows []row, each int) (deferred bool, culprit *row, err error) {
+func (s *session) insert(ctx context.Context, rows []row, each int, last bool) (deferred bool, culprit *row, err error) {
 	var calls []call
 	var causes []*row
 	for i := range rows {
@@ -145,8 +145,10 @@ func (s *session) insert(ctx context.Context, rows []row, each int) (deferred bo
 			calls, causes = append(calls, deferParts), append(causes, nil)
 		}
 	}
-	// COMMIT would fire the deferred triggers without a statement_timeout.
-	calls = append(calls, call{sql: "SET CONSTRAINTS ALL IMMEDIATE"}, deferParts)
+	if last { // COMMIT would fire the deferred triggers without a statement_timeout
+		calls = append(calls, call{sql: "SET CONSTRAINTS ALL IMMEDIATE"})
+	}
+	calls = append(calls, deferParts)
 	results, err := s.run(ctx, calls...)
 	if _, early := errors.AsType[*blameless](err); err != nil && !early && len(results) < len(causes) && !s.conn.IsClosed() {
 		culprit = causes[len(results)]

@@ -165,6 +165,7 @@ func soakParts() []part {
 		part{name: "bench", about: "the Go benchmarks beside the code, for benchstat", after: words("bench")},
 		part{name: "bench-ledger", about: "the ledger beside geth and Anvil; the pause of a switch", after: words("bench-ledger bench-latency bench-import bench-switch")},
 		part{name: "bench-apps", about: "the other applications beside etcd, NATS, PostgreSQL and ZooKeeper; the engines", after: words("bench-apps")},
+		part{name: "bench-indexer", about: "a million events into tables, beside Ponder", after: words("bench-indexer")},
 		part{name: "bench-hour", about: "an hour of 300 transfers a second on four members", after: words("bench-hour")},
 	)
 }
