@@ -131,6 +131,7 @@ func TestIndex(t *testing.T) {
 	t.Run("large", r.testIndexLargeBlock)
 	t.Run("triggers", r.testIndexTriggers)
 	t.Run("failures", r.testIndexFailures)
+	t.Run("slow", r.testIndexSlowBlock)
 	t.Run("outcomes", r.testOutcomes)
 	t.Run("threads", r.testThreads)
 	t.Run("clients", r.testIndexClients) // closes the network
@@ -210,6 +211,7 @@ func (r *atomicRig) testIndexRefusals(t *testing.T) {
 		{`chain.index('a b', 'ABI')`, "42602", "letters"},
 		{`chain.index('public', 'ABI')`, "42501", "belongs to the role"},
 		{`chain.index('Refusals', 'ABI')`, "42P07", "would hide public.paid"},
+		{`chain.index('Other', 'ABI', repeat(',', 1000000))`, "22023", "at most 10000 addresses"},
 		{`chain.index('Other', '{')`, "22023", "want an ABI"},
 		{`chain.index('Other', '[]')`, "22023", "nothing to index"},
 		{`chain.index('Other', '[{"type": "event", "name": "A", "inputs": [{"type": "fixed128x18"}]}]')`, "22023", "not supported"},
@@ -394,6 +396,21 @@ func (r *atomicRig) testIndexFailures(t *testing.T) {
 	postgres.Exec(t, c, "COMMIT")
 	await(t, c, last)
 	postgres.Exec(t, c, "SELECT chain.unfollow('Shop'), chain.unfollow('Other')")
+}
+
+// testIndexSlowBlock: the status shows a block whose triggers take long, and the block still gets through.
+func (r *atomicRig) testIndexSlowBlock(t *testing.T) {
+	c, shop := r.ownDatabase(t, "slow"), r.deploy(t)
+	postgres.Exec(t, c, fmt.Sprintf("SELECT chain.index('Shop', '%s', '%v')", shopABI, shop), `
+		ALTER ROLE slow SET statement_timeout = 0; ALTER ROLE slow SET lock_timeout = 0;
+		CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END $$;
+		CREATE TRIGGER hang AFTER INSERT ON shop.paid FOR EACH ROW EXECUTE FUNCTION hang(); SELECT pg_advisory_lock(1), chain.follow('Shop')`)
+	receipt := r.emit(t, shop, paidLog(1))
+	awaitRows(t, c, fmt.Sprintf("(waiting,%d,t)", receipt.BlockNumber), "SELECT state, failed_block, error LIKE '%may hang%' FROM chain.indexes()")
+	postgres.Exec(t, c, "SELECT pg_advisory_unlock(1)")
+	await(t, c, receipt)
+	require.Equal(t, "(following)", sortedRows(t, c, "SELECT state FROM chain.indexes()"))
+	postgres.Exec(t, c, "SELECT chain.unfollow('Shop')")
 }
 
 func (r *atomicRig) payer(t *testing.T) string {

@@ -33,10 +33,14 @@ type source struct {
 	anonymous []*table
 }
 
-// The bytes of memory for each byte of a definition's JSON, and for each child.
-const definitionGrowth, childBytes = 16, 64
+const (
+	definitionGrowth, childBytes = 16, 64 // the bytes of memory for each byte of a definition's JSON, and for each child
+	// An ordinary source is free, so that it never waits for the large ones of other roles. Those share sourcesBytes.
+	freeSourceBytes, sourcesBytes = 512 << 10, 128 << 20
+)
 
-func (s *source) memory() int { return s.bytes + childBytes*len(s.children) }
+// memory returns the bytes that the source must reserve.
+func (s *source) memory() int { return max(s.bytes+childBytes*len(s.children)-freeSourceBytes, 0) }
 
 // A skip sends a log to the rejects, or without Log all logs of a block.
 type skip struct {

@@ -38,6 +38,7 @@ const (
 	maxTables          = 500 // a transaction locks each one, with its indexes
 	maxDefinitionBytes = 1 << 20
 	maxStoredBytes     = 2 * maxDefinitionBytes // jsonb adds spaces
+	maxAddresses       = 10_000
 	maxNameBytes       = 63
 )
 
@@ -214,9 +215,15 @@ func sourcesOf(r request) (d definition, err error) {
 		d.Factory = new(common.Address)
 		*d.Factory, err = parseAddress(*r.Factory)
 	} else if r.Address != nil {
+		if strings.Count(*r.Address, ",") >= maxAddresses {
+			return d, fmt.Errorf("an index has at most %d addresses; index all contracts, or the children of a factory", maxAddresses)
+		}
 		for text := range strings.SplitSeq(*r.Address, ",") {
-			a, invalid := parseAddress(strings.TrimSpace(text))
-			d.Addresses, err = append(d.Addresses, a), cmp.Or(err, invalid)
+			a, err := parseAddress(strings.TrimSpace(text))
+			if err != nil {
+				return d, err
+			}
+			d.Addresses = append(d.Addresses, a)
 		}
 		slices.SortFunc(d.Addresses, common.Address.Cmp)
 		d.Addresses = slices.Compact(d.Addresses)

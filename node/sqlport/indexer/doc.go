@@ -23,6 +23,6 @@
 //  4. The tables that one call of chain.index adds are a generation. A cursor serves its own generation and the later
 //     ones up to the next cursor. It never passes the cursor before it, and is deleted when it arrives there.
 //  5. Triggers fire in the order of the chain, among the tables of one cursor.
-//  6. A fill reserves the memory for its definition and its batch in the node's budget, under its owner's name. What
-//     comes before a reservation, the reading of a batch or a definition, runs once at a time for each owner.
+//  6. A fill reserves memory under its owner's name: for a batch in the node's budget, and for its definition and children,
+//     which last, in a budget of their own. The reading that comes before a reservation runs once at a time for each owner.
 package indexer

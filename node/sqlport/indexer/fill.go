@@ -43,7 +43,8 @@ type fill struct {
 	entry
 	trouble
 	dismissed chan struct{}
-	memory    *port.Reservation
+	// The reservations for the batch and for the source (invariant 6). They never wait for a client, so nothing evicts them.
+	memory, lasting *port.Reservation
 
 	session           *session // nil: none is open
 	source            *source  // nil: it must be loaded, with the cursors
@@ -75,8 +76,9 @@ func (f *fill) run(ctx context.Context) {
 	ctx, cancel := wait.Until(ctx, f.dismissed)
 	defer cancel()
 	defer f.hangUp(ctx)
-	f.limits, f.memory = make(map[int]int), f.Memory.Open("index of "+f.Owner, io.NopCloser(nil)) // it never waits for a client, so nothing evicts it
-	defer f.memory.Close()
+	f.limits = make(map[int]int)
+	f.memory, f.lasting = f.Memory.Open("index of "+f.Owner, io.NopCloser(nil)), f.sources.Open(f.Owner, io.NopCloser(nil))
+	defer f.lasting.Close()
 	for pause := time.Duration(0); ctx.Err() == nil; {
 		changed := f.Changed()
 		more, err := f.step(ctx)
@@ -88,7 +90,7 @@ func (f *fill) run(ctx context.Context) {
 		}
 		f.hangUp(ctx)
 		f.source = nil // the commit may have succeeded
-		f.memory.Release(f.memory.Size())
+		f.lasting.Release(f.lasting.Size())
 		again, atOnce := f.judge(ctx, err)
 		if !again {
 			return
@@ -179,11 +181,11 @@ func (f *fill) load(ctx context.Context) error {
 		return refuse("55000", "the index has lost its definition or its cursor")
 	}
 	var loaded *source
-	err = f.inTurn(func() (int, error) {
+	err = f.inTurn(func() error {
 		d, err := parseDefinition([]byte(first(results[0], 0)))
 		loaded = newSource(d, f.Ledger, numberOf(first(results[0], 1)), f.Skips)
 		loaded.bytes = len(first(results[0], 0)) * definitionGrowth
-		return loaded.memory(), err
+		return cmp.Or(err, f.lasting.Resize(loaded.memory()))
 	})
 	if err != nil {
 		return err
@@ -197,7 +199,7 @@ func (f *fill) load(ctx context.Context) error {
 		reader := s.conn.ExecParams(ctx, fmt.Sprintf("SELECT left(address, 42), block_number FROM %s LIMIT %d", s.path(childrenTable), maxChildren+1), nil, nil, nil, nil)
 		for err == nil && reader.NextRow() {
 			loaded.children[common.HexToAddress(field(reader.Values(), 0))] = numberOf(field(reader.Values(), 1))
-			err = f.memory.Resize(loaded.memory())
+			err = f.lasting.Resize(loaded.memory())
 		}
 		if _, ended := reader.Close(); cmp.Or(err, ended) != nil {
 			return cmp.Or(err, ended)
@@ -212,16 +214,12 @@ func (f *fill) load(ctx context.Context) error {
 
 const maxChildren = 1_000_000
 
-// inTurn calls read, and reserves the bytes that it returns in place of all earlier ones (invariant 6).
-func (f *fill) inTurn(read func() (bytes int, err error)) error {
+// inTurn calls a function that reads, and then reserves for what it has read (invariant 6).
+func (f *fill) inTurn(read func() error) error {
 	turn, _ := f.turns.LoadOrStore(f.Owner, new(sync.Mutex))
 	turn.(*sync.Mutex).Lock()
 	defer turn.(*sync.Mutex).Unlock()
-	bytes, err := read()
-	if err != nil {
-		return err
-	}
-	return f.memory.Resize(bytes)
+	return read()
 }
 
 func numberOf(text string) uint64 {
@@ -252,9 +250,13 @@ func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behin
 		b.beyond = min(b.beyond, max(f.suspect, b.from+1))
 	}
 	if b.from < b.beyond {
-		err := f.inTurn(func() (int, error) {
-			err := f.source.read(ctx, b, max(f.limits[c.generation], 1))
-			return f.source.memory() + b.memory(), err
+		err := f.inTurn(func() error {
+			if err := f.source.read(ctx, b, max(f.limits[c.generation], 1)); err != nil {
+				return err
+			} else if err := f.lasting.Resize(f.source.memory()); err != nil {
+				return err
+			}
+			return f.memory.Reserve(b.memory())
 		})
 		if err != nil {
 			f.limits[c.generation] /= 4
@@ -343,10 +345,10 @@ func (f *fill) write(ctx context.Context, b *batch, ordered bool) (deferred bool
 		ctx, cancel = context.WithTimeout(ctx, hangTime)
 		defer cancel()
 	} else {
-		ended := make(chan struct{})
+		block, ended := rows[0].block, make(chan struct{})
 		watch := time.AfterFunc(hangTime, func() { // a trigger can catch the end of its statement_timeout
 			defer close(ended)
-			f.report(ctx, false, &rows[0].block, nil, fmt.Errorf("the rows of this block are not stored after %v; a trigger may hang", hangTime))
+			f.report(ctx, false, &block, nil, fmt.Errorf("the rows of this block are not stored after %v; a trigger may hang", hangTime))
 		})
 		defer func() {
 			if !watch.Stop() {

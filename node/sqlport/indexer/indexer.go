@@ -148,9 +148,10 @@ FROM atomic.followed() JOIN atomic.indexes USING (schema)`
 // A term has the fills of one term of the writer.
 type term struct {
 	*Indexer
-	host  postgres.Host
-	turns sync.Map // a *sync.Mutex for each owner (invariant 6)
-	mu    struct {
+	host    postgres.Host
+	sources *port.Memory
+	turns   sync.Map // a *sync.Mutex for each owner (invariant 6)
+	mu      struct {
 		sync.Mutex
 		running map[entry]*fill
 	}
@@ -158,7 +159,7 @@ type term struct {
 
 // Lead implements postgres.Indexer.
 func (x *Indexer) Lead(host postgres.Host) postgres.Review {
-	t := &term{Indexer: x, host: host}
+	t := &term{Indexer: x, host: host, sources: port.NewMemory(sourcesBytes)}
 	t.mu.running = make(map[entry]*fill)
 	return t.review
 }
