@@ -93,23 +93,29 @@ CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
 BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
--- ask_often keeps its connection, which costs more than a short answer. With the extension dblink, a caller could put a connection of
--- its own under that name, and so lie to a function of another role.
+-- ask_often keeps its connection, which costs more than a short answer. With the extension dblink, a caller can put a connection of its
+-- own under that name. So the node first proves that it knows the key that the session has given it. The key is never in a variable,
+-- which debug_print_plan would show.
+CREATE TABLE IF NOT EXISTS atomic.secret AS SELECT gen_random_uuid()::text AS secret;
+ALTER TABLE atomic.secret ENABLE ROW LEVEL SECURITY; -- against pg_read_all_data
 CREATE OR REPLACE FUNCTION atomic.connections() RETURNS text[] LANGUAGE c AS '$libdir/dblink', 'dblink_get_connections';
 CREATE OR REPLACE FUNCTION atomic.connect(text, text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_connect';
 CREATE OR REPLACE FUNCTION atomic.disconnect(text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_disconnect';
-CREATE OR REPLACE FUNCTION atomic.ask_often(question jsonb) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.ask_often(question jsonb) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE link constant text := 'ledgerd atomic'; nonce text := gen_random_uuid();
 BEGIN
-  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'dblink') THEN
-    IF ('ledgerd' = ANY (atomic.connections())) IS NOT TRUE THEN
-      PERFORM atomic.connect('ledgerd', 'service=ledgerd port=4 application_name=' || gen_random_uuid()::text);
+  BEGIN
+    IF (link = ANY (atomic.connections())) IS NOT TRUE THEN
+      PERFORM atomic.connect(link, 'service=ledgerd port=4 application_name=' || nonce);
+      PERFORM FROM atomic.secret, atomic.dblink(link, jsonb_build_object('Key', secret || pg_backend_pid())::text) AS t(answer jsonb);
     END IF;
-    BEGIN
-      RETURN (SELECT answer FROM atomic.dblink('ledgerd', question::text) AS t(answer jsonb));
-    EXCEPTION WHEN OTHERS THEN -- a cancel may have left it in the middle of an answer; a lasting error comes again below
-      PERFORM atomic.disconnect('ledgerd');
-    END;
-  END IF;
+    IF (SELECT answer #>> '{}' FROM atomic.dblink(link, jsonb_build_object('Prove', nonce)::text) AS t(answer jsonb))
+      = (SELECT encode(sha256(convert_to(nonce || secret || pg_backend_pid(), 'UTF8')), 'hex') FROM atomic.secret) THEN
+      RETURN (SELECT answer FROM atomic.dblink(link, question::text) AS t(answer jsonb));
+    END IF;
+  EXCEPTION WHEN OTHERS THEN -- a cancel may have left it in the middle of an answer; a lasting error comes again below
+  END;
+  PERFORM atomic.disconnect(link) WHERE link = ANY (atomic.connections());
   RETURN (SELECT atomic.ask(question));
 END $$;
 CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -191,7 +197,7 @@ BEGIN
   PERFORM atomic.wake();
 END $$;
 CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE answer jsonb := atomic.ask_often(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user));
+DECLARE answer jsonb := atomic.ask_often(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user, 'Begun', extract(epoch FROM now())));
 BEGIN
   INSERT INTO atomic.outbox (topic, message, sender, limited) VALUES (message->>'topic', message, answer->>'sender', (answer->'limited')::boolean);
   PERFORM atomic.wake();
@@ -209,8 +215,8 @@ BEGIN
     RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
   END IF;
   INSERT INTO atomic.outbox (topic, message, key, sender, limited) SELECT answer->>'topic', answer->>'message', answer->>'key', answer->>'sender', (answer->'limited')::boolean
-  FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user, 'Database', atomic.base64(convert_to(current_database(), getdatabaseencoding()))))
-    WITH ORDINALITY AS t(answer, n) ORDER BY n;
+  FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user, 'Begun', extract(epoch FROM now()),
+    'Database', atomic.base64(convert_to(current_database(), getdatabaseencoding())))) WITH ORDINALITY AS t(answer, n) ORDER BY n;
   PERFORM set_config('ledgerd.older_parts', '', true), set_config('ledgerd.parts', '', true), set_config('ledgerd.token', place::text, true), atomic.wake();
   RETURN true;
 END $$;

@@ -291,6 +291,7 @@ type endpoint struct {
 	closed  chan struct{}
 	clients sync.Map                // the *access.Client of each named session, by the id of its server process
 	readers shelf                   // sessions of the embedded database for lookups, by *access.Client
+	tallies sync.Map                // a tallied for each *access.Client with a quota of its own
 	shown   atomic.Pointer[pending] // a standby has replayed the end of this transaction, and of all earlier ones
 
 	catalogue struct {

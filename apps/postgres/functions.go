@@ -150,6 +150,8 @@ func permitCall(client *access.Client, requests map[string]json.RawMessage) (who
 		app, kind, name := topicsApp, "topic", d.topic
 		if d.topic == keysTopic {
 			app, kind, name = kvApp, "key", string(d.key)
+		} else if name == "" { // COMMIT says what is wrong
+			continue
 		}
 		if err := client.CheckResource(app, access.Write, kind, name); err != nil {
 			return false, &apply.PartError{App: app, Err: err}
@@ -214,7 +216,7 @@ func hashOf(signed []byte) string {
 	return fmt.Sprintf("%#x", h.Sum(nil))
 }
 
-// A question is the argument of atomic.ask. It has Hash, Permit, Messages, Parts, Query, Lookup, Inventory or Indexer.
+// A question is the argument of atomic.ask. It has Hash, Permit, Messages, Parts, Query, Lookup, Indexer, Key, Prove or Inventory.
 type question struct {
 	Hash     []byte                     // a signed transaction
 	Permit   map[string]json.RawMessage // the request of one call, by its application
@@ -222,10 +224,13 @@ type question struct {
 	Database []byte                     // with Parts
 	Parts    string                     // the lines of atomic.defer
 	Role     *string                    // of the session that writes; nil: check only the size of Messages
+	Begun    float64                    // the start of its transaction, in seconds since 1970
 	Query    string                     // for the embedded database; each row becomes an object of texts
 	Lookup   string                     // names one of lookups in its place
 	Args     [][]byte
 	Indexer  json.RawMessage
+
+	Key, Prove string // of atomic.ask_often: the first one counts for the connection, and the second is a nonce
 
 	Inventory [][]string      // of a database in which ledgerd_install runs
 	Schemas   json.RawMessage // the argument of that call
@@ -236,17 +241,27 @@ const questionTimeout = 30 * time.Second
 
 // serveQuestions serves a connection of atomic.ask.
 func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
-	client := a.clientOf(conn)
+	client, key := a.clientOf(conn), ""
 	serveQueries(conn, 2*maxPartsBytes, func(b *pgproto3.Backend, text string) bool {
 		var q question
 		var err error
 		b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, 1)})
-		if json.Unmarshal([]byte(text), &q) == nil { // dblink also sets the encoding
-			err = a.answer(ctx, client, q, func(value any) error {
-				row, _ := json.Marshal(value) // never fails for texts
-				b.Send(&pgproto3.DataRow{Values: [][]byte{row}})
-				return b.Flush()
-			})
+		yield := func(value any) error {
+			row, _ := json.Marshal(value) // never fails for texts
+			b.Send(&pgproto3.DataRow{Values: [][]byte{row}})
+			if q.Query == "" && q.Parts == "" { // the only row
+				return nil
+			}
+			return b.Flush()
+		}
+		switch {
+		case json.Unmarshal([]byte(text), &q) != nil: // dblink also sets the encoding
+		case q.Key != "":
+			key = cmp.Or(key, q.Key)
+		case q.Prove != "":
+			err = yield(fmt.Sprintf("%x", sha256.Sum256([]byte(q.Prove+key))))
+		default:
+			err = a.answer(ctx, client, q, yield)
 		}
 		if err != nil {
 			b.Send(errorResponse(err))
@@ -293,9 +308,12 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 			}
 			return yield(whole)
 		} else if q.Parts != "" {
-			return e.writer.deferParts(ctx, client, string(q.Database), []byte(q.Parts), yield)
+			return e.deferParts(ctx, client, q, yield)
 		}
 		if _, err := a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages}); err != nil {
+			return err
+		}
+		if err := e.tally(client, q.Begun, topicsApp, len(q.Messages)); err != nil {
 			return err
 		}
 		return yield(deferral{}.rowOf(client))

@@ -20,6 +20,8 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/apps/kit/apply"
+	"ledgerd/apps/kit/share"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -164,8 +166,9 @@ func (d deferral) rowOf(client *access.Client) storedRow {
 }
 
 // deferParts yields the rows for the lines of a transaction's parts, if its client could make each write now.
-func (w *writer) deferParts(ctx context.Context, client *access.Client, database string, lines []byte, yield func(any) error) error {
-	requests, err := mergeParts(lines)
+func (e *endpoint) deferParts(ctx context.Context, client *access.Client, q question, yield func(any) error) error {
+	w := e.writer
+	requests, err := mergeParts([]byte(q.Parts))
 	if err != nil {
 		return err
 	}
@@ -173,20 +176,44 @@ func (w *writer) deferParts(ctx context.Context, client *access.Client, database
 	if others != nil || !w.noted() {
 		return &refusal{"0A000", fmt.Sprintf("this transaction cannot commit atomically, and has a part for %s. %s", strings.Join(others, " and "), cureForParts)}
 	}
-	var e earlier
+	var before earlier
 	for _, d := range all {
 		if _, err := w.makeParts(ctx, client, requestOf(d.topic, "["+string(d.message)+"]")); err != nil {
 			return err
 		}
-		row := d.rowOf(client)
-		if e.Own = append(e.Own, row.Topic); row.Key != "" && client != nil { // an open network has one queue of keys
-			e.Keys = append(e.Keys, row.Key)
+		row, app := d.rowOf(client), topicsApp
+		if before.Own = append(before.Own, row.Topic); row.Key != "" && client != nil { // an open network has one queue of keys
+			before.Keys, app = append(before.Keys, row.Key), kvApp
 		}
-		if err := yield(row); err != nil {
+		if err := cmp.Or(e.tally(client, q.Begun, app, len(d.message)), yield(row)); err != nil {
 			return err
 		}
 	}
-	return w.awaitEarlier(ctx, database, "", e)
+	return w.awaitEarlier(ctx, string(q.Database), "", before)
+}
+
+// A tallied has what a transaction has put into the outbox for each application.
+type tallied struct {
+	begun float64
+	bytes map[string]int64
+}
+
+// tally adds some bytes of JSON to a session's transaction, and refuses more than the client's own quota. Nothing else
+// sees the rows before they are committed.
+func (e *endpoint) tally(client *access.Client, begun float64, app string, jsonBytes int) error {
+	quota := share.Bytes(client, app, apps.QuotaParam)
+	if quota == 0 {
+		return nil
+	}
+	now := tallied{begun, make(map[string]int64)}
+	if old, ok := e.tallies.Load(client); ok && old.(tallied).begun == begun {
+		maps.Copy(now.bytes, old.(tallied).bytes)
+	}
+	if now.bytes[app] += int64(base64.StdEncoding.DecodedLen(jsonBytes)); now.bytes[app] > quota {
+		return &apply.PartError{App: app, Err: fmt.Errorf("%w: this transaction writes more than the client's limit %s.%s", apps.ErrQuota, app, apps.QuotaParam)}
+	}
+	e.tallies.Store(client, now)
+	return nil
 }
 
 // outboxPatience is how long a commit waits for the outbox. It is shorter than the statement_timeout of an index's fill.
@@ -198,7 +225,24 @@ func (w *writer) awaitOutbox(ctx context.Context, database, oid string, requests
 		return nil
 	}
 	all, others := deferralsOf(requests)
-	e := earlier{AnyKey: slices.Contains(others, kvApp)}
+	var e earlier
+	var txn struct { // as kv.get_for_update makes it
+		Compare []struct {
+			Key      []byte
+			Target   string
+			Revision string `json:"mod_revision"`
+		}
+		Success []keyWrite
+	}
+	if slices.Contains(others, kvApp) {
+		e.AnyKey = apps.DecodeRequest(requests[kvApp], &txn) != nil || slices.ContainsFunc(txn.Success, keyWrite.invalid)
+		for _, c := range txn.Compare {
+			all = append(all, deferral{topic: keysTopic, key: c.Key})
+		}
+		for _, write := range txn.Success {
+			all = append(all, deferral{topic: keysTopic, key: cmp.Or(write.Put, write.Delete, new(keyValue)).Key})
+		}
+	}
 	for _, d := range all {
 		if row := d.rowOf(nil); row.Key != "" {
 			e.Keys = append(e.Keys, row.Key)
@@ -307,7 +351,7 @@ func (w *writer) wake(q queue) {
 				limit = count / 2 // the topic may take fewer, or the ones before a bad one
 			case q.topic != "" && ctx.Err() == nil: // to skip a message would break the order
 				c.blocked.Store(q, nil)
-				w.env.Logger.Warn("cannot publish from an outbox; trying again. Change the topic, or delete the row from atomic.outbox",
+				w.env.Logger.Warn("cannot publish from an outbox; trying again. Remove the cause, or delete the row from atomic.outbox",
 					"database", q.database, "topic", q.topic, "id", oldest, "err", err)
 				wait.Backoff(ctx, nil, &pause, scanEvery)
 			}

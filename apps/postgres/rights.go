@@ -136,6 +136,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 	e.clients.Store(pid, client)
 	begun := time.Now().Add(time.Second).Format(time.RFC3339Nano) // tells a later process with this pid apart; a role can be renamed
 	return func(running bool) {
+		e.tallies.Delete(client)
 		if reader := e.readers.take(func(one pooled) bool { return one.key == client }); reader != nil {
 			_ = reader.Close(ctx) // it counts against the client's limit of sessions
 		}

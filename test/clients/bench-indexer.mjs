@@ -16,7 +16,7 @@
 // when a subscriber gets its block, and ends when a query that repeats every 2 ms has seen the row.
 //
 // LEDGERD_EVENTS (1,000,000) and LEDGERD_ROUNDS (3) set the size and the number of the first fills, and
-// LEDGERD_SECONDS (30) the duration of the load.
+// LEDGERD_SECONDS (30) the duration of the load. Without rounds, Ponder does not run.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -64,7 +64,7 @@ try {
   await chain.client.request({ method: 'anvil_mine', params: ['0x100'] })
   const version = (await db.query('SHOW server_version')).rows[0].server_version
   console.log(`${EVENTS} events; ${cpus().length} cores, ${cpus()[0].model}; PostgreSQL ${version}`)
-  await firstFill()
+  if (ROUNDS > 0) await firstFill()
   await fill(db)
   await queries()
   await delay()

@@ -390,14 +390,14 @@ func (r *atomicRig) testRefusals(t *testing.T) {
 	require.Zero(t, postgres.Value[int](t, c, "SELECT count(*) FROM pg_prepared_xacts"))
 }
 
-// testSerializable: the functions take no predicate locks.
+// testSerializable: the functions take no predicate locks, except on a table that nobody writes.
 func (r *atomicRig) testSerializable(t *testing.T) {
 	a, b := postgres.Connect(t, r.url(r.other)), postgres.Connect(t, r.url(r.other))
 	for _, c := range []*pgx.Conn{a, b} {
 		_, pay := r.payment()
 		postgres.Exec(t, c, "BEGIN ISOLATION LEVEL SERIALIZABLE", pay, "SET CONSTRAINTS ALL IMMEDIATE")
 	}
-	require.Zero(t, postgres.Value[int](t, r.admin, "SELECT count(*) FROM pg_locks WHERE mode = 'SIReadLock'"))
+	require.Zero(t, postgres.Value[int](t, r.admin, "SELECT count(*) FROM pg_locks WHERE mode = 'SIReadLock' AND relation <> 'atomic.secret'::regclass"))
 	postgres.Exec(t, a, "COMMIT")
 	postgres.Exec(t, b, "COMMIT")
 }
@@ -564,7 +564,7 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	r.awaitMessages(t, "small", 42)
 }
 
-// testLookups: the kept connection of kv.get survives cancels, and is not used where a caller could replace it.
+// testLookups: the kept connection of kv.get survives cancels, and a caller cannot replace it.
 func (r *atomicRig) testLookups(t *testing.T) {
 	c := postgres.Connect(t, r.url(r.other))
 	postgres.Exec(t, c, "BEGIN; SELECT kv.put('look/1', '1'), kv.put('look/2', '2'); COMMIT")
@@ -572,8 +572,12 @@ func (r *atomicRig) testLookups(t *testing.T) {
 		requireCode(t, try(t, c, "SET statement_timeout = 50; SELECT count(kv.get('look/1')) FROM generate_series(1, 100000)"), "57014", "")
 		require.Equal(t, "2", postgres.Value[string](t, c, "SELECT kv.get('look/2')"))
 	}
-	postgres.Exec(t, c, "SELECT kv.get('look/2')", "BEGIN; CREATE EXTENSION dblink; SELECT dblink_disconnect('ledgerd')")
-	require.Equal(t, "(1,)", sortedRows(t, c, "SELECT kv.get('look/1'), dblink_get_connections()"))
+	// The caller's own connection, here one to the node without the key, is dropped unused.
+	const opened = "SELECT dblink_get_connections(), kv.get('look/1'), dblink_get_connections()"
+	postgres.Exec(t, c, "SELECT kv.get('look/2')", "BEGIN; CREATE EXTENSION dblink")
+	require.Equal(t, `("{""ledgerd atomic""}",1,"{""ledgerd atomic""}")`, sortedRows(t, c, opened))
+	postgres.Exec(t, c, "SELECT dblink_disconnect('ledgerd atomic'), dblink_connect('ledgerd atomic', 'service=ledgerd port=4')")
+	require.Equal(t, `("{""ledgerd atomic""}",1,)`, sortedRows(t, c, opened))
 	postgres.Exec(t, c, "ROLLBACK; BEGIN; SELECT kv.delete('look/1'), kv.delete('look/2'); COMMIT")
 }
 
@@ -596,7 +600,7 @@ func (r *atomicRig) testRoles(t *testing.T) {
 	require.Equal(t, "clerk", postgres.Value[string](t, r.admin, "SELECT v#>>'{after,m}' FROM "+changes+" WHERE topic LIKE '%moods'"), "who has run the cast")
 	for _, text := range []string{
 		"SELECT topics.capture('paid')", "SELECT topics.release('paid')", "TABLE atomic.outbox", "SELECT atomic.store('{}')", "SELECT atomic.ask('{}')",
-		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "SELECT atomic.connect('ledgerd', '')", "SELECT atomic.disconnect('ledgerd')",
+		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "SELECT atomic.connect('a', '')", "SELECT atomic.disconnect('a')", "TABLE atomic.secret",
 		"CREATE TRIGGER t AFTER INSERT ON moods EXECUTE FUNCTION atomic.record('paid')",
 	} {
 		requireCode(t, try(t, c, text), "42501", "")
@@ -701,6 +705,9 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	// What follows through the outbox counts for its client.
 	postgres.Exec(t, r.admin, "CREATE ROLE small LOGIN")
 	small := login("small", "postgres:write", "kv:write", "topics:write", "--limit", "kv.quota=1MiB", "--limit", "topics.quota=1MiB")
+	for _, write := range []string{"kv.put('small/' || g, repeat('x', 200000)), atomic.defer()", "topics.enqueue('spacious', '', repeat('x', 200000))"} {
+		requireCode(t, try(t, small, "SELECT "+write+" FROM generate_series(1, 10) g"), "53100", "this transaction writes more")
+	}
 	for _, write := range []string{"kv.put('small/' || random(), repeat('x', 200000))", "topics.publish('spacious', '', repeat('x', 200000))"} {
 		var err error
 		for n := 0; err == nil && n < 10; n++ {
@@ -719,10 +726,19 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	}
 
 	// A queue that cannot be delivered takes no more when it is full, and holds up no other client.
-	postgres.Exec(t, r.admin, "INSERT INTO atomic.outbox (topic, message) SELECT 'kv:narrow', 'damaged' FROM generate_series(1, 5000)")
+	postgres.Exec(t, r.admin, "INSERT INTO atomic.outbox (topic, message, key) SELECT 'kv:narrow', 'damaged', g FROM generate_series(1, 5000) g")
+	postgres.Exec(t, shop, "BEGIN; SELECT kv.get_for_update('/mine/both'), kv.put('/mine/both', ''); COMMIT")
 	postgres.Exec(t, shop, "BEGIN; NOTIFY a; SELECT kv.put('/mine/both', 'free'); COMMIT")
 	awaitRows(t, r.admin, "(free)", "SELECT kv.get('/mine/both')")
 	requireCode(t, try(t, narrow, "BEGIN; NOTIFY a; SELECT kv.put('/mine/a', ''); COMMIT"), "53000", "too many rows for kv:narrow")
+
+	// What waits keeps the name of a revoked client.
+	home := r.Nodes[r.other].Home
+	ledgerd(t, "clients", "revoke", "small", "--home", home)
+	postgres.Exec(t, r.admin, `INSERT INTO atomic.outbox (topic, message, sender) VALUES ('late', '{"topic": "late"}', 'small'); SELECT atomic.wake()`)
+	testenv.Eventually(t, "the audit names the client", func() bool {
+		return strings.Contains(ledgerd(t, "audit", "--client", "small", "--home", home), "late")
+	})
 }
 
 // TestAtomicBackup restores a node from the files of a moment at which transactions are prepared.

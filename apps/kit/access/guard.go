@@ -214,16 +214,21 @@ func (g *Guard) enrol(r *roster, next *grant, rights Rights, s standing) *Client
 // Enforced reports whether the network has App.
 func (g *Guard) Enforced() bool { return g.roster.Load().Enforced }
 
-// Deputy returns this process in the name of a client, or nil if that has no credential. It has all rights and no limits
+// Deputy returns this process in the name of a client, also a revoked one, or nil for an unknown name. It has all rights and no limits
 // of its own, so it is only for writes that the client was allowed to leave to this node. They count for the client.
 func (g *Guard) Deputy(name string) *Client {
-	named := g.roster.Load().named[name]
-	if len(named) == 0 {
+	r := g.roster.Load()
+	record, known := r.Table[name]
+	if !known {
 		return nil
 	}
-	deputy := &grant{name: name, live: context.Background(), logger: named[0].logger}
-	deputy.rights.Store(new(NodeRights(nil, "")))
-	deputy.standing.Store(named[0].standing.Load())
+	s := &standing{granted: NodeRights(nil, ""), host: r.Organisation, node: r.Node, policies: r.Policies}
+	if r.Policies.Several() && slices.Contains(r.Members, record.Member) {
+		s.owner = record.Organisation
+	}
+	deputy := &grant{name: name, live: context.Background(), logger: g.opts.Logger}
+	deputy.rights.Store(&s.granted)
+	deputy.standing.Store(s)
 	return &Client{grant: deputy}
 }
 
