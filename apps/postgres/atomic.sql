@@ -93,11 +93,13 @@ CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql 
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
 BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
--- ask_often keeps its connection, which costs more than a short answer. With the extension dblink, a caller can put a connection of its
--- own under that name. So the node first proves that it knows the key that the session has given it. The key is never in a variable,
--- which debug_print_plan would show.
+-- ask_often keeps its connection, which costs more than a short answer. With the extension dblink, a caller can use that connection, or
+-- put another one under its name. So the connection begins with a key of this session alone. The node proves that it knows the key,
+-- and answers only questions that have it. The key is never in a variable, which debug_print_plan would show.
 CREATE TABLE IF NOT EXISTS atomic.secret AS SELECT gen_random_uuid()::text AS secret;
 ALTER TABLE atomic.secret ENABLE ROW LEVEL SECURITY; -- against pg_read_all_data
+CREATE OR REPLACE FUNCTION atomic.key() RETURNS text LANGUAGE plpgsql AS $$
+BEGIN RETURN (SELECT 'key:' || encode(sha256(convert_to(concat_ws(' ', secret, pg_backend_pid(), extract(epoch FROM pg_postmaster_start_time())), 'UTF8')), 'hex') FROM atomic.secret); END $$;
 CREATE OR REPLACE FUNCTION atomic.connections() RETURNS text[] LANGUAGE c AS '$libdir/dblink', 'dblink_get_connections';
 CREATE OR REPLACE FUNCTION atomic.connect(text, text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_connect';
 CREATE OR REPLACE FUNCTION atomic.disconnect(text) RETURNS text LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_disconnect';
@@ -106,12 +108,10 @@ DECLARE link constant text := 'ledgerd atomic'; nonce text := gen_random_uuid();
 BEGIN
   BEGIN
     IF (link = ANY (atomic.connections())) IS NOT TRUE THEN
-      PERFORM atomic.connect(link, 'service=ledgerd port=4 application_name=' || nonce);
-      PERFORM FROM atomic.secret, atomic.dblink(link, jsonb_build_object('Key', secret || pg_backend_pid())::text) AS t(answer jsonb);
+      PERFORM atomic.connect(link, 'service=ledgerd port=4 application_name=' || atomic.key());
     END IF;
-    IF (SELECT answer #>> '{}' FROM atomic.dblink(link, jsonb_build_object('Prove', nonce)::text) AS t(answer jsonb))
-      = (SELECT encode(sha256(convert_to(nonce || secret || pg_backend_pid(), 'UTF8')), 'hex') FROM atomic.secret) THEN
-      RETURN (SELECT answer FROM atomic.dblink(link, question::text) AS t(answer jsonb));
+    IF (SELECT answer #>> '{}' FROM atomic.dblink(link, jsonb_build_object('Prove', nonce)::text) AS t(answer jsonb)) = encode(sha256(convert_to(nonce || atomic.key(), 'UTF8')), 'hex') THEN
+      RETURN (SELECT answer FROM atomic.dblink(link, (question || jsonb_build_object('Key', atomic.key()))::text) AS t(answer jsonb));
     END IF;
   EXCEPTION WHEN OTHERS THEN -- a cancel may have left it in the middle of an answer; a lasting error comes again below
   END;
@@ -197,7 +197,8 @@ BEGIN
   PERFORM atomic.wake();
 END $$;
 CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE answer jsonb := atomic.ask_often(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user, 'Begun', extract(epoch FROM now())));
+DECLARE answer jsonb := atomic.ask_often(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user,
+  'Xid', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_xact_id()::text END));
 BEGIN
   INSERT INTO atomic.outbox (topic, message, sender, limited) VALUES (message->>'topic', message, answer->>'sender', (answer->'limited')::boolean);
   PERFORM atomic.wake();
@@ -215,7 +216,7 @@ BEGIN
     RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
   END IF;
   INSERT INTO atomic.outbox (topic, message, key, sender, limited) SELECT answer->>'topic', answer->>'message', answer->>'key', answer->>'sender', (answer->'limited')::boolean
-  FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user, 'Begun', extract(epoch FROM now()),
+  FROM atomic.ask(jsonb_build_object('Parts', older || parts, 'Role', session_user, 'Xid', pg_current_xact_id()::text,
     'Database', atomic.base64(convert_to(current_database(), getdatabaseencoding())))) WITH ORDINALITY AS t(answer, n) ORDER BY n;
   PERFORM set_config('ledgerd.older_parts', '', true), set_config('ledgerd.parts', '', true), set_config('ledgerd.token', place::text, true), atomic.wake();
   RETURN true;
@@ -289,7 +290,7 @@ CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpg
 
 {{indexes}}
 
-REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.ask_often, atomic.store, atomic.record FROM PUBLIC;
+REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.key, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.ask_often, atomic.store, atomic.record FROM PUBLIC;
 DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extension
   FOR object IN SELECT kind || name FROM (
     SELECT 'FUNCTION ', oid::regprocedure::text, tableoid, oid, pronamespace, proowner FROM pg_proc UNION ALL

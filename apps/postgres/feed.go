@@ -77,10 +77,12 @@ func (f *feed) lag() position {
 }
 
 // serveQueries accepts a login without a password, and answers simple queries until handle returns false.
-func serveQueries(conn net.Conn, maxBytes int, handle func(b *pgproto3.Backend, query string) bool) {
+func serveQueries(conn net.Conn, maxBytes int, handle func(b *pgproto3.Backend, application, query string) bool) {
 	b := pgproto3.NewBackend(conn, conn)
 	b.SetMaxBodyLen(maxBytes)
-	if _, err := b.ReceiveStartupMessage(); err != nil {
+	first, _ := b.ReceiveStartupMessage()
+	startup, ok := first.(*pgproto3.StartupMessage)
+	if !ok {
 		return
 	}
 	b.Send(&pgproto3.AuthenticationOk{})
@@ -91,7 +93,7 @@ func serveQueries(conn net.Conn, maxBytes int, handle func(b *pgproto3.Backend, 
 			return
 		}
 		message, _ := b.Receive()
-		if query, ok := message.(*pgproto3.Query); !ok || !handle(b, query.String) {
+		if query, ok := message.(*pgproto3.Query); !ok || !handle(b, startup.Parameters["application_name"], query.String) {
 			return
 		}
 	}
@@ -99,7 +101,7 @@ func serveQueries(conn net.Conn, maxBytes int, handle func(b *pgproto3.Backend, 
 
 // serve answers the commands of a WAL receiver. After any error, the receiver connects again.
 func (f *feed) serve(ctx context.Context, conn net.Conn) {
-	serveQueries(conn, 1<<10, func(b *pgproto3.Backend, query string) bool {
+	serveQueries(conn, 1<<10, func(b *pgproto3.Backend, _, query string) bool {
 		now, _ := f.store.synced()
 		var at string
 		var id int

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/subtle"
 	_ "embed" // for atomic.sql
 	"encoding/json"
 	"errors"
@@ -216,7 +217,7 @@ func hashOf(signed []byte) string {
 	return fmt.Sprintf("%#x", h.Sum(nil))
 }
 
-// A question is the argument of atomic.ask. It has Hash, Permit, Messages, Parts, Query, Lookup, Indexer, Key, Prove or Inventory.
+// A question is the argument of atomic.ask. It has Hash, Permit, Messages, Parts, Query, Lookup, Indexer, Prove or Inventory.
 type question struct {
 	Hash     []byte                     // a signed transaction
 	Permit   map[string]json.RawMessage // the request of one call, by its application
@@ -224,13 +225,13 @@ type question struct {
 	Database []byte                     // with Parts
 	Parts    string                     // the lines of atomic.defer
 	Role     *string                    // of the session that writes; nil: check only the size of Messages
-	Begun    float64                    // the start of its transaction, in seconds since 1970
+	Xid      string                     // of its transaction
 	Query    string                     // for the embedded database; each row becomes an object of texts
 	Lookup   string                     // names one of lookups in its place
 	Args     [][]byte
 	Indexer  json.RawMessage
 
-	Key, Prove string // of atomic.ask_often: the first one counts for the connection, and the second is a nonce
+	Key, Prove string // of atomic.ask_often: the application_name of its connection, and a nonce
 
 	Inventory [][]string      // of a database in which ledgerd_install runs
 	Schemas   json.RawMessage // the argument of that call
@@ -241,8 +242,8 @@ const questionTimeout = 30 * time.Second
 
 // serveQuestions serves a connection of atomic.ask.
 func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
-	client, key := a.clientOf(conn), ""
-	serveQueries(conn, 2*maxPartsBytes, func(b *pgproto3.Backend, text string) bool {
+	client := a.clientOf(conn)
+	serveQueries(conn, 2*maxPartsBytes, func(b *pgproto3.Backend, key, text string) bool {
 		var q question
 		var err error
 		b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, 1)})
@@ -256,10 +257,10 @@ func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
 		}
 		switch {
 		case json.Unmarshal([]byte(text), &q) != nil: // dblink also sets the encoding
-		case q.Key != "":
-			key = cmp.Or(key, q.Key)
 		case q.Prove != "":
 			err = yield(fmt.Sprintf("%x", sha256.Sum256([]byte(q.Prove+key))))
+		case strings.HasPrefix(key, "key:") && subtle.ConstantTimeCompare([]byte(q.Key), []byte(key)) == 0:
+			err = &refusal{"42501", "permission denied: this connection is for the node's functions"}
 		default:
 			err = a.answer(ctx, client, q, yield)
 		}
@@ -313,7 +314,7 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 		if _, err := a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages}); err != nil {
 			return err
 		}
-		if err := e.tally(client, q.Begun, topicsApp, len(q.Messages)); err != nil {
+		if err := e.tally(client, q.Xid, topicsApp, len(q.Messages)); err != nil {
 			return err
 		}
 		return yield(deferral{}.rowOf(client))

@@ -185,7 +185,7 @@ func (e *endpoint) deferParts(ctx context.Context, client *access.Client, q ques
 		if before.Own = append(before.Own, row.Topic); row.Key != "" && client != nil { // an open network has one queue of keys
 			before.Keys, app = append(before.Keys, row.Key), kvApp
 		}
-		if err := cmp.Or(e.tally(client, q.Begun, app, len(d.message)), yield(row)); err != nil {
+		if err := cmp.Or(e.tally(client, q.Xid, app, len(d.message)), yield(row)); err != nil {
 			return err
 		}
 	}
@@ -194,19 +194,19 @@ func (e *endpoint) deferParts(ctx context.Context, client *access.Client, q ques
 
 // A tallied has what a transaction has put into the outbox for each application.
 type tallied struct {
-	begun float64
+	xid   string
 	bytes map[string]int64
 }
 
 // tally adds some bytes of JSON to a session's transaction, and refuses more than the client's own quota. Nothing else
 // sees the rows before they are committed.
-func (e *endpoint) tally(client *access.Client, begun float64, app string, jsonBytes int) error {
+func (e *endpoint) tally(client *access.Client, xid, app string, jsonBytes int) error {
 	quota := share.Bytes(client, app, apps.QuotaParam)
 	if quota == 0 {
 		return nil
 	}
-	now := tallied{begun, make(map[string]int64)}
-	if old, ok := e.tallies.Load(client); ok && old.(tallied).begun == begun {
+	now := tallied{xid, make(map[string]int64)}
+	if old, ok := e.tallies.Load(client); ok && old.(tallied).xid == xid {
 		maps.Copy(now.bytes, old.(tallied).bytes)
 	}
 	if now.bytes[app] += int64(base64.StdEncoding.DecodedLen(jsonBytes)); now.bytes[app] > quota {

@@ -564,7 +564,7 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	r.awaitMessages(t, "small", 42)
 }
 
-// testLookups: the kept connection of kv.get survives cancels, and a caller cannot replace it.
+// testLookups: the kept connection of kv.get survives cancels, and a caller can neither use nor replace it.
 func (r *atomicRig) testLookups(t *testing.T) {
 	c := postgres.Connect(t, r.url(r.other))
 	postgres.Exec(t, c, "BEGIN; SELECT kv.put('look/1', '1'), kv.put('look/2', '2'); COMMIT")
@@ -576,7 +576,9 @@ func (r *atomicRig) testLookups(t *testing.T) {
 	const opened = "SELECT dblink_get_connections(), kv.get('look/1'), dblink_get_connections()"
 	postgres.Exec(t, c, "SELECT kv.get('look/2')", "BEGIN; CREATE EXTENSION dblink")
 	require.Equal(t, `("{""ledgerd atomic""}",1,"{""ledgerd atomic""}")`, sortedRows(t, c, opened))
-	postgres.Exec(t, c, "SELECT dblink_disconnect('ledgerd atomic'), dblink_connect('ledgerd atomic', 'service=ledgerd port=4')")
+	_, err := c.Exec(t.Context(), `SAVEPOINT a; SELECT FROM dblink('ledgerd atomic', '{"Messages": [{"topic": "raw"}]}') AS t(a jsonb)`)
+	requireCode(t, err, "42501", "for the node's functions")
+	postgres.Exec(t, c, "ROLLBACK TO a", "SELECT dblink_disconnect('ledgerd atomic'), dblink_connect('ledgerd atomic', 'service=ledgerd port=4')")
 	require.Equal(t, `("{""ledgerd atomic""}",1,)`, sortedRows(t, c, opened))
 	postgres.Exec(t, c, "ROLLBACK; BEGIN; SELECT kv.delete('look/1'), kv.delete('look/2'); COMMIT")
 }
@@ -600,7 +602,7 @@ func (r *atomicRig) testRoles(t *testing.T) {
 	require.Equal(t, "clerk", postgres.Value[string](t, r.admin, "SELECT v#>>'{after,m}' FROM "+changes+" WHERE topic LIKE '%moods'"), "who has run the cast")
 	for _, text := range []string{
 		"SELECT topics.capture('paid')", "SELECT topics.release('paid')", "TABLE atomic.outbox", "SELECT atomic.store('{}')", "SELECT atomic.ask('{}')",
-		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "SELECT atomic.connect('a', '')", "SELECT atomic.disconnect('a')", "TABLE atomic.secret",
+		"SELECT * FROM atomic.dblink('', '') AS t(a text)", "SELECT atomic.connect('a', '')", "SELECT atomic.disconnect('a')", "TABLE atomic.secret", "SELECT atomic.key()",
 		"CREATE TRIGGER t AFTER INSERT ON moods EXECUTE FUNCTION atomic.record('paid')",
 	} {
 		requireCode(t, try(t, c, text), "42501", "")
