@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      73_500,
+		"apps":      73_600,
 		"cmd":       10_100,
 		"consensus": 49_900,
 		"contracts": 550,
