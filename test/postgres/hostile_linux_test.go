@@ -127,8 +127,17 @@ func (r *tenantRig) testBolt(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE ROLE bolt LOGIN; CREATE ROLE team ROLE bolt, shop", `CREATE DATABASE "-b" OWNER bolt STRATEGY file_copy`)
 	c := postgres.Connect(t, r.as("bolt", "-b", 0))
 	postgres.Exec(t, c, "CALL ledgerd_install()")
-	postgres.Exec(t, postgres.Connect(t, r.as("bolt", "postgres", 0)), `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`,
-		"BEGIN; ALTER ROLE bolt PASSWORD 'x'; PREPARE TRANSACTION 'against NOLOGIN'")
+	outside := postgres.Connect(t, r.as("bolt", "postgres", 0))
+	postgres.Exec(t, outside, `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`)
+
+	// The first commit of a term must look into the outbox. So it is refused, and the attack needs an earlier one.
+	const load = "BEGIN; SELECT kv.put('bolt', 'loaded'); COMMIT"
+	requireCode(t, try(t, c, load), "55000", "not currently accepting connections")
+	require.True(t, postgres.Value[bool](t, c, "SELECT kv.get('bolt') IS NULL"))
+	postgres.Exec(t, outside, `ALTER DATABASE "-b" ALLOW_CONNECTIONS true`)
+	postgres.Exec(t, c, load)
+
+	postgres.Exec(t, outside, `ALTER DATABASE "-b" ALLOW_CONNECTIONS false`, "BEGIN; ALTER ROLE bolt PASSWORD 'x'; PREPARE TRANSACTION 'against NOLOGIN'")
 	awaitTrue(t, r.admin, "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = '-b'")
 	require.Error(t, try(t, c, `BEGIN; SAVEPOINT s; ALTER DATABASE "-b" CONNECTION LIMIT 5; SELECT kv.put('bolt', 'shot'); SET ROLE team; COMMIT`))
 	testenv.Retry(t, "the next writer has broken in", func() error {
