@@ -288,6 +288,16 @@ CREATE OR REPLACE FUNCTION topics.capture(t regclass, topic text DEFAULT NULL) R
 
 CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM atomic.capture(t, NULL, false); END $$;
 
+CREATE OR REPLACE FUNCTION notary.add(hash bytea) RETURNS bytea LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF octet_length(hash) IS DISTINCT FROM 32 THEN
+    RAISE 'notary: a statement is a hash of 32 bytes; have %', coalesce(octet_length(hash) || ' bytes', 'NULL') USING ERRCODE = '22023',
+      HINT = 'Pass sha256(salt || document), or decode(digits, ''hex'') for a hash in hexadecimal digits.';
+  END IF;
+  PERFORM atomic.add('notary', jsonb_build_array(encode(hash, 'hex')));
+  RETURN hash;
+END $$;
+
 {{indexes}}
 
 REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.key, atomic.connections, atomic.connect, atomic.disconnect, atomic.ask, atomic.ask_often, atomic.store, atomic.record FROM PUBLIC;

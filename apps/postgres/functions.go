@@ -35,6 +35,7 @@ var functions string
 const (
 	atomicSchema = "atomic"
 	ledgerApp    = "ledger"
+	notaryApp    = "notary"
 	// maxPartsBytes bounds the JSON of a transaction's parts, whose bytes are in base64.
 	maxPartsBytes = 2 * consensus.MaxRecordBytes
 )

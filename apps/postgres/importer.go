@@ -23,6 +23,7 @@ import (
 type offer struct {
 	tables []ForeignTable
 	atomic bool // the functions of atomic.sql too
+	notary bool // the network runs the notary
 	optIn  bool // only for the databases that ask; false under the rules of 1.0
 	// indexes is Indexer.Functions, or "". They need the schemas atomic and chain of atomic.sql.
 	indexes string
@@ -31,15 +32,20 @@ type offer struct {
 func (a *App) offer(embedded Embedded) offer {
 	spec, _ := a.rules()
 	_, atomic := spec.Apps[consensus.AppAtomic]
-	o := offer{tables: embedded.ForeignTables(), atomic: atomic, optIn: spec.Rules[Name] >= notedRules}
+	_, notary := spec.Apps[notaryApp]
+	o := offer{tables: embedded.ForeignTables(), atomic: atomic, notary: notary, optIn: spec.Rules[Name] >= notedRules}
 	if indexer := embedded.Indexer(); indexer != nil && o.optIn {
 		o.indexes = indexer.Functions()
 	}
 	return o
 }
 
-// hasFunctions reports whether the offer has the functions of a schema.
+// hasFunctions reports whether the offer has the functions of a schema. Without the notary, its name stays
+// free for users, whose databases may be older than that application.
 func (o offer) hasFunctions(schema string) bool {
+	if schema == notaryApp {
+		return o.atomic && o.notary
+	}
 	return o.atomic || o.indexes != "" && (schema == atomicSchema || schema == "chain")
 }
 
