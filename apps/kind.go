@@ -3,6 +3,7 @@ package apps
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
@@ -92,6 +93,9 @@ type Kind struct {
 	// "kv:read,kv:write:key//{org}/*". "": it may only read. With it, a policy may name resources, and
 	// Apply must enforce Command.Policy.
 	DefaultPolicy string
+	// AfterRecovery tells the administrators what they must do for the application after a recovery, a restore
+	// or a skip of its entries. "": nothing.
+	AfterRecovery string
 	// Shares means that the application divides its quota with package share, so a client may have its own.
 	Shares bool
 
@@ -182,6 +186,10 @@ type Env struct {
 	// LSN in [from, to]. It waits until the ledger has applied the log up to to. The blocks are the
 	// same on every replica, so Apply and Advance may call it.
 	Registry func(ctx context.Context, from, to consensus.LSN) (b RegistryBlock, found bool, err error)
+	// Blocks returns the hashes of at most limit blocks that have ended up to an LSN, from the block with the number
+	// from on. If from is 0 or there is no such block, it returns the newest block alone. first is the number of the
+	// first hash. It waits like Registry. There are no hashes without a chain, or if the chain can take blocks back.
+	Blocks func(ctx context.Context, to consensus.LSN, from uint64, limit int) (first uint64, hashes []consensus.Digest, err error)
 
 	// For the network interface. Apply must not use these, because they differ from replica to
 	// replica.
@@ -193,6 +201,9 @@ type Env struct {
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log
 	Segments func() []consensus.Segment // of the log
+	// NoteKey is the node's Ed25519 key, limited to the texts of c2sp.org/signed-note. A node without a home has a new
+	// key at each start. NoteKey is nil if Offline or Copy, and if the node does not serve this state.
+	NoteKey crypto.Signer
 	// Ready returns why this node should get no requests for the application now, as /readyz/NAME does, or nil.
 	Ready func(ctx context.Context) error
 	// Dial connects to this application on another member (PeerServer). ctx bounds only the dial.

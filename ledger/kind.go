@@ -60,6 +60,7 @@ var _ interface {
 	apps.Worker
 	apps.Finisher
 	apps.PeerServer
+	apply.BlockSource
 	apply.Blockchain
 	apply.Imported
 	apply.Recorder

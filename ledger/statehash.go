@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sort"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
@@ -63,6 +64,34 @@ func (l *Ledger) HeaderAt(lsn consensus.LSN) (*types.Header, error) {
 		return nil, fmt.Errorf("ledger: state hash at lsn %d: %w: a header is missing from the store", lsn, consensus.ErrCorrupt)
 	}
 	return h, nil
+}
+
+// BlockHashes implements apps.Env.Blocks for an LSN to that the ledger has applied.
+func (l *Ledger) BlockHashes(ctx context.Context, to consensus.LSN, from uint64, limit int) (first uint64, hashes []consensus.Digest, err error) {
+	if l.dev != nil {
+		return 0, nil, nil
+	}
+	newest, err := l.HeaderAt(to)
+	if err != nil {
+		return 0, nil, err
+	}
+	last := newest.Number.Uint64()
+	if from == 0 || from > last {
+		from = last
+	}
+	if last > l.CurrentHeader().Number.Uint64() {
+		if err := l.Drain(ctx); err != nil {
+			return 0, nil, err
+		}
+	}
+	for number := from; number <= last && len(hashes) < limit; number++ {
+		hash := l.canonicalHash(number)
+		if hash == (common.Hash{}) {
+			return 0, nil, corrupt("the hash of block %d is missing from the store", number)
+		}
+		hashes = append(hashes, consensus.Digest(hash))
+	}
+	return from, hashes, nil
 }
 
 // newestAtOrBelow returns the newest published header below number whose block is from lsn or an

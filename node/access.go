@@ -14,7 +14,6 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/clients"
-	"ledgerd/node/home"
 )
 
 // An accessFollower keeps the ports' guard in step with the clients in the application access.
@@ -44,14 +43,8 @@ type version struct {
 // openGuard makes the guard. If the network has clients, the guard knows them only after Run.
 func (n *Node) openGuard(context.Context) error {
 	a := &accessFollower{node: n}
-	if n.peers != nil {
-		a.key = n.peers.PublicKey()
-	} else if n.opts.Home != "" {
-		key, err := home.ReadKey(n.opts.Home.NodeKey())
-		if err != nil {
-			return err
-		}
-		a.key = key.Public().(ed25519.PublicKey)
+	if n.opts.Home != "" {
+		a.key = n.key.Public().(ed25519.PublicKey)
 	}
 	a.openDigests()
 	a.guard = access.NewGuard(access.Options{

@@ -1,9 +1,12 @@
 package node
 
 import (
+	"bytes"
 	"context"
+	"crypto"
 	"crypto/ed25519"
 	"errors"
+	"io"
 	"net"
 	"strings"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/home"
 	"ledgerd/node/supervisor"
 	"ledgerd/node/tiering"
 )
@@ -97,7 +101,34 @@ func (n *Node) appEnv(app string) apps.Env {
 	if n.peers != nil {
 		env.NodeKey = n.peers.PublicKey()
 	}
+	if n.key != nil && !n.isCopy {
+		env.NoteKey = noteKey{n.key}
+	}
 	return env
+}
+
+// nodeKey returns the key in a home. A node without a home gets a new one.
+func nodeKey(h home.Home) (key ed25519.PrivateKey, err error) {
+	if h != "" {
+		return home.ReadKey(h.NodeKey())
+	}
+	_, key, err = ed25519.GenerateKey(nil)
+	return key, err
+}
+
+// A noteKey implements apps.Env.NoteKey. Each other message of a node key has a control character or is a single
+// line, so an application cannot use the key for anything else.
+type noteKey struct{ key ed25519.PrivateKey }
+
+// Public implements crypto.Signer.
+func (k noteKey) Public() crypto.PublicKey { return k.key.Public() }
+
+// Sign implements crypto.Signer.
+func (k noteKey) Sign(_ io.Reader, text []byte, opts crypto.SignerOpts) ([]byte, error) {
+	if opts.HashFunc() != 0 || !bytes.HasSuffix(text, []byte("\n")) || bytes.ContainsFunc(text, func(r rune) bool { return r < ' ' && r != '\n' }) {
+		return nil, errors.New("an application may sign only the text of a note with the node key")
+	}
+	return ed25519.Sign(k.key, text), nil
 }
 
 // segments returns the log's segments. A node that restores a snapshot has no log yet, and knows only

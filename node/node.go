@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -97,9 +98,10 @@ type Node struct {
 	registry *prometheus.Registry
 	clock    *engine.Clock
 	at       places
-	stopped  bool       // the node only reads its data (stopped.go)
-	isCopy   bool       // the data are a copy to look at (see frozen)
-	failed   chan error // has the error that ends Run
+	stopped  bool               // the node only reads its data (stopped.go)
+	key      ed25519.PrivateKey // nil if stopped
+	isCopy   bool               // the data are a copy to look at (see frozen)
+	failed   chan error         // has the error that ends Run
 	caughtUp chan struct{}
 	closers  []func() error
 
@@ -216,6 +218,10 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	if err := n.openPeers(n.opts.Config.Peer.Listen); err != nil {
+		return err
+	}
+	var err error
+	if n.key, err = nodeKey(n.opts.Home); err != nil {
 		return err
 	}
 	n.newSupervisor()

@@ -1,7 +1,6 @@
 package supervisor
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -23,8 +22,8 @@ import (
 // has the file VERSION, with the application's apps.Kind.Format, and the application's own files
 // below "state". States works before the log is open, so a restore uses it too.
 type States struct {
-	opts     Options
-	registry func(ctx context.Context, from, to consensus.LSN) (apps.RegistryBlock, bool, error) // for apps.Env
+	opts  Options
+	chain *Supervisor // answers the applications' questions about the chain
 }
 
 // FirstDir returns the directory of an application of the genesis, before any skip.
@@ -57,7 +56,7 @@ func (st *States) openAside(name, dir string, adapt func(*apps.Env) error) (_ ap
 		return nil, err
 	}
 	env := st.env(kind, dir, prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
-	if adapt != nil {
+	if env.NoteKey = nil; adapt != nil {
 		if err := adapt(&env); err != nil {
 			return nil, err
 		}
@@ -78,7 +77,8 @@ func (st *States) open(kind apps.Kind, dir, local string, metrics prometheus.Reg
 func (st *States) env(kind apps.Kind, dir string, metrics prometheus.Registerer, damaged func(error)) apps.Env {
 	env := st.opts.Env(kind.Name)
 	env.FS, env.Dir, env.Settings = st.opts.FS, filepath.Join(dir, "state"), st.opts.Config.Settings(kind.Name)
-	env.Registry, env.Metrics, env.Logger = st.registry, metrics, st.opts.Logger.With("part", kind.Name)
+	env.Registry, env.Blocks = st.chain.registryBlock, st.chain.blockHashes
+	env.Metrics, env.Logger = metrics, st.opts.Logger.With("part", kind.Name)
 	env.Fatal = func(err error) {
 		switch corrupt := errors.Is(err, consensus.ErrCorrupt); {
 		case corrupt && !kind.Essential:

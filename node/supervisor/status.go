@@ -17,7 +17,7 @@ import (
 // This file reports on the applications, to clients and to the operator.
 
 // Summaries returns the applications of this node, by ascending name. It waits for none of them, so
-// a running one lacks Durable, Waits and Confinement.
+// a running one lacks Durable, Waits, Notice and Confinement.
 func (s *Supervisor) Summaries() (all []logapi.AppStatus) {
 	open, failed := s.now()
 	for name, r := range open {
@@ -53,6 +53,9 @@ func (s *Supervisor) Statuses(redact bool) []logapi.AppStatus {
 			if text, advice := server.Confinement(); text != "" {
 				all[i].Confinement = &logapi.Confinement{Text: text, Advice: advice}
 			}
+		}
+		if notifier, ok := app.(apply.Notifier); ok && status.Err == nil {
+			all[i].Notice = notifier.Notice()
 		}
 		if status.Err != nil && redact {
 			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", status.Name, status.Applied)

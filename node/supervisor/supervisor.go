@@ -49,7 +49,7 @@ type Options struct {
 	Stopped bool           // the node only reads its log, for a command
 
 	// Env returns the node's part of an application's environment. The supervisor adds the files,
-	// the settings, Registry, Fatal, the metrics and the logger.
+	// the settings, Registry, Blocks, Fatal, the metrics and the logger.
 	Env func(app string) apps.Env
 	// Ordering is apply.Options.Ordering.
 	Ordering func(app string) bool
@@ -167,7 +167,7 @@ type failure struct {
 // New returns a supervisor without applications. It touches no file.
 func New(opts Options) *Supervisor {
 	s := &Supervisor{opts: opts}
-	s.states = &States{opts: opts, registry: s.registryBlock}
+	s.states = &States{opts: opts, chain: s}
 	s.dryRuns = &DryRuns{sup: s, waiting: make(chan *dryRun, 1)}
 	s.mu.running, s.mu.failed = make(map[string]Instance), make(map[string]failure)
 	return s
@@ -370,15 +370,9 @@ func essential[T any](s *Supervisor) (app T, r Instance, ok bool) {
 // registryBlock implements apps.Env.Registry. A network without a chain has no such blocks.
 func (s *Supervisor) registryBlock(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error) {
 	source, r, ok := essential[apply.RegistrySource](s)
-	switch {
-	case !ok:
+	if !ok {
 		return b, false, nil
-	case !s.verifying:
-		err = r.Applier.WaitApplied(ctx, to)
-	case r.applied() < to:
-		err = fmt.Errorf("application %s has applied the log only up to lsn %d; start the node once, so that it catches up", r.Kind.Name, r.applied())
-	}
-	if err != nil {
+	} else if err := s.awaitChain(ctx, r, to); err != nil {
 		return b, false, err
 	}
 	for { // the caller is an Apply, which would stop at an error
@@ -389,4 +383,25 @@ func (s *Supervisor) registryBlock(ctx context.Context, from, to consensus.LSN) 
 			return b, false, err
 		}
 	}
+}
+
+// blockHashes implements apps.Env.Blocks.
+func (s *Supervisor) blockHashes(ctx context.Context, to consensus.LSN, from uint64, limit int) (uint64, []consensus.Digest, error) {
+	source, r, ok := essential[apply.BlockSource](s)
+	if !ok {
+		return 0, nil, nil
+	} else if err := s.awaitChain(ctx, r, to); err != nil {
+		return 0, nil, err
+	}
+	return source.BlockHashes(ctx, to, from, limit)
+}
+
+// awaitChain returns when the chain's application has applied the log up to an LSN.
+func (s *Supervisor) awaitChain(ctx context.Context, r Instance, to consensus.LSN) error {
+	if !s.verifying {
+		return r.Applier.WaitApplied(ctx, to)
+	} else if r.applied() < to {
+		return fmt.Errorf("application %s has applied the log only up to lsn %d; start the node once, so that it catches up", r.Kind.Name, r.applied())
+	}
+	return nil
 }

@@ -55,6 +55,7 @@ type AppStatus struct {
 	Durable consensus.LSN // the last entry that the application no longer needs
 	Err     error         // why the application has stopped or hangs, or nil
 	Waits   *Wait
+	Notice  string // what its clients wait for, although it runs
 
 	Confinement *Confinement
 }

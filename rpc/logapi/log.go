@@ -216,6 +216,18 @@ func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 	return forms, nil
 }
 
+// SegmentEnd returns the encoded seal or recovery that has ended the segment of an epoch, with the administrators'
+// signatures. With it, a client that knows this segment can verify the next one.
+func (api *logAPI) SegmentEnd(ctx context.Context, epoch Quantity) (Bytes, error) {
+	end, ended, err := api.log.SegmentEnd(ctx, consensus.Epoch(epoch))
+	if err != nil {
+		return nil, logError(err)
+	} else if !ended {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeNotFound, "this node knows no end of epoch %d", epoch)
+	}
+	return end.Encode(), nil
+}
+
 // NewSegment returns the JSON form of a segment, without End and Proof.
 func NewSegment(s consensus.Segment, guarantees consensus.Guarantees) Segment {
 	form := Segment{
@@ -317,6 +329,7 @@ type App struct {
 	Problem string            `json:"problem,omitempty"` // why it has stopped
 	Params  map[string]string `json:"params,omitempty"`  // that segments of the log have set
 	Waits   *Wait             `json:"waits,omitempty"`
+	Notice  string            `json:"notice,omitempty"` // what its clients wait for, although it runs
 	// Confinement is absent unless the application runs a server in another process.
 	Confinement *Confinement `json:"confinement,omitempty"`
 }
@@ -440,7 +453,7 @@ func (api *logAPI) Status() Status {
 	for _, app := range api.log.Applications() {
 		one := App{
 			Name: app.Name, Applied: Quantity(app.Applied), Durable: Quantity(app.Durable),
-			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits, Confinement: app.Confinement,
+			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits, Notice: app.Notice, Confinement: app.Confinement,
 		}
 		if app.Err != nil {
 			one.Problem = app.Err.Error()

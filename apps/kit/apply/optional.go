@@ -107,6 +107,17 @@ type RegistrySource interface {
 	RegistryBlock(ctx context.Context, from, to consensus.LSN) (b apps.RegistryBlock, found bool, err error)
 }
 
+// A BlockSource is the App that answers Env.Blocks, after it has applied the log up to to.
+type BlockSource interface {
+	BlockHashes(ctx context.Context, to consensus.LSN, from uint64, limit int) (first uint64, hashes []consensus.Digest, err error)
+}
+
+// A Notifier is an App that may run well on this node while its clients wait for something else. Notice says for
+// what, or returns "", and does not block. The node's status shows the text to every client that may read the log.
+type Notifier interface {
+	Notice() string
+}
+
 // Published is the result or the refusal of a part whose effects can be read only some time after Apply has returned.
 type Published interface {
 	// AwaitPublished returns after that time, or when ctx ends.
