@@ -9,6 +9,7 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
+	"ledgerd/apps/notary"
 	"ledgerd/apps/topics/kafka"
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
@@ -34,7 +35,7 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
-		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
+		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind(), notary.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}
 }
