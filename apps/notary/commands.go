@@ -309,13 +309,13 @@ func (c *change) storeCheckpoint(meter *apps.Meter, b []byte) error {
 		return errOvertaken
 	}
 	text, log := next.text(), receipt.LogKey(s.origin, author)
-	if s.place(author) < 0 || !log.Verify(text, signature) || len(lines)/memberLineBytes < s.quorum() {
+	if s.members.place(author) < 0 || !log.Verify(text, signature) || len(lines)/memberLineBytes < s.quorum() {
 		return errSignatures
 	}
 	next.Log = log.Line(signature)
 	previous := -1
 	for line := range slices.Chunk(lines, memberLineBytes) {
-		place, signature := s.place(line[:ed25519.PublicKeySize]), line[ed25519.PublicKeySize:]
+		place, signature := s.members.place(line[:ed25519.PublicKeySize]), line[ed25519.PublicKeySize:]
 		if place <= previous || !cosigns(s.members[place].key, text, signature) {
 			return errSignatures
 		}

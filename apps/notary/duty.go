@@ -178,7 +178,7 @@ func (d *duty) oldest() time.Time {
 // compare returns a consensus.ErrDiverged if the members have signed another tree than this replica has.
 func (d *duty) compare(ctx context.Context) error {
 	s := d.now()
-	if c := &s.Latest; c.Size != d.compared && c.Origin == originOf(d.env.Segments()) {
+	if c := &s.Latest; c.Size != d.compared && c.Origin == d.signers().origin {
 		root, err := d.read(s).root(ctx, min(c.Size, s.size()))
 		if err != nil {
 			return err
@@ -192,16 +192,11 @@ func (d *duty) compare(ctx context.Context) error {
 
 // patience returns how long this node leaves the work to other members; false if it never does the work.
 func (d *duty) patience(s *signers) (time.Duration, bool) {
-	writers, segments := slices.Clone(s.members), d.env.Segments()
-	if w := apps.WritersOf(segments, App); w.Spec.HasAuthors() {
-		writers = slices.DeleteFunc(writers, func(m signer) bool { return w.Member(m.member.String()) != nil })
-	}
-	turns := signers{members: writers}
-	self, onDuty := turns.place(d.key()), max(turns.place(d.now().Latest.Author), 0)
+	self, onDuty := s.writers.place(d.key()), max(s.writers.place(d.now().Latest.Author), 0)
 	if self < 0 || self == onDuty {
 		return 0, self >= 0
 	}
-	return standInAfter + time.Duration((self-onDuty+len(writers))%len(writers)-1)*standInStep, true
+	return standInAfter + time.Duration((self-onDuty+len(s.writers))%len(s.writers)-1)*standInStep, true
 }
 
 // round does what has waited for long enough.
@@ -236,7 +231,7 @@ func (n *Notary) collect(ctx context.Context, s *signers, size int64) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	text, self := c.text(), s.place(n.key())
+	text, self := c.text(), s.members.place(n.key())
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
@@ -303,7 +298,7 @@ func (n *Notary) ServePeer(ctx context.Context, conn net.Conn, from ed25519.Publ
 	defer cancel()
 	_ = conn.SetDeadline(time.Now().Add(signTimeout))
 	var size int64
-	if n.signers().place(from) < 0 || binary.Read(conn, binary.BigEndian, &size) != nil {
+	if n.signers().members.place(from) < 0 || binary.Read(conn, binary.BigEndian, &size) != nil {
 		return
 	}
 	if _, signature, err := n.cosign(ctx, size); err == nil {
@@ -318,7 +313,7 @@ func (n *Notary) cosign(ctx context.Context, size int64) (c checkpoint, signatur
 		return c, nil, err
 	}
 	s := n.signers() // after the state, so that no tree is signed under an earlier origin than its own
-	self := s.place(n.key())
+	self := s.members.place(n.key())
 	if !n.working.Load() || self < 0 || now.Origin != s.origin || size <= 0 || now.Latest.Origin == s.origin && size < now.Latest.Size {
 		return c, nil, fmt.Errorf("this node does not sign %d leaves of %s", size, s.origin)
 	}

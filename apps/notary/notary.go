@@ -46,9 +46,10 @@ func Kind() apps.Kind {
 // A Notary is the application on one node. Its methods may be called concurrently.
 type Notary struct {
 	*diskstate.DB
-	env   apps.Env
-	log   apps.LogReader // set by Attach
-	image atomic.Pointer[image]
+	env    apps.Env
+	log    apps.LogReader // set by Attach
+	image  atomic.Pointer[image]
+	newest atomic.Pointer[signers] // the last result of signers
 
 	working atomic.Bool // the state has been compared with the log, so this node may sign it
 	mu      struct {
@@ -58,8 +59,8 @@ type Notary struct {
 		witnesses     map[string]error // the last failure of each witness of this node
 	}
 
-	witnessFailures *prometheus.CounterVec
-	inconsistent    *prometheus.GaugeVec
+	witnessFailures         *prometheus.CounterVec
+	witnessUp, inconsistent *prometheus.GaugeVec
 }
 
 func open(env apps.Env) (apps.App, error) {
@@ -76,6 +77,7 @@ func open(env apps.Env) (apps.App, error) {
 	set.GaugeFunc("signed_leaves", "Leaves in the latest checkpoint.", func() float64 { return float64(n.now().Latest.Size) })
 	set.GaugeFunc("unsigned_seconds", "Time for which the oldest leaf or block has waited for a checkpoint.", func() float64 { return n.unsigned().Seconds() })
 	n.witnessFailures = set.Counters("witness_failures_total", "Requests of this node that a witness has not answered with a cosignature.", "witness")
+	n.witnessUp = set.Gauges("witness_up", "1 if a witness has cosigned at this node's last request; 0 if not, or if no member sends to it.", "witness")
 	n.inconsistent = set.Gauges("witness_inconsistent", "1 while a witness of this node knows a tree that the notary's tree does not extend.", "witness")
 	if err := set.Err(); err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -103,8 +105,22 @@ func (n *Notary) logKey() ed25519.PublicKey {
 	return n.now().Latest.Author
 }
 
-// signers returns the signers of new checkpoints.
-func (n *Notary) signers() *signers { return signersOf(n.env.Segments(), n.logKey()) }
+// signers returns the signers of new checkpoints, with their writers.
+func (n *Notary) signers() *signers {
+	segments := n.env.Segments()
+	last := segments[len(segments)-1].Identity
+	if s := n.newest.Load(); s != nil && s.segment == last && n.env.NoteKey != nil { // otherwise logKey may change
+		return s
+	}
+	s, w := signersOf(segments, n.logKey()), apps.WritersOf(segments, App)
+	for _, m := range s.members {
+		if !w.Spec.HasAuthors() || w.Member(m.member.String()) == nil {
+			s.writers = append(s.writers, m)
+		}
+	}
+	n.newest.Store(s)
+	return s
+}
 
 // Size implements apps.Sized. Each organisation has the whole quota, so Size returns the most that one has used.
 func (n *Notary) Size() (most int64) {
@@ -143,10 +159,10 @@ func (n *Notary) unsigned() time.Duration {
 
 // awaited says what the next checkpoint waits for.
 func (n *Notary) awaited() string {
-	if len(apps.WritersOf(n.env.Segments(), App).Members()) == 0 && n.env.NodeKey != nil && len(n.signers().members) > 1 {
+	s := n.signers()
+	if len(s.writers) == 0 && len(s.members) > 0 {
 		return "a member that may write to the notary; add notary:write to access.policy"
 	}
-	s := n.signers()
 	text := fmt.Sprintf("the signatures of %d of %d members", s.quorum(), len(s.members))
 	n.mu.Lock()
 	defer n.mu.Unlock()

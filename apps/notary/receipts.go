@@ -161,7 +161,7 @@ func (n *Notary) note(s *signers, c *checkpoint) ([]byte, error) {
 		signature, err := n.env.NoteKey.Sign(nil, text, crypto.Hash(0))
 		if err != nil {
 			return nil, err
-		} else if s.place(key) >= 0 {
+		} else if s.members.place(key) >= 0 {
 			log = ""
 		}
 		log = receipt.LogKey(c.Origin, key).Line(signature) + log

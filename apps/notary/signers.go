@@ -36,11 +36,15 @@ const soleSigner = "node"
 
 // A signers says who signs the checkpoints in one segment.
 type signers struct {
+	segment   consensus.Digest // its Identity
 	origin    string
-	members   []signer
+	members   members
+	writers   members // that may append to the notary, and so take turns on duty; only Notary.signers sets them
 	witnesses []witness
 	id        consensus.Digest // of the origin and the members' keys, so a policy is good while it stays the same
 }
+
+type members []signer
 
 type signer struct {
 	member consensus.Member
@@ -52,11 +56,11 @@ type signer struct {
 // with the key sole signs alone; sole may be nil.
 func signersOf(segments []consensus.Segment, sole ed25519.PublicKey) *signers {
 	last := segments[len(segments)-1]
-	s, members := &signers{origin: originOf(segments)}, last.Spec.Members
+	s, nodes := &signers{segment: last.Identity, origin: originOf(segments)}, last.Spec.Members
 	if !last.Spec.HasAuthors() {
-		members = []consensus.Member{{Name: soleSigner, NodeKey: sole}}
+		nodes = []consensus.Member{{Name: soleSigner, NodeKey: sole}}
 	}
-	for _, m := range members {
+	for _, m := range nodes {
 		if len(m.NodeKey) == ed25519.PublicKeySize {
 			name := m.Name
 			if name == "" {
@@ -80,8 +84,8 @@ func signersOf(segments []consensus.Segment, sole ed25519.PublicKey) *signers {
 func (s *signers) quorum() int { return len(s.members)/2 + 1 }
 
 // place returns the index of the member with a key, or -1.
-func (s *signers) place(key ed25519.PublicKey) int {
-	return slices.IndexFunc(s.members, func(m signer) bool { return m.key.Public.Equal(key) })
+func (all members) place(key ed25519.PublicKey) int {
+	return slices.IndexFunc(all, func(m signer) bool { return m.key.Public.Equal(key) })
 }
 
 // Policy returns the policy file for the last of the segments, in the format of c2sp.org/tlog-policy. node is the key
@@ -99,12 +103,12 @@ func Policy(segments []consensus.Segment, node ed25519.PublicKey, witnesses int)
 	var b strings.Builder
 	fmt.Fprintf(&b, "# The signatures that a receipt of this network needs, in the format of c2sp.org/tlog-policy.\n# Network %v\n\n", last.Network)
 	fmt.Fprintf(&b, "log %v\n\n", receipt.LogKey(s.origin, node))
-	var members, outside []string
+	var inside, outside []string
 	for _, m := range s.members {
-		members = append(members, "member-"+m.name)
+		inside = append(inside, "member-"+m.name)
 		fmt.Fprintf(&b, "witness member-%s %v\n", m.name, m.key)
 	}
-	fmt.Fprintf(&b, "group members %d %s\n\n", s.quorum(), strings.Join(members, " "))
+	fmt.Fprintf(&b, "group members %d %s\n\n", s.quorum(), strings.Join(inside, " "))
 	for _, w := range s.witnesses {
 		outside = append(outside, "witness-"+w.name)
 		fmt.Fprintf(&b, "witness witness-%s %v\n", w.name, w.key)

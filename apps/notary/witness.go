@@ -24,6 +24,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/notary/receipt"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
 )
 
@@ -123,7 +124,7 @@ func (n *Notary) serveWitnesses(ctx context.Context, log apps.Log) {
 			sender := slices.IndexFunc(s.members, func(m signer) bool { return m.member.String() == w.member || !last.Spec.HasAuthors() })
 			if sender < 0 {
 				n.reportWitness(w, fmt.Errorf("%s is no longer a member; name another one in %s.%s%s", w.member, App, witnessPrefix, w.name))
-			} else if sender == s.place(n.key()) {
+			} else if sender == s.members.place(n.key()) {
 				senders.Go(func() { n.serveWitness(current, log, w, n.env.Params(last.Epoch)) })
 			}
 		}
@@ -236,6 +237,7 @@ func post(ctx context.Context, address string, body []byte) (status int, answer 
 }
 
 func (n *Notary) resetWitnesses() {
+	n.witnessUp.Reset()
 	n.inconsistent.Reset()
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -253,7 +255,7 @@ func (n *Notary) reportWitness(w witness, err error) {
 	}
 	n.mu.Unlock()
 	failures := n.witnessFailures.WithLabelValues(w.name)
-	if err == nil {
+	if n.witnessUp.WithLabelValues(w.name).Set(metric.Bool(err == nil)); err == nil {
 		n.inconsistent.WithLabelValues(w.name).Set(0)
 		return
 	}

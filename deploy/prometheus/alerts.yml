@@ -351,3 +351,32 @@ groups:
           action: >-
             `ledgerd log status` names the member. Keep its home. Stop it, and run `ledgerd verify` there. If it is damaged
             or lies, remove it with `ledgerd log reconfigure --remove`.
+
+      - alert: LedgerdReceiptsWait
+        expr: min by (job) (ledgerd_notary_unsigned_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The notary has had no checkpoint for its newest leaves for {{ $value | humanizeDuration }}."
+          action: >-
+            A majority of the members must sign. `ledgerd log status` at a member names those that do not. Start them,
+            or mend their notary. No statement is lost meanwhile.
+
+      - alert: LedgerdWitnessFails
+        expr: min by (job, witness) (ledgerd_notary_witness_up) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The witness {{ $labels.witness }} does not cosign the notary's checkpoints."
+          action: >-
+            `ledgerd log status` at the member that sends to it says why. After a recovery or a restore, the witness
+            must register the new origin.
+
+      - alert: LedgerdWitnessInconsistent
+        expr: max by (job, witness) (ledgerd_notary_witness_inconsistent) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The witness {{ $labels.witness }} knows a tree that the notary's tree does not extend."
+          action: >-
+            Either the members run from old copies of their homes, or somebody has misled the witness. Keep all homes, and
+            run `ledgerd notary audit` with its old state. docs/receipts.md has the next steps.

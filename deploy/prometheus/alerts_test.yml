@@ -336,3 +336,27 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 2m, exp_samples: []}
       - {expr: *firing, eval_time: 3m, exp_samples: [{labels: '{alertname="LedgerdHistoriesDiffer", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdReceiptsWait: for over a minute"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_notary_unsigned_seconds{job="ledgerd", instance="a"}', values: 60 120+60x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdReceiptsWait", job="ledgerd"}', value: 1}]}
+
+  - name: "LedgerdWitnessFails: for a quarter of an hour"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_notary_witness_up{job="ledgerd", instance="a", witness="auditor"}', values: 1 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="LedgerdWitnessFails", job="ledgerd", witness="auditor"}', value: 1}]}
+
+  - name: "LedgerdWitnessInconsistent: at once"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_notary_witness_inconsistent{job="ledgerd", instance="a", witness="auditor"}', values: 0 0 1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="LedgerdWitnessInconsistent", job="ledgerd", witness="auditor"}', value: 1}]}
