@@ -30,6 +30,14 @@ func TestAtomicGuide(t *testing.T) {
 	guide.Follow(t, "docs/atomic.md", searchPath(t))
 }
 
+// TestReceiptsGuide follows docs/receipts.md: a document, a row, a payment and a balance are proven without a node.
+func TestReceiptsGuide(t *testing.T) {
+	testenv.Shard(t, "notary")
+	testenv.Need(t, "psql")
+	testenv.Postgres(t, "postgres")
+	guide.Follow(t, "docs/receipts.md", searchPath(t))
+}
+
 // TestIndexerGuide follows docs/indexer.md: an old and a new event fire a trigger.
 func TestIndexerGuide(t *testing.T) {
 	testenv.Shard(t, "indexer")
