@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/consensus"
@@ -251,7 +252,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			if m.err == nil {
 				m.ready = &p.Ready
 			}
-			if errors.Is(m.err, consensus.ErrUnfit) && a.stage == Preparing {
+			if (errors.Is(m.err, consensus.ErrUnfit) || lacksApp(m.err)) && a.stage == Preparing {
 				a.abandon(fmt.Errorf("%v: %w", m.Member, m.err))
 			}
 		}
@@ -279,6 +280,12 @@ func (a *Attempt) answers(in AttemptInputs) {
 			a.unsealed, a.again = true, in.Now.Add(a.opts.Retry)
 		}
 	}
+}
+
+// lacksApp reports whether a member has refused a spec because its program lacks an application. That node would
+// end at the switch, so a quorum must not outvote it. Release 1.0 tells this only in the text of an ErrInvalid.
+func lacksApp(err error) bool {
+	return errors.Is(err, consensus.ErrInvalid) && strings.Contains(err.Error(), "this program has no application")
 }
 
 // allHadTried reports whether every member had answered once before a time. By then, every working

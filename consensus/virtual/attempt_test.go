@@ -63,6 +63,11 @@ func TestAttemptUnknown(t *testing.T) {
 	step(a, ready(q, 1), ready(q, 3), PrepareAnswer{Member: 2, Err: consensus.ErrUnfit})
 	require.ErrorIs(t, a.Progress().Err, consensus.ErrUnfit, "a quorum must not hide a member that cannot run an application")
 
+	a, q = attempt(3)
+	step(a)
+	step(a, ready(q, 1), ready(q, 3), PrepareAnswer{Member: 2, Err: fmt.Errorf(`%w: this program has no application "notary"`, consensus.ErrInvalid)})
+	require.ErrorContains(t, a.Progress().Err, "member 2: ", "a quorum must not hide a member with an older program")
+
 	a, _ = attempt(2)
 	step(a)
 	step(a, PrepareAnswer{Member: 2, Err: errors.New("connection refused")})

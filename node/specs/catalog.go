@@ -15,7 +15,8 @@ import (
 	"ledgerd/consensus/network"
 )
 
-// ErrUnknown is returned for an engine or application that a program lacks.
+// ErrUnknown is returned for an engine or application that a program lacks. Other nodes recognise its text
+// (virtual.lacksApp).
 var ErrUnknown = errors.New("this program has no")
 
 // A Catalog has the engines and applications of a program.
