@@ -192,3 +192,23 @@ func TestLeaversAccountIsNamed(t *testing.T) {
 	next.Apps["ledger"] = consensus.EncodeParams(map[string]string{"chainRights": accounts[0] + "=none"})
 	require.NotRegexp(t, "its key stays", compareChain(catalog, last, next))
 }
+
+// TestNewApplicationNeedsAPolicy: a default policy from an older program has no rights to a new application.
+func TestNewApplicationNeedsAPolicy(t *testing.T) {
+	older := specs.Catalog{Engines: catalog.Engines, Apps: append([]apps.Kind{clients.Kind()}, catalog.Apps...)}
+	newer := older
+	newer.Apps = append([]apps.Kind{{Name: "stamps", Rules: 1, DefaultPolicy: "stamps:write", AfterRecovery: "tell the auditors"}}, older.Apps...)
+	renew := map[string]map[string]string{"access": {"policy": "default"}}
+	segments := newConsortium(t, "comet").segments
+	last, err := Change{Upgrade: true, Apps: []string{"+access"}, AppParams: renew}.Apply(older, segments)
+	require.NoError(t, err)
+	segments = append(segments, consensus.Segment{Epoch: 2, Spec: last})
+
+	_, err = Change{Apps: []string{"+stamps"}}.Apply(newer, segments)
+	require.ErrorContains(t, err, "let no member write to stamps; add stamps:write")
+	next, err := Change{Apps: []string{"+stamps"}, AppParams: renew}.Apply(newer, segments)
+	require.NoError(t, err)
+
+	require.Empty(t, AfterRecovery(newer, last))
+	require.Equal(t, []Line{{"stamps", "tell the auditors"}}, AfterRecovery(newer, next))
+}

@@ -85,7 +85,17 @@ func DescribeRecovery(catalog specs.Catalog, r AskedRecovery, now time.Time) []L
 	if gone := without(r.Last.Members, r.Spec.Members); len(gone) > 0 && len(r.Last.Organisations) == 0 && hasChain(catalog, r.Spec) {
 		lines = append(lines, Line{apps.Warning, "at that lsn no account has an organisation, so those of " + names(gone) + " keep rights on the chain; check `ledgerd permissions show` afterwards"})
 	}
-	return slices.Concat(lines, Compare(catalog, r.Last, r.Spec), []Line{{"afterwards", ""}}, describe(catalog, r.Spec))
+	return slices.Concat(lines, Compare(catalog, r.Last, r.Spec), AfterRecovery(catalog, r.Spec), []Line{{"afterwards", ""}}, describe(catalog, r.Spec))
+}
+
+// AfterRecovery lists what the applications of a recovery's spec ask of the administrators.
+func AfterRecovery(catalog specs.Catalog, next consensus.Spec) (lines []Line) {
+	for _, kind := range catalog.Apps {
+		if kind.AfterRecovery != "" && next.Runs(kind.Name) {
+			lines = append(lines, Line{kind.Name, kind.AfterRecovery})
+		}
+	}
+	return lines
 }
 
 func describe(catalog specs.Catalog, s consensus.Spec) []Line {
@@ -140,6 +150,11 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	lines = append(lines, compareKeys("ban", "ban lifted", last.Banned, next.Banned)...)
 	lines = append(lines, compareApps(last, next)...)
 	lines = append(lines, appLines(catalog, next.Apps)...)
+	for _, l := range AfterRecovery(catalog, next) {
+		if params, _ := consensus.DecodeParams(next.Apps[l.About]); params[apps.SkipParam] != "" {
+			lines = append(lines, Line{apps.Warning, l.About + ": " + l.Text})
+		}
+	}
 	if len(lines) == 0 {
 		lines = append(lines, Line{"no change", "the same engine, members, administrators and parameters again"})
 	}

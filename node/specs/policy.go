@@ -99,6 +99,9 @@ func (c Catalog) CheckPolicies(segments []consensus.Segment) error {
 		}
 	}
 	for _, kind := range c.Apps {
+		if err := checkAdded(segments, kind); err != nil {
+			return err
+		}
 		if !kind.TrustsWriters || !spec.Runs(kind.Name) {
 			continue
 		}
@@ -113,6 +116,21 @@ func (c Catalog) CheckPolicies(segments []consensus.Segment) error {
 		}
 	}
 	return nil
+}
+
+// checkAdded refuses a new application to which the policies let no member write. The default policy has
+// only the applications of the program that has expanded it.
+func checkAdded(segments []consensus.Segment, kind apps.Kind) error {
+	n := len(segments)
+	if n < 2 || segments[n-2].Spec.Runs(kind.Name) || !segments[n-1].Spec.Runs(kind.Name) || kind.DefaultPolicy == "" || kind.Name == access.App {
+		return nil
+	}
+	writers := apps.WritersOf(segments, kind.Name)
+	if members := writers.Spec.Members; len(members) == 0 || slices.ContainsFunc(members, func(m consensus.Member) bool { return writers.Forwards(m.String(), "") == nil }) {
+		return nil
+	}
+	return fmt.Errorf("%w: the policies and allowances let no member write to %s; add %s to them in the same request, or renew the default policy with --app-param %s.%s=%s",
+		consensus.ErrInvalid, kind.Name, kind.DefaultPolicy, access.App, access.PolicyParam, DefaultPolicy)
 }
 
 func (c Catalog) checkPolicy(rights access.Rights) error {

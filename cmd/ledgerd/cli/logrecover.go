@@ -360,6 +360,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 		if !done.MayVote && !r.Spec.Quorums.Hosted {
 			add("observer", "this disk does not vote in epoch %d; see --vouch", r.Epoch)
 		}
+		lines = append(lines, request.AfterRecovery(c.Program.Catalog(), r.Spec)...)
 		if !yes && (!done.Done || done.Salvaged) {
 			add("nothing done", "add --yes to apply the recovery")
 		}
