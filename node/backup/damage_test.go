@@ -411,3 +411,28 @@ func TestVerifyBesideRetention(t *testing.T) {
 		}
 	})
 }
+
+// TestProve: a trusted digest fixes the entries before it, as far back as the backup has them without a gap.
+func TestProve(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		w.write(30*time.Minute, time.Minute)
+		stop()
+		timeline, span := w.sound()
+		end := span.To
+		p, err := w.backup().Prove(t.Context(), end.LSN, end.Digest)
+		require.NoError(t, err)
+		require.Equal(t, &Proven{From: timeline.whole[0].first, To: end.LSN}, p)
+
+		_, err = w.backup().Prove(t.Context(), end.LSN-1, end.Digest)
+		require.ErrorContains(t, err, "ANOTHER HISTORY")
+		_, err = w.backup().Prove(t.Context(), end.LSN+1, end.Digest)
+		require.ErrorContains(t, err, "has no entry at lsn")
+
+		gone := timeline.whole[len(timeline.whole)-2]
+		w.with(func() { maps.DeleteFunc(w.objects, func(name string, _ []byte) bool { return strings.HasSuffix(name, gone.leaf()) }) })
+		p, err = w.backup().Prove(t.Context(), end.LSN, end.Digest)
+		require.NoError(t, err)
+		require.Equal(t, gone.end.LSN+1, p.From)
+	})
+}

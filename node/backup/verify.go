@@ -75,6 +75,46 @@ func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) 
 	return v.Report, err
 }
 
+// Proven is the range of entries that a trusted digest of the log fixes.
+type Proven struct {
+	Timeline uint64        `json:"timeline"` // the newest one with the digest
+	From     consensus.LSN `json:"from"`     // the backup lacks the entry before
+	To       consensus.LSN `json:"to"`
+}
+
+// Prove follows the chain of digests backwards from a trusted digest at an LSN. The error is an ErrBad
+// if no timeline has an entry with this LSN and digest.
+func (b *Backup) Prove(ctx context.Context, lsn consensus.LSN, digest consensus.Digest) (*Proven, error) {
+	l, err := b.listSound(ctx)
+	if err != nil {
+		return nil, err
+	}
+	problem := "no entry at lsn %d; it may end earlier, or its retention has deleted the entry"
+	for _, tip := range slices.Backward(b.tips(l)) {
+		t, p := b.timeline(l, tip), Proven{tip.timeline(), lsn + 1, lsn}
+		for want := digest; p.From > 1; {
+			if c, found := t.chunkFrom(p.From - 1); !found || c.first >= p.From {
+				break
+			}
+			var r run
+			if r, t, err = t.read(ctx, p.From-1); err != nil {
+				return nil, err
+			} else if r.upTo(p.From-1).last().Digest == want {
+				p.From, want = r.entries[0].LSN, r.before
+			} else if p.From <= lsn {
+				return nil, t.forked(p.From - 1)
+			} else {
+				problem = "ANOTHER HISTORY: its digest at lsn %d differs"
+				break
+			}
+		}
+		if p.From <= lsn {
+			return &p, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: %s has "+problem, ErrBad, b.url, lsn)
+}
+
 type verifier struct {
 	Report
 	backup   *Backup
