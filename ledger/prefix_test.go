@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/chainproof"
 	"ledgerd/ledger/genesis"
 	"ledgerd/test/testenv"
 )
@@ -52,6 +53,41 @@ func openWith(t *testing.T, dir string, g *genesis.Genesis) *ledger.Ledger {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return l
+}
+
+// TestProofsInThePrefix: the notary's evidence also works for the blocks of other clients.
+func TestProofsInThePrefix(t *testing.T) {
+	testenv.NotShort(t)
+	for _, chain := range []string{"clique", "raft", "bft"} {
+		t.Run(chain, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "ledger")
+			g := moved(t, dir, chain, "")
+			l, end := openWith(t, dir, g), g.PrefixEnd()
+			var headers []*types.Header
+			proven := 0
+			for number := end.Block; number > 0 && len(headers) < chainproof.MaxHeaders; number-- {
+				b, err := l.BlockByNumber(t.Context(), number)
+				require.NoError(t, err)
+				receipts, err := l.ReceiptsByHash(t.Context(), b.Hash())
+				require.NoError(t, err)
+				headers = append([]*types.Header{l.HeaderByNumber(number)}, headers...)
+				for i, tx := range b.Transactions() {
+					proof, err := chainproof.ProveTransaction(b.Transactions(), receipts, uint32(i))
+					require.NoError(t, err)
+					evidence, err := proof.Evidence(headers)
+					require.NoError(t, err, "block %d", number)
+					facts, err := chainproof.Verify(end.Hash, evidence)
+					require.NoError(t, err)
+					from, err := types.Sender(l.Executor().Signer(), tx)
+					require.NoError(t, err)
+					require.Equal(t, []any{tx.Hash(), from}, []any{facts.Transaction.Hash, facts.Transaction.From})
+					require.EqualValues(t, ledger.UnixMilliOf(b.Header())/1000, facts.Block.Time.Unix())
+					proven++
+				}
+			}
+			require.NotZero(t, proven)
+		})
+	}
 }
 
 // TestAfterThePrefix: a ledger with a prefix verifies itself, gives a snapshot to a node without the
