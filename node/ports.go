@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -156,10 +157,10 @@ func (n *Node) appsHandler(port *listen.Port) http.Handler {
 		mux.Handle(kind.Path, port.Measure(kind.Name, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.apps.Await(r.Context(), kind.Name); runs {
 				app.Handler().ServeHTTP(w, r)
-			} else if specs.Last(n.log).Runs(kind.Name) {
-				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
+			} else if err := n.whyNotRunning(kind.Name); errors.Is(err, apps.ErrStopped) {
+				http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			} else {
-				http.Error(w, n.opts.absent(kind.Name), http.StatusNotFound)
+				http.Error(w, err.Error(), http.StatusNotFound)
 			}
 		}))))
 	}

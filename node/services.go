@@ -2,10 +2,13 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/port"
@@ -109,6 +112,22 @@ func (n *Node) Log() *virtual.Log { return n.log }
 // RPC returns the JSON-RPC server, to which a service may add methods while it opens, and the
 // server's namespace log_.
 func (n *Node) RPC() (*jsonrpc.Server, *logapi.Service) { return n.rpc, n.logAPI }
+
+// AwaitApp is App for a client's request, so it waits for an application that is being opened. The error
+// tells the client what to do. It is an apps.ErrStopped, unless the network lacks the application.
+func (n *Node) AwaitApp(ctx context.Context, name string) (apps.App, apps.Log, error) {
+	if running, runs := n.apps.Await(ctx, name); runs {
+		return running.App, running.Applier, nil
+	}
+	return nil, nil, n.whyNotRunning(name)
+}
+
+func (n *Node) whyNotRunning(name string) error {
+	if !specs.Last(n.log).Runs(name) {
+		return errors.New(n.opts.absent(name))
+	}
+	return apps.Classify(apps.ErrStopped, fmt.Errorf("the application %s does not run on this node; /readyz/%[1]s has the reason", name))
+}
 
 // Memory returns the memory of the requests on all ports.
 func (n *Node) Memory() *port.Memory { return n.budget }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 	"unicode"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -235,6 +236,7 @@ var wellKnown = map[reflect.Type]schema{
 	reflect.TypeFor[hexutil.Bytes]():           data,
 	reflect.TypeFor[logapi.Quantity]():         quantity,
 	reflect.TypeFor[logapi.Bytes]():            data,
+	reflect.TypeFor[time.Time]():               {"title": "time (RFC 3339)", "type": "string", "format": "date-time"},
 	reflect.TypeFor[common.Hash]():             hash,
 	reflect.TypeFor[common.Address]():          address,
 	reflect.TypeFor[types.Bloom]():             pattern("logs bloom", "^0x[0-9a-f]{512}$"),

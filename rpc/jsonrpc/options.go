@@ -21,7 +21,7 @@ import (
 type Options struct {
 	// Namespaces selects among the namespaces in its doc tag. Other namespaces are always served.
 	// Nil: all.
-	Namespaces  []string      `setting:"namespaces" doc:"Groups of methods to serve: admin, debug, erigon, eth, ledger, log, net, ots, trace, txpool, web3."`
+	Namespaces  []string      `setting:"namespaces" doc:"Groups of methods to serve: admin, debug, erigon, eth, ledger, log, net, notary, ots, trace, txpool, web3."`
 	SessionTime time.Duration `setting:"session" range:"1m..2160h" doc:"Time after which a browser must show its token again."`
 
 	MaxBodyBytes           int `setting:"max_body,bytes" range:"1KiB..128MiB" doc:"Largest request, HTTP or websocket."`
@@ -51,11 +51,11 @@ type Options struct {
 }
 
 // optionalNamespaces are the namespaces that Options.Namespaces may name.
-var optionalNamespaces = []string{"admin", "debug", "erigon", "eth", "ledger", "log", "net", "ots", "trace", "txpool", "web3"}
+var optionalNamespaces = []string{"admin", "debug", "erigon", "eth", "ledger", "log", "net", "notary", "ots", "trace", "txpool", "web3"}
 
 // DefaultOptions returns the defaults of the settings.
 func DefaultOptions() Options {
-	o := Options{Namespaces: []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon"}}
+	o := Options{Namespaces: []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon", "notary"}}
 	o.defaultSettings()
 	return o
 }

@@ -182,6 +182,11 @@ func commitError(err error) error {
 	if errors.Is(err, consensus.ErrUnknownFate) {
 		return jsonrpc.Errorf(jsonrpc.CodeTimeout, "the fate of the commit is unknown: all parts may still take effect, or none (%v)", err)
 	}
+	return Refuse(err)
+}
+
+// Refuse returns the JSON-RPC form of the error of a write that has had no effect. Its data is a Refusal.
+func Refuse(err error) error {
 	refusal, code := Refusal{Class: "refused"}, jsonrpc.CodeDefault
 	if part, ok := errors.AsType[*apply.PartError](err); ok {
 		if refusal.App = jsonrpc.Shorten(part.App, maxSummaryRunes); part.LSN != 0 {

@@ -68,6 +68,10 @@ const (
 	ethrpc  = "node/ethrpc"
 	sqlport = "node/sqlport"
 	sources = "node/topicsources"
+	notary  = "node/notaryrpc"
+
+	// notaryapi is the only part of rpc that knows an application beside the ledger.
+	notaryapi = "rpc/notaryapi"
 
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
@@ -75,11 +79,13 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", rpcdev, listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, notary, "rpc", notaryapi, rpcdev, listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus", contract}},
 	{dir: "testnet", imports: []string{"node", "consensus", contract}},
 	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", contract, applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", contract, applications}},
+	{dir: notary, imports: []string{"node", notaryapi, "ledger", contract, applications}, tests: []string{ethrpc, logapi, jsonrpc, "consensus", local, accesstest}},
+	{dir: notaryapi, imports: []string{logapi, jsonrpc, "ledger", "consensus", contract, applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", rpcdev, jsonrpc, "ledger", "consensus", contract, "contracts"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
@@ -113,7 +119,7 @@ var rooms = []room{
 	{dir: testenv, testOnly: true},
 	{dir: "test/internal/netns", testOnly: true},
 	{dir: "test/process", imports: []string{"testnet", "consensus", contract, logapi, jsonrpc, "test/internal/netns"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", contract, "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", apptest, "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
+	{dir: "test", imports: []string{cli, notaryapi, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", contract, "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", apptest, "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level directories. `make build` writes bin.
