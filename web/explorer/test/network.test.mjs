@@ -69,6 +69,41 @@ describe('a network', { skip: missing }, () => {
     await overview.close()
   })
 
+  test('gives the proof of a transaction, once it has a notary', async () => {
+    const ledgerd = async (...args) => (await promisify(execFile)(binary(folder), args)).stdout
+    const url = network.nodes[1].http
+    const account = privateKeyToAccount(network.accounts[1].privateKey)
+    const signed = await account.signTransaction({ chainId: 1337, nonce: 0, to: account.address, value: 1n, gas: 21_000n, gasPrice: 0n })
+    const { transactionHash } = await client(url).rpc('eth_sendRawTransactionSync', signed)
+    const { page, close } = await open(browser, url, `/tx/${transactionHash}`)
+    const click = (what) => page.getByRole('button', { name: `Download the ${what}` }).click()
+    await click('proof')
+    await page.getByText('This network has no notary yet.').waitFor()
+    await audit(page, 'a proof without a notary')
+
+    await ledgerd('log', 'reconfigure', '--apps', '+notary', '--key', join(network.folder, 'admin.key'), '--rpc', url)
+    await ledgerd('notary', 'receipt', '--tx', transactionHash, '--rpc', url) // waits for the first signatures
+    const download = async (what, name) => {
+      const [file] = await Promise.all([page.waitForEvent('download'), click(what)])
+      assert.equal(file.suggestedFilename(), name)
+      return file.path()
+    }
+    const [proof, policy] = [await download('proof', `${transactionHash}.tlog-proof`), await download('policy', 'network.policy')]
+    assert.match(await ledgerd('notary', 'verify', proof, '--policy', policy), new RegExp(transactionHash))
+
+    for (const [code, sentence] of [
+      [-32002, 'The proof still waits for signatures.'],
+      [4100, 'You may not download proofs here.'],
+    ]) {
+      await page.route(`${url}/`, (route) =>
+        route.request().postData()?.includes('notary_') ? route.fulfill({ json: [{ id: 0, error: { code, message: 'refused' } }] }) : route.continue(),
+      )
+      await click('proof')
+      await page.getByText(sentence).waitFor()
+    }
+    await close()
+  })
+
   test('shows a request that waits for a signature', async () => {
     const ledgerd = async (...args) => (await promisify(execFile)(binary(folder), args)).stdout.trim()
     const [first, second] = [join(network.folder, 'admin.key'), join(folder, 'second.key')]

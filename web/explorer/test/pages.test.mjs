@@ -124,6 +124,8 @@ describe('the explorer of a development node', { skip: missing }, () => {
     await page.goto(`${node.http}/tx/${failed.transactionHash}`)
     await page.getByText('ERC20InsufficientBalance').first().waitFor()
     await page.locator('dl', { hasText: 'needed' }).getByText('0.000000000000000001').waitFor() // in the token's units
+    await page.getByRole('button', { name: 'Download the proof' }).click()
+    await page.getByText('A development chain has no proofs').waitFor()
     await close()
   })
 

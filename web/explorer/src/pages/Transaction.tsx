@@ -5,6 +5,7 @@ import { Copy } from '../components/Copy'
 import { Engine } from '../components/Engine'
 import { Called, Id } from '../components/Id'
 import { OnPage } from '../components/OnPage'
+import { Proof } from '../components/Proof'
 import { Reason } from '../components/Reason'
 import { Refused, Shown } from '../components/Shown'
 import { changedAccounts, StateDiff } from '../components/StateDiff'
@@ -287,6 +288,7 @@ function Included({ tx, receipt, block, trace }: { tx: Form; receipt: Receipt | 
           ['summary', 'Summary'],
           ['calls', `Calls ${lines.filter((l) => !l.event).length || ''}`],
           ['state', `State ${changes || ''}`],
+          ['proof', 'Proof'],
           ['raw', 'Raw'],
         ]}
       />
@@ -317,6 +319,12 @@ function Included({ tx, receipt, block, trace }: { tx: Form; receipt: Receipt | 
           <StateDiff trace={trace.value} />
         </section>
       )}
+      <section id="proof">
+        <header>
+          <h2>Proof</h2>
+        </header>
+        <Proof key={tx.hash} hash={tx.hash} />
+      </section>
       <section id="raw">
         <header>
           <h2>Raw</h2>
