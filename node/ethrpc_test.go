@@ -110,6 +110,12 @@ func TestLogPage(t *testing.T) {
 	require.Equal(t, "0x2", seal.Seal.Epoch)
 	require.Equal(t, "anna", seal.Seal.Signers[0].Name)
 
+	var encoded hexutil.Bytes
+	ask(t, n, &encoded, "log_segmentEnd", 1)
+	end, err := consensus.DecodeSegmentEnd(encoded)
+	require.NoError(t, err)
+	require.Equal(t, consensus.LSN(4), end.Seal.LSN)
+
 	var lsn string
 	ask(t, n, &lsn, "log_seek", 0)
 	require.Equal(t, "0x1", lsn)

@@ -97,8 +97,9 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	n.apply(alice.transfer(1), tx) // the ledger skips the duplicate
 	require.NoError(t, n.Drain(t.Context()))
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
-	// See TestReconfiguration, test/etcd, test/access and test/outside.
-	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_readClosedFile": true, "log_rehearse": true, "log_audit": true}
+	// See TestReconfiguration, package node, test/etcd, test/access and test/outside.
+	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_readClosedFile": true, "log_rehearse": true, "log_audit": true,
+		"log_segmentEnd": true}
 	for _, tc := range []struct {
 		method string
 		args   []any

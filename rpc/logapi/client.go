@@ -70,9 +70,8 @@ func (c Client) Segments(ctx context.Context) ([]Segment, error) {
 	return call[[]Segment](ctx, c, "log_segments")
 }
 
-// CheckedSegments returns the segments on which a request for the next one builds: at least one, each
-// with its network, epoch, base and spec. It validates the specs, because administrators will sign
-// the request.
+// CheckedSegments returns the segments on which a request for the next one builds: at least one. It does
+// not verify their chain, but validates the specs, because administrators will sign the request.
 func (c Client) CheckedSegments(ctx context.Context) ([]consensus.Segment, error) {
 	forms, err := c.Segments(ctx)
 	if err != nil {
@@ -88,6 +87,15 @@ func (c Client) CheckedSegments(ctx context.Context) ([]consensus.Segment, error
 		}
 	}
 	return segments, nil
+}
+
+// SegmentEnd returns the end of a segment, which it does not verify.
+func (c Client) SegmentEnd(ctx context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, error) {
+	raw, err := call[Bytes](ctx, c, "log_segmentEnd", Quantity(epoch))
+	if err != nil {
+		return consensus.SegmentEnd{}, err
+	}
+	return consensus.DecodeSegmentEnd(raw)
 }
 
 // Members returns all present and past members.
@@ -163,7 +171,7 @@ func (c Client) Download(ctx context.Context, s SnapshotInfo, to io.Writer, prog
 
 func (a Segment) segment() (consensus.Segment, error) {
 	seg := consensus.Segment{
-		Epoch: consensus.Epoch(a.Epoch), Base: consensus.LSN(a.Base),
+		Epoch: consensus.Epoch(a.Epoch), Recovery: uint64(a.Recovery), Base: consensus.LSN(a.Base), BaseUnixMilli: uint64(a.BaseMilliTimestamp),
 		Spec: consensus.Spec{Engine: a.Engine, Params: a.Params, Quorums: consensus.Quorums(a.Quorums), Threshold: a.Threshold, Organisations: a.Organisations},
 	}
 	if err := seg.Spec.Faults.UnmarshalText([]byte(a.Faults)); err != nil {
@@ -182,6 +190,7 @@ func (a Segment) segment() (consensus.Segment, error) {
 		return seg, fmt.Errorf("a network id of %d bytes, and an identity of %d", len(a.Network), len(a.Identity))
 	}
 	copy(seg.Network[:], a.Network)
+	copy(seg.BaseDigest[:], a.BaseDigest)
 	copy(seg.Identity[:], a.Identity)
 	seg.Spec.Members, seg.Spec.Servers, seg.Spec.Observers = nodesOf(a.Members), nodesOf(a.Servers), nodesOf(a.Observers)
 	for _, k := range a.Admins {
