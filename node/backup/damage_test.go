@@ -430,7 +430,9 @@ func TestProve(t *testing.T) {
 		require.ErrorContains(t, err, "has no entry at lsn")
 
 		gone := timeline.whole[len(timeline.whole)-2]
-		w.with(func() { maps.DeleteFunc(w.objects, func(name string, _ []byte) bool { return strings.HasSuffix(name, gone.leaf()) }) })
+		w.with(func() {
+			maps.DeleteFunc(w.objects, func(name string, _ []byte) bool { return strings.HasSuffix(name, gone.leaf()) })
+		})
 		p, err = w.backup().Prove(t.Context(), end.LSN, end.Digest)
 		require.NoError(t, err)
 		require.Equal(t, gone.end.LSN+1, p.From)
