@@ -14,6 +14,7 @@ import (
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/cmd/ledgerd/ledgercli"
+	"ledgerd/cmd/ledgerd/notarycli"
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/bucket"
@@ -25,6 +26,7 @@ import (
 	"ledgerd/ledger/dev"
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
+	"ledgerd/node/notaryrpc"
 	"ledgerd/node/sqlport"
 	"ledgerd/node/topicsources"
 )
@@ -36,12 +38,12 @@ func program() node.Program {
 		Name:     "ledgerd",
 		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
 		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind(), notary.Kind()},
-		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
+		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service(), notaryrpc.Service()},
 	}
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics"), {Commands: describe}, {Commands: addPostgres}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics", notary.App), notarycli.Extension(), {Commands: describe}, {Commands: addPostgres}}
 }
 
 func describe(_ cli.Console, root *cobra.Command) {

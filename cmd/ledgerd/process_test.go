@@ -319,7 +319,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	stdout := must(t, "verify", "--home", dir, "--json")
 	var all []offline.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
-	require.Len(t, all, 4)
+	require.Len(t, all, 5)
 	require.Equal(t, kv.App, all[0].App)
 	require.True(t, all[0].Equal)
 	require.GreaterOrEqual(t, all[1].LSN, consensus.LSN(5))

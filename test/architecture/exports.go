@@ -17,7 +17,7 @@ var published = []string{
 	"apps/kit/httpapi", "apps/kit/importer", "apps/kit/memstate", "apps/kit/apptest",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
-	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli",
+	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli", "cmd/ledgerd/notarycli",
 }
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -74,14 +75,23 @@ func dev(t *testing.T, home string) *exec.Cmd {
 // this entry any more, so the node runs, but it never returns the entry. A node that must apply the
 // entry ends and names its LSN.
 func TestDamagedLogTable(t *testing.T) {
-	home, c := history(t, func(n *process.Node) { n.Terminate(t) })
+	lsn := markedBlock
+	home, c := history(t, func(n *process.Node) {
+		for ; ; lsn++ { // the notary's entries lie between the ledger's
+			a := call(t, n, "log_read", lsn, lsn+1)
+			require.Nil(t, a.Error)
+			if strings.Contains(string(a.Result), fmt.Sprintf("%x", mark)) {
+				break
+			}
+		}
+		n.Terminate(t)
+	})
 	damage(t, logDir(home), "*.sst")
 	remove(t, home, "*.parity")
 
 	n := process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
-	lsn := fmt.Sprintf("%#x", markedBlock)
-	a := call(t, n, "log_read", lsn, fmt.Sprintf("%#x", markedBlock+1))
+	a := call(t, n, "log_read", lsn, lsn+1)
 	require.NotNil(t, a.Error, "a damaged entry was given out: %s", a.Result)
 	require.Contains(t, a.Error.Message, "corrupt")
 	require.Contains(t, a.Error.Message, "lsn ", "it names the position")

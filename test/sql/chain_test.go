@@ -138,7 +138,7 @@ func TestIsolation(t *testing.T) {
 	n := startNode(t)
 	c := n.connect(t)
 	for level, added := range map[pgx.TxIsoLevel]int64{"": 0, pgx.Serializable: 0, pgx.RepeatableRead: 0, pgx.ReadCommitted: 1} {
-		for _, table := range []string{"chain.blocks", "log.entries"} {
+		for _, table := range []string{"chain.blocks", "log.entries WHERE application = 'ledger'"} {
 			tx, err := c.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: level})
 			require.NoError(t, err)
 			before := value[int64](t, c, "SELECT count(*) FROM "+table)

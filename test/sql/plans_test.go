@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/contracts/artifacts"
 	"ledgerd/test/internal/emitter"
+	"ledgerd/test/testenv"
 )
 
 // TestPlans runs random queries on the virtual tables, and on copies without indexes. The answers
@@ -86,7 +87,7 @@ func TestLargeBlocks(t *testing.T) {
 	require.Equal(t, slices.Repeat([]int64{300}, 100), values(t, c, count, 33))
 }
 
-// startBusyNode returns a node with some rows in each table.
+// startBusyNode returns an idle node with some rows in each table.
 func startBusyNode(t *testing.T) *ledgerNode {
 	n := startNode(t, "--kv", "127.0.0.1:0")
 	store, err := clientv3.New(clientv3.Config{Endpoints: []string{n.KV}, Logger: zap.NewNop()})
@@ -103,6 +104,17 @@ func startBusyNode(t *testing.T) *ledgerNode {
 	const lists = "6040600052" + "6040602052" + "6002604052"
 	const topic = "4a39dc06d4c0dbc64b70af90fd698a233a518aa5d07e595d983b8c0526c8f7fb"
 	n.send(t, 0, nil, nil, common.FromHex(lists+"333333"+"7f"+topic+"60a06000a4"))
+
+	// The log grows until the notary has marked the last entry, and has signed that mark.
+	c := n.connect(t)
+	var mark []int64
+	testenv.Eventually(t, "the notary marks the last entry", func() bool {
+		mark = values(t, c, "SELECT leaf FROM notary.leaves WHERE lsn > (SELECT max(lsn) FROM log.entries WHERE application = 'ledger') ORDER BY leaf DESC")
+		return len(mark) > 0
+	})
+	testenv.Retry(t, "the notary signs the mark", func() error {
+		return n.Client.Client().Call(nil, "notary_getReceipt", map[string]any{"leaf": mark[0]})
+	})
 	return n
 }
 

@@ -223,9 +223,16 @@ func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *
 	return b, err
 }
 
+// backupVerifyFlags are the flags of `ledgerd backup verify`.
+type backupVerifyFlags struct {
+	placeFlags
+	json            bool
+	receipt, policy string
+	verifyReceipt   func(cmd *cobra.Command, receipt, policy string) (consensus.LSN, consensus.Digest, error)
+}
+
 func (c Console) backupVerify() *cobra.Command {
-	var f placeFlags
-	var asJSON bool
+	var f backupVerifyFlags
 	cmd := &cobra.Command{
 		Use:   "verify (--home DIR | --from URL)",
 		Short: "Check the digests and signatures of a backup",
@@ -242,15 +249,32 @@ It names each missing, damaged or foreign object, and then exits with code 65. I
 ` + placeHelp,
 		Example: `  ledgerd backup verify --home ./node
   ledgerd backup verify --from /mnt/backup --backup-key backup.key`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBackupVerify(cmd.Context(), f, asJSON) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBackupVerify(cmd, f) },
 	}
 	cmd.Flags().StringVar(&f.dir, "home", "", "home `DIR` of a node with the backup's settings; the node may run")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON")
 	f.add(cmd)
+	if i := slices.IndexFunc(c.Extensions, func(e Extension) bool { return e.Receipt != nil }); i >= 0 {
+		f.verifyReceipt = c.Extensions[i].Receipt
+		cmd.Flags().StringVar(&f.receipt, "receipt", "", "also check that the backup's entries lead to the receipt in this `FILE`; reads them a second time")
+		cmd.Flags().StringVar(&f.policy, "policy", "", "`FILE` with the policy for --receipt")
+		cmd.Example += "\n  ledgerd backup verify --from /mnt/backup --receipt contract.tlog-proof --policy consortium.policy"
+	}
 	return cmd
 }
 
-func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool) (err error) {
+func (c Console) runBackupVerify(cmd *cobra.Command, f backupVerifyFlags) (err error) {
+	ctx := cmd.Context()
+	var lsn consensus.LSN
+	var digest consensus.Digest
+	withReceipt := cmd.Flags().Changed("receipt")
+	if withReceipt {
+		if lsn, digest, err = f.verifyReceipt(cmd, f.receipt, f.policy); err != nil {
+			return err
+		}
+	} else if f.policy != "" {
+		return Usagef("--policy needs --receipt")
+	}
 	var opts node.Options
 	if f.dir != "" {
 		if opts, err = c.LoadHome(home.Home(f.dir)); err != nil {
@@ -268,14 +292,23 @@ func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool)
 		}
 	}
 	bar := NewProgress(c.Stderr, "verifying")
-	r, err := b.Verify(ctx, bar.Set)
+	var r struct {
+		backup.Report
+		Proven *backup.Proven `json:"proven,omitempty"`
+	}
+	r.Report, err = b.Verify(ctx, bar.Set)
 	if bar.End(); err != nil {
 		return err
 	}
 	if len(r.Problems) > 0 {
 		return errors.Join(r.Problems...)
 	}
-	return c.Print(asJSON, r, func(w io.Writer) {
+	if withReceipt {
+		if r.Proven, err = b.Prove(ctx, lsn, digest); err != nil {
+			return fmt.Errorf("the receipt is valid, but does not prove this backup: %w", err)
+		}
+	}
+	return c.Print(f.json, r, func(w io.Writer) {
 		fmt.Fprintf(w, "network     %v\nverified    %d snapshots, %d chunks of entries\n", r.Network, r.Snapshots, r.Chunks)
 		if r.Files > 0 {
 			fmt.Fprintf(w, "history     %d closed files\n", r.Files)
@@ -285,6 +318,9 @@ func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool)
 		}
 		for _, s := range r.Timelines {
 			fmt.Fprintf(w, "timeline %-2d from lsn %d (%s) to lsn %d (%s)\n", s.Timeline, s.From.LSN, s.From.Time(), s.To.LSN, s.To.Time())
+		}
+		if p := r.Proven; p != nil {
+			fmt.Fprintf(w, "receipt     proves the entries from lsn %d to lsn %d of timeline %d; it does not cover later entries or snapshots\n", p.From, p.To, p.Timeline)
 		}
 	})
 }

@@ -58,6 +58,9 @@ type Extension struct {
 	Chain Chain
 	// OnLogger gets the logger of a node before the node opens, for the messages of libraries.
 	OnLogger func(*slog.Logger)
+	// Receipt verifies the receipt in a file with the policy in another, and returns a position of the log that
+	// the receipt proves. It gives `backup verify` the flags --receipt and --policy.
+	Receipt func(cmd *cobra.Command, receipt, policy string) (consensus.LSN, consensus.Digest, error)
 }
 
 // A Chain makes the part of a genesis file that belongs to a blockchain. Package ledgercli has one.

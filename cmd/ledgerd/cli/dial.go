@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
@@ -88,8 +89,8 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 	return opts, nil
 }
 
-// connection returns the given flags that say how to reach the node, for a hint. It leaves out a token.
-func (f *clientFlags) connection() (text string) {
+// Connection returns the given flags that say how to reach the node, for a hint. It leaves out a token.
+func (f *clientFlags) Connection() (text string) {
 	for _, name := range []string{"home", "rpc", "tls-ca", "tls-cert", "tls-key"} {
 		if flag := f.cmd.Flags().Lookup(name); flag.Changed {
 			value := flag.Value.String()
@@ -177,6 +178,37 @@ func (f *RPCFlags) Call(ctx context.Context, result any, method string, params .
 	client := jsonrpc.NewClient(jsonrpc.HTTPURL(f.URL), opts)
 	defer client.Close()
 	return client.Call(ctx, result, method, params...)
+}
+
+// VerifiedSegments returns the log's segments without trust in the node. The checkpoint fixes the segments up to
+// its epoch, and the administrators must have signed each later one. The node may conceal the newest segments.
+// If it lies otherwise, the error is a consensus.ErrCheckpoint.
+func (f *RPCFlags) VerifiedSegments(ctx context.Context, trusted consensus.Checkpoint) ([]consensus.Segment, error) {
+	client, err := f.dial()
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	segments, err := client.CheckedSegments(ctx)
+	if err != nil {
+		return nil, err
+	} else if trusted.Epoch == 0 || uint64(len(segments)) < uint64(trusted.Epoch) {
+		return nil, fmt.Errorf("%w: the node has only %d segments, and the checkpoint is of epoch %d", consensus.ErrCheckpoint, len(segments), trusted.Epoch)
+	} else if err := trusted.Verify(segments); err != nil {
+		return nil, err
+	}
+	catalog := f.cmd.Context().Value(consoleKey{}).(Console).Program.Catalog()
+	for i := int(trusted.Epoch); i < len(segments); i++ {
+		last := segments[i-1]
+		end, err := client.SegmentEnd(ctx, last.Epoch)
+		if err != nil {
+			return nil, err
+		} else if err := catalog.VerifyEnd(last, end); err != nil {
+			return nil, fmt.Errorf("%w: the end of epoch %d: %v", consensus.ErrCheckpoint, last.Epoch, err)
+		}
+		segments[i] = *end.Next(last)
+	}
+	return segments, nil
 }
 
 func (f *RPCFlags) dial() (logapi.Client, error) {

@@ -75,7 +75,7 @@ var exitCodes = []exitRow{
 		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},
 	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
 		is(consensus.ErrEngineFailed)},
-	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
+	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position. Also: a receipt does not verify", "do not restart; restore the home, or rebuild it from the log",
 		is(consensus.ErrCorrupt, apply.ErrLogBehind, snapshot.ErrBad, backup.ErrBad)},
 	{ExitMismatch, "the data or the other nodes belong to another chain than the genesis, the checkpoint or the flags; or this program lacks an engine or application of the network",
 		"use the home of this genesis; compare peer.checkpoint with `ledgerd log status` of a node that you trust",
@@ -96,6 +96,21 @@ var exitCodes = []exitRow{
 // ErrOtherChain means that a flag asks for another chain than the data directory holds.
 var ErrOtherChain = errors.New("holds another chain")
 
+// Wrap gives an error this exit code, for a cause that has no sentinel. It returns nil for nil.
+func (c ExitCode) Wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return codedError{err, c}
+}
+
+type codedError struct {
+	error
+	code ExitCode
+}
+
+func (e codedError) Unwrap() error { return e.error }
+
 // CodeOf finds the exit code of an error.
 func CodeOf(err error) ExitCode {
 	if err == nil {
@@ -103,6 +118,9 @@ func CodeOf(err error) ExitCode {
 	}
 	if ended, ok := errors.AsType[*launch.Ended](err); ok && ended.Code > 0 {
 		return ExitCode(ended.Code) // `testnet up` ends with the code of the node, which is from this table
+	}
+	if coded, ok := errors.AsType[codedError](err); ok {
+		return coded.code
 	}
 	for _, row := range exitCodes {
 		if row.is != nil && row.is(err) {

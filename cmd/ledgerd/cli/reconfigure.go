@@ -499,7 +499,7 @@ func (c Console) writeRequest(f reconfigureFlags, q request.Asked, now requestCh
 		printLines(w, append(request.Compare(f.catalog, q.Last, q.Spec), now.lines()...))
 		fmt.Fprintf(w, "wrote request %v to %s\n", q.Hash(), f.out)
 		fmt.Fprintf(w, "sign it:  ledgerd keys sign %s --key KEY\n", f.out)
-		fmt.Fprintf(w, "send it:  ledgerd log reconfigure --request %s --sig SIGNATURE%s\n", f.out, f.connection())
+		fmt.Fprintf(w, "send it:  ledgerd log reconfigure --request %s --sig SIGNATURE%s\n", f.out, f.Connection())
 	})
 }
 

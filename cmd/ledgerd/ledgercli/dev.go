@@ -59,12 +59,14 @@ func (c commands) dev() *cobra.Command {
 HTTP, websocket, /metrics, /healthz and /readyz are on one port. The key-value store, for clients of etcd, has another,
 and so has SQL: the database ledger shows the chain, and the database postgres is real PostgreSQL, if that is installed.
 Topics have a port for clients of Kafka, and one for HTTP. --zookeeper adds a port for clients of ZooKeeper.
+The notary gives receipts for documents. It gives none for transactions here, because this chain can take blocks back.
 
 The node answers Hardhat as Hardhat Network does, and every other client as Anvil does. --manner chooses one of the two
 for all clients. Anvil's other flags and aliases are accepted too, or refused with the reason.
 
 Without --datadir, the chain is gone when the node stops. With --datadir, the first start makes the directory with a
-config.toml and a genesis.json, and later starts use them. Everything acknowledged is durable.
+config.toml and a genesis.json, and later starts use them. So it keeps the applications of that first start.
+Everything acknowledged is durable.
 
 When the node is ready, it prints one line on stdout:
 ready http=http://127.0.0.1:8545 ws=ws://127.0.0.1:8545 kv=http://127.0.0.1:2379 sql=postgres://127.0.0.1:5432/ledger kafka=127.0.0.1:9092 apps=http://127.0.0.1:8550

@@ -1,0 +1,82 @@
+package notarycli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/apps/notary"
+	"ledgerd/apps/notary/receipt"
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus"
+	"ledgerd/rpc/logapi"
+)
+
+type policyFlags struct {
+	cli.RPCFlags
+	witnesses int
+	trusted   consensus.Checkpoint
+}
+
+func (c commands) policy() *cobra.Command {
+	var f policyFlags
+	cmd := &cobra.Command{
+		Use:   "policy",
+		Short: "Print the keys that must have signed a receipt",
+		Long: `Prints the policy of the present members, in the format of c2sp.org/tlog-policy. Whoever makes a policy decides which
+receipts are valid, so ask a node that you trust.
+
+New receipts need a new policy after a change of the members, a recovery or a restore. Keep the old policy for the old
+receipts. Its last line has a checkpoint of the log's segments, if the client may read the log. With that checkpoint,
+the command need not trust the node: it verifies the administrators' signatures of each later change, and computes
+the policy itself. A node can still conceal the newest changes.`,
+		Example: `  ledgerd notary policy --home ./node > consortium.policy
+  ledgerd notary policy --witnesses 2 --checkpoint 3:5be12e7d2c03a9507ae265ecf5b5356885a53393a2029d241394997265a1a25a > next.policy`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			text, at, err := f.fetch(cmd.Context())
+			if err != nil {
+				return err
+			} else if at.Epoch != 0 {
+				text += fmt.Sprintf("\n# To verify a later policy: %s --checkpoint %v\n", cmd.CommandPath(), at)
+			}
+			_, err = fmt.Fprint(c.Stdout, printable(text))
+			return err
+		},
+	}
+	f.Add(cmd)
+	cmd.Flags().IntVar(&f.witnesses, "witnesses", 0, "also demand the signatures of `N` outside witnesses")
+	cmd.Flags().Func("checkpoint", "trust only this `EPOCH:HASH`, from an earlier policy or from \"ledgerd log status\"", func(text string) (err error) {
+		f.trusted, err = consensus.ParseCheckpoint(text)
+		return err
+	})
+	return cmd
+}
+
+// fetch returns the policy, and a checkpoint of its segments or of earlier ones. The checkpoint is zero if the
+// client may not read the log.
+func (f *policyFlags) fetch(ctx context.Context) (text string, at consensus.Checkpoint, err error) {
+	var status logapi.Status
+	if f.trusted.Epoch == 0 && f.Call(ctx, &status, "log_status") == nil {
+		at, _ = consensus.ParseCheckpoint(status.Checkpoint)
+	}
+	if err := f.Call(ctx, &text, "notary_getPolicy", f.witnesses); err != nil {
+		return "", at, err
+	}
+	offered, err := receipt.ParsePolicy([]byte(text))
+	if err != nil {
+		return "", at, fmt.Errorf("the node's answer: %w", err)
+	} else if f.trusted.Epoch == 0 {
+		return text, at, nil
+	}
+	segments, err := f.VerifiedSegments(ctx, f.trusted)
+	if err != nil {
+		return "", at, err
+	} else if !segments[len(segments)-1].Spec.HasAuthors() {
+		return "", at, errors.New("the network has no members, so only its node knows the key that signs; omit --checkpoint")
+	}
+	// The node may choose the log's key, because a signature of the log counts for no member.
+	text, err = notary.Policy(segments, offered.Log().Public, f.witnesses)
+	return text, consensus.CheckpointOf(segments), err
+}

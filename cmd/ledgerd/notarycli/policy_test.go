@@ -1,0 +1,64 @@
+package notarycli
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/notary"
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus"
+	"ledgerd/rpc/logapi"
+)
+
+// TestPolicyFromCheckpoint: with a checkpoint, a node cannot get members of its own into the policy.
+func TestPolicyFromCheckpoint(t *testing.T) {
+	adminKey, admin, _ := ed25519.GenerateKey(nil)
+	liarKey, liar, _ := ed25519.GenerateKey(nil)
+	spec := func(id uint64, name string, admin ed25519.PublicKey) consensus.Spec {
+		key, _, _ := ed25519.GenerateKey(nil)
+		return consensus.Spec{
+			Engine: "raft", Members: []consensus.Member{{ID: id, Name: name, NodeKey: key, PeerAddress: "127.0.0.1:9000"}},
+			Admins: []ed25519.PublicKey{admin}, Threshold: 1, Apps: map[string][]byte{notary.App: nil},
+		}
+	}
+	genesis := consensus.GenesisSegment(consensus.NetworkID{1}, spec(1, "founder", adminKey))
+	recovery := func(member string, signer ed25519.PrivateKey) *consensus.SignedRecovery {
+		r := consensus.Recovery{NetworkID: genesis.Network, Epoch: 2, Count: 1, Base: 9, Spec: spec(2, member, adminKey)}
+		return &consensus.SignedRecovery{Recovery: r, Signatures: []consensus.Signature{r.Sign(signer)}}
+	}
+	honest, forged := recovery("heir", admin), recovery("liar", liar)
+
+	offered, err := notary.Policy([]consensus.Segment{genesis, forged.Segment()}, liarKey, 0)
+	require.NoError(t, err)
+	first, end := genesis, honest
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var request struct{ Method string }
+		_ = json.NewDecoder(r.Body).Decode(&request)
+		_ = json.NewEncoder(w).Encode(map[string]any{"result": map[string]any{
+			"notary_getPolicy": offered,
+			"log_segments":     []logapi.Segment{logapi.NewSegment(first, consensus.Guarantees{}), logapi.NewSegment(forged.Segment(), consensus.Guarantees{})},
+			"log_segmentEnd":   logapi.Bytes(consensus.SegmentEnd{Recovery: end}.Encode()),
+		}[request.Method]})
+	}))
+	defer server.Close()
+	f := &fake{T: t, url: server.URL}
+	require.Equal(t, offered, f.run(cli.ExitOK, "policy $RPC"))
+
+	command := fmt.Sprint("policy $RPC --checkpoint ", consensus.CheckpointOf([]consensus.Segment{genesis}))
+	segments := []consensus.Segment{genesis, honest.Segment()}
+	want, err := notary.Policy(segments, liarKey, 0)
+	require.NoError(t, err)
+	require.Equal(t, fmt.Sprintf("%s\n# To verify a later policy: ledgerd notary policy --checkpoint %v\n", want, consensus.CheckpointOf(segments)), f.run(cli.ExitOK, command))
+
+	end = forged
+	require.Contains(t, f.run(cli.ExitMismatch, command), "the end of epoch 1")
+	first.Spec.Admins = []ed25519.PublicKey{liarKey}
+	require.Contains(t, f.run(cli.ExitMismatch, command), "the checkpoint is")
+	require.Contains(t, f.run(cli.ExitMismatch, fmt.Sprint("policy $RPC --checkpoint ", consensus.Checkpoint{Epoch: 3})), "only 2 segments")
+}
