@@ -62,6 +62,10 @@ func TestCeremonyRefusals(t *testing.T) {
 		refused(cli.ExitUsage, "another --port", "card", "--home", at("a"), "--port", port)
 	}
 	local := write("x.card", must(t, "card", "--home", at("x"), "--name", "x", "--host", "::1"))
+	for _, apps := range []string{"kv", "kv,notary"} {
+		said := must(t, "genesis", "--out", filepath.Join(t.TempDir(), "genesis.json"), "--apps", apps, a, b)
+		require.Equal(t, apps == "kv", strings.Contains(said, "add notary to --apps"), said)
+	}
 	refused(cli.ExitUsage, "cannot dial loopback", "genesis", "--out", at("genesis.json"), a, local)
 	refused(cli.ExitUsage, "start --genesis", "doctor", "--home", at("a"))
 	refused(cli.ExitCannotMake, write(home.Bundle, "older"), "genesis", "--out", at("genesis.json"), a, b)

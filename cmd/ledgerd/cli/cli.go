@@ -56,6 +56,8 @@ type Extension struct {
 	Commands func(c Console, root *cobra.Command)
 	// Chain lets `init` and `testnet` make networks with a chain.
 	Chain Chain
+	// Offer returns a note for the founders of a network about something that its first segment lacks, or "".
+	Offer func(consensus.Spec) string
 	// OnLogger gets the logger of a node before the node opens, for the messages of libraries.
 	OnLogger func(*slog.Logger)
 	// Receipt verifies the receipt in a file with the policy in another, and returns a position of the log that

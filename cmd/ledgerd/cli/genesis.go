@@ -112,6 +112,11 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		return made, usageError{err}
 	}
 	made = founded{out, filepath.Join(filepath.Dir(out), home.Bundle), chain.ChainID, chain.Notes, g.ID, g}
+	for _, e := range c.Extensions {
+		if e.Offer != nil && e.Offer(g.Spec()) != "" {
+			made.Notes = append(made.Notes, e.Offer(g.Spec()))
+		}
+	}
 	roots, err := authority.OfGenesis(g.Text)
 	if err != nil {
 		return made, usageError{err}

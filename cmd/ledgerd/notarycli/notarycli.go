@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/notary"
 	"ledgerd/apps/notary/receipt"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
@@ -26,6 +27,12 @@ type commands struct{ cli.Console }
 func Extension() cli.Extension {
 	return cli.Extension{
 		Commands: func(console cli.Console, root *cobra.Command) { cli.TaskProtect.Add(root, commands{console}.notary()) },
+		Offer: func(s consensus.Spec) string {
+			if len(s.Organisations) < 2 || s.Runs(notary.App) {
+				return ""
+			}
+			return "outsiders must trust a node of this network; add notary to --apps for receipts that anybody can verify"
+		},
 		Receipt: func(cmd *cobra.Command, file, policy string) (consensus.LSN, consensus.Digest, error) {
 			proven, err := verifyFile(cmd, file, policy)
 			return proven.Leaf.LSN, proven.Leaf.Digest, printableError(err)
