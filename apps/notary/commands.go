@@ -53,8 +53,8 @@ const (
 
 var errCommand = fmt.Errorf("%w: not a command of the notary", consensus.ErrInvalid)
 
-// Added is the result of statements.
-type Added struct {
+// An addition is the result of statements.
+type addition struct {
 	Leaf int64 `json:"leaf"` // the index of the first statement; the others follow it
 }
 
@@ -89,7 +89,7 @@ func Add(ctx context.Context, log apps.Log, hashes []string) (leaf int64, _ cons
 		return 0, 0, err
 	}
 	outcome, err := propose(ctx, log, command)
-	added, _ := outcome.Result.(Added)
+	added, _ := outcome.Result.(addition)
 	return added.Leaf, outcome.LSN, err
 }
 
@@ -141,7 +141,7 @@ func describe(command []byte) string {
 func audit(command []byte, result any, note func(apps.Action)) {
 	if count := statementsIn(command); count > 0 {
 		action := apps.Action{Kind: "add"}
-		if added, ok := result.(Added); ok {
+		if added, ok := result.(addition); ok {
 			action.Resource = fmt.Sprintf("leaves %d to %d", added.Leaf, added.Leaf+int64(count)-1)
 		}
 		note(action)
@@ -221,7 +221,7 @@ func (c *change) addStatements(command apps.Command, count int, refusal error) (
 	if refusal != nil {
 		return refusal, nil
 	}
-	added := Added{Leaf: c.size()}
+	added := addition{Leaf: c.size()}
 	if commit {
 		c.charge(command, count)
 		for hash := range slices.Chunk(command.Payload[1:], 32) {

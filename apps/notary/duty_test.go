@@ -63,7 +63,7 @@ func TestManyBlocks(t *testing.T) {
 		number, ended := n.endBlock()
 		n.members[2].proveBlock(number, ended, 2*time.Second)
 		m := n.members[2]
-		require.Equal(t, int64(number+1), m.Leaves())
+		require.Equal(t, int64(number+1), m.now().size())
 		require.NoError(t, m.read(m.now()).scan(t.Context(), 0, func(index int64, leaf receipt.Leaf) bool {
 			require.Equal(t, blockHash(uint64(index)), leaf.Hash)
 			return true
@@ -106,7 +106,7 @@ func TestLiarOnDuty(t *testing.T) {
 		go func() { // each of its checkpoints has one more leaf, and its marks come late
 			defer close(done)
 			for i := range 200 {
-				if command, err := liar.collect(t.Context(), liar.signers(), min(liar.now().Latest.Size+1, liar.Leaves())); err == nil {
+				if command, err := liar.collect(t.Context(), liar.signers(), min(liar.now().Latest.Size+1, liar.now().size())); err == nil {
 					_ = liar.send(command)
 				}
 				if time.Sleep(100 * time.Millisecond); i%12 == 0 {
@@ -135,10 +135,10 @@ func TestFalseCheckpoints(t *testing.T) {
 		require.NoError(t, liar.send([]byte{markCommand}))
 		liar.add(hashes(0, 5)...)
 		s := liar.signers()
-		good, err := liar.collect(t.Context(), s, liar.Leaves())
+		good, err := liar.collect(t.Context(), s, liar.now().size())
 		require.NoError(t, err)
 		head, lines := good[:1+checkpointHeadBytes], slices.Collect(slices.Chunk(good[1+checkpointHeadBytes:], memberLineBytes))
-		c := checkpoint{Origin: s.origin, Size: liar.Leaves(), Root: tlog.Hash(good[9:])}
+		c := checkpoint{Origin: s.origin, Size: liar.now().size(), Root: tlog.Hash(good[9:])}
 		line := func(key int, c checkpoint, unix uint64) []byte {
 			return slices.Concat(publicOf(key), cosignature(keyOf(key), c.text(), unix))
 		}

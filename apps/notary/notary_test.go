@@ -153,7 +153,7 @@ func TestSearchIsBounded(t *testing.T) {
 	testenv.NotShort(t)
 	n := openAlone(t, filepath.Join(t.TempDir(), App), func(err error) { t.Error(err) })
 	applyAt(t, n, 3, statements(1, 300))
-	for filler := statements(1000, MaxStatements); n.Leaves() < MaxScan+1000; {
+	for filler := statements(1000, MaxStatements); n.now().size() < maxScan+1000; {
 		applyAt(t, n, 10, filler)
 	}
 	_, err := n.FindStatement(t.Context(), consensus.Digest{31: 7}, time.Time{})

@@ -25,22 +25,19 @@ var (
 	ErrPending = errors.New("the receipt is not ready")
 )
 
-// MaxScan is the number of leaves that FindStatement looks at, because there is no index of the hashes.
-const MaxScan = 1_000_000
-
-// Leaves returns the size of this node's tree.
-func (n *Notary) Leaves() int64 { return n.now().size() }
+// maxScan is the number of leaves that FindStatement looks at, because there is no index of the hashes.
+const maxScan = 1_000_000
 
 // Policy is the function Policy for this node.
 func (n *Notary) Policy(witnesses int) (string, error) {
 	return Policy(n.env.Segments(), n.logKey(), witnesses)
 }
 
-// FindStatement returns the index of the first statement with a hash among MaxScan leaves. These are the leaves from a
+// FindStatement returns the index of the first statement with a hash among maxScan leaves. These are the leaves from a
 // time on, or the newest ones if the time is zero. Errors: ErrNotFound, and those of diskstate.DB.ReadFile.
 func (n *Notary) FindStatement(ctx context.Context, hash consensus.Digest, after time.Time) (int64, error) {
 	s, least := n.now(), uint64(max(after.UnixMilli(), 0))
-	from := max(s.size()-MaxScan, 0)
+	from := max(s.size()-maxScan, 0)
 	if !after.IsZero() {
 		from = s.firstBundle(func(p position) bool { return p.UnixMilli >= least })
 	}
@@ -54,12 +51,12 @@ func (n *Notary) FindStatement(ctx context.Context, hash consensus.Digest, after
 		} else if last, seen = leaf, seen+1; seen == 1 {
 			first = leaf
 		}
-		return found < 0 && seen < MaxScan
+		return found < 0 && seen < maxScan
 	})
 	switch at := func(l receipt.Leaf) string { return time.UnixMilli(int64(l.UnixMilli)).UTC().Format(time.RFC3339) }; {
 	case err != nil || found >= 0:
 		return found, err
-	case seen == MaxScan && s.size() > MaxScan:
+	case seen == maxScan && s.size() > maxScan:
 		return 0, fmt.Errorf("%w: the %d leaves from %s to %s lack the statement %v; search after a time just before it was added", ErrNotFound, seen, at(first), at(last), hash)
 	case !after.IsZero():
 		return 0, fmt.Errorf("%w: the notary has no statement %v after %s", ErrNotFound, hash, after.UTC().Format(time.RFC3339))
@@ -111,7 +108,7 @@ func (n *Notary) Receipt(ctx context.Context, leaf int64, witnesses int) (r rece
 	}
 	if err := who.checkWitnesses(witnesses); err != nil {
 		return r, err
-	} else if size := n.Leaves(); leaf < 0 || leaf >= size {
+	} else if size := n.now().size(); leaf < 0 || leaf >= size {
 		return r, fmt.Errorf("%w: there is no leaf %d; this node has %d leaves, counted from 0", ErrNotFound, leaf, size)
 	}
 	var c *checkpoint

@@ -15,6 +15,7 @@ var published = []string{
 	"consensus", "consensus/engine", "consensus/store", "consensus/disk", "consensus/logtest",
 	"apps", "apps/kit/apply", "apps/kit/port", "apps/kit/share", "apps/kit/statehash", "apps/kit/diskstate", "apps/kit/filestore",
 	"apps/kit/httpapi", "apps/kit/importer", "apps/kit/memstate", "apps/kit/apptest",
+	"apps/notary/receipt",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
 	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli", "cmd/ledgerd/notarycli",
