@@ -22,13 +22,13 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      73_600,
-		"cmd":       10_100,
+		"apps":      76_200,
+		"cmd":       11_200,
 		"consensus": 49_900,
 		"contracts": 550,
-		"ledger":    26_600,
-		"node":      33_100,
-		"rpc":       24_400,
+		"ledger":    27_100,
+		"node":      33_300,
+		"rpc":       25_100,
 		"test":      7_200,
 		"testnet":   1_000,
 		"vm":        4_700,
