@@ -146,6 +146,13 @@ ifdef LEDGERD_SCALE
 	cd test/etcd/programs && $(GO) test -tags e2e -c -o $(CURDIR)/bin/etcd/common go.etcd.io/etcd/tests/v3/common
 endif
 
+# torchwood's witness. With a version, `go install` ignores our module, so its dependencies stay out of go.mod.
+.PHONY: notary-programs
+notary-programs: bin/notary/litewitness
+
+bin/notary/litewitness:
+	GOBIN=$(CURDIR)/$(@D) $(GO) install $(patsubst %,filippo.io/torchwood/cmd/%@v0.9.0,witnessctl litewitness)
+
 # The libraries that test/postgres uses have a Go module and an npm package of their own.
 .PHONY: postgres-programs
 postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),$(addprefix bin/postgres/,python rails suites))

@@ -123,6 +123,10 @@ var shards = []part{
 		folders: words("apps test/atomic"), before: words("client-programs"),
 	},
 	{
+		name: "notary", about: "receipts under other people's verifiers and witness, through all engines, kills, a restore and a rewrite",
+		folders: words("apps/notary test/notary"), before: words("notary-programs"),
+	},
+	{
 		name: "faults", about: "bad input, greedy clients, rights, damaged files, failing applications, and the size of a home",
 		folders: words("test/access test/badinput test/faults test/ports test/repair"), before: words("etcd-programs"),
 	},
