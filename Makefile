@@ -439,6 +439,10 @@ bench-topics: nats apache-kafka ## the topics beside Apache Kafka and NATS JetSt
 bench-atomic: ## atomic commits beside their parts alone; writes its tables of docs/performance.md
 	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Atomic -benchtime 1x -timeout 30m
 
+.PHONY: bench-notary
+bench-notary: ## statements, the wait for a receipt, and transfers with and without the notary; writes its tables of docs/performance.md
+	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Notary -benchtime 1x -timeout 1h
+
 .PHONY: bench-hour
 bench-hour: ## an hour of 300 transfers a second on four members; writes its table of docs/performance.md
 	LEDGERD_HOUR=1h LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hour -benchtime 1x -timeout 90m
@@ -463,7 +467,7 @@ bench-peers: geth etcd-programs nats apache-kafka test/clients/node_modules/.led
 bench-ledger:
 	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions|Period'
 bench-apps:
-	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Kafka|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
+	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Kafka|Notary|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
 
 .PHONY: clean
 clean: ## remove what was built and fetched
