@@ -171,7 +171,13 @@ func (s *Supervisor) open(segments []consensus.Segment, r *Instance) (err error)
 		opts.Applying, opts.Recoveries = r.marker.set, note
 	}
 	damaged, report := context.WithCancelCause(context.Background())
-	r.App, err = s.states.open(kind, r.dir, local, s.metricsOf(kind.Name), report)
+	r.metrics = s.metricsOf(kind.Name)
+	defer func() {
+		if err != nil {
+			r.metrics.unregisterAll()
+		}
+	}()
+	r.App, err = s.states.open(kind, r.dir, local, r.metrics, report)
 	r.marker.opened()
 	if err != nil {
 		return errors.Join(err, r.marker.close())
@@ -211,6 +217,7 @@ func (s *Supervisor) retire(r Instance) {
 		f.err = apps.ErrStopped
 	}
 	s.set(name, nil, &f)
+	r.metrics.unregisterAll()
 	closed := make(chan error, 1)
 	go func() { closed <- r.close() }()
 	select {

@@ -3,6 +3,7 @@ package supervisor
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,10 +16,11 @@ import (
 type appMetrics struct {
 	prometheus.Registerer
 	stuck func() bool
+	added *sync.Map // its keys are the registered *guarded
 }
 
 func (s *Supervisor) metricsOf(app string) appMetrics {
-	return appMetrics{s.opts.Registerer, func() bool {
+	return appMetrics{Registerer: s.opts.Registerer, added: new(sync.Map), stuck: func() bool {
 		_, p := s.App(app)
 		if p == nil {
 			return true
@@ -30,9 +32,16 @@ func (s *Supervisor) metricsOf(app string) appMetrics {
 
 // Register implements prometheus.Registerer. Unregister needs no wrapper, because it compares descriptions.
 func (m appMetrics) Register(c prometheus.Collector) error {
-	err := m.Registerer.Register(guarded{c, m.stuck, make(chan struct{}, 1)})
-	if already, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
-		if other, ok := already.ExistingCollector.(guarded); ok {
+	g, descs := &guarded{Collector: c, stuck: m.stuck, busy: make(chan struct{}, 1)}, make(chan *prometheus.Desc)
+	go func() { defer close(descs); c.Describe(descs) }()
+	for desc := range descs {
+		g.descs = append(g.descs, desc)
+	}
+	err := m.Registerer.Register(g)
+	if err == nil {
+		m.added.Store(g, nil)
+	} else if already, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
+		if other, ok := already.ExistingCollector.(*guarded); ok {
 			return prometheus.AlreadyRegisteredError{ExistingCollector: other.Collector, NewCollector: c}
 		}
 	}
@@ -48,15 +57,31 @@ func (m appMetrics) MustRegister(all ...prometheus.Collector) {
 	}
 }
 
+// unregisterAll removes the metrics of a state that is closed, so that the next state can register them again.
+func (m appMetrics) unregisterAll() {
+	for g := range m.added.Range {
+		m.Unregister(g.(*guarded))
+	}
+	m.added.Clear()
+}
+
 // A guarded collector gives no metrics if it blocks while its application is stuck.
 type guarded struct {
 	prometheus.Collector
+	descs []*prometheus.Desc // kept, because a collector may describe itself by collecting
 	stuck func() bool
 	busy  chan struct{} // full during a call of the collector, so at most one goroutine blocks
 }
 
+// Describe implements prometheus.Collector.
+func (g *guarded) Describe(to chan<- *prometheus.Desc) {
+	for _, desc := range g.descs {
+		to <- desc
+	}
+}
+
 // Collect implements prometheus.Collector.
-func (g guarded) Collect(to chan<- prometheus.Metric) {
+func (g *guarded) Collect(to chan<- prometheus.Metric) {
 	var collected chan []prometheus.Metric
 	for turn, poll := g.busy, time.Tick(100*time.Millisecond); ; {
 		select {

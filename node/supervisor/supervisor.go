@@ -116,9 +116,10 @@ type Instance struct {
 	From    consensus.LSN       // the first LSN of the application
 	Handler func() http.Handler // of an apps.Server; made at the first call
 
-	epochs int // number of segments when it was opened
-	dir    string
-	marker *crashMarker // nil: none
+	epochs  int // number of segments when it was opened
+	dir     string
+	marker  *crashMarker // nil: none
+	metrics appMetrics
 
 	// earlier has the directories of former states. They are deleted when the application has applied
 	// the log up to caughtUp.
