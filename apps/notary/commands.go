@@ -231,14 +231,25 @@ func (c *change) addStatements(command apps.Command, count int, refusal error) (
 	return added, nil
 }
 
-// payer returns the organisation of the member that has signed a command, because a member can name any origin.
+// payer returns whose quota a command uses: "bank-a", or "bank-a at bank-b" for bank-a's client or observer at a member
+// of bank-b. Those cannot use the quota of bank-b, which would never get it back. Nor can they use the one of bank-a,
+// because a lying member can name any client.
 func (c *change) payer(command apps.Command) string {
-	return c.segments[len(c.segments)-1].Spec.OrganisationOf(command.Author)
+	spec := &c.segments[len(c.segments)-1].Spec
+	host := spec.OrganisationOf(command.Author)
+	guest, known := spec.Organisation(cmp.Or(command.ClientOrganisation, spec.OrganisationOf(command.Origin)))
+	if known && guest.Name != host {
+		return guest.Name + " at " + host
+	}
+	return host
 }
 
 func (c *change) checkQuota(command apps.Command, leaves int) error {
-	used := c.Used[c.payer(command)]
-	return command.Meter.Resize(used, used+int64(leaves)*receipt.LeafBytes)
+	payer := c.payer(command)
+	if err := command.Meter.Resize(c.Used[payer], c.Used[payer]+int64(leaves)*receipt.LeafBytes); err != nil {
+		return fmt.Errorf("%w: the statements of %s have %d bytes; the administrators can raise %s.%s", err, cmp.Or(payer, "this network"), c.Used[payer], App, apps.QuotaParam)
+	}
+	return nil
 }
 
 func (c *change) charge(command apps.Command, leaves int) {
@@ -271,7 +282,7 @@ func (c *change) mark(ctx context.Context, command apps.Command) (result any, _ 
 	if err := command.Meter.Charge(len(hashes)*leafSteps, 0); err != nil {
 		return err, nil
 	}
-	origin, next := originOf(c.segments), first+uint64(len(hashes))
+	origin, next := originAt(c.segments, c.entry, c.Origin), first+uint64(len(hashes))
 	if next == c.NextBlock && origin == c.Origin && c.entry.UnixMilli < c.Marked.UnixMilli+markPause {
 		if err := c.checkQuota(command, 1); err != nil {
 			return err, nil
@@ -303,9 +314,9 @@ func (c *change) storeCheckpoint(meter *apps.Meter, b []byte) error {
 		return err
 	}
 	author, signature := ed25519.PublicKey(slices.Clone(head[40:72])), head[72:]
-	s := signersOf(c.segments, author)
+	s := signersOf(c.segments, c.Origin, author)
 	next := checkpoint{Origin: s.origin, Size: int64(binary.BigEndian.Uint64(head)), Root: tlog.Hash(head[8:]), Signers: s.id, Author: author}
-	if next.Size <= 0 || next.Origin == c.Latest.Origin && next.Size <= c.Latest.Size {
+	if !s.begun() || next.Size <= 0 || next.Origin == c.Latest.Origin && next.Size <= c.Latest.Size {
 		return errOvertaken
 	}
 	text, log := next.text(), receipt.LogKey(s.origin, author)

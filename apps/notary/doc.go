@@ -21,10 +21,10 @@
 //  3. Apply stores a checkpoint only if a majority of the members have signed it, and verifies each
 //     signature that it stores. A replica whose tree has another root stops with consensus.ErrDiverged.
 //  4. All checkpoints of one origin are consistent. The origin changes with each recovery, restore and skip,
-//     because these may remove leaves.
+//     because these may remove leaves. Only old copies of the homes can break this, and witnesses notice that.
 //  5. Only the entries of other applications and a new segment cause a mark. So an idle network appends nothing.
 //  6. No write waits for a signature or a witness, and a node without Env.NoteKey signs nothing.
-//  7. The statements of each organisation have their own quota. The marks of an honest member are free.
+//  7. No organisation can use another's quota. The marks of an honest member are free.
 //
 // # Files
 //

@@ -201,8 +201,7 @@ func (d *duty) patience(s *signers) (time.Duration, bool) {
 
 // round does what has waited for long enough.
 func (d *duty) round(ctx context.Context) error {
-	s := d.signers()
-	patience, member := d.patience(s)
+	patience, member := d.patience(d.signers())
 	if !member || time.Since(d.oldest()) < patience {
 		return nil
 	}
@@ -214,7 +213,7 @@ func (d *duty) round(ctx context.Context) error {
 			return err
 		}
 	}
-	now := d.now()
+	now, s := d.now(), d.signers()
 	if now.Latest.Origin == s.origin && now.Latest.Size == now.size() {
 		return nil
 	}

@@ -187,7 +187,7 @@ func (m *member) tryProve(leaf int64, witnesses int, within time.Duration) (rece
 	ctx, cancel := context.WithTimeout(m.network.Context(), within)
 	defer cancel()
 	r, err := m.Receipt(ctx, leaf, witnesses)
-	text, policyErr := Policy(m.Segments(), publicOf(3), witnesses)
+	text, policyErr := Policy(m.Segments(), receipt.LogKey(m.now().Origin, publicOf(3)), witnesses)
 	if err := errors.Join(err, policyErr); err != nil {
 		return receipt.Proven{}, err
 	}

@@ -107,12 +107,12 @@ func (n *Notary) logKey() ed25519.PublicKey {
 
 // signers returns the signers of new checkpoints, with their writers.
 func (n *Notary) signers() *signers {
-	segments := n.env.Segments()
+	marked, segments := n.now().Origin, n.env.Segments()
 	last := segments[len(segments)-1].Identity
-	if s := n.newest.Load(); s != nil && s.segment == last && n.env.NoteKey != nil { // otherwise logKey may change
+	if s := n.newest.Load(); s != nil && s.segment == last && s.marked == marked && n.env.NoteKey != nil { // otherwise logKey may change
 		return s
 	}
-	s, w := signersOf(segments, n.logKey()), apps.WritersOf(segments, App)
+	s, w := signersOf(segments, marked, n.logKey()), apps.WritersOf(segments, App)
 	for _, m := range s.members {
 		if !w.Spec.HasAuthors() || w.Member(m.member.String()) == nil {
 			s.writers = append(s.writers, m)
@@ -122,7 +122,7 @@ func (n *Notary) signers() *signers {
 	return s
 }
 
-// Size implements apps.Sized. Each organisation has the whole quota, so Size returns the most that one has used.
+// Size implements apps.Sized. Each payer has the whole quota, so Size returns the most that one has used.
 func (n *Notary) Size() (most int64) {
 	for _, used := range n.now().Used {
 		most = max(most, used)

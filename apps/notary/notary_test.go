@@ -189,18 +189,22 @@ func TestOrigin(t *testing.T) {
 		return consensus.Spec{Members: members, Apps: map[string][]byte{App: consensus.EncodeParams(params)}}
 	}
 	segments := []consensus.Segment{consensus.GenesisSegment(consensus.NetworkID{1}, runs(nil))}
+	origin := originAt(segments, &consensus.Entry{}, "")
+	require.NotEqual(t, origin, originAt(segments, &consensus.Entry{Digest: consensus.Digest{1}}, ""), "the same segments were used twice")
 	next := func(spec consensus.Spec, recovery uint64) (sameOrigin, samePolicy bool) {
-		before := segments
-		epoch := len(segments) + 1
+		before, epoch := signersOf(segments, origin, nil), len(segments)+1
+		old, _ := Policy(segments, receipt.LogKey(origin, publicOf(0)), 0)
 		segments = append(segments, consensus.Segment{
 			Network: consensus.NetworkID{1}, Epoch: consensus.Epoch(epoch), Base: consensus.LSN(10 * epoch), Identity: consensus.Digest{byte(epoch)}, Recovery: recovery, Spec: spec,
 		})
-		old, _ := Policy(before, publicOf(0), 0)
-		policy, _ := Policy(segments, publicOf(0), 0)
+		begun := signersOf(segments, origin, nil).begun()
+		origin = originAt(segments, &consensus.Entry{Digest: consensus.Digest{byte(epoch)}}, origin)
+		require.Equal(t, begun, origin == before.origin)
+		policy, _ := Policy(segments, receipt.LogKey(origin, publicOf(0)), 0)
 		if old != "" && policy != "" {
-			require.Equal(t, old == policy, signersOf(before, nil).id == signersOf(segments, nil).id)
+			require.Equal(t, old == policy, before.id == signersOf(segments, origin, nil).id)
 		}
-		return originOf(before) == originOf(segments), old == policy
+		return begun, old == policy
 	}
 	both := func(a, b bool) [2]bool { return [2]bool{a, b} }
 	byzantine, fewer := runs(nil), runs(nil)
@@ -210,8 +214,27 @@ func TestOrigin(t *testing.T) {
 	require.Equal(t, both(false, false), both(next(runs(nil), 1)))
 	require.Equal(t, both(true, true), both(next(runs(nil), 0)))
 	require.Equal(t, both(false, false), both(next(runs(map[string]string{apps.SkipParam: "7"}), 0)))
-	before := originOf(segments)
+	before := origin
 	next(consensus.Spec{Members: members}, 0)
 	next(runs(nil), 0)
-	require.NotEqual(t, before, originOf(segments), "the notary was removed and added again")
+	require.NotEqual(t, before, origin, "the notary was removed and added again")
+}
+
+// TestPayer: a guest uses neither its host's quota nor the one of its own members, and a liar invents no further ones.
+func TestPayer(t *testing.T) {
+	c := change{segments: []consensus.Segment{{Spec: consensus.Spec{Organisations: []consensus.Organisation{
+		{Name: "a", Nodes: []string{"a1", "a-observer"}}, {Name: "b", Nodes: []string{"b1"}},
+	}}}}}
+	for _, want := range []struct {
+		payer string
+		apps.Command
+	}{
+		{"a", apps.Command{Author: "a1"}},
+		{"a", apps.Command{Author: "a1", Origin: "a-observer"}},
+		{"a", apps.Command{Author: "a1", ClientOrganisation: "nobody"}},
+		{"b at a", apps.Command{Author: "a1", ClientOrganisation: "b"}},
+		{"a at b", apps.Command{Author: "b1", Origin: "a-observer"}},
+	} {
+		require.Equal(t, want.payer, c.payer(want.Command))
+	}
 }

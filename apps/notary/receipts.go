@@ -22,15 +22,22 @@ var (
 	ErrNotFound = errors.New("not found")
 	// ErrPending means that a receipt needs a mark or signatures that have not come before the context ended. A
 	// later call may succeed.
-	ErrPending = errors.New("the receipt is not ready")
+	ErrPending = errors.New("not ready")
 )
 
 // maxScan is the number of leaves that FindStatement looks at, because there is no index of the hashes.
 const maxScan = 1_000_000
 
-// Policy is the function Policy for this node.
-func (n *Notary) Policy(witnesses int) (string, error) {
-	return Policy(n.env.Segments(), n.logKey(), witnesses)
+// Policy is the function Policy for this node. It waits for the first mark of the history until ctx ends, and then
+// returns an ErrPending.
+func (n *Notary) Policy(ctx context.Context, witnesses int) (string, error) {
+	s, err := n.await(ctx, func(s *state) bool {
+		return strings.HasPrefix(s.Origin, originPrefix(n.env.Segments())) && n.logKey() != nil
+	})
+	if err != nil {
+		return "", fmt.Errorf("%w: the policy waits for the notary's first mark, which needs a quorum", ErrPending)
+	}
+	return Policy(n.env.Segments(), receipt.LogKey(s.Origin, n.logKey()), witnesses)
 }
 
 // FindStatement returns the index of the first statement with a hash among maxScan leaves. These are the leaves from a

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,8 +18,21 @@ import (
 	"ledgerd/consensus"
 )
 
-// originOf returns the name of the history in the last of the segments (invariant 4).
-func originOf(segments []consensus.Segment) string {
+// An origin is ledgerd/NETWORK/SEGMENT-DIGEST (invariant 4). SEGMENT is from the identity of the segment that has
+// begun the history. That alone would not do, because the same recovery or the same genesis can be used twice. So
+// DIGEST is from the log's digest at the history's first mark, whose record has random bytes.
+var validOrigin = regexp.MustCompile(`^ledgerd/[0-9a-f]{16}/[0-9a-f]{12}-[0-9a-f]{12}$`)
+
+// originAt returns the origin at a mark in the last of the segments, given the origin at the mark before.
+func originAt(segments []consensus.Segment, mark *consensus.Entry, before string) string {
+	if prefix := originPrefix(segments); !strings.HasPrefix(before, prefix) {
+		return fmt.Sprintf("%s%x", prefix, mark.Digest[:6])
+	}
+	return before
+}
+
+// originPrefix returns the origin without its DIGEST, in the last of the segments.
+func originPrefix(segments []consensus.Segment) string {
 	first := consensus.FirstOf(segments, App)
 	begins := func(seg consensus.Segment) bool {
 		params, _ := consensus.DecodeParams(seg.Spec.Apps[App])
@@ -28,7 +42,7 @@ func originOf(segments []consensus.Segment) string {
 	for i > 0 && !begins(segments[i]) {
 		i--
 	}
-	return fmt.Sprintf("ledgerd/%x/%x", segments[i].Network[:8], segments[i].Identity[:8])
+	return fmt.Sprintf("ledgerd/%x/%x-", segments[i].Network[:8], segments[i].Identity[:6])
 }
 
 // soleSigner is the name of the node in a network without members.
@@ -37,7 +51,8 @@ const soleSigner = "node"
 // A signers says who signs the checkpoints in one segment.
 type signers struct {
 	segment   consensus.Digest // its Identity
-	origin    string
+	marked    string           // the argument of signersOf
+	origin    string           // only its prefix, unless the history has a mark
 	members   members
 	writers   members // that may append to the notary, and so take turns on duty; only Notary.signers sets them
 	witnesses []witness
@@ -52,11 +67,14 @@ type signer struct {
 	key    receipt.Key
 }
 
-// signersOf returns the signers in the last of the segments. If that segment has no members with keys, the node
-// with the key sole signs alone; sole may be nil.
-func signersOf(segments []consensus.Segment, sole ed25519.PublicKey) *signers {
+// signersOf returns the signers in the last of the segments, given the origin at the last mark. If the segment has no
+// members with keys, the node with the key sole signs alone; sole may be nil.
+func signersOf(segments []consensus.Segment, marked string, sole ed25519.PublicKey) *signers {
 	last := segments[len(segments)-1]
-	s, nodes := &signers{segment: last.Identity, origin: originOf(segments)}, last.Spec.Members
+	s, nodes := &signers{segment: last.Identity, marked: marked, origin: originPrefix(segments)}, last.Spec.Members
+	if strings.HasPrefix(marked, s.origin) {
+		s.origin = marked
+	}
 	if !last.Spec.HasAuthors() {
 		nodes = []consensus.Member{{Name: soleSigner, NodeKey: sole}}
 	}
@@ -79,6 +97,9 @@ func signersOf(segments []consensus.Segment, sole ed25519.PublicKey) *signers {
 	return s
 }
 
+// begun reports whether the history has a mark. Before that, it has no origin, and nothing is signed.
+func (s *signers) begun() bool { return s.origin == s.marked }
+
 // quorum returns the number of members that must sign. It is a majority under every engine, so that a switch
 // of the engine leaves the policy as it is. Where members may lie, the honest ones alone are a majority.
 func (s *signers) quorum() int { return len(s.members)/2 + 1 }
@@ -88,21 +109,19 @@ func (all members) place(key ed25519.PublicKey) int {
 	return slices.IndexFunc(all, func(m signer) bool { return m.key.Public.Equal(key) })
 }
 
-// Policy returns the policy file for the last of the segments, in the format of c2sp.org/tlog-policy. node is the key
-// of the node that will serve the receipts. witnesses is the number of outside witnesses that must have cosigned.
-// The error is a consensus.ErrInvalid.
-func Policy(segments []consensus.Segment, node ed25519.PublicKey, witnesses int) (string, error) {
-	last := segments[len(segments)-1]
-	if _, runs := last.Spec.Apps[App]; !runs || len(node) != ed25519.PublicKeySize {
-		return "", fmt.Errorf("%w: the network has no notary yet", consensus.ErrInvalid)
-	}
-	s := signersOf(segments, node)
-	if err := s.checkWitnesses(witnesses); err != nil {
+// Policy returns the policy file for the last of the segments, in the format of c2sp.org/tlog-policy. log has the origin,
+// which must fit the segments, and the key of the node that will serve the receipts. witnesses is the number of outside
+// witnesses that must have cosigned. The error is a consensus.ErrInvalid.
+func Policy(segments []consensus.Segment, log receipt.Key, witnesses int) (string, error) {
+	last, s := segments[len(segments)-1], signersOf(segments, log.Name(), log.Public)
+	if _, runs := last.Spec.Apps[App]; !runs || !s.begun() || !validOrigin.MatchString(s.origin) {
+		return "", fmt.Errorf("%w: the log's last segment has no notary with the origin %.80q", consensus.ErrInvalid, log.Name())
+	} else if err := s.checkWitnesses(witnesses); err != nil {
 		return "", err
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "# The signatures that a receipt of this network needs, in the format of c2sp.org/tlog-policy.\n# Network %v\n\n", last.Network)
-	fmt.Fprintf(&b, "log %v\n\n", receipt.LogKey(s.origin, node))
+	fmt.Fprintf(&b, "log %v\n\n", receipt.LogKey(s.origin, log.Public))
 	var inside, outside []string
 	for _, m := range s.members {
 		inside = append(inside, "member-"+m.name)

@@ -47,7 +47,7 @@ type progress struct {
 	MarkedSize int64
 	// The blocks from FirstBlock to NextBlock-1 have marks. NextBlock is 0 if no block has one.
 	FirstBlock, NextBlock uint64
-	// Used has the bytes that count for the quota, by organisation.
+	// Used has the bytes that count for the quota, by change.payer.
 	Used map[string]int64
 }
 

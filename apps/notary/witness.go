@@ -116,7 +116,7 @@ func witnessInterval(params map[string]string) time.Duration {
 func (n *Notary) serveWitnesses(ctx context.Context, log apps.Log) {
 	for ctx.Err() == nil {
 		segments := n.env.Segments()
-		last, s := segments[len(segments)-1], signersOf(segments, n.key())
+		last, s := segments[len(segments)-1], signersOf(segments, "", n.key())
 		n.resetWitnesses()
 		var senders sync.WaitGroup
 		current, cancel := context.WithCancel(ctx)

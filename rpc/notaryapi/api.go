@@ -110,6 +110,7 @@ func (api *notaryAPI) add(ctx context.Context, hashes []string) (*Added, error) 
 
 // GetPolicy returns the policy file with which anybody can verify receipts (c2sp.org/tlog-policy). It demands
 // the signatures of a majority of the present members, and of a number of outside witnesses, by default 0.
+// A new notary has no policy before its first mark; the error is then -32002, and the client may call again.
 func (api *notaryAPI) GetPolicy(ctx context.Context, witnesses *int) (string, error) {
 	n, _, err := api.find(ctx)
 	if err != nil {
@@ -118,7 +119,9 @@ func (api *notaryAPI) GetPolicy(ctx context.Context, witnesses *int) (string, er
 	if witnesses == nil {
 		witnesses = new(0)
 	}
-	policy, err := n.Policy(*witnesses)
+	ctx, cancel := context.WithTimeout(ctx, waitTime)
+	defer cancel()
+	policy, err := n.Policy(ctx, *witnesses)
 	return policy, rpcError(err)
 }
 

@@ -87,7 +87,7 @@ var exitCodes = []exitRow{
 	{ExitNotNow, "may-stop: stopping the node now risks an outage", "bring back the nodes in the message, or use --wait", is(safety.ErrNotNow)},
 	{ExitNever, "may-stop: the network needs the node even while all others are well", "plan an outage, or add members first", is(safety.ErrNever)},
 	{ExitInUse, "another process uses the home", "stop the other process, or wait for it", is(home.ErrInUse, consensus.ErrLocked)},
-	{ExitPermission, "other users can read a file with a secret", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
+	{ExitPermission, "other users can read a file with a secret. Also: a node refuses an auditor of the notary", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
 	{ExitCannotMake, "a file or directory cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, launch.ErrNotEmpty, snapshot.ErrExists)},
 	{ExitUnavailable, "the node cannot listen on an address, or another node does not answer", "check the address in the message", isUnavailable},
 	{ExitKilled, "a second signal ended the process during its clean stop", "restart; the node replays the end of the log", nil},

@@ -35,14 +35,15 @@ func (c commands) audit() *cobra.Command {
 		Use:   "audit --policy FILE --state FILE",
 		Short: "Check that the notary's tree has only grown since the last audit",
 		Long: `Verifies a node's signed checkpoint with the policy, and checks that its tree extends the tree in --state. It reads
-each new leaf, and checks that positions and times never decrease. It then stores the checkpoint in --state. The first
-audit makes that file, and reads all leaves. The state stays valid when the members and the policy change.
+each new leaf, and checks that positions and times never decrease. It then stores the last leaf's receipt in --state.
+The first audit makes that file, and reads all leaves. The state stays valid when the members and the policy change.
 
 The command trusts no node, and never moves the state backwards. Its exit codes:
 
   65   the signatures do not satisfy the policy, or the node's files are not the signed tree
   69   the node does not answer, or is too far behind the state for a comparison
-  76   the members have signed two trees that contradict each other; both checkpoints are saved beside the state
+  76   the members have signed two trees that contradict each other; the evidence is saved beside the state
+  77   the client may not read the tree
   78   the node, the policy and the state are not of one history, as after a recovery or a restore`,
 		Example: `  ledgerd notary audit --policy consortium.policy --state audit.state --rpc https://node.example.org:8545
   ledgerd notary audit --policy consortium.policy --state audit.state --follow 1m`,
@@ -50,7 +51,7 @@ The command trusts no node, and never moves the state backwards. Its exit codes:
 	}
 	f.Add(cmd)
 	policyFlag(cmd, &f.policy)
-	cmd.Flags().StringVar(&f.state, "state", "", "`FILE` with the checkpoint of the last audit (required)")
+	cmd.Flags().StringVar(&f.state, "state", "", "`FILE` with the result of the last audit (required)")
 	cmd.Flags().DurationVar(&f.follow, "follow", 0, "repeat the audit at this `INTERVAL` until it fails with another code than 69")
 	return cmd
 }
@@ -94,7 +95,7 @@ type auditor struct {
 
 // run does one audit, and returns its result in words.
 func (a auditor) run(ctx context.Context) (string, error) {
-	last, lastText, err := a.load()
+	last, kept, err := a.load()
 	if err != nil {
 		return "", err
 	}
@@ -108,11 +109,15 @@ func (a auditor) run(ctx context.Context) (string, error) {
 	}
 	switch extends, err := a.extends(ctx, long, short); {
 	case now.N < last.N && cli.CodeOf(err) == cli.ExitUnavailable:
+		// The node lacks the longer tree. But no prefix of that tree has a leaf from after its last one.
+		if newest, err := a.lastLeaf(ctx, now.Tree, text); err == nil && (newest.Leaf.LSN > kept.Leaf.LSN || newest.Leaf.UnixMilli > kept.Leaf.UnixMilli) {
+			return "", a.fork(last, kept.Encode(), now.Tree, newest.Encode())
+		}
 		return "", fmt.Errorf("the node is behind, so it cannot be compared: it has signatures for %d leaves, and the state has %d: %w", now.N, last.N, err)
 	case err != nil:
 		return "", err
 	case !extends:
-		return "", a.fork(last, lastText, now.Tree, text)
+		return "", a.fork(last, kept.Checkpoint, now.Tree, text)
 	case now.N < last.N:
 		return fmt.Sprintf("the node's checkpoint has the first %d of the %d leaves in the state, which stays as it is", now.N, last.N), nil
 	}
@@ -123,18 +128,38 @@ func (a auditor) run(ctx context.Context) (string, error) {
 	if now.N == last.N {
 		result = fmt.Sprintf("the tree still has the same %d leaves; %s have signed", now.N, now.Signers())
 	}
-	return result, home.WriteFile(a.state, text, 0o644)
+	newest, err := a.lastLeaf(ctx, now.Tree, text)
+	if err != nil {
+		return "", err
+	}
+	return result, home.WriteFile(a.state, newest.Encode(), 0o644)
 }
 
-// load returns the tree of the last audit, which is empty before the first one. It does not verify the
-// signatures again, because they may be those of former members.
-func (a auditor) load() (_ tlog.Tree, text []byte, err error) {
-	if text, err = os.ReadFile(a.state); errors.Is(err, os.ErrNotExist) {
-		return tlog.Tree{}, nil, nil
-	} else if err != nil {
-		return tlog.Tree{}, nil, err
+// lastLeaf returns the verified receipt of a signed tree's last leaf.
+func (a auditor) lastLeaf(ctx context.Context, tree tlog.Tree, checkpoint []byte) (receipt.Receipt, error) {
+	r := receipt.Receipt{Index: tree.N - 1, Checkpoint: checkpoint}
+	client, err := torchwood.NewClient(a.node)
+	if err != nil {
+		return r, err
 	}
-	body, _, _ := bytes.Cut(text, []byte("\n\n"))
+	var entry []byte
+	if entry, r.Path, err = client.Entry(ctx, tree, r.Index); err == nil {
+		r.Leaf, err = receipt.ParseLeaf(entry)
+	}
+	return r, tileError(tree, err)
+}
+
+// load returns the tree of the last audit, which is empty before the first one, and the receipt of its last leaf. It
+// does not verify the signatures again, because they may be those of former members.
+func (a auditor) load() (_ tlog.Tree, kept receipt.Receipt, _ error) {
+	text, err := os.ReadFile(a.state)
+	if errors.Is(err, os.ErrNotExist) {
+		return tlog.Tree{}, kept, nil
+	} else if err != nil {
+		return tlog.Tree{}, kept, err
+	}
+	kept, _ = receipt.Parse(text) // after an error, there is no checkpoint
+	body, _, _ := bytes.Cut(kept.Checkpoint, []byte("\n\n"))
 	last, err := torchwood.ParseCheckpoint(string(body) + "\n")
 	if err != nil {
 		err = cli.Usagef("--state %s is not the state of an audit", a.state)
@@ -143,7 +168,7 @@ func (a auditor) load() (_ tlog.Tree, text []byte, err error) {
 			"a recovery, a restore or a skip changes the origin, because it may remove leaves. Keep %s, and audit the new history with another --state",
 			last.Origin, a.policy.Origin(), a.state))
 	}
-	return last.Tree, text, err
+	return last.Tree, kept, err
 }
 
 // checkpoint returns the node's newest checkpoint that satisfies the policy.
@@ -198,7 +223,7 @@ func (a auditor) checkLeaves(ctx context.Context, tree tlog.Tree, from int64) er
 
 // tileError tells false tiles from missing ones.
 func tileError(tree tlog.Tree, err error) error {
-	if err == nil || cli.CodeOf(err) == cli.ExitUnavailable {
+	if code := cli.CodeOf(err); err == nil || code == cli.ExitUnavailable || code == cli.ExitPermission {
 		return err
 	} else if errors.Is(err, context.Canceled) {
 		return cli.ExitUnavailable.Wrap(err)
@@ -206,12 +231,12 @@ func tileError(tree tlog.Tree, err error) error {
 	return refused("the node's tiles are not those of the signed tree with %d leaves: %w", tree.N, err)
 }
 
-// fork saves two checkpoints that contradict each other. The state is not enough, because a later audit may replace it.
+// fork saves two checkpoints or receipts that contradict each other. The state is not enough, because a later audit may replace it.
 func (a auditor) fork(last tlog.Tree, lastText []byte, now tlog.Tree, text []byte) error {
 	file := func(t tlog.Tree) string { return fmt.Sprintf("%s.fork-%d-%x", a.state, t.N, t.Hash[:8]) }
 	return cli.ExitDivergence.Wrap(errors.Join(
 		fmt.Errorf("FORK: the members have signed a tree of %d leaves that contradicts the tree of %d leaves in the state\n"+
-			"the state stays as it is; the two signed checkpoints are in %s and %s", now.N, last.N, file(now), file(last)),
+			"the state stays as it is; the two signed trees are in %s and %s", now.N, last.N, file(now), file(last)),
 		home.WriteFile(file(last), lastText, 0o644), home.WriteFile(file(now), text, 0o644)))
 }
 
@@ -234,6 +259,9 @@ func (f files) ReadEndpoint(ctx context.Context, path string) (data []byte, err 
 	defer response.Body.Close()
 	if data, err = io.ReadAll(io.LimitReader(response.Body, receipt.MaxCheckpointBytes+1)); response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s%s: status %d: %.300q", f.url, path, response.StatusCode, bytes.TrimSpace(data))
+	}
+	if response.StatusCode == http.StatusUnauthorized || response.StatusCode == http.StatusForbidden {
+		return nil, cli.ExitPermission.Wrap(err)
 	}
 	return data, cli.ExitUnavailable.Wrap(err)
 }

@@ -225,6 +225,7 @@ func TestVerifyRefuses(t *testing.T) {
 
 	first, zero := consensus.Digest{1}.String(), consensus.Digest{}.String()
 	require.Contains(t, f.run(cli.ExitOK, "verify plain --policy policy --hash "+first), "only the hash is proven")
+	require.Contains(t, f.run(cli.ExitOK, fmt.Sprint("verify salted --policy policy --hash ", f.leaves[3].Hash)), "only the hash is proven")
 	for _, c := range []struct {
 		args string
 		code cli.ExitCode
@@ -239,6 +240,8 @@ func TestVerifyRefuses(t *testing.T) {
 		{"plain --hash " + zero, cli.ExitData, "not for the statement"},
 		{"mark --hash " + zero, cli.ExitData, "not for the statement"},
 		{"plain --tx " + first, cli.ExitData, "not for the transaction"},
+		{"plain --account " + common.Address{}.Hex(), cli.ExitData, "not for the account"},
+		{"mark --block 0", cli.ExitData, "not for block 0"},
 		{"salted", cli.ExitUsage, "name the DOCUMENT"},
 		{"- -", cli.ExitUsage, "only one file"},
 		{"fifo", cli.ExitUsage, "not a regular file"},
@@ -266,6 +269,8 @@ func TestVerifyTransaction(t *testing.T) {
 		line, _, _ := strings.Cut(f.run(cli.ExitOK, "verify receipt --policy policy --tx "+tx.Hash().Hex()), "\n")
 		require.Equal(t, fmt.Sprintf("transaction %v %s in block 812, at 1970-01-01T00:01:00Z; 1 of 1 members have signed", tx.Hash(), outcome), line)
 		require.Contains(t, f.run(cli.ExitOK, "verify receipt --policy policy --json"), fmt.Sprint(`"succeeded": `, status == 1))
+		f.run(cli.ExitOK, "verify receipt --policy policy --block 812")
+		f.run(cli.ExitData, "verify receipt --policy policy --block 811")
 		f.run(cli.ExitData, "verify receipt --policy policy --tx "+block.Hash().Hex())
 	}
 	failed := f.receipt(0)
@@ -282,7 +287,7 @@ func TestAuditFollowsAnHonestNotary(t *testing.T) {
 		f.resize(size, 1)
 		f.begin(f.origin) // other members
 		require.Contains(t, f.run(cli.ExitOK, audit), fmt.Sprint(size, " leaves; 1 of 1 members"))
-		require.Equal(t, f.checkpoint(size), f.read("state"))
+		require.Equal(t, f.receipt(int64(size-1)).Encode(), f.read("state"))
 	}
 	f.before = func(w http.ResponseWriter, path string) bool { // the witnessed checkpoint is an older one
 		switch path {
@@ -295,7 +300,7 @@ func TestAuditFollowsAnHonestNotary(t *testing.T) {
 		return strings.HasSuffix(path, notary.CheckpointFile)
 	}
 	require.Contains(t, f.run(cli.ExitOK, audit), "the first 300 of the 700 leaves")
-	require.Equal(t, f.checkpoint(700), f.read("state"))
+	require.Equal(t, f.receipt(699).Encode(), f.read("state"))
 }
 
 func TestAuditAgainstLies(t *testing.T) {
@@ -332,6 +337,8 @@ func TestAuditAgainstLies(t *testing.T) {
 				return path == notary.CheckpointFile
 			}
 		}, cli.ExitDivergence, "FORK"},
+		"rolled back":        {func(f *fake) { f.resize(100, 0); f.append(receipt.Leaf{Kind: receipt.Mark, LSN: 101, UnixMilli: 400}) }, cli.ExitDivergence, "FORK"},
+		"no right":           {answer("tile/entries", func(w http.ResponseWriter) { w.WriteHeader(http.StatusForbidden) }), cli.ExitPermission, "status 403"},
 		"behind":             {func(f *fake) { f.resize(100, 0) }, cli.ExitUnavailable, "the node is behind"},
 		"leaf goes back":     {func(f *fake) { f.append(receipt.Leaf{Kind: receipt.Mark, LSN: 299, UnixMilli: 400}) }, cli.ExitData, "leaf 300 goes back"},
 		"time goes back":     {func(f *fake) { f.append(receipt.Leaf{Kind: receipt.Mark, LSN: 400}) }, cli.ExitData, "leaf 300 goes back"},
@@ -360,8 +367,10 @@ func TestAuditAgainstLies(t *testing.T) {
 			evidence, _ := filepath.Glob("state.fork-*")
 			require.Len(t, evidence, map[bool]int{true: 2}[c.code == cli.ExitDivergence])
 			for _, file := range evidence {
-				_, err := policy.VerifyCheckpoint(f.read(file))
-				require.NoError(t, err)
+				if _, err := policy.Verify(f.read(file)); err != nil {
+					_, err = policy.VerifyCheckpoint(f.read(file))
+					require.NoError(t, err)
+				}
 			}
 		})
 	}

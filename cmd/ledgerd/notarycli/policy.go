@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -35,11 +36,18 @@ the policy itself. A node can still conceal the newest changes.`,
 		Example: `  ledgerd notary policy --home ./node > consortium.policy
   ledgerd notary policy --witnesses 2 --checkpoint 3:5be12e7d2c03a9507ae265ecf5b5356885a53393a2029d241394997265a1a25a > next.policy`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			text, at, err := f.fetch(cmd.Context())
+			text, at, err := c.fetchPolicy(cmd.Context(), &f)
 			if err != nil {
 				return err
-			} else if at.Epoch != 0 {
-				text += fmt.Sprintf("\n# To verify a later policy: %s --checkpoint %v\n", cmd.CommandPath(), at)
+			}
+			later := cmd.CommandPath()
+			if f.witnesses > 0 {
+				later += fmt.Sprint(" --witnesses ", f.witnesses)
+			}
+			if at.Epoch != 0 {
+				text += fmt.Sprintf("\n# To verify a later policy: %s --checkpoint %v\n", later, at)
+			} else {
+				fmt.Fprintln(c.Stderr, "note: this client may not read the log, so the policy lacks the checkpoint for a later policy")
 			}
 			_, err = fmt.Fprint(c.Stdout, printable(text))
 			return err
@@ -54,14 +62,14 @@ the policy itself. A node can still conceal the newest changes.`,
 	return cmd
 }
 
-// fetch returns the policy, and a checkpoint of its segments or of earlier ones. The checkpoint is zero if the
+// fetchPolicy returns the policy, and a checkpoint of its segments or of earlier ones. The checkpoint is zero if the
 // client may not read the log.
-func (f *policyFlags) fetch(ctx context.Context) (text string, at consensus.Checkpoint, err error) {
+func (c commands) fetchPolicy(ctx context.Context, f *policyFlags) (text string, at consensus.Checkpoint, err error) {
 	var status logapi.Status
 	if f.trusted.Epoch == 0 && f.Call(ctx, &status, "log_status") == nil {
 		at, _ = consensus.ParseCheckpoint(status.Checkpoint)
 	}
-	if err := f.Call(ctx, &text, "notary_getPolicy", f.witnesses); err != nil {
+	if err := c.await(ctx, &f.RPCFlags, time.Minute, &text, "notary_getPolicy", f.witnesses); err != nil {
 		return "", at, err
 	}
 	offered, err := receipt.ParsePolicy([]byte(text))
@@ -76,7 +84,8 @@ func (f *policyFlags) fetch(ctx context.Context) (text string, at consensus.Chec
 	} else if !segments[len(segments)-1].Spec.HasAuthors() {
 		return "", at, errors.New("the network has no members, so only its node knows the key that signs; omit --checkpoint")
 	}
-	// The node may choose the log's key, because a signature of the log counts for no member.
-	text, err = notary.Policy(segments, offered.Log().Public, f.witnesses)
+	// The node may choose the log's key, because a signature of the log counts for no member. The segments fix
+	// all of the origin but its end, which the members' signatures cover.
+	text, err = notary.Policy(segments, offered.Log(), f.witnesses)
 	return text, consensus.CheckpointOf(segments), err
 }

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/notary"
+	"ledgerd/apps/notary/receipt"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/rpc/logapi"
@@ -20,11 +22,13 @@ import (
 func TestPolicyFromCheckpoint(t *testing.T) {
 	adminKey, admin, _ := ed25519.GenerateKey(nil)
 	liarKey, liar, _ := ed25519.GenerateKey(nil)
+	outside, _, _ := ed25519.GenerateKey(nil)
+	witness := consensus.EncodeParams(map[string]string{"witness.w": receipt.MemberKey("w.example.com/", "w", outside).String() + ",heir"})
 	spec := func(id uint64, name string, admin ed25519.PublicKey) consensus.Spec {
 		key, _, _ := ed25519.GenerateKey(nil)
 		return consensus.Spec{
 			Engine: "raft", Members: []consensus.Member{{ID: id, Name: name, NodeKey: key, PeerAddress: "127.0.0.1:9000"}},
-			Admins: []ed25519.PublicKey{admin}, Threshold: 1, Apps: map[string][]byte{notary.App: nil},
+			Admins: []ed25519.PublicKey{admin}, Threshold: 1, Apps: map[string][]byte{notary.App: witness},
 		}
 	}
 	genesis := consensus.GenesisSegment(consensus.NetworkID{1}, spec(1, "founder", adminKey))
@@ -34,8 +38,15 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 	}
 	honest, forged := recovery("heir", admin), recovery("liar", liar)
 
-	offered, err := notary.Policy([]consensus.Segment{genesis, forged.Segment()}, liarKey, 0)
-	require.NoError(t, err)
+	policyAfter := func(r *consensus.SignedRecovery, origin *consensus.SignedRecovery) string {
+		seg, named := r.Segment(), origin.Segment()
+		log := receipt.LogKey(fmt.Sprintf("ledgerd/%x/%x-0123456789ab", seg.Network[:8], seg.Identity[:6]), liarKey)
+		text, err := notary.Policy([]consensus.Segment{genesis, seg}, log, 1)
+		require.NoError(t, err)
+		claimed := receipt.LogKey(fmt.Sprintf("ledgerd/%x/%x-0123456789ab", seg.Network[:8], named.Identity[:6]), liarKey)
+		return strings.Replace(text, log.String(), claimed.String(), 1)
+	}
+	offered := policyAfter(forged, honest)
 	first, end := genesis, honest
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var request struct{ Method string }
@@ -50,12 +61,13 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 	f := &fake{T: t, url: server.URL}
 	require.Equal(t, offered, f.run(cli.ExitOK, "policy $RPC"))
 
-	command := fmt.Sprint("policy $RPC --checkpoint ", consensus.CheckpointOf([]consensus.Segment{genesis}))
+	command := fmt.Sprint("policy $RPC --witnesses 1 --checkpoint ", consensus.CheckpointOf([]consensus.Segment{genesis}))
 	segments := []consensus.Segment{genesis, honest.Segment()}
-	want, err := notary.Policy(segments, liarKey, 0)
-	require.NoError(t, err)
-	require.Equal(t, fmt.Sprintf("%s\n# To verify a later policy: ledgerd notary policy --checkpoint %v\n", want, consensus.CheckpointOf(segments)), f.run(cli.ExitOK, command))
+	want := policyAfter(honest, honest)
+	require.Equal(t, fmt.Sprintf("%s\n# To verify a later policy: ledgerd notary policy --witnesses 1 --checkpoint %v\n", want, consensus.CheckpointOf(segments)), f.run(cli.ExitOK, command))
 
+	offered = policyAfter(forged, forged)
+	require.Contains(t, f.run(cli.ExitError, command), "no notary with the origin")
 	end = forged
 	require.Contains(t, f.run(cli.ExitMismatch, command), "the end of epoch 1")
 	first.Spec.Admins = []ed25519.PublicKey{liarKey}

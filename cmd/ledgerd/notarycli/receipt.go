@@ -58,20 +58,8 @@ func (f *fetchFlags) add(cmd *cobra.Command) {
 func (c commands) fetch(ctx context.Context, f *fetchFlags, q notaryapi.Query) (r receipt.Receipt, err error) {
 	q.Witnesses = f.witnesses
 	var text string
-	for deadline, told := time.Now().Add(f.wait), false; ; told = true {
-		err := f.Call(ctx, &text, "notary_getReceipt", q)
-		if err == nil {
-			break
-		} else if codeOf(err) != jsonrpc.CodeTimeout && !os.IsTimeout(errors.Unwrap(err)) { // --timeout may be less than the node's wait
-			return r, err
-		} else if time.Now().After(deadline) {
-			return r, cli.ExitUnavailable.Wrap(fmt.Errorf("no receipt after %v: %w", f.wait, err))
-		} else if !told {
-			fmt.Fprintf(c.Stderr, "waiting up to %v: %s\n", f.wait, printable(err.Error()))
-		}
-		if err := wait.Sleep(ctx, 200*time.Millisecond); err != nil {
-			return r, err
-		}
+	if err := c.await(ctx, &f.RPCFlags, f.wait, &text, "notary_getReceipt", q); err != nil {
+		return r, err
 	}
 	if r, err = receipt.Parse([]byte(text)); err != nil {
 		return r, refused("the node's receipt: %w", err)
@@ -80,6 +68,23 @@ func (c commands) fetch(ctx context.Context, f *fetchFlags, q notaryapi.Query) (
 		return r, refused("the node has sent the receipt of another leaf")
 	}
 	return r, nil
+}
+
+// await calls a method until the node no longer answers that it waits.
+func (c commands) await(ctx context.Context, f *cli.RPCFlags, patience time.Duration, result any, method string, param any) error {
+	for deadline, told := time.Now().Add(patience), false; ; told = true {
+		err := f.Call(ctx, result, method, param)
+		if codeOf(err) != jsonrpc.CodeTimeout && !os.IsTimeout(errors.Unwrap(err)) { // --timeout may be less than the node's wait
+			return err
+		} else if time.Now().After(deadline) {
+			return cli.ExitUnavailable.Wrap(fmt.Errorf("after %v: %w", patience, err))
+		} else if !told {
+			fmt.Fprintf(c.Stderr, "waiting up to %v: %s\n", patience, printable(err.Error()))
+		}
+		if err := wait.Sleep(ctx, 200*time.Millisecond); err != nil {
+			return err
+		}
+	}
 }
 
 // codeOf returns the code of a node's error, or 0.
@@ -147,7 +152,9 @@ func (c commands) runAdd(cmd *cobra.Command, f *fetchFlags, salt []byte) error {
 	later += " --after " + time.Now().Add(-clockMargin).UTC().Format(time.RFC3339) + f.Connection()
 
 	var added notaryapi.Added
-	if err := f.Call(cmd.Context(), &added, "notary_add", []*consensus.Digest{f.hash.value}); err != nil {
+	if err := f.Call(cmd.Context(), &added, "notary_add", []*consensus.Digest{f.hash.value}); codeOf(err) != 0 && codeOf(err) != jsonrpc.CodeTimeout {
+		return err // a refusal
+	} else if err != nil {
 		return fmt.Errorf("%w\nif the statement was added nevertheless, this command gets its receipt:\n  %s", err, later)
 	}
 	r, err := c.fetch(cmd.Context(), f, notaryapi.Query{Leaf: &added.Leaf})
@@ -238,14 +245,18 @@ func (f *receiptFlags) query(cmd *cobra.Command) (q notaryapi.Query, err error) 
 	return q, nil
 }
 
-// addChain adds the flags for an account or a block.
-func (f *receiptFlags) addChain(flags *pflag.FlagSet) {
-	flags.Func("account", "`ADDRESS` of an account, for its balance, nonce and code hash after --block", func(text string) error {
-		if f.typed.Account = new(common.HexToAddress(text)); !common.IsHexAddress(text) {
+func accountFlag(flags *pflag.FlagSet, usage string, account **common.Address) {
+	flags.Func("account", usage, func(text string) error {
+		if *account = new(common.HexToAddress(text)); !common.IsHexAddress(text) {
 			return errors.New("want an address")
 		}
 		return nil
 	})
+}
+
+// addChain adds the flags for an account or a block.
+func (f *receiptFlags) addChain(flags *pflag.FlagSet) {
+	accountFlag(flags, "`ADDRESS` of an account, for its balance, nonce and code hash after --block", &f.typed.Account)
 	flags.Func("slot", "storage `SLOT` of the account; may be repeated", func(text string) error {
 		slot, ok := math.ParseBig256(text)
 		if !ok || text == "" || slot.Sign() < 0 {

@@ -41,6 +41,8 @@ type verified struct {
 type verifyFlags struct {
 	policy   string
 	hash, tx hexFlag
+	account  *common.Address
+	block    uint64
 }
 
 func (c commands) verify() *cobra.Command {
@@ -54,7 +56,8 @@ the DOCUMENT, or the proof of the transaction, the account or the block. One of 
 The command prints only proven facts. If a check fails, it prints nothing on stdout, and exits with code 65.
 
 Exit code 0 means that the receipt is genuine, whatever it is about. A transaction that has failed has a genuine receipt
-too. So a script names its subject with DOCUMENT, --hash or --tx, and reads the outcome from --json.`,
+too. So a script names its subject with DOCUMENT, --hash, --tx, --account or --block, and reads the outcome
+and the slots from --json.`,
 		Example: `  ledgerd notary verify contract.tlog-proof contract.pdf --policy consortium.policy
   ledgerd notary verify payment.tlog-proof --tx 0xfe3e3e23e8160039594a33894f6564e1b1348bbd7a0088d42c4acb73eeaed59c --policy consortium.policy --json | jq -e .transaction.succeeded`,
 		Args: cobra.RangeArgs(1, 2),
@@ -62,6 +65,8 @@ too. So a script names its subject with DOCUMENT, --hash or --tx, and reads the 
 	policyFlag(cmd, &f.policy)
 	f.hash.add(cmd, "hash", "fail unless the receipt is for the statement with this `HASH`")
 	f.tx.add(cmd, "tx", "fail unless the receipt is for the transaction with this `HASH`")
+	accountFlag(cmd.Flags(), "fail unless the receipt is for the account with this `ADDRESS`", &f.account)
+	cmd.Flags().Uint64Var(&f.block, "block", 0, "fail unless the receipt is for the block with this `NUMBER`, or for something in it")
 	return cli.Printing(c.Console, cmd, func(_ context.Context, args []string) (verified, error) { return f.run(cmd, args) },
 		func(w io.Writer, v verified) { fmt.Fprint(w, printable(v.String())) })
 }
@@ -106,9 +111,13 @@ func (f verifyFlags) run(cmd *cobra.Command, args []string) (v verified, err err
 		return v, refused("%s is not for the statement %v", args[0], hash)
 	case tx != nil && (v.Facts == nil || v.Transaction == nil || v.Transaction.Hash != common.Hash(*tx)):
 		return v, refused("%s is not for the transaction 0x%v", args[0], tx)
+	case f.account != nil && (v.Facts == nil || v.Account == nil || v.Account.Address != *f.account):
+		return v, refused("%s is not for the account %v", args[0], f.account)
+	case cmd.Flags().Changed("block") && (v.Facts == nil || v.Block.Number != f.block):
+		return v, refused("%s is not for block %d", args[0], f.block)
 	case v.Document:
 		return v, checkDocument(cmd, p, args[1])
-	case p.Salt != nil:
+	case p.Salt != nil && hash == nil:
 		return v, cli.Usagef("%s is the receipt of a document; name the DOCUMENT after it", args[0])
 	}
 	return v, nil
