@@ -190,6 +190,16 @@ func (c *clients) useLargeCommands() {
 	require.NoError(c, must(admin.DeleteTopic(c.ctx, "wide")).Err)
 }
 
+// useNotary fills a bundle of leaves, and commits one statement of two.
+func (c *clients) useNotary() {
+	hashes := slices.Repeat([]common.Hash{{1}}, 300)
+	require.NoError(c, c.node.Client.Client().CallContext(c.ctx, nil, "notary_add", hashes))
+	for _, commits := range []bool{true, false} {
+		err := c.node.Client.Client().CallContext(c.ctx, nil, "log_commit", map[string]any{"notary": hashes[:1], "counter": map[string]any{"name": "notarised", "if": 0}})
+		require.Equal(c, commits, err == nil, "%v", err)
+	}
+}
+
 // useConsumerProtocol lets a static member of a group of KIP-848 hand a partition over. Its row stays after it has stopped.
 func (c *clients) useConsumerProtocol() {
 	for _, kind := range []kgo.Opt{kgo.InstanceID("static"), kgo.ConsumeRegex()} {

@@ -4,6 +4,7 @@
 //	data.tar.zst    a home for each engine with a state of its own, and a snapshot
 //	expected.json   the rules, the engines of the log, and the state hashes of each home
 //	backup.tar.zst  a backup with two timelines, and the digests at their ends
+//	receipts/       a receipt of each kind, with its policy and the facts that it proves
 //
 // All homes are stages of one log, which passes through every engine and has commands of every
 // application. A change to Apply that alters a state hash fails the tests. Make it depend on

@@ -60,6 +60,10 @@ func TestRecord(t *testing.T) {
 		}
 	}
 	work()
+	n.reconfigure(t, home, "--apps", "+notary")
+	c := connect(t, n)
+	c.recordReceipts(filepath.Join(release, "receipts"))
+	c.close()
 	keep("raft")
 	others := []*hosts.Host{hosts.ZooKeeper(t, 1), hosts.Postgres(t, hosts.NoStandby), hosts.Bucket(t)}
 	for _, h := range others {
@@ -71,7 +75,7 @@ func TestRecord(t *testing.T) {
 	}
 	work("--engine", "paxos", "--base-fee", "7", "--gas-limit", "60000000", "--block-period", "1s", "--gas-per-second", "9000000",
 		"--sender-gas-per-second", "3000000", "--max-code-size", "32768", "--chain-restrict", "send", "--chain-admins", sender.Address.Hex()+","+delegator.Address.Hex())
-	c := connect(t, n)
+	c = connect(t, n)
 	c.useLargeCode()
 	c.close()
 	keep("paxos")
@@ -84,6 +88,7 @@ func TestRecord(t *testing.T) {
 	c = connect(t, n)
 	c.useLargeCommands()
 	c.useConsumerProtocol()
+	c.useNotary()
 	c.close()
 	n.reconfigure(t, home, "--apps", "+access")
 	manageClients(t, home, n)
