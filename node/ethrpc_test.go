@@ -27,6 +27,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/ethrpc"
+	"ledgerd/node/notaryrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -305,6 +306,7 @@ func TestExplorer(t *testing.T) {
 func TestEveryNamespaceIsServed(t *testing.T) {
 	opts := ethOptions(t, nil)
 	opts.Config.RPC.Server.Namespaces = append(opts.Config.RPC.Server.Namespaces, "admin")
+	opts.Program.Services = append(slices.Clip(opts.Program.Services), notaryrpc.Service())
 	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	defer n.Close()

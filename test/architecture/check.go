@@ -87,7 +87,7 @@ var rooms = []room{
 	{dir: notary, imports: []string{"node", notaryapi, "ledger", contract, applications}, tests: []string{ethrpc, logapi, jsonrpc, "consensus", local, accesstest}},
 	{dir: notaryapi, imports: []string{logapi, jsonrpc, "ledger", "consensus", contract, applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", rpcdev, jsonrpc, "ledger", "consensus", contract, "contracts"}},
-	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
+	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, notary, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus", contract}, tests: []string{listentest, accesstest}},
 	{dir: listen, imports: []string{"consensus", contract}, tests: []string{listentest}},
