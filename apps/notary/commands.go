@@ -231,23 +231,25 @@ func (c *change) addStatements(command apps.Command, count int, refusal error) (
 	return added, nil
 }
 
-// payer returns whose quota a command uses: "bank-a", or "bank-a at bank-b" for bank-a's client or observer at a member
-// of bank-b. Those cannot use the quota of bank-b, which would never get it back. Nor can they use the one of bank-a,
-// because a lying member can name any client.
+// payer returns whose quota a command uses: the organisations on its way from the client to the member, as in
+// "bank-a at bank-b". A guest must not use its host's quota, which would never get the bytes back. Nor may it use its
+// own organisation's, because a lying node can name any client or observer.
 func (c *change) payer(command apps.Command) string {
 	spec := &c.segments[len(c.segments)-1].Spec
-	host := spec.OrganisationOf(command.Author)
-	guest, known := spec.Organisation(cmp.Or(command.ClientOrganisation, spec.OrganisationOf(command.Origin)))
-	if known && guest.Name != host {
-		return guest.Name + " at " + host
+	var way []string
+	if client, known := spec.Organisation(command.ClientOrganisation); known {
+		way = append(way, client.Name)
 	}
-	return host
+	if command.Origin != "" {
+		way = append(way, cmp.Or(spec.OrganisationOf(command.Origin), "the observer "+command.Origin))
+	}
+	return strings.Join(slices.Compact(append(way, cmp.Or(spec.OrganisationOf(command.Author), "the members"))), " at ")
 }
 
 func (c *change) checkQuota(command apps.Command, leaves int) error {
 	payer := c.payer(command)
 	if err := command.Meter.Resize(c.Used[payer], c.Used[payer]+int64(leaves)*receipt.LeafBytes); err != nil {
-		return fmt.Errorf("%w: the statements of %s have %d bytes; the administrators can raise %s.%s", err, cmp.Or(payer, "this network"), c.Used[payer], App, apps.QuotaParam)
+		return fmt.Errorf("%w: the statements of %s have %d bytes; the administrators can raise %s.%s", err, payer, c.Used[payer], App, apps.QuotaParam)
 	}
 	return nil
 }

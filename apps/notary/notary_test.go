@@ -233,6 +233,10 @@ func TestPayer(t *testing.T) {
 		{"a", apps.Command{Author: "a1", Origin: "a-observer"}},
 		{"a", apps.Command{Author: "a1", ClientOrganisation: "nobody"}},
 		{"b at a", apps.Command{Author: "a1", ClientOrganisation: "b"}},
+		{"a at b", apps.Command{Author: "b1", Origin: "a-observer", ClientOrganisation: "nobody"}},
+		{"b at a at b", apps.Command{Author: "b1", Origin: "a-observer", ClientOrganisation: "b"}},
+		{"the observer x at b", apps.Command{Author: "b1", Origin: "x"}},
+		{"a at the observer x at b", apps.Command{Author: "b1", Origin: "x", ClientOrganisation: "a"}},
 		{"a at b", apps.Command{Author: "b1", Origin: "a-observer"}},
 	} {
 		require.Equal(t, want.payer, c.payer(want.Command))

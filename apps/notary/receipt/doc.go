@@ -24,6 +24,8 @@
 // The names of keys begin with ledgerd/NETWORK, where NETWORK is the first 16 hexadecimal digits of the
 // network's id:
 //
-//	ledgerd/NETWORK/HISTORY         the origin, and the name of each node's key as a key of the log
-//	ledgerd/NETWORK/member/NAME     a member's key as a cosigner
+//	ledgerd/NETWORK/SEGMENT-DIGEST   the origin, and the name of each node's key as a key of the log
+//	ledgerd/NETWORK/member/NAME      a member's key as a cosigner
+//
+// SEGMENT identifies the genesis, the recovery or the change that has begun the history, and DIGEST its first mark.
 package receipt

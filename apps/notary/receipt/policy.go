@@ -85,6 +85,21 @@ func (p *Policy) Origin() string { return p.origin }
 // Log returns the key in the policy's first line "log".
 func (p *Policy) Log() Key { return p.logs[0] }
 
+// Twin returns the policy for another origin that differs only after its last dash, or else nil. Such an origin
+// names a second history, for which the administrators have signed no recovery, restore or skip of its own.
+func (p *Policy) Twin(origin string) *Policy {
+	end := strings.LastIndex(p.origin, "-") + 1
+	if end == 0 || origin == p.origin || !strings.HasPrefix(origin, p.origin[:end]) || strings.Trim(origin[end:], "0123456789abcdef") != "" {
+		return nil
+	}
+	twin := *p
+	twin.origin, twin.logs = origin, nil
+	for _, key := range p.logs {
+		twin.logs = append(twin.logs, LogKey(origin, key.Public))
+	}
+	return &twin
+}
+
 // Signed is a checkpoint that satisfies a policy.
 type Signed struct {
 	torchwood.Checkpoint

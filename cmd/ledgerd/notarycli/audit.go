@@ -41,7 +41,7 @@ The first audit makes that file, and reads all leaves. The state stays valid whe
 The command trusts no node, and never moves the state backwards. Its exit codes:
 
   65   the signatures do not satisfy the policy, or the node's files are not the signed tree
-  69   the node does not answer, or is too far behind the state for a comparison
+  69   the node does not answer, or is too far behind the state for a comparison; if all nodes stay so, suspect a fork
   76   the members have signed two trees that contradict each other; the evidence is saved beside the state
   77   the client may not read the tree
   78   the node, the policy and the state are not of one history, as after a recovery or a restore`,
@@ -64,12 +64,12 @@ func (c commands) runAudit(cmd *cobra.Command, f *auditFlags) error {
 	if err != nil {
 		return err
 	}
-	client, url, err := f.HTTPClient()
+	node, err := filesOf(&f.RPCFlags)
 	if err != nil {
 		return err
 	}
-	defer client.CloseIdleConnections()
-	a := auditor{files{client, strings.TrimSuffix(url, "/") + "/notary/"}, policy, f.state}
+	defer node.client.CloseIdleConnections()
+	a := auditor{node, policy, f.state}
 	for ctx := cmd.Context(); ; {
 		result, err := a.run(ctx)
 		switch {
@@ -102,6 +102,10 @@ func (a auditor) run(ctx context.Context) (string, error) {
 	now, text, err := a.checkpoint(ctx)
 	if err != nil {
 		return "", err
+	} else if now.Origin != a.policy.Origin() {
+		file := a.evidence(now.Tree)
+		err := fmt.Errorf("FORK: the members have signed a second history, %s; its checkpoint is in %s\n%s", now.Origin, file, twinAdvice)
+		return "", cli.ExitDivergence.Wrap(errors.Join(err, home.WriteFile(file, text, 0o644)))
 	}
 	short, long := last, now.Tree
 	if now.N < last.N {
@@ -163,6 +167,8 @@ func (a auditor) load() (_ tlog.Tree, kept receipt.Receipt, _ error) {
 	last, err := torchwood.ParseCheckpoint(string(body) + "\n")
 	if err != nil {
 		err = cli.Usagef("--state %s is not the state of an audit", a.state)
+	} else if a.policy.Twin(last.Origin) != nil {
+		err = cli.ExitDivergence.Wrap(fmt.Errorf("FORK: the state has the origin %q, and the policy %q\n%s", last.Origin, a.policy.Origin(), twinAdvice))
 	} else if last.Origin != a.policy.Origin() {
 		err = cli.ExitMismatch.Wrap(fmt.Errorf("the state has the origin %.80q, and the policy %q\n"+
 			"a recovery, a restore or a skip changes the origin, because it may remove leaves. Keep %s, and audit the new history with another --state",
@@ -171,7 +177,10 @@ func (a auditor) load() (_ tlog.Tree, kept receipt.Receipt, _ error) {
 	return last.Tree, kept, err
 }
 
-// checkpoint returns the node's newest checkpoint that satisfies the policy.
+const twinAdvice = "both histories follow the same genesis, recovery or restore. So either the members have rewritten the tree, or the " +
+	"administrators have done one restore twice, as in a drill. Keep the state, and ask them"
+
+// checkpoint returns the node's newest checkpoint that satisfies the policy, or the policy's twin.
 func (a auditor) checkpoint(ctx context.Context) (s receipt.Signed, text []byte, err error) {
 	for _, path := range []string{notary.CheckpointFile, notary.WitnessedFile} {
 		if text, err = a.node.ReadEndpoint(ctx, path); err != nil {
@@ -179,6 +188,13 @@ func (a auditor) checkpoint(ctx context.Context) (s receipt.Signed, text []byte,
 		} else if s, err = a.policy.VerifyCheckpoint(text); !errors.Is(err, receipt.ErrQuorum) {
 			break
 		}
+	}
+	origin, _, _ := bytes.Cut(text, []byte("\n"))
+	if twin := a.policy.Twin(string(origin)); twin != nil {
+		if s, err = twin.VerifyCheckpoint(text); err != nil {
+			err = refused("the node's checkpoint claims a second history, %.80q: %w\n%s", origin, err, twinAdvice)
+		}
+		return s, text, err
 	}
 	const renew = "get the new policy with `ledgerd notary policy --checkpoint`"
 	switch {
@@ -233,17 +249,26 @@ func tileError(tree tlog.Tree, err error) error {
 
 // fork saves two checkpoints or receipts that contradict each other. The state is not enough, because a later audit may replace it.
 func (a auditor) fork(last tlog.Tree, lastText []byte, now tlog.Tree, text []byte) error {
-	file := func(t tlog.Tree) string { return fmt.Sprintf("%s.fork-%d-%x", a.state, t.N, t.Hash[:8]) }
 	return cli.ExitDivergence.Wrap(errors.Join(
 		fmt.Errorf("FORK: the members have signed a tree of %d leaves that contradicts the tree of %d leaves in the state\n"+
-			"the state stays as it is; the two signed trees are in %s and %s", now.N, last.N, file(now), file(last)),
-		home.WriteFile(file(last), lastText, 0o644), home.WriteFile(file(now), text, 0o644)))
+			"the state stays as it is; the two signed trees are in %s and %s", now.N, last.N, a.evidence(now), a.evidence(last)),
+		home.WriteFile(a.evidence(last), lastText, 0o644), home.WriteFile(a.evidence(now), text, 0o644)))
+}
+
+// evidence returns the name of the file for one side of a fork.
+func (a auditor) evidence(t tlog.Tree) string {
+	return fmt.Sprintf("%s.fork-%d-%x", a.state, t.N, t.Hash[:8])
 }
 
 // files reads the notary's files from a node. Unlike torchwood.TileFetcher, it bounds each answer, and never retries.
 type files struct {
 	client *http.Client
 	url    string
+}
+
+func filesOf(f *cli.RPCFlags) (files, error) {
+	client, url, err := f.HTTPClient()
+	return files{client, strings.TrimSuffix(url, "/") + "/notary/"}, err
 }
 
 // ReadEndpoint implements torchwood.TileReader. No tile is longer than a checkpoint may be.

@@ -375,3 +375,25 @@ func TestAuditAgainstLies(t *testing.T) {
 		})
 	}
 }
+
+// TestAuditOfATwin: a new origin without the administrators is a fork, but only if the members have signed it.
+func TestAuditOfATwin(t *testing.T) {
+	f := newFake(t)
+	f.begin("ledgerd/net/01-aa")
+	f.resize(300, 1)
+	f.run(cli.ExitOK, audit)
+	state := f.read("state")
+
+	f.origin = "ledgerd/net/01-bb"
+	require.Contains(t, f.run(cli.ExitDivergence, audit), "FORK: the members have signed a second history")
+	evidence, _ := filepath.Glob("state.fork-*")
+	require.Len(t, evidence, 1)
+	require.Equal(t, f.checkpoint(300), f.read(evidence[0]))
+	_, f.key, _ = ed25519.GenerateKey(nil)
+	require.Contains(t, f.run(cli.ExitData, audit), "claims a second history")
+	f.begin(f.origin)
+	require.Contains(t, f.run(cli.ExitDivergence, audit), "FORK: the state has the origin")
+	f.begin("ledgerd/net/02-bb")
+	f.run(cli.ExitMismatch, audit)
+	require.Equal(t, state, f.read("state"))
+}

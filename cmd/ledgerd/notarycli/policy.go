@@ -12,8 +12,12 @@ import (
 	"ledgerd/apps/notary/receipt"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
 )
+
+// policyWait is the time to wait for a new notary, or for new members.
+const policyWait = time.Minute
 
 type policyFlags struct {
 	cli.RPCFlags
@@ -69,7 +73,7 @@ func (c commands) fetchPolicy(ctx context.Context, f *policyFlags) (text string,
 	if f.trusted.Epoch == 0 && f.Call(ctx, &status, "log_status") == nil {
 		at, _ = consensus.ParseCheckpoint(status.Checkpoint)
 	}
-	if err := c.await(ctx, &f.RPCFlags, time.Minute, &text, "notary_getPolicy", f.witnesses); err != nil {
+	if err := c.await(ctx, &f.RPCFlags, policyWait, &text, "notary_getPolicy", f.witnesses); err != nil {
 		return "", at, err
 	}
 	offered, err := receipt.ParsePolicy([]byte(text))
@@ -84,8 +88,35 @@ func (c commands) fetchPolicy(ctx context.Context, f *policyFlags) (text string,
 	} else if !segments[len(segments)-1].Spec.HasAuthors() {
 		return "", at, errors.New("the network has no members, so only its node knows the key that signs; omit --checkpoint")
 	}
-	// The node may choose the log's key, because a signature of the log counts for no member. The segments fix
-	// all of the origin but its end, which the members' signatures cover.
+	// The node may choose the log's key, because a signature of the log counts for no member.
+	if err := checkOrigin(ctx, &f.RPCFlags, segments, offered.Log()); err != nil {
+		return "", at, err
+	}
 	text, err = notary.Policy(segments, offered.Log(), f.witnesses)
 	return text, consensus.CheckpointOf(segments), err
+}
+
+// checkOrigin demands a checkpoint of the members under the origin that a node names, because the segments do not
+// fix the origin's end. New members need a moment for their first checkpoint.
+func checkOrigin(ctx context.Context, f *cli.RPCFlags, segments []consensus.Segment, log receipt.Key) error {
+	text, err := notary.Policy(segments, log, 0)
+	if err != nil {
+		return cli.ExitMismatch.Wrap(err)
+	}
+	policy, err := receipt.ParsePolicy([]byte(text))
+	node, nodeErr := filesOf(f)
+	if err := errors.Join(err, nodeErr); err != nil {
+		return err
+	}
+	defer node.client.CloseIdleConnections()
+	checkpoint, err := node.ReadEndpoint(ctx, notary.CheckpointFile)
+	for deadline := time.Now().Add(policyWait); cli.CodeOf(err) == cli.ExitUnavailable && time.Now().Before(deadline) && wait.Sleep(ctx, time.Second) == nil; {
+		checkpoint, err = node.ReadEndpoint(ctx, notary.CheckpointFile)
+	}
+	if err != nil {
+		return err
+	} else if _, err := policy.VerifyCheckpoint(checkpoint); err != nil {
+		return refused("the members have not signed under the origin that the node names: %w", err)
+	}
+	return nil
 }

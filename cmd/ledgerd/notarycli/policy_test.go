@@ -23,9 +23,11 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 	adminKey, admin, _ := ed25519.GenerateKey(nil)
 	liarKey, liar, _ := ed25519.GenerateKey(nil)
 	outside, _, _ := ed25519.GenerateKey(nil)
-	witness := consensus.EncodeParams(map[string]string{"witness.w": receipt.MemberKey("w.example.com/", "w", outside).String() + ",heir"})
+	witness := consensus.EncodeParams(map[string]string{"witness.w": receipt.MemberKey("w.example.com/", "w", outside).String() + ",a"})
+	keys := make(map[string]ed25519.PrivateKey)
 	spec := func(id uint64, name string, admin ed25519.PublicKey) consensus.Spec {
-		key, _, _ := ed25519.GenerateKey(nil)
+		key, private, _ := ed25519.GenerateKey(nil)
+		keys[name] = private
 		return consensus.Spec{
 			Engine: "raft", Members: []consensus.Member{{ID: id, Name: name, NodeKey: key, PeerAddress: "127.0.0.1:9000"}},
 			Admins: []ed25519.PublicKey{admin}, Threshold: 1, Apps: map[string][]byte{notary.App: witness},
@@ -36,7 +38,7 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 		r := consensus.Recovery{NetworkID: genesis.Network, Epoch: 2, Count: 1, Base: 9, Spec: spec(2, member, adminKey)}
 		return &consensus.SignedRecovery{Recovery: r, Signatures: []consensus.Signature{r.Sign(signer)}}
 	}
-	honest, forged := recovery("heir", admin), recovery("liar", liar)
+	honest, forged := recovery("a", admin), recovery("liar", liar)
 
 	policyAfter := func(r *consensus.SignedRecovery, origin *consensus.SignedRecovery) string {
 		seg, named := r.Segment(), origin.Segment()
@@ -48,7 +50,15 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 	}
 	offered := policyAfter(forged, honest)
 	first, end := genesis, honest
+	policy, err := receipt.ParsePolicy([]byte(policyAfter(honest, honest)))
+	require.NoError(t, err)
+	member := fake{origin: policy.Origin(), key: keys["a"]}
+	member.resize(1, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			_, _ = w.Write(member.checkpoint(1))
+			return
+		}
 		var request struct{ Method string }
 		_ = json.NewDecoder(r.Body).Decode(&request)
 		_ = json.NewEncoder(w).Encode(map[string]any{"result": map[string]any{
@@ -67,7 +77,9 @@ func TestPolicyFromCheckpoint(t *testing.T) {
 	require.Equal(t, fmt.Sprintf("%s\n# To verify a later policy: ledgerd notary policy --witnesses 1 --checkpoint %v\n", want, consensus.CheckpointOf(segments)), f.run(cli.ExitOK, command))
 
 	offered = policyAfter(forged, forged)
-	require.Contains(t, f.run(cli.ExitError, command), "no notary with the origin")
+	require.Contains(t, f.run(cli.ExitMismatch, command), "no notary with the origin")
+	offered, member.origin = policyAfter(forged, honest), member.origin+"0"
+	require.Contains(t, f.run(cli.ExitData, command), "have not signed under the origin")
 	end = forged
 	require.Contains(t, f.run(cli.ExitMismatch, command), "the end of epoch 1")
 	first.Spec.Admins = []ed25519.PublicKey{liarKey}
