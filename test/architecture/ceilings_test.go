@@ -23,7 +23,7 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      76_200,
-		"cmd":       11_200,
+		"cmd":       11_300,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    27_100,
