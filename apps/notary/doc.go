@@ -24,7 +24,7 @@
 //     because these may remove leaves. Only old copies of the homes can break this, and witnesses notice that.
 //  5. Only the entries of other applications and a new segment cause a mark. So an idle network appends nothing.
 //  6. No write waits for a signature or a witness, and a node without Env.NoteKey signs nothing.
-//  7. No organisation can use another's quota. A mark is free if it has a new block, or follows a pause.
+//  7. No organisation can use the quota that another has at its own nodes. A mark is free if it has a new block, or follows a pause.
 //
 // # Files
 //

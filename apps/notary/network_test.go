@@ -84,6 +84,7 @@ func newNetwork(t *testing.T, params map[string]string, witnesses []string, liar
 	for i, m := range n.members {
 		var app apps.App = m.Notary
 		if slices.Contains(liars, i) {
+			require.NoError(t, m.Attach(t.Context(), nil))
 			m.working.Store(true)
 			app = withoutDuty{app}
 		}

@@ -42,7 +42,7 @@ The command trusts no node, and never moves the state backwards. Its exit codes:
 
   65   the signatures do not satisfy the policy, or the node's files are not the signed tree
   69   the node does not answer, or is too far behind the state for a comparison; if all nodes stay so, suspect a fork
-  76   the members have signed two trees that contradict each other; the evidence is saved beside the state
+  76   the members have signed two trees that contradict each other; the message names the evidence
   77   the client may not read the tree
   78   the node, the policy and the state are not of one history, as after a recovery or a restore`,
 		Example: `  ledgerd notary audit --policy consortium.policy --state audit.state --rpc https://node.example.org:8545
