@@ -204,6 +204,9 @@ type Env struct {
 	// NoteKey is the node's Ed25519 key, limited to the texts of c2sp.org/signed-note. A node without a home has a new
 	// key at each start. NoteKey is nil if Offline or Copy, and if the node does not serve this state.
 	NoteKey crypto.Signer
+	// Replaced reports whether the last segment has another state for the application, after a skip or a removal. This
+	// state runs on for a moment all the same, and must then vouch for nothing.
+	Replaced func() bool
 	// Ready returns why this node should get no requests for the application now, as /readyz/NAME does, or nil.
 	Ready func(ctx context.Context) error
 	// Dial connects to this application on another member (PeerServer). ctx bounds only the dial.

@@ -18,8 +18,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/apps"
-	"ledgerd/apps/kit/apply"
-	"ledgerd/apps/notary/receipt"
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
@@ -47,7 +45,7 @@ const (
 
 // Attach implements apps.Worker.
 func (n *Notary) Attach(_ context.Context, log apps.LogReader) error {
-	n.log, n.first = log, consensus.FirstOf(n.env.Segments(), App)
+	n.log = log
 	return nil
 }
 
@@ -180,10 +178,7 @@ func (d *duty) oldest() time.Time {
 // compare returns a consensus.ErrDiverged if the members have signed another tree than this replica has.
 func (d *duty) compare(ctx context.Context) error {
 	s := d.now()
-	if c := &s.Latest; c.Size != d.compared && c.Origin == d.signers().origin {
-		if err := d.checkHistory(ctx, s); err != nil {
-			return err
-		}
+	if c := &s.Latest; c.Size != d.compared && c.Origin == d.signers().origin && !d.env.Replaced() {
 		root, err := d.read(s).root(ctx, min(c.Size, s.size()))
 		if err != nil {
 			return err
@@ -318,11 +313,8 @@ func (n *Notary) cosign(ctx context.Context, size int64) (c checkpoint, signatur
 	}
 	s := n.signers() // after the state, so that no tree is signed under an earlier origin than its own
 	self := s.members.place(n.key())
-	if !n.working.Load() || self < 0 || now.Origin != s.origin || size <= 0 || now.Latest.Origin == s.origin && size < now.Latest.Size {
+	if !n.working.Load() || n.env.Replaced() || self < 0 || now.Origin != s.origin || size <= 0 || now.Latest.Origin == s.origin && size < now.Latest.Size {
 		return c, nil, fmt.Errorf("this node does not sign %d leaves of %s", size, s.origin)
-	}
-	if err := n.checkHistory(ctx, now); err != nil {
-		return c, nil, err
 	}
 	c = checkpoint{Origin: s.origin, Size: size}
 	if c.Root, err = n.read(now).root(ctx, size); err != nil {
@@ -333,28 +325,6 @@ func (n *Notary) cosign(ctx context.Context, size int64) (c checkpoint, signatur
 		signature, err = cosigner.Sign(c.text())
 	}
 	return c, signature, err
-}
-
-// checkHistory returns an error if a state has a leaf that the last segment has removed, by a skip or by adding the
-// notary anew. Such a state runs on until the node replaces it, and must not sign under the new origin (invariant 4).
-func (n *Notary) checkHistory(ctx context.Context, s *state) error {
-	segments := n.env.Segments()
-	if n.first != consensus.FirstOf(segments, App) {
-		return errors.New("the notary was added anew")
-	}
-	var removed error
-	for _, lsn := range apply.Skipped(segments, App) {
-		err := n.read(s).scan(ctx, s.firstBundle(func(p position) bool { return p.LSN >= lsn }), func(_ int64, leaf receipt.Leaf) bool {
-			if leaf.LSN == lsn {
-				removed = fmt.Errorf("this state has a leaf from the skipped lsn %d", leaf.LSN)
-			}
-			return leaf.LSN < lsn
-		})
-		if err = cmp.Or(err, removed); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // await returns the first published state that satisfies a condition, or ctx's error.

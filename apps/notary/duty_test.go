@@ -183,6 +183,21 @@ func TestDivergence(t *testing.T) {
 	})
 }
 
+// TestReplacedState: the state from before a skip runs on for a moment. It neither signs, nor stops as diverged.
+func TestReplacedState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, nil, nil)
+		old, m := n.members[0], n.members[1]
+		old.replaced.Store(true)
+		require.Equal(t, "3 of 4 members", m.prove(m.add(hashes(0, 1)...), 3*time.Second).Signed.Signers())
+		old.forks.Store(true)
+		number, ended := n.endBlock()
+		m.proveBlock(number, ended, 3*time.Second)
+		time.Sleep(time.Second)
+		require.NoError(t, old.applier.Err())
+	})
+}
+
 func stopped(m *member) <-chan error {
 	c := make(chan error, 1)
 	go func() { <-m.applier.Done(); c <- m.applier.Err() }()

@@ -41,13 +41,14 @@ type network struct {
 
 type member struct {
 	*Notary
-	network *network
-	id      uint64
-	applier *apply.Applier
-	stop    func()
-	metrics *prometheus.Registry
-	mute    atomic.Bool // it accepts connections, and never answers
-	forks   atomic.Bool // its ledger has other blocks
+	network  *network
+	id       uint64
+	applier  *apply.Applier
+	stop     func()
+	metrics  *prometheus.Registry
+	mute     atomic.Bool // it accepts connections, and never answers
+	replaced atomic.Bool // as after a skip
+	forks    atomic.Bool // its ledger has other blocks
 }
 
 func (m *member) Segments() []consensus.Segment { return []consensus.Segment{m.network.segment} }
@@ -74,7 +75,7 @@ func newNetwork(t *testing.T, params map[string]string, witnesses []string, liar
 	for i := range 4 {
 		m := &member{network: n, id: uint64(i + 1), metrics: prometheus.NewRegistry()}
 		app, err := open(apps.Env{
-			FS: vfs.NewMem(), Dir: App, Segments: m.Segments, Blocks: m.blockHashes, Dial: m.dial, NodeKey: publicOf(i), NoteKey: keyOf(i),
+			FS: vfs.NewMem(), Dir: App, Segments: m.Segments, Blocks: m.blockHashes, Dial: m.dial, Replaced: m.replaced.Load, NodeKey: publicOf(i), NoteKey: keyOf(i),
 			Params: func(consensus.Epoch) map[string]string { return params }, Settings: &settings{witnesses},
 			Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler), Metrics: m.metrics,
 		})
@@ -84,7 +85,6 @@ func newNetwork(t *testing.T, params map[string]string, witnesses []string, liar
 	for i, m := range n.members {
 		var app apps.App = m.Notary
 		if slices.Contains(liars, i) {
-			require.NoError(t, m.Attach(t.Context(), nil))
 			m.working.Store(true)
 			app = withoutDuty{app}
 		}

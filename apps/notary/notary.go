@@ -48,7 +48,6 @@ type Notary struct {
 	*diskstate.DB
 	env    apps.Env
 	log    apps.LogReader // set by Attach
-	first  consensus.LSN  // consensus.FirstOf the notary, at Attach
 	image  atomic.Pointer[image]
 	newest atomic.Pointer[signers] // the last result of signers
 

@@ -242,34 +242,3 @@ func TestPayer(t *testing.T) {
 		require.Equal(t, want.payer, c.payer(want.Command))
 	}
 }
-
-// TestReplacedStateDoesNotSign: the state from before a skip applies the next segment for a moment, with its first mark.
-func TestReplacedStateDoesNotSign(t *testing.T) {
-	n := openAlone(t, filepath.Join(t.TempDir(), App), func(err error) { t.Error(err) })
-	n.env.NoteKey, n.env.Params = keyOf(0), func(consensus.Epoch) map[string]string { return nil }
-	require.NoError(t, n.Attach(t.Context(), nil))
-	n.working.Store(true)
-	for _, command := range [][]byte{{markCommand}, statements(0, 300), {flagCommand}, statements(0, 300), statements(0, 1)} {
-		applyAt(t, n, 1, command)
-	}
-	genesis := n.env.Segments()[0]
-	signsAfter := func(changes ...map[string][]byte) bool {
-		segments := []consensus.Segment{genesis}
-		for _, change := range changes {
-			epoch := len(segments) + 1
-			segments = append(segments, consensus.Segment{Epoch: consensus.Epoch(epoch), Base: n.Applied() + 1, Identity: consensus.Digest{byte(n.Applied())}, Spec: consensus.Spec{Apps: change}})
-		}
-		n.env.Segments = func() []consensus.Segment { return segments }
-		b := apps.Batch{Entries: []consensus.Entry{{LSN: n.Applied() + 1, Epoch: consensus.Epoch(len(segments))}}}
-		b.Commands = []apps.Command{{Entry: &b.Entries[0], Payload: []byte{markCommand}}}
-		_, err := n.Apply(t.Context(), b)
-		require.NoError(t, err)
-		_, _, err = n.cosign(t.Context(), n.now().size())
-		return err == nil
-	}
-	for lsn := 1; lsn <= 5; lsn++ {
-		skip := map[string][]byte{App: consensus.EncodeParams(map[string]string{apps.SkipParam: fmt.Sprint(lsn, apps.ForceSuffix)})}
-		require.Equal(t, lsn == 3, signsAfter(skip), "only lsn 3 has no leaf; skipped: %d", lsn)
-	}
-	require.False(t, signsAfter(map[string][]byte{"kv": nil}, map[string][]byte{App: nil}))
-}

@@ -79,6 +79,7 @@ func (st *States) env(kind apps.Kind, dir string, metrics prometheus.Registerer,
 	env.FS, env.Dir, env.Settings = st.opts.FS, filepath.Join(dir, "state"), st.opts.Config.Settings(kind.Name)
 	env.Registry, env.Blocks = st.chain.registryBlock, st.chain.blockHashes
 	env.Metrics, env.Logger = metrics, st.opts.Logger.With("part", kind.Name)
+	env.Replaced = func() bool { return dir != st.dir(env.Segments(), kind.Name) }
 	env.Fatal = func(err error) {
 		switch corrupt := errors.Is(err, consensus.ErrCorrupt); {
 		case corrupt && !kind.Essential:

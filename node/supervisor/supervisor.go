@@ -49,7 +49,7 @@ type Options struct {
 	Stopped bool           // the node only reads its log, for a command
 
 	// Env returns the node's part of an application's environment. The supervisor adds the files,
-	// the settings, Registry, Blocks, Fatal, the metrics and the logger.
+	// the settings, Registry, Blocks, Replaced, Fatal, the metrics and the logger.
 	Env func(app string) apps.Env
 	// Ordering is apply.Options.Ordering.
 	Ordering func(app string) bool

@@ -15,7 +15,7 @@ import (
 // TestReopen: a running node opens the notary again after a repair, after a skip, and when it is added a second time.
 func TestReopen(t *testing.T) {
 	testenv.GateAndShard(t, "notary")
-	n := newNetwork(t, 1)
+	n := newNetwork(t, 1, "--chain=false", "--apps", "notary,kv") // without a chain, a mark overtakes the rebuild after a skip
 	node := n.Nodes[0]
 	n.Start()
 	hashes, added := n.add(node, 600)
