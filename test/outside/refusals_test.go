@@ -120,9 +120,14 @@ func TestLaterSegment(t *testing.T) {
 			for i := range nodes {
 				n.expect(i, "GET /counters/orders", `200 {"value":1}`)
 			}
-			if build == "no-solo" {
+			switch build {
+			case "no-solo":
 				n.reconfigure("--apps=+votes", "--engine=solo", "--members=node0")
-			} else {
+			case "no-votes": // a running member would refuse an application that it lacks
+				require.Zero(t, nodes[2].end(os.Interrupt))
+				n.reconfigure("--apps=+votes")
+				nodes[2] = n.start(build, 2)
+			default:
 				n.reconfigure("--apps=+votes")
 			}
 			n.expect(0, "POST /votes/tea", "200 1")
