@@ -21,13 +21,12 @@ import (
 // methods may be called concurrently. The results are shared and must not be changed.
 type Backend interface {
 	query.Ledger
+	query.Prover
 	ethjson.Source
 
 	// Code returns the contract code with this hash, nil if there is none.
 	Code(hash common.Hash) []byte
-	// OldestProof returns the number of the oldest block whose state can be proved. StateRetention
-	// returns of how many recent blocks the states and the proofs are kept; 0: all.
-	OldestProof() uint64
+	// StateRetention returns of how many recent blocks the states and the proofs are kept; 0: all.
 	StateRetention() (states, proofs uint64)
 	// BlockRetention is the same for transactions and receipts.
 	BlockRetention() uint64

@@ -9,21 +9,16 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/ledger"
-	"ledgerd/ledger/history"
 	"ledgerd/rpc/ethjson"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/query"
 )
 
 // maxSlots bounds the slots of one eth_getProof or eth_getStorageValues, as in go-ethereum.
 const maxSlots = 1024
-
-// errNoTrie means that only the values of a state are kept, not its trie.
-var errNoTrie = errors.New("the trie of this state is not kept")
 
 // errForkProof: the tries of a fork have only what the chain itself has set.
 var errForkProof = errors.New("a fork of another chain has no proofs")
@@ -104,22 +99,14 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 	defer release()
 	h = api.mode.ProofHeader(h)
 	var proof *accountProof
-	err = api.backend.WithState(ctx, h, func(st *state.StateDB) (err error) {
-		proof, err = proveAccount(ctx, st, h, account, keys)
+	err = query.WithTries(ctx, api.backend, h, account, func(st *state.StateDB, accounts, slots state.Trie) (err error) {
+		proof, err = proveAccount(ctx, st, accounts, slots, account, keys)
 		return err
 	})
-	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) && !errors.Is(err, history.ErrMissing) {
-		return nil, &jsonrpc.Error{Code: jsonrpc.CodePruned, Message: fmt.Sprintf(
-			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.proof_window and ledger.archive_proofs)", h.Number, api.backend.OldestProof())}
-	}
 	return proof, err
 }
 
-func proveAccount(ctx context.Context, st *state.StateDB, h *types.Header, account common.Address, keys []proofKey) (*accountProof, error) {
-	accounts, err := st.Database().OpenTrie(h.Root)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoTrie, err)
-	}
+func proveAccount(ctx context.Context, st *state.StateDB, accounts, slots state.Trie, account common.Address, keys []proofKey) (_ *accountProof, err error) {
 	answer := &accountProof{
 		Address:      account,
 		Balance:      (*hexutil.Big)(st.GetBalance(account).ToBig()),
@@ -130,12 +117,6 @@ func proveAccount(ctx context.Context, st *state.StateDB, h *types.Header, accou
 	}
 	if answer.AccountProof, err = prove(accounts, account[:]); err != nil {
 		return nil, err
-	}
-	var slots state.Trie
-	if root := answer.StorageHash; len(keys) > 0 && root != (common.Hash{}) && root != types.EmptyRootHash {
-		if slots, err = st.Database().OpenStorageTrie(h.Root, account, root, accounts); err != nil {
-			return nil, fmt.Errorf("%w: %w", errNoTrie, err)
-		}
 	}
 	for i, key := range keys {
 		if err := ctx.Err(); err != nil {
@@ -156,10 +137,8 @@ func proveAccount(ctx context.Context, st *state.StateDB, h *types.Header, accou
 // prove returns the nodes on the path to a key, or to its place if the key does not exist.
 func prove(t state.Trie, key []byte) ([]hexutil.Bytes, error) {
 	nodes := proofNodes{}
-	if err := t.Prove(crypto.Keccak256(key), &nodes); err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoTrie, err)
-	}
-	return nodes, nil
+	err := t.Prove(crypto.Keccak256(key), &nodes)
+	return nodes, err
 }
 
 // GetStorageValues returns slots of several accounts.

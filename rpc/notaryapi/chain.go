@@ -3,7 +3,6 @@ package notaryapi
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -19,8 +18,8 @@ import (
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/ledger/chainproof"
-	"ledgerd/ledger/history"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/query"
 )
 
 // poolInterval is the time between two looks at the pool. The mark takes much longer.
@@ -172,33 +171,11 @@ func (c *call) proveAccount(ctx context.Context, h *types.Header) (p chainproof.
 		return p, err
 	}
 	defer release()
-	err = c.ledger.WithState(ctx, h, func(st *state.StateDB) (err error) {
-		if p, err = proveIn(st, h.Root, *c.Account, c.Slots); err != nil {
-			return fmt.Errorf("%w: %w", errNoTrie, err)
-		}
-		return st.Error()
+	err = query.WithTries(ctx, c.ledger, h, *c.Account, func(_ *state.StateDB, accounts, storage state.Trie) (err error) {
+		p, err = chainproof.ProveAccount(accounts, storage, *c.Account, c.Slots)
+		return err
 	})
-	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) && !errors.Is(err, history.ErrMissing) {
-		return p, jsonrpc.Errorf(jsonrpc.CodePruned, "proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.proof_window and ledger.archive_proofs)", h.Number, c.ledger.OldestProof())
-	}
 	return p, err
-}
-
-// errNoTrie means that the ledger keeps only the values of a state.
-var errNoTrie = errors.New("the trie of this state is not kept")
-
-func proveIn(st *state.StateDB, root common.Hash, account common.Address, slots []common.Hash) (chainproof.Proof, error) {
-	accounts, err := st.Database().OpenTrie(root)
-	if err != nil {
-		return chainproof.Proof{}, err
-	}
-	var storage chainproof.Trie
-	if own := st.GetStorageRoot(account); own != (common.Hash{}) && own != types.EmptyRootHash {
-		if storage, err = st.Database().OpenStorageTrie(root, account, own, accounts); err != nil {
-			return chainproof.Proof{}, err
-		}
-	}
-	return chainproof.ProveAccount(accounts, storage, account, slots)
 }
 
 // awaitMark returns the headers from a block to the first marked block.

@@ -85,7 +85,7 @@ var rooms = []room{
 	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", contract, applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", contract, applications}},
 	{dir: notary, imports: []string{"node", notaryapi, "ledger", contract, applications}, tests: []string{ethrpc, logapi, jsonrpc, "consensus", local, accesstest}},
-	{dir: notaryapi, imports: []string{logapi, jsonrpc, "ledger", "consensus", contract, applications}},
+	{dir: notaryapi, imports: []string{"rpc", logapi, jsonrpc, "ledger", "consensus", contract, applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", rpcdev, jsonrpc, "ledger", "consensus", contract, "contracts"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, notary, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
