@@ -223,7 +223,7 @@ type Env struct {
 	// Fatal ends the process, after a failed write. After a consensus.ErrCorrupt it returns instead:
 	// the application stops, and the node repairs it. It may be called from any goroutine.
 	Fatal   func(error)
-	Metrics prometheus.Registerer // of the node
+	Metrics prometheus.Registerer // of the node, which unregisters all collectors when it closes the state
 	Logger  *slog.Logger
 }
 

@@ -85,9 +85,7 @@ func (a *App) Work(ctx context.Context, p apps.Log) error {
 		return nil
 	})
 	if !a.env.Offline {
-		if err := a.env.Metrics.Register(collector{a}); err == nil {
-			defer a.env.Metrics.Unregister(collector{a})
-		}
+		g.Go(func() error { return a.env.Metrics.Register(collector{a}) })
 		if a.env.LocalDir != "" {
 			a.logFile = logfile.New(filepath.Join(a.env.LocalDir, "postgresql.log"), a.settings.MaxLog, a.env.Logger)
 			g.Go(func() error { a.logFile.Run(ctx); return nil })

@@ -17,9 +17,9 @@ type collector struct {
 	bytes, lag, members, groups, openOnes *prometheus.Desc
 }
 
-func (s *Store) registerMetrics() (unregister func(), err error) {
+func (s *Store) registerMetrics() error {
 	if s.env.Metrics == nil {
-		return func() {}, nil
+		return nil
 	}
 	describe := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("ledgerd_topics_"+name, help, labels, nil)
@@ -30,7 +30,7 @@ func (s *Store) registerMetrics() (unregister func(), err error) {
 		describe("group_members", "Members of a consumer group.", "group"),
 		describe("groups", "Consumer groups."), describe("open_transactions", "Transactions that have not ended."),
 	}
-	return func() { s.env.Metrics.Unregister(c) }, s.env.Metrics.Register(c)
+	return s.env.Metrics.Register(c)
 }
 
 // Describe implements prometheus.Collector.

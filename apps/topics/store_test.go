@@ -531,9 +531,7 @@ func TestTablesFollowRights(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	w, registry := newWorld(t), prometheus.NewRegistry()
 	w.env.Metrics = registry
-	unregister, err := w.registerMetrics()
-	require.NoError(t, err)
-	defer unregister()
+	require.NoError(t, w.registerMetrics())
 	w.do(creation("a", 2))
 	for i := range int32(2) {
 		w.do(&Produce{Partition: at("a", i), Batch: plainBatch("x", "y", "z")})

@@ -30,11 +30,9 @@ func (s *Store) Work(ctx context.Context, p apps.Log) error {
 	if s.env.Offline {
 		return nil
 	}
-	unregister, err := s.registerMetrics()
-	if err != nil {
+	if err := s.registerMetrics(); err != nil {
 		return err
 	}
-	defer unregister()
 	var workers sync.WaitGroup
 	workers.Go(func() { s.heartbeats.renew(ctx, s.NewRequest(p, nil)) })
 	workers.Go(func() { s.NewRequest(p, nil).retain(ctx) })

@@ -247,6 +247,7 @@ func (s *Supervisor) closeApps() error {
 	var errs []error
 	for name, r := range open {
 		s.set(name, nil, nil)
+		r.metrics.unregisterAll()
 		errs = append(errs, r.close())
 	}
 	return errors.Join(errs...)
