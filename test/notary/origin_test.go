@@ -33,6 +33,13 @@ func TestRestoreChangesOrigin(t *testing.T) {
 	until := node.Last()
 	p.lostText, p.lost = n.notarise(node)
 	n.Stop()
+	verify := []string{"backup", "verify", "--from", place, "--policy", n.file(p.policy), "--receipt"}
+	require.Contains(t, n.Must(append(verify, n.file(p.lostText))...), fmt.Sprintf("to lsn %d of timeline", p.lost.Leaf.LSN))
+	other := newNetwork(t, 1)
+	other.Start()
+	foreign, _ := other.notarise(other.Nodes[0])
+	require.Contains(t, n.Refused(append(verify, n.file(foreign), "--policy", n.file(other.policy(other.Nodes[0])))...), "does not prove this backup")
+	other.Stop()
 
 	flags := []string{"--until", fmt.Sprint(until), "--key", "admin.key"}
 	for _, r := range n.Nodes {
