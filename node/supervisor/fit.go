@@ -56,7 +56,9 @@ func (s *Supervisor) Fit(ctx context.Context, next consensus.Segment) error {
 		}
 		app, applier := s.App(kind.Name)
 		if app != nil && applier.Problem() == nil {
-			if _, err := applier.Sync(ctx); err != nil {
+			if _, err := applier.Sync(ctx); errors.Is(err, apps.ErrStopped) { // as just after its removal
+				app = nil
+			} else if err != nil {
 				return err
 			}
 		}

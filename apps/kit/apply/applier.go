@@ -667,7 +667,7 @@ func (p *Applier) Sync(ctx context.Context) (consensus.LSN, error) {
 		err = p.WaitApplied(ctx, tail-1)
 	}
 	if err == nil {
-		err = p.Err() // a stopped application answers nothing, whatever it has applied
+		err = cmp.Or(p.Err(), p.replaced()) // a stopped application answers nothing, whatever it has applied
 	}
 	if err != nil {
 		return 0, fmt.Errorf("sync %s: %w", p.name, err)

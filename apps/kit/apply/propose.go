@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +54,7 @@ func (p *Applier) Propose(ctx context.Context, payload []byte) (apps.Outcome, er
 }
 
 func (q *proposer) propose(ctx context.Context, payload []byte) (apps.Outcome, error) {
-	if err := errors.Join(q.applier.Err(), ctx.Err()); err != nil {
+	if err := errors.Join(cmp.Or(q.applier.Err(), q.applier.replaced()), ctx.Err()); err != nil {
 		return apps.Outcome{}, err
 	}
 	if q.applier.opts.Unbatched {
@@ -166,7 +167,7 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]
 	if _, err := p.dispatcher.append(ctx, r); err != nil {
 		return nil, err
 	}
-	if err := q.await(ctx, s); err != nil { // in the log, but not applied here
+	if err := cmp.Or(q.await(ctx, s), p.replaced()); err != nil { // in the log, but without a result here
 		return nil, errors.Join(consensus.ErrUnknownFate, err)
 	}
 	return s, nil

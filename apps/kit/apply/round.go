@@ -112,8 +112,8 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 	if p.limits.epoch != e.Epoch {
 		p.limits = p.limitsIn(e.Epoch)
 	}
-	if p.limits.first != p.first || p.limits.skips > len(p.skips) {
-		return b, nil, fmt.Errorf("%w: a removal or a skip has replaced this state", apps.ErrStopped)
+	if err := p.replacedIn(&p.limits); err != nil {
+		return b, nil, err
 	}
 	t = &round{applier: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
 	t.own = slices.Index(t.entry.Apps, p.name)

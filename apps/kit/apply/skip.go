@@ -55,6 +55,18 @@ func (p *Applier) warnSkipped(lsn consensus.LSN) {
 	p.dispatcher.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
 }
 
+// replaced returns an apps.ErrStopped once the applier has read a removal or a skip that replaces its state. Such a state
+// may run on, to cast its votes. But it must not answer clients, because the next state may give other answers.
+func (p *Applier) replaced() error { return p.replacedIn(p.newest.Load()) }
+
+// replacedIn is replaced for the epoch of some limits.
+func (p *Applier) replacedIn(l *limits) error {
+	if l.first != p.first || l.skips > len(p.skips) {
+		return fmt.Errorf("%w: a removal or a skip has replaced this state", apps.ErrStopped)
+	}
+	return nil
+}
+
 // Replaces reports whether segments[i] ends the state that an application had before: by a removal
 // or by a skip.
 func Replaces(segments []consensus.Segment, i int, app string) bool {

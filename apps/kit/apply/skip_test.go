@@ -64,6 +64,20 @@ func TestSkippedRecords(t *testing.T) {
 	}
 }
 
+// TestReplacedStateAnswersNobody: the state from before a skip runs on, but the next one may give other results.
+func TestReplacedStateAnswersNobody(t *testing.T) {
+	log := newLog()
+	app := &fragile{apply: func(string) (any, error) { return nil, nil }}
+	p, err := newHost(t, skipping{log, []string{"1"}}, apply.Options{}).Add("fragile", app, apply.AppOptions{Segments: skipping{log, nil}.Segments()})
+	require.NoError(t, err)
+	_, err = p.Propose(t.Context(), []byte("late"))
+	require.ErrorIs(t, err, apps.ErrStopped)
+	require.NotErrorIs(t, err, consensus.ErrUnknownFate)
+	_, err = p.Sync(t.Context())
+	require.ErrorIs(t, err, apps.ErrStopped)
+	require.NoError(t, p.Err())
+}
+
 // TestSkipped: each segment can add a record to skip. An application that is added again begins
 // anew.
 func TestSkipped(t *testing.T) {
