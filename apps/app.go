@@ -1,10 +1,13 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"io"
 	"net"
+	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/apps/kit/access"
@@ -174,6 +177,20 @@ type Command struct {
 	// Vote is nil unless the command is a part of an atomic transaction. Then Author and Origin are
 	// set for an Unbatched application too.
 	Vote Vote
+}
+
+// Payer returns whose quota the command uses in a segment with a spec: the organisations on its way from the client to
+// the member, as in "bank-a at bank-b". A guest must not use its host's quota, which might never get the bytes back. Nor
+// may it use its own organisation's, because a lying node can name any client or observer.
+func (c Command) Payer(spec *consensus.Spec) string {
+	var way []string
+	if client, known := spec.Organisation(c.ClientOrganisation); known {
+		way = append(way, client.Name)
+	}
+	if c.Origin != "" {
+		way = append(way, cmp.Or(spec.OrganisationOf(c.Origin), "the observer "+c.Origin))
+	}
+	return strings.Join(slices.Compact(append(way, cmp.Or(spec.OrganisationOf(c.Author), "the members"))), " at ")
 }
 
 // Outcome is the position of a command in the log, and its result from Apply.

@@ -25,7 +25,28 @@ type PartKind struct {
 	Describe func(command []byte) string
 	// Casts means that Apply calls Vote.Cast and not Vote.Decide, so it never waits for a participant.
 	Casts bool
+	// Last means that the application is a LastAgent. A commit may have only one.
+	Last bool
 }
+
+// A LastAgent votes by the outcome of a commit in another system, which begins only after all other participants
+// have agreed. That is the last agent of two-phase commit (Samaras et al., ICDE '93). Its Apply calls Vote.Decide
+// with nil for each part, and must be able to apply every part that Resolve has accepted.
+//
+// So Apply does no I/O. The node syncs each outcome before anybody acts on it. It does not ask for an outcome
+// that it has stored, or that the members have appended to the log.
+type LastAgent interface {
+	// Resolve makes one attempt of a few seconds to learn the outcome of a part. The node calls it ahead of Apply,
+	// for several parts at a time, and again after an error. c has no Meter, and only Index of its Vote may be called.
+	//
+	// c.Awaited is true in at most one call on one node, and only that call may begin the commit in the other
+	// system. The outcome must be the same in all calls on all nodes. result and the text of refusal go to the client.
+	Resolve(ctx context.Context, c Command) (result any, refusal, err error)
+}
+
+// ErrForgotten is the error of a LastAgent whose other system has lost the outcome. The participants go on waiting
+// until the administrators skip the entry. The part is then refused if no member has ever learnt the outcome.
+var ErrForgotten = errors.New("the outcome is forgotten")
 
 // A Vote belongs to a command that is a part of an atomic transaction. Apply tries the command, and
 // votes once on it before the next command. A vote must be a function of the state and of the command.
@@ -40,7 +61,7 @@ type Vote interface {
 	Cast(refusal error) error
 	// AwaitOthers waits for the other applications, and reports whether they all agree. Only the
 	// Essential application may call it before its own vote, because two callers would wait for each
-	// other. The ledger does so, and never has to undo a transaction.
+	// other. That call leaves out a LastAgent, which votes even later.
 	AwaitOthers() (agree bool, err error)
 	// Index returns the place of the transaction in its entry, from 0.
 	Index() int

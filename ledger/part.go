@@ -26,8 +26,8 @@ import (
 	"ledgerd/vm"
 )
 
-// The ledger's part of an atomic commit is one signed transaction. The ledger votes last, so it undoes
-// nothing, and its blocks stay plain Ethereum:
+// The ledger's part of an atomic commit is one signed transaction. The ledger executes it only after the other
+// applications have agreed. It undoes it only if an apps.LastAgent then refuses. So its blocks stay plain Ethereum:
 //
 //	another part is refused    skipped; the nonce stays free
 //	invalid at its turn        skipped, and refuses the commit
@@ -235,6 +235,14 @@ func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
 	return nil, nil
 }
 
+// Confirm implements vm.Referee. Only an apps.LastAgent can still refuse.
+func (v *voter) Confirm(int) (skip, err error) {
+	if commit, err := v.commands[v.next].Vote.Decide(nil); !commit {
+		return errAborted, err
+	}
+	return nil, nil
+}
+
 // Done implements vm.Referee.
 func (v *voter) Done(i int, included bool, failure error) error {
 	tx := v.prepared.txs[i]
@@ -313,6 +321,9 @@ func (binds bindingGuard) Admit(_ int, tx *types.Transaction) (skip, err error) 
 	}
 	return nil, nil
 }
+
+// Confirm implements vm.Referee.
+func (bindingGuard) Confirm(int) (skip, err error) { return nil, nil }
 
 // Done implements vm.Referee.
 func (bindingGuard) Done(int, bool, error) error { return nil }

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -169,7 +170,7 @@ func (x *Executor) Preview(st *state.StateDB, parent, header *types.Header, limi
 	defer run.release()
 	run.begin(parent)
 	for _, tx := range txs {
-		_ = run.apply(tx) // the transaction is left out
+		_ = run.apply(tx, func() error { return nil }) // the transaction is left out
 	}
 	header.GasUsed, header.Root, header.RequestsHash = run.gas.Used(), parent.Root, &types.EmptyRequestsHash
 	body := &types.Body{Transactions: run.txs, Withdrawals: types.Withdrawals{}}
@@ -276,9 +277,14 @@ func (r *blockRun) offer(i int, tx *types.Transaction, referee Referee) (err err
 		}
 	}
 	if skip == nil {
-		skip = r.apply(tx)
+		skip = r.apply(tx, func() (undo error) {
+			if referee != nil && r.st.Error() == nil {
+				undo, err = referee.Confirm(i)
+			}
+			return undo
+		})
 	}
-	if err := r.st.Error(); err != nil { // before skip, because an unreadable state looks like an empty one
+	if err := cmp.Or(err, r.st.Error()); err != nil { // before skip, because an unreadable state looks like an empty one
 		return err
 	}
 	if skip != nil {
@@ -294,8 +300,8 @@ func (r *blockRun) offer(i int, tx *types.Transaction, referee Referee) (err err
 }
 
 // apply executes and includes tx, or returns the reason for skipping it. After an error, state and
-// gas pool are unchanged.
-func (r *blockRun) apply(tx *types.Transaction) error {
+// gas pool are unchanged. confirm may return such a reason after a run with status 1.
+func (r *blockRun) apply(tx *types.Transaction, confirm func() error) error {
 	if tx.Type() == types.BlobTxType {
 		return errBlobTransaction
 	}
@@ -322,6 +328,11 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	r.accounts.begin()
 	wasted := r.wasted
 	result, err := r.run(msg, guard)
+	if err == nil && !result.Failed() {
+		if err = confirm(); err != nil {
+			r.wasted += result.MaxUsedGas
+		}
+	}
 	if r.budget != nil && r.wasted > wasted {
 		r.budget.Waste(tx.Hash(), msg.From, r.wasted-wasted)
 	}

@@ -2,6 +2,7 @@ package vm
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -221,6 +222,34 @@ func TestSkips(t *testing.T) {
 			require.Equal(t, want.Receipts, got.Receipts)
 		})
 	}
+}
+
+// undoing is a Referee that undoes the transaction with its index.
+type undoing int
+
+func (undoing) Admit(int, *types.Transaction) (skip, err error) { return nil, nil }
+func (undoing) Done(int, bool, error) error                     { return nil }
+
+func (u undoing) Confirm(index int) (skip, err error) {
+	if index == int(u) {
+		return context.Canceled, nil
+	}
+	return nil, nil
+}
+
+// A transaction that the referee does not confirm has run, and leaves no trace.
+func TestUnconfirmed(t *testing.T) {
+	c := newChain(t, types.GenesisAlloc{codeOwner.addr: {Code: common.FromHex("0x60016000553360005260206000a0")}}) // stores, and logs
+	undone := typedTransactions(codeOwner.addr)[0]
+	last := bob.transfer(0, alice.addr)
+	want, env := c.try(last), c.env()
+	env.Referee = undoing(0)
+	got, err := c.x.Execute(c.state(), c.head, env, []*types.Transaction{undone, last})
+	require.NoError(t, err)
+	require.Equal(t, []Skipped{{0, undone.Hash(), context.Canceled}}, got.Skipped)
+	require.Equal(t, want.Block.Hash(), got.Block.Hash())
+	require.Equal(t, want.Receipts, got.Receipts)
+	require.Equal(t, want.Touched, got.Touched)
 }
 
 func TestNothingIncluded(t *testing.T) {

@@ -12,6 +12,8 @@ import (
 type Referee interface {
 	// Admit returns a reason to skip the transaction with an index in the input, or nil.
 	Admit(index int, tx *types.Transaction) (skip, err error)
+	// Confirm follows Admit if the transaction has run with status 1. It returns a reason to undo and skip it, or nil.
+	Confirm(index int) (skip, err error)
 	// Done follows each Admit. failure is nil if the transaction is included with status 1. Otherwise it is
 	// the reason for the skip, or ResultError.
 	Done(index int, included bool, failure error) error

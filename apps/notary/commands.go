@@ -231,19 +231,8 @@ func (c *change) addStatements(command apps.Command, count int, refusal error) (
 	return added, nil
 }
 
-// payer returns whose quota a command uses: the organisations on its way from the client to the member, as in
-// "bank-a at bank-b". A guest must not use its host's quota, which would never get the bytes back. Nor may it use its
-// own organisation's, because a lying node can name any client or observer.
 func (c *change) payer(command apps.Command) string {
-	spec := &c.segments[len(c.segments)-1].Spec
-	var way []string
-	if client, known := spec.Organisation(command.ClientOrganisation); known {
-		way = append(way, client.Name)
-	}
-	if command.Origin != "" {
-		way = append(way, cmp.Or(spec.OrganisationOf(command.Origin), "the observer "+command.Origin))
-	}
-	return strings.Join(slices.Compact(append(way, cmp.Or(spec.OrganisationOf(command.Author), "the members"))), " at ")
+	return command.Payer(&c.segments[len(c.segments)-1].Spec)
 }
 
 func (c *change) checkQuota(command apps.Command, leaves int) error {

@@ -68,6 +68,11 @@ func (s *Supervisor) lingers(segments []consensus.Segment, r Instance) bool {
 // untried reports whether a state has not got to its entries, because it is left out or cannot be opened.
 func (f failure) untried() bool { return !f.closed && !errors.Is(f.err, apps.ErrStopped) }
 
+// votesLast implements apply.Options.Last.
+func (s *Supervisor) votesLast(name string) bool {
+	return slices.ContainsFunc(s.opts.Catalog.Apps, func(k apps.Kind) bool { return k.Name == name && k.Parts != nil && k.Parts.Last })
+}
+
 // keptState implements apply.Options.Kept.
 func (s *Supervisor) keptState(name string) consensus.Epoch {
 	segments := s.log.Segments()
@@ -184,6 +189,8 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
+	case (problem == nil || errors.Is(problem, apply.ErrWaits)) && s.votesLast(name):
+		return fmt.Sprintf("%s votes by the outcome of a commit in another network; `ledgerd %[1]s status` shows the open commits", name)
 	case problem == nil, errors.Is(problem, apply.ErrWaits):
 		return ""
 	case stopped:

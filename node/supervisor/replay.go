@@ -42,7 +42,7 @@ func (s *Supervisor) Replay(ctx context.Context, of Instance, replica apps.App, 
 
 // replay applies a whole prefix to an application.
 func (s *Supervisor) replay(ctx context.Context, name string, app apps.App, opts apply.AppOptions, log prefix, progress func(done, total uint64)) error {
-	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: s.votes, Verify: s.history(consensus.AppAtomic), Ordering: func(string) bool { return false }})
+	dispatcher, err := apply.NewDispatcher(log, apply.Options{Votes: s.votes, Last: s.votesLast, Verify: s.history(consensus.AppAtomic), Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ func (s *Supervisor) Open() (err error) {
 		return err
 	}
 	s.dispatcher, err = apply.NewDispatcher(patientLog{s.log, s.opts.Repairable}, apply.Options{
-		Ordering: s.opts.Ordering, Votes: s.votes, Kept: s.keptState, Logger: s.opts.Logger.With("part", "host"), Registerer: s.opts.Registerer,
+		Ordering: s.opts.Ordering, Votes: s.votes, Kept: s.keptState, Last: s.votesLast, Logger: s.opts.Logger.With("part", "host"), Registerer: s.opts.Registerer,
 		Usage: s.log.Usage(), Ineffective: s.log.MarkIneffective,
 	})
 	return err

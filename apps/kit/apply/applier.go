@@ -100,7 +100,7 @@ type Applier struct {
 	applied  atomic.Uint64
 	durable  atomic.Uint64  // the last result of App.Durable
 	checked  atomic.Bool    // begin has succeeded
-	working  sync.WaitGroup // Worker.Work
+	working  sync.WaitGroup // Worker.Work, and the agent
 
 	readers readers      // of its tables
 	making  sync.RWMutex // read-locked during PartKind.Make
@@ -108,6 +108,7 @@ type Applier struct {
 	recoveries recoveries
 
 	voteReader *voteReader
+	agent      *agent // nil unless the application is an apps.LastAgent
 	waiting    atomic.Pointer[Wait]
 	applying   consensus.LSN // the last argument of AppOptions.Applying
 
@@ -149,6 +150,9 @@ func newApplier(h *Dispatcher, name string, app apps.App, opts AppOptions, sessi
 	}
 	if stored, ok := app.(interface{ Clock() apps.Clock }); ok {
 		p.timer.set(stored.Clock())
+	}
+	if opts.Parts != nil && opts.Parts.Last {
+		p.agent = newAgent(p)
 	}
 	if _, ok := app.(apps.HashHistory); !ok {
 		p.history = new(statehash.History)
@@ -264,6 +268,9 @@ func (p *Applier) replay() error {
 				p.fail(err)
 			}
 		})
+	}
+	if p.agent != nil && !p.dispatcher.verifies() {
+		p.working.Go(p.agent.run)
 	}
 	defer p.dispatcher.opts.Usage.Follow(p.name)()
 	p.dispatcher.spawn(p.feed)
@@ -577,7 +584,7 @@ func (p *Applier) batch(entries []consensus.Entry) apps.Batch {
 		commands, author, origin, reading := p.decode(e)
 		b.Clock = b.Clock.After(e, reading)
 		for _, c := range commands {
-			b.Commands = append(b.Commands, p.command(e, c, author, origin, awaited))
+			b.Commands = append(b.Commands, p.limits.command(p.name, e, c, author, origin, awaited))
 		}
 		nameClients(b.Commands[len(b.Commands)-len(commands):], e.Record.Payload)
 	}

@@ -283,6 +283,12 @@ func (d *decisions) voteRecords(h *Dispatcher) (command []byte) {
 			if due && rank >= 0 && !e.Has(last.Epoch, self, c) && len(command) < maxVoteBytes-2*binary.MaxVarintLen64-2 {
 				command = c.Append(command)
 			}
+			next := votes.Record{LSN: lsn, App: i, Votes: votes.Votes{Cast: e.Decided[i].Cast}, Abstains: true}
+			learnt := h.opts.Votes.Outcome(app, e, next.Cast)
+			abstains := learnt == votes.Abstains || learnt == votes.No && ReplacedAt(segments, app, lsn) != 0 // one no may be too few
+			if abstains && rank >= 0 && !e.Has(last.Epoch, self, next) && len(command) < maxVoteBytes/2 {
+				command = next.Append(command)
+			}
 		}
 		if !useful {
 			d.forget(lsn)
@@ -310,6 +316,14 @@ func (h *Dispatcher) Undecided(app string, end consensus.LSN) bool {
 		}
 	}
 	return d.mu.applied+1 < end
+}
+
+// Decided returns an LSN up to which the log has all votes on atomic entries. It may lag by a second.
+func (h *Dispatcher) Decided() consensus.LSN {
+	if p := h.applier(consensus.AppAtomic); p != nil {
+		return p.Durable()
+	}
+	return 0
 }
 
 // Advance implements App.

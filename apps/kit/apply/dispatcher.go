@@ -37,6 +37,9 @@ type Options struct {
 	// or 0 without such a state. A member that keeps a replaced state may have acted on its votes, and so
 	// does not say that they are gone. nil: the node keeps all states.
 	Kept func(app string) consensus.Epoch
+	// Last reports whether an application of the program is an apps.LastAgent, even if it does not run on this node.
+	// nil: none is.
+	Last func(app string) bool
 	// Verify is the whole log, for a dispatcher that replays applications to check them. Their other
 	// participants' votes then come from this log and from Votes. So do their own, and another vote
 	// stops the application.
@@ -56,6 +59,9 @@ func (o *Options) ensureDefaults() {
 	o.InboxBytes = cmp.Or(o.InboxBytes, 32<<20)
 	if o.Ordering == nil {
 		o.Ordering = func(string) bool { return true }
+	}
+	if o.Last == nil {
+		o.Last = func(string) bool { return false }
 	}
 	o.HangAfter = cmp.Or(o.HangAfter, 10*time.Second)
 	o.Usage = cmp.Or(o.Usage, usage.New(usage.Options{}))

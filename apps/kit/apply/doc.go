@@ -58,9 +58,10 @@
 //	each member         appends the votes afterwards, as the application atomic       decisions.go
 //	an applier          reads them there, if a participant is absent on this node     votereader.go
 //
-// A vote depends only on earlier transactions, so the waits have no cycle. If an application stops on
-// all nodes, the other participants wait at their next common entry (Applier.Waits). That is the
-// exception to invariant 4. Package votes has the rules that make a vote survive a crash.
+// The participants vote by rank: first the ordinary applications, then the ledger, then an apps.LastAgent (agent.go).
+// A vote depends only on earlier transactions and lower ranks, so the waits have no cycle.
+// If an application stops on all nodes, the other participants wait at their next common entry (Applier.Waits). That is
+// the exception to invariant 4. Package votes has the rules that make a vote survive a crash.
 //
 // # Limits
 //

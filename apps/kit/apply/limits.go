@@ -30,10 +30,10 @@ type limits struct {
 	params map[string]string
 }
 
-func (p *Applier) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
+func (l *limits) command(app string, e *consensus.Entry, payload []byte, author, origin string, awaited bool) apps.Command {
 	c := apps.Command{Entry: e, Payload: payload, Author: author, Origin: origin, Awaited: awaited}
-	c.Policy = p.limits.writers.Policies.OfCommand(p.name, author, origin)
-	c.Restricted = p.limits.restricted[author] || p.limits.restricted[origin] || !c.Policy.Allows(access.Admin, "", "")
+	c.Policy = l.writers.Policies.OfCommand(app, author, origin)
+	c.Restricted = l.restricted[author] || l.restricted[origin] || !c.Policy.Allows(access.Admin, "", "")
 	return c
 }
 

@@ -218,6 +218,14 @@ func (q *proposer) recognize(e *consensus.Entry) bool {
 	return true
 }
 
+// awaits is recognize for another goroutine than Apply's, and notes nothing.
+func (q *proposer) awaits(e *consensus.Entry) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.mu.sent[e.Record.ID]
+	return s != nil && (s.lsn == 0 || s.lsn == e.LSN) && s.record.SameKey(e.Record)
+}
+
 // resolve hands the results of a recognized entry to the sender of its record.
 func (q *proposer) resolve(e consensus.Entry, results []any) {
 	q.mu.Lock()

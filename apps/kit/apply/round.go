@@ -28,6 +28,11 @@ func (b *pendingVote) Index() int { return b.index }
 
 // Decide implements apps.Vote.
 func (b *pendingVote) Decide(refusal error) (commit bool, err error) {
+	if a := b.round.applier.agent; a != nil && refusal == nil {
+		if refusal, err = a.await(b); err != nil {
+			return false, err
+		}
+	}
 	if err := b.Cast(refusal); err != nil || b.refusal != nil {
 		return false, err
 	}
@@ -60,25 +65,26 @@ func (b *pendingVote) Cast(refusal error) error {
 // AwaitOthers implements apps.Vote.
 func (b *pendingVote) AwaitOthers() (agree bool, err error) {
 	t := b.round
-	if t.doomed {
-		return false, nil
-	}
 	err = t.await(func() (missing []string) {
-		for i, app := range t.entry.Apps {
-			switch v, _ := t.applier.voteReader.votes(t.entry, i); {
-			case i == t.own:
-			case v.Refuses(b.index):
-				agree = false
-				return nil
-			case !v.Has(b.index):
-				missing = append(missing, app)
-			}
-		}
-		agree = missing == nil
+		b.agreed, missing = t.others(t.applier.voteReader, b.index, b.cast)
 		return missing
 	})
-	b.agreed = agree
-	return agree, err
+	return b.agreed, err
+}
+
+// others reports whether the other participants agree to a transaction, or returns those whose votes are missing.
+// Without last, it leaves out an apps.LastAgent.
+func (t *round) others(q *voteReader, index int, last bool) (agree bool, missing []string) {
+	for i, app := range t.entry.Apps {
+		switch v, _ := q.votes(t.entry, i); {
+		case i == t.own, !last && t.applier.dispatcher.opts.Last(app):
+		case v.Refuses(index), slices.Contains(t.doomedBy, app):
+			return false, nil
+		case !v.Has(index):
+			missing = append(missing, app)
+		}
+	}
+	return missing == nil, missing
 }
 
 // ErrOtherVote is the consensus.ErrDiverged of a replica that contradicts its application's vote in the log.
@@ -92,7 +98,9 @@ type round struct {
 	entry   *votes.Entry
 	own     int // the application's place in entry.Apps
 	awaited bool
-	doomed  bool // another participant will refuse all parts unseen
+	limits  *limits // in the entry's epoch
+
+	doomedBy []string // the other participants that will refuse all parts unseen
 
 	// settled are the application's votes that others may have acted on. Another vote is a divergence,
 	// unless a skip has changed the state: then the round is lenient, and the settled vote stands.
@@ -104,19 +112,29 @@ type round struct {
 	resumed      bool  // the state holds a part of the batch, whose votes the application passes over
 }
 
+// newRound returns the round of an atomic entry. limits belongs to the calling goroutine, and moves to the entry's epoch.
+func (p *Applier) newRound(e *consensus.Entry, limits *limits) (*round, error) {
+	if limits.epoch != e.Epoch {
+		*limits = p.limitsIn(e.Epoch)
+	}
+	if err := p.replacedIn(limits); err != nil {
+		return nil, err
+	}
+	t := &round{applier: p, entry: votes.NewEntry(e), limits: limits}
+	t.own = slices.Index(t.entry.Apps, p.name)
+	t.lenient = slices.ContainsFunc(p.skips, func(s skip) bool { return s.covers(e.LSN) })
+	return t, nil
+}
+
 // openRound returns the batch of an atomic entry. The dispatcher refuses the parts that the
 // application must not see. For the others it waits until the other participants have reached the
 // entry, so that a long wait holds no lock of the application.
 func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, err error) {
 	e := &entries[0]
-	if p.limits.epoch != e.Epoch {
-		p.limits = p.limitsIn(e.Epoch)
-	}
-	if err := p.replacedIn(&p.limits); err != nil {
+	if t, err = p.newRound(e, &p.limits); err != nil {
 		return b, nil, err
 	}
-	t = &round{applier: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
-	t.own = slices.Index(t.entry.Apps, p.name)
+	t.awaited = p.proposer.recognize(e)
 	lastEntry, _ := p.app.LastEntry()
 	t.resumed = lastEntry == e.LSN
 	if err := t.settle(); err != nil {
@@ -144,7 +162,12 @@ func (p *Applier) openRound(entries []consensus.Entry) (b apps.Batch, t *round, 
 	if err := p.dispatcher.opts.Votes.Reach(p.name, t.entry, unapplied, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
 		return b, t, err
 	}
-	if t.doomed = slices.ContainsFunc(p.dispatcher.Appliers(), func(other *Applier) bool { return p.foresees(other, e) }); t.doomed {
+	for _, other := range p.dispatcher.Appliers() {
+		if p.foresees(other, e) {
+			t.doomedBy = append(t.doomedBy, other.name)
+		}
+	}
+	if t.doomedBy != nil {
 		return b, t, nil
 	}
 	err = t.await(func() (missing []string) {
@@ -176,9 +199,7 @@ func (p *Applier) foresees(other *Applier, e *consensus.Entry) bool {
 // settle finds the application's earlier votes, if it replays the entry for a verification or after a skip.
 // After a skip it casts none of its own, because the earlier state of any member may have voted.
 func (t *round) settle() error {
-	p, lsn := t.applier, t.entry.LSN
-	t.lenient = slices.ContainsFunc(p.skips, func(s skip) bool { return s.lsn <= lsn && lsn < s.base })
-	switch {
+	switch p := t.applier; {
 	case p.dispatcher.verifies():
 		tail, err := p.voteReader.log.Tail(p.running, consensus.Fast)
 		if err == nil {
@@ -204,9 +225,9 @@ func (t *round) settle() error {
 func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading uint64) {
 	p := t.applier
 	parts, reading, malformed := decodeParts(&e.Record, p.name)
-	author, origin, foreign := authorOf(p.limits.writers, &e.Record, nil, nil)
+	author, origin, foreign := authorOf(t.limits.writers, &e.Record, nil, nil)
 	first, _ := cutField(e.Record.Payload)
-	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, checkClaims(first, &p.limits.writers.Spec), p.limits.refusesParts, foreign)
+	t.transactions, t.refusal = len(parts[p.name]), cmp.Or(malformed, checkClaims(first, &t.limits.writers.Spec), t.limits.refusesParts, foreign, t.checkRanks())
 	if t.refusal != nil {
 		return nil, 0
 	}
@@ -216,7 +237,7 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 		t.refusal, reading = errSkipped, 0
 	}
 	for i, part := range parts[p.name] {
-		c := p.command(e, part, author, origin, t.awaited)
+		c := t.limits.command(p.name, e, part, author, origin, t.awaited)
 		c.Vote = &pendingVote{round: t, index: i}
 		commands = append(commands, c)
 	}
@@ -225,6 +246,15 @@ func (t *round) commands(e *consensus.Entry) (commands []apps.Command, reading u
 		i := voteOf(c).index
 		return skipped && (forced || !t.settled.Has(i) || t.settled.Refuses(i))
 	}), reading
+}
+
+// checkRanks refuses an entry with two last agents, which would wait for each other.
+func (t *round) checkRanks() error {
+	p := t.applier
+	if p.agent != nil && slices.ContainsFunc(t.entry.Apps, func(app string) bool { return app != p.name && p.dispatcher.opts.Last(app) }) {
+		return apps.Classify(consensus.ErrInvalid, errors.New("only one application of a commit may vote last"))
+	}
+	return nil
 }
 
 // check returns an error if Apply has passed over a vote, which would count as a yes.
@@ -243,6 +273,9 @@ func (t *round) close(b apps.Batch, results []any) {
 	p := t.applier
 	if !p.dispatcher.verifies() {
 		p.dispatcher.opts.Votes.Pass(p.name, t.entry.LSN, votes.MaxTransactions)
+	}
+	if p.agent != nil {
+		p.agent.pass(b, results)
 	}
 	if !t.awaited {
 		return

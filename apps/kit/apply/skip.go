@@ -23,6 +23,9 @@ type skip struct {
 	forced    bool
 }
 
+// covers reports whether the state from before the skip may have voted on an entry.
+func (s skip) covers(lsn consensus.LSN) bool { return s.lsn <= lsn && lsn < s.base }
+
 type skips []skip
 
 func skipsOf(segments []consensus.Segment, app string) (all skips) {

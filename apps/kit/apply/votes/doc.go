@@ -17,15 +17,18 @@
 //     never changes the vote afterwards.
 //  4. After a removal or a skip, the missing votes become no only when all members say that the earlier
 //     state is gone. A single member that ran it could have committed.
+//  5. The vote of an apps.LastAgent cannot be computed again, so its Outcome is synced before the vote, also a yes.
+//     One such vote becomes no when each member has synced that it abstains, or says that its state is gone.
 //
 // # Formats
 //
 // A command of the application atomic is a list of vote records:
 //
-//	LSN, uvarint | place of the application in the entry's names 1 | Cast, plus 128 if Gone 1 | No, uvarint
+//	LSN, uvarint | place of the application in the entry's names, plus 128 if Abstains 1 | Cast, plus 128 if Gone 1 | No, uvarint
 //
 // Local has these keys in pebble. Numbers are big-endian.
 //
 //	's' application         LSN 8: the votes after it are known
 //	'n' LSN 8 application   the log's digest 32 | No 8
+//	'o' LSN 8 application   the log's digest 32 | an Outcome 1, for each of 64 transactions
 package votes

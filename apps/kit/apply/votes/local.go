@@ -17,8 +17,9 @@ type Local struct {
 	open  func() (*pebble.DB, error) // nil: nothing is stored
 	fatal func(error)
 
-	writing sync.Mutex // guards db, and is held from a change to its sync; locked before mu
-	db      *pebble.DB // nil before the first atomic entry
+	learning sync.Mutex // held by Learn; locked before writing
+	writing  sync.Mutex // guards db, and is held from a change to its sync; locked before mu
+	db       *pebble.DB // nil before the first atomic entry
 
 	mu struct {
 		sync.Mutex
@@ -33,6 +34,7 @@ type voter struct {
 	since, lsn consensus.LSN
 	cast       int
 	no         map[consensus.LSN]refusals
+	outcomes   map[consensus.LSN]outcomes
 }
 
 // refusals belong to an entry's digest, so a recovery of the log leaves no stale vote.
@@ -41,10 +43,26 @@ type refusals struct {
 	No    uint64
 }
 
-const sinceKey, refusalKey = 's', 'n'
+// An Outcome is what this node has learnt about a part of an apps.LastAgent.
+type Outcome byte
 
-func keyOf(app string, lsn consensus.LSN) []byte {
-	return append(binary.BigEndian.AppendUint64([]byte{refusalKey}, uint64(lsn)), app...)
+// The outcomes.
+const (
+	Unknown Outcome = iota
+	Yes
+	No
+	Abstains // this node has stopped asking, for good
+)
+
+type outcomes struct {
+	Entry consensus.Digest
+	Of    [MaxTransactions]Outcome
+}
+
+const sinceKey, refusalKey, outcomeKey = 's', 'n', 'o'
+
+func keyOf(kind byte, app string, lsn consensus.LSN) []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{kind}, uint64(lsn)), app...)
 }
 
 // Open returns the votes in the store that open opens or creates. Unless the store exists already, the
@@ -74,17 +92,32 @@ func (l *Local) load() (err error) {
 	}
 	defer func() { err = errors.Join(err, pairs.Close()) }()
 	for pairs.Last(); pairs.Valid(); pairs.Prev() { // the voters come first
-		var r refusals
 		key, value := pairs.Key(), pairs.Value()
 		if key[0] == sinceKey && len(value) == 8 {
 			l.add(string(key[1:]), consensus.LSN(binary.BigEndian.Uint64(value)))
-		} else if _, err := binary.Decode(value, binary.BigEndian, &r); err == nil && len(key) > 9 && l.mu.apps[string(key[9:])] != nil {
-			l.mu.apps[string(key[9:])].no[consensus.LSN(binary.BigEndian.Uint64(key[1:]))] = r
-		} else {
+		} else if len(key) <= 9 || !l.mu.apps[string(key[9:])].load(key[0], consensus.LSN(binary.BigEndian.Uint64(key[1:])), value) {
 			return fmt.Errorf("%w: the key %q", consensus.ErrCorrupt, key)
 		}
 	}
 	return nil
+}
+
+// load reads the value of a key, and reports whether it is well-formed. v may be nil.
+func (v *voter) load(kind byte, lsn consensus.LSN, value []byte) bool {
+	var err error
+	switch {
+	case v != nil && kind == refusalKey:
+		var r refusals
+		_, err = binary.Decode(value, binary.BigEndian, &r)
+		v.no[lsn] = r
+	case v != nil && kind == outcomeKey:
+		var o outcomes
+		_, err = binary.Decode(value, binary.BigEndian, &o)
+		v.outcomes[lsn] = o
+	default:
+		return false
+	}
+	return err == nil
 }
 
 // add returns a voter. A new one has no votes up to since. The caller holds mu.
@@ -93,7 +126,7 @@ func (l *Local) add(app string, since consensus.LSN) *voter {
 		l.mu.apps = make(map[string]*voter)
 	}
 	if l.mu.apps[app] == nil {
-		l.mu.apps[app] = &voter{since: since, no: make(map[consensus.LSN]refusals)}
+		l.mu.apps[app] = &voter{since: since, no: make(map[consensus.LSN]refusals), outcomes: make(map[consensus.LSN]outcomes)}
 	}
 	return l.mu.apps[app]
 }
@@ -201,7 +234,7 @@ func (l *Local) set(writes change, app string, e *Entry, among, no uint64) {
 	before := v.refused(e)
 	if after := (refusals{e.Digest, before&^among | no}); after.No != before {
 		v.no[e.LSN] = after
-		writes[string(keyOf(app, e.LSN))], _ = binary.Append(nil, binary.BigEndian, after) // never fails for numbers
+		writes[string(keyOf(refusalKey, app, e.LSN))], _ = binary.Append(nil, binary.BigEndian, after) // never fails for numbers
 	}
 }
 
@@ -224,10 +257,47 @@ func (l *Local) move(v *voter, lsn consensus.LSN, cast int) {
 	if lsn < v.lsn || lsn == v.lsn && cast <= v.cast {
 		return
 	}
-	if v.lsn, v.cast = lsn, cast; l.mu.changed != nil {
+	v.lsn, v.cast = lsn, cast
+	l.notify()
+}
+
+func (l *Local) notify() {
+	if l.mu.changed != nil {
 		close(l.mu.changed)
 		l.mu.changed = nil
 	}
+}
+
+// Learn stores the outcome of transaction i for an application after Begin. Outcome returns it only once it is
+// synced (invariant 5).
+func (l *Local) Learn(app string, e *Entry, i int, outcome Outcome) error {
+	l.learning.Lock()
+	defer l.learning.Unlock()
+	var all outcomes
+	err := l.update(true, func(writes change) {
+		if all = l.mu.apps[app].outcomes[e.LSN]; all.Entry != e.Digest {
+			all = outcomes{Entry: e.Digest}
+		}
+		all.Of[i] = outcome
+		writes[string(keyOf(outcomeKey, app, e.LSN))], _ = binary.Append(nil, binary.BigEndian, all) // never fails for numbers
+	})
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.mu.apps[app].outcomes[e.LSN] = all
+		l.notify()
+	}
+	return err
+}
+
+// Outcome returns what Learn has stored for transaction i.
+func (l *Local) Outcome(app string, e *Entry, i int) Outcome {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if v := l.mu.apps[app]; v != nil && i < MaxTransactions && v.outcomes[e.LSN].Entry == e.Digest {
+		return v.outcomes[e.LSN].Of[i]
+	}
+	return Unknown
 }
 
 // Of returns the known votes of an application, and whether this node has seen it reach the entry.
@@ -263,15 +333,21 @@ func (l *Local) Changed() <-chan struct{} {
 	return l.mu.changed
 }
 
-// Forget deletes the refusals up to an LSN, whose decisions are in the log.
+// Forget deletes the refusals and outcomes up to an LSN, whose decisions are in the log.
 func (l *Local) Forget(upTo consensus.LSN) error {
 	return l.update(false, func(writes change) {
 		for app, v := range l.mu.apps {
 			for lsn := range v.no {
 				if lsn <= upTo && lsn < v.lsn {
 					delete(v.no, lsn)
-					writes[string(keyOf(app, lsn))], v.since = nil, max(v.since, lsn)
+					writes[string(keyOf(refusalKey, app, lsn))], v.since = nil, max(v.since, lsn)
 					writes.setSince(app, v)
+				}
+			}
+			for lsn := range v.outcomes {
+				if lsn <= upTo {
+					delete(v.outcomes, lsn)
+					writes[string(keyOf(outcomeKey, app, lsn))] = nil
 				}
 			}
 		}

@@ -49,17 +49,23 @@ type Record struct {
 	App int // index in Entry.Apps
 	Votes
 	Gone bool // the state is removed or replaced, and will cast no more votes on this member
+	// Abstains means that the member will never say yes to transaction Cast, unless the log does.
+	// Such a record has no votes.
+	Abstains bool
 }
 
-const goneBit = 0x80
+const goneBit, abstainsBit = 0x80, 0x80
 
 // Append appends the encoded vote record to a command.
 func (c Record) Append(command []byte) []byte {
-	cast := byte(c.Cast)
+	app, cast := byte(c.App), byte(c.Cast)
+	if c.Abstains {
+		app |= abstainsBit
+	}
 	if c.Gone {
 		cast |= goneBit
 	}
-	return binary.AppendUvarint(append(binary.AppendUvarint(command, uint64(c.LSN)), byte(c.App), cast), c.No)
+	return binary.AppendUvarint(append(binary.AppendUvarint(command, uint64(c.LSN)), app, cast), c.No)
 }
 
 // Records yields the vote records of a command, as far as it is well-formed.
@@ -71,7 +77,7 @@ func Records(command []byte) iter.Seq[Record] {
 				return
 			}
 			no, m := binary.Uvarint(rest[n+2:])
-			c := Record{consensus.LSN(lsn), int(rest[n]), Votes{int(rest[n+1] &^ goneBit), no}, rest[n+1]&goneBit != 0}
+			c := Record{consensus.LSN(lsn), int(rest[n] &^ abstainsBit), Votes{int(rest[n+1] &^ goneBit), no}, rest[n+1]&goneBit != 0, rest[n]&abstainsBit != 0}
 			if m <= 0 || c.Cast > MaxTransactions || no&^First(c.Cast) != 0 || !yield(c) {
 				return
 			}
@@ -89,6 +95,7 @@ type Entry struct {
 
 	epoch       consensus.Epoch     // of the vote records
 	voteRecords []map[string]Record // in the order of Apps; the last vote record of each member
+	abstentions map[string]Record   // the last one of each member
 }
 
 // NewEntry returns an atomic entry without vote records.
@@ -104,7 +111,7 @@ func (e *Entry) Complete() bool {
 
 // Has reports whether a vote record is the member's last one in an epoch.
 func (e *Entry) Has(epoch consensus.Epoch, member string, c Record) bool {
-	return e.epoch == epoch && e.voteRecords[c.App][member] == c
+	return e.epoch == epoch && (e.voteRecords[c.App][member] == c || e.abstentions[member] == c)
 }
 
 // A Tally has the atomic entries whose vote records are counted, by LSN.
@@ -118,7 +125,15 @@ func (t Tally) Count(seg *consensus.Segment, member string, c Record) *Entry {
 		return nil
 	}
 	if e.epoch != seg.Epoch {
-		e.epoch, e.voteRecords = seg.Epoch, make([]map[string]Record, len(e.Apps))
+		e.epoch, e.voteRecords, e.abstentions = seg.Epoch, make([]map[string]Record, len(e.Apps)), nil
+	}
+	defer e.countAbstentions(seg, c.App)
+	if c.Abstains {
+		if e.abstentions == nil {
+			e.abstentions = make(map[string]Record)
+		}
+		e.abstentions[member] = c
+		return e
 	}
 	if e.voteRecords[c.App] == nil {
 		e.voteRecords[c.App] = make(map[string]Record)
@@ -141,4 +156,25 @@ func (t Tally) Count(seg *consensus.Segment, member string, c Record) *Entry {
 		*decided = decided.Or(Votes{MaxTransactions, First(MaxTransactions)})
 	}
 	return e
+}
+
+// countAbstentions makes the next vote of an application a no, if no member can have cast it (invariant 5).
+func (e *Entry) countAbstentions(seg *consensus.Segment, app int) {
+	decided, members := &e.Decided[app], 0
+	for member, c := range e.abstentions {
+		if c.App == app && c.Cast == decided.Cast && !e.voteRecords[app][member].Gone {
+			members++
+		}
+	}
+	if members == 0 || decided.Complete() {
+		return
+	}
+	for _, c := range e.voteRecords[app] {
+		if c.Gone {
+			members++
+		}
+	}
+	if members >= len(seg.Spec.Members) {
+		*decided = decided.Or(Votes{decided.Cast + 1, 1 << decided.Cast})
+	}
 }

@@ -53,8 +53,25 @@ func TestGone(t *testing.T) {
 	require.Equal(t, Votes{MaxTransactions, First(MaxTransactions) &^ 0b11}, e.Decided[0])
 }
 
+// TestAbstentions checks invariant 5: only the one vote becomes no, and only if no member can have said yes.
+func TestAbstentions(t *testing.T) {
+	tally, e := newTally()
+	seg := segment(1, consensus.CrashFaults)
+	tally.Count(seg, "m1", Record{LSN: 7, Votes: Votes{Cast: 2}})
+	for _, member := range []string{"m1", "m2", "m2"} {
+		tally.Count(seg, member, Record{LSN: 7, Votes: Votes{Cast: 2}, Abstains: true})
+	}
+	tally.Count(seg, "m2", Record{LSN: 7, Gone: true})
+	tally.Count(seg, "m3", Record{LSN: 7, Gone: true})
+	tally.Count(seg, "m4", Record{LSN: 7, Votes: Votes{Cast: 3}, Abstains: true})
+	tally.Count(seg, "m4", Record{LSN: 7, App: 1, Votes: Votes{Cast: 2}, Abstains: true})
+	require.Equal(t, []Votes{{Cast: 2}, {}}, e.Decided)
+	tally.Count(seg, "m4", Record{LSN: 7, Votes: Votes{Cast: 2}, Abstains: true})
+	require.Equal(t, []Votes{{3, 0b100}, {}}, e.Decided)
+}
+
 func FuzzRecords(f *testing.F) {
-	f.Add(Record{300, 1, Votes{3, 5}, true}.Append(Record{1, 0, Votes{MaxTransactions, 1 << 63}, false}.Append(nil)))
+	f.Add(Record{300, 1, Votes{3, 5}, true, false}.Append(Record{1, 0, Votes{MaxTransactions, 1 << 63}, false, true}.Append(nil)))
 	f.Fuzz(func(t *testing.T, command []byte) {
 		var again []byte
 		tally, _ := newTally()
