@@ -42,6 +42,7 @@ type flight struct {
 	database, gid string
 	parts         apply.Transaction
 	ledger        []byte // that one of the parts, which others may read at any time
+	elsewhere     bool   // its other effects are all in the parent network
 	part          part
 	proposed      time.Time // first
 
@@ -117,6 +118,7 @@ func (c *commits) spawn(job func(context.Context)) bool {
 // client is nil for the node itself.
 func (w *writer) launch(client *access.Client, database, xid, nonce string, parts apply.Transaction, run func(string) (string, error)) (_ *flight, err error) {
 	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, ledger: parts[ledgerApp], done: make(chan struct{})}
+	f.elsewhere = len(parts) == 1 && parts[parentApp] != nil
 	if f.part.Xid, err = strconv.ParseUint(xid, 10, 64); err != nil {
 		return nil, err
 	}
@@ -193,10 +195,11 @@ func (c *commits) list(f *flight, proposed bool) {
 
 // awaitVisible waits for the commits in a database that are proposed now. A client may have seen their
 // messages, and must then see their rows. It returns false if such a commit is older than quorumTimeout.
+// It does not wait for effects in the parent network, because each statement would then take a round trip to it.
 func (w *writer) awaitVisible(ctx context.Context, database string) bool {
 	const maxName = 63 // the server cuts a longer name in a login
 	for _, f := range w.commits.unfinished() {
-		if database != "" && len(database) <= maxName && database != f.database || f.endsWithin(ctx, slowCommit) {
+		if f.elsewhere || database != "" && len(database) <= maxName && database != f.database || f.endsWithin(ctx, slowCommit) {
 			continue
 		}
 		unseen := w.confirmTerm(ctx, quorumTimeout) == nil && !slices.ContainsFunc(w.status().Pending, func(p pending) bool { return p.Xid == f.part.Xid })

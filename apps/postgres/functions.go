@@ -36,6 +36,7 @@ const (
 	atomicSchema = "atomic"
 	ledgerApp    = "ledger"
 	notaryApp    = "notary"
+	parentApp    = "parent"
 	// maxPartsBytes bounds the JSON of a transaction's parts, whose bytes are in base64.
 	maxPartsBytes = 2 * consensus.MaxRecordBytes
 )

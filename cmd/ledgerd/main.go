@@ -7,9 +7,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/apps"
+	"ledgerd/apps/children"
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
 	"ledgerd/apps/notary"
+	"ledgerd/apps/parent"
 	"ledgerd/apps/topics/kafka"
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
@@ -25,10 +27,12 @@ import (
 	"ledgerd/consensus/raft"
 	"ledgerd/ledger/dev"
 	"ledgerd/node"
+	"ledgerd/node/childrenrpc"
 	"ledgerd/node/ethrpc"
 	"ledgerd/node/notaryrpc"
 	"ledgerd/node/sqlport"
 	"ledgerd/node/topicsources"
+	"ledgerd/rpc/childrenapi"
 )
 
 func main() { cli.Main(program(), extensions()...) }
@@ -37,8 +41,8 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []engine.Kind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind(), bucket.Kind()},
-		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind(), notary.Kind()},
-		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service(), notaryrpc.Service()},
+		Apps:     []apps.Kind{dev.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind(), notary.Kind(), children.Kind(), parent.Kind(childrenapi.Dial)},
+		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service(), notaryrpc.Service(), childrenrpc.Service()},
 	}
 }
 

@@ -28,7 +28,7 @@ type ClientOptions struct {
 // HTTPClient returns an HTTP client with these options, for the other paths of a server and for
 // other libraries. It follows no redirects, because they would carry the token to another server.
 func (o ClientOptions) HTTPClient() *http.Client {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: o.Dial, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: o.Dial, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute, MaxIdleConnsPerHost: 64}
 	return &http.Client{
 		Transport:     bearerTransport{transport, o.Token},
 		Timeout:       o.Timeout,

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/apps"
@@ -225,6 +226,26 @@ func RefusalOf(err error) (r Refusal, ok bool) {
 		_ = json.Unmarshal(raw, &r)    // other data leave r empty
 	}
 	return r, r.App != ""
+}
+
+// CauseOf is the inverse of Refuse, for a node that passes another node's refusal on to its own client. The result is an
+// *apps.Reason with the class and the facts. It wraps an *apply.PartError if one part was the cause.
+func CauseOf(refusal error) error {
+	e, ok := errors.AsType[*jsonrpc.Error](refusal)
+	if !ok {
+		return apps.Classify(apps.ErrStopped, refusal)
+	}
+	r, ofPart := RefusalOf(e)
+	reason := &apps.Reason{Err: errors.New(strings.TrimPrefix(e.Message, r.App+": ")), Class: r.Class, Facts: r.Facts}
+	for _, class := range refusalClasses { // the last row of a name has its usual cause
+		if class.name == r.Class || r.Class == "" && class.code == e.Code && e.Code != jsonrpc.CodeDefault {
+			reason.Err = apps.Classify(class.causes[0], errors.New(reason.Err.Error()))
+		}
+	}
+	if ofPart {
+		reason.Err = &apply.PartError{App: r.App, Err: reason.Err}
+	}
+	return reason
 }
 
 // UnknownFate reports whether the parts may take effect in spite of an error of Commit: the node

@@ -65,13 +65,15 @@ const (
 	rpcdev = "rpc/dev"
 
 	// These services are the only parts of node that know applications.
-	ethrpc  = "node/ethrpc"
-	sqlport = "node/sqlport"
-	sources = "node/topicsources"
-	notary  = "node/notaryrpc"
+	ethrpc   = "node/ethrpc"
+	sqlport  = "node/sqlport"
+	sources  = "node/topicsources"
+	notary   = "node/notaryrpc"
+	children = "node/childrenrpc"
 
-	// notaryapi is the only part of rpc that knows an application beside the ledger.
-	notaryapi = "rpc/notaryapi"
+	// These are the only parts of rpc that know an application beside the ledger.
+	notaryapi   = "rpc/notaryapi"
+	childrenapi = "rpc/childrenapi"
 
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
@@ -79,13 +81,15 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, notary, "rpc", notaryapi, rpcdev, listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, notary, children, "rpc", notaryapi, childrenapi, rpcdev, listen, logapi, jsonrpc, "ledger", "consensus", contract, "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", apptest, "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus", contract}},
 	{dir: "testnet", imports: []string{"node", "consensus", contract}},
 	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", contract, applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", jsonrpc, listen, "ledger", "consensus", contract, applications}},
 	{dir: notary, imports: []string{"node", notaryapi, "ledger", contract, applications}, tests: []string{ethrpc, logapi, jsonrpc, "consensus", local, accesstest}},
 	{dir: notaryapi, imports: []string{"rpc", logapi, jsonrpc, "ledger", "consensus", contract, applications}},
+	{dir: children, imports: []string{"node", childrenapi, contract, applications}},
+	{dir: childrenapi, imports: []string{logapi, jsonrpc, "consensus", contract, applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", rpcdev, jsonrpc, "ledger", "consensus", contract, "contracts"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus", contract, s3, "web"}, tests: []string{ethrpc, notary, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, apptest}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus", contract}, tests: []string{local, listen, listentest, accesstest}},
