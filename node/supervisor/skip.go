@@ -10,6 +10,7 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/node/snapshot"
+	"ledgerd/rpc/logapi"
 )
 
 // canSkip returns why this node could not carry out a skip that the last segment adds.
@@ -28,9 +29,14 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	if lastEntry < lsn { // the state is still before the record
 		return nil
 	}
-	if forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix); lastEntry > lsn && !forced {
+	forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix)
+	if lastEntry > lsn && !forced {
 		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
 			lsn, lastEntry, apps.SkipParam, apps.ForceSuffix)
+	}
+	if !forced && slices.ContainsFunc(s.Summaries(), func(a logapi.AppStatus) bool { return a.Name == app && a.Err == nil }) {
+		return fmt.Errorf("cannot skip lsn %d: the application has applied it and runs on, so it may acknowledge writes until the switch, which a replay may lose; to accept that, set %s=%[1]d%[3]s",
+			lsn, apps.SkipParam, apps.ForceSuffix)
 	}
 	replayable, err := s.replayableFrom(app)
 	if err != nil || replayable < consensus.FirstOf(segments, app) {

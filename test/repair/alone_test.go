@@ -94,7 +94,8 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 		require.Contains(t, n.skip("kv", old), "may lose their acknowledged writes")
 		require.Contains(t, n.skip("kv", fmt.Sprint(old, apps.ForceSuffix)), "neither an earlier snapshot nor all payloads")
 	}
-	require.Empty(t, n.skip("kv", unwanted))
+	require.Contains(t, n.skip("kv", unwanted), "may acknowledge writes until the switch")
+	require.Empty(t, n.skip("kv", fmt.Sprint(unwanted, apps.ForceSuffix)))
 	n.awaitKey(0, "unwanted", "", "value")
 	n.awaitKey(0, "old", "value")
 }
@@ -114,7 +115,7 @@ func TestSkipWithDamagedSnapshot(t *testing.T) {
 		content[len(content)/2] ^= 1
 		require.NoError(t, os.WriteFile(file, content, 0o600))
 	}
-	require.Contains(t, n.skip("kv", n.tail(0)-1), "neither an earlier snapshot nor all payloads")
+	require.Contains(t, n.skip("kv", fmt.Sprint(n.tail(0)-1, apps.ForceSuffix)), "neither an earlier snapshot nor all payloads")
 	n.awaitKey(0, "old", "value")
 }
 

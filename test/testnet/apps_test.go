@@ -228,7 +228,7 @@ func TestSkippedRecord(t *testing.T) {
 	require.NoError(t, err)
 	away := c.Nodes[3]
 	c.Stop(away)
-	c.reconfigure(c.Nodes[0], "--app-param", fmt.Sprintf("counter.skip=%d", lsn))
+	c.reconfigure(c.Nodes[0], "--app-param", fmt.Sprintf("counter.skip=%d,force", lsn))
 	c.start(away) // it had applied the record, and learns later that it is to be skipped
 	for i, want := range []uint64{5, 6, 7, 8} {
 		testenv.Retry(t, "the counters are rebuilt", func() error {
