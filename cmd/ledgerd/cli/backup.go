@@ -124,7 +124,7 @@ func (c Console) runBackupExport(ctx context.Context, f placeFlags, file, out st
 }
 
 func (c Console) goingAround(err error) {
-	fmt.Fprintf(c.Stderr, "going around a bad object: %s\n", printable(err.Error()))
+	fmt.Fprintf(c.Stderr, "going around a bad object: %s\n", Printable(err.Error()))
 }
 
 func (c Console) backupRetention() *cobra.Command {

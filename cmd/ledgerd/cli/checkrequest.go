@@ -48,7 +48,7 @@ func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Aske
 // smallDisks warns of the members that do not evict, and have no room for a remote quota that a request changes.
 func (f *reconfigureFlags) smallDisks(ctx context.Context, q request.Asked) (lines []request.Line) {
 	warn := func(format string, args ...any) {
-		lines = append(lines, request.Line{About: apps.Warning, Text: printable(fmt.Sprintf(format, args...))})
+		lines = append(lines, request.Line{About: apps.Warning, Text: Printable(fmt.Sprintf(format, args...))})
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Apps)) {
 		last, _ := consensus.DecodeParams(q.Last.Apps[name]) // the node refuses malformed ones
@@ -156,7 +156,7 @@ func (c Console) dryRunFirst(ctx context.Context, f reconfigureFlags, q request.
 func (all dryRuns) problems() (problems []string) {
 	for _, r := range all {
 		if r.Error != nil && !r.Observer {
-			problems = append(problems, printable(r.Node+" cannot follow the upgrade: "+*r.Error))
+			problems = append(problems, Printable(r.Node+" cannot follow the upgrade: "+*r.Error))
 		}
 	}
 	return problems
@@ -165,7 +165,7 @@ func (all dryRuns) problems() (problems []string) {
 // lines describes the reports. Nodes with the same report share its lines.
 func (all dryRuns) lines() (lines []request.Line) {
 	add := func(about, format string, args ...any) {
-		lines = append(lines, request.Line{About: about, Text: printable(fmt.Sprintf(format, args...))})
+		lines = append(lines, request.Line{About: about, Text: Printable(fmt.Sprintf(format, args...))})
 	}
 	for i, r := range all {
 		same := func(other logapi.Rehearsal) bool { return other.Error == nil && reflect.DeepEqual(other.Apps, r.Apps) }

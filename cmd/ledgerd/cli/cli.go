@@ -18,9 +18,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/node"
 	"ledgerd/node/card"
+	"ledgerd/node/config"
+	"ledgerd/node/doctor"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 	"ledgerd/testnet"
 )
 
@@ -63,6 +69,13 @@ type Extension struct {
 	// Receipt verifies the receipt in a file with the policy in another, and returns a position of the log that
 	// the receipt proves. It gives `backup verify` the flags --receipt and --policy.
 	Receipt func(cmd *cobra.Command, receipt, policy string) (consensus.LSN, consensus.Digest, error)
+	// NewHome may change the settings of a home that `init` or `start` is about to make, and add files to it. The
+	// command prints the notes. A failed command may be repeated. g may still lack its administrator.
+	NewHome func(c Console, cmd *cobra.Command, h home.Home, g *network.Genesis, settings *config.Config) (notes []string, err error)
+	// Status returns further lines for `log status`, which has got s from the node.
+	Status func(ctx context.Context, node logapi.Client, s logapi.Status) []request.Line
+	// Examine returns further findings for `doctor`. opts has valid settings, and f asks the node if it runs.
+	Examine func(ctx context.Context, c Console, opts node.Options, f *RPCFlags) doctor.Report
 }
 
 // A Chain makes the part of a genesis file that belongs to a blockchain. Package ledgercli has one.

@@ -43,7 +43,16 @@ func (f *clientFlags) addTo(cmd *cobra.Command) {
 	flags.StringVar(&f.tlsCA, "tls-ca", "", "`FILE` with the authorities of the node's certificate, in PEM; default: the system's")
 	flags.StringVar(&f.tlsCert, "tls-cert", "", "`FILE` with a certificate of a client, in PEM")
 	flags.StringVar(&f.tlsKey, "tls-key", "", "`FILE` with the key of --tls-cert, in PEM")
-	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
+	flags.DurationVar(&f.timeout, "timeout", defaultTimeout, "time to wait for each answer of the node")
+}
+
+const defaultTimeout = 10 * time.Second
+
+// SetTimeout changes the default of --timeout for a command with RPCFlags.
+func SetTimeout(cmd *cobra.Command, d time.Duration) {
+	timeout := cmd.Flags().Lookup("timeout")
+	timeout.DefValue = d.String()
+	_ = timeout.Value.Set(timeout.DefValue) // it is a duration
 }
 
 // options reads the files that the flags name, for requests to urls. With --home and without --rpc, it
@@ -131,6 +140,14 @@ func (f *clientFlags) asOperator(c Console, opts *jsonrpc.ClientOptions, urls []
 	key, err := home.ReadKey(node.Home.NodeKey())
 	opts.Token = func() (string, error) { return access.OperatorToken(key) }
 	return err
+}
+
+// DialOperator returns a client that asks the node of a home as its operator, and the node's URL.
+func (c Console) DialOperator(h home.Home) (_ logapi.Client, url string, err error) {
+	f, urls := clientFlags{cmd: new(cobra.Command), home: string(h)}, []string{""}
+	opts := jsonrpc.ClientOptions{Timeout: defaultTimeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
+	err = f.asOperator(c, &opts, urls)
+	return logapi.NewClient(urls[0], opts), urls[0], err
 }
 
 // pin makes config accept only the first certificate in a file, under any host name. So the operator's

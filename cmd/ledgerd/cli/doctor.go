@@ -39,6 +39,11 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 			return invalid
 		}
 		report := doctor.Examine(cmd.Context(), opts, invalid, f.askNode)
+		for _, e := range c.Extensions {
+			if e.Examine != nil && invalid == nil {
+				report = append(report, e.Examine(cmd.Context(), c, opts, &f)...)
+			}
+		}
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err
 		}

@@ -49,6 +49,7 @@ const (
 	ExitVersion     ExitCode = 81
 	ExitNotNow      ExitCode = 82
 	ExitNever       ExitCode = 83
+	ExitLostHalf    ExitCode = 84
 	ExitKilled      ExitCode = 130
 )
 
@@ -56,7 +57,7 @@ type exitRow struct {
 	code    ExitCode
 	meaning string
 	advice  string
-	is      func(error) bool // nil: no error has this code
+	is      func(error) bool // nil: only Wrap gives an error this code
 }
 
 // exitCodes is the table of exit codes. The first row with a matching error wins, so more serious
@@ -86,6 +87,7 @@ var exitCodes = []exitRow{
 		"nothing has changed; solve the problem in the message and ask again", is(errNotReconfigured)},
 	{ExitNotNow, "may-stop: stopping the node now risks an outage", "bring back the nodes in the message, or use --wait", is(safety.ErrNotNow)},
 	{ExitNever, "may-stop: the network needs the node even while all others are well", "plan an outage, or add members first", is(safety.ErrNever)},
+	{ExitLostHalf, "parent compare: a commit of two networks has lost its half in one of them", "repeat or undo the other half; --after then hides the commit", nil},
 	{ExitInUse, "another process uses the home", "stop the other process, or wait for it", is(home.ErrInUse, consensus.ErrLocked)},
 	{ExitPermission, "other users can read a file with a secret. Also: a node refuses an auditor of the notary", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
 	{ExitCannotMake, "a file or directory cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, launch.ErrNotEmpty, snapshot.ErrExists)},

@@ -29,7 +29,7 @@ func TestExitCodes(t *testing.T) {
 
 // TestUnitKnowsExitCodes: systemd restarts a node only after the codes that a restart may cure.
 func TestUnitKnowsExitCodes(t *testing.T) {
-	curable := []ExitCode{ExitOK, ExitError, ExitUnavailable, ExitUnchanged, ExitInUse, ExitEngine, ExitKilled, ExitNotNow, ExitNever}
+	curable := []ExitCode{ExitOK, ExitError, ExitUnavailable, ExitUnchanged, ExitInUse, ExitEngine, ExitKilled, ExitNotNow, ExitNever, ExitLostHalf}
 	var want []string
 	for _, row := range exitCodes {
 		if !slices.Contains(curable, row.code) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/node/request"
 	"ledgerd/rpc/logapi"
 )
 
@@ -19,6 +20,8 @@ import (
 type networkStatus struct {
 	logapi.Status
 	Progress logapi.Positions `json:"progress"`
+
+	extended []request.Line // by Extension.Status
 }
 
 func askStatus(c logapi.Client, ctx context.Context) (s networkStatus, err error) {
@@ -32,24 +35,24 @@ func askStatus(c logapi.Client, ctx context.Context) (s networkStatus, err error
 func printHealth(w io.Writer, p logapi.Positions) {
 	fmt.Fprintf(w, "restorable\t%s\n", restorable(p))
 	if len(p.Versions) > 1 {
-		fmt.Fprintf(w, "versions\tmixed: %s\n", printable(strings.Join(p.Versions, ", ")))
+		fmt.Fprintf(w, "versions\tmixed: %s\n", Printable(strings.Join(p.Versions, ", ")))
 	}
 	for _, m := range p.Members {
 		if m.Reachable && m.Problem != "" && m.Problem != m.Uncounted {
-			fmt.Fprintf(w, "trouble\ton %s: %s\n", m.Name, printable(m.Problem))
+			fmt.Fprintf(w, "trouble\ton %s: %s\n", m.Name, Printable(m.Problem))
 		}
 		for _, app := range m.Apps {
 			if app.Problem != "" {
-				fmt.Fprintf(w, "stopped\t%s on %s: %s\n", printable(app.Name), m.Name, printable(app.Problem))
+				fmt.Fprintf(w, "stopped\t%s on %s: %s\n", Printable(app.Name), m.Name, Printable(app.Problem))
 			}
 			if f := app.Files; max(f.Evicted, f.Unverified, f.Missing, f.Pruned) > 0 {
-				fmt.Fprintf(w, "history\t%s on %s: %s local, %s evicted, %s unverified, %s missing, %s pruned\n", printable(app.Name), m.Name,
+				fmt.Fprintf(w, "history\t%s on %s: %s local, %s evicted, %s unverified, %s missing, %s pruned\n", Printable(app.Name), m.Name,
 					roughSize(f.Local), roughSize(f.Evicted), roughSize(f.Unverified), roughSize(f.Missing), roughSize(f.Pruned))
 			}
 		}
 	}
 	for _, risk := range p.HistoryRisks() {
-		fmt.Fprintf(w, "warning\t%s\n", printable(risk.Text))
+		fmt.Fprintf(w, "warning\t%s\n", Printable(risk.Text))
 	}
 }
 
@@ -63,7 +66,7 @@ func printSafety(w io.Writer, s networkStatus) {
 	fmt.Fprintf(w, "survives now\t%v\n", p.Safety.Spare)
 	for _, m := range slices.Concat(p.Members, p.Servers) {
 		if m.Uncounted != "" {
-			fmt.Fprintf(w, "not counted\t%s: %s\n", m.Name, printable(m.Uncounted))
+			fmt.Fprintf(w, "not counted\t%s: %s\n", m.Name, Printable(m.Uncounted))
 		}
 	}
 	for _, app := range p.Safety.Apps {
@@ -73,7 +76,7 @@ func printSafety(w io.Writer, s networkStatus) {
 	}
 	for _, warning := range p.Safety.Warnings {
 		if warning.Text != s.Loglet.Warning { // printLoglet has it
-			fmt.Fprintf(w, "warning\ton %s: %s\n", warning.Node, printable(warning.Text))
+			fmt.Fprintf(w, "warning\ton %s: %s\n", warning.Node, Printable(warning.Text))
 		}
 	}
 }
@@ -107,7 +110,7 @@ func printApps(w io.Writer, p logapi.Positions) {
 	fmt.Fprintf(t, "\nAPPLICATION\tCOMMANDS/S\tSIZE\tRUNS ON\tSURVIVES NOW\n")
 	for _, name := range slices.Sorted(maps.Keys(apps)) {
 		app := apps[name]
-		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\t%s\n", printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members), cmp.Or(survives[name], "-"))
+		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\t%s\n", Printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members), cmp.Or(survives[name], "-"))
 	}
 	t.Flush()
 }
@@ -141,7 +144,7 @@ func printMembers(w io.Writer, s networkStatus) {
 			free = roughSize(m.DiskFree)
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", withZone(m.Name, engine.Zone), state, applied, behind,
-			printable(cmp.Or(m.Version, "-")), free, backupAge(m.Backup), printable(cmp.Or(engine.Detail, "-")))
+			Printable(cmp.Or(m.Version, "-")), free, backupAge(m.Backup), Printable(cmp.Or(engine.Detail, "-")))
 	}
 	t.Flush()
 }

@@ -54,7 +54,7 @@ func (e explainedEntry) printAtomic(w io.Writer) {
 		return
 	}
 	if e.Atomic.Void != "" {
-		fmt.Fprintf(w, "  void: %s\n", printable(e.Atomic.Void))
+		fmt.Fprintf(w, "  void: %s\n", Printable(e.Atomic.Void))
 	}
 	for i, tx := range e.Atomic.Transactions {
 		if len(tx.RefusedBy) > 0 {
@@ -64,7 +64,7 @@ func (e explainedEntry) printAtomic(w io.Writer) {
 		for _, part := range tx.Parts {
 			summary := "withheld"
 			if part.Summary != nil {
-				summary = printable(*part.Summary)
+				summary = Printable(*part.Summary)
 			}
 			fmt.Fprintf(w, "    %s: %s\n", part.App, summary)
 		}
@@ -76,13 +76,13 @@ func (e explainedEntry) printAtomic(w io.Writer) {
 		fmt.Fprintf(w, "  block %d\n", *e.Ledger.Block)
 	}
 	for _, skipped := range e.Ledger.Skipped {
-		fmt.Fprintln(w, strings.TrimSuffix(fmt.Sprintf("  skipped %v: %s", skipped.Hash, printable(skipped.Reason)), ": "))
+		fmt.Fprintln(w, strings.TrimSuffix(fmt.Sprintf("  skipped %v: %s", skipped.Hash, Printable(skipped.Reason)), ": "))
 	}
 }
 
-// printable quotes a client's text if it has characters that could forge a line or rewrite the
+// Printable quotes a client's text if it has characters that could forge a line or rewrite the
 // terminal.
-func printable(text string) string {
+func Printable(text string) string {
 	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
 		return strconv.Quote(text)
 	}
@@ -195,7 +195,7 @@ func printAudit(w io.Writer, r auditReport) {
 			of(e.Node, e.NodeOrganisation) + when(e.Observer != "", " for "+e.Observer), of(e.Client, e.Organisation) + when(e.Uncertain, "?"),
 			e.App, e.Kind, e.Outcome + when(e.Abandoned, ", abandoned"), cmp.Or(e.Resource, when(e.Withheld, "(withheld)"), "-"),
 		} {
-			fmt.Fprint(t, "\t", printable(cell))
+			fmt.Fprint(t, "\t", Printable(cell))
 		}
 		fmt.Fprintln(t)
 	}
@@ -203,6 +203,6 @@ func printAudit(w io.Writer, r auditReport) {
 	fmt.Fprint(w, when(len(r.Events) == 0, "No write matches. A table is named DATABASE.SCHEMA.TABLE, and docs/audit.md lists the kinds.\n"))
 	fmt.Fprint(w, when(r.More, "There are older writes; raise --limit, or narrow the search.\n"))
 	for _, g := range r.Gaps {
-		fmt.Fprintf(w, "gap: this node has no complete trail of %s from lsn %d to %d; another node may have it\n", printable(g.App), g.First, g.Last)
+		fmt.Fprintf(w, "gap: this node has no complete trail of %s from lsn %d to %d; another node may have it\n", Printable(g.App), g.First, g.Last)
 	}
 }

@@ -103,9 +103,13 @@ func (c Console) optionalApps() []string {
 
 // defaultApps returns the applications of a network that names none. Atomic commits are a choice of the
 // administrators, because the applications then wait for each other. So are named clients, because a
-// network with access and without clients refuses every request.
+// network with access and without clients refuses every request. An application that votes last is
+// useless without atomic commits.
 func (c Console) defaultApps() []string {
-	return slices.DeleteFunc(c.optionalApps(), func(name string) bool { return name == consensus.AppAtomic || name == access.App })
+	return slices.DeleteFunc(c.optionalApps(), func(name string) bool {
+		kind, _ := c.Program.Catalog().App(name)
+		return name == consensus.AppAtomic || name == access.App || kind.Parts != nil && kind.Parts.Last
+	})
 }
 
 // makeHome makes the home of the flags, and returns its genesis.
@@ -129,6 +133,13 @@ func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, 
 	settings, bundle, err := c.adopt(&f, g)
 	if err == nil {
 		err = settings.Validate()
+	}
+	for _, e := range c.Extensions {
+		if e.NewHome != nil && err == nil {
+			var notes []string
+			notes, err = e.NewHome(c, cmd, h, g, settings)
+			chain.Notes = append(chain.Notes, notes...)
+		}
 	}
 	if err == nil {
 		bundle, err = c.trust(f, g.Text, bundle)

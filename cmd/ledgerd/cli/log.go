@@ -71,7 +71,15 @@ each node that is "not counted" for it has a line with the reason.
 
 The table of authors shows what the records of each node have caused since the asked node started.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
-	}, askStatus, func(w io.Writer, s networkStatus) {
+	}, func(client logapi.Client, ctx context.Context) (networkStatus, error) {
+		s, err := askStatus(client, ctx)
+		for _, e := range c.Extensions {
+			if e.Status != nil && err == nil {
+				s.extended = append(s.extended, e.Status(ctx, client, s.Status)...)
+			}
+		}
+		return s, err
+	}, func(w io.Writer, s networkStatus) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		if s.NoQuorum != "" {
 			fmt.Fprintf(t, "NO QUORUM\t%s\n", s.NoQuorum)
@@ -101,6 +109,9 @@ The table of authors shows what the records of each node have caused since the a
 			for _, name := range slices.Sorted(maps.Keys(app.Params)) {
 				fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, cmp.Or(app.Params[name], "(not set)"))
 			}
+		}
+		for _, line := range s.extended {
+			fmt.Fprintf(t, "%s\t%s\n", line.About, Printable(line.Text))
 		}
 		if s.HeadBlock != nil {
 			fmt.Fprintf(t, "head\tblock %d %s\n", *s.HeadBlock, s.HeadHash)
@@ -249,7 +260,7 @@ EPOCH is the last epoch that the node knows. "-" means that it does not answer.`
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\tVERSION\n")
 		for _, m := range members {
-			epoch, version := "-", printable(cmp.Or(m.Version, "-"))
+			epoch, version := "-", Printable(cmp.Or(m.Version, "-"))
 			if m.Epoch != nil {
 				epoch = fmt.Sprint(uint64(*m.Epoch))
 			}

@@ -61,7 +61,7 @@ func (c Console) consequences(ctx context.Context, client logapi.Client, q reque
 		lines = append(lines, request.Line{About: apps.Warning, Text: "the node does not say whose clients and accounts are affected: " + err.Error()})
 	}
 	for i := range lines {
-		lines[i].Text = printable(lines[i].Text)
+		lines[i].Text = Printable(lines[i].Text)
 	}
 	return lines
 }

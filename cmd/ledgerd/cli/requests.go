@@ -85,9 +85,9 @@ func (r waiting) answers() []request.Line {
 		lines = append(lines, request.Line{About: "declined by", Text: strings.Join(r.DeclinedBy, ", ")})
 	}
 	if r.Problem != "" {
-		lines = append(lines, request.Line{About: "last attempt", Text: printable(r.Problem)})
+		lines = append(lines, request.Line{About: "last attempt", Text: Printable(r.Problem)})
 	}
-	return append(lines, request.Line{About: "state", Text: printable(string(r.State))})
+	return append(lines, request.Line{About: "state", Text: Printable(string(r.State))})
 }
 
 // onRequest completes a command whose argument is the hash of a waiting request.

@@ -159,6 +159,9 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 				return err
 			}
 		}
+		if signed != nil { // the other lines come only after the restore
+			printLines(c.Stderr, request.AfterRecovery(c.Program.Catalog(), signed.Spec))
+		}
 		err = c.fill(ctx, opts, p, offline.RestoreOptions{Recovery: signed, Copy: f.copy}, &r)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -62,6 +63,9 @@ func (c Console) startingNode(cmd *cobra.Command, f initFlags) (opts node.Option
 			return opts, err
 		}
 		printLines(c.Stderr, c.describeGenesis(g, chain.ChainID))
+		for _, note := range chain.Notes {
+			fmt.Fprintln(c.Stderr, note)
+		}
 	}
 	if opts, err = c.LoadHome(home.Home(f.dir)); err == nil {
 		err = f.compare(opts.Genesis)
