@@ -17,6 +17,7 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/cmd/ledgerd/ledgercli"
 	"ledgerd/cmd/ledgerd/notarycli"
+	"ledgerd/cmd/ledgerd/parentcli"
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/engine"
 	"ledgerd/consensus/hosted/bucket"
@@ -47,7 +48,7 @@ func program() node.Program {
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics", notary.App), notarycli.Extension(), {Commands: describe}, {Commands: addPostgres}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics", notary.App), notarycli.Extension(), parentcli.Extension(), {Commands: describe}, {Commands: addPostgres}}
 }
 
 func describe(_ cli.Console, root *cobra.Command) {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -39,9 +40,7 @@ must ask a member in postgres.writers. A handover may still finish after the com
 	}, func(w io.Writer, r result) { fmt.Fprintln(w, r.Writer, "is the writer") })
 	cmd.Flags().StringVar(&to, "to", "", "`NAME` of the member; default: the first other member that is ready")
 	f.Add(cmd)
-	timeout := cmd.Flags().Lookup("timeout") // a checkpoint comes first
-	timeout.DefValue = "1m30s"
-	_ = timeout.Value.Set(timeout.DefValue) // it is a duration
+	cli.SetTimeout(cmd, 90*time.Second) // a checkpoint comes first
 	cli.TaskChange.Add(root, cli.Group(&cobra.Command{Use: "postgres", Short: "Move PostgreSQL's writer, or copy a contract's events into tables", Example: example}, cmd, indexCommand(c)))
 }
 

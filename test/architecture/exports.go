@@ -18,7 +18,7 @@ var published = []string{
 	"apps/notary/receipt",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
-	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli", "cmd/ledgerd/notarycli",
+	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli", "cmd/ledgerd/notarycli", "cmd/ledgerd/parentcli",
 }
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.
