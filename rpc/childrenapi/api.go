@@ -11,12 +11,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"ledgerd/apps"
 	"ledgerd/apps/children"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/outcome"
 	"ledgerd/apps/parent"
 	"ledgerd/consensus"
+	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -30,9 +33,13 @@ const (
 // if the network has the application and it does not run here. Any other error means that the network lacks it.
 type Finder func(ctx context.Context, name string) (apps.App, apps.Log, error)
 
+// A NonceReader returns the next nonce of an account, once the chain has applied the log up to an LSN.
+type NonceReader func(context.Context, consensus.LSN, common.Address) (uint64, error)
+
 type api struct {
 	server *jsonrpc.Server
 	find   Finder
+	nonce  NonceReader
 }
 
 type (
@@ -40,13 +47,14 @@ type (
 	parentAPI   api
 )
 
-// Register adds both namespaces to a server that does not serve yet.
-func Register(server *jsonrpc.Server, find Finder) {
+// Register adds both namespaces to a server that does not serve yet. nonce is nil without a chain.
+func Register(server *jsonrpc.Server, find Finder, nonce NonceReader) {
 	server.Require(access.Right{Scope: children.App, Level: access.Read}, children.App)
 	server.Require(access.Right{Scope: children.App, Level: access.Write}, "children_getOffer", "children_getOutcome")
+	server.Require(access.Right{Scope: ledger.App, Level: access.Read}, "children_getNonce")
 	server.Require(access.Right{Scope: parent.App, Level: access.Read}, parent.App)
-	server.Register(children.App, &childrenAPI{server, find})
-	server.Register(parent.App, &parentAPI{server, find})
+	server.Register(children.App, &childrenAPI{server, find, nonce})
+	server.Register(parent.App, &parentAPI{server, find, nonce})
 	server.ExtendTimeout(compareTime)
 }
 
@@ -86,6 +94,22 @@ func (a *childrenAPI) GetOffer(ctx context.Context) (outcome.Offer, error) {
 func (a *childrenAPI) GetOutcome(ctx context.Context, id outcome.ID, abort *bool) (outcome.State, error) {
 	return serve(ctx, api(*a), children.App, waitTime, func(ctx context.Context, o *children.Outcomes, log apps.Log) (outcome.State, error) {
 		return o.Await(ctx, log, id, abort != nil && *abort)
+	})
+}
+
+// GetNonce returns the nonce for an account's transaction in a child's commit. Unlike eth_getTransactionCount, it counts
+// every transaction that any node has executed, also in the open block, and none that waits in the pool.
+func (a *childrenAPI) GetNonce(ctx context.Context, account common.Address) (logapi.Quantity, error) {
+	return serve(ctx, api(*a), children.App, waitTime, func(ctx context.Context, _ *children.Outcomes, log apps.Log) (logapi.Quantity, error) {
+		if a.nonce == nil {
+			return 0, fmt.Errorf("%w: this node has no chain", consensus.ErrInvalid)
+		}
+		lsn, err := log.Sync(ctx)
+		if err != nil {
+			return 0, err
+		}
+		nonce, err := a.nonce(ctx, lsn, account)
+		return logapi.Quantity(nonce), err
 	})
 }
 
