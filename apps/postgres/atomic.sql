@@ -129,8 +129,9 @@ BEGIN
   RETURN got->>'value';
 END $$;
 
-CREATE OR REPLACE FUNCTION atomic.write_key(op text, key text, more jsonb) RETURNS void LANGUAGE sql RETURN atomic.add('kv',
-  jsonb_build_object('success', jsonb_build_array(jsonb_build_object(op, jsonb_build_object('key', atomic.base64(key)) || more))), 'write ' || key);
+CREATE OR REPLACE FUNCTION atomic.key_request(op text, key text, more jsonb) RETURNS jsonb LANGUAGE sql
+RETURN jsonb_build_object('success', jsonb_build_array(jsonb_build_object(op, jsonb_build_object('key', atomic.base64(key)) || more)));
+CREATE OR REPLACE FUNCTION atomic.write_key(op text, key text, more jsonb) RETURNS void LANGUAGE sql RETURN atomic.add('kv', atomic.key_request(op, key, more), 'write ' || key);
 
 CREATE OR REPLACE FUNCTION kv.put(key text, value text) RETURNS void LANGUAGE sql RETURN atomic.write_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
 CREATE OR REPLACE FUNCTION kv.put(key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.write_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
@@ -162,24 +163,25 @@ CREATE OR REPLACE FUNCTION zookeeper.get(path text) RETURNS text LANGUAGE sql RE
 
 CREATE OR REPLACE FUNCTION zookeeper.get_for_update(path text) RETURNS text LANGUAGE sql RETURN atomic.read_node(path, true);
 
-CREATE OR REPLACE FUNCTION atomic.send(signed text) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-  PERFORM atomic.add('ledger', to_jsonb(signed));
-  RETURN (SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}');
-END $$;
+CREATE OR REPLACE FUNCTION atomic.hash(signed text) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN RETURN (SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}'); END $$;
+CREATE OR REPLACE FUNCTION atomic.send(signed text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN PERFORM atomic.add('ledger', to_jsonb(signed)); RETURN atomic.hash(signed); END $$;
 
 CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE sql RETURN atomic.send(signed);
 CREATE OR REPLACE FUNCTION chain.send(signed bytea) RETURNS text LANGUAGE sql RETURN atomic.send('0x' || encode(signed, 'hex'));
 
 -- The lock lasts through PREPARE, so the next holder reads the nonce after this commit.
-CREATE OR REPLACE FUNCTION chain.next_nonce(address text) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.next_nonce(address text, lock_name text, lookup text) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF address IS NULL OR address !~ '^0x[0-9a-fA-F]{40}$' THEN
     RAISE 'an address is 0x and 40 hexadecimal digits' USING ERRCODE = '22023';
   END IF;
-  PERFORM pg_advisory_xact_lock(hashtextextended('ledgerd nonce ' || lower(address), 0));
-  RETURN coalesce(atomic.look_up('account', lower(address))->>'nonce', '0');
+  PERFORM pg_advisory_xact_lock(hashtextextended(lock_name || ' ' || lower(address), 0));
+  RETURN coalesce(atomic.look_up(lookup, lower(address))->>'nonce', '0');
 END $$;
+
+CREATE OR REPLACE FUNCTION chain.next_nonce(address text) RETURNS bigint LANGUAGE sql RETURN atomic.next_nonce(address, 'ledgerd nonce', 'account');
 
 CREATE OR REPLACE FUNCTION chain.query(query text) RETURNS SETOF jsonb LANGUAGE sql BEGIN ATOMIC SELECT atomic.read(query); END;
 
@@ -288,15 +290,40 @@ CREATE OR REPLACE FUNCTION topics.capture(t regclass, topic text DEFAULT NULL) R
 
 CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM atomic.capture(t, NULL, false); END $$;
 
-CREATE OR REPLACE FUNCTION notary.add(hash bytea) RETURNS bytea LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.notary_request(hash bytea) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF octet_length(hash) IS DISTINCT FROM 32 THEN
     RAISE 'notary: a statement is a hash of 32 bytes; have %', coalesce(octet_length(hash) || ' bytes', 'NULL') USING ERRCODE = '22023',
       HINT = 'Pass sha256(salt || document), or decode(digits, ''hex'') for a hash in hexadecimal digits.';
   END IF;
-  PERFORM atomic.add('notary', jsonb_build_array(encode(hash, 'hex')));
-  RETURN hash;
+  RETURN jsonb_build_array(encode(hash, 'hex'));
 END $$;
+
+CREATE OR REPLACE FUNCTION notary.add(hash bytea) RETURNS bytea LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN PERFORM atomic.add('notary', atomic.notary_request(hash)); RETURN hash; END $$;
+
+-- add_parent is add for an application of the parent network (docs/private-data.md). The outbox takes no such part.
+CREATE OR REPLACE FUNCTION atomic.add_parent(app text, request jsonb, slot text DEFAULT NULL) RETURNS void LANGUAGE sql
+RETURN atomic.add('parent', jsonb_build_object(app, request), app || ' ' || slot);
+CREATE OR REPLACE FUNCTION atomic.write_parent_key(op text, key text, more jsonb) RETURNS void LANGUAGE sql RETURN atomic.add_parent('kv', atomic.key_request(op, key, more), 'write ' || key);
+CREATE OR REPLACE FUNCTION atomic.send_parent(signed text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN PERFORM atomic.add_parent('ledger', to_jsonb(signed)); RETURN atomic.hash(signed); END $$;
+
+CREATE OR REPLACE FUNCTION parent.send(signed text) RETURNS text LANGUAGE sql RETURN atomic.send_parent(signed);
+CREATE OR REPLACE FUNCTION parent.send(signed bytea) RETURNS text LANGUAGE sql RETURN atomic.send_parent('0x' || encode(signed, 'hex'));
+
+CREATE OR REPLACE FUNCTION parent.next_nonce(address text) RETURNS bigint LANGUAGE sql RETURN atomic.next_nonce(address, 'ledgerd parent nonce', 'parent account');
+
+CREATE OR REPLACE FUNCTION parent.put(key text, value text) RETURNS void LANGUAGE sql RETURN atomic.write_parent_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
+CREATE OR REPLACE FUNCTION parent.put(key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.write_parent_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
+
+CREATE OR REPLACE FUNCTION parent.delete(key text) RETURNS void LANGUAGE sql RETURN atomic.write_parent_key('request_delete_range', key, '{}');
+
+CREATE OR REPLACE FUNCTION parent.publish(topic text, key text, value text) RETURNS void LANGUAGE sql RETURN atomic.add_parent('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
+CREATE OR REPLACE FUNCTION parent.publish(topic text, key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.add_parent('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
+
+CREATE OR REPLACE FUNCTION parent.add(hash bytea) RETURNS bytea LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN PERFORM atomic.add_parent('notary', atomic.notary_request(hash)); RETURN hash; END $$;
 
 {{indexes}}
 

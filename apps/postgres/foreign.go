@@ -46,6 +46,8 @@ type Embedded interface {
 	Deputy(name string) *access.Client
 	// Settings returns apps.Env.Settings as of the last reload.
 	Settings() any
+	// ParentNonce returns the next nonce of an account in the parent network, after every commit that has ended.
+	ParentNonce(ctx context.Context, address string) (uint64, error)
 	// Indexer returns nil on a node without a chain.
 	Indexer() Indexer
 }

@@ -119,10 +119,10 @@ func merge(old, more any) (_ any, err error) {
 		if more, ok := more.(map[string]any); ok {
 			for name := range more {
 				if old[name], err = merge(old[name], more[name]); err != nil {
-					break
+					return nil, fmt.Errorf("%.64s: %w", name, err)
 				}
 			}
-			return old, err
+			return old, nil
 		}
 	}
 	return nil, fmt.Errorf("%w: a transaction may have at most one such request", consensus.ErrInvalid)
@@ -229,7 +229,7 @@ type question struct {
 	Role     *string                    // of the session that writes; nil: check only the size of Messages
 	Xid      string                     // of its transaction
 	Query    string                     // for the embedded database; each row becomes an object of texts
-	Lookup   string                     // names one of lookups in its place
+	Lookup   string                     // names one of lookups in its place, or is parentLookup
 	Args     [][]byte
 	Indexer  json.RawMessage
 
@@ -238,6 +238,9 @@ type question struct {
 	Inventory [][]string      // of a database in which ledgerd_install runs
 	Schemas   json.RawMessage // the argument of that call
 }
+
+// parentLookup is like the lookup "account", in the parent network.
+const parentLookup = "parent account"
 
 // questionTimeout bounds an answer, because a cancel does not interrupt dblink.
 const questionTimeout = 30 * time.Second
@@ -293,6 +296,17 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 			return err
 		}
 		return yield(answer)
+	case q.Lookup == parentLookup && len(q.Args) == 1 && has:
+		if client == nil && a.enforced() {
+			return &refusal{"42501", "permission denied: only a named client may read the parent network; connect again"}
+		} else if err := client.Check(parentApp, access.Read); err != nil {
+			return err
+		}
+		nonce, err := embedded.ParentNonce(ctx, string(q.Args[0]))
+		if err != nil {
+			return err
+		}
+		return yield(map[string]uint64{"nonce": nonce})
 	case q.Inventory != nil && has:
 		script, err := newInventory(q.Inventory).planInstall(a.offer(embedded), q.Schemas)
 		if err != nil {

@@ -24,6 +24,7 @@ type offer struct {
 	tables []ForeignTable
 	atomic bool // the functions of atomic.sql too
 	notary bool // the network runs the notary
+	parent bool // it has a parent network
 	optIn  bool // only for the databases that ask; false under the rules of 1.0
 	// indexes is Indexer.Functions, or "". They need the schemas atomic and chain of atomic.sql.
 	indexes string
@@ -32,19 +33,21 @@ type offer struct {
 func (a *App) offer(embedded Embedded) offer {
 	spec, _ := a.rules()
 	_, atomic := spec.Apps[consensus.AppAtomic]
-	_, notary := spec.Apps[notaryApp]
-	o := offer{tables: embedded.ForeignTables(), atomic: atomic, notary: notary, optIn: spec.Rules[Name] >= notedRules}
+	o := offer{tables: embedded.ForeignTables(), atomic: atomic, notary: spec.Runs(notaryApp), parent: spec.Runs(parentApp), optIn: spec.Rules[Name] >= notedRules}
 	if indexer := embedded.Indexer(); indexer != nil && o.optIn {
 		o.indexes = indexer.Functions()
 	}
 	return o
 }
 
-// hasFunctions reports whether the offer has the functions of a schema. Without the notary, its name stays
-// free for users, whose databases may be older than that application.
+// hasFunctions reports whether the offer has the functions of a schema. Without the application notary or
+// parent, its name stays free for users, whose databases may be older than that application.
 func (o offer) hasFunctions(schema string) bool {
-	if schema == notaryApp {
+	switch schema {
+	case notaryApp:
 		return o.atomic && o.notary
+	case parentApp:
+		return o.atomic && o.parent
 	}
 	return o.atomic || o.indexes != "" && (schema == atomicSchema || schema == "chain")
 }

@@ -243,6 +243,13 @@ func TestMergeParts(t *testing.T) {
 	}
 }
 
+func TestDoubtNamesTransactions(t *testing.T) {
+	own, parents, request := hashOf([]byte{1}), hashOf([]byte{2}), []byte(`{"kv": {}, "ledger": "0x02"}`)
+	require.JSONEq(t, `{}`, errorResponse(doubtOf(nil, []byte(`{"kv": {}}`))).Detail)
+	require.JSONEq(t, `{"transactionHash": "`+parents+`"}`, errorResponse(doubtOf(nil, request)).Detail)
+	require.JSONEq(t, `{"transactionHash": "`+own+`", "parentTransactionHash": "`+parents+`"}`, errorResponse(doubtOf([]byte{1}, request)).Detail)
+}
+
 // TestPoolIsBounded: idle connections to many databases must not take the places of the clients.
 func TestPoolIsBounded(t *testing.T) {
 	testenv.NotShort(t)

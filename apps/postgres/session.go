@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -560,6 +561,7 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	nonce := rand.Text()
 	e, err := s.run(ctx, replaced, fmt.Sprintf(readParts, nonce, maxPartsBytes+1))
 	var f *flight
+	var requests map[string]json.RawMessage
 	switch row := e.row.Values; {
 	case err != nil:
 	case len(row) != 6 || string(row[0]) != nonce:
@@ -569,7 +571,6 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	default:
 		database, _ := base64.StdEncoding.DecodeString(string(row[2])) // the server has encoded both
 		lines, _ := base64.StdEncoding.DecodeString(string(row[3]))
-		var requests map[string]json.RawMessage
 		if requests, err = mergeParts(lines); err == nil && row[5] != nil {
 			err = s.divert(ctx, replaced, string(row[4]), requests)
 		}
@@ -586,7 +587,7 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	select {
 	case <-f.done:
 	case <-time.After(quorumTimeout):
-		return doubtOf(f.ledger)
+		return doubtOf(f.ledger, requests[parentApp])
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -606,14 +607,24 @@ func (s *session) commit(ctx context.Context, replaced byte) error {
 	return s.tell(nil, append(messages, &pgproto3.CommandComplete{CommandTag: []byte("COMMIT")})...)
 }
 
-// doubtOf returns the error for a commit without an outcome, whose part for the ledger may be nil.
-func doubtOf(signed []byte) error {
+// doubtOf returns the error for a commit without an outcome, whose part for the ledger and request for the parent
+// network may be nil. If both have a transaction, the parent's hash gets a name of its own.
+func doubtOf(signed []byte, forParent json.RawMessage) error {
 	doubt := &apps.Reason{
 		Err:  &refusal{"40003", "the atomic commit has no outcome yet; all of it or nothing will be applied"},
 		Hint: "Its rows stay locked until then. Repeat it only if a unique key of yours would refuse the repetition.",
 	}
+	facts, name := make(map[string]any), "transactionHash"
 	if signed != nil {
-		doubt.Facts = map[string]any{"transactionHash": hashOf(signed)}
+		facts[name], name = hashOf(signed), "parentTransactionHash"
+	}
+	var parent struct{ Ledger string }
+	_ = json.Unmarshal(forParent, &parent) // makeParts has checked it
+	if signed, _ = hex.DecodeString(strings.TrimPrefix(parent.Ledger, "0x")); len(signed) > 0 {
+		facts[name] = hashOf(signed)
+	}
+	if len(facts) > 0 {
+		doubt.Facts = facts
 	}
 	return doubt
 }
