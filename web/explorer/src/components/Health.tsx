@@ -9,7 +9,7 @@ import { ChainText } from './ChainText'
 import { engineClass } from './Engine'
 
 /** Why something has stopped, below its row. Another node has chosen the text. */
-function Reason({ columns, what, reason }: { columns: number; what: string; reason: string }) {
+export function Reason({ columns, what, reason }: { columns: number; what: string; reason: string }) {
   return (
     <tr class="reason">
       <td colSpan={columns}>

@@ -5,6 +5,7 @@ import { Copy } from '../components/Copy'
 import { Engine, engineClass, engineName } from '../components/Engine'
 import { EntryTable } from '../components/EntryTable'
 import { LogLine, type Scale } from '../components/LogLine'
+import { Networks } from '../components/Networks'
 import { Requests } from '../components/Requests'
 import { Shown } from '../components/Shown'
 import { useEvery } from '../components/useEvery'
@@ -362,6 +363,7 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
       </section>
       <Authors status={status} />
       <Requests />
+      <Networks />
       <Entries lsn={lsn} status={status} />
     </>
   )

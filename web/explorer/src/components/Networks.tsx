@@ -1,0 +1,251 @@
+import type { ComponentChildren } from 'preact'
+import { count, counted, size } from '../format/number'
+import { shortHash } from '../format/text'
+import { type Answer, useAnswer } from '../node/answers'
+import { current } from '../node/live'
+import { type Account, byChild, causeOf, childAccounts, type OpenCommit, parentStatus, type ParentStatus } from '../node/networks'
+import { entryURL } from '../url'
+import { Age } from './Age'
+import { ChainText } from './ChainText'
+import { Copy } from './Copy'
+import { Reason } from './Health'
+import { Waiting } from './Shown'
+import { useEvery } from './useEvery'
+
+const runs = (app: string): boolean => app in (current.value?.apps ?? {})
+
+/** Why an application gives no answer, and what the reader can do. */
+function Obstacle({ app, error }: { app: string; error: Error }) {
+  switch (causeOf(error)) {
+    case 'denied':
+      return runs('access') ? (
+        <>
+          You may not see this. Ask the node's operator for the right <code>{app}:read</code>.
+        </>
+      ) : (
+        <>This network has no named clients, so only a browser on the node's machine may see this.</>
+      )
+    case 'stopped':
+      return (
+        <>
+          The application {app} does not run on this node. <code>ledgerd log status</code> has the reason.
+        </>
+      )
+    case 'late':
+      return (
+        <>
+          The node has no answer yet. It may lack a quorum, or be behind; if that lasts, see <code>ledgerd log status</code>.
+        </>
+      )
+    default:
+      return (
+        <>
+          This node cannot answer now, so try another one. It says: <ChainText text={error.message} length={500} />
+        </>
+      )
+  }
+}
+
+/** A section with the answer of an application, or with a sentence in its place. */
+function Section<T>({ title, app, answer, children }: { title: string; app: string; answer: Answer<T>; children: (value: T) => ComponentChildren }) {
+  const { value, error } = answer
+  if (error && causeOf(error) === 'absent') return null // it has just been removed
+  return (
+    <section aria-label={title}>
+      <header>
+        <h2>{title}</h2>
+      </header>
+      {error ? (
+        <p class="sheet pad whole">
+          <Obstacle app={app} error={error} />
+        </p>
+      ) : value === undefined ? (
+        <Waiting rows={3} />
+      ) : (
+        children(value)
+      )}
+    </section>
+  )
+}
+
+function Connection({ status: { network, url, sender, problem, open } }: { status: ParentStatus }) {
+  return (
+    <div class="sheet pad">
+      <dl>
+        <dt>Network</dt>
+        {/^0+$/.test(network) ? (
+          <dd class="dim">not named yet</dd>
+        ) : (
+          <dd>
+            <span class="mono">{network}</span> <Copy value={network} what="Copy the parent's id" />
+          </dd>
+        )}
+        {url && (
+          <>
+            <dt>Reached at</dt>
+            <dd>
+              <ChainText text={url} length={200} />
+            </dd>
+            <dt>Sends as</dt>
+            <dd>{sender ? <ChainText text={sender} length={150} /> : 'nobody: it reaches an observer of the parent, so clients must commit at another node'}</dd>
+          </>
+        )}
+        {problem && <dt>Problem</dt>}
+        {problem && (
+          <dd class="bad">
+            ✕ <ChainText text={problem} length={1000} />
+          </dd>
+        )}
+        <dt>Open</dt>
+        <dd>{open.length === 0 ? 'no commit waits for its outcome' : counted(open.length, 'commit waits for its outcome', 'commits wait for their outcomes')}</dd>
+      </dl>
+    </div>
+  )
+}
+
+function Forgotten({ lsn }: { lsn: number }) {
+  return (
+    <p class="beware whole">
+      <b>The parent has forgotten the outcome of the commit in entry {count(lsn)}.</b> Start all members of this network, because one of them may know the outcome.
+      If the commit stays open, the administrators give it up with <code>ledgerd log reconfigure --app-param parent.skip={lsn}</code>. It may have taken effect in
+      the parent, so check there before you repeat it.
+    </p>
+  )
+}
+
+function OpenRow({ commit: { lsn, since, apps, transaction, forgotten, reason } }: { commit: OpenCommit }) {
+  const hash = transaction && `0x${transaction}`
+  return (
+    <>
+      <tr>
+        <td class="mono">
+          <a href={entryURL(lsn)}>{count(lsn)}</a>
+        </td>
+        <td>
+          <Age at={new Date(since)} sentence />
+        </td>
+        <td class="grow whole">
+          <ChainText text={apps} length={255} /> {forgotten && <span class="tag no">forgotten</span>}
+          {hash && (
+            <div>
+              <span class="dim">transaction </span>
+              <span class="mono" title={hash}>
+                {shortHash(hash)}
+              </span>
+              <Copy value={hash} what="Copy the hash" />
+            </div>
+          )}
+        </td>
+      </tr>
+      {reason && <Reason columns={3} what="no outcome" reason={reason} />}
+    </>
+  )
+}
+
+function OpenCommits({ open }: { open: OpenCommit[] }) {
+  if (open.length === 0) return null
+  const forgotten = open.find((commit) => commit.forgotten)
+  return (
+    <>
+      {forgotten && <Forgotten lsn={forgotten.lsn} />}
+      <div class="sheet below">
+        <table aria-label="Open commits">
+          <thead>
+            <tr>
+              <th>LSN</th>
+              <th>Opened</th>
+              <th>In the parent</th>
+            </tr>
+          </thead>
+          <tbody>
+            {open.map((commit) => (
+              <OpenRow key={`${commit.lsn} ${commit.index}`} commit={commit} />
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </>
+  )
+}
+
+function Parent() {
+  const answer = useAnswer('parent', parentStatus, useEvery(2000))
+  return (
+    <Section title="Parent network" app="parent" answer={answer}>
+      {(status) => (
+        <>
+          <Connection status={status} />
+          <OpenCommits open={status.open} />
+        </>
+      )}
+    </Section>
+  )
+}
+
+/** Less than the node's page of accounts, so the first page shows whether there are more. */
+const maxSenders = 20
+
+function Accounts({ accounts }: { accounts: Account[] }) {
+  if (accounts.length === 0) return <p class="sheet pad dim">No child has committed with this network yet.</p>
+  return (
+    <>
+      <div class="sheet" tabIndex={0} role="region" aria-label="Table of children">
+        <table aria-label="Children">
+          <thead>
+            <tr>
+              <th title="A member of this network with one of its clients">Child and its senders</th>
+              <th class="num">Commits</th>
+              <th class="num">Size</th>
+              <th class="num">Last commit</th>
+            </tr>
+          </thead>
+          {byChild(accounts, maxSenders).map(([child, senders]) => (
+            <tbody key={child}>
+              <tr class="of">
+                <td colSpan={4} class="whole-words whole">
+                  <span class="mono">{child}</span> <Copy value={child} what="Copy the child's id" />
+                </td>
+              </tr>
+              {senders.map(({ sender, commits, bytes, last }) => (
+                <tr key={sender}>
+                  <td class="grow whole">
+                    <ChainText text={sender} />
+                  </td>
+                  <td class="num">{count(commits)}</td>
+                  <td class="num">{size(bytes)}</td>
+                  <td class="num">
+                    <Age at={new Date(Math.min(last, Date.now()))} sentence />
+                  </td>
+                </tr>
+              ))}
+            </tbody>
+          ))}
+        </table>
+      </div>
+      {accounts.length > maxSenders && (
+        <p class="below dim">
+          These are the first {maxSenders} senders. <code>ledgerd children list</code> has all.
+        </p>
+      )}
+    </>
+  )
+}
+
+function Children() {
+  const answer = useAnswer('children', childAccounts, useEvery(5000))
+  return (
+    <Section title="Child networks" app="children" answer={answer}>
+      {(accounts) => <Accounts accounts={accounts} />}
+    </Section>
+  )
+}
+
+/** The networks that commit together with this one, if there are any. */
+export function Networks() {
+  return (
+    <>
+      {runs('parent') && <Parent />}
+      {runs('children') && <Children />}
+    </>
+  )
+}
