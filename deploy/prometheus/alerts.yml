@@ -380,3 +380,36 @@ groups:
           action: >-
             Either the members run from old copies of their homes, or somebody has misled the witness. Keep all homes, and
             run `ledgerd notary audit` with its old state. docs/receipts.md has the next steps.
+
+      - alert: LedgerdParentUnreachable
+        expr: ledgerd_parent_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the parent network, so its clients cannot commit with the parent."
+          action: >-
+            `ledgerd parent status` at this node has the reason. Start your nodes in the parent, bring back the parent's
+            quorum, or correct the section [parent] of config.toml. The node connects again by itself.
+
+      # A busy child always has open commits, so only their age counts. A failed sender costs up to a minute.
+      - alert: LedgerdParentCommitOpen
+        expr: ledgerd_parent_open_seconds > 120 unless ledgerd_parent_forgotten_commits > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A commit has waited for its outcome in the parent network for {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+          action: >-
+            The commit's applications wait with it. `ledgerd parent status` at this node names the commit and the reason.
+            It ends by itself when the parent answers and has a quorum. Give it up only if the parent is gone for
+            good (docs/private-data.md).
+
+      - alert: LedgerdParentOutcomeForgotten
+        expr: ledgerd_parent_forgotten_commits > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The parent network has forgotten the outcome of a commit for which {{ $labels.instance }} waits."
+          action: >-
+            `ledgerd parent status` has the commit's LSN. Start all members of this network, because one of them may know
+            the outcome. If the commit stays open, give it up with `ledgerd log reconfigure --app-param parent.skip=LSN`.
+            It may have taken effect in the parent, so check there before you repeat it.

@@ -360,3 +360,31 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 1m, exp_samples: []}
       - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="LedgerdWitnessInconsistent", job="ledgerd", witness="auditor"}', value: 1}]}
+
+  - name: "LedgerdParentUnreachable: a restart of the parent's node is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_parent_up{job="ledgerd", instance="a"}', values: 1 0 1 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdParentUnreachable", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdParentCommitOpen: a busy child with failing senders is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_parent_open_commits{job="ledgerd", instance="a"}', values: 64x10}
+      - {series: 'ledgerd_parent_open_seconds{job="ledgerd", instance="a"}', values: 2 65 65 65 60+60x6}
+      - {series: 'ledgerd_parent_forgotten_commits{job="ledgerd", instance="a"}', values: 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+      - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="LedgerdParentCommitOpen", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdParentOutcomeForgotten: in place of LedgerdParentCommitOpen"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_parent_open_seconds{job="ledgerd", instance="a"}', values: 0+60x10}
+      - {series: 'ledgerd_parent_forgotten_commits{job="ledgerd", instance="a"}', values: 0 1x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - {expr: *firing, eval_time: 9m, exp_samples: [{labels: '{alertname="LedgerdParentOutcomeForgotten", job="ledgerd", instance="a"}', value: 1}]}

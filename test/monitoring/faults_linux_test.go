@@ -81,6 +81,10 @@ func TestFaults(t *testing.T) {
 	variables, queries := strings.NewReplacer("$job", "ledgerd", "$instance", ".*", "$__rate_interval", "1m"), 0
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
+			if strings.Contains(target.Expr, "ledgerd_parent_") || strings.Contains(target.Expr, "ledgerd_children_") {
+				p.awaitNone(t, variables.Replace(target.Expr)) // the network is neither a child nor a parent
+				continue
+			}
 			p.await(t, variables.Replace(target.Expr))
 			queries++
 		}
