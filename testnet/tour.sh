@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # A short tour of ledgerd. Four members serve a writer of each application, while
 # the leader is killed and the log moves from Raft to Paxos and to CometBFT. Then one commit changes
-# all applications. The tour ends with code 0 only if every node has every acknowledged write.
+# all applications. At last, two members trade in a private network, and pay on the shared chain. The tour
+# ends with code 0 only if every node has every acknowledged write, and no other member has the trade.
 #
 #   testnet/tour.sh                    builds bin/ledgerd first
 #   LEDGERD_BIN=ledgerd testnet/tour.sh
 #
-# It uses 40 ports of 127.0.0.1 from TOUR_PORT (18545) on, and a temporary directory, which it removes.
+# It uses 60 ports of 127.0.0.1 from TOUR_PORT (18545) on, and a temporary directory, which it removes.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 base=${TOUR_PORT:-18545}
@@ -29,6 +30,7 @@ need 'kcat: sudo apt install kcat' kcat -V
 [[ -z $missing ]] || fail "these programs are missing:$missing"
 [[ ${LEDGERD_BIN:-} ]] || make -C "$root" --no-print-directory build
 ledgerd=${LEDGERD_BIN:-$root/bin/ledgerd}
+[[ $ledgerd == /* || $ledgerd != */* ]] || ledgerd=$PWD/$ledgerd # the tour changes the directory
 
 dir=$(mktemp -d)
 nodes=() writers=()
@@ -112,10 +114,11 @@ complete() {
   ! { sort "$dir/$1.acknowledged" | comm -23 - "$dir/stored"; uniq -d "$dir/stored"; } | grep . >&2
 }
 
+# start NODE FLAG... starts a node.
 start() {
   : >"$dir/node$1.log" # without the ready line of an earlier start
   # PostgreSQL may share the node's user under CometBFT, because no member of the tour lies.
-  LEDGERD_POSTGRES_SAME_USER=true "$ledgerd" start --home "$dir/net/node$1" >"$dir/node$1.log" 2>&1 &
+  LEDGERD_POSTGRES_SAME_USER=true "$ledgerd" start --home "$dir/net/node$1" "${@:2}" >"$dir/node$1.log" 2>&1 &
   nodes[$1]=$!
 }
 ready() {
@@ -131,7 +134,7 @@ say 'Four members order one log with Raft.'
 key=$(grep -o '0x[0-9a-f]\{64\}' "$dir/net/accounts.json" | sed -n 1p)
 for node in 0 1 2 3; do start $node; done
 for node in 0 1 2 3; do await "node$node" ready $node; done
-reconfigure --apps +atomic --app-param atomic.ledger=true
+reconfigure --apps +atomic,+children,+notary --app-param atomic.ledger=true
 await PostgreSQL sql 0 postgres -c 'CREATE TABLE IF NOT EXISTS tour (n int)'
 await ZooKeeper zk 0 "zk.ensure_path('/tour')"
 echo "        open http://$(at 0 0) in a browser to watch"
@@ -163,15 +166,20 @@ done
 touch "$dir/stop"
 wait "${writers[@]}"
 
-# commit NUMBER stores a number in all applications. The access list binds the payment to the commit.
+# payment WEI ADDRESS prints a signed transaction. The access list binds it to an atomic commit.
+payment() {
+  eth 1 mktx --private-key "$key" --value "$1" "$2" \
+    --access-list='[{"address":"0x0000000000000000000000000000000000000a70","storageKeys":[]}]'
+}
+
+# commit NUMBER stores a number in all applications.
 commit() {
   sql 1 postgres -c BEGIN -c "INSERT INTO tour VALUES ($1)" \
     -c "SELECT kv.put('/tour/$1', '$1'), zookeeper.create('/tour/$1', ''), topics.publish('tour', '$1', '$1')" \
     -c "SELECT chain.send('$signed')" -c COMMIT >/dev/null
 }
 say 'One COMMIT changes a row, a key, a znode, a topic and the chain.'
-signed=$(eth 1 mktx --private-key "$key" --value 1000000 $payee \
-  --access-list='[{"address":"0x0000000000000000000000000000000000000a70","storageKeys":[]}]')
+signed=$(payment 1000000 $payee)
 commit 1000000
 for app in $apps; do echo 1000000 >>"$dir/$app.acknowledged"; done
 say 'A second COMMIT has the same payment. The ledger refuses it, so nothing changes.'
@@ -186,4 +194,47 @@ for app in $apps; do
   done
   echo "        $app: all $(count "$app") at all four nodes"
 done
+
+say 'Three banks own node0, node1 and node2. The first two make a private network, with node4 and node5.'
+cd "$dir"
+for bank in 0 1; do
+  "$ledgerd" card --home net/node$((bank + 4)) --parent net/node$bank --port $((base + 10 * bank + 47)) >bank$bank.card
+done
+fingerprint=$("$ledgerd" genesis bank0.card bank1.card --chain=false --apps postgres --parent net/node0 | awk 'END {print $NF}')
+for bank in 0 1; do
+  start $((bank + 4)) --genesis genesis.json --fingerprint "$fingerprint" --parent net/node$bank --base-port $((base + 10 * bank + 40))
+done
+for node in 4 5; do await "node$node" ready $node; done
+await 'a quorum of the private network' "$ledgerd" log tail --home net/node4
+# Each bank has a client at its own node.
+roles=([4]=postgres [5]=seller)
+passwords[4]=$("$ledgerd" clients add postgres postgres:admin parent:write --home net/node4)
+passwords[5]=$("$ledgerd" clients add seller postgres:write --home net/node5)
+private() {
+  PGPASSWORD=${passwords[$1]} psql -XAtq -v ON_ERROR_STOP=1 \
+    "postgres://${roles[$1]}@$(at "$1" 4)/postgres?connect_timeout=10&sslmode=verify-full&sslrootcert=network.crt" "${@:2}"
+}
+await 'the private PostgreSQL' private 4 -c 'CREATE TABLE IF NOT EXISTS trades (terms text, salt bytea, hash bytea)'
+private 4 -c 'CREATE ROLE seller LOGIN' -c 'GRANT SELECT ON trades TO seller'
+
+say "One COMMIT stores their trade in private, pays on the shared chain, and gives the trade's salted hash to the notary."
+terms='40 tons of wheat' seller=0x0000000000000000000000000000000000005e11
+private 4 -c BEGIN \
+  -c "INSERT INTO trades VALUES ('$terms', sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid())))" \
+  -c "UPDATE trades SET hash = parent.add(sha256(salt || convert_to(terms, 'UTF8')))" \
+  -c "SELECT parent.send('$(payment 9200 $seller)')" -c COMMIT >/dev/null
+
+say 'The second bank hands an auditor the terms and a receipt. The auditor needs no node to verify them.'
+trade() { private 5 -c "SELECT $1 FROM trades"; }
+printf %s "$(trade terms)" >trade.txt
+"$ledgerd" notary policy --home net/node1 >banks.policy
+"$ledgerd" notary receipt --hash "$(trade "encode(hash, 'hex')")" --salt "$(trade "encode(salt, 'hex')")" --home net/node1 >trade.tlog-proof
+"$ledgerd" notary verify trade.tlog-proof trade.txt --policy banks.policy | sed 's/^/        /'
+
+say 'The third bank sees the payment and its sender. None of its files has the terms.'
+paid() { [[ $(eth 2 balance $seller) == 9200 ]]; }
+await 'the payment at node2' paid
+"$ledgerd" children list --home net/node2 | sed 's/^/        /'
+grep -rqsF "$terms" net/node5 || fail 'the search does not even find the terms at the second bank'
+[[ -z $(grep -rlsF "$terms" net/node2 node2.log) ]] || fail 'the third bank has the terms'
 say 'The tour has passed.'

@@ -99,7 +99,7 @@ func TestFeedClients(t *testing.T) {
 func TestTour(t *testing.T) {
 	testenv.Shard(t, "release")
 	s := newShell(t)
-	s = s.with("LEDGERD_BIN="+process.Binary(t), "TMPDIR="+s.dir, fmt.Sprint("TOUR_PORT=", testenv.FreePorts(t, 40)))
+	s = s.with("LEDGERD_BIN="+process.Binary(t), "TMPDIR="+s.dir, fmt.Sprint("TOUR_PORT=", testenv.FreePorts(t, 60)))
 	out := s.run(`"$REPO/testnet/tour.sh"`)
 	t.Log(out)
 	require.Contains(t, out, "The tour has passed.")
