@@ -28,6 +28,12 @@
 //	H/network.crt     what clients trust: an authority or the founders 0644
 //	H/next            node.key and consensus.key of a pending rotation
 //
+// The flag --parent adds these files to a private network's node, and a directory to its parent's node:
+//
+//	H/parent.token    token of the node's client in the parent       0600
+//	H/parent.crt      what the node trusts for the parent's port     0644
+//	H/child-ports     the ports given to children; no node reads it
+//
 // A log server has config.toml, genesis.json, data/log, LOCK, and:
 //
 //	H/card            its name, public key and address               0644
