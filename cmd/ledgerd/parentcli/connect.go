@@ -81,18 +81,17 @@ func (p *parentNode) check(ctx context.Context, address string) error {
 		}
 		return cli.Usagef("its network accepts no children yet; its administrators change that with `ledgerd log reconfigure --apps %s`", lacking)
 	}
-	var offer outcome.Offer
-	if err := p.Call(ctx, &offer, "children_getOffer"); err != nil {
-		return err
-	} else if offer.Sender == "" {
-		return cli.Usagef("the node is an observer, and only a member sends commits; name the home of a member, or make this node one with `ledgerd log reconfigure --add`")
-	}
 	key, err := home.ReadKey(p.Home.NodeKey())
-	if err == nil {
-		p.self, _ = p.spec.Member(key.Public().(ed25519.PublicKey))
-		p.url, err = url.Parse(address)
+	if err != nil {
+		return err
 	}
-	return err
+	var member bool
+	if p.self, member = p.spec.Member(key.Public().(ed25519.PublicKey)); !member && p.spec.HasAuthors() {
+		return cli.Usagef("the node is an observer, and only a member sends commits; name the home of a member, or make this node one with `ledgerd log reconfigure --add`")
+	} else if p.url, err = url.Parse(address); err != nil {
+		return err
+	}
+	return p.Call(ctx, nil, "children_getOffer")
 }
 
 // lacks returns the value of `log reconfigure --apps` that adds the missing ones of some applications, or "".
