@@ -81,7 +81,7 @@ func (a *App) dispatcher() *apply.Dispatcher { return a.applier.Load().Dispatche
 // startCommits lets the writer commit atomically until ctx ends.
 func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
 	c := &w.commits
-	if embedded, ok := w.embedded(); ok && embedded.Indexer() != nil {
+	if embedded, ok := w.embedded(); ok {
 		c.review = embedded.Indexer().Lead(w)
 	}
 	c.mu.Lock()

@@ -48,14 +48,14 @@ type Embedded interface {
 	Settings() any
 	// ParentNonce returns the next nonce of an account in the parent network, after every commit that has ended.
 	ParentNonce(ctx context.Context, address string) (uint64, error)
-	// Indexer returns nil on a node without a chain.
+	// Indexer returns the node's only Indexer.
 	Indexer() Indexer
 }
 
 // An Indexer copies the chain into the tables of users (ADR 050). Its methods may be called concurrently.
 type Indexer interface {
 	// Functions returns paragraphs for atomic.sql, in the schemas atomic and chain. They include the function
-	// atomic.followed, which has a row while the objects must not be removed.
+	// atomic.followed, which has a row while the objects must not be removed. The result is "" while there is no chain to copy.
 	Functions() string
 	// Answer answers the field Indexer of an argument of atomic.ask, with a value for encoding/json. client is nil in an
 	// open network. A *pgconn.PgError keeps its code.

@@ -287,7 +287,7 @@ func (a *App) answer(serving context.Context, client *access.Client, q question,
 	switch writes := q.Permit != nil || q.Messages != nil || q.Parts != ""; {
 	case q.Hash != nil:
 		return yield(hashOf(q.Hash))
-	case q.Indexer != nil && has && embedded.Indexer() != nil:
+	case q.Indexer != nil && has:
 		if client == nil && a.enforced() {
 			return &refusal{"42501", "permission denied: only a named client may use indexes; connect again"}
 		}

@@ -34,8 +34,8 @@ func (a *App) offer(embedded Embedded) offer {
 	spec, _ := a.rules()
 	_, atomic := spec.Apps[consensus.AppAtomic]
 	o := offer{tables: embedded.ForeignTables(), atomic: atomic, notary: spec.Runs(notaryApp), parent: spec.Runs(parentApp), optIn: spec.Rules[Name] >= notedRules}
-	if indexer := embedded.Indexer(); indexer != nil && o.optIn {
-		o.indexes = indexer.Functions()
+	if o.optIn {
+		o.indexes = embedded.Indexer().Functions()
 	}
 	return o
 }

@@ -8,11 +8,14 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/parent"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
 )
 
 // parentTimeout bounds a call of the parent's node, whose own limits are shorter.
 const parentTimeout = 10 * time.Second
+
+func (s *service) hasParent() bool { return specs.Last(s.node.Log()).Runs(parent.App) }
 
 // callParent calls a method at a node of the parent network. The application may be added or rebuilt at any time.
 func (s *service) callParent(ctx context.Context, result any, method string, params ...any) error {

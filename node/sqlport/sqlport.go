@@ -73,8 +73,8 @@ func Service() node.Service {
 
 type service struct {
 	node    *node.Node
-	ledger  chain.Ledger     // nil without a chain
-	indexer postgres.Indexer // likewise
+	ledger  chain.Ledger // nil without a chain
+	indexer *indexer.Indexer
 	server  *server.Server
 	gate    *access.Gate // for the sessions that do not come through port
 	port    port.Port    // nil: only the foreign tables are served
@@ -84,10 +84,11 @@ func open(n *node.Node, port port.Port) (node.Runner, error) {
 	s := &service{node: n, port: port, gate: n.Guard().Gate(access.GateOptions{})}
 	opts := n.Options().Config.Settings(name).(*Options).Options
 	sources := chain.Sources{Log: n.Log(), Applications: s.tableSources}
+	s.indexer = &indexer.Indexer{HasParent: s.hasParent, Parent: s.callParent, Gate: s.gate, Memory: n.Memory(), Logger: n.Options().Logger.With("part", name)}
 	if eth := ethrpc.Of(n); eth != nil {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, EventsOf(eth.Contracts), eth.Changed
-		s.indexer = &indexer.Indexer{Ledger: eth.Ledger, Changed: eth.Changed, Sync: s.syncLedger, Gate: s.gate, Memory: n.Memory(), Logger: n.Options().Logger.With("part", name)}
+		s.indexer.Ledger, s.indexer.Changed, s.indexer.Sync = eth.Ledger, eth.Changed, s.syncLedger
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()

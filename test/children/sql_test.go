@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -87,11 +88,22 @@ func TestSQLCommits(t *testing.T) {
 	postgres.Exec(t, f.conn, "BEGIN; INSERT INTO orders VALUES (2); SELECT kv.put('a', ''); COMMIT")
 
 	f.parent.Start()
+	t.Run("rights", f.testRights)
+}
+
+// testRights gives both networks named clients.
+func (f *sqlFamily) testRights(t *testing.T) {
 	postgres.Exec(t, f.conn, "CREATE ROLE clerk LOGIN; CREATE ROLE other LOGIN")
+	token := sqlClose(f.parent.In(t))("child", "children:write", "kv:write", "ledger:read")
+	require.NoError(t, os.WriteFile(f.child.Path("token"), []byte(token), 0o600))
+	f.child.Env = append(f.child.Env, "LEDGERD_PARENT_TOKEN_FILE="+f.child.Path("token"))
+	f.child.Stop(f.child.Nodes...)
+	f.child.Start()
 	login, both := f.closeChild(t), fmt.Sprintf("BEGIN; SELECT parent.put('a', ''), parent.next_nonce('%s'); COMMIT", f.payer)
 	other, clerk := login("other", "postgres:write", "kv:write"), login("clerk", "postgres:write", "parent:write")
 	sqlFails(t, other, both, "42501", "parent:read")
 	sqlFails(t, other, "BEGIN; SELECT parent.put('a', ''); COMMIT", "42501", "parent:write")
+	sqlFails(t, clerk, "BEGIN; SELECT parent.add(sha256('')); COMMIT", "42501", "notary:write")
 	postgres.Exec(t, clerk, both)
 }
 
@@ -169,12 +181,18 @@ func (f *sqlFamily) testThreads(t *testing.T) {
 	require.Equal(t, 2+len(errs), postgres.Value[int](t, f.conn, "SELECT parent.next_nonce($1)", f.payer))
 }
 
-// closeChild gives the child named clients, and returns a function that makes one with its role and logs in.
+// sqlClose gives a network named clients, and returns a function that adds one and returns its token.
+func sqlClose(c *process.Cluster) (add func(name string, rights ...string) string) {
+	c.Must("log", "reconfigure", "--home", c.Nodes[0].Home, "--key", "admin.key", "--apps", "+access")
+	return func(name string, rights ...string) string {
+		return strings.TrimSpace(c.Must(append([]string{"clients", "add", name, "--home", c.Nodes[0].Home}, rights...)...))
+	}
+}
+
+// closeChild is sqlClose for the child, with a function that logs the new client in.
 func (f *sqlFamily) closeChild(t *testing.T) (login func(name string, rights ...string) *pgx.Conn) {
-	child := f.child.In(t)
-	child.Must("log", "reconfigure", "--home", child.Nodes[0].Home, "--key", "admin.key", "--apps", "+access")
+	add, url := sqlClose(f.child.In(t)), postgres.URL(f.child.Nodes[0].Address(process.PortSQL), "postgres")
 	return func(name string, rights ...string) *pgx.Conn {
-		token := strings.TrimSpace(child.Must(append([]string{"clients", "add", name, "--home", child.Nodes[0].Home}, rights...)...))
-		return postgres.Connect(t, strings.Replace(postgres.URL(child.Nodes[0].Address(process.PortSQL), "postgres"), "postgres@", name+":"+token+"@", 1))
+		return postgres.Connect(t, strings.Replace(url, "postgres@", name+":"+add(name, rights...)+"@", 1))
 	}
 }

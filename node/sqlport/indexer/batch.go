@@ -16,14 +16,13 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/apps/sql/chain"
-	"ledgerd/ledger"
 	"ledgerd/ledger/index"
 )
 
 // A source makes the rows of an index from the chain.
 type source struct {
 	definition
-	ledger   *ledger.Ledger
+	network  network
 	first    uint64                    // the block with the first rows; the children of a factory count from block 0
 	children map[common.Address]uint64 // the block of each one's event
 	skips    []skip
@@ -49,8 +48,8 @@ type skip struct {
 	Reason string
 }
 
-func newSource(d definition, l *ledger.Ledger, first uint64, skips []skip) *source {
-	s := &source{definition: d, ledger: l, first: first, skips: skips, children: make(map[common.Address]uint64), byTopic: make(map[common.Hash][]*table)}
+func newSource(d definition, n network, first uint64, skips []skip) *source {
+	s := &source{definition: d, network: n, first: first, skips: skips, children: make(map[common.Address]uint64), byTopic: make(map[common.Hash][]*table)}
 	for _, t := range d.Tables {
 		if t.Event != nil && t.Event.Anonymous {
 			s.anonymous = append(s.anonymous, t)
@@ -139,7 +138,7 @@ func (s *source) cut(rows []row) (piece, rest []row) {
 func (s *source) read(ctx context.Context, b *batch, limit int) error {
 	b.beyond = min(b.beyond, b.from+maxBatchBlocks)
 	from, q := b.from, index.LogQuery{Addresses: s.Addresses, Limit: limit, MaxBytes: maxBatchBytes}
-	if oldest := s.ledger.OldestBlock(); oldest > 0 { // of a fork or a state dump, the ledger has only that header
+	if oldest := s.network.oldest(); oldest > 0 { // of a fork or a state dump, the ledger has only that header
 		from = max(from, oldest+1)
 	}
 	early := from < s.first
@@ -160,7 +159,7 @@ func (s *source) read(ctx context.Context, b *batch, limit int) error {
 		return nil
 	}
 	q.From, q.To = from, b.beyond-1
-	logs, next, err := s.ledger.SearchLogs(ctx, q)
+	logs, next, err := s.network.logs(ctx, q)
 	if err != nil && len(logs) > 0 { // the next batch meets the error
 		next, err = logs[len(logs)-1].BlockNumber+1, nil
 	}
@@ -180,20 +179,21 @@ func (s *source) read(ctx context.Context, b *batch, limit int) error {
 	return err
 }
 
-// readBlocks is read for the tables of blocks and of transactions.
+// readBlocks is read for the tables of blocks and of transactions, which only the node's own chain has (checkNetwork).
 func (s *source) readBlocks(ctx context.Context, b *batch, from uint64, limit int) error {
+	l := s.network.(ownChain).Ledger
 	for number := from; number < b.beyond; number++ {
 		var receipts types.Receipts
-		block, err := s.ledger.BlockByNumber(ctx, number)
+		block, err := l.BlockByNumber(ctx, number)
 		if block != nil && len(block.Transactions()) > 0 {
-			receipts, err = s.ledger.ReceiptsByHash(ctx, block.Hash())
+			receipts, err = l.ReceiptsByHash(ctx, block.Hash())
 		}
 		if block == nil || len(receipts) != len(block.Transactions()) {
 			if b.beyond = number; number > from { // the next batch meets the error
 				return nil
 			}
 			return cmp.Or(err, fmt.Errorf("block %d cannot be read", number))
-		} else if err := s.addBlock(b, block, receipts); err != nil {
+		} else if err := s.addBlock(b, block, receipts, l.Executor().SignerOf(block.Number(), block.Time())); err != nil {
 			return err
 		} else if len(b.rows) >= limit || b.bytes > maxBatchBytes {
 			b.beyond = number + 1
@@ -202,7 +202,7 @@ func (s *source) readBlocks(ctx context.Context, b *batch, from uint64, limit in
 	return ctx.Err()
 }
 
-func (s *source) addBlock(b *batch, block *types.Block, receipts types.Receipts) error {
+func (s *source) addBlock(b *batch, block *types.Block, receipts types.Receipts, signer types.Signer) error {
 	h, number, when := block.Header(), block.NumberU64(), timeText(block.Time())
 	var logs []*types.Log
 	for _, r := range receipts {
@@ -220,7 +220,7 @@ func (s *source) addBlock(b *batch, block *types.Block, receipts types.Receipts)
 		b.add(t, number, nil, decimal(number), hexText(block.Hash().Bytes()), hexText(h.ParentHash[:]), when, decimal(uint64(len(receipts))),
 			decimal(h.GasUsed), decimal(h.GasLimit), bigText(h.BaseFee), hexText(h.Coinbase[:]))
 	}
-	signer, t := s.ledger.Executor().SignerOf(h.Number, h.Time), wanted(transactionsTable)
+	t := wanted(transactionsTable)
 	for i, tx := range block.Transactions() {
 		r, recipient := receipts[i], recipientOf(tx, receipts[i])
 		if t != nil && (s.watchesAll() || s.watches(recipient, number) || slices.ContainsFunc(r.Logs, func(l *types.Log) bool { return s.watches(l.Address, number) })) {

@@ -19,6 +19,7 @@ import (
 
 // A definition is the JSON in an index's table _definition. Its owner can change it, so it is not trusted.
 type definition struct {
+	Network   string           `json:"network,omitempty"`   // "" or parentNetwork
 	Addresses []common.Address `json:"addresses,omitempty"` // sorted; none without a Factory: all
 	Factory   *common.Address  `json:"factory,omitempty"`
 	Tables    []*table         `json:"tables"` // by ascending generation
@@ -91,6 +92,8 @@ func parseDefinition(text []byte) (d definition, err error) {
 		err = errors.New("it is too long")
 	} else if err = json.Unmarshal(text, &d); err == nil && (len(d.Tables) > maxTables || slices.Contains(d.Tables, nil)) {
 		err = errors.New("it has too many tables, or null")
+	} else if err == nil {
+		err = d.checkNetwork()
 	}
 	for i := 0; err == nil && i < len(d.Tables); i++ {
 		if t := d.Tables[i]; t.Event != nil {
@@ -104,6 +107,16 @@ func parseDefinition(text []byte) (d definition, err error) {
 		return definition{}, refuse("55000", "the definition of the index is damaged: %v", err)
 	}
 	return d, nil
+}
+
+// checkNetwork refuses whole blocks of the parent, because each would take round trips of its own.
+func (d *definition) checkNetwork() error {
+	if d.Network != "" && d.Network != parentNetwork {
+		return fmt.Errorf("network must be NULL or '%s'; have %.64q", parentNetwork, d.Network)
+	} else if d.Network != "" && slices.ContainsFunc(d.Tables, func(t *table) bool { return t.Event == nil }) {
+		return errors.New("an index of the parent network has only events, and no table of blocks or transactions")
+	}
+	return nil
 }
 
 func (t *table) valid() bool {
@@ -140,9 +153,12 @@ func (d *definition) keys() []string {
 // anyKey is a key of each transaction.
 const anyKey = "*"
 
+// parentKey is a key of no transaction. It marks an index of the parent for atomic.network_of.
+const parentKey = "network " + parentNetwork
+
 // A request has the arguments of chain.index, and what the schema has now.
 type request struct {
-	Schema                  string
+	Schema, Network         string
 	ABI, FactoryABI         *string
 	Address, Factory, Child *string
 	Blocks, Transactions    bool
@@ -187,11 +203,13 @@ func planFor(r request) (*plan, error) {
 		return nil, err
 	} else if old := p.Definition; !sources.watchesAll() && (!slices.Equal(sources.Addresses, old.Addresses) || fmt.Sprint(sources.Factory) != fmt.Sprint(old.Factory)) {
 		return nil, refuse("55000", "the index exists for other addresses; choose another name, or drop the schema %s", r.Schema)
+	} else if r.Network != "" && r.Network != old.Network {
+		return nil, refuse("55000", "the index exists for another network; choose another name, or drop the schema %s", r.Schema)
 	}
 	for _, t := range p.Definition.Tables {
 		p.generation, p.taken[t.Name] = max(p.generation, t.Generation+1), true
 	}
-	if err := p.addTables(r); err != nil {
+	if err := cmp.Or(p.addTables(r), p.Definition.checkNetwork()); err != nil {
 		return nil, refuse("22023", "%v", err)
 	}
 	text, _ := json.Marshal(p.Definition) // it has come from JSON
@@ -203,12 +221,15 @@ func planFor(r request) (*plan, error) {
 	case len(p.Tables) > 0:
 		p.Script += fmt.Sprintf("INSERT INTO %s (generation) VALUES (%d);", p.path("_cursors"), p.generation)
 	}
-	p.Keys = p.Definition.keys()
+	if p.Keys = p.Definition.keys(); p.Definition.Network == parentNetwork {
+		p.Keys = append(p.Keys, parentKey)
+	}
 	return p, nil
 }
 
 // sourcesOf returns a definition without tables.
 func sourcesOf(r request) (d definition, err error) {
+	d.Network = r.Network
 	if r.Factory != nil && r.Address != nil || (r.Factory == nil) != (r.Child == nil) {
 		return d, errors.New("give either address, or both factory and child")
 	} else if r.Factory != nil {

@@ -10,7 +10,8 @@
 //	                                              ▼
 //	         ledger ── read ──► batch ── commit ──► fill's session   batch.go, fill.go, session.go
 //
-// Blocks are final, so there are no forks to undo.
+// Blocks are final, so there are no forks to undo. In place of the ledger, an index may read the chain of the parent
+// network through JSON-RPC (network.go, parent.go). It then polls for new blocks, and writes nothing to the parent.
 //
 // # Invariants
 //
@@ -25,4 +26,6 @@
 //  5. Triggers fire in the order of the chain, among the tables of one cursor.
 //  6. A fill reserves memory under its owner's name: for a batch in the node's budget, and for its definition and children,
 //     which last, in a budget of their own. The reading that comes before a reservation runs once at a time for each owner.
+//  7. A batch continues the block of its cursor, and counts only if the chain still has the head from before the reading.
+//     So a restore of the parent, or a revert of a development chain, never mixes two histories in an index.
 package indexer

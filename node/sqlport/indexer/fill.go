@@ -19,7 +19,6 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/wait"
-	"ledgerd/ledger"
 )
 
 const (
@@ -80,8 +79,7 @@ func (f *fill) run(ctx context.Context) {
 	f.memory, f.lasting = f.Memory.Open("index of "+f.Owner, io.NopCloser(nil)), f.sources.Open(f.Owner, io.NopCloser(nil))
 	defer f.lasting.Close()
 	for pause := time.Duration(0); ctx.Err() == nil; {
-		changed := f.Changed()
-		more, err := f.step(ctx)
+		more, changed, err := f.step(ctx)
 		if err == nil {
 			if pause = 0; !more {
 				f.rest(ctx, changed)
@@ -126,7 +124,7 @@ func (f *fill) hangUp(ctx context.Context) {
 	}
 }
 
-// authorize returns the owner's client if that may read the chain, or nil in an open network.
+// authorize returns the owner's client, or nil in an open network.
 func (f *fill) authorize(ctx context.Context) (*access.Client, error) {
 	if !f.Gate.Enforced() {
 		return nil, nil
@@ -135,7 +133,7 @@ func (f *fill) authorize(ctx context.Context) (*access.Client, error) {
 	if f.session != nil && (f.session.client == nil || f.session.client.Err() != nil) {
 		f.hangUp(ctx)
 	}
-	return client, cmp.Or(err, client.Check(ledger.App, access.Read))
+	return client, err
 }
 
 func (f *fill) logIn(ctx context.Context, client *access.Client) error {
@@ -150,20 +148,23 @@ func (f *fill) logIn(ctx context.Context, client *access.Client) error {
 	return conn.Exec(ctx, setLimits).Close()
 }
 
-// step gives each cursor a batch, the late ones first. It reports whether more blocks wait.
-func (f *fill) step(ctx context.Context) (more bool, err error) {
+// step gives each cursor a batch, the late ones first. It reports whether more blocks wait, and when others may.
+func (f *fill) step(ctx context.Context) (more bool, changed <-chan struct{}, err error) {
 	client, err := f.authorize(ctx)
 	if err == nil && f.source == nil {
 		if err = f.logIn(ctx, client); err == nil {
 			err = f.load(ctx)
 		}
 	}
+	if err == nil {
+		changed, err = f.source.network.changed(), permit(client, f.source.Network)
+	}
 	for i := len(f.cursors) - 1; i >= 0 && err == nil && f.source != nil; i-- {
 		var behind bool
 		behind, err = f.advance(ctx, client, i)
 		more = more || behind
 	}
-	return more, err
+	return more, changed, err
 }
 
 // load reads the definition, the cursors and the children.
@@ -183,9 +184,10 @@ func (f *fill) load(ctx context.Context) error {
 	var loaded *source
 	err = f.inTurn(func() error {
 		d, err := parseDefinition([]byte(first(results[0], 0)))
-		loaded = newSource(d, f.Ledger, numberOf(first(results[0], 1)), f.Skips)
+		n, absent := f.open(d.Network)
+		loaded = newSource(d, n, numberOf(first(results[0], 1)), f.Skips)
 		loaded.bytes = len(first(results[0], 0)) * definitionGrowth
-		return cmp.Or(err, f.lasting.Resize(loaded.memory()))
+		return cmp.Or(err, absent, f.lasting.Resize(loaded.memory()))
 	})
 	if err != nil {
 		return err
@@ -205,7 +207,7 @@ func (f *fill) load(ctx context.Context) error {
 			return cmp.Or(err, ended)
 		}
 	}
-	if err := cmp.Or(s.conn.Exec(ctx, "COMMIT").Close(), f.Sync(ctx)); err != nil {
+	if err := cmp.Or(s.conn.Exec(ctx, "COMMIT").Close(), loaded.network.sync(ctx)); err != nil {
 		return err
 	}
 	f.source, f.committed = loaded, time.Time{}
@@ -229,16 +231,20 @@ func numberOf(text string) uint64 {
 
 // advance reads one batch for a cursor, and commits it if that is due. It reports whether the cursor is still behind.
 func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behind bool, err error) {
-	c, head := &f.cursors[i], f.Ledger.CurrentHeader()
-	if h := f.Ledger.HeaderByNumber(c.next - 1); c.next > f.Ledger.OldestBlock() && (h == nil || h.Hash() != c.last) {
-		if f.source = nil; c.stored < c.next { // a development chain has removed blocks without rows
-			return true, nil
-		}
-		return false, refuse("55000", "this chain does not have the block %d of the index; drop the index's schema, and make it again", c.next-1)
+	c, n := &f.cursors[i], f.source.network
+	head, err := n.head(ctx)
+	if err != nil {
+		return false, err
+	} else if found, err := c.onChain(ctx, n, head); err != nil {
+		return false, err
+	} else if !found {
+		err = f.explainLoss(ctx, c, head)
+		f.source = nil
+		return true, err
 	} else if len(f.source.children) > maxChildren {
 		return false, refuse("54000", "the factory has more than %d children; index its events for all addresses", maxChildren)
 	}
-	end := head.Number.Uint64() + 1
+	end := head.Number + 1
 	b := &batch{from: c.next, generations: [2]int{c.generation, math.MaxInt}}
 	if i > 0 {
 		end = f.cursors[i-1].stored
@@ -263,10 +269,12 @@ func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behin
 			return false, err
 		}
 		defer f.memory.Release(b.memory())
-		if c.next, c.last = b.beyond, head.Hash(); b.beyond <= head.Number.Uint64() {
-			if h := f.Ledger.HeaderByNumber(b.beyond - 1); h != nil {
-				c.last = h.Hash()
-			}
+		if c.next, c.last = b.beyond, head.Hash; b.beyond <= head.Number {
+			c.last, err = n.hash(ctx, b.beyond-1)
+		}
+		if kept, unknown := has(ctx, n, head); !kept || err != nil { // invariant 7
+			f.source = nil
+			return true, cmp.Or(err, unknown)
 		}
 	}
 	arrived := i > 0 && c.next == end
@@ -276,6 +284,28 @@ func (f *fill) advance(ctx context.Context, client *access.Client, i int) (behin
 		}
 	}
 	return c.next < end || arrived, err
+}
+
+// onChain reports whether the chain with a head has the last block of a cursor.
+func (c *cursor) onChain(ctx context.Context, n network, head blockID) (bool, error) {
+	last := blockID{c.next - 1, c.last}
+	switch {
+	case c.next <= n.oldest():
+		return true, nil
+	case last.Number >= head.Number:
+		return last == head, nil
+	}
+	return has(ctx, n, last)
+}
+
+// explainLoss returns the error for a cursor that is not on the chain, or nil if another attempt may succeed.
+func (f *fill) explainLoss(ctx context.Context, c *cursor, head blockID) error {
+	if kept, err := has(ctx, f.source.network, head); !kept || c.stored < c.next { // the chain may have lost only blocks without rows
+		return err
+	} else if f.source.Network == parentNetwork && head.Number < c.next-1 {
+		return fmt.Errorf("the parent's node does not have the block %d of the index; the node lags, or the parent has been restored", c.next-1)
+	}
+	return refuse("55000", "this chain does not have the block %d of the index; drop the index's schema, and make it again", c.next-1)
 }
 
 // A failure is the error of a transaction with rows.

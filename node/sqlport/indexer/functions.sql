@@ -11,6 +11,7 @@ CREATE OR REPLACE FUNCTION atomic.followed() RETURNS TABLE (schema oid, name nam
 $$;
 CREATE OR REPLACE FUNCTION atomic.ask_indexer(question jsonb) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN RETURN nullif(atomic.ask_often(jsonb_build_object('Indexer', question)), 'null'); END $$;
+CREATE OR REPLACE FUNCTION atomic.network_of(keys jsonb) RETURNS text LANGUAGE sql IMMUTABLE RETURN CASE WHEN keys ? 'network parent' THEN 'parent' END; -- parentKey
 CREATE OR REPLACE FUNCTION atomic.schema_of(name text) RETURNS text LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE schema text := lower(regexp_replace(name COLLATE "C", '(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])', '_', 'g'));
 BEGIN
@@ -98,20 +99,24 @@ BEGIN
     RAISE 'the owner is changing the index' USING ERRCODE = 'LD003';
   END IF;
 END $$;
--- behind returns the indexes of a name that the caller may see, and whether each lacks a transaction with one of some keys in a block. Without
--- a name it returns the caller's own, and those of others only if there are none. A development chain may have replaced an index's blocks.
+-- awaited returns the indexes of a name that the caller may see. Without a name it returns the caller's own, and those of others only if there
+-- are none. It returns the parent's indexes only if they are the only ones, so the parent is not asked for the hash of a private transaction.
+CREATE OR REPLACE FUNCTION atomic.awaited(only_name text) RETURNS TABLE (schema oid, name name, network text)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT schema, name, atomic.network_of(keys) FROM atomic.followed() JOIN atomic.indexes USING (schema)
+  WHERE has_schema_privilege(session_user, schema, 'USAGE')
+    AND coalesce(name = only_name, owner = session_user OR NOT EXISTS (SELECT FROM atomic.followed() JOIN atomic.indexes USING (schema) WHERE owner = session_user))
+  ORDER BY 3 NULLS FIRST FETCH FIRST ROW WITH TIES
+$$;
+-- behind returns whether each awaited index lacks a transaction with one of some keys in a block. A development chain may have replaced an index's blocks.
 CREATE OR REPLACE FUNCTION atomic.behind(only_name text, block bigint, any_key text[]) RETURNS TABLE (name name, lacks boolean, stopped boolean)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT name, CASE WHEN NOT keys ?| any_key THEN false WHEN next_block <= block THEN true WHEN last_hash IS NULL THEN false
-    ELSE atomic.ask_indexer(jsonb_build_object('Has', jsonb_build_object('Number', next_block - 1, 'Hash', last_hash))) <> 'true' END, stopped
-  FROM atomic.followed() JOIN atomic.indexes USING (schema)
-  WHERE has_schema_privilege(session_user, schema, 'USAGE')
-    AND coalesce(name = only_name, owner = session_user OR NOT EXISTS (SELECT FROM atomic.followed() JOIN atomic.indexes USING (schema) WHERE owner = session_user))
+    ELSE atomic.ask_indexer(jsonb_build_object('Network', network, 'Has', jsonb_build_object('Number', next_block - 1, 'Hash', last_hash))) <> 'true' END, stopped
+  FROM atomic.awaited(only_name) JOIN atomic.indexes USING (schema)
 $$;
-
-CREATE OR REPLACE FUNCTION chain.index(name text, abi text DEFAULT NULL, address text DEFAULT NULL, factory text DEFAULT NULL, child text DEFAULT NULL,
-  factory_abi text DEFAULT NULL, blocks boolean DEFAULT false, transactions boolean DEFAULT false) RETURNS SETOF text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.make_index(name text, abi text, address text, factory text, child text, factory_abi text, blocks boolean, transactions boolean, network text)
+RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE schema text := atomic.schema_of(name); old jsonb; plan jsonb; notice text; hidden name;
 BEGIN
   IF getdatabaseencoding() <> 'UTF8' THEN
@@ -133,7 +138,7 @@ BEGIN
   END IF;
   PERFORM atomic.make_collation();
   BEGIN
-    plan := atomic.ask_indexer(jsonb_build_object('Plan', jsonb_build_object('Schema', schema, 'ABI', abi, 'Address', address, 'Factory', factory, 'Child', child,
+    plan := atomic.ask_indexer(jsonb_build_object('Plan', jsonb_build_object('Schema', schema, 'Network', network, 'ABI', abi, 'Address', address, 'Factory', factory, 'Child', child,
       'FactoryABI', factory_abi, 'Blocks', blocks, 'Transactions', transactions, 'Old', old, 'Taken', ARRAY(
         SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace(quote_ident(schema)) UNION SELECT typname FROM pg_type WHERE typnamespace = to_regnamespace(quote_ident(schema))))));
   EXCEPTION WHEN OTHERS THEN -- its context would repeat all these calls
@@ -157,11 +162,20 @@ BEGIN
   RETURN QUERY SELECT format('%I.%I', schema, t) FROM jsonb_array_elements_text(plan->'tables') AS t;
 END $$;
 
+-- Users' objects may depend on the first function, so it cannot get an argument. The type varchar keeps a call without network unambiguous.
+CREATE OR REPLACE FUNCTION chain.index(name text, abi text DEFAULT NULL, address text DEFAULT NULL, factory text DEFAULT NULL, child text DEFAULT NULL,
+  factory_abi text DEFAULT NULL, blocks boolean DEFAULT false, transactions boolean DEFAULT false) RETURNS SETOF text
+LANGUAGE sql BEGIN ATOMIC SELECT atomic.make_index(name, abi, address, factory, child, factory_abi, blocks, transactions, NULL); END;
+CREATE OR REPLACE FUNCTION chain.index(name varchar, abi text DEFAULT NULL, address text DEFAULT NULL, factory text DEFAULT NULL, child text DEFAULT NULL,
+  factory_abi text DEFAULT NULL, blocks boolean DEFAULT false, transactions boolean DEFAULT false, network text DEFAULT NULL) RETURNS SETOF text
+LANGUAGE sql BEGIN ATOMIC SELECT atomic.make_index(name, abi, address, factory, child, factory_abi, blocks, transactions, network); END;
+
 CREATE OR REPLACE FUNCTION chain.follow(name text, from_block bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE schema text := atomic.schema_of(name); first bigint; keys jsonb; next bigint;
 BEGIN
-  PERFORM atomic.own_index(name, session_user, true), atomic.ask_indexer('{"Follow": true}');
+  PERFORM atomic.own_index(name, session_user, true);
   EXECUTE format('SELECT first_block, keys, (SELECT min(next_block) FROM %1$I._cursors) FROM %1$I._definition FOR UPDATE', schema) INTO STRICT first, keys, next;
+  PERFORM atomic.ask_indexer(jsonb_build_object('Network', atomic.network_of(keys), 'Follow', true));
   IF from_block < 0 THEN
     RAISE 'from_block must not be negative' USING ERRCODE = '22023';
   ELSIF from_block <> first THEN
@@ -181,7 +195,9 @@ CREATE OR REPLACE FUNCTION chain.skip(name text) RETURNS void LANGUAGE sql RETUR
 CREATE OR REPLACE FUNCTION chain.indexes() RETURNS TABLE (name text, owner text, state text, block bigint, head bigint, failed_block bigint, failed_log bigint, error text)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT nspname, pg_get_userbyid(nspowner), CASE WHEN i.schema IS NULL THEN 'not followed' WHEN stopped THEN 'stopped' WHEN i.error IS NOT NULL THEN 'waiting' ELSE 'following' END,
-    nullif(next_block - 1, -1), (SELECT atomic.ask_indexer('{"Head": true}')::bigint), i.failed_block, i.failed_log, CASE WHEN pg_has_role(session_user, nspowner, 'MEMBER') THEN i.error END
+    nullif(next_block - 1, -1), CASE WHEN atomic.network_of(keys) IS NULL THEN (SELECT atomic.ask_indexer('{"Head": true}')::bigint)
+      ELSE (SELECT atomic.ask_indexer('{"Network": "parent", "Head": true}')::bigint) END,
+    i.failed_block, i.failed_log, CASE WHEN pg_has_role(session_user, nspowner, 'MEMBER') THEN i.error END
   FROM pg_namespace n LEFT JOIN (atomic.followed() f JOIN atomic.indexes i USING (schema)) ON i.schema = n.oid
   WHERE has_schema_privilege(session_user, n.oid, 'USAGE')
     AND (i.schema IS NOT NULL OR (SELECT count(*) FROM pg_class WHERE relnamespace = n.oid AND relname IN ('_definition', '_cursors')) = 2) ORDER BY 1
@@ -189,13 +205,13 @@ $$;
 
 CREATE OR REPLACE FUNCTION chain.wait(tx text, name text DEFAULT NULL, timeout interval DEFAULT '30s') RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE deadline timestamptz := clock_timestamp() + coalesce(timeout, '30s'); schema text := CASE WHEN name IS NOT NULL THEN atomic.schema_of(name) END;
-  place jsonb; late record; pause float := 0.001;
+  network text := (SELECT a.network FROM atomic.awaited(schema) AS a LIMIT 1); place jsonb; late record; pause float := 0.001;
 BEGIN
   IF current_setting('transaction_isolation') NOT IN ('read committed', 'read uncommitted') THEN
     RAISE 'chain.wait needs the isolation level READ COMMITTED, because the snapshot of this transaction cannot get new rows' USING ERRCODE = '25000';
   END IF;
   LOOP
-    place := coalesce(place, atomic.ask_indexer(jsonb_build_object('Locate', coalesce(tx, ''))));
+    place := coalesce(place, atomic.ask_indexer(jsonb_build_object('Network', network, 'Locate', coalesce(tx, ''))));
     SELECT * INTO late FROM atomic.behind(schema, (place->>'block')::bigint, ARRAY(SELECT jsonb_array_elements_text(place->'keys'))) ORDER BY lacks IS TRUE DESC, stopped DESC LIMIT 1;
     IF NOT FOUND THEN
       RAISE 'no such index is followed in this database' USING ERRCODE = '55000', HINT = 'chain.indexes() shows the indexes.';

@@ -1,6 +1,7 @@
 package indexer
 
 import (
+	"cmp"
 	"context"
 	_ "embed" // for functions.sql
 	"encoding/json"
@@ -8,7 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -18,35 +19,47 @@ import (
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/postgres"
 	"ledgerd/ledger"
-	"ledgerd/ledger/index"
 )
 
 //go:embed functions.sql
 var functions string
 
-// An Indexer implements postgres.Indexer. It needs all its exported fields.
+// An Indexer implements postgres.Indexer. It needs all its exported fields, but the first three only with a chain.
 type Indexer struct {
 	Ledger  *ledger.Ledger
 	Changed func() <-chan struct{}      // returns a channel that is closed at the next block
 	Sync    func(context.Context) error // returns when Ledger has each block that any node has shown
-	Gate    *access.Gate
-	Memory  *port.Memory
-	Logger  *slog.Logger
 
-	planning sync.Mutex // bounds the memory of parsed ABIs
+	HasParent func() bool // reports whether the network has a parent now
+	// Parent calls a JSON-RPC method at a node of the parent, and bounds the time of the call.
+	Parent func(ctx context.Context, result any, method string, params ...any) error
+
+	Gate   *access.Gate
+	Memory *port.Memory
+	Logger *slog.Logger
+
+	planning   sync.Mutex // bounds the memory of parsed ABIs
+	parentHead atomic.Pointer[sighting]
 }
 
 var _ postgres.Indexer = (*Indexer)(nil)
 
 // Functions implements postgres.Indexer.
-func (*Indexer) Functions() string { return functions }
+func (x *Indexer) Functions() string {
+	if x.Ledger == nil && !x.HasParent() {
+		return ""
+	}
+	return functions
+}
 
-// A question is the argument of atomic.ask_indexer. It has one field.
+// A question is the argument of atomic.ask_indexer. It has one field beside Network.
 type question struct {
+	Network string // as in definition
+
 	Plan   *request
 	Locate *string // the hash of a transaction
 	Has    *blockID
-	Head   bool // the answer is null without the right to read the chain
+	Head   bool // the answer is null without the right to read the chain, or if that fails
 	Follow bool // asks for that right
 }
 
@@ -62,20 +75,34 @@ func (x *Indexer) Answer(ctx context.Context, client *access.Client, text json.R
 	if err := json.Unmarshal(text, &q); err != nil {
 		return nil, refuse("22023", "%v", err)
 	}
-	switch denied := client.Check(ledger.App, access.Read); {
-	case q.Plan != nil:
-		return planFor(*q.Plan)
-	case q.Head && denied != nil:
-		return json.RawMessage("null"), nil
-	case denied != nil:
-		return nil, denied
-	case q.Has != nil:
-		h := x.Ledger.HeaderByNumber(q.Has.Number)
-		return h != nil && h.Hash() == q.Has.Hash, nil
-	case q.Locate != nil:
-		return x.locate(ctx, *q.Locate)
+	if q.Plan != nil {
+		p, err := planFor(*q.Plan)
+		if err == nil {
+			_, err = x.open(p.Definition.Network)
+		}
+		return p, err
 	}
-	return x.Ledger.CurrentHeader().Number, nil
+	n, absent := x.open(q.Network)
+	switch denied := permit(client, q.Network); {
+	case q.Head && (denied != nil || absent != nil), q.Locate != nil && absent != nil:
+		return nil, nil
+	case denied != nil || absent != nil || q.Follow:
+		return nil, cmp.Or(denied, absent)
+	case q.Has != nil:
+		found, err := has(ctx, n, *q.Has)
+		if err != nil {
+			return nil, refuse("57P03", "this node cannot read the chain: %v", err)
+		}
+		return found, nil
+	case q.Locate != nil:
+		return locate(ctx, n, *q.Locate)
+	}
+	ctx, cancel := context.WithTimeout(ctx, glanceTime)
+	defer cancel()
+	if head, err := n.head(ctx); err == nil {
+		return head.Number, nil
+	}
+	return nil, nil // the index has the error
 }
 
 type blockID struct {
@@ -90,34 +117,21 @@ type location struct {
 }
 
 // locate returns nil if no block has the transaction after a moment. The caller can be cancelled only between its questions.
-func (x *Indexer) locate(ctx context.Context, text string) (*location, error) {
+func locate(ctx context.Context, n network, text string) (*location, error) {
 	var hash common.Hash
 	if hash.UnmarshalText([]byte(text)) != nil {
 		return nil, refuse("22023", "the hash of a transaction is 0x and 64 hexadecimal digits")
 	}
-	for patience := time.After(200 * time.Millisecond); ; {
-		changed := x.Changed()
-		in, err := x.Ledger.Transaction(ctx, hash)
-		if in != nil {
-			var receipt *types.Receipt
-			if receipt, err = x.Ledger.ReceiptAt(ctx, in.BlockHash, in.Index); receipt != nil {
-				return &location{in.Header.Number.Uint64(), keysOf(in.Tx, receipt)}, nil
-			}
-		}
-		if err != nil && !errors.Is(err, index.ErrNotIndexed) {
-			return nil, refuse("57P03", "this node cannot find the transaction: %v", err)
-		}
-		select {
-		case <-changed:
-		case <-patience:
-			return nil, nil
-		}
+	found, err := n.locate(ctx, hash)
+	if err != nil {
+		return nil, refuse("57P03", "this node cannot find the transaction: %v", err)
 	}
+	return found, nil
 }
 
-func keysOf(tx *types.Transaction, receipt *types.Receipt) []string {
-	keys := []string{anyKey, "to " + recipientOf(tx, receipt).Hex()}
-	for _, l := range receipt.Logs {
+func keysOf(recipient common.Address, logs []*types.Log) []string {
+	keys := []string{anyKey, "to " + recipient.Hex()}
+	for _, l := range logs {
 		if keys = append(keys, l.Address.Hex()); len(l.Topics) > 0 {
 			keys = append(keys, l.Topics[0].Hex())
 		}
