@@ -10,9 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/filestore"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
@@ -21,6 +23,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
+	"ledgerd/node/supervisor"
 )
 
 // This file makes the data of a home from a backup.
@@ -274,7 +277,7 @@ func replayRestored(ctx context.Context, opts node.Options, last consensus.LSN, 
 			progress("replaying the log", uint64(i), uint64(len(names)))
 			s, err := AppState{Name: name}, failed[name]
 			if r, runs := open[name]; runs {
-				if err = r.Applier.WaitApplied(ctx, last); err == nil {
+				if err = awaitReplay(ctx, r.Applier, last, open); err == nil {
 					s.Digest, err = r.App.StateHash()
 				}
 			}
@@ -286,4 +289,22 @@ func replayRestored(ctx context.Context, opts node.Options, last consensus.LSN, 
 		return ctx.Err()
 	})
 	return states, err
+}
+
+// awaitReplay waits until an application has applied the log up to last. It gives up at a commit whose outcome is in
+// another network, which a stopped node does not ask.
+func awaitReplay(ctx context.Context, p *apply.Applier, last consensus.LSN, all map[string]supervisor.Instance) error {
+	for {
+		moment, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		err := p.WaitApplied(moment, last)
+		if cancel(); ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+		own, waits := p.Waits()
+		for name, r := range all {
+			if w, stuck := r.Applier.Waits(); waits && stuck && slices.Contains(w.For, name) && w.LSN <= own.LSN {
+				return fmt.Errorf("the commit at lsn %d is open; a started node asks the network of %s for its outcome", w.LSN, name)
+			}
+		}
+	}
 }
