@@ -190,6 +190,9 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
 	case (problem == nil || errors.Is(problem, apply.ErrWaits)) && s.votesLast(name):
+		if notifier, ok := open[name].App.(apply.Notifier); ok && notifier.Notice() != "" {
+			return notifier.Notice()
+		}
 		return fmt.Sprintf("%s votes by the outcome of a commit in another network; `ledgerd %[1]s status` shows the open commits", name)
 	case problem == nil, errors.Is(problem, apply.ErrWaits):
 		return ""
