@@ -127,6 +127,10 @@ var shards = []part{
 		folders: words("apps/notary test/notary"), before: words("notary-programs"),
 	},
 	{
+		name: "children", about: "commits of private networks with their parent, through kills, pauses, switches and restores of both",
+		folders: words("apps/children apps/parent test/children"),
+	},
+	{
 		name: "faults", about: "bad input, greedy clients, rights, damaged files, failing applications, and the size of a home",
 		folders: words("test/access test/badinput test/faults test/ports test/repair"), before: words("etcd-programs"),
 	},
