@@ -443,6 +443,10 @@ bench-atomic: ## atomic commits beside their parts alone; writes its tables of d
 bench-notary: ## statements, the wait for a receipt, and transfers with and without the notary; writes its tables of docs/performance.md
 	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Notary -benchtime 1x -timeout 1h
 
+.PHONY: bench-children
+bench-children: ## commits of a private network with its parent, alone and from 16 clients; writes its tables of docs/performance.md
+	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Child -benchtime 1x -timeout 1h
+
 .PHONY: bench-hour
 bench-hour: ## an hour of 300 transfers a second on four members; writes its table of docs/performance.md
 	LEDGERD_HOUR=1h LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hour -benchtime 1x -timeout 90m
