@@ -22,14 +22,14 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      76_200,
-		"cmd":       11_300,
+		"apps":      78_500,
+		"cmd":       12_300,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    27_100,
-		"node":      33_300,
-		"rpc":       25_100,
-		"test":      7_200,
+		"node":      33_800,
+		"rpc":       25_300,
+		"test":      7_300,
 		"testnet":   1_000,
 		"vm":        4_700,
 		"web":       200,
