@@ -74,7 +74,7 @@ func run(dir string, check bool) error {
 // Extract returns the document for the packages with methods in and below a directory, without tests.
 func Extract(dir string) ([]byte, error) {
 	var files []string
-	for _, pattern := range []string{"*.go", "dev/*.go", "ethjson/*.go", "explorer/*.go", "jsonrpc/*.go", "logapi/*.go", "notaryapi/*.go", "trace/*.go"} {
+	for _, pattern := range []string{"*.go", "childrenapi/*.go", "dev/*.go", "ethjson/*.go", "explorer/*.go", "jsonrpc/*.go", "logapi/*.go", "notaryapi/*.go", "trace/*.go"} {
 		found, err := filepath.Glob(filepath.Join(dir, pattern))
 		if err != nil {
 			return nil, err
