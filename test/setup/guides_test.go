@@ -38,6 +38,14 @@ func TestReceiptsGuide(t *testing.T) {
 	guide.Follow(t, "docs/receipts.md", searchPath(t))
 }
 
+// TestPrivateDataGuide follows docs/private-data.md: a private row commits with a payment, and gets a public proof.
+func TestPrivateDataGuide(t *testing.T) {
+	testenv.Shard(t, "children")
+	testenv.Need(t, "psql")
+	testenv.Postgres(t, "postgres")
+	guide.Follow(t, "docs/private-data.md", searchPath(t))
+}
+
 // TestIndexerGuide follows docs/indexer.md: an old and a new event fire a trigger.
 func TestIndexerGuide(t *testing.T) {
 	testenv.Shard(t, "indexer")
