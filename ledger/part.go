@@ -225,7 +225,11 @@ func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
 	c := &v.commands[v.next]
 	// A log without authors has one node.
 	if nodes, _ := vm.Binding(tx); len(nodes) > 0 && c.Author != "" {
-		if sender := cmp.Or(c.Origin, c.Author); !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
+		sender := cmp.Or(c.Origin, c.Author)
+		if c.ClientOrganisation != "" { // a certificate works at every node, so any organisation could use the signer's
+			sender = c.ClientOrganisation + "@" + sender
+		}
+		if !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
 			return apps.Classify(access.ErrDenied, fmt.Errorf("the access list binds the transaction to other nodes than %s", sender)), nil
 		}
 	}

@@ -1,0 +1,38 @@
+package ledger
+
+import (
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
+)
+
+type agreement struct{ apps.Vote }
+
+func (agreement) AwaitOthers() (bool, error) { return true, nil }
+
+// TestBindingToANode: another organisation cannot send a bound transaction, not even as a client of the signer's node.
+func TestBindingToANode(t *testing.T) {
+	for name, c := range map[string]apps.Command{
+		"a1": {Author: "a1"}, "b1": {Author: "b1"}, "a2": {Author: "a1", Origin: "a2"}, "b@a1": {Author: "a1", ClientOrganisation: "b"},
+	} {
+		for _, bound := range []string{"a1", "b1", "a2", "b@a1"} {
+			c.Vote = agreement{}
+			v := voter{commands: []apps.Command{c}, prepared: &preparation{places: []int{0}}}
+			skip, err := v.Admit(0, types.NewTx(&types.DynamicFeeTx{AccessList: types.AccessList{
+				{Address: common.HexToAddress("0xa70"), StorageKeys: []common.Hash{crypto.Keccak256Hash([]byte(bound))}},
+			}}))
+			require.NoError(t, err)
+			if bound == name {
+				require.NoError(t, skip)
+			} else {
+				require.ErrorIs(t, skip, access.ErrDenied, "%s sends what is bound to %s", name, bound)
+			}
+		}
+	}
+}
