@@ -114,7 +114,13 @@ func (s *Supervisor) keepsVotes(ctx context.Context, segments []consensus.Segmen
 	if ends && s.dispatcher.Atomic() == nil {
 		return fmt.Errorf("%w: a commit may be on its way; first turn commits off with --app-param atomic.enabled=false", consensus.ErrInvalid)
 	}
+	tail := s.log.Status().Tail
 	undecided := func() bool {
+		for name := range last.Spec.Apps { // after its removal, no skip could give up its open commits
+			if !next.Runs(name) && s.votesLast(name) && s.dispatcher.Undecided(name, tail) {
+				return true
+			}
+		}
 		for name := range next.Apps {
 			if !last.Spec.Runs(name) && s.dispatcher.Undecided(name, last.Base) {
 				return true
@@ -177,7 +183,8 @@ func (s *Supervisor) waitOf(p *apply.Applier) *logapi.Wait {
 func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	open, failed := s.now()
 	problem := failed[name].err
-	if r, runs := open[name]; runs {
+	r, runs := open[name]
+	if runs {
 		problem = r.Applier.Problem()
 	}
 	stop, stopped := errors.AsType[*apply.StopError](problem)
@@ -185,7 +192,7 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	switch {
 	case errors.Is(problem, ErrWithout):
 		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
-	case replaced && problem != nil && failed[name].untried() && !specs.Last(s.log).Runs(name):
+	case replaced && !runs && problem != nil && failed[name].untried() && !specs.Last(s.log).Runs(name):
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)

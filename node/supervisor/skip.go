@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,23 +21,30 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 		return nil
 	}
 	lsn := skipped[len(skipped)-1]
-	if entries, err := s.log.Read(ctx, lsn, lsn+1); err != nil {
+	entries, err := s.log.Read(ctx, lsn, lsn+1)
+	if err != nil {
 		return fmt.Errorf("cannot skip lsn %d: %w", lsn, err)
-	} else if owner := entries[0].Record.App; !consensus.Names(owner, app) && owner != consensus.AppClock {
+	}
+	owner := entries[0].Record.App
+	if !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
+	forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix)
+	mayGoOn := func(a logapi.AppStatus) bool {
+		return a.Name == app && (a.Err == nil || errors.Is(a.Err, apply.ErrWaits))
+	}
 	lastEntry := s.lastEntryOf(app)
+	// The skip of an atomic entry keeps the parts that have committed.
+	if lastEntry <= lsn && !forced && !consensus.IsAtomic(owner) && slices.ContainsFunc(s.Summaries(), mayGoOn) {
+		return fmt.Errorf("cannot skip lsn %d: the application has not failed, so it may acknowledge writes until the switch, which a replay may lose; to accept that, set %s=%[1]d%[3]s",
+			lsn, apps.SkipParam, apps.ForceSuffix)
+	}
 	if lastEntry < lsn { // the state is still before the record
 		return nil
 	}
-	forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix)
 	if lastEntry > lsn && !forced {
 		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
 			lsn, lastEntry, apps.SkipParam, apps.ForceSuffix)
-	}
-	if !forced && slices.ContainsFunc(s.Summaries(), func(a logapi.AppStatus) bool { return a.Name == app && a.Err == nil }) {
-		return fmt.Errorf("cannot skip lsn %d: the application has applied it and runs on, so it may acknowledge writes until the switch, which a replay may lose; to accept that, set %s=%[1]d%[3]s",
-			lsn, apps.SkipParam, apps.ForceSuffix)
 	}
 	replayable, err := s.replayableFrom(app)
 	if err != nil || replayable < consensus.FirstOf(segments, app) {
