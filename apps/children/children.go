@@ -114,9 +114,9 @@ func makePart(_ context.Context, _ apps.App, _ apps.Log, request []byte) ([]byte
 	return json.Marshal(p)
 }
 
-// A command is an outcome.Part in JSON. Outside of an atomic commit, it asks for the abort of its id. begin only
+// A command is an outcome.Part in JSON. Outside of an atomic commit, it asks for the abort of its id. tick only
 // moves the clock.
-const begin = "{}"
+const tick = "{}"
 
 const maxCommandBytes = 4 << 10
 
@@ -128,8 +128,8 @@ func decode(command []byte) (p outcome.Part, err error) {
 }
 
 func describe(command []byte) string {
-	if string(command) == begin {
-		return "begin a timeline"
+	if string(command) == tick {
+		return "move the clock"
 	}
 	return describeAs("abort", command)
 }

@@ -98,7 +98,7 @@ func (n *network) apply(c apps.Command, r consensus.Record) error {
 }
 
 func (n *network) tick() {
-	require.NoError(n.t, n.apply(apps.Command{Payload: []byte(begin)}, consensus.Record{}))
+	require.NoError(n.t, n.apply(apps.Command{Payload: []byte(tick)}, consensus.Record{}))
 }
 
 var payment = []byte("a signed transaction")
@@ -172,9 +172,7 @@ func TestStrangers(t *testing.T) {
 	far := n.newID("a")
 	far.Deadline += 2 * minute
 	require.ErrorIs(t, n.commit(far, 0), consensus.ErrInvalid)
-	require.Equal(t, outcome.Aborted, n.abort("b", far))
-	n.now = far.Deadline
-	require.ErrorIs(t, n.commit(far, 0), apps.ErrExists)
+	require.Equal(t, outcome.Open, n.abort("a", far), "the abort would stay until the deadline")
 }
 
 // TestTimelines checks invariant 2: after a recovery or a skip, each earlier id is committed or forgotten.
@@ -199,6 +197,19 @@ func TestTimelines(t *testing.T) {
 		check()
 		require.NoError(t, n.commit(n.newID("a"), 0))
 	}
+}
+
+// TestFullOfUnsettled: the commit that calls the earlier ones settled gets their room, whatever has been aborted.
+func TestFullOfUnsettled(t *testing.T) {
+	n := newNetwork(t)
+	n.params["max_outcomes"] = "16"
+	for range 16 {
+		require.Equal(t, outcome.Aborted, n.abort("a", n.newID("a")))
+		require.NoError(t, n.commit(n.newID("a"), 0))
+	}
+	n.now += 11 * minute
+	require.ErrorIs(t, n.commit(n.newID("a"), 0), apps.ErrQuota)
+	require.NoError(t, n.commit(n.newID("a"), n.ids))
 }
 
 // TestSweep checks invariants 4 and 5.

@@ -15,15 +15,16 @@ import (
 )
 
 const (
-	// window is the time before its deadline in which an id can commit. Earlier, anybody may abort it, so a far
-	// deadline cannot hold up the child.
+	// window is the time before its deadline in which an id can get a stored outcome, in milliseconds. An outcome stays
+	// at least until its deadline.
 	window = uint64(time.Minute/time.Millisecond) + 5000
 	// minAge gives each party the time to read an outcome, even if the sender calls it settled too early.
 	minAge = 10 * time.Minute
 	// sweepSteps is the number of old outcomes that one command looks at.
 	sweepSteps = 8
 
-	ledgerApp = "ledger"
+	abortSuffix = "/aborts" // of a payer, for its second queue
+	ledgerApp   = "ledger"
 )
 
 const clockKey, commitPrefix, abortPrefix, accountPrefix, queuePrefix, itemPrefix = "clock", "c/", "x/", "a/", "p/", "q/"
@@ -125,24 +126,27 @@ func (c *change) apply(command apps.Command) any {
 		now.Basis, now.Timeline = basisOf(c.segments), c.entry.Digest
 	}
 	c.set(clockKey, now)
-	if command.Vote == nil && string(command.Payload) == begin {
+	if command.Vote == nil && string(command.Payload) == tick {
 		return abortResult{}
 	}
 	p, err := decode(command.Payload)
 	if err != nil {
 		return err
 	}
-	payer := command.Payer(&c.segments[len(c.segments)-1].Spec)
-	room := c.sweep(payer)
-	open := stateOf(c.tx.Get, c.segments, p.ID) == outcome.Open
 	// The member that forwards an observer's command could name any observer.
 	isSender := command.Origin == "" && p.ID.Sender == outcome.SenderOf(command.Author, command.Client)
-	early := p.ID.Deadline > now.UnixMilli+window
+	if isSender && command.Vote != nil {
+		c.settle(p) // first, so that it can make room
+	}
+	payer := command.Payer(&c.segments[len(c.segments)-1].Spec)
+	room := c.sweep(payer, minAge, c.limits.retention)
+	roomToAbort := c.sweep(payer+abortSuffix, 0, 0)
+	open, early := stateOf(c.tx.Get, c.segments, p.ID) == outcome.Open, p.ID.Deadline > now.UnixMilli+window
 	switch {
 	case command.Vote == nil:
-		if open && room && (isSender || early) {
+		if open && isSender && !early && roomToAbort {
 			c.tx.Set(keyOf(abortPrefix, p.ID.Child, p.ID.Key()), []byte{})
-			c.enqueue(payer, item{p.ID.Child, p.ID.Key(), now.UnixMilli, p.ID.Deadline})
+			c.enqueue(payer+abortSuffix, item{p.ID.Child, p.ID.Key(), now.UnixMilli, p.ID.Deadline})
 		}
 		return abortResult{}
 	case !isSender:
@@ -159,6 +163,16 @@ func (c *change) apply(command apps.Command) any {
 		return fmt.Errorf("%w: %s has %d outcomes that are recent or not settled; the administrators can raise %s.max_outcomes", apps.ErrQuota, payer, c.limits.outcomes, App)
 	}
 	return c.commit(p, payer, command.Vote.Index())
+}
+
+// settle notes what a sender calls settled. That never covers the part's own commit, so each account keeps a commit,
+// which counts for its payer. A restored child may go back in time, so the last word counts, and not the highest.
+func (c *change) settle(p outcome.Part) {
+	key := accountKey(p.ID.Child, p.ID.Sender)
+	if account, _ := read[outcome.Account](c.tx.Get, key); p.Settled != 0 {
+		account.Settled = min(p.Settled, p.ID.Time)
+		c.set(key, account)
+	}
 }
 
 // commit stores a commit, if the entry has the parts that its id names (invariant 3).
@@ -178,7 +192,7 @@ func (c *change) commit(p outcome.Part, payer string, index int) any {
 	c.enqueue(payer, item{p.ID.Child, commit.Key, c.entry.UnixMilli, commit.Deadline})
 
 	account, _ := read[outcome.Account](c.tx.Get, accountKey(p.ID.Child, p.ID.Sender))
-	account.Child, account.Sender, account.Last, account.Settled = p.ID.Child, p.ID.Sender, c.entry.UnixMilli, p.Settled
+	account.Child, account.Sender, account.Last = p.ID.Child, p.ID.Sender, c.entry.UnixMilli
 	account.Commits++
 	for _, parts := range c.parts {
 		account.Bytes += uint64(len(parts[index]))
@@ -195,16 +209,16 @@ func (c *change) enqueue(payer string, it item) {
 }
 
 // sweep deletes a payer's oldest outcomes, and reports whether there is room for a new one. An outcome that must stay
-// moves to the end of the queue.
-func (c *change) sweep(payer string) (room bool) {
+// moves to the end of the queue. The outcomes stay for the time keep, or for least if room is short.
+func (c *change) sweep(payer string, least, keep time.Duration) (room bool) {
 	for step := 0; ; step++ {
 		q, _ := read[queue](c.tx.Get, queuePrefix+payer)
-		count, keep := int(q.Next-q.First), c.limits.retention
+		count, keep := int(q.Next-q.First), keep
 		if count >= c.limits.outcomes-c.limits.outcomes/8 {
-			keep = minAge
+			keep = least
 		}
 		it, found := read[item](c.tx.Get, itemKey(payer, q.First))
-		if !found || step == sweepSteps || c.entry.UnixMilli < it.Stored+uint64(keep.Milliseconds()) {
+		if !found || step == sweepSteps || c.entry.UnixMilli < it.Stored+uint64(keep.Milliseconds()) || c.entry.UnixMilli <= it.Deadline {
 			return count < c.limits.outcomes
 		}
 		c.tx.Set(itemKey(payer, q.First), nil)
@@ -215,11 +229,8 @@ func (c *change) sweep(payer string) (room bool) {
 	}
 }
 
-// forget deletes an outcome, or reports false if a child may still need it (invariant 4).
+// forget deletes an outcome after its deadline, or reports false if a child may still need it (invariant 4).
 func (c *change) forget(it item) bool {
-	if c.entry.UnixMilli <= it.Deadline {
-		return false
-	}
 	commit, committed := read[outcome.Commit](c.tx.Get, keyOf(commitPrefix, it.Child, it.Key))
 	if !committed {
 		c.tx.Set(keyOf(abortPrefix, it.Child, it.Key), nil) // the clock says the same now

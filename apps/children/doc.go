@@ -18,7 +18,7 @@
 //  2. A timeline is named by the log's digest at the application's first command after a recovery, a restore or a
 //     skip. So even two equal restores differ.
 //  3. Only the id's sender can commit, and only with the applications and the Ethereum transaction that the id names.
-//     Only the sender can abort in the last minute before the deadline.
+//     Only the sender can abort before the deadline.
 //  4. A commit is deleted only after its sender has called it settled, and at least minAge after it was stored.
 //  5. Nothing here waits for a child, and each organisation has its own limit.
 //
@@ -30,6 +30,6 @@
 //	c/CHILD KEY           an outcome.Commit
 //	x/CHILD KEY           an abort; empty
 //	a/CHILD SENDER        an outcome.Account
-//	p/PAYER               the struct queue, with the payer's commits and aborts in the order of their deletion
+//	p/PAYER               the struct queue, with the payer's commits in the order of their deletion; its aborts have another
 //	q/PAYER 0 NUMBER      the struct item
 package children

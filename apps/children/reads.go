@@ -41,11 +41,24 @@ func (o *Outcomes) Offer(ctx context.Context, log apps.Log) (_ outcome.Offer, er
 	sender := o.sender(ctx, &last.Spec)
 	now, _ := read[clock](o.getter(&err), clockKey)
 	if err == nil && sender != "" && !now.current(segments) {
-		if _, err = log.Propose(ctx, []byte(begin)); err == nil {
+		if _, err = log.Propose(ctx, []byte(tick)); err == nil {
 			now, _ = read[clock](o.getter(&err), clockKey)
 		}
 	}
-	return outcome.Offer{Network: last.Network, Sender: sender, Timeline: now.Timeline, Time: now.next()}, err
+	return outcome.Offer{Network: last.Network, Sender: sender, Timeline: now.Timeline, Time: now.next(), Since: since(segments)}, err
+}
+
+// since returns outcome.Offer.Since.
+func since(segments []consensus.Segment) (unixMilli uint64) {
+	removed := false
+	for i, seg := range segments[1:] {
+		if had, has := segments[i].Spec.Runs(App), seg.Spec.Runs(App); had && !has {
+			removed = true
+		} else if removed && !had && has {
+			unixMilli = seg.BaseUnixMilli
+		}
+	}
+	return unixMilli
 }
 
 // sender returns the name that Apply will see for the client in ctx, or "" at an observer.
@@ -65,20 +78,21 @@ func (o *Outcomes) sender(ctx context.Context, spec *consensus.Spec) string {
 // tickEvery is the least time between two commands of one call that waits for the log's time to pass a deadline.
 const tickEvery = 250 * time.Millisecond
 
-// Await returns the outcome of an id, or outcome.Open when ctx ends. It asks for the abort if the deadline has
-// passed or is too far away, or at once with abort. Before the deadline, only the sender's request has an effect.
-// Errors: consensus.ErrInvalid, and those of apps.Log.
+// Await returns the outcome of an id, or outcome.Open when ctx ends. After the deadline it moves the log's time past
+// it. With abort, it first asks for the abort, which only the sender gets. Errors: consensus.ErrInvalid, and those of apps.Log.
 func (o *Outcomes) Await(ctx context.Context, log apps.Log, id outcome.ID, abort bool) (_ outcome.State, err error) {
 	if err := id.Check(); err != nil {
 		return "", err
 	}
-	command, _ := json.Marshal(outcome.Part{ID: id}) // only numbers and texts
+	command := []byte(tick)
+	if abort {
+		command, _ = json.Marshal(outcome.Part{ID: id}) // only numbers and texts
+	}
 	var asked time.Time
 	for synced := false; ctx.Err() == nil; {
 		changed := *o.changed.Load()
 		now, _ := read[clock](o.getter(&err), clockKey)
 		state := stateOf(o.getter(&err), o.segments(), id)
-		overdue := now.next() > id.Deadline || id.Deadline > now.next()+window
 		switch {
 		case err != nil:
 			return "", err
@@ -87,11 +101,11 @@ func (o *Outcomes) Await(ctx context.Context, log apps.Log, id outcome.ID, abort
 			synced = true
 		case state != outcome.Open:
 			return state, nil
-		case (abort || overdue) && time.Since(asked) >= tickEvery:
+		case (abort || now.next() > id.Deadline) && time.Since(asked) >= tickEvery:
 			if _, err = log.Propose(ctx, command); errors.Is(err, apps.ErrNotWriter) {
 				err = nil // an observer learns the outcome from the other parties' commands
 			}
-			abort, asked = false, time.Now()
+			command, abort, asked = []byte(tick), false, time.Now()
 		default:
 			select {
 			case <-changed:

@@ -108,6 +108,8 @@ type Offer struct {
 	Sender   string           `json:"sender"`
 	Timeline consensus.Digest `json:"timeline"`
 	Time     uint64           `json:"time"` // an estimate for the parent's next entry, in Unix milliseconds
+	// Since is the time at which the parent has added the application anew, without its earlier commits; otherwise 0.
+	Since uint64 `json:"since"`
 }
 
 // A Commit is what each of the two networks keeps of a commit that has taken place.
