@@ -26,6 +26,7 @@ need 'cast, of Foundry: npm ci --prefix test/clients' cast --version
 need 'etcdctl: sudo apt install etcd-client' etcdctl version
 need 'PostgreSQL 15 or newer, with psql: sudo apt install postgresql' eval 'postgres --version && psql --version'
 need "Python's kazoo: sudo apt install python3-kazoo" $python -c 'import kazoo'
+need 'curl: sudo apt install curl' curl -V
 need 'kcat: sudo apt install kcat' kcat -V
 [[ -z $missing ]] || fail "these programs are missing:$missing"
 [[ ${LEDGERD_BIN:-} ]] || make -C "$root" --no-print-directory build
@@ -200,7 +201,7 @@ cd "$dir"
 for bank in 0 1; do
   "$ledgerd" card --home net/node$((bank + 4)) --parent net/node$bank --port $((base + 10 * bank + 47)) >bank$bank.card
 done
-fingerprint=$("$ledgerd" genesis bank0.card bank1.card --chain=false --apps postgres --parent net/node0 | awk 'END {print $NF}')
+fingerprint=$("$ledgerd" genesis bank0.card bank1.card --chain=false --apps postgres,counter --app-param postgres.writers=node0 --parent net/node0 | awk 'END {print $NF}')
 for bank in 0 1; do
   start $((bank + 4)) --genesis genesis.json --fingerprint "$fingerprint" --parent net/node$bank --base-port $((base + 10 * bank + 40))
 done
@@ -209,13 +210,14 @@ await 'a quorum of the private network' "$ledgerd" log tail --home net/node4
 # Each bank has a client at its own node.
 roles=([4]=postgres [5]=seller)
 passwords[4]=$("$ledgerd" clients add postgres postgres:admin parent:write --home net/node4)
-passwords[5]=$("$ledgerd" clients add seller postgres:write --home net/node5)
+passwords[5]=$("$ledgerd" clients add seller postgres:read --home net/node5)
 private() {
   PGPASSWORD=${passwords[$1]} psql -XAtq -v ON_ERROR_STOP=1 \
     "postgres://${roles[$1]}@$(at "$1" 4)/postgres?connect_timeout=10&sslmode=verify-full&sslrootcert=network.crt" "${@:2}"
 }
 await 'the private PostgreSQL' private 4 -c 'CREATE TABLE IF NOT EXISTS trades (terms text, salt bytea, hash bytea)'
 private 4 -c 'CREATE ROLE seller LOGIN' -c 'GRANT SELECT ON trades TO seller'
+await "the second bank's role" private 5 -c 'TABLE trades'
 
 say "One COMMIT stores their trade in private, pays on the shared chain, and gives the trade's salted hash to the notary."
 terms='40 tons of wheat' seller=0x0000000000000000000000000000000000005e11
@@ -223,6 +225,11 @@ private 4 -c BEGIN \
   -c "INSERT INTO trades VALUES ('$terms', sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid())))" \
   -c "UPDATE trades SET hash = parent.add(sha256(salt || convert_to(terms, 'UTF8')))" \
   -c "SELECT parent.send('$(payment 9200 $seller)')" -c COMMIT >/dev/null
+
+say "The second bank cannot write to the shared network through the first bank's node."
+curl -sS --cacert network.crt --cert net/node5/client.crt --key net/node5/client.key -H 'Content-Type: application/json' "https://$(at 4 0)" \
+  -d '{"jsonrpc":"2.0","id":1,"method":"log_commit","params":[{"counter":{"name":"a"},"parent":{"topics":[{"topic":"forged"}]}}]}' >guest.log
+grep -q 'in the name of another organisation' guest.log || fail "the first bank's node has not refused it"
 
 say 'The second bank hands an auditor the terms and a receipt. The auditor needs no node to verify them.'
 trade() { private 5 -c "SELECT $1 FROM trades"; }

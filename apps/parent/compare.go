@@ -7,7 +7,6 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"strings"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/outcome"
@@ -22,7 +21,7 @@ type Comparison struct {
 	TooOld       int              `json:"tooOld"`
 	OnlyInChild  []outcome.Commit `json:"onlyInChild"`  // with their LSNs in the child
 	OnlyInParent []outcome.Commit `json:"onlyInParent"` // with their LSNs in the parent
-	// Strangers is like OnlyInParent, for the members of the parent that no commit of this child has used. Any member
+	// Strangers is like OnlyInParent, for the senders that no commit of this child has had. Any member of the parent
 	// can write a commit with the child's network id.
 	Strangers []outcome.Commit `json:"strangers"`
 	// Omitted counts the commits that these lists lack, because each has only its newest 10,000.
@@ -43,15 +42,18 @@ func (l *Link) Compare(ctx context.Context, log apps.Log) (*Comparison, error) {
 	if open := l.openCommits(); slices.ContainsFunc(open, isForgotten) {
 		return nil, errors.New(l.Notice())
 	}
+	if c := l.offer.Load(); c != nil {
+		l.doubt(c) // it may be from before a change of the parent
+	}
 	parent, err := l.contact(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// A commit takes place in the parent first. So the child is read before the parent, and again afterwards.
-	c, members := new(Comparison), map[string]bool{memberOf(parent.Sender): true}
+	c, senders := new(Comparison), map[string]bool{parent.Sender: true}
 	if _, err := log.Sync(ctx); err != nil {
 		return nil, err
-	} else if err := l.join(ctx, parent.node, c, members); err != nil {
+	} else if err := l.join(ctx, parent.node, c, senders); err != nil {
 		return nil, err
 	} else if _, err := log.Sync(ctx); err != nil {
 		return nil, err
@@ -60,7 +62,9 @@ func (l *Link) Compare(ctx context.Context, log apps.Log) (*Comparison, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.OnlyInChild = slices.DeleteFunc(c.OnlyInChild, func(own outcome.Commit) bool { return c.excuse(horizons[own.Sender].Covers(own)) })
+	c.OnlyInChild = slices.DeleteFunc(c.OnlyInChild, func(own outcome.Commit) bool {
+		return c.excuse(horizons[own.Sender].Covers(own) || own.Time() < parent.Since)
+	})
 	theirs := c.OnlyInParent
 	c.OnlyInParent = nil
 	for _, commit := range theirs {
@@ -72,7 +76,7 @@ func (l *Link) Compare(ctx context.Context, log apps.Log) (*Comparison, error) {
 		case own != nil:
 			c.Matched++
 		case c.excuse(commit.Time() <= outcome.Commit{Key: k.Deleted}.Time() || commit.Time() < l.begun()):
-		case members[memberOf(commit.Sender)]:
+		case senders[commit.Sender]:
 			c.OnlyInParent = append(c.OnlyInParent, commit)
 		default:
 			c.Strangers = append(c.Strangers, commit)
@@ -93,11 +97,6 @@ func (c *Comparison) excuse(tooOld bool) bool {
 	return tooOld
 }
 
-func memberOf(sender string) string {
-	member, _, _ := strings.Cut(sender, "/")
-	return member
-}
-
 // begun returns the log's time when the network got this application.
 func (l *Link) begun() uint64 {
 	segments := l.env.Segments()
@@ -105,8 +104,8 @@ func (l *Link) begun() uint64 {
 	return segments[max(slices.IndexFunc(segments, func(s consensus.Segment) bool { return s.Base >= first }), 0)].BaseUnixMilli
 }
 
-// join merges the commits of both networks, and notes the members that the child's commits have used.
-func (l *Link) join(ctx context.Context, parent Node, c *Comparison, members map[string]bool) error {
+// join merges the commits of both networks, and notes the senders of the child's commits.
+func (l *Link) join(ctx context.Context, parent Node, c *Comparison, senders map[string]bool) error {
 	r, err := l.Read()
 	if err != nil {
 		return err
@@ -122,7 +121,7 @@ func (l *Link) join(ctx context.Context, parent Node, c *Comparison, members map
 		if err := cmp.Or(err, failure); err != nil {
 			return err
 		}
-		if members[memberOf(own.Sender)] = true; more && their.Key == own.Key {
+		if senders[own.Sender] = true; more && their.Key == own.Key {
 			c.Matched++
 			their, failure, more = next()
 		} else {

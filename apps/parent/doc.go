@@ -15,11 +15,12 @@
 //
 //  1. A commit is sent at most once, by the process that has appended it, and only after all other votes are yes. So no
 //     party can make another one send a copied part, and no replay or restore sends anything.
-//  2. A replica votes yes only for outcome.Committed. It votes no only for outcome.Aborted, or if it is the sender and
-//     knows that its one attempt has failed. It waits for ever rather than guess.
+//  2. A replica votes yes only for outcome.Committed. It votes no only for outcome.Aborted, for a part that nobody sends,
+//     or if it is the sender and has not even connected. It waits for ever rather than guess.
 //  3. The parent gets the ID and the requests. It gets no other byte of the child's log.
 //  4. An idle child only reads from the parent.
 //  5. A node asks only the nodes in its own settings, and only if they belong to the network in the parameter network.
+//  6. A node sends only the commits of its own organisation's clients, because it writes in that organisation's name.
 //
 // # State
 //

@@ -1,6 +1,7 @@
 package parent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,11 +19,14 @@ import (
 type Node interface {
 	// Call calls a method, and decodes its result.
 	Call(ctx context.Context, result any, method string, params ...any) error
-	// Commit calls log_commit once. A refusal is certain: the commit has no effect, and will have none. It is an
-	// *apply.PartError if one part was the cause. After an error, the commit may or may not take effect.
-	Commit(ctx context.Context, parts map[string]json.RawMessage) (result any, refusal, err error)
+	// Commit calls log_commit once. An *apps.Reason is the parent's refusal. It proves nothing, because a proxy may have
+	// repeated the request. Only an ErrUnsent proves that the commit has no effect.
+	Commit(ctx context.Context, parts map[string]json.RawMessage) (result any, err error)
 	Close()
 }
+
+// ErrUnsent is the error of a Node that could not connect.
+var ErrUnsent = apps.Classify(apps.ErrStopped, errors.New("the parent network is not available"))
 
 // A contact is the result of asking the parent's nodes for an offer.
 type contact struct {
@@ -78,7 +82,7 @@ func (l *Link) contact(ctx context.Context) (*contact, error) {
 		c = l.greet(ctx, c)
 	}
 	if c.err != nil {
-		return nil, apps.Classify(apps.ErrStopped, fmt.Errorf("the parent network is not available: %w", c.err))
+		return nil, fmt.Errorf("%w: %v", ErrUnsent, c.err)
 	}
 	return c, nil
 }
@@ -90,7 +94,7 @@ func (l *Link) doubt(c *contact) {
 	l.offer.CompareAndSwap(c, &doubted)
 }
 
-// greet replaces a contact, unless another call has done so. It begins with the node that has answered last.
+// greet replaces a contact, unless another call has done so.
 func (l *Link) greet(ctx context.Context, old *contact) *contact {
 	select {
 	case l.greeting <- struct{}{}:
@@ -101,21 +105,7 @@ func (l *Link) greet(ctx context.Context, old *contact) *contact {
 	if c := l.offer.Load(); c != old && !c.at.IsZero() {
 		return c
 	}
-	urls, failures := l.env.Settings.(*Settings).URLs, []error(nil)
-	if old != nil {
-		first := max(slices.Index(urls, old.url), 0)
-		urls = slices.Concat(urls[first:], urls[:first])
-	}
-	c := new(contact)
-	if c.err = l.unusable(); c.err == nil {
-		for _, url := range urls {
-			if c = l.ask(ctx, url); c.err == nil {
-				break
-			}
-			failures = append(failures, fmt.Errorf("%s: %w", url, c.err))
-			c.err = errors.Join(failures...)
-		}
-	}
+	c := l.choose(ctx, old)
 	if c.at = time.Now(); ctx.Err() != nil { // the caller's own deadline says nothing about the parent
 		return c
 	}
@@ -126,6 +116,30 @@ func (l *Link) greet(ctx context.Context, old *contact) *contact {
 		l.env.Logger.Info("connected to the parent network", "url", c.url, "sender", c.Sender)
 	}
 	return c
+}
+
+// choose returns the first member that makes an offer, and begins with the last one. An observer is the last resort,
+// because it can neither send a commit nor end one.
+func (l *Link) choose(ctx context.Context, old *contact) (chosen *contact) {
+	if err := l.unusable(); err != nil {
+		return &contact{err: err}
+	}
+	urls, failures := l.env.Settings.(*Settings).URLs, []error(nil)
+	if old != nil && old.Sender != "" {
+		first := max(slices.Index(urls, old.url), 0)
+		urls = slices.Concat(urls[first:], urls[:first])
+	}
+	for _, url := range urls {
+		switch c := l.ask(ctx, url); {
+		case c.err != nil:
+			failures = append(failures, fmt.Errorf("%s: %w", url, c.err))
+		case c.Sender != "":
+			return c
+		default:
+			chosen = c
+		}
+	}
+	return cmp.Or(chosen, &contact{err: errors.Join(failures...)})
 }
 
 // unusable returns why this node asks no parent at all, or nil.

@@ -101,7 +101,7 @@ type Link struct {
 
 	mu struct {
 		sync.Mutex
-		open map[place]*OpenCommit
+		open map[place]*inquiry
 		// The child's log has the outcomes of all commits before the time settled. candidate may become the next such time.
 		settled   uint64
 		candidate *consensus.Entry
@@ -122,16 +122,20 @@ func open(env apps.Env, dial func(string, *Settings) (Node, error)) (apps.App, e
 		return nil, err
 	}
 	l := &Link{DB: db, env: env, dial: dial, greeting: make(chan struct{}, 1), nodes: make(map[string]Node)}
-	l.mu.open = make(map[place]*OpenCommit)
+	l.mu.open = make(map[place]*inquiry)
 	if err := l.measure(metric.NewSet(env.Metrics, App)); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return l, nil
 }
 
-// newest returns the last segment, and its parameters.
+// newest returns the last segment with the application, and its parameters. After a removal, the state runs on until
+// its commits have their outcomes.
 func (l *Link) newest() (consensus.Segment, params) {
 	segments := l.env.Segments()
+	for len(segments) > 1 && !segments[len(segments)-1].Spec.Runs(App) {
+		segments = segments[:len(segments)-1]
+	}
 	last := segments[len(segments)-1]
 	return last, paramsOf(l.env.Params(last.Epoch))
 }

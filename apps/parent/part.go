@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ledgerd/apps"
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/outcome"
 	"ledgerd/consensus"
@@ -85,6 +86,10 @@ func makePart(ctx context.Context, app apps.App, _ apps.Log, request []byte) ([]
 	} else if _, err := p.id(); err != nil {
 		return nil, err
 	}
+	if guest := access.ClientOf(ctx).Claim().Organisation; guest != "" {
+		return nil, fmt.Errorf("%w: this commit would go through %s, which writes to the parent in the name of another organisation than %s; use a node of your own, and for SQL move PostgreSQL's writer there with `ledgerd postgres handover`",
+			access.ErrDenied, l.env.Name, guest)
+	}
 	c, err := l.contact(ctx)
 	if err != nil {
 		return nil, err
@@ -121,60 +126,74 @@ var (
 	errAborted = fmt.Errorf("%w: the parent has aborted the commit, because its sender has failed or was too late", apps.ErrConflict)
 )
 
+// maxAhead bounds how long a party can hold up the others with a far deadline.
+const maxAhead = uint64(2 * time.Minute / time.Millisecond)
+
 // Resolve implements apps.LastAgent.
 func (l *Link) Resolve(ctx context.Context, c apps.Command) (result any, refusal, err error) {
 	p, id, refusal := l.identify(c)
 	if refusal != nil {
 		return nil, refusal, nil
+	} else if id.Deadline > id.Time+maxAhead {
+		return nil, fmt.Errorf("%w: the parent's time is over a minute ahead of this network's; check the clocks", consensus.ErrInvalid), nil
 	}
-	done := l.attempt(place{c.Entry.LSN, c.Vote.Index()}, id)
+	open, done := l.attempt(place{c.Entry.LSN, c.Vote.Index()}, id)
 	defer func() { done(refusal, err) }()
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	if c.Awaited {
-		return l.send(ctx, c.Entry, p, id)
-	}
-	parent, err := l.contact(ctx)
-	if err != nil {
-		return nil, nil, err
+		result, err := l.send(ctx, c.Entry, p, id)
+		if err == nil {
+			return result, nil, nil
+		} else if errors.Is(err, ErrUnsent) {
+			return nil, err, nil
+		} else if _, refused := errors.AsType[*apps.Reason](err); refused {
+			open.refusal = err
+		}
 	}
 	last, _ := l.newest()
 	self, _ := last.Spec.Find(l.env.NodeKey)
-	var state outcome.State
-	err = parent.node.Call(ctx, &state, "children_getOutcome", id, cmp.Or(c.Origin, c.Author, self.Name) == self.Name)
-	switch {
+	switch state, err := l.await(ctx, id, cmp.Or(c.Origin, c.Author, self.Name) == self.Name); {
 	case err != nil:
-		l.doubt(parent)
 		return nil, nil, err
 	case state == outcome.Committed:
 		return nil, nil, nil
 	case state == outcome.Aborted:
-		return nil, errAborted, nil
+		return nil, cmp.Or(open.refusal, errAborted), nil
 	case state == outcome.Forgotten:
 		return nil, nil, apps.ErrForgotten
 	}
 	return nil, nil, errOpen
 }
 
-// send makes the one attempt to commit in the parent (invariant 1).
-func (l *Link) send(ctx context.Context, e *consensus.Entry, p part, id outcome.ID) (result any, refusal, err error) {
-	parent, refusal := l.contact(ctx)
-	if refusal != nil {
-		return nil, refusal, nil
-	} else if parent.Sender != id.Sender {
-		return nil, fmt.Errorf("%w: this node has moved to another node of the parent", apps.ErrConflict), nil
+// send makes the one attempt to commit in the parent (invariant 1). Errors: as of Node.Commit.
+func (l *Link) send(ctx context.Context, e *consensus.Entry, p part, id outcome.ID) (result any, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	parent, err := l.contact(ctx)
+	if err != nil {
+		return nil, err
+	} else if parent.Sender != id.Sender || parent.Timeline != id.Timeline {
+		return nil, fmt.Errorf("%w: this node has moved to another node or history of the parent", ErrUnsent)
 	}
 	p.Requests[outcome.App], _ = json.Marshal(outcome.Part{ID: id, Settled: l.settled(e)}) // only numbers and texts
-	result, refusal, err = parent.node.Commit(ctx, p.Requests)
-	if by, ok := errors.AsType[*apply.PartError](refusal); err != nil || refusal != nil && (!ok || by.App == outcome.App) {
+	result, err = parent.node.Commit(ctx, p.Requests)
+	if by, ok := errors.AsType[*apply.PartError](err); err != nil && (!ok || by.App == outcome.App) {
 		l.doubt(parent)
 	}
-	if last, _ := l.newest(); refusal != nil && len(last.Spec.Members) > 1 {
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		_ = parent.node.Call(ctx, nil, "children_getOutcome", id, true) // otherwise the other parties wait for the deadline
+	return result, err
+}
+
+// await asks the parent for an outcome. With abort, it withdraws this node's own commit.
+func (l *Link) await(ctx context.Context, id outcome.ID, abort bool) (state outcome.State, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	parent, err := l.contact(ctx)
+	if err != nil {
+		return "", err
 	}
-	return result, refusal, err
+	if err = parent.node.Call(ctx, &state, "children_getOutcome", id, abort); err != nil {
+		l.doubt(parent)
+	}
+	return state, err
 }
 
 // settled returns outcome.Part.Settled for the commit of an entry.

@@ -33,16 +33,22 @@ type OpenCommit struct {
 	Reason    string    `json:"reason,omitempty"` // why the last attempt has had no outcome
 }
 
+// An inquiry is an open commit, with what only its calls of Resolve use.
+type inquiry struct {
+	OpenCommit       // guarded by Link.mu
+	refusal    error // the parent's answer to the sender, for the client
+}
+
 // attempt lists a commit as open, until done gets an outcome.
-func (l *Link) attempt(at place, id outcome.ID) (done func(refusal, err error)) {
+func (l *Link) attempt(at place, id outcome.ID) (_ *inquiry, done func(refusal, err error)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.mu.open[at]
 	if c == nil {
-		c = &OpenCommit{Commit: id.Commit(at.lsn, at.index), Since: time.Now().UTC()}
+		c = &inquiry{OpenCommit: OpenCommit{Commit: id.Commit(at.lsn, at.index), Since: time.Now().UTC()}}
 		l.mu.open[at] = c
 	}
-	return func(refusal, err error) {
+	return c, func(refusal, err error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err != nil && at.lsn > l.Applied() {
@@ -62,7 +68,7 @@ func (l *Link) attempt(at place, id outcome.ID) (done func(refusal, err error)) 
 func (l *Link) close(lsn consensus.LSN) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.mu.open, func(at place, _ *OpenCommit) bool { return at.lsn <= lsn })
+	maps.DeleteFunc(l.mu.open, func(at place, _ *inquiry) bool { return at.lsn <= lsn })
 }
 
 func (l *Link) openCommits() []OpenCommit {
@@ -70,7 +76,7 @@ func (l *Link) openCommits() []OpenCommit {
 	defer l.mu.Unlock()
 	all := make([]OpenCommit, 0, len(l.mu.open))
 	for _, c := range l.mu.open {
-		all = append(all, *c)
+		all = append(all, c.OpenCommit)
 	}
 	slices.SortFunc(all, func(a, b OpenCommit) int { return cmp.Or(cmp.Compare(a.LSN, b.LSN), cmp.Compare(a.Index, b.Index)) })
 	return all

@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
+	"net"
 	"os"
 	"strings"
 
@@ -39,17 +39,16 @@ func Dial(url string, s *parent.Settings) (parent.Node, error) {
 type client struct{ *jsonrpc.Client }
 
 // Commit implements parent.Node.
-func (c client) Commit(ctx context.Context, parts map[string]json.RawMessage) (result any, refusal, err error) {
+func (c client) Commit(ctx context.Context, parts map[string]json.RawMessage) (any, error) {
 	var done committed
-	if err = c.Call(ctx, &done, "log_commit", parts); err == nil {
-		delete(done.Results, outcome.App)
-		return done, nil, nil
+	err := c.Call(ctx, &done, "log_commit", parts)
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+		return nil, fmt.Errorf("%w: %w", parent.ErrUnsent, err)
+	} else if e, ok := errors.AsType[*jsonrpc.Error](err); ok && !logapi.UnknownFate(e) {
+		return nil, logapi.CauseOf(e)
 	}
-	status, _ := errors.AsType[*jsonrpc.StatusError](err)
-	if unread := status != nil && status.Status/100 == http.StatusBadRequest/100; !unread && logapi.UnknownFate(err) {
-		return nil, nil, err
-	}
-	return nil, logapi.CauseOf(err), nil
+	delete(done.Results, outcome.App)
+	return done, err
 }
 
 // committed is the result of a child's part: the parent's answer.

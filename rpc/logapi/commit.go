@@ -229,17 +229,18 @@ func RefusalOf(err error) (r Refusal, ok bool) {
 }
 
 // CauseOf is the inverse of Refuse, for a node that passes another node's refusal on to its own client. The result is an
-// *apps.Reason with the class and the facts. It wraps an *apply.PartError if one part was the cause.
+// *apps.Reason with the class and the facts, which wraps an *apply.PartError if one part was the cause. Other errors stay as they are.
 func CauseOf(refusal error) error {
 	e, ok := errors.AsType[*jsonrpc.Error](refusal)
 	if !ok {
-		return apps.Classify(apps.ErrStopped, refusal)
+		return refusal
 	}
 	r, ofPart := RefusalOf(e)
-	reason := &apps.Reason{Err: errors.New(strings.TrimPrefix(e.Message, r.App+": ")), Class: r.Class, Facts: r.Facts}
+	cause := errors.New(strings.TrimPrefix(e.Message, r.App+": "))
+	reason := &apps.Reason{Err: cause, Class: r.Class, Facts: r.Facts}
 	for _, class := range refusalClasses { // the last row of a name has its usual cause
 		if class.name == r.Class || r.Class == "" && class.code == e.Code && e.Code != jsonrpc.CodeDefault {
-			reason.Err = apps.Classify(class.causes[0], errors.New(reason.Err.Error()))
+			reason.Err = apps.Classify(class.causes[0], cause)
 		}
 	}
 	if ofPart {

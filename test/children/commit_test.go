@@ -49,6 +49,7 @@ func TestCommit(t *testing.T) {
 		r, _ := logapi.RefusalOf(err)
 		require.Equal(t, []string{refused.app, refused.class}, []string{r.App, r.Class}, "%v", err)
 	}
+	c.lines[0].repeat.Store(true) // the parent refuses the repetition
 	_, err = commit(t.Context(), node, both("second", sign(own, 2, &payee, nil), sign(key, 2, &payee, nil)))
 	require.NoError(t, err)
 	for _, network := range []*process.Cluster{p, c.Cluster} {
@@ -58,13 +59,12 @@ func TestCommit(t *testing.T) {
 	compared := c.compare()
 	require.Equal(t, []int{2, 0, 0}, []int{compared.Matched, len(compared.OnlyInChild), len(compared.OnlyInParent)})
 
+	p.Reconfigure("--apps", "-children")
+	p.Reconfigure("--apps", "+children")
+	compared = c.compare()
+	require.Equal(t, []int{2, 0}, []int{compared.TooOld, len(compared.OnlyInChild)}, "the parent has lost only its notes")
+
 	p.Stop()
-	_, err = commit(t.Context(), node, pair("alone"))
-	if r, _ := logapi.RefusalOf(err); r.Class == "" { // the line hides that the parent has not got it
-		p.Start()
-		require.Equal(t, []string{"first", "second"}, keys(t, node))
-		p.Stop()
-	}
 	testenv.Eventually(t, "the child notices", func() bool { return node.Metric("ledgerd_parent_up") == 0 })
 	_, err = commit(t.Context(), node, pair("alone"))
 	require.ErrorContains(t, err, "the parent network is not available")
@@ -158,4 +158,20 @@ func TestLongWait(t *testing.T) {
 	require.Equal(t, []string{"key"}, keys(t, node))
 	require.EqualValues(t, 1, balance(t, c.Cluster, payee))
 	c.Verify()
+}
+
+// TestObserverIsTheLastResort: a child returns to the member, because only a member can end an open commit.
+func TestObserverIsTheLastResort(t *testing.T) {
+	testenv.Shard(t, "children")
+	p := startParent(t, 1, "--observers", "1")
+	c := newChild(t, p, 1, "kv")
+	node, observer := c.Nodes[0], p.Nodes[1].HTTP
+	node.Env[0] += "," + observer
+	c.start().lines[0].loseCommit.Store(true)
+	testenv.Eventually(t, "the child uses the member", func() bool { return c.status(node).Sender != "" })
+	c.begin(node, pair("key"))
+	testenv.Eventually(t, "the child uses the observer", func() bool { return c.status(node).URL == observer })
+	require.Contains(t, c.Refused(node.Reconfiguration("--apps", "-parent")...), "still lacks the votes")
+	c.lines[0].cut.Store(false)
+	require.Empty(t, keys(t, node))
 }

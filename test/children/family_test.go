@@ -166,6 +166,7 @@ func balance(t *testing.T, c *process.Cluster, of common.Address) int64 {
 type line struct {
 	*httptest.Server
 	cut        atomic.Bool // it refuses all calls, unread
+	repeat     atomic.Bool // log_commit arrives twice, and the child gets the second answer
 	deaf       atomic.Bool // it refuses the questions for outcomes
 	dropCommit atomic.Bool // the next log_commit does not arrive
 	loseCommit atomic.Bool // log_commit does not arrive, and the line is then cut
@@ -188,12 +189,21 @@ func newLine(t *testing.T, target string) *line {
 		}
 		var answer *http.Response
 		dropped := commits && l.dropCommit.Swap(false) || l.deaf.Load() && bytes.Contains(body, []byte("children_getOutcome"))
-		if err == nil && !dropped && !l.cut.Load() {
+		forward := func() *http.Response {
 			forwarded, _ := http.NewRequestWithContext(r.Context(), http.MethodPost, target, bytes.NewReader(body))
 			forwarded.Header.Set("Content-Type", "application/json")
-			if answer, err = http.DefaultClient.Do(forwarded); err == nil {
-				defer answer.Body.Close()
-			}
+			answer, _ := http.DefaultClient.Do(forwarded) // or the connection ends
+			return answer
+		}
+		if err == nil && !dropped && !l.cut.Load() {
+			answer = forward()
+		}
+		if answer != nil && commits && l.repeat.Load() {
+			answer.Body.Close()
+			answer = forward()
+		}
+		if answer != nil {
+			defer answer.Body.Close()
 		}
 		if commits && l.loseAnswer.Swap(false) {
 			l.cut.Store(true)

@@ -55,6 +55,7 @@ func sqlAwaitState(t *testing.T, c *pgx.Conn, name, pattern string) {
 // TestSQLIndex lets a trigger of a child without a chain react to the parent's events. The parent's limit of three
 // results cuts each search of several blocks.
 func TestSQLIndex(t *testing.T) {
+	testenv.Shard(t, "children")
 	f := sqlStart(t, nil, "--chain=false")
 	for nonce := range uint64(8) {
 		f.pay(t, nonce, 0)
@@ -110,6 +111,7 @@ func TestSQLIndex(t *testing.T) {
 
 // TestSQLIndexOfBoth follows the child's own chain and the parent's, with a right for each.
 func TestSQLIndexOfBoth(t *testing.T) {
+	testenv.Shard(t, "children")
 	f := sqlStart(t, nil)
 	postgres.Exec(t, f.conn, "CREATE ROLE clerk LOGIN; CREATE ROLE other LOGIN; GRANT CREATE ON DATABASE postgres TO clerk, other")
 	login := f.closeChild(t)

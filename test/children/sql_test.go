@@ -32,7 +32,6 @@ type sqlFamily struct {
 }
 
 func sqlStart(t *testing.T, parentFlags []string, childFlags ...string) *sqlFamily {
-	testenv.Shard(t, "children")
 	postgres.Program(t, "postgres")
 	f := &sqlFamily{parent: process.NewCluster(t, 1, append(parentFlags, "--apps", "kv,topics,notary,children,atomic", "--permissioned=false")...)}
 	f.parent.Env = []string{"LEDGERD_APPS_EXPOSE=*", "LEDGERD_RPC_LOG_RESULTS=3", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN=" + f.parent.Nodes[0].Address(process.PortSQL)}
@@ -76,6 +75,7 @@ func sqlSend(tx *types.Transaction) string {
 
 // TestSQLCommits commits rows together with a parent that has a block period.
 func TestSQLCommits(t *testing.T) {
+	testenv.Shard(t, "children")
 	f := sqlStart(t, []string{"--block-period", "2s"}, "--chain=false")
 	postgres.Exec(t, f.conn, "CREATE TABLE orders (id int PRIMARY KEY)")
 	t.Run("all applications", f.testAllApplications)

@@ -126,7 +126,7 @@ active [N] proctype member() {
 end:
   do
   :: atomic { awaited -> awaited = false; sent = true }
-  :: atomic { awaited -> awaited = false; noted[me] = ABORTED } /* the parent has refused it, or cannot be dialled */
+  :: atomic { awaited -> awaited = false; noted[me] = ABORTED } /* the parent cannot be dialled */
   :: atomic { me == 0 && !awaited -> withdrawn = true }
   :: atomic { me == 0 -> lied = true }
   :: atomic { ASKS && !awaited && answer == OPEN -> answer = OUTCOME }

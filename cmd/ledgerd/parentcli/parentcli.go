@@ -157,7 +157,7 @@ func newHome(console cli.Console, cmd *cobra.Command, h home.Home, g *network.Ge
 	for _, name := range slices.Sorted(maps.Keys(ports)) {
 		if kind := ports[name]; g.Spec().Runs(kind.App) && !g.Spec().Runs(access.App) { // nobody has a password
 			settings.Develop(name, kind.Address)
-			notes = append(notes, fmt.Sprintf("%-12severy user of this machine can log in to %s; the application %s changes that", "note", kind.App, access.App))
+			notes = append(notes, fmt.Sprintf("%-12severy user of this machine can log in to %s, and so write to the parent; the application %s changes that", "note", kind.App, access.App))
 		}
 	}
 	return append(notes, movePorts(settings, base)...), settings.Validate()
