@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"ledgerd/consensus"
 	"ledgerd/node"
@@ -121,7 +122,9 @@ func (e *exam) segments(ctx context.Context, ask Ask) []consensus.Segment {
 			e.add(problem, "quorum", "start the missing members; see docs/recovery.md if they are lost", "%s", e.status.NoQuorum)
 		}
 		for _, app := range e.status.Apps {
-			if app.Problem != "" {
+			if w := app.Waits; w != nil && app.Problem != "" {
+				e.add(problem, "applications", w.Advice, "%s waits at lsn %d for %s", app.Name, w.LSN, strings.Join(w.For, ", "))
+			} else if app.Problem != "" {
 				e.add(problem, "applications", "see docs/operations.md on stopped applications", "%s does not run: %s", app.Name, app.Problem)
 			}
 			if c := app.Confinement; c != nil && c.Advice != "" {
