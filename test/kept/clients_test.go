@@ -24,6 +24,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"ledgerd/apps/kit/outcome"
 	"ledgerd/node/devkeys"
 	"ledgerd/test/internal/emitter"
 	"ledgerd/test/internal/postgres"
@@ -312,4 +313,30 @@ func (c *clients) useSQL(round int, sql *pgx.Conn) {
 	postgres.Exec(c, sql, pay)
 	_, err := sql.Exec(c.ctx, pay)
 	require.ErrorContains(c, err, "nonce too low")
+}
+
+// useParent makes a commit with the parent network, and one that the parent refuses. No replay has that parent.
+func (c *clients) useParent() {
+	for _, commits := range []bool{true, false} {
+		err := c.node.Client.Client().CallContext(c.ctx, nil, "log_commit", map[string]any{
+			"counter": map[string]any{"name": "private"}, "parent": map[string]any{"counter": map[string]any{"name": "shared", "if": 0}},
+		})
+		require.Equal(c, commits, err == nil, "%v", err)
+	}
+}
+
+// useChildren commits, repeats and aborts as a child would.
+func (c *clients) useChildren() {
+	var offer outcome.Offer
+	call := func(result any, method string, params ...any) error {
+		return c.node.Client.Client().CallContext(c.ctx, result, method, params...)
+	}
+	require.NoError(c, call(&offer, "children_getOffer"))
+	id := outcome.ID{Time: 1, Apps: "children+counter", Terms: outcome.Terms{Sender: offer.Sender, Timeline: offer.Timeline, Deadline: offer.Time + 50_000}}
+	for _, commits := range []bool{true, false} {
+		err := call(nil, "log_commit", map[string]any{"children": outcome.Part{ID: id, Settled: 1}, "counter": map[string]any{"name": "of-a-child"}})
+		require.Equal(c, commits, err == nil, "%v", err)
+	}
+	id.Time++
+	require.NoError(c, call(nil, "children_getOutcome", id, true))
 }

@@ -2,6 +2,7 @@ package kept
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/hosts"
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -83,12 +85,17 @@ func TestRecord(t *testing.T) {
 	n = start(t, home)
 	work("--engine", "comet", "--app-param", "kv.quota=64MiB")
 	keep("comet")
+	shared := process.NewCluster(t, 1, "--chain=false", "--apps", "atomic,children,counter")
+	shared.Start()
+	t.Setenv("LEDGERD_PARENT_URLS", shared.Nodes[0].HTTP)
 	n = start(t, home)
-	work("--engine", "local")
+	work("--engine", "local", "--apps", "+children,+parent", "--app-param", fmt.Sprintf("parent.network=%x", []byte(shared.Nodes[0].Status().Network)))
 	c = connect(t, n)
 	c.useLargeCommands()
 	c.useConsumerProtocol()
 	c.useNotary()
+	c.useParent()
+	c.useChildren()
 	c.close()
 	n.reconfigure(t, home, "--apps", "+access")
 	manageClients(t, home, n)
