@@ -166,6 +166,9 @@ func transactionsIn(r consensus.Record) ([][]byte, error) {
 func (l *Ledger) applyParts(g Group, execute func(*Draft) error) ([]any, error) {
 	b, p := g.Batch, g.prepared[0]
 	v := &voter{commands: b.Commands, prepared: p, gas: l.newSpace(l.exec.parameters.GasLimit).limit, refusal: g.Refusal}
+	if l.exec.segments != nil {
+		v.spec = l.exec.segments()[b.Entries[0].Epoch-1].Spec
+	}
 	if p.voter = v; len(b.Commands) == 0 || v.refusal != nil {
 		p = new(preparation)
 	}
@@ -195,8 +198,9 @@ func (l *Ledger) applyParts(g Group, execute func(*Draft) error) ([]any, error) 
 type voter struct {
 	commands []apps.Command
 	prepared *preparation
-	gas      uint64 // of a block
-	refusal  error  // of all parts, or nil
+	gas      uint64         // of a block
+	refusal  error          // of all parts, or nil
+	spec     consensus.Spec // of the entry
 
 	next      int   // the first command without a vote
 	succeeded []int // the indexes of the transactions with status 1
@@ -225,11 +229,7 @@ func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
 	c := &v.commands[v.next]
 	// A log without authors has one node.
 	if nodes, _ := vm.Binding(tx); len(nodes) > 0 && c.Author != "" {
-		sender := cmp.Or(c.Origin, c.Author)
-		if c.ClientOrganisation != "" { // a certificate works at every node, so any organisation could use the signer's
-			sender = c.ClientOrganisation + "@" + sender
-		}
-		if !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
+		if sender := senderOf(c, v.spec); !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
 			return apps.Classify(access.ErrDenied, fmt.Errorf("the access list binds the transaction to other nodes than %s", sender)), nil
 		}
 	}
@@ -237,6 +237,20 @@ func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
 		return errAborted, err
 	}
 	return nil, nil
+}
+
+// senderOf returns the name that a binding must list for a part. That is the node at which the client is, unless the
+// client's organisation does not own it, because a certificate works at every node. The author may invent an origin,
+// so it cannot speak for a member of another organisation.
+func senderOf(c *apps.Command, spec consensus.Spec) string {
+	node, guest := cmp.Or(c.Origin, c.Author), c.ClientOrganisation
+	if _, member := spec.MemberByName(c.Origin); c.Origin != "" && member && spec.OrganisationOf(c.Origin) != spec.OrganisationOf(c.Author) {
+		node, guest = c.Author, cmp.Or(guest, spec.OrganisationOf(c.Origin))
+	}
+	if guest != "" {
+		return guest + "@" + node
+	}
+	return node
 }
 
 // Confirm implements vm.Referee. Only an apps.LastAgent can still refuse.

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
+	"ledgerd/consensus"
 )
 
 type agreement struct{ apps.Vote }
@@ -18,12 +19,17 @@ func (agreement) AwaitOthers() (bool, error) { return true, nil }
 
 // TestBindingToANode: another organisation cannot send a bound transaction, not even as a client of the signer's node.
 func TestBindingToANode(t *testing.T) {
+	spec := consensus.Spec{
+		Members:       []consensus.Member{{ID: 1, Name: "a1"}, {ID: 2, Name: "b1"}},
+		Organisations: []consensus.Organisation{{Name: "a", Nodes: []string{"a1", "a2"}}, {Name: "b", Nodes: []string{"b1"}}},
+	}
 	for name, c := range map[string]apps.Command{
 		"a1": {Author: "a1"}, "b1": {Author: "b1"}, "a2": {Author: "a1", Origin: "a2"}, "b@a1": {Author: "a1", ClientOrganisation: "b"},
+		"a@b1": {Author: "b1", Origin: "a1"},
 	} {
-		for _, bound := range []string{"a1", "b1", "a2", "b@a1"} {
+		for _, bound := range []string{"a1", "b1", "a2", "b@a1", "a@b1"} {
 			c.Vote = agreement{}
-			v := voter{commands: []apps.Command{c}, prepared: &preparation{places: []int{0}}}
+			v := voter{spec: spec, commands: []apps.Command{c}, prepared: &preparation{places: []int{0}}}
 			skip, err := v.Admit(0, types.NewTx(&types.DynamicFeeTx{AccessList: types.AccessList{
 				{Address: common.HexToAddress("0xa70"), StorageKeys: []common.Hash{crypto.Keccak256Hash([]byte(bound))}},
 			}}))
