@@ -12,7 +12,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
-	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/diskstate"
 	"ledgerd/apps/kit/outcome"
 	"ledgerd/consensus"
@@ -33,7 +32,7 @@ func (c clock) next() uint64 { return max(c.UnixMilli, uint64(time.Now().UnixMil
 // Offer returns the terms for new commits of the client in ctx. It appends a command only for the first call of a
 // timeline. Errors: as of apps.Log.Quorum and apps.Log.Propose.
 func (o *Outcomes) Offer(ctx context.Context, log apps.Log) (_ outcome.Offer, err error) {
-	if err := cmp.Or(log.Quorum(), log.(*apply.Applier).Dispatcher().Atomic()); err != nil {
+	if err := log.Quorum(); err != nil {
 		return outcome.Offer{}, err
 	}
 	segments := o.segments()

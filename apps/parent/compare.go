@@ -17,7 +17,7 @@ import (
 // A Comparison lists the commits that only one of the two networks has, by ascending time.
 type Comparison struct {
 	Matched int `json:"matched"` // commits that both have
-	// TooOld counts the commits that the other network may have deleted because of their age.
+	// TooOld counts the commits that the other network no longer remembers.
 	TooOld       int              `json:"tooOld"`
 	OnlyInChild  []outcome.Commit `json:"onlyInChild"`  // with their LSNs in the child
 	OnlyInParent []outcome.Commit `json:"onlyInParent"` // with their LSNs in the parent

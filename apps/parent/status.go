@@ -104,7 +104,7 @@ func (l *Link) Notice() string {
 	if i := slices.IndexFunc(s.Open, isForgotten); i >= 0 {
 		return fmt.Sprintf("the parent network has forgotten the outcome of the commit at lsn %d; start all members of this network, and if the commit stays open, run `ledgerd log reconfigure --app-param %s.%s=%[1]d`", s.Open[i].LSN, App, apps.SkipParam)
 	} else if s.Problem != "" && l.offer.Load() != nil {
-		return fmt.Sprintf("the parent network %.8x is not available, and %d commits wait for it; `ledgerd parent status` has the reason", s.Network[:], len(s.Open))
+		return fmt.Sprintf("the parent network %.8x is not available; `ledgerd parent status` has the reason, and the commits that wait", s.Network[:])
 	}
 	return ""
 }

@@ -59,6 +59,9 @@ func TestCommit(t *testing.T) {
 	compared := c.compare()
 	require.Equal(t, []int{2, 0, 0}, []int{compared.Matched, len(compared.OnlyInChild), len(compared.OnlyInParent)})
 
+	p.Reconfigure("--app-param", "atomic.enabled=false")
+	_, err = commit(t.Context(), node, pair("off"))
+	require.ErrorContains(t, err, "atomic commits are off")
 	p.Reconfigure("--apps", "-children")
 	p.Reconfigure("--apps", "+children")
 	compared = c.compare()

@@ -206,8 +206,8 @@ func (h *Dispatcher) committer(names []string) *batcher {
 }
 
 // resultPatience is how long a commit waits for the applications of this node. After it, the outcome comes
-// from the decisions in the log.
-const resultPatience = 5 * time.Second
+// from the decisions in the log. An apps.LastAgent may need longer, and only its result has the other system's reason.
+const resultPatience, agentPatience = 5 * time.Second, 75 * time.Second
 
 // sendTransactions is batcher.sendRecord.
 func (c *committer) sendTransactions(ctx context.Context, group []*proposal) (again []*proposal, err error) {
@@ -261,7 +261,11 @@ func (c *committer) append(ctx context.Context, appliers []*Applier, group []*pr
 	if lsn, err = c.dispatcher.append(ctx, r); err != nil {
 		return 0, nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, resultPatience)
+	patience := resultPatience
+	if slices.ContainsFunc(appliers, func(p *Applier) bool { return p.agent != nil }) {
+		patience = agentPatience
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	results = make([][]any, len(appliers))
 	for i, p := range appliers {

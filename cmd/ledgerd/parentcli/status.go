@@ -132,7 +132,7 @@ write a commit in the child's name. A stranger is a member that has sent none of
 func printComparison(w io.Writer, c parent.Comparison) {
 	fmt.Fprintf(w, "%-16s%d\n%-16s%d\n%-16s%d\n", "in both", c.Matched, "only in child", len(c.OnlyInChild), "only in parent", len(c.OnlyInParent))
 	if c.TooOld > 0 {
-		fmt.Fprintf(w, "%-16s%d, which the other network may have deleted because of their age\n", "not compared", c.TooOld)
+		fmt.Fprintf(w, "%-16s%d, which the other network no longer remembers\n", "not compared", c.TooOld)
 	}
 	if c.Omitted > 0 {
 		fmt.Fprintf(w, "%-16s%d earlier commits that only one network has\n", "not listed", c.Omitted)
