@@ -42,3 +42,9 @@ func TestBindingToANode(t *testing.T) {
 		}
 	}
 }
+
+// TestBindingWithoutOrganisations: the entries of version 1.0 keep their outcomes.
+func TestBindingWithoutOrganisations(t *testing.T) {
+	spec := consensus.Spec{Members: []consensus.Member{{ID: 1, Name: "a1"}, {ID: 2, Name: "b1"}}}
+	require.Equal(t, "a1", senderOf(&apps.Command{Author: "b1", Origin: "a1"}, spec))
+}
