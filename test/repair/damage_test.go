@@ -163,20 +163,21 @@ func TestLedgerRepairsItself(t *testing.T) {
 			n.rpc(0, nil, "log_snapshot")
 			node.Terminate(t)
 			node.Start() // pebble turns its write-ahead log into a table
-			testenv.Eventually(t, "the scrub", func() bool {
-				n.Pause(node) // so that no table appears between this look and the kill
+			protected := func() bool {
 				all := n.files(tables)
 				bare := slices.ContainsFunc(all, func(table string) bool {
 					parity, _ := os.ReadFile(table + ".parity") // it is empty while it is being computed
 					return len(parity) == 0
 				})
-				if len(all) == 0 || bare || len(n.files("data/log/scrub")) == 0 {
-					n.Resume(node)
-					return false
+				return len(all) > 0 && !bare && len(n.files("data/log/scrub")) > 0
+			}
+			for { // a table may appear before the kill, even after SIGSTOP, which takes effect late on a busy machine
+				testenv.Eventually(t, "the scrub", protected)
+				if node.Kill(); protected() {
+					break
 				}
-				return true
-			})
-			node.Kill()
+				node.Start()
+			}
 			for _, path := range n.files(tables + ".parity") {
 				if !parity {
 					require.NoError(t, os.Remove(path))
