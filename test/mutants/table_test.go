@@ -238,6 +238,13 @@ var table = []mutant{
 		test: "TestGone",
 	},
 	{
+		id: "votes-5", bug: "one abstention suffices to refuse a commit whose outcome another member may know",
+		file: "apps/kit/apply/votes/tally.go",
+		old:  `members >= len(seg.Spec.Members)`,
+		new:  `members >= 1`,
+		test: "TestAbstentions",
+	},
+	{
 		id: "raft-1", bug: "a vote in a known term is not written before it leaves",
 		file: "consensus/raft/driver.go",
 		old:  `w.hard.vote != d.log.hard.vote`,
