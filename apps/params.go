@@ -43,6 +43,16 @@ func CheckParams(app string, raw []byte, own map[string]func(value string) error
 	return nil
 }
 
+// ReadParams calls the check of each parameter that has a value, so that it stores the value. The values come
+// from Env.Params, and have passed CheckParams with the same checks.
+func ReadParams(values map[string]string, own map[string]func(value string) error) {
+	for name, value := range values {
+		if store, known := own[name]; known {
+			_ = store(value) // the spec is valid
+		}
+	}
+}
+
 // NumberParam returns a check for CheckParams that stores a whole number from least to most.
 func NumberParam(to *int, least, most int) func(value string) error {
 	return func(value string) error {

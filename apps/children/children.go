@@ -45,11 +45,7 @@ func (l *limits) params() map[string]func(string) error {
 
 func limitsOf(params map[string]string) limits {
 	l := limits{retention: 30 * 24 * time.Hour, outcomes: 150_000}
-	for name, set := range l.params() {
-		if value, found := params[name]; found {
-			_ = set(value) // the spec is valid
-		}
-	}
+	apps.ReadParams(params, l.params())
 	return l
 }
 

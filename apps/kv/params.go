@@ -63,12 +63,7 @@ type Limits struct {
 // LimitsIn returns the limits in an epoch of a segment list.
 func LimitsIn(segments []consensus.Segment, epoch consensus.Epoch) Limits {
 	l := Limits{defaultTxnOps, defaultRequestBytes, 100_000, time.Hour, 72 * time.Hour}
-	setters := l.setters()
-	for name, value := range consensus.Params(segments, App, epoch) {
-		if set := setters[name]; set != nil {
-			_ = set(value) // ValidateParams has accepted it
-		}
-	}
+	apps.ReadParams(consensus.Params(segments, App, epoch), l.setters())
 	return l
 }
 

@@ -79,11 +79,7 @@ func (p *params) checks() map[string]func(string) error {
 
 func paramsOf(values map[string]string) params {
 	p := params{deadline: 10 * time.Second, commits: 250_000}
-	for name, set := range p.checks() {
-		if value, found := values[name]; found {
-			_ = set(value) // the spec is valid
-		}
-	}
+	apps.ReadParams(values, p.checks())
 	return p
 }
 

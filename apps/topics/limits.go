@@ -64,11 +64,7 @@ func limitsOf(rules uint32, params map[string]string) *limits {
 	if rules == OldestRules {
 		l.maxTransactionMillis, l.sizes = 15*minute, oldSizes
 	}
-	for name, value := range params {
-		if set := l.setters()[name]; set != nil {
-			_ = set(value) // ValidateParams has accepted it
-		}
-	}
+	apps.ReadParams(params, l.setters())
 	return l
 }
 
