@@ -44,7 +44,7 @@ func TestBank(t *testing.T) {
 	p := startParent(t, 3)
 	b := &bank{child: newChild(t, p, 3, "kv,postgres").start()}
 	b.keys = b.Keys(t)
-	postgres.Exec(t, b.connect("postgres"), "CREATE TABLE deals (name text PRIMARY KEY)")
+	postgres.Exec(t, connect(t, b.Cluster, "postgres"), "CREATE TABLE deals (name text PRIMARY KEY)")
 
 	ctx, stop := context.WithCancel(t.Context())
 	var tellers sync.WaitGroup
@@ -77,7 +77,7 @@ func TestBank(t *testing.T) {
 	t.Logf("%d faults; deals with a known outcome: %d committed, %d refused", faults, b.committed.Load(), b.refused.Load())
 	require.NotZero(t, b.refused.Load())
 
-	conn := b.connect("postgres")
+	conn := connect(t, b.Cluster, "postgres")
 	testenv.Eventually(t, "each commit has ended", func() bool { return postgres.Value[int](t, conn, "SELECT count(*) FROM pg_prepared_xacts") == 0 })
 	private := keys(t, b.Nodes[0])
 	for _, node := range b.Nodes[1:] {
@@ -153,7 +153,7 @@ func (b *bank) dealInKeys(ctx context.Context, at *process.Replica, name string,
 }
 
 func (b *bank) dealInRows(ctx context.Context, at *process.Replica, name string, payment hexutil.Bytes, refused bool) error {
-	c, err := pgx.Connect(ctx, b.url(at, "postgres"))
+	c, err := pgx.Connect(ctx, sqlURL(at, "postgres"))
 	if err != nil {
 		return err
 	}

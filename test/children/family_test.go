@@ -10,6 +10,7 @@ import (
 	"math/big"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -40,25 +41,27 @@ func startParent(t *testing.T, members int, flags ...string) *process.Cluster {
 	return started(newParent(t, members, flags...))
 }
 
-// started starts a network with a chain, and lets the ledger take part in atomic commits.
-func started(c *process.Cluster, flags ...string) *process.Cluster {
+// started starts a parent, and lets its ledger take part in atomic commits.
+func started(c *process.Cluster) *process.Cluster {
 	c.Start()
-	c.Reconfigure(append([]string{"--app-param", "atomic.ledger=true"}, flags...)...)
+	c.Reconfigure("--app-param", "atomic.ledger=true")
 	return c
 }
 
 // A child is a private network. Its node i reaches node i of the parent through lines[i].
 type child struct {
 	*process.Cluster
-	t      *testing.T
-	parent *process.Cluster
-	lines  []*line
+	t        *testing.T
+	parent   *process.Cluster
+	lines    []*line
+	hasChain bool
 }
 
-// newChild makes a child with a chain, and starts no node.
+// newChild makes a child, and starts no node. The flags are for `testnet init`.
 func newChild(t *testing.T, of *process.Cluster, members int, apps string, flags ...string) *child {
 	flags = append([]string{"--engine", "raft", "--apps", "parent,atomic," + apps}, flags...)
 	c := &child{Cluster: process.Init(t, process.Binary(t), postgres.TempDir(t)+"/net", members, flags...), t: t, parent: of}
+	c.hasChain = !slices.Contains(flags, "--chain=false")
 	for i, node := range c.Nodes {
 		c.lines = append(c.lines, newLine(t, of.Nodes[i%len(of.Nodes)].HTTP))
 		node.Env = []string{"LEDGERD_PARENT_URLS=" + c.lines[i].URL, "LEDGERD_APPS_EXPOSE=*"}
@@ -66,8 +69,19 @@ func newChild(t *testing.T, of *process.Cluster, members int, apps string, flags
 	return c
 }
 
+// through lets the first node reach a node of the parent without its line, which hides a refused connection.
+func (c *child) through(node *process.Replica) *child {
+	c.Nodes[0].Env[0] = "LEDGERD_PARENT_URLS=" + node.HTTP
+	return c
+}
+
 func (c *child) start() *child {
-	started(c.Cluster, "--app-param", fmt.Sprintf("parent.network=%x", []byte(c.parent.Nodes[0].Status().Network)), "--app-param", "parent.deadline=4s")
+	flags := []string{"--app-param", fmt.Sprintf("parent.network=%x", []byte(c.parent.Nodes[0].Status().Network)), "--app-param", "parent.deadline=4s"}
+	if c.hasChain {
+		flags = append(flags, "--app-param", "atomic.ledger=true")
+	}
+	c.Start()
+	c.Reconfigure(flags...)
 	c.awaitParent()
 	return c
 }
@@ -91,12 +105,13 @@ func (c *child) compare() (result parent.Comparison) {
 	return result
 }
 
-func (c *child) url(at *process.Replica, database string) string {
+func sqlURL(at *process.Replica, database string) string {
 	return postgres.URL(at.Address(process.PortSQL), database)
 }
 
-func (c *child) connect(database string) *pgx.Conn {
-	return postgres.Connect(c.t, c.url(c.Nodes[0], database))
+// connect logs in at the first node of a network.
+func connect(t *testing.T, c *process.Cluster, database string) *pgx.Conn {
+	return postgres.Connect(t, sqlURL(c.Nodes[0], database))
 }
 
 // keys returns the names of a network's keys, after a consistent read at a node.
@@ -148,9 +163,17 @@ func sign(key *ecdsa.PrivateKey, nonce uint64, to *common.Address, data []byte) 
 	if to == nil {
 		data = common.FromHex("0x5f5ffd")
 	}
-	raw, _ := types.MustSignNewTx(key, types.LatestSignerForChainID(big.NewInt(process.ChainID)), &types.DynamicFeeTx{
-		Nonce: nonce, Gas: 100_000, To: to, Value: common.Big1, Data: data, AccessList: types.AccessList{{Address: common.HexToAddress("0xa70")}},
-	}).MarshalBinary()
+	return signed(key, &types.DynamicFeeTx{Nonce: nonce, To: to, Data: data, AccessList: types.AccessList{{Address: common.HexToAddress("0xa70")}}})
+}
+
+// transfer returns a payment of one wei that needs no atomic commit.
+func transfer(key *ecdsa.PrivateKey, nonce uint64) hexutil.Bytes {
+	return signed(key, &types.DynamicFeeTx{Nonce: nonce, To: &payee})
+}
+
+func signed(key *ecdsa.PrivateKey, tx *types.DynamicFeeTx) hexutil.Bytes {
+	tx.Gas, tx.Value = 100_000, common.Big1
+	raw, _ := types.MustSignNewTx(key, types.LatestSignerForChainID(big.NewInt(process.ChainID)), tx).MarshalBinary()
 	return raw
 }
 

@@ -71,7 +71,7 @@ func TestPrivacy(t *testing.T) {
 		})
 		require.Equal(t, nonce == 1, err != nil, "%v", err)
 	}
-	postgres.Exec(t, c.connect("postgres"), fmt.Sprintf(`CREATE TABLE "%s" (v text)`, secret),
+	postgres.Exec(t, connect(t, c.Cluster, "postgres"), fmt.Sprintf(`CREATE TABLE "%s" (v text)`, secret),
 		fmt.Sprintf(`BEGIN; INSERT INTO "%s" VALUES ('%[1]s'); SELECT parent.add(sha256('%[1]s')); COMMIT`, secret))
 	require.Equal(t, 2, c.compare().Matched)
 
@@ -105,10 +105,12 @@ func TestIdleChildren(t *testing.T) {
 	require.Len(t, keys(t, p.Nodes[0]), len(all))
 	time.Sleep(3 * time.Second) // for the votes on the last commit
 	last, rest := p.Nodes[0].Last(), testenv.Full(10*time.Second, 10*time.Minute)
+	used := all[0].Nodes[0].Metric("process_cpu_seconds_total")
 	time.Sleep(rest)
+	used = all[0].Nodes[0].Metric("process_cpu_seconds_total") - used
 	require.Equal(t, last, p.Nodes[0].Last())
 	for _, c := range all {
 		require.Equal(t, 1, strings.Count(string(c.lines[0].transcript()), "log_commit"))
 	}
-	t.Logf("an idle child with a chain has %d MiB of its own", all[0].Nodes[0].Private()>>20)
+	t.Logf("an idle child with a chain has %d MiB of its own, and takes %.2f %% of a core", all[0].Nodes[0].Private()>>20, 100*used/rest.Seconds())
 }

@@ -113,12 +113,12 @@ func TestNobodyKnows(t *testing.T) {
 	restore := withBackup(t, p)
 	c := newChild(t, started(p), 1, "postgres").start()
 	c.Reconfigure("--app-param", "parent.deadline=1m")
-	conn, line := c.connect("postgres"), c.lines[0]
+	conn, line := connect(t, c.Cluster, "postgres"), c.lines[0]
 	postgres.Exec(t, conn, "CREATE TABLE deals (name text)")
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	deal := func(name string) {
-		conn := c.connect("postgres")
+		conn := connect(t, c.Cluster, "postgres")
 		clients.Go(func() { // the outcome is in doubt
 			_, _ = conn.Exec(t.Context(), fmt.Sprintf("BEGIN; INSERT INTO deals VALUES ('%s'); SELECT parent.put('%[1]s', ''); COMMIT", name))
 		})

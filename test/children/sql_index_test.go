@@ -80,24 +80,24 @@ func TestSQLIndex(t *testing.T) {
 		CREATE TRIGGER echo AFTER INSERT ON echo.paid FOR EACH ROW EXECUTE FUNCTION echo()`, "SELECT chain.follow('Echo')")
 	sqlAwaitState(t, f.conn, "echo", "stopped: %has a part for parent%")
 	require.True(t, postgres.Value[bool](t, f.conn, "SELECT failed_block = (SELECT block_number FROM shop.paid WHERE invoice = 10) FROM chain.indexes() WHERE name = 'echo'"))
-	require.Zero(t, postgres.Value[int](t, sqlConnect(t, f.parent, "ledger"), "SELECT count(*) FROM log.entries WHERE lsn > $1 AND application <> 'notary'", int64(tail)),
+	require.Zero(t, postgres.Value[int](t, connect(t, f.parent, "ledger"), "SELECT count(*) FROM log.entries WHERE lsn > $1 AND application <> 'notary'", int64(tail)),
 		"an index writes nothing to the parent, whose notary has entries of its own")
 
-	f.parent.Kill(f.parent.Nodes...)
+	f.parent.Kill()
 	sqlAwaitState(t, f.conn, "shop", "waiting: %the parent network%")
 	home := f.parent.Nodes[0].Home
 	postgres.Output(t, exec.Command("cp", "-a", home, home+".old"))
 	f.parent.Start()
 	sqlAwaitState(t, f.conn, "shop", "following")
 	f.pay(t, 9, 0)
-	f.child.Kill(f.child.Nodes...)
+	f.Kill()
 	tx := f.pay(t, 10, 0)
-	f.child.Start()
-	f.conn = sqlConnect(t, f.child, "postgres")
+	f.Start()
+	f.conn = connect(t, f.Cluster, "postgres")
 	f.requireSettled(t, tx)
 
 	// The parent loses two blocks of the index, and gets others in their place.
-	f.parent.Kill(f.parent.Nodes...)
+	f.parent.Kill()
 	require.NoError(t, os.RemoveAll(home))
 	require.NoError(t, os.Rename(home+".old", home))
 	f.parent.Start()

@@ -24,31 +24,19 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// An sqlFamily is a parent and its child, each with one node. The child has PostgreSQL.
+// An sqlFamily is a child with PostgreSQL and its parent, each with one node.
 type sqlFamily struct {
-	parent, child *process.Cluster
-	payer         string    // an address with funds in the parent
-	conn          *pgx.Conn // to the child's database postgres, as its superuser
+	*child
+	payer string    // an address with funds in the parent
+	conn  *pgx.Conn // to the child's database postgres, as its superuser
 }
 
 func sqlStart(t *testing.T, parentFlags []string, childFlags ...string) *sqlFamily {
 	postgres.Program(t, "postgres")
-	f := &sqlFamily{parent: process.NewCluster(t, 1, append(parentFlags, "--apps", "kv,topics,notary,children,atomic", "--permissioned=false")...)}
-	f.parent.Env = []string{"LEDGERD_APPS_EXPOSE=*", "LEDGERD_RPC_LOG_RESULTS=3", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN=" + f.parent.Nodes[0].Address(process.PortSQL)}
-	f.parent.Start()
-	f.parent.Reconfigure("--app-param", "atomic.ledger=true")
-	f.payer = crypto.PubkeyToAddress(f.parent.Keys(t)[0].PublicKey).Hex()
-	network := fmt.Sprintf("parent.network=%x", []byte(f.parent.Nodes[0].Status().Network))
-	f.child = process.Init(t, f.parent.Binary, postgres.TempDir(t)+"/net", 1, append(childFlags, "--apps", "postgres,kv,parent,atomic")...)
-	f.child.Env = []string{"LEDGERD_APPS_EXPOSE=*", "LEDGERD_PARENT_URLS=" + f.parent.Nodes[0].HTTP}
-	f.child.Start()
-	f.child.Reconfigure("--app-param", network)
-	f.conn = sqlConnect(t, f.child, "postgres")
-	return f
-}
-
-func sqlConnect(t *testing.T, c *process.Cluster, database string) *pgx.Conn {
-	return postgres.Connect(t, postgres.URL(c.Nodes[0].Address(process.PortSQL), database))
+	p := newParent(t, 1, append(parentFlags, "--permissioned=false")...)
+	p.Env = []string{"LEDGERD_APPS_EXPOSE=*", "LEDGERD_RPC_LOG_RESULTS=3", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN=" + p.Nodes[0].Address(process.PortSQL)}
+	c := newChild(t, started(p), 1, "postgres,kv", childFlags...).through(p.Nodes[0]).start()
+	return &sqlFamily{c, crypto.PubkeyToAddress(p.Keys(t)[0].PublicKey).Hex(), connect(t, c.Cluster, "postgres")}
 }
 
 // sqlFails demands that a text fails with an SQLSTATE and a message, and ends the transaction. It returns the detail.
@@ -82,7 +70,7 @@ func TestSQLCommits(t *testing.T) {
 	t.Run("refusals", f.testRefusals)
 	t.Run("threads", f.testThreads)
 
-	f.parent.Kill(f.parent.Nodes...)
+	f.parent.Kill()
 	sqlFails(t, f.conn, "BEGIN; INSERT INTO orders VALUES (2); SELECT parent.put('a', ''); COMMIT", "57P03", "parent")
 	sqlFails(t, f.conn, fmt.Sprintf("SELECT parent.next_nonce('%s')", f.payer), "57P03", "parent")
 	postgres.Exec(t, f.conn, "BEGIN; INSERT INTO orders VALUES (2); SELECT kv.put('a', ''); COMMIT")
@@ -95,10 +83,10 @@ func TestSQLCommits(t *testing.T) {
 func (f *sqlFamily) testRights(t *testing.T) {
 	postgres.Exec(t, f.conn, "CREATE ROLE clerk LOGIN; CREATE ROLE other LOGIN")
 	token := sqlClose(f.parent.In(t))("child", "children:write", "kv:write", "ledger:read")
-	require.NoError(t, os.WriteFile(f.child.Path("token"), []byte(token), 0o600))
-	f.child.Env = append(f.child.Env, "LEDGERD_PARENT_TOKEN_FILE="+f.child.Path("token"))
-	f.child.Stop(f.child.Nodes...)
-	f.child.Start()
+	require.NoError(t, os.WriteFile(f.Path("token"), []byte(token), 0o600))
+	f.Env = append(f.Env, "LEDGERD_PARENT_TOKEN_FILE="+f.Path("token"))
+	f.Stop()
+	f.Start()
 	login, both := f.closeChild(t), fmt.Sprintf("BEGIN; SELECT parent.put('a', ''), parent.next_nonce('%s'); COMMIT", f.payer)
 	other, clerk := login("other", "postgres:write", "kv:write"), login("clerk", "postgres:write", "parent:write")
 	sqlFails(t, other, both, "42501", "parent:read")
@@ -115,7 +103,7 @@ func (f *sqlFamily) testAllApplications(t *testing.T) {
 		parent.publish('news', 'k', 'one'), parent.publish('news', 'k', 'two'::bytea), parent.add(sha256('order'))`,
 		"SAVEPOINT s; SELECT parent.put('c', ''); ROLLBACK TO s", "COMMIT")
 	require.Equal(t, "private", postgres.Value[string](t, f.conn, "SELECT kv.get('a') FROM orders"))
-	public := sqlConnect(t, f.parent, "ledger")
+	public := connect(t, f.parent, "ledger")
 	for query, want := range map[string]string{
 		"SELECT string_agg(key || '=' || value, ',') FROM kv.current":                   "a=public",
 		"SELECT count(*)::text FROM topics.messages WHERE topic = 'news'":               "2",
@@ -154,7 +142,7 @@ func (f *sqlFamily) testRefusals(t *testing.T) {
 		sqlFails(t, f.conn, begin+refused.text, refused.code, refused.message)
 	}
 	require.Equal(t, 1, postgres.Value[int](t, f.conn, "SELECT count(*) FROM orders"))
-	require.Zero(t, postgres.Value[int](t, sqlConnect(t, f.parent, "ledger"), "SELECT count(*) FROM kv.current WHERE key = 'refused'"))
+	require.Zero(t, postgres.Value[int](t, connect(t, f.parent, "ledger"), "SELECT count(*) FROM kv.current WHERE key = 'refused'"))
 }
 
 // testThreads pays from one account without a retry, although most earlier payments are in the open block.
@@ -162,7 +150,7 @@ func (f *sqlFamily) testThreads(t *testing.T) {
 	var threads sync.WaitGroup
 	errs := make([]error, 20)
 	for thread := range 4 {
-		c, ctx := sqlConnect(t, f.child, "postgres"), testenv.Context(t)
+		c, ctx := connect(t, f.Cluster, "postgres"), testenv.Context(t)
 		threads.Go(func() {
 			for i := thread; i < len(errs); i += 4 {
 				errs[i] = pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
@@ -191,7 +179,7 @@ func sqlClose(c *process.Cluster) (add func(name string, rights ...string) strin
 
 // closeChild is sqlClose for the child, with a function that logs the new client in.
 func (f *sqlFamily) closeChild(t *testing.T) (login func(name string, rights ...string) *pgx.Conn) {
-	add, url := sqlClose(f.child.In(t)), postgres.URL(f.child.Nodes[0].Address(process.PortSQL), "postgres")
+	add, url := sqlClose(f.In(t)), sqlURL(f.Nodes[0], "postgres")
 	return func(name string, rights ...string) *pgx.Conn {
 		return postgres.Connect(t, strings.Replace(url, "postgres@", name+":"+add(name, rights...)+"@", 1))
 	}
