@@ -189,17 +189,22 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	}
 	stop, stopped := errors.AsType[*apply.StopError](problem)
 	replaced := apply.ReplacedAt(s.log.Segments(), name, lsn) != 0
+	notice := ""
+	if notifier, ok := r.App.(apply.Notifier); ok && s.votesLast(name) && (problem == nil || errors.Is(problem, apply.ErrWaits)) {
+		notice = notifier.Notice()
+	}
 	switch {
 	case errors.Is(problem, ErrWithout):
 		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
 	case replaced && !runs && problem != nil && failed[name].untried() && !specs.Last(s.log).Runs(name):
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
+	case replaced && notice != "" && !specs.Last(s.log).Runs(name):
+		return fmt.Sprintf("%s is removed, but still asks another network for the outcome; if that never answers, stop all members, delete data/apps/%s in each home, and risk half a commit", name, filepath.Base(r.dir))
 	case replaced:
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
+	case notice != "":
+		return notice
 	case (problem == nil || errors.Is(problem, apply.ErrWaits)) && s.votesLast(name):
-		if notifier, ok := open[name].App.(apply.Notifier); ok && notifier.Notice() != "" {
-			return notifier.Notice()
-		}
 		return fmt.Sprintf("%s votes by the outcome of a commit in another network; `ledgerd %[1]s status` shows the open commits", name)
 	case problem == nil, errors.Is(problem, apply.ErrWaits):
 		return ""

@@ -68,7 +68,9 @@ func serve[A apps.App, R any](ctx context.Context, a api, name string, timeout t
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	app, log, err := a.find(ctx, name)
-	if err != nil && !errors.Is(err, apps.ErrStopped) {
+	if lacks := err != nil && !errors.Is(err, apps.ErrStopped); lacks && name == parent.App {
+		return result, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "this network has no parent; `ledgerd parent connect` gives it one")
+	} else if lacks {
 		return result, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "%v", err)
 	} else if err == nil {
 		result, err = f(ctx, app.(A), log)

@@ -59,6 +59,7 @@ func TestCommit(t *testing.T) {
 	compared := c.compare()
 	require.Equal(t, []int{2, 0, 0}, []int{compared.Matched, len(compared.OnlyInChild), len(compared.OnlyInParent)})
 
+	require.Contains(t, p.Refused("parent", "status", "--rpc", p.Nodes[0].HTTP), "has no parent; `ledgerd parent connect`")
 	p.Reconfigure("--app-param", "atomic.enabled=false")
 	_, err = commit(t.Context(), node, pair("off"))
 	require.ErrorContains(t, err, "atomic commits are off")
@@ -140,7 +141,7 @@ func TestLongWait(t *testing.T) {
 	testenv.Shard(t, "children")
 	p := startParent(t, 1)
 	c := newChild(t, p, 1, "kv,postgres,counter,topics").start()
-	node, conn := c.Nodes[0], c.connect("postgres")
+	node, conn := c.Nodes[0], connect(t, c.Cluster, "postgres")
 	postgres.Exec(t, conn, "CREATE TABLE rows (n int)")
 	c.lines[0].loseAnswer.Store(true)
 	c.begin(node, object{"kv": put("key", ""), "ledger": sign(c.Keys(t)[0], 0, &payee, nil), "parent": object{"kv": put("key", "")}})
