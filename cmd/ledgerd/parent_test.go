@@ -90,7 +90,10 @@ func TestChildren(t *testing.T) {
 
 	t.Log("one organisation's child")
 	made := m.run(0, initBooks, port+10)
-	require.Contains(t, made, fmt.Sprint("at https://localhost:", port), "the certificate is not valid for the address of the listener")
+	require.Contains(t, made, fmt.Sprint("at https://127.0.0.1:", port), "the child trusts the node's key, although its certificate is for another host")
+	trusted, err := os.ReadFile("books/parent.crt")
+	require.NoError(t, err)
+	require.Equal(t, 1, strings.Count(string(trusted), "BEGIN CERTIFICATE"), "the child trusts no other node and no authority")
 	require.Contains(t, made, "with children:write,kv:read,ledger:write,notary:write,kv:write:key//bank-a/*,")
 	sender := "bank-a/" + regexp.MustCompile(`child-[0-9a-f]{12}`).FindString(made)
 	require.Contains(t, m.run(0, "doctor --home books"), "accepts this node as "+sender)

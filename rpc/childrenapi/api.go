@@ -69,7 +69,7 @@ func serve[A apps.App, R any](ctx context.Context, a api, name string, timeout t
 	defer cancel()
 	app, log, err := a.find(ctx, name)
 	if lacks := err != nil && !errors.Is(err, apps.ErrStopped); lacks && name == parent.App {
-		return result, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "this network has no parent; `ledgerd parent connect` gives it one")
+		return result, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "this network has no parent; run `ledgerd parent connect` on each node, and then the reconfiguration that it prints")
 	} else if lacks {
 		return result, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "%v", err)
 	} else if err == nil {

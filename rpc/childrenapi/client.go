@@ -1,14 +1,16 @@
 package childrenapi
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"strings"
 
@@ -18,14 +20,17 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// Dial is the argument of parent.Kind. The client reads the token for each request, so the file may be replaced.
-func Dial(url string, s *parent.Settings) (parent.Node, error) {
+// Dial is the argument of parent.Kind. The client reads the token for each request and the certificates for each
+// connection, so the files may be replaced.
+func Dial(address string, s *parent.Settings) (parent.Node, error) {
 	opts := jsonrpc.ClientOptions{TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
 	if s.CA != "" {
-		text, err := os.ReadFile(s.CA)
-		if opts.TLS.RootCAs = x509.NewCertPool(); !opts.TLS.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("parent.ca: %w", cmp.Or(err, fmt.Errorf("%s has no certificate", s.CA)))
+		server, err := url.Parse(address)
+		if err != nil {
+			return nil, err
 		}
+		opts.TLS.InsecureSkipVerify = true // VerifyConnection replaces the check
+		opts.TLS.VerifyConnection = func(c tls.ConnectionState) error { return verify(c.PeerCertificates, server.Hostname(), s.CA) }
 	}
 	if s.TokenFile != "" {
 		opts.Token = func() (string, error) {
@@ -33,7 +38,32 @@ func Dial(url string, s *parent.Settings) (parent.Node, error) {
 			return strings.TrimSpace(string(text)), err
 		}
 	}
-	return client{jsonrpc.NewClient(url, opts)}, nil
+	return client{jsonrpc.NewClient(address, opts)}, nil
+}
+
+// verify accepts the chain of a server that has the key of a certificate in a file, or to whose host one of those has issued
+// the chain. So a file with only the node's certificate outlasts a renewal, and trusts no authority, which may belong to
+// another organisation.
+func verify(chain []*x509.Certificate, host, file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return fmt.Errorf("parent.ca: %w", err)
+	}
+	opts := x509.VerifyOptions{DNSName: host, Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && bytes.Equal(c.RawSubjectPublicKeyInfo, chain[0].RawSubjectPublicKeyInfo) {
+			return nil
+		} else if err == nil {
+			opts.Roots.AddCert(c)
+		}
+	}
+	for _, c := range chain[1:] {
+		opts.Intermediates.AddCert(c)
+	}
+	if _, err := chain[0].Verify(opts); err != nil {
+		return fmt.Errorf("parent.ca: %s does not have the server's key; if your node has a new one, run `ledgerd parent connect`: %w", file, err)
+	}
+	return nil
 }
 
 type client struct{ *jsonrpc.Client }

@@ -59,7 +59,7 @@ func TestCommit(t *testing.T) {
 	compared := c.compare()
 	require.Equal(t, []int{2, 0, 0}, []int{compared.Matched, len(compared.OnlyInChild), len(compared.OnlyInParent)})
 
-	require.Contains(t, p.Refused("parent", "status", "--rpc", p.Nodes[0].HTTP), "has no parent; `ledgerd parent connect`")
+	require.Contains(t, p.Refused("parent", "status", "--rpc", p.Nodes[0].HTTP), "has no parent; run `ledgerd parent connect`")
 	p.Reconfigure("--app-param", "atomic.enabled=false")
 	_, err = commit(t.Context(), node, pair("off"))
 	require.ErrorContains(t, err, "atomic commits are off")

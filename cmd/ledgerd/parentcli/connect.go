@@ -7,6 +7,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -178,7 +179,7 @@ func (p *parentNode) admit(ctx context.Context, child home.Home, s *parent.Setti
 	var trial parent.Settings
 	if s.CA, s.TokenFile = "", ""; p.Config.RPC.Cert != "" {
 		s.CA, trial.CA = caFile, child.File(caFile)
-		if made.URL, err = p.writeCA(trial.CA); err != nil {
+		if err := p.writeCA(trial.CA); err != nil {
 			return made, err
 		}
 	}
@@ -214,24 +215,18 @@ func askOffer(ctx context.Context, address string, s *parent.Settings) (offer ou
 	return offer, err
 }
 
-// writeCA writes the certificates that the node's clients trust, and returns a URL for which the node's is valid.
-func (p *parentNode) writeCA(file string) (string, error) {
+// writeCA makes the node's own certificate the first one in a file. The others are the operator's, and stay.
+func (p *parentNode) writeCA(file string) error {
 	pair, err := tls.LoadX509KeyPair(p.Config.RPC.Cert, p.Config.RPC.Key)
 	if err != nil {
-		return "", err
+		return err
 	}
-	trusted, err := os.ReadFile(p.Home.File(home.Bundle))
+	old, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
+		return err
 	}
-	address, hosts := *p.url, append([]string{p.url.Hostname()}, pair.Leaf.DNSNames...)
-	for _, ip := range pair.Leaf.IPAddresses {
-		hosts = append(hosts, ip.String())
-	}
-	if i := slices.IndexFunc(hosts, func(host string) bool { return !strings.Contains(host, "*") && pair.Leaf.VerifyHostname(host) == nil }); i >= 0 {
-		address.Host = net.JoinHostPort(hosts[i], p.url.Port())
-	}
-	return address.String(), home.WriteFile(file, append(authority.PEM(pair.Leaf.Raw), trusted...), 0o644)
+	_, others := pem.Decode(old)
+	return home.WriteFile(file, append(authority.PEM(pair.Leaf.Raw), others...), 0o644)
 }
 
 // addClient gives the client of a child's node a new token. All members see its name. So the name is a hash of the
