@@ -7,6 +7,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"strings"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/outcome"
@@ -24,11 +25,12 @@ type Comparison struct {
 	// Strangers is like OnlyInParent, for the senders that no commit of this child has had. Any member of the parent
 	// can write a commit with the child's network id.
 	Strangers []outcome.Commit `json:"strangers"`
-	// Omitted counts the commits that these lists lack, because each has only its newest 10,000.
+	// Omitted counts the commits that these lists lack, because each has only its newest 10,000. Strangers has the newest 1,000
+	// of each member of the parent, so that one member cannot hide the commits of another.
 	Omitted int `json:"omitted"`
 }
 
-const maxListed = 10_000
+const maxListed, maxOfStranger = 10_000, 1000
 
 // Compare compares the commits of both networks, while both run. It needs a quorum in each, and waits for the open
 // commits. Errors: apps.ErrBusy during another call, those of apps.Log.Sync, and those of the parent's node.
@@ -82,11 +84,29 @@ func (l *Link) Compare(ctx context.Context, log apps.Log) (*Comparison, error) {
 			c.Strangers = append(c.Strangers, commit)
 		}
 	}
-	for _, list := range []*[]outcome.Commit{&c.OnlyInChild, &c.OnlyInParent, &c.Strangers} {
-		omitted := max(len(*list)-maxListed, 0)
-		*list, c.Omitted = append([]outcome.Commit{}, (*list)[omitted:]...), c.Omitted+omitted
-	}
+	whole := func(outcome.Commit) string { return "" }
+	c.shorten(&c.OnlyInChild, maxListed, whole)
+	c.shorten(&c.OnlyInParent, maxListed, whole)
+	c.shorten(&c.Strangers, maxOfStranger, memberOf)
 	return c, nil
+}
+
+// memberOf returns the member of the parent that has sent a commit.
+func memberOf(c outcome.Commit) string {
+	member, _, _ := strings.Cut(c.Sender, "/")
+	return member
+}
+
+// shorten keeps the newest commits of each group in a list, and counts the others.
+func (c *Comparison) shorten(list *[]outcome.Commit, limit int, group func(outcome.Commit) string) {
+	listed, counts := []outcome.Commit{}, map[string]int{}
+	for _, commit := range slices.Backward(*list) {
+		if counts[group(commit)]++; counts[group(commit)] <= limit {
+			listed = append(listed, commit)
+		}
+	}
+	slices.Reverse(listed)
+	*list, c.Omitted = listed, c.Omitted+len(*list)-len(listed)
 }
 
 // excuse counts a commit that is too old, and returns its argument.

@@ -17,6 +17,16 @@ import (
 	"ledgerd/test/testenv"
 )
 
+// TestFloodOfAStranger: one member of the parent cannot push another's commits out of a comparison.
+func TestFloodOfAStranger(t *testing.T) {
+	var c Comparison
+	for _, sender := range []string{"c/x", "d/1", "d/2", "d/3"} {
+		c.Strangers = append(c.Strangers, outcome.Commit{Sender: sender})
+	}
+	c.shorten(&c.Strangers, 2, memberOf)
+	require.Equal(t, Comparison{Strangers: []outcome.Commit{{Sender: "c/x"}, {Sender: "d/2"}, {Sender: "d/3"}}, Omitted: 1}, c)
+}
+
 // TestSpin lets the model checker Spin verify testdata/commit.pml, and find the faults planted in it.
 func TestSpin(t *testing.T) {
 	testenv.NotShort(t)
