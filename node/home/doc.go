@@ -16,6 +16,7 @@
 //	H/local/access    the secrets of DIGEST-MD5 (package clients)
 //	H/local/log       the requests that wait for signatures (package pending)
 //	H/snapshots       snapshots of the node
+//	H/messages.jsonl  the newest messages, for `ledgerd support-bundle`; the ones before have the suffix .1
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id
 //
 // `ledgerd card` and the genesis from the cards add these files:

@@ -101,6 +101,9 @@ func (h Home) KeptFilesDir(app string) string { return filepath.Join(string(h), 
 // AuditDir returns the directory of the audit trail. It outlives the data, which a snapshot may replace.
 func (h Home) AuditDir() string { return filepath.Join(string(h), "audit") }
 
+// Messages is the file with the node's newest messages, without secrets and data (package support).
+func (h Home) Messages() string { return filepath.Join(string(h), "messages.jsonl") }
+
 // RegistryDir is the directory with the names and ABIs of contracts.
 func (h Home) RegistryDir() string { return filepath.Join(string(h), "registry") }
 

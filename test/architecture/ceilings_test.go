@@ -23,11 +23,11 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_500,
-		"cmd":       12_300,
+		"cmd":       12_400,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    27_100,
-		"node":      33_800,
+		"node":      34_300,
 		"rpc":       25_300,
 		"test":      7_300,
 		"testnet":   1_000,

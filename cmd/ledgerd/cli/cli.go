@@ -10,7 +10,6 @@ import (
 	"math/big"
 	"os"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 
@@ -54,6 +53,8 @@ type Console struct {
 	Extensions     []Extension
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
+
+	recorder slog.Handler // also gets the messages of a node; nil: none
 }
 
 // An Extension adds to the commands of a program. All fields are optional.
@@ -116,10 +117,9 @@ func (c Console) chain() Chain {
 
 // Main runs the command line of this process, and ends the process with its exit code.
 func Main(p node.Program, extensions ...Extension) {
-	runtime.MemProfileRate = 0 // a dependency links the heap profiler, whose samples nobody reads
 	reapChildren()
 	ctx, stop := signals(context.Background())
-	code := Console{p, extensions, os.Stdout, os.Stderr, os.Getenv}.Run(ctx, os.Args[1:])
+	code := Console{Program: p, Extensions: extensions, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv}.Run(ctx, os.Args[1:])
 	stop()
 	os.Exit(int(code))
 }
@@ -186,7 +186,7 @@ func (c Console) Root() *cobra.Command {
 	root.CompletionOptions.HiddenDefaultCmd = true
 	TaskTry.Add(root, c.testnet())
 	TaskSetUp.Add(root, c.init(), c.card(), c.authority(), c.genesis(), c.keys())
-	TaskRun.Add(root, c.start(), c.logServer(), c.doctor(), c.mayStop())
+	TaskRun.Add(root, c.start(), c.logServer(), c.doctor(), c.mayStop(), c.supportBundle())
 	TaskChange.Add(root, c.log(), c.requests(), c.organisations(), c.clients())
 	TaskProtect.Add(root, c.backup(), c.restore(), c.snapshot(), c.verify(), c.audit())
 	root.AddCommand(c.version(), exitCodesTopic())

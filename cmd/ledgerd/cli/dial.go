@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -19,6 +20,8 @@ import (
 	"ledgerd/apps"
 	"ledgerd/apps/kit/access"
 	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
@@ -121,25 +124,63 @@ func (f *clientFlags) asOperator(c Console, opts *jsonrpc.ClientOptions, urls []
 	if err != nil {
 		return err
 	}
-	port := node.Config.RPC
 	if !f.cmd.Flags().Changed("rpc") {
-		host, number, _ := net.SplitHostPort(port.Listen)
-		if number == "" || number == "0" {
-			return Usagef("rpc.listen of %s is %q; set it to a fixed address, or add --rpc", f.home, port.Listen)
+		if urls[0] = urlOf(node.Config.RPC.Port); urls[0] == "" {
+			return Usagef("rpc.listen of %s is %q; set it to a fixed address, or add --rpc", f.home, node.Config.RPC.Listen)
 		}
-		if host == "" || net.ParseIP(host).IsUnspecified() {
-			host = "127.0.0.1"
-		}
-		urls[0] = apps.PortKind{HTTP: true}.Format(net.JoinHostPort(host, number), port.Cert != "")
 	}
+	return signIn(opts, node.Home, node.Config.RPC.Port)
+}
+
+// urlOf returns the URL at which a node's own machine reaches one of its ports, or "" if the port has no fixed address.
+func urlOf(port config.Port) string {
+	host, number, _ := net.SplitHostPort(port.Listen)
+	if number == "" || number == "0" {
+		return ""
+	} else if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	return apps.PortKind{HTTP: true}.Format(net.JoinHostPort(host, number), port.Cert != "")
+}
+
+// signIn lets a client use a port of a home's node as its operator. A log server needs no token.
+func signIn(opts *jsonrpc.ClientOptions, h home.Home, port config.Port) error {
 	if port.Cert != "" {
 		if err := pin(opts.TLS, port.Cert); err != nil {
 			return err
 		}
 	}
-	key, err := home.ReadKey(node.Home.NodeKey())
+	if h.IsServer() {
+		return nil
+	}
+	key, err := home.ReadKey(h.NodeKey())
 	opts.Token = func() (string, error) { return access.OperatorToken(key) }
 	return err
+}
+
+// operatorPage returns a page of the operator's port of a node or log server.
+func operatorPage(ctx context.Context, of node.Options, path string, timeout time.Duration) ([]byte, error) {
+	url, opts := urlOf(of.Config.Metrics), jsonrpc.ClientOptions{Timeout: timeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
+	if url == "" {
+		return nil, fmt.Errorf("metrics.listen is %q, and not a fixed address", of.Config.Metrics.Listen)
+	} else if err := signIn(&opts, of.Home, of.Config.Metrics); err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	request.Close = true
+	response, err := opts.HTTPClient().Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	page, err := io.ReadAll(io.LimitReader(response.Body, 64<<20))
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %.200s", response.Status, bytes.TrimSpace(page))
+	}
+	return page, err
 }
 
 // DialOperator returns a client that asks the node of a home as its operator, and the node's URL.

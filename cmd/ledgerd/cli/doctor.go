@@ -1,19 +1,23 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus/wait"
+	"ledgerd/node"
 	"ledgerd/node/doctor"
 	"ledgerd/node/home"
 	"ledgerd/node/safety"
+	"ledgerd/node/support"
 )
 
 func (c Console) doctor() *cobra.Command {
@@ -86,13 +90,7 @@ The command stops nothing and reserves nothing. Two nodes that ask at the same t
 	patience := cmd.Flags().Duration("wait", 0, "ask again for this long while the answer is \"not now\"")
 	f.Add(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		h, load := home.Home(f.home), c.LoadHome
-		if h == "" {
-			return Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
-		} else if h.IsServer() {
-			load = c.loadServer
-		}
-		opts, err := load(h)
+		opts, err := c.loadAny(cmd, home.Home(f.home))
 		if err != nil {
 			return err
 		}
@@ -107,6 +105,60 @@ The command stops nothing and reserves nothing. Two nodes that ask at the same t
 				fmt.Fprintln(c.Stderr, "waiting, because", err)
 			}
 		}
+	}
+	return cmd
+}
+
+// loadAny is LoadHome for the flag --home of a command that also accepts a log server.
+func (c Console) loadAny(cmd *cobra.Command, h home.Home) (node.Options, error) {
+	if h == "" {
+		return node.Options{}, Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
+	} else if h.IsServer() {
+		return c.loadServer(h)
+	}
+	return c.LoadHome(h)
+}
+
+func (c Console) supportBundle() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:   "support-bundle --home DIR",
+		Short: "Gather a node's status, settings, messages, metrics and profiles into one file, without secrets or data",
+		Long: `Writes a ZIP file that you can send with a request for help. Run the command on the machine of the node or log server in DIR,
+as its user and with its environment. It takes about ten seconds. If the node is stopped, the file has its settings, its last
+messages and the findings of doctor. The command warns of each part that it could not gather, and still succeeds.
+
+The file has no key, token or password, and none of the applications' data or names. It does have the names and addresses
+of the nodes, and the paths of their files. All parts but the profiles are text, so you can read them before you send them.`,
+		Example: "  ledgerd support-bundle --home ./node",
+	}
+	out := cmd.Flags().String("out", "", "`FILE` to write, which must not exist; default: support-TIME.zip")
+	f.Add(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		opts, invalid := c.loadAny(cmd, home.Home(f.home))
+		if opts.Program = c.Program; opts.Genesis == nil {
+			return invalid
+		}
+		sources := support.Sources{Options: opts, Invalid: invalid, Build: ReadVersion(), Get: func(ctx context.Context, path string) ([]byte, error) {
+			return operatorPage(ctx, opts, path, support.ProfileTime+f.timeout)
+		}}
+		if !opts.Home.IsServer() {
+			sources.Ask = f.askNode
+		}
+		name := cmp.Or(*out, time.Now().UTC().Format("support-20060102T150405Z.zip"))
+		file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return ExitCannotMake.Wrap(err)
+		}
+		lacks, err := support.Write(cmd.Context(), file, sources)
+		if err = errors.Join(err, file.Close()); err != nil {
+			return errors.Join(err, os.Remove(name))
+		}
+		for _, why := range lacks {
+			fmt.Fprintln(c.Stderr, "warning: the bundle lacks", why)
+		}
+		fmt.Fprintln(c.Stdout, name)
+		return nil
 	}
 	return cmd
 }

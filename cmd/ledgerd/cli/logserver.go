@@ -134,12 +134,14 @@ When the server listens, it prints one line on stdout: ready peer=â€¦ metrics=â€
 yet waits until ` + "`ledgerd log reconfigure --add-server`" + ` adds it. SIGTERM stops it cleanly. SIGHUP reloads config.toml.`,
 		Example: "  ledgerd logserver start --home ./server",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.loadServer(home.Home(dir))
-			if err != nil {
-				return err
-			}
-			defer c.reloadOnHangup(opts, config.ForServer)()
-			return logserver.Serve(cmd.Context(), opts, func(s *logserver.Server) { fmt.Fprintln(c.Stdout, "ready", s) })
+			return c.recorded(home.Home(dir), func(c Console) error {
+				opts, err := c.loadServer(home.Home(dir))
+				if err != nil {
+					return err
+				}
+				defer c.reloadOnHangup(opts, config.ForServer)()
+				return logserver.Serve(cmd.Context(), opts, func(s *logserver.Server) { fmt.Fprintln(c.Stdout, "ready", s) })
+			})
 		},
 	}
 	homeFlag(cmd, &dir)

@@ -19,7 +19,9 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/config"
+	"ledgerd/node/home"
 	"ledgerd/node/supervisor"
+	"ledgerd/node/support"
 )
 
 // Serve runs a node of the program until ctx ends. It calls opened after the node has opened and
@@ -56,6 +58,8 @@ func (c Console) serve(ctx context.Context, opts node.Options, opened func()) er
 func (c Console) complete(opts node.Options, level slog.Leveler) (_ node.Options, err error) {
 	if opts.Logger, err = NewLogger(c.Stderr, opts.Config.Log.Format, level); err != nil {
 		return opts, err
+	} else if c.recorder != nil {
+		opts.Logger = slog.New(slog.NewMultiHandler(opts.Logger.Handler(), c.recorder))
 	}
 	opts.Program, opts.Version, opts.Fatal = c.Program, ReadVersion().Version, c.die(opts.Logger)
 	tuneCollector(opts.Config, c.Getenv)
@@ -65,6 +69,18 @@ func (c Console) complete(opts node.Options, level slog.Leveler) (_ node.Options
 		}
 	}
 	return opts, nil
+}
+
+// recorded calls run with a Console that keeps the messages of a node in its home, and also records how run has ended.
+func (c Console) recorded(h home.Home, run func(Console) error) error {
+	recorder := support.Record(h)
+	defer recorder.Close()
+	c.recorder = recorder
+	err := run(c)
+	if err != nil {
+		slog.New(recorder).Error("the process ends", "code", CodeOf(err), "err", err)
+	}
+	return err
 }
 
 // reloadOnHangup reads config.toml again at each SIGHUP, until stop is called. defaults returns the

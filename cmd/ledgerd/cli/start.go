@@ -33,13 +33,15 @@ defaults. Otherwise they refuse a flag that differs from config.toml, and print 
   ledgerd start --home ./node --genesis genesis.json --fingerprint 5be1…
   LEDGERD_LOG_LEVEL=debug ledgerd start --home ./node`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.startingNode(cmd, f)
-			if err != nil {
-				return err
-			}
-			opts.Without = without
-			defer c.reloadOnHangup(opts, c.Program.Config)()
-			return c.serve(cmd.Context(), opts, func() {})
+			return c.recorded(home.Home(f.dir), func(c Console) error {
+				opts, err := c.startingNode(cmd, f)
+				if err != nil {
+					return err
+				}
+				opts.Without = without
+				defer c.reloadOnHangup(opts, c.Program.Config)()
+				return c.serve(cmd.Context(), opts, func() {})
+			})
 		},
 	}
 	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`; the node still orders the log")
