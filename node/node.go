@@ -340,6 +340,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]engine.Engine
 		MaxWork:      n.maxWork,
 		Large:        n.large,
 		Control:      []string{access.App},
+		Attempt:      virtual.AttemptOptions{AwaitAll: n.apps.AwaitAll},
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",

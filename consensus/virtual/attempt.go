@@ -32,20 +32,21 @@ type Attempt struct {
 	next    consensus.Segment // without its place in the log
 	at      consensus.LSN
 
-	stage    Stage
-	seal     *consensus.Record // the Seal, once it is appended
-	unsealed bool              // the last append of seal has failed; the Seal may still be in the log
-	again    time.Time         // when seal may be appended again
-	members  []*nextMember     // and log servers, in the order of Spec.Nodes
-	agreed   []*nextMember     // the best set of them that agree and reach each other
-	begun    time.Time
-	tried    time.Time // when every member had answered once, with or without an error
-	enough   time.Time // when a quorum was ready
-	sealed   time.Time // when this node saw the Seal
-	ordering time.Time // when this node saw the new segment order
-	base     consensus.LSN
-	started  bool // a member reports that the new segment orders
-	result   error
+	stage     Stage
+	seal      *consensus.Record // the Seal, once it is appended
+	unsealed  bool              // the last append of seal has failed; the Seal may still be in the log
+	again     time.Time         // when seal may be appended again
+	members   []*nextMember     // and log servers, in the order of Spec.Nodes
+	agreed    []*nextMember     // the best set of them that agree and reach each other
+	awaitsAll string            // the result of AttemptOptions.AwaitAll
+	begun     time.Time
+	tried     time.Time // when every member had answered once, with or without an error
+	enough    time.Time // when a quorum was ready
+	sealed    time.Time // when this node saw the Seal
+	ordering  time.Time // when this node saw the new segment order
+	base      consensus.LSN
+	started   bool // a member reports that the new segment orders
+	result    error
 }
 
 // A Stage of an Attempt.
@@ -78,7 +79,7 @@ type nextMember struct {
 	ready  *consensus.Ready
 	err    error
 	lost   bool // the member cannot get ready in this attempt
-	needed bool // the Seal waits for the member (AttemptOptions.AwaitNew)
+	needed bool // the Seal waits for the member (AttemptOptions.AwaitNew and AwaitAll)
 	over   bool // the member has the new segment in its segment list
 }
 
@@ -95,6 +96,9 @@ type AttemptOptions struct {
 	// one is not. Such a member could not vote in the segment, because its disk has no permission to
 	// vote.
 	AwaitNew bool
+	// AwaitAll does the same for all members, if it returns a reason. Otherwise a quorum outvotes a
+	// silent member, whose Application.Fit might have refused the segment. May be nil.
+	AwaitAll func(next consensus.Segment) (reason string)
 	// Address returns the address at which the next members reach a member, for errors. Default:
 	// its PeerAddress.
 	Address func(consensus.Member) string
@@ -170,6 +174,12 @@ func NewAttempt(opts AttemptOptions, segments []consensus.Segment, q consensus.R
 	}
 	if err := q.Check(a.seg, at, now); err != nil {
 		return nil, err
+	}
+	if opts.AwaitAll != nil {
+		a.awaitsAll = opts.AwaitAll(a.next)
+	}
+	for _, m := range a.members {
+		m.needed = m.needed || a.awaitsAll != "" && !a.isServer(m) && len(m.NodeKey) > 0
 	}
 	return a, q.Authorised(a.seg, sigs)
 }
@@ -373,8 +383,11 @@ func (a *Attempt) awaits(now time.Time) bool {
 		return m.needed && (m.ready == nil || len(a.agreed) > 0 && !m.ready.Agrees(*a.agreed[0].ready))
 	})
 	if slices.ContainsFunc(late, func(m *nextMember) bool { return m.lost || m.ready != nil || now.Sub(a.begun) >= a.opts.Timeout }) {
-		a.abandon(fmt.Errorf("%s would not vote, because a new member must run and catch up first; then send the same request again\n%w",
-			a.request.Spec.Names(setOf(late)), a.unready()))
+		why := "would not vote, because a new member must run and catch up first; then send the same request again"
+		if a.awaitsAll != "" {
+			why = "must answer, because " + a.awaitsAll
+		}
+		a.abandon(fmt.Errorf("%s %s\n%w", a.request.Spec.Names(setOf(late)), why, a.unready()))
 	}
 	return len(late) > 0
 }

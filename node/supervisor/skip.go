@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,13 +15,40 @@ import (
 	"ledgerd/rpc/logapi"
 )
 
-// canSkip returns why this node could not carry out a skip that the last segment adds.
-func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, app string) error {
+// addedSkip returns the entry that an application is to skip from the last of the segments on, or 0.
+func addedSkip(segments []consensus.Segment, app string) (lsn consensus.LSN, forced bool) {
 	skipped := apply.Skipped(segments, app)
 	if len(skipped) <= len(apply.Skipped(segments[:len(segments)-1], app)) {
+		return 0, false
+	}
+	return skipped[len(skipped)-1], strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix)
+}
+
+// AwaitAll implements virtual.AttemptOptions.AwaitAll. Each member must check a skip without force, because the
+// application may have gone on at that member alone. The votes protect the entries after a skipped atomic entry.
+func (s *Supervisor) AwaitAll(next consensus.Segment) (reason string) {
+	segments := append(slices.Clone(s.log.Segments()), next)
+	for _, app := range slices.Sorted(maps.Keys(next.Spec.Apps)) {
+		lsn, forced := addedSkip(segments, app)
+		if lsn == 0 || forced {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), decisionWait)
+		entries, err := s.log.Read(ctx, lsn, lsn+1)
+		if cancel(); err != nil || !consensus.IsAtomic(entries[0].Record.App) {
+			return fmt.Sprintf("%s may have acknowledged later writes there, which a skip may lose; start the member, or accept that with %[1]s.%s=%d%s",
+				app, apps.SkipParam, lsn, apps.ForceSuffix)
+		}
+	}
+	return ""
+}
+
+// canSkip returns why this node could not carry out a skip that the last segment adds.
+func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, app string) error {
+	lsn, forced := addedSkip(segments, app)
+	if lsn == 0 {
 		return nil
 	}
-	lsn := skipped[len(skipped)-1]
 	entries, err := s.log.Read(ctx, lsn, lsn+1)
 	if err != nil {
 		return fmt.Errorf("cannot skip lsn %d: %w", lsn, err)
@@ -29,7 +57,6 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	if !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
-	forced := strings.HasSuffix(consensus.Params(segments, app, segments[len(segments)-1].Epoch)[apps.SkipParam], apps.ForceSuffix)
 	mayGoOn := func(a logapi.AppStatus) bool {
 		return a.Name == app && (a.Err == nil || errors.Is(a.Err, apply.ErrWaits))
 	}

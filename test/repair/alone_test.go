@@ -100,6 +100,27 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 	n.awaitKey(0, "old", "value")
 }
 
+// TestSkipWithAbsentMember: the application has failed on a quorum, and has acknowledged a later write at a member that is down.
+func TestSkipWithAbsentMember(t *testing.T) {
+	testenv.Shard(t, "faults") // the attempt waits 30 s for the member
+	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
+	for _, frail := range n.Nodes[:2] {
+		frail.Env = append(frail.Env, "FRAIL=1")
+		n.Stop(frail)
+		n.Start(frail)
+	}
+	testenv.Retry(t, "the counters are ready", func() error { return n.ready(2, counter.App) })
+	require.NoError(t, n.add(2, "frail"))
+	require.NoError(t, n.add(2, "frail"))
+	lsn := n.awaitProblem(0, counter.App, "planted")
+	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
+	n.Stop(n.Nodes[2])
+	require.Contains(t, n.skip(counter.App, lsn), "node2 must answer, because counter may have acknowledged later writes there")
+	n.Start(n.Nodes[2])
+	require.Contains(t, n.skip(counter.App, lsn), "may lose their acknowledged writes")
+	n.awaitCounter(2, "frail", 2)
+}
+
 // TestSkipWithDamagedSnapshot: the only snapshot before the record is damaged, so the skip would leave
 // the node without a state.
 func TestSkipWithDamagedSnapshot(t *testing.T) {
