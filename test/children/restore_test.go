@@ -154,7 +154,7 @@ func TestParentIsGone(t *testing.T) {
 	c.Reconfigure("--app-param", skip)
 	c.Kill()
 	c.Start()
-	require.Len(t, c.status(node).Open, 1)
+	testenv.Eventually(t, "the commit stays open after an attempt", func() bool { open := c.status(node).Open; return len(open) == 1 && open[0].Reason != "" })
 	c.Reconfigure("--app-param", skip+",force")
 	require.Empty(t, keys(t, node))
 	c.lines[0].cut.Store(false)

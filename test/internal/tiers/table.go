@@ -128,7 +128,7 @@ var shards = []part{
 	},
 	{
 		name: "children", about: "commits of private networks with their parent, through kills, pauses, switches and restores of both",
-		folders: words("apps/children apps/parent test/children"),
+		folders: words("apps/children apps/parent test/children"), before: words("client-programs"),
 	},
 	{
 		name: "faults", about: "bad input, greedy clients, rights, damaged files, failing applications, and the size of a home",
