@@ -45,7 +45,7 @@ func Kind(dial func(url string, s *Settings) (Node, error)) apps.Kind {
 type Settings struct {
 	URLs      []string `setting:"urls" doc:"URLs of the JSON-RPC ports of this organisation's own nodes in the parent. This node believes their answers, and uses the first one that works."`
 	TokenFile string   `setting:"token_file,file" doc:"File with the token of a client of the parent. It needs children:write, and the rights for the writes of the commits."`
-	CA        string   `setting:"ca,file" doc:"File with the certificates of these nodes in PEM, whose keys are then trusted, or with an authority that only your organisation controls. Empty: the system's authorities."`
+	CA        string   `setting:"ca,file" doc:"File with the certificates of these nodes in PEM, whose keys are then trusted. A file with only authorities trusts what they issue, so use only your organisation's. Empty: the system's authorities."`
 }
 
 // CheckSettings refuses an address that is no URL.

@@ -41,27 +41,39 @@ func Dial(address string, s *parent.Settings) (parent.Node, error) {
 	return client{jsonrpc.NewClient(address, opts)}, nil
 }
 
-// verify accepts the chain of a server that has the key of a certificate in a file, or to whose host one of those has issued
-// the chain. So a file with only the node's certificate outlasts a renewal, and trusts no authority, which may belong to
-// another organisation.
+// verify accepts the chain of a server that has the key of a node's certificate in a file, which outlasts a renewal. Only
+// if the file has no such certificate do its authorities count. The consortium's authority may belong to another
+// organisation, and a node's tls.crt includes it.
 func verify(chain []*x509.Certificate, host, file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return fmt.Errorf("parent.ca: %w", err)
 	}
 	opts := x509.VerifyOptions{DNSName: host, Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	var pinned, self bool
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && bytes.Equal(c.RawSubjectPublicKeyInfo, chain[0].RawSubjectPublicKeyInfo) {
-			return nil
-		} else if err == nil {
+		switch c, err := x509.ParseCertificate(block.Bytes); {
+		case err != nil:
+			return fmt.Errorf("parent.ca: %s: %w", file, err)
+		case c.IsCA:
+			self = self || c.Equal(chain[0])
 			opts.Roots.AddCert(c)
+		case bytes.Equal(c.RawSubjectPublicKeyInfo, chain[0].RawSubjectPublicKeyInfo):
+			return nil
+		default:
+			pinned = true
 		}
+	}
+	if pinned {
+		return fmt.Errorf("parent.ca: %s does not have the server's key; if your node has a new one, run `ledgerd parent connect`", file)
+	} else if self { // OpenSSL marks a self-signed certificate as an authority
+		return nil
 	}
 	for _, c := range chain[1:] {
 		opts.Intermediates.AddCert(c)
 	}
 	if _, err := chain[0].Verify(opts); err != nil {
-		return fmt.Errorf("parent.ca: %s does not have the server's key; if your node has a new one, run `ledgerd parent connect`: %w", file, err)
+		return fmt.Errorf("parent.ca: %s: %w", file, err)
 	}
 	return nil
 }

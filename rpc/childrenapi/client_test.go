@@ -3,12 +3,20 @@ package childrenapi
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/testenv"
 )
+
+func read(t *testing.T, file string) []byte {
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	return text
+}
 
 // TestVerify: the holder of the consortium's authority cannot pose as a child's own node.
 func TestVerify(t *testing.T) {
@@ -26,6 +34,10 @@ func TestVerify(t *testing.T) {
 	require.NoError(t, verify(own, "127.0.0.1", file))
 	require.NoError(t, verify(renewed, "127.0.0.1", file))
 	require.ErrorContains(t, verify(append(impostor, own...), "127.0.0.1", file), "does not have the server's key")
+	both := filepath.Join(t.TempDir(), "parent.crt")
+	require.NoError(t, os.WriteFile(both, append(read(t, authority.File), read(t, file)...), 0o600))
+	require.NoError(t, verify(own, "127.0.0.1", both))
+	require.Error(t, verify(impostor, "127.0.0.1", both), "an authority does not count beside a node's certificate")
 	require.NoError(t, verify(impostor, "127.0.0.1", authority.File), "the operator may trust an authority")
 	require.Error(t, verify(impostor, "other.test", authority.File))
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -176,10 +177,13 @@ func (c connection) lines() []string {
 // admit writes the files with which a child's node reaches this one, tries them, and names them in s.
 func (p *parentNode) admit(ctx context.Context, child home.Home, s *parent.Settings) (made connection, err error) {
 	made = connection{Network: p.Genesis.ID, URL: p.url.String()}
+	if !slices.Contains(s.URLs, made.URL) { // otherwise the operator's further nodes stay
+		s.URLs = []string{made.URL}
+	}
 	var trial parent.Settings
 	if s.CA, s.TokenFile = "", ""; p.Config.RPC.Cert != "" {
 		s.CA, trial.CA = caFile, child.File(caFile)
-		if err := p.writeCA(trial.CA); err != nil {
+		if err := p.writeCA(trial.CA, len(s.URLs) > 1); err != nil {
 			return made, err
 		}
 	}
@@ -192,9 +196,6 @@ func (p *parentNode) admit(ctx context.Context, child home.Home, s *parent.Setti
 			return made, err
 		}
 		made.Client, made.Rights = client.Name, client.Rights
-	}
-	if !slices.Contains(s.URLs, made.URL) { // otherwise the operator's further nodes stay
-		s.URLs = []string{made.URL}
 	}
 	if _, err := askOffer(ctx, made.URL, &trial); err != nil {
 		return made, fmt.Errorf("the child cannot use %s: %w", made.URL, err)
@@ -215,8 +216,8 @@ func askOffer(ctx context.Context, address string, s *parent.Settings) (offer ou
 	return offer, err
 }
 
-// writeCA makes the node's own certificate the first one in a file. The others are the operator's, and stay.
-func (p *parentNode) writeCA(file string) error {
+// writeCA writes the node's own certificate into a file. With further, the file keeps the certificates of other nodes.
+func (p *parentNode) writeCA(file string, further bool) error {
 	pair, err := tls.LoadX509KeyPair(p.Config.RPC.Cert, p.Config.RPC.Key)
 	if err != nil {
 		return err
@@ -225,8 +226,14 @@ func (p *parentNode) writeCA(file string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	_, others := pem.Decode(old)
-	return home.WriteFile(file, append(authority.PEM(pair.Leaf.Raw), others...), 0o644)
+	owner := func(c *x509.Certificate) string { return fmt.Sprint(c.Subject, c.DNSNames, c.IPAddresses) }
+	text := authority.PEM(pair.Leaf.Raw)
+	for block, rest := pem.Decode(old); further && block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA && owner(c) != owner(pair.Leaf) {
+			text = append(text, authority.PEM(c.Raw)...)
+		}
+	}
+	return home.WriteFile(file, text, 0o644)
 }
 
 // addClient gives the client of a child's node a new token. All members see its name. So the name is a hash of the
