@@ -22,7 +22,7 @@ import (
 // Sources say where the parts of a bundle come from.
 type Sources struct {
 	node.Options       // with Program, Home, Genesis and Config
-	Invalid      error // of loading the settings, or nil
+	Invalid      error // of loading them. With one, the bundle has only the version and the messages
 	Build        any   // describes the program, in JSON
 	// Ask asks the running node. It is nil for a log server.
 	Ask doctor.Ask
@@ -33,6 +33,8 @@ type Sources struct {
 // ProfileTime is the time for which a bundle samples the CPU.
 const ProfileTime = 5 * time.Second
 
+const metricsPath = "/metrics"
+
 // A part is one file of a bundle.
 type part struct {
 	name   string
@@ -40,18 +42,35 @@ type part struct {
 }
 
 func (s Sources) parts() []part {
-	page := func(path string) func(context.Context) ([]byte, error) {
-		return func(ctx context.Context) ([]byte, error) { return s.Get(ctx, path) }
-	}
 	parts := []part{
 		{"version.json", func(context.Context) ([]byte, error) { return json.MarshalIndent(s.Build, "", "  ") }},
-		{"settings.toml", s.settings},
 		{"messages.jsonl", func(context.Context) ([]byte, error) { return readMessages(s.Home) }},
-		{"metrics.txt", s.metrics},
-		{"goroutine.pprof", page("/debug/pprof/goroutine")},
-		{"heap.pprof", page("/debug/pprof/heap")},
-		{"cpu.pprof", page(fmt.Sprintf("/debug/pprof/profile?seconds=%.0f", ProfileTime.Seconds()))},
 	}
+	if s.Invalid != nil { // the default ports may belong to another node
+		return append(parts, part{"the settings, and all parts that need them", func(context.Context) ([]byte, error) { return nil, s.Invalid }})
+	}
+	var silence error // a node that hangs costs one timeout
+	page := func(path string) func(context.Context) ([]byte, error) {
+		return func(ctx context.Context) ([]byte, error) {
+			if silence != nil {
+				return nil, silence
+			}
+			text, err := s.Get(ctx, path)
+			if path == metricsPath { // one collector may hang alone
+				return redactMetrics(text), err
+			} else if errors.Is(err, context.DeadlineExceeded) {
+				silence = err
+			}
+			return text, err
+		}
+	}
+	parts = append(parts,
+		part{"settings.toml", s.settings},
+		part{"goroutine.pprof", page("/debug/pprof/goroutine")},
+		part{"metrics.txt", page(metricsPath)},
+		part{"heap.pprof", page("/debug/pprof/heap")},
+		part{"cpu.pprof", page(fmt.Sprintf("/debug/pprof/profile?seconds=%.0f", ProfileTime.Seconds()))},
+	)
 	if s.Ask != nil {
 		parts = append(parts, part{"status.json", s.status}, part{"doctor.json", s.doctor})
 	}
@@ -95,11 +114,6 @@ func (s Sources) settings(context.Context) ([]byte, error) {
 	return toml.Marshal(mapTexts("", sections, redactSetting))
 }
 
-func (s Sources) metrics(ctx context.Context) ([]byte, error) {
-	text, err := s.Get(ctx, "/metrics")
-	return redactMetrics(text), err
-}
-
 // ask is Sources.Ask without the texts of applications: the reasons of their failures, their notices, and the parameters
 // that are neither numbers nor switches, because a policy has the names of keys and topics.
 func (s Sources) ask(ctx context.Context) (doctor.Answer, error) {
@@ -139,10 +153,7 @@ func (s Sources) status(ctx context.Context) ([]byte, error) {
 }
 
 func (s Sources) doctor(ctx context.Context) ([]byte, error) {
-	if s.Invalid != nil { // it may quote the file
-		s.Invalid = errors.New("the settings or the node's key are invalid; `ledgerd doctor` prints why")
-	}
-	report := doctor.Examine(ctx, s.Options, s.Invalid, s.ask)
+	report := doctor.Examine(ctx, s.Options, nil, s.ask)
 	for i, f := range report {
 		if f.Check == "policy" {
 			report[i].Text = withheld

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -14,6 +17,7 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/consensus"
+	"ledgerd/node/config"
 )
 
 // withheld stands for a text that may have a secret or a user's data.
@@ -26,10 +30,11 @@ var scrubbed = []struct {
 }{
 	{regexp.MustCompile(`(?s)(stopped at lsn \d+|does not run|dry run of rules \d+ of \S+): .*`), "$1: " + withheld},
 	{regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*(?:"|$)`), withheld},
-	{regexp.MustCompile(`(\w://)(?:[^\s/]*@)?([^\s/?#]*)\S*`), "$1$2"},
+	{regexp.MustCompile(`(\w://)(?:\S*@)?([^\s/?#]*)\S*`), "$1$2"},
+	{regexp.MustCompile(`\b(user|database)=\S+`), "$1=" + withheld},
 }
 
-// scrub removes an application's reason for a failure, each quotation, and all of a URL but its scheme and host.
+// scrub removes an application's reason for a failure, each quotation, the login at a database, and all of a URL but its scheme and host.
 func scrub(text string) string {
 	for _, s := range scrubbed {
 		text = s.pattern.ReplaceAllString(text, s.by)
@@ -88,6 +93,11 @@ func redactValue(key string, v slog.Value, blind bool) slog.Value {
 // sourceLine matches the places in a goroutine's stack, but not the arguments.
 var sourceLine = regexp.MustCompile(`[\w.@-]+/\w+\.go:\d+`)
 
+var (
+	plainFile = regexp.MustCompile(`^[\w-]{1,20}\.[a-z]{1,5}$`) // and not a key that was pasted in place of its file's name
+	plainKey  = regexp.MustCompile(`^[\w.\[\]]{1,48}$`)
+)
+
 // causeOf describes an error whose text is withheld, as far as its kind is known.
 func causeOf(err error) string {
 	words := []string{withheld}
@@ -96,8 +106,14 @@ func causeOf(err error) string {
 			words = append(words, cause.Error())
 		}
 	}
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && plainFile.MatchString(filepath.Base(failed.Path)) {
+		words = append(words, failed.Op+" "+filepath.Base(failed.Path))
+	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		words = append(words, errno.Error())
+	}
+	if invalid, ok := errors.AsType[*config.Error](err); ok {
+		words = append(words, (&config.Error{Key: plainKey.FindString(invalid.Key), Line: invalid.Line, Reason: "invalid in config.toml"}).Error())
 	}
 	var sql interface{ SQLState() string }
 	if errors.As(err, &sql) {
@@ -125,20 +141,25 @@ func mapTexts(key string, value any, f func(key, text string) string) any {
 
 var (
 	secretSetting = regexp.MustCompile(`(password|secret|token)$`)
+	// plainValue matches a word, an amount, an address, and a URL without a login.
+	plainValue = regexp.MustCompile(`^([\w.*{}/-]{0,24}|[\w.\[\]:-]*:\d{1,5}|https?://[\w.\[\]:-]+([/?][^\s@]*)?)$`)
 	// An assignment is an element of a list such as postgres.settings. A name with a dot belongs to an extension or to a user.
-	assignment      = regexp.MustCompile(`(?s)^\s*([\w.-]*)\s*[=\s].*`)
-	plainAssignment = regexp.MustCompile(`^[\w-]+\s*=\s*('?(-?[\d.]+[a-zA-Z]{0,3}|on|off)'?|https?://\S+)$`)
+	assignment = regexp.MustCompile(`(?s)^([a-z][\w.-]{0,40}) ?= ?'?(.*?)'?$`)
 )
 
-// redactSetting returns the value of a setting without a secret.
+// redactSetting returns the value of a setting if it has a known form or names a file. A mistyped value may be a secret.
 func redactSetting(key, value string) string {
-	switch {
+	_, absent := os.Stat(value)
+	switch parts := assignment.FindStringSubmatch(value); {
 	case secretSetting.MatchString(key):
-		return withheld
-	case !plainAssignment.MatchString(value):
-		value = assignment.ReplaceAllString(value, "$1="+withheld)
+	case absent == nil || plainValue.MatchString(value):
+		return scrub(value)
+	case parts != nil && strings.Contains(parts[1], "."):
+		return parts[1] + "=" + withheld
+	case parts != nil:
+		return parts[1] + "=" + redactSetting(parts[1], parts[2])
 	}
-	return scrub(value)
+	return withheld
 }
 
 var (

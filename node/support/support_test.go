@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"runtime/debug"
@@ -16,6 +17,7 @@ import (
 
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
+	"ledgerd/node/config"
 	"ledgerd/node/home"
 )
 
@@ -36,11 +38,13 @@ func TestMessages(t *testing.T) {
 		{[]any{"part", "backup", "err", fmt.Errorf("snapshot: %w", stop)}, `"snapshot: application kv stopped at lsn 7: [withheld]"`},
 		{[]any{"part", "log", "err", errors.New("dry run of rules 3 of kv: wheat")}, `"dry run of rules 3 of kv: [withheld]"`},
 		{[]any{"part", "log", "err", errors.New(`kv: the prefix "wheat \" wheat" overlaps "wheat…`)}, `"kv: the prefix [withheld] overlaps [withheld]"`},
-		{[]any{"part", "backup", "err", errors.New("get https://me:wheat@s3.test:9000/wheat?key=wheat fails")}, `"get https://s3.test:9000 fails"`},
+		{[]any{"part", "backup", "err", errors.New("get https://me:wheat/wheat@s3.test:9000/wheat?key=wheat fails")}, `"get https://s3.test:9000 fails"`},
 		{[]any{"part", "log", "module", "consensus", "block", "wheat"}, `"block":"[withheld]"`},
 		{[]any{"part", "topics", "topic", "wheat", "lsn", consensus.LSN(3), "took", time.Second}, `"topic":"[withheld]","lsn":3,"took":"1s"`},
 		{[]any{"part", "kv", "err", fmt.Errorf("wheat: %w", errors.Join(consensus.ErrFailed, syscall.EIO))}, `"[withheld]: storage failed: input/output error"`},
 		{[]any{"err", stop, "list", []string{"wheat"}, slog.Group("row", "name", "wheat")}, `"err":"[withheld]: application stopped","list":"[withheld]","row":"[withheld]"`},
+		{[]any{"err", &fs.PathError{Op: "open", Path: "/wheat/backup.key", Err: syscall.ENOENT}}, `"[withheld]: open backup.key: no such file or directory"`},
+		{[]any{"err", &config.Error{Key: "rpc.listen", Line: 4, Reason: "wheat"}}, `"[withheld]: rpc.listen (line 4): invalid in config.toml"`},
 		{[]any{"panic", "wheat", "stack", "wheat(0x77)\n" + string(debug.Stack())}, `support/support_test.go:`},
 	} {
 		h := newHome(t)
@@ -93,12 +97,19 @@ func TestSettings(t *testing.T) {
 	for value, want := range map[string]string{
 		"127.0.0.1:8545":                       "127.0.0.1:8545",
 		"shared_buffers=1GB":                   "shared_buffers=1GB",
-		"jit = off":                            "jit = off",
+		"jit = off":                            "jit=off",
 		"app.pin=1234":                         "app.pin=[withheld]",
-		"ssl_passphrase_command 'echo wheat'":  "ssl_passphrase_command=[withheld]",
+		"primary_conninfo='password=wheat'":    "primary_conninfo=password=[withheld]",
+		"ssl_passphrase_command 'echo wheat'":  withheld,
 		"jit=on\nprimary_conninfo='wheat'":     "jit=[withheld]",
-		"first=https://me:wheat@w.test/wheat":  "first=https://w.test",
+		"app.key: wheat":                       withheld,
+		"# the old password is wheat":          withheld,
+		"first=https://w.test/wheat":           "first=https://w.test",
 		"https://node.test:8545/wheat?a=wheat": "https://node.test:8545",
+		"https://me:whe/at@s3.test/b":          withheld,
+		"me:wheat@s3.test/b":                   withheld,
+		"/home/" + strings.Repeat("5e", 32):    withheld,
+		"/":                                    "/",
 	} {
 		require.Equal(t, want, redactSetting("list", value))
 	}

@@ -81,6 +81,11 @@ func TestSupportBundle(t *testing.T) {
 	require.Contains(t, warnings, "the bundle lacks metrics.txt")
 	want["doctor.json"], want["missing.txt"] = "is stopped", "status.json: [withheld]: connection refused"
 	check(files, want)
+
+	require.NoError(t, os.WriteFile(node.Home+"/config.toml", []byte("[rpc]\nmax_body = \"hush\"\n"), 0o600))
+	n.Refused("start", "--home", node.Home)
+	files, _ = bundle(t, n, node.Home)
+	check(files, map[string]string{"version.json": `"go"`, "messages.jsonl": "rpc.max_body (line 2)", "missing.txt": "rpc.max_body (line 2)"})
 }
 
 func TestBundleOfALogServer(t *testing.T) {

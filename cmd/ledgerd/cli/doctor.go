@@ -125,8 +125,9 @@ func (c Console) supportBundle() *cobra.Command {
 		Use:   "support-bundle --home DIR",
 		Short: "Gather a node's status, settings, messages, metrics and profiles into one file, without secrets or data",
 		Long: `Writes a ZIP file that you can send with a request for help. Run the command on the machine of the node or log server in DIR,
-as its user and with its environment. It takes about ten seconds. If the node is stopped, the file has its settings, its last
-messages and the findings of doctor. The command warns of each part that it could not gather, and still succeeds.
+as its user and with its environment. It takes about ten seconds, or a minute if the node hangs. If the node is stopped,
+the file has its settings, its last messages and the findings of doctor. The command warns of each part that it could not
+gather, and still succeeds.
 
 The file has no key, token or password, and none of the applications' data or names. It does have the names and addresses
 of the nodes, and the paths of their files. All parts but the profiles are text, so you can read them before you send them.`,
@@ -136,7 +137,7 @@ of the nodes, and the paths of their files. All parts but the profiles are text,
 	f.Add(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		opts, invalid := c.loadAny(cmd, home.Home(f.home))
-		if opts.Program = c.Program; opts.Genesis == nil {
+		if opts.Program, opts.Home = c.Program, home.Home(f.home); f.home == "" || !opts.Home.Exists() {
 			return invalid
 		}
 		sources := support.Sources{Options: opts, Invalid: invalid, Build: ReadVersion(), Get: func(ctx context.Context, path string) ([]byte, error) {
