@@ -55,7 +55,8 @@ func (c Console) init() *cobra.Command {
 		Long: `Makes DIR with a commented config.toml, the genesis.json of the network and new keys. It overwrites nothing.
 
 --genesis names the genesis file of an existing network. For a new network of several hosts, make it with ` + "`ledgerd card`" + `
-and ` + "`ledgerd genesis`" + `; the node then serves all applications with TLS. Otherwise it serves the applications in --apps on loopback.
+and ` + "`ledgerd genesis`" + `; the node then serves all applications with TLS. Otherwise it serves the applications in --apps on loopback,
+but SQL only after you have set sql.listen.
 
 Every network needs an administrator. For a single node without --admin, the command makes DIR/admin.key.
 
