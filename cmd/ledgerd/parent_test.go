@@ -117,6 +117,13 @@ func TestChildren(t *testing.T) {
 	m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d --tls-ca books/parent.crt --token %s", port, leaked)
 	require.NoError(t, m.commit("books", "/bank-a/2"))
 
+	t.Log("with several URLs, the certificates belong to the operator")
+	m.edit("books/config.toml", "urls = [", `urls = ["https://127.0.0.1:1", `)
+	require.Contains(t, m.run(0, "parent connect --home books --parent node"), "nothing remains")
+	require.NoError(t, os.WriteFile("books/parent.crt", nil, 0o600))
+	require.Contains(t, m.run(cli.ExitError, "parent connect --home books --parent node"), "parent.crt has no certificate")
+	require.NoError(t, os.WriteFile("books/parent.crt", trusted, 0o600))
+
 	t.Log("the child loses its data")
 	stop()
 	require.NoError(t, os.RemoveAll("books/data"))

@@ -48,6 +48,8 @@ func verify(chain []*x509.Certificate, host, file string) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return fmt.Errorf("parent.ca: %w", err)
+	} else if block, _ := pem.Decode(text); block == nil {
+		return fmt.Errorf("parent.ca: %s has no certificate", file)
 	}
 	opts := x509.VerifyOptions{DNSName: host, Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	var pinned, self bool
@@ -65,7 +67,8 @@ func verify(chain []*x509.Certificate, host, file string) error {
 		}
 	}
 	if pinned {
-		return fmt.Errorf("parent.ca: %s does not have the server's key; if your node has a new one, run `ledgerd parent connect`", file)
+		return fmt.Errorf("parent.ca: %s has no certificate with the server's key and without CA:TRUE; if your node has a new key, replace its old certificate there, "+
+			"which `ledgerd parent connect` does if parent.urls has only that node", file)
 	} else if self { // OpenSSL marks a self-signed certificate as an authority
 		return nil
 	}

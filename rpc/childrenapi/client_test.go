@@ -33,7 +33,7 @@ func TestVerify(t *testing.T) {
 
 	require.NoError(t, verify(own, "127.0.0.1", file))
 	require.NoError(t, verify(renewed, "127.0.0.1", file))
-	require.ErrorContains(t, verify(append(impostor, own...), "127.0.0.1", file), "does not have the server's key")
+	require.ErrorContains(t, verify(append(impostor, own...), "127.0.0.1", file), "no certificate with the server's key")
 	both := filepath.Join(t.TempDir(), "parent.crt")
 	require.NoError(t, os.WriteFile(both, append(read(t, authority.File), read(t, file)...), 0o600))
 	require.NoError(t, verify(own, "127.0.0.1", both))

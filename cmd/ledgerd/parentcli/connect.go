@@ -7,8 +7,6 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -181,9 +179,17 @@ func (p *parentNode) admit(ctx context.Context, child home.Home, s *parent.Setti
 		s.URLs = []string{made.URL}
 	}
 	var trial parent.Settings
-	if s.CA, s.TokenFile = "", ""; p.Config.RPC.Cert != "" {
+	switch s.TokenFile = ""; {
+	case len(s.URLs) > 1: // only the operator knows which certificate belongs to which node
+		trial.CA = s.CA
+		if relative, err := filepath.Rel(string(child), s.CA); err == nil && filepath.IsLocal(relative) {
+			s.CA = relative // as config.toml has it
+		}
+	case p.Config.RPC.Cert == "":
+		s.CA = ""
+	default:
 		s.CA, trial.CA = caFile, child.File(caFile)
-		if err := p.writeCA(trial.CA, len(s.URLs) > 1); err != nil {
+		if err := p.writeCA(trial.CA); err != nil {
 			return made, err
 		}
 	}
@@ -216,24 +222,13 @@ func askOffer(ctx context.Context, address string, s *parent.Settings) (offer ou
 	return offer, err
 }
 
-// writeCA writes the node's own certificate into a file. With further, the file keeps the certificates of other nodes.
-func (p *parentNode) writeCA(file string, further bool) error {
+// writeCA replaces a file by the node's own certificate, without its authority.
+func (p *parentNode) writeCA(file string) error {
 	pair, err := tls.LoadX509KeyPair(p.Config.RPC.Cert, p.Config.RPC.Key)
 	if err != nil {
 		return err
 	}
-	old, err := os.ReadFile(file)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	owner := func(c *x509.Certificate) string { return fmt.Sprint(c.Subject, c.DNSNames, c.IPAddresses) }
-	text := authority.PEM(pair.Leaf.Raw)
-	for block, rest := pem.Decode(old); further && block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA && owner(c) != owner(pair.Leaf) {
-			text = append(text, authority.PEM(c.Raw)...)
-		}
-	}
-	return home.WriteFile(file, text, 0o644)
+	return home.WriteFile(file, authority.PEM(pair.Leaf.Raw), 0o644)
 }
 
 // addClient gives the client of a child's node a new token. All members see its name. So the name is a hash of the
