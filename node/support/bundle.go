@@ -107,11 +107,17 @@ func Write(ctx context.Context, w io.Writer, s Sources) (lacks []error, err erro
 
 // settings returns the settings that differ from their defaults. Config.TOML leaves out the tables [[host]].
 func (s Sources) settings(context.Context) ([]byte, error) {
-	var sections map[string]any
-	if err := toml.Unmarshal(s.Config.TOML(), &sections); err != nil {
+	sections, err := s.mapSettings(redactSetting)
+	if err != nil {
 		return nil, err
 	}
-	return toml.Marshal(mapTexts("", sections, redactSetting))
+	return toml.Marshal(sections)
+}
+
+func (s Sources) mapSettings(f func(key, value string) string) (any, error) {
+	var sections map[string]any
+	err := toml.Unmarshal(s.Config.TOML(), &sections)
+	return mapTexts("", sections, f), err
 }
 
 // ask is Sources.Ask without the texts of applications: the reasons of their failures, their notices, and the parameters
@@ -146,7 +152,7 @@ func (s Sources) status(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return scrubJSON(struct {
+	return s.scrubJSON(struct {
 		logapi.Status
 		Progress logapi.Positions `json:"progress"`
 	}{a.Status, a.Progress})
@@ -159,11 +165,21 @@ func (s Sources) doctor(ctx context.Context) ([]byte, error) {
 			report[i].Text = withheld
 		}
 	}
-	return scrubJSON(report)
+	return s.scrubJSON(report)
 }
 
-// scrubJSON returns the JSON of a value, with each text scrubbed.
-func scrubJSON(value any) ([]byte, error) {
+// scrubJSON returns the JSON of a value, with each text scrubbed. A text may also repeat a setting that the bundle withholds.
+func (s Sources) scrubJSON(value any) ([]byte, error) {
+	var pairs []string
+	if _, err := s.mapSettings(func(key, value string) string {
+		if safe := redactSetting(key, value); safe != value {
+			pairs = append(pairs, value, safe)
+		}
+		return value
+	}); err != nil {
+		return nil, err
+	}
+	settings := strings.NewReplacer(pairs...)
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
@@ -174,5 +190,5 @@ func scrubJSON(value any) ([]byte, error) {
 	if err := decoder.Decode(&tree); err != nil {
 		return nil, err
 	}
-	return json.MarshalIndent(mapTexts("", tree, func(_, text string) string { return scrub(text) }), "", "  ")
+	return json.MarshalIndent(mapTexts("", tree, func(_, text string) string { return scrub(settings.Replace(text)) }), "", "  ")
 }

@@ -31,6 +31,7 @@ var scrubbed = []struct {
 	{regexp.MustCompile(`(?s)(stopped at lsn \d+|does not run|dry run of rules \d+ of \S+): .*`), "$1: " + withheld},
 	{regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*(?:"|$)`), withheld},
 	{regexp.MustCompile(`(\w://)(?:\S*@)?([^\s/?#]*)\S*`), "$1$2"},
+	{regexp.MustCompile(`(:\d+)/\S+`), "$1"},
 	{regexp.MustCompile(`\b(user|database)=\S+`), "$1=" + withheld},
 }
 
@@ -113,7 +114,7 @@ func causeOf(err error) string {
 		words = append(words, errno.Error())
 	}
 	if invalid, ok := errors.AsType[*config.Error](err); ok {
-		words = append(words, (&config.Error{Key: plainKey.FindString(invalid.Key), Line: invalid.Line, Reason: "invalid in config.toml"}).Error())
+		words = append(words, (&config.Error{Key: plainKey.FindString(invalid.Key), Line: invalid.Line, Reason: "invalid setting"}).Error())
 	}
 	var sql interface{ SQLState() string }
 	if errors.As(err, &sql) {
@@ -140,9 +141,9 @@ func mapTexts(key string, value any, f func(key, text string) string) any {
 }
 
 var (
-	secretSetting = regexp.MustCompile(`(password|secret|token)$`)
+	secretSetting = regexp.MustCompile(`(password|secret|token|_key)$`)
 	// plainValue matches a word, an amount, an address, and a URL without a login.
-	plainValue = regexp.MustCompile(`^([\w.*{}/-]{0,24}|[\w.\[\]:-]*:\d{1,5}|https?://[\w.\[\]:-]+([/?][^\s@]*)?)$`)
+	plainValue = regexp.MustCompile(`^([\w.*{}-]{0,24}|[\w.\[\]:-]*:\d{1,5}|https?://[\w.\[\]:-]+([/?][^\s@]*)?)$`)
 	// An assignment is an element of a list such as postgres.settings. A name with a dot belongs to an extension or to a user.
 	assignment = regexp.MustCompile(`(?s)^([a-z][\w.-]{0,40}) ?= ?'?(.*?)'?$`)
 )

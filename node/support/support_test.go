@@ -39,12 +39,13 @@ func TestMessages(t *testing.T) {
 		{[]any{"part", "log", "err", errors.New("dry run of rules 3 of kv: wheat")}, `"dry run of rules 3 of kv: [withheld]"`},
 		{[]any{"part", "log", "err", errors.New(`kv: the prefix "wheat \" wheat" overlaps "wheat…`)}, `"kv: the prefix [withheld] overlaps [withheld]"`},
 		{[]any{"part", "backup", "err", errors.New("get https://me:wheat/wheat@s3.test:9000/wheat?key=wheat fails")}, `"get https://s3.test:9000 fails"`},
+		{[]any{"part", "log", "err", errors.New("postgres at db.test:5432/wheat user=wheat")}, `"postgres at db.test:5432 user=[withheld]"`},
 		{[]any{"part", "log", "module", "consensus", "block", "wheat"}, `"block":"[withheld]"`},
 		{[]any{"part", "topics", "topic", "wheat", "lsn", consensus.LSN(3), "took", time.Second}, `"topic":"[withheld]","lsn":3,"took":"1s"`},
 		{[]any{"part", "kv", "err", fmt.Errorf("wheat: %w", errors.Join(consensus.ErrFailed, syscall.EIO))}, `"[withheld]: storage failed: input/output error"`},
 		{[]any{"err", stop, "list", []string{"wheat"}, slog.Group("row", "name", "wheat")}, `"err":"[withheld]: application stopped","list":"[withheld]","row":"[withheld]"`},
 		{[]any{"err", &fs.PathError{Op: "open", Path: "/wheat/backup.key", Err: syscall.ENOENT}}, `"[withheld]: open backup.key: no such file or directory"`},
-		{[]any{"err", &config.Error{Key: "rpc.listen", Line: 4, Reason: "wheat"}}, `"[withheld]: rpc.listen (line 4): invalid in config.toml"`},
+		{[]any{"err", &config.Error{Key: "rpc.listen", Line: 4, Reason: "wheat"}}, `"[withheld]: rpc.listen (line 4): invalid setting"`},
 		{[]any{"panic", "wheat", "stack", "wheat(0x77)\n" + string(debug.Stack())}, `support/support_test.go:`},
 	} {
 		h := newHome(t)

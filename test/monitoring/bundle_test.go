@@ -77,9 +77,13 @@ func TestSupportBundle(t *testing.T) {
 	check(files, running)
 
 	n.Kill()
+	pasted := strings.Replace(read(t, node.Home+"/config.toml"), "[kv]", `[kv]
+cert = "tls.crt"
+key = "-----BEGIN PRIVATE KEY-----\nhush\n"`, 1)
+	require.NoError(t, os.WriteFile(node.Home+"/config.toml", []byte(pasted), 0o600))
 	files, warnings = bundle(t, n, node.Home)
 	require.Contains(t, warnings, "the bundle lacks metrics.txt")
-	want["doctor.json"], want["missing.txt"] = "is stopped", "status.json: [withheld]: connection refused"
+	want["doctor.json"], want["missing.txt"] = "with [withheld]: open", "status.json: [withheld]: connection refused"
 	check(files, want)
 
 	require.NoError(t, os.WriteFile(node.Home+"/config.toml", []byte("[rpc]\nmax_body = \"hush\"\n"), 0o600))
