@@ -118,7 +118,7 @@ func TestChildren(t *testing.T) {
 	require.NoError(t, m.commit("books", "/bank-a/2"))
 
 	t.Log("with several URLs, the certificates belong to the operator")
-	m.edit("books/config.toml", "urls = [", `urls = ["https://127.0.0.1:1", `)
+	m.edit("books/config.toml", "urls = [", `urls = ["https://127.0.0.1:1", `, `"parent.crt"`, `"../books/parent.crt"`)
 	require.Contains(t, m.run(0, "parent connect --home books --parent node"), "nothing remains")
 	require.NoError(t, os.WriteFile("books/parent.crt", nil, 0o600))
 	require.Contains(t, m.run(cli.ExitError, "parent connect --home books --parent node"), "parent.crt has no certificate")

@@ -182,9 +182,6 @@ func (p *parentNode) admit(ctx context.Context, child home.Home, s *parent.Setti
 	switch s.TokenFile = ""; {
 	case len(s.URLs) > 1: // only the operator knows which certificate belongs to which node
 		trial.CA = s.CA
-		if relative, err := filepath.Rel(string(child), s.CA); err == nil && filepath.IsLocal(relative) {
-			s.CA = relative // as config.toml has it
-		}
 	case p.Config.RPC.Cert == "":
 		s.CA = ""
 	default:
@@ -341,14 +338,22 @@ func writeSection(path string, s *parent.Settings) (changed bool, err error) {
 		TokenFile string   `toml:"token_file"`
 		CA        string   `toml:"ca"`
 	}
-	keys, _ := toml.Marshal(section(*s)) // only texts
-	has := func(text []byte) bool {
+	read := func(text []byte) (section, error) {
 		var file struct{ Parent section }
 		err := toml.Unmarshal(text, &file)
-		found, _ := toml.Marshal(file.Parent)
-		return err == nil && bytes.Equal(found, keys)
+		return file.Parent, err
 	}
 	old, err := os.ReadFile(path)
+	wanted := section(*s)
+	if before, _ := read(old); len(s.URLs) > 1 { // s has the operator's file relative to the working directory
+		wanted.CA = before.CA
+	}
+	keys, _ := toml.Marshal(wanted) // only texts
+	has := func(text []byte) bool {
+		found, err := read(text)
+		again, _ := toml.Marshal(found)
+		return err == nil && bytes.Equal(again, keys)
+	}
 	if err != nil || has(old) {
 		return false, err
 	}
