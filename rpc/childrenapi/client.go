@@ -30,7 +30,12 @@ func Dial(address string, s *parent.Settings) (parent.Node, error) {
 			return nil, err
 		}
 		opts.TLS.InsecureSkipVerify = true // VerifyConnection replaces the check
-		opts.TLS.VerifyConnection = func(c tls.ConnectionState) error { return verify(c.PeerCertificates, server.Hostname(), s.CA) }
+		opts.TLS.VerifyConnection = func(c tls.ConnectionState) error {
+			if err := verify(c.PeerCertificates, server.Hostname(), s.CA); err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: c.PeerCertificates, Err: err}
+			}
+			return nil
+		}
 	}
 	if s.TokenFile != "" {
 		opts.Token = func() (string, error) {
@@ -87,7 +92,8 @@ type client struct{ *jsonrpc.Client }
 func (c client) Commit(ctx context.Context, parts map[string]json.RawMessage) (any, error) {
 	var done committed
 	err := c.Call(ctx, &done, "log_commit", parts)
-	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	if failed, ok := errors.AsType[*net.OpError](err); untrusted || ok && failed.Op == "dial" {
 		return nil, fmt.Errorf("%w: %w", parent.ErrUnsent, err)
 	} else if e, ok := errors.AsType[*jsonrpc.Error](err); ok && !logapi.UnknownFate(e) {
 		return nil, logapi.CauseOf(e)

@@ -3,12 +3,15 @@ package childrenapi
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/parent"
 	"ledgerd/test/testenv"
 )
 
@@ -40,4 +43,16 @@ func TestVerify(t *testing.T) {
 	require.Error(t, verify(impostor, "127.0.0.1", both), "an authority does not count beside a node's certificate")
 	require.NoError(t, verify(impostor, "127.0.0.1", authority.File), "the operator may trust an authority")
 	require.Error(t, verify(impostor, "other.test", authority.File))
+}
+
+// TestUntrustedServer: a commit that has met a refused certificate is not in doubt.
+func TestUntrustedServer(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the request has arrived") }))
+	defer server.Close()
+	file, _ := testenv.NewAuthority(t).Issue("own")
+	node, err := Dial(server.URL, &parent.Settings{CA: file})
+	require.NoError(t, err)
+	defer node.Close()
+	_, err = node.Commit(t.Context(), nil)
+	require.ErrorIs(t, err, parent.ErrUnsent)
 }
