@@ -354,7 +354,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 		for _, name := range done.Snapshots {
 			add("snapshot", "%s contains removed entries and gets the ending .cut", name)
 		}
-		if !done.Done && !done.Asked {
+		if !yes && !done.Done && !done.Asked {
 			add("not asked", "no other node answers whether epoch %d already has a successor; confirm with --alone that it has none", r.Epoch-1)
 		}
 		if !done.MayVote && !r.Spec.Quorums.Hosted {
@@ -363,6 +363,8 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 		lines = append(lines, request.AfterRecovery(c.Program.Catalog(), r.Spec)...)
 		if !yes && (!done.Done || done.Salvaged) {
 			add("nothing done", "add --yes to apply the recovery")
+		} else if !done.Done {
+			add("applied", "the node begins epoch %d at its next `ledgerd start`", r.Epoch)
 		}
 		printLines(w, lines)
 	})
