@@ -24,7 +24,7 @@ import (
 )
 
 // otsAPI is the ots_ namespace for the explorer Otterscan. The forms follow Otterscan's
-// documentation (docs/custom-jsonrpc.md in otterscan/otterscan) and otherwise Erigon, for which
+// documentation (custom-jsonrpc.md in otterscan/otterscan) and otherwise Erigon, for which
 // Otterscan was written.
 type otsAPI struct{ *explorer }
 
