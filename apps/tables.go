@@ -60,4 +60,7 @@ type TableReader interface {
 }
 
 // A KeyRange has values from From to To, with both of them. Nil means that there is no limit.
-type KeyRange struct{ From, To any }
+type KeyRange struct {
+	From, To any
+	Next     *KeyRange // of the next key column; nil: the later columns have no limits
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -120,8 +121,10 @@ func (r *tableReader) Rows(ctx context.Context, table string, in apps.KeyRange) 
 			return
 		}
 		if table == "messages" {
+			lowest, highest, offsets := numbers(in.Next)
+			first, last, _ := numbers(offsets)
 			for _, p := range r.partitions {
-				if wanted(p.Name) && may(TopicResource, p.Name) && !r.messages(ctx, p, yield) {
+				if index := int64(p.index); wanted(p.Name) && lowest <= index && index <= highest && may(TopicResource, p.Name) && !r.messages(ctx, p, first, last, yield) {
 					return
 				}
 			}
@@ -140,12 +143,28 @@ func (r *tableReader) Rows(ctx context.Context, table string, in apps.KeyRange) 
 	}
 }
 
-// messages yields the rows of a partition, and reports whether more rows are wanted.
-func (r *tableReader) messages(ctx context.Context, p *frozen, yield func([]any, error) bool) bool {
+// numbers returns the limits of a column with numbers, and the range of the next column.
+func numbers(in *apps.KeyRange) (from, to int64, next *apps.KeyRange) {
+	in = cmp.Or(in, new(apps.KeyRange))
+	from, _ = in.From.(int64)
+	to, limited := in.To.(int64)
+	if !limited {
+		to = math.MaxInt64
+	}
+	return from, to, in.Next
+}
+
+// messages yields the rows of a partition from the offset first up to last, and perhaps some later ones. It
+// reports whether more rows are wanted.
+func (r *tableReader) messages(ctx context.Context, p *frozen, first, last int64, yield func([]any, error) bool) bool {
 	aborted := indexAborts(p.aborted)
 	for i, e := range p.segments {
-		r.files.prefetch(p.segments[i:])
-		for from := max(p.Start, e.base); from < min(e.end, p.Stable); {
+		if e.end <= first || e.base > last {
+			continue
+		} else if e.end <= last {
+			r.files.prefetch(p.segments[i:])
+		}
+		for from := max(p.Start, e.base, first); from < min(e.end, p.Stable) && from <= last; {
 			data, next, err := r.files.cut(ctx, e, Query{From: from, MaxBytes: 256 << 10, AtLeastOne: true}, p.Stable, unreserved)
 			if err = cmp.Or(err, ctx.Err()); err != nil {
 				yield(nil, err)

@@ -181,6 +181,32 @@ func (l laggingLog) Sync(context.Context) (consensus.LSN, error) {
 	return 0, nil
 }
 
+// TestTableReadsOnlyItsRange: the other offsets are in files that are lost.
+func TestTableReadsOnlyItsRange(t *testing.T) {
+	w, id := newWorld(t), at("a", 0)
+	w.do(remoteCreation("a", "local.retention.bytes", "0"))
+	w.produce(id, strings.Fields("0 1 2 3 4 5")...)
+	w.evict(filestore.Evictable)
+	files := w.listed().Closed
+	for _, lost := range []int{0, 1, 3} {
+		w.bucket.Delete(files[lost].Name)
+	}
+	reader, err := w.ReadTables(t.Context())
+	require.NoError(t, err)
+	defer reader.Release()
+	offsets := func(partition int64, from, to any) (found []any) {
+		in := apps.KeyRange{Next: &apps.KeyRange{From: partition, To: partition, Next: &apps.KeyRange{From: from, To: to}}}
+		for row, err := range reader.Rows(t.Context(), "messages", in) {
+			require.NoError(t, err)
+			found = append(found, row[2])
+		}
+		return found
+	}
+	require.Equal(t, []any{int64(2)}, offsets(0, int64(2), int64(2)))
+	require.Equal(t, []any{int64(4), int64(5)}, offsets(0, int64(4), nil))
+	require.Empty(t, offsets(1, nil, nil))
+}
+
 func TestEvictedReads(t *testing.T) {
 	w, id := newWorld(t), at("a", 0)
 	w.do(remoteCreation("a", "local.retention.bytes", "0"))

@@ -34,9 +34,10 @@ func applicationTables(app Application) (all []*table) {
 		for i, c := range source.Columns {
 			t.columns = append(t.columns, column{name: c.Name, kind: kinds[c.Type]})
 			if i < max(source.KeyColumns, 1) {
-				t.key, t.columns[0].use = append(t.key, i), byRange
+				t.key, t.columns[i].use = append(t.key, i), byLaterKey
 			}
 		}
+		t.columns[0].use = byRange
 		t.open = t.openApplication
 		all = append(all, t)
 	}
@@ -54,8 +55,13 @@ func (t *table) openApplication(f *filter) (rows, error) {
 	return applicationRows{f.View, pull}, nil
 }
 
-// boundKey limits the first column of an application's table. A key of another type sets no limit.
-func (f *filter) boundKey(kind, op string, v sqlite3.Value) {
+// boundKey limits a key column of an application's table. A key of another type sets no limit.
+func (f *filter) boundKey(column int, kind, op string, v sqlite3.Value) {
+	keys := &f.keys
+	for range column {
+		keys.Next = cmp.Or(keys.Next, new(apps.KeyRange))
+		keys = keys.Next
+	}
 	var limit any
 	switch kind {
 	case text:
@@ -66,10 +72,10 @@ func (f *filter) boundKey(kind, op string, v sqlite3.Value) {
 		limit = v.Blob(nil)
 	}
 	if op != "<" && op != "<=" {
-		f.keys.From = limit
+		keys.From = limit
 	}
 	if op != ">" && op != ">=" {
-		f.keys.To = limit
+		keys.To = limit
 	}
 }
 

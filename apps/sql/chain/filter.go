@@ -53,8 +53,8 @@ func (f *filter) add(t *table, on condition, v sqlite3.Value) {
 		f.nothing = true // no comparison with NULL is true
 	case c.use == byPosition:
 		f.bound(on.op, v.Int64())
-	case c.use == byRange:
-		f.boundKey(c.kind, on.op, v)
+	case c.use == byRange, c.use == byLaterKey:
+		f.boundKey(on.column, c.kind, on.op, v)
 	case c.use == byTime:
 		if limit, err := functions.ParseTime(v.Text()); err == nil {
 			f.boundTime(on.op, limit)

@@ -84,6 +84,7 @@ const (
 	byPosition     // a range selects blocks, or entries of the log, and open returns no other rows
 	byTime         // a range selects blocks
 	byRange        // a range selects the keys of an application
+	byLaterKey     // as byRange, but the application may ignore it, so the plan does not count on it
 	required       // the table can only be read with a value for this column
 )
 
@@ -120,7 +121,7 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 			continue
 		}
 		use, op := t.table.columns[c.Column].use, operators[c.Op]
-		if use == none || op == "" || use != byPosition && use != byTime && use != byRange && op != "=" {
+		if use == none || op == "" || use != byPosition && use != byTime && use != byRange && use != byLaterKey && op != "=" {
 			continue
 		}
 		if demanded = demanded || use == required; !c.Usable {
@@ -140,6 +141,7 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 		plan = append(plan, t.table.columns[c.Column].name+" "+op)
 		info.ConstraintUsage[i].ArgvIndex = len(plan)
 		switch {
+		case use == byLaterKey:
 		case use == byKey, use == required:
 			unique = true
 		case op != "=":
