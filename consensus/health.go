@@ -24,6 +24,9 @@ type AppHealth struct {
 	Bytes, Quota uint64
 	Problem      string // why the application does not advance; it may quote a client's data
 	Files        FileHealth
+	// Role and Lag are zero unless one node at a time serves the application.
+	Role string // "writer" or "standby"
+	Lag  uint64 // bytes that a standby has not replayed
 }
 
 // FileHealth says where a node has the closed files of an application, in bytes. Each file counts for one of

@@ -110,6 +110,7 @@ func (n *Node) health() (h consensus.Health) {
 		if a, p := n.App(s.Name); p != nil {
 			if standby, ok := a.(apply.Standby); ok && s.Err == nil {
 				s.Err = standby.Unready()
+				app.Role, app.Lag = standby.Role()
 			}
 			if size, sized := p.Size(); sized {
 				app.Bytes, app.Quota = uint64(size), uint64(p.Quota())

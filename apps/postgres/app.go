@@ -252,16 +252,13 @@ func (c collector) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByC
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	now, e := c.app.status(), c.app.endpoint.Load()
-	standby, lag := e != nil && e.writer == nil && e.feed.alive(), position(0)
-	if standby {
-		lag = e.feed.lag()
-	}
+	role, lag := c.app.Role()
 	blocked, failing := 0, 0
 	if e != nil && e.writer != nil {
 		blocked, failing = e.writer.commits.blockedQueues(), e.writer.commits.failingIndexes()
 	}
 	for desc, value := range map[*prometheus.Desc]float64{
-		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.applier.Load().Quorum() == nil), descStandby: metric.Bool(standby && e.feed.follows.Load()),
+		descWriter: metric.Bool(role == "writer"), descStandby: metric.Bool(role == "standby" && e != nil && e.writer == nil && e.feed.follows.Load()),
 		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin), descBlocked: float64(blocked),
 		descFailing: float64(failing),
 	} {

@@ -115,6 +115,17 @@ func (a *App) Unready() error {
 	return nil
 }
 
+// Role implements apply.Standby.
+func (a *App) Role() (role string, lag uint64) {
+	switch e := a.endpoint.Load(); {
+	case e != nil && e.writer != nil && a.applier.Load().Quorum() == nil:
+		return "writer", 0
+	case e != nil && e.writer == nil && e.feed.alive():
+		return "standby", uint64(e.feed.lag())
+	}
+	return "", 0
+}
+
 // needed reports whether the server should run. A node without members begins with the first client,
 // because most users of `dev` want only the segment list.
 func (a *App) needed() bool {

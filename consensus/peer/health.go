@@ -12,7 +12,7 @@ func encodeHealth(h consensus.Health) *peerpb.Health {
 	for _, a := range h.Apps {
 		f := a.Files
 		out.Apps = append(out.Apps, &peerpb.AppHealth{
-			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota,
+			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota, Role: a.Role, Lag: a.Lag,
 			Problem: strings.ToValidUTF8(a.Problem, "?"), // protobuf refuses other strings
 			Files:   &peerpb.FileHealth{Local: f.Local, Evicted: f.Evicted, Unverified: f.Unverified, Missing: f.Missing, Pruned: f.Pruned, Stored: f.Stored, Place: f.Place},
 		})
@@ -35,6 +35,7 @@ func decodeHealth(in *peerpb.Health) consensus.Health {
 		f := a.GetFiles()
 		h.Apps = append(h.Apps, consensus.AppHealth{
 			Name: a.GetName(), Applied: consensus.LSN(a.GetApplied()), Commands: a.GetCommands(), Bytes: a.GetBytes(), Quota: a.GetQuota(), Problem: a.GetProblem(),
+			Role: a.GetRole(), Lag: a.GetLag(),
 			Files: consensus.FileHealth{Local: f.GetLocal(), Evicted: f.GetEvicted(), Unverified: f.GetUnverified(), Missing: f.GetMissing(), Pruned: f.GetPruned(), Stored: f.GetStored(), Place: f.GetPlace()},
 		})
 	}

@@ -243,7 +243,7 @@ func TestStatusOfOne(t *testing.T) {
 		Prepared: []consensus.Digest{{1}, {2}}, Dissent: map[uint64]consensus.LSN{3: 4, 5: 6}, Problem: "none", Notice: "so", Version: "v1",
 		Cuts: []consensus.CutLink{{From: 1, To: 2, Relay: 3}},
 		Health: consensus.Health{
-			Apps:     []consensus.AppHealth{{Name: "kv", Applied: 1, Commands: 2, Bytes: 3, Quota: 4, Problem: "e"}},
+			Apps:     []consensus.AppHealth{{Name: "kv", Applied: 1, Commands: 2, Bytes: 3, Quota: 4, Problem: "e", Role: "standby", Lag: 12}},
 			DiskFree: 5, DiskSize: 6, Backup: &consensus.BackupHealth{LSN: 7, UnixMilli: 8, Failing: true, Proven: 9, ProvenUnixMilli: 10, Damaged: 11, Checks: true},
 		},
 		Loglet: consensus.LogletStatus{Engine: "raft", Epoch: 7, State: "failed", Tail: 8, Sealed: true, Leads: true, Leader: 3, Awaits: 9, Keep: 6,

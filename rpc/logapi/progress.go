@@ -92,6 +92,8 @@ type AppHealth struct {
 	Quota   Quantity   `json:"quota,omitempty"` // bytes
 	Problem string     `json:"problem,omitempty"`
 	Files   FileHealth `json:"files,omitzero"` // absent without closed files
+	Role    string     `json:"role,omitempty"` // of its PostgreSQL server: writer or standby; absent for a node of 1.0
+	Lag     Quantity   `json:"lag,omitempty"`  // bytes of WAL that a standby has not replayed
 }
 
 // BackupHealth is the backup of one member.
@@ -150,6 +152,7 @@ func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 		form.Apps = append(form.Apps, AppHealth{
 			Name: jsonrpc.Shorten(a.Name, maxName), Applied: Quantity(a.Applied), Rate: float64(a.Commands) / consensus.RateWindow.Seconds(),
 			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(a.Problem, maxProblem), Files: newFileHealth(a.Files),
+			Role: jsonrpc.Shorten(a.Role, maxName), Lag: Quantity(a.Lag),
 		})
 	}
 	return form

@@ -42,6 +42,8 @@ var ErrRebuild = errors.New("it must be rebuilt from this node's snapshots and l
 // that the application survives, and /readyz/NAME shows the error to anybody.
 type Standby interface {
 	Unready() error
+	// Role returns the fields Role and Lag of consensus.AppHealth. It does not block.
+	Role() (role string, lag uint64)
 }
 
 // A SnapshotPreparer is an App whose snapshot needs slow work before Capture, such as a copy of

@@ -1144,6 +1144,8 @@ type AppHealth struct {
 	Quota         uint64                 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	Files         *FileHealth            `protobuf:"bytes,7,opt,name=files,proto3" json:"files,omitempty"`
+	Role          string                 `protobuf:"bytes,8,opt,name=role,proto3" json:"role,omitempty"`
+	Lag           uint64                 `protobuf:"varint,9,opt,name=lag,proto3" json:"lag,omitempty"` // bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1225,6 +1227,20 @@ func (x *AppHealth) GetFiles() *FileHealth {
 		return x.Files
 	}
 	return nil
+}
+
+func (x *AppHealth) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *AppHealth) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
 }
 
 type FileHealth struct {
@@ -2689,7 +2705,7 @@ const file_peer_proto_rawDesc = "" +
 	"\tdisk_free\x18\x02 \x01(\x04R\bdiskFree\x12\x1b\n" +
 	"\tdisk_size\x18\x03 \x01(\x04R\bdiskSize\x125\n" +
 	"\x06backup\x18\x04 \x01(\v2\x1d.ledgerd.peer.v1.BackupHealthR\x06backup\x12\x18\n" +
-	"\arefuses\x18\x05 \x01(\tR\arefuses\"\xce\x01\n" +
+	"\arefuses\x18\x05 \x01(\tR\arefuses\"\xf4\x01\n" +
 	"\tAppHealth\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x06R\aapplied\x12\x1a\n" +
@@ -2697,7 +2713,9 @@ const file_peer_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x121\n" +
-	"\x05files\x18\a \x01(\v2\x1b.ledgerd.peer.v1.FileHealthR\x05files\"\xbc\x01\n" +
+	"\x05files\x18\a \x01(\v2\x1b.ledgerd.peer.v1.FileHealthR\x05files\x12\x12\n" +
+	"\x04role\x18\b \x01(\tR\x04role\x12\x10\n" +
+	"\x03lag\x18\t \x01(\x04R\x03lag\"\xbc\x01\n" +
 	"\n" +
 	"FileHealth\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\x04R\x05local\x12\x18\n" +
