@@ -41,6 +41,7 @@ import (
 	"ledgerd/node/statesync"
 	"ledgerd/node/supervisor"
 	"ledgerd/node/tiering"
+	"ledgerd/node/traffic"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
@@ -119,6 +120,7 @@ type Node struct {
 	ports   map[string]*listen.Port // the open ports for clients, by section
 	rpc     *jsonrpc.Server
 	logAPI  *logapi.Service
+	traffic *traffic.History
 	runners map[string]Runner // the open services, by name
 
 	requests *pending.List // that wait for signatures
@@ -431,6 +433,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	parts.Go(func() error { return n.watchRotation(below) })
 	parts.Go(func() error { n.requests.Run(ctx); return nil })
 	parts.Go(func() error { return n.watchVitals(below) })
+	parts.Go(func() error { n.traffic.Run(below); return nil })
 	parts.Go(func() error { n.logTime.Watch(below, n.log); return nil })
 	if n.opts.Home != "" {
 		parts.Go(func() error { return n.keeper.Run(below) })

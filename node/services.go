@@ -13,8 +13,10 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/apps/kit/port"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/backup"
 	"ledgerd/node/peering"
 	"ledgerd/node/specs"
+	"ledgerd/node/traffic"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 	"ledgerd/web"
@@ -52,7 +54,8 @@ func (n *Node) openServer(context.Context) (err error) {
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
 	logOpts.Uses = n.log.Usage().Uses
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
-	logOpts.Audit = n.apps.Trail().Find
+	n.traffic = traffic.New(n.registry)
+	logOpts.Audit, logOpts.Traffic, logOpts.Backup = n.apps.Trail().Find, n.traffic.Last, func() *logapi.Backup { return backupForm(n.archive.Load().Range()) }
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.access}, n.opts.Genesis.ID)
 	if n.requests, err = openRequests(n.opts, n.log, n.peers); err != nil {
@@ -60,6 +63,27 @@ func (n *Node) openServer(context.Context) (err error) {
 	}
 	logapi.RegisterRequests(n.rpc, n.requests)
 	return n.registry.Register(healthMetrics{n, log})
+}
+
+// backupForm returns the answer of log_backup.
+func backupForm(r *backup.Range) *logapi.Backup {
+	if r == nil {
+		return nil
+	}
+	point := func(p backup.Position) logapi.BackupPoint {
+		return logapi.BackupPoint{LSN: logapi.Quantity(p.LSN), MilliTimestamp: logapi.Quantity(p.UnixMilli)}
+	}
+	form := &logapi.Backup{Snapshots: []logapi.BackupPoint{}, Retention: r.Retention.String()}
+	if len(r.Snapshots) > 0 {
+		form.From, form.To = new(point(r.Snapshots[0])), new(point(r.End))
+	}
+	for _, s := range r.Snapshots[max(0, len(r.Snapshots)-logapi.MaxBackupSnapshots):] {
+		form.Snapshots = append(form.Snapshots, point(s))
+	}
+	if r.Problem != nil {
+		form.Problem = jsonrpc.Shorten(r.Problem.Error(), maxReason)
+	}
+	return form
 }
 
 // atomicLog adapts the dispatcher to logapi.Atomic.

@@ -99,7 +99,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
 	// See TestReconfiguration, package node, test/etcd, test/access and test/outside.
 	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_readClosedFile": true, "log_rehearse": true, "log_audit": true,
-		"log_segmentEnd": true}
+		"log_segmentEnd": true, "log_traffic": true}
 	for _, tc := range []struct {
 		method string
 		args   []any
@@ -150,6 +150,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 		{"log_status", nil},
 		{"log_members", nil},
 		{"log_progress", nil},
+		{"log_backup", nil},
 		{"log_entries", []any{3, "0x5"}},
 		{"log_seek", []any{genesisTime * 1000}},
 		{"log_reconfiguration", []any{9}},

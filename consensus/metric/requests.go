@@ -54,17 +54,25 @@ type series struct {
 	seconds func() prometheus.Observer // a method that is never timed has no histogram
 }
 
-// Requests returns the metrics of a protocol, such as "kafka". All components share their names.
-func (s *Set) Requests(protocol string) *Requests {
+// RequestBounds returns the upper bounds of the buckets of ledgerd_request_seconds.
+func RequestBounds() []float64 { return []float64{.0003, .001, .003, .01, .03, .1, .3, 1, 3, 10} }
+
+// RequestVectors returns ledgerd_requests_total and ledgerd_request_seconds, which all components share.
+func (s *Set) RequestVectors() (*prometheus.CounterVec, *prometheus.HistogramVec) {
 	total := Add(s, prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "ledgerd_requests_total",
 		Help: "Requests of clients by outcome: ok, refused (the request is at fault), failed (the node could not serve it).",
 	}, []string{"protocol", "method", "outcome"}))
-	seconds := Add(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	return total, Add(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "ledgerd_request_seconds",
 		Help:    "Time from a request to its answer, without streams and requests that wait for an event.",
-		Buckets: []float64{.0003, .001, .003, .01, .03, .1, .3, 1, 3, 10},
+		Buckets: RequestBounds(),
 	}, []string{"protocol", "method"}))
+}
+
+// Requests returns the metrics of a protocol, such as "kafka".
+func (s *Set) Requests(protocol string) *Requests {
+	total, seconds := s.RequestVectors()
 	own := prometheus.Labels{"protocol": protocol}
 	r := &Requests{total: total.MustCurryWith(own), seconds: seconds.MustCurryWith(own)}
 	r.methods.Store(&map[string]*series{})

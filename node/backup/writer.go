@@ -141,6 +141,33 @@ func (w *Writer) Health() consensus.BackupHealth {
 	return h
 }
 
+// A Range is what a restore can reach on the node's timeline, by the names of the objects.
+type Range struct {
+	Snapshots []Position // from which all entries follow up to End, oldest first; none: nothing is known to be restorable
+	End       Position
+	Retention Retention
+	Problem   error // of the last attempts; it may name the place
+}
+
+// Range returns the range as of the last listing and the last copy. It does not block.
+func (w *Writer) Range() Range {
+	w.mu.Lock()
+	c, lost := w.mu.cursor, w.mu.lost
+	r := Range{End: c.last, Retention: *w.retention.Load(), Problem: cmp.Or(w.mu.problems[:]...)}
+	w.mu.Unlock()
+	if t := w.listed.Load(); t != nil && !lost && c.timeline != nil {
+		for _, s := range t.snapshots {
+			if s.LSN+1 >= c.whole {
+				r.Snapshots = append(r.Snapshots, s.Position)
+			}
+		}
+		if n := len(r.Snapshots); n > 0 && r.Snapshots[n-1].LSN > r.End.LSN {
+			r.End = r.Snapshots[n-1]
+		}
+	}
+	return r
+}
+
 const (
 	// lastCopyTimeout bounds the copy of the last entries at a clean stop.
 	lastCopyTimeout = 3 * time.Second

@@ -299,7 +299,8 @@ func TestBounded(t *testing.T) {
 		objects, _ := w.counts()
 		require.Less(t, objects, 2*mergeEvery+20)
 
-		timeline, _ := w.sound()
+		timeline, span := w.sound()
+		require.Equal(t, span.To, first.Range().End)
 		for ago := time.Duration(0); ago <= retain; ago += time.Minute {
 			at := time.Now().Add(-ago - 3*time.Second)
 			p, err := timeline.AtTime(t.Context(), at)
@@ -315,6 +316,22 @@ func TestBounded(t *testing.T) {
 		require.ErrorIs(t, err, ErrRange)
 		_, err = first.Read(t.Context(), 1)
 		require.ErrorIs(t, err, consensus.ErrTrimmed)
+	})
+}
+
+// TestRangeFollowsTheRetention: the writer's own range is what a verification of the place finds.
+func TestRangeFollowsTheRetention(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(3 * time.Minute)
+		for range 15 {
+			w.write(2*time.Minute, 10*time.Second)
+			time.Sleep(5 * time.Second)
+			synctest.Wait()
+			_, span := w.sound()
+			r := writer.Range()
+			require.Equal(t, span, Span{From: r.Snapshots[0], To: r.End})
+		}
+		require.Greater(t, writer.Range().Snapshots[0].LSN, consensus.LSN(20), "nothing was deleted")
 	})
 }
 
@@ -397,6 +414,7 @@ func TestWriterNoticesDeletions(t *testing.T) {
 		_, complete, err := writer.status()
 		require.ErrorContains(t, err, "has lost the backup")
 		require.Zero(t, writer.Health().Proven)
+		require.Empty(t, writer.Range().Snapshots)
 		require.GreaterOrEqual(t, time.Since(complete), listEvery)
 
 		lost := timeline.whole[3]

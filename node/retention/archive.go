@@ -114,6 +114,14 @@ func (a *Archive) BackupHealth() *consensus.BackupHealth {
 	return new(a.backup.Health())
 }
 
+// Range returns what the backup can restore, or nil if there is none. It does not block.
+func (a *Archive) Range() *backup.Range {
+	if a.backup == nil {
+		return nil
+	}
+	return new(a.backup.Range())
+}
+
 // Read is virtual.Log.Read, but may return only the first entries if it has added payloads.
 func (a *Archive) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
 	var old []consensus.Entry

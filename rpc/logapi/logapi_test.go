@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -98,6 +99,21 @@ func TestWithoutAChain(t *testing.T) {
 	kept, err := c.Snapshots(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, []SnapshotInfo{{LSN: 2, Digest: new(make(Bytes, 32)), SHA256: make(Bytes, 32)}}, kept)
+}
+
+// TestPublicPortOfAnOpenNetwork: such a port grants every right but admin, and still shows neither the node's
+// traffic nor the place of its backup.
+func TestPublicPortOfAnOpenNetwork(t *testing.T) {
+	_, c := newService(t, "kv", Options{
+		Traffic: func(time.Duration) Traffic { return Traffic{} },
+		Backup:  func() *Backup { return &Backup{Problem: "/mnt/backup is full"} },
+	})
+	for remote, trusted := range map[string]bool{"127.0.0.1:1": true, "192.0.2.1:1": false} {
+		require.Equal(t, trusted, c.Call(from(t, remote), new(Traffic), "log_traffic", 60) == nil, remote)
+		var b Backup
+		require.NoError(t, c.Call(from(t, remote), &b, "log_backup"))
+		require.Equal(t, trusted, b.Problem == "/mnt/backup is full", remote)
+	}
 }
 
 // TestWhoMayReadPayloads: every client sees the content of the chain's entries and of the log's own.

@@ -26,6 +26,10 @@ type Options struct {
 	Atomic Atomic
 	// Audit searches the audit trail. Nil: there is none.
 	Audit func(context.Context, AuditQuery) (AuditPage, error)
+	// Traffic answers log_traffic. Nil: the node counts no requests.
+	Traffic func(span time.Duration) Traffic
+	// Backup answers log_backup. Nil, or a nil result: the node makes no backup.
+	Backup func() *Backup
 	// Quorum returns why the node cannot order now, or nil. Nil: it always can.
 	Quorum func() error
 	// Uses returns what the authors of records have caused. Nil: it is unknown.
@@ -62,6 +66,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
 	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_readClosedFile", "log_rehearse", "log_audit")
+	server.Require(access.Right{Scope: access.Metrics, Level: access.Read}, "log_traffic")
 	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
 	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s
