@@ -239,7 +239,7 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 func (w *writer) LogIn(ctx context.Context, database, role string, client *access.Client) (*pgconn.PgConn, error) {
 	embedded, _ := w.embedded() // it has the caller
 	params := map[string]string{"application_name": "ledgerd index", "client_encoding": "UTF8", "role": "none", "ledger.standby": "off"}
-	return connectAs(ctx, role, database, params, func(ctx context.Context) (net.Conn, error) {
+	return ConnectAs(ctx, role, database, params, func(ctx context.Context) (net.Conn, error) {
 		node, _ := client.Relay()
 		serve, release := func(ctx context.Context, conn net.Conn) {
 			embedded.ServeRelayed(ctx, conn, node, client.Credential().ID())

@@ -45,10 +45,10 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 		params["transaction_timeout"] = "0"
 	}
 	dial := func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) }
-	conn, err := connectAs(ctx, nodeRole, database, params, dial)
+	conn, err := ConnectAs(ctx, nodeRole, database, params, dial)
 	if stateOf(err) == "0A000" { // MULE_INTERNAL has no conversion to UTF8
 		params["client_encoding"] = "SQL_ASCII"
-		return connectAs(ctx, nodeRole, database, params, dial)
+		return ConnectAs(ctx, nodeRole, database, params, dial)
 	}
 	return conn, err
 }
@@ -69,18 +69,19 @@ func sessionParams(database string) map[string]string {
 // connect is server.connect through dial. For embeddedDatabase, dial must lead to the node.
 func connect(ctx context.Context, database string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
 	if database == embeddedDatabase {
-		return connectAs(ctx, nodeRole, database, nil, dial)
+		return ConnectAs(ctx, nodeRole, database, nil, dial)
 	}
-	return connectAs(ctx, nodeRole, database, sessionParams(database), dial)
+	return ConnectAs(ctx, nodeRole, database, sessionParams(database), dial)
 }
 
-func connectAs(ctx context.Context, role, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
+// ConnectAs logs in as a role through dial, without a password. params are the session's settings.
+func ConnectAs(ctx context.Context, role, database string, params map[string]string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
 	// ParseConfig takes what is not given here from the variables PG… of the shell that started the node.
 	config, err := pgconn.ParseConfig("host=/ port=5432 sslmode=disable sslrootcert='' sslnegotiation=postgres target_session_attrs=any user=" + nodeRole)
 	if err != nil {
 		return nil, err
 	}
-	config.User, config.Database, config.RuntimeParams = role, database, params
+	config.User, config.Password, config.Database, config.RuntimeParams = role, "", database, params
 	if role != nodeRole { // the role's triggers can raise messages of a gigabyte
 		config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 			f := pgproto3.NewFrontend(r, w)

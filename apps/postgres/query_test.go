@@ -14,6 +14,6 @@ func TestConnectIgnoresVariables(t *testing.T) {
 	t.Setenv("PGPORT", "1,2,3")
 	t.Setenv("PGSSLMODE", "verify-full")
 	t.Setenv("PGSSLROOTCERT", "missing.crt")
-	_, err := connectAs(t.Context(), nodeRole, "postgres", nil, func(context.Context) (net.Conn, error) { return nil, net.ErrClosed })
+	_, err := ConnectAs(t.Context(), nodeRole, "postgres", nil, func(context.Context) (net.Conn, error) { return nil, net.ErrClosed })
 	require.ErrorIs(t, err, net.ErrClosed)
 }

@@ -210,7 +210,7 @@ func (s *server) tryLibraries(ctx context.Context, lines []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
 	defer cancel()
-	conn, err := connectAs(ctx, nodeRole, "template1", params, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
+	conn, err := ConnectAs(ctx, nodeRole, "template1", params, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
 	if err == nil {
 		return conn.Close(ctx)
 	} else if conn, other := s.connect(ctx, "template1"); other == nil { // so the libraries are the cause

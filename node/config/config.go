@@ -68,7 +68,7 @@ type Port struct {
 type RPC struct {
 	Port
 	Server   jsonrpc.Options `section:"rpc"`
-	Explorer bool            `setting:"explorer" doc:"Serve the explorer (docs/explorer.md) to browsers, with the method sql_query for its pages of data."`
+	Explorer bool            `setting:"explorer" doc:"Serve the explorer (docs/explorer.md) to browsers, with the methods sql_query and sql_activity for its pages of data."`
 }
 
 // Peer is the section of the listener for the other nodes of the network.

@@ -1,6 +1,7 @@
 package sqlport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -13,7 +14,7 @@ import (
 	"ledgerd/rpc/jsonrpc"
 )
 
-// queryTime bounds a call of sql_query, with its wait for the client's earlier statements.
+// queryTime bounds a call of the console, with its wait for the client's earlier statements.
 const queryTime = 10 * time.Second
 
 // turns lets each client run one statement at a time. The statements take no slots of the JSON-RPC server,
@@ -34,40 +35,52 @@ func (t *turns) take(ctx context.Context, client string) (release func(), err er
 	}
 }
 
-// serveConsole adds the method sql_query(statement, [parameters]), with which the explorer reads the
-// applications' tables.
+// serveConsole adds the methods with which the explorer reads the applications' tables and PostgreSQL's activity:
+// sql_query(statement, [parameters]) and sql_activity(database).
 func (s *service) serveConsole(rpc *jsonrpc.Server) {
-	var turns turns
 	rpc.Require(access.Right{Scope: access.Log, Level: access.Read}, name)
 	rpc.RegisterFunc("sql_query", jsonrpc.Func2(func(ctx context.Context, sql string, params *[]string) (result server.Result, err error) {
-		caller := jsonrpc.CallerOf(ctx)
-		if caller.ForeignPage {
-			return result, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "pages of other origins may not run queries")
-		}
-		// In an open network, a public port grants all rights, but must open no further application.
-		if !s.gate.Enforced() && access.ClientOf(ctx).Check(access.Log, access.Admin) != nil {
-			return result, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "without the application access, only clients on the node's machine may run queries")
-		}
-		ctx, cancel := context.WithTimeout(ctx, queryTime)
-		defer cancel()
-		client := access.ClientOf(ctx).Name()
-		if !s.gate.Enforced() || client == access.Anonymous {
-			client = "from " + caller.Client()
-		}
-		release, err := turns.take(ctx, client)
-		if err != nil {
-			return result, err
-		}
-		defer release()
-		if params == nil {
-			params = new([]string)
-		}
-		result, err = s.server.Query(ctx, access.Network(caller.Addr), sql, *params)
-		if err != nil && ctx.Err() != nil {
-			err = dialect.Errorf(dialect.QueryCanceled, "the statement has not ended within %v; a client of PostgreSQL may wait longer", queryTime)
-		}
-		return result, rpcError(err)
+		err = s.inTurn(ctx, func(ctx context.Context, from string) error {
+			result, err = s.server.Query(ctx, from, sql, *cmp.Or(params, new([]string)))
+			return err
+		})
+		return result, err
 	}))
+	rpc.RegisterFunc("sql_activity", jsonrpc.Func1(func(ctx context.Context, database string) (result activity, err error) {
+		err = s.inTurn(ctx, func(ctx context.Context, from string) error {
+			result, err = s.activity(ctx, from, database)
+			return err
+		})
+		return result, err
+	}))
+}
+
+// inTurn calls run for a caller that may use the console, after the caller's earlier statements and for at
+// most queryTime. from is the caller's access.Network.
+func (s *service) inTurn(ctx context.Context, run func(ctx context.Context, from string) error) error {
+	caller := jsonrpc.CallerOf(ctx)
+	if caller.ForeignPage {
+		return jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "pages of other origins may not run queries")
+	}
+	// In an open network, a public port grants all rights, but must open no further application.
+	if !s.gate.Enforced() && access.ClientOf(ctx).Check(access.Log, access.Admin) != nil {
+		return jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "without the application access, only clients on the node's machine may run queries")
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTime)
+	defer cancel()
+	client := access.ClientOf(ctx).Name()
+	if !s.gate.Enforced() || client == access.Anonymous {
+		client = "from " + caller.Client()
+	}
+	release, err := s.turns.take(ctx, client)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err = run(ctx, access.Network(caller.Addr)); err != nil && ctx.Err() != nil {
+		err = dialect.Errorf(dialect.QueryCanceled, "the statement has not ended within %v; a client of PostgreSQL may wait longer", queryTime)
+	}
+	return rpcError(err)
 }
 
 // rpcError gives the refusal of a statement its code. The data of the error is the SQLSTATE.

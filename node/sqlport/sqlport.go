@@ -78,6 +78,7 @@ type service struct {
 	server  *server.Server
 	gate    *access.Gate // for the sessions that do not come through port
 	port    port.Port    // nil: only the foreign tables are served
+	turns   turns
 }
 
 func open(n *node.Node, port port.Port) (node.Runner, error) {

@@ -27,7 +27,10 @@ func (s *Server) authenticate(ctx context.Context, b *backend, conn port.Conn, v
 	if via.relayed {
 		via.gate = via.gate.Via(via.node)
 	}
-	client, err := via.gate.Login(ctx, proof)
+	client, err := access.ClientOf(ctx), error(nil)
+	if !via.admitted {
+		client, err = via.gate.Login(ctx, proof)
+	}
 	switch {
 	case err != nil:
 	case !via.gate.Enforced():

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/sql/dialect"
 )
@@ -63,6 +65,18 @@ func (s *Server) Query(ctx context.Context, from, sql string, params []string) (
 	defer func() { theirs.Close(); <-sent; <-received }()
 	s.handle(ctx, pipedConn{privateConn{theirs}, from}, entrance{admitted: true})
 	return // the deferred call waits for the results
+}
+
+// Connect returns a connection to the other databases, on which the access.Client in ctx is logged in as far
+// as it could log in at the port. from is as in Query. The session ends with ctx or with the connection, and
+// sessions counts it until then.
+func (s *Server) Connect(ctx context.Context, gate *access.Gate, from string, sessions *sync.WaitGroup) net.Conn {
+	own, theirs := net.Pipe()
+	sessions.Go(func() {
+		defer theirs.Close()
+		s.handle(ctx, pipedConn{privateConn{theirs}, from}, entrance{gate: gate, admitted: true})
+	})
+	return own
 }
 
 // A pipedConn stands for a client of another port.

@@ -85,7 +85,7 @@ type entrance struct {
 	relayed                bool // see ServeRelayed
 	node, authenticated    string
 	foreign, linearizable  bool             // see ServeForeign
-	admitted               bool             // see Query
+	admitted               bool             // see Query and Connect
 	own, others            *metric.Requests // by database; nil: another port or node counts the requests
 }
 
@@ -172,7 +172,7 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 		if via.linearizable {
 			first.Parameters["ledger.read"] = "linearizable"
 		}
-	case via.admitted:
+	case via.admitted && database == ownDatabase:
 		if role, err = newRole(client.Name(), client); err != nil {
 			return refuse(backend, err)
 		}
