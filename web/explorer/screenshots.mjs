@@ -9,6 +9,7 @@ import { promisify } from 'node:util'
 import { binary, startNetwork } from '../../test/clients/ledgerd.mjs'
 import { applications } from './test/applications.mjs'
 import { launch, missing, open, settled } from './test/browser.mjs'
+import { Token } from './test/chain.mjs'
 import { scene } from './test/scene.mjs'
 
 if (missing) throw new Error(missing)
@@ -18,9 +19,12 @@ mkdirSync(folder, { recursive: true })
 
 const temporary = mkdtempSync(join(tmpdir(), 'ledgerd-screenshots-'))
 process.env.LEDGERD_APPS_EXPOSE = '*' // so that the log describes their entries
-const network = await startNetwork('--engine', 'raft', '--apps', 'kv,topics,zookeeper')
+process.env.LEDGERD_POSTGRES_SETTINGS = 'wal_level=logical'
+const network = await startNetwork('--engine', 'raft', '--apps', 'kv,postgres,topics,zookeeper')
 const browser = await launch()
 const url = network.nodes[0].http
+
+const psql = (sql) => promisify(execFile)('psql', ['-X', `postgres://postgres@127.0.0.1:${Number(new URL(url).port) + 7}/postgres`, '-c', sql])
 
 /** A wallet that shows an account and signs nothing. */
 function wallet(account) {
@@ -72,9 +76,16 @@ try {
     },
   })
   await trading
-  await draw('log', '/log', { height: 1000 })
   await draw('overview-light', '/', { height: 1100 })
   await draw('overview-dark', '/', { height: 1100, colorScheme: 'dark' })
+  await draw('traffic', '/traffic?protocol=etcd-json', { height: 840 })
+  await draw('log', '/log', { height: 1000 })
+  await psql("SELECT pg_create_logical_replication_slot('warehouse', 'pgoutput')")
+  await psql(`SELECT chain.index('Euro', address => '${euro}', abi => '${JSON.stringify(Token.abi)}'), chain.follow('Euro')`)
+  await psql(`SELECT chain.wait('${transactionHash}')`)
+  const report = psql('SELECT pg_sleep(10), count(*) FROM euro.transfer')
+  await draw('postgres', '/postgres', { height: 1010, ready: (page) => page.getByText('pg_sleep').waitFor() })
+  await report
 } finally {
   drawn.abort()
   await writing

@@ -1,15 +1,18 @@
-import type { ComponentType } from 'preact'
+import type { ComponentProps, ComponentType } from 'preact'
 import { useEffect, useErrorBoundary, useState } from 'preact/hooks'
 import { Help } from './components/Help'
 import { Notices } from './components/Notices'
+import { Asked, Explained } from './components/Obstacle'
 import { Ribbon } from './components/Ribbon'
-import { Refused, Waiting } from './components/Shown'
-import { TopBar } from './components/TopBar'
+import { Waiting } from './components/Shown'
+import { needsChain, TopBar } from './components/TopBar'
+import { current, hasChain } from './node/live'
 import { signedOut } from './node/rpc'
 import { NotFound } from './pages/NotFound'
 import { Overview } from './pages/Overview'
 import { SignIn } from './pages/SignIn'
 import { place } from './place'
+import { dataTabs, networkTabs } from './url'
 
 /** A page gets the part of the path after its name, such as the hash of a transaction. */
 export type Page = ComponentType<{ id: string }>
@@ -17,17 +20,23 @@ export type Page = ComponentType<{ id: string }>
 // The overview is the first page of most visits; the others are loaded when they are opened.
 const pages: Record<string, () => Promise<Page>> = {
   address: async () => (await import('./pages/Address')).Address,
+  audit: async () => (await import('./pages/Audit')).Audit,
+  backup: async () => (await import('./pages/Backup')).Backup,
   block: async () => (await import('./pages/Block')).Block,
   blocks: async () => (await import('./pages/Blocks')).Blocks,
+  clients: async () => (await import('./pages/Clients')).Clients,
   contracts: async () => (await import('./pages/Contracts')).Contracts,
   keys: async () => (await import('./pages/Keys')).Keys,
   log: async () => (await import('./pages/Log')).Log,
+  organisations: async () => (await import('./pages/Organisations')).Organisations,
   pool: async () => (await import('./pages/Pool')).Pool,
+  postgres: async () => (await import('./pages/Postgres')).Postgres,
   query: async () => (await import('./pages/Query')).Query,
   search: async () => (await import('./pages/Search')).Search,
   token: async () => (await import('./pages/Token')).Token,
   tokens: async () => (await import('./pages/Tokens')).Tokens,
   topics: async () => (await import('./pages/Topics')).Topics,
+  traffic: async () => (await import('./pages/Traffic')).Traffic,
   tx: async () => (await import('./pages/Transaction')).Transaction,
   txs: async () => (await import('./pages/Transactions')).Transactions,
   znodes: async () => (await import('./pages/Znodes')).Znodes,
@@ -58,8 +67,24 @@ function Contents({ name, id }: { name: string; id: string }) {
   const Page = usePage(name)
   const [error, reset] = useErrorBoundary()
   if (signedOut.value) return <SignIn />
-  if (error) return <Refused title="This page has failed." error={error as Error} again={reset} />
-  return Page ? <Page id={decodeURIComponent(id)} /> : <Waiting rows={8} />
+  if (error) return <Instead title="This page has failed." obstacle={{ kind: 'other' }} said={(error as Error).message} again={reset} />
+  if (needsChain(name) && hasChain.value === false) {
+    const absent = current.value !== undefined && !('ledger' in current.value.apps)
+    return <Instead title="The chain" obstacle={absent ? { kind: 'absent', app: 'ledger' } : { kind: 'right', right: 'ledger:read' }} />
+  }
+  const app = needsChain(name) ? 'ledger' : [...dataTabs, ...networkTabs].find(({ url }) => url === `/${name}`)?.app
+  return <Asked.Provider value={app}>{Page ? <Page id={decodeURIComponent(id)} /> : <Waiting rows={8} />}</Asked.Provider>
+}
+
+function Instead({ title, ...explained }: { title: string } & ComponentProps<typeof Explained>) {
+  return (
+    <>
+      <h1>{title}</h1>
+      <div class="contents">
+        <Explained {...explained} />
+      </div>
+    </>
+  )
 }
 
 export function App() {

@@ -1,13 +1,13 @@
 import { signal } from '@preact/signals'
 import { toggleHold } from './node/live'
 import { go } from './place'
-import { blocksURL, contractsURL, logURL, overviewURL, poolURL, queryURL, tokensURL, transactionsURL } from './url'
+import { blocksURL, contractsURL, logURL, overviewURL, poolURL, queryURL, tokensURL, trafficURL, transactionsURL } from './url'
 
 /** The reader has switched the keys off, which matters to users of speech input. */
 export const keysOff = signal(localStorage.getItem('keys') === 'off')
 keysOff.subscribe((off) => (off ? localStorage.setItem('keys', 'off') : localStorage.removeItem('keys')))
 
-const pages: Record<string, string> = { o: overviewURL, b: blocksURL, t: transactionsURL, c: contractsURL, k: tokensURL, l: logURL, p: poolURL, q: queryURL }
+const pages: Record<string, string> = { o: overviewURL, b: blocksURL, t: transactionsURL, c: contractsURL, k: tokensURL, l: logURL, p: poolURL, q: queryURL, n: trafficURL }
 
 /** Moves the focus among the rows of the first list. */
 function moveRow(by: number): void {

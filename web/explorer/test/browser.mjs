@@ -2,6 +2,7 @@
 //
 // CHROMIUM     the browser; by default, chromium or google-chrome on PATH
 // LEDGERD_BIN  the node; by default, it is built from the tree
+// LEDGERD_SHOTS  a folder for a picture of each page that a test audits
 
 import assert from 'node:assert/strict'
 import { accessSync, constants, readFileSync } from 'node:fs'
@@ -95,8 +96,14 @@ export async function settled(page) {
 let audits = 0
 
 /** Demands that a page fits its window and that axe has no complaint. */
-export async function audit(page, what) {
-  const { scrolls, width } = await page.evaluate(() => ({ scrolls: document.documentElement.scrollWidth, width: innerWidth }))
+export async function audit(page, name) {
+  const { scrolls, width, dark } = await page.evaluate(() => ({
+    scrolls: document.documentElement.scrollWidth,
+    width: innerWidth,
+    dark: matchMedia('(prefers-color-scheme: dark)').matches,
+  }))
+  const what = `${name}, ${dark ? 'dark' : 'light'} ${width}`
+  if (process.env.LEDGERD_SHOTS) await page.screenshot({ path: join(process.env.LEDGERD_SHOTS, `${what.replaceAll(/\W+/g, '-')}.png`), fullPage: true })
   assert.ok(scrolls <= width, `${what}: ${scrolls} pixels in a window of ${width}`)
   if (audits++ % 3 !== 0 && !process.env.LEDGERD_SCALE) return // axe takes most of a page's time
   // The policy of the page forbids inline scripts; playwright evaluates past it.
@@ -112,3 +119,22 @@ export async function audit(page, what) {
   )
   assert.deepEqual(violations, [], what)
 }
+
+let looks = 0
+
+/** Checks the page as it is, in the themes and widths in turn. */
+export async function look(page, name) {
+  await settled(page)
+  const variants = ['light 1440', 'dark 390', 'dark 1440', 'light 390']
+  for (const variant of process.env.LEDGERD_SCALE || process.env.LEDGERD_SHOTS ? variants : [variants[looks++ % variants.length]]) {
+    const [colorScheme, width] = variant.split(' ')
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width: Number(width), height: 720 })
+    await audit(page, name)
+  }
+  await page.setViewportSize({ width: 1440, height: 900 })
+  assert.equal(await page.locator('main img, main script').count(), 0)
+}
+
+/** The rows of a table that have a text. */
+export const row = (page, table, text) => page.getByRole('table', { name: table }).getByRole('row', { name: text })

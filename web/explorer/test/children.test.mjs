@@ -1,6 +1,4 @@
 // The page of the log in a child and in its parent. Neither has a chain.
-//
-// LEDGERD_SHOTS  a folder for a picture of each section
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -61,8 +59,7 @@ describe('the console of a child and its parent', { skip: missing }, () => {
     for (const [colorScheme, width] of Object.entries({ dark: 390, light: 1440 })) {
       await page.emulateMedia({ colorScheme })
       await page.setViewportSize({ width, height: 900 })
-      if (process.env.LEDGERD_SHOTS) await section.screenshot({ path: join(process.env.LEDGERD_SHOTS, `${name}-${colorScheme}-${width}.png`) })
-      await audit(page, `${name}, ${colorScheme} ${width}`)
+      await audit(page, name)
     }
     assert.equal(await section.locator('img, script').count(), 0)
   }

@@ -3,24 +3,29 @@ import { visibleSource } from '../format/text'
 import { useTitle } from '../here'
 import { current } from '../node/live'
 import { place } from '../place'
-import { dataPagesOf } from '../url'
+import { dataTabs, networkTabs, offered } from '../url'
 import { ChainText } from './ChainText'
+import { Explained } from './Obstacle'
 
-/** The frame of the pages that show the applications' data. */
+/** The frame of the pages below Data and Network. If the network lacks the page's application, it says so in place of the page. */
 export function DataPage({ title, lead, children }: { title: string; lead: ComponentChildren; children: ComponentChildren }) {
   useTitle(title)
+  const path = `/${place.value.path.split('/')[1]}`
+  const tabs = networkTabs.some(({ url }) => url === path) ? networkTabs : dataTabs
+  const shown = offered(tabs, current.value)
+  const absent = current.value && tabs.find((tab) => tab.url === path && !shown.includes(tab))?.app
   return (
     <>
-      <h1>{title}</h1>
-      <p class="lead">{lead}</p>
-      <nav class="on-page" aria-label="Data">
-        {dataPagesOf(current.value).map(({ url, text }) => (
-          <a key={url} href={url} aria-current={url === place.value.path ? 'page' : undefined}>
+      <nav class="on-page tabs" aria-label={tabs === dataTabs ? 'Data' : 'Network'}>
+        {shown.map(({ url, text }) => (
+          <a key={url} href={url} aria-current={url === path ? 'page' : undefined}>
             {text}
           </a>
         ))}
       </nav>
-      {children}
+      <h1>{title}</h1>
+      <p class="lead">{lead}</p>
+      <div class="contents">{absent ? <Explained obstacle={{ kind: 'absent', app: absent }} /> : children}</div>
     </>
   )
 }

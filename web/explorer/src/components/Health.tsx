@@ -1,9 +1,9 @@
 import { Fragment } from 'preact'
-import { count, size } from '../format/number'
+import { count, rate, size } from '../format/number'
 import { visible } from '../format/text'
 import type { LogStatus } from '../node/forms'
 import { type AppHealth, bestProof, inStep, type Network, type Progress, type Spare, stoppedOn } from '../node/members'
-import { dataURL, logURL } from '../url'
+import { backupURL, dataURL, logURL } from '../url'
 import { Age } from './Age'
 import { ChainText } from './ChainText'
 import { engineClass } from './Engine'
@@ -44,7 +44,7 @@ function Application({ name, members, own }: { name: string; members: Progress[]
     <>
       <tr>
         <td>{url ? <a href={url}>{name}</a> : name}</td>
-        <td class="num">{app ? (app.rate < 10 ? app.rate.toFixed(1) : count(Math.round(app.rate))) : '–'}</td>
+        <td class="num">{app ? rate(app.rate) : '–'}</td>
         <td class="num">{app ? <Size app={app} /> : '–'}</td>
         <td class={stopped.length > 0 ? 'num whole-words bad' : 'num dim'}>
           {stopped.length > 0 ? `✕ stopped on ${stopped.join(', ')}` : members.length === 1 && app ? 'runs' : `runs on ${running.length} of ${members.length}`}
@@ -85,7 +85,8 @@ function Applications({ status, members }: { status: LogStatus; members: Progres
   )
 }
 
-function Backup({ backup }: { backup: Progress['backup'] }) {
+/** When a member's backup was last complete. */
+export function LastBackup({ backup }: { backup: Progress['backup'] }) {
   if (backup === undefined) return <span class="dim">none</span>
   const at = Math.min(Number(backup.milliTimestamp), Date.now())
   return (
@@ -136,7 +137,7 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
                   <td class={m.diskSize && Number(m.diskFree ?? 0) < littleDisk ? 'num bad' : 'num'} title={m.diskSize && `of ${size(m.diskSize)}`}>
                     {m.diskSize ? size(m.diskFree ?? 0) : '–'}
                   </td>
-                  <td class="num whole-words">{m.reachable ? <Backup backup={m.backup} /> : '–'}</td>
+                  <td class="num whole-words">{m.reachable ? <LastBackup backup={m.backup} /> : '–'}</td>
                   <td class={inStep(m) && !m.uncounted && stoppedOn(m).length === 0 ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
                 </tr>
                 {m.reachable && m.uncounted && <Reason columns={columns} what="its vote" reason={m.uncounted} />}
@@ -192,7 +193,8 @@ function Safety({ network: { safety, members } }: { network: Network }) {
         <h2>{proof ? `A restore is proven up to LSN ${count(proof.lsn)}.` : 'Nothing is proven restorable.'}</h2>
         {proof ? (
           <p class="dim">
-            {proof.name} has verified its backup up to this entry, written <Age at={new Date(Math.min(Number(proof.milliTimestamp), Date.now()))} sentence />.
+            {proof.name} has verified its backup up to this entry, written <Age at={new Date(Math.min(Number(proof.milliTimestamp), Date.now()))} sentence />.{' '}
+            <a href={backupURL}>See the range</a>
           </p>
         ) : (
           <p class="dim">No member reports a {members.some((m) => m.backup) && 'verified '}backup.</p>

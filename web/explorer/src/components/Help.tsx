@@ -19,6 +19,7 @@ const keys = [
   ['g l', 'log'],
   ['g p', 'pool'],
   ['g q', 'query'],
+  ['g n', 'network'],
   ['Esc', 'close'],
 ] as const
 

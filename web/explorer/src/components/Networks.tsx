@@ -3,68 +3,29 @@ import { count, counted, size } from '../format/number'
 import { shortHash } from '../format/text'
 import { type Answer, useAnswer } from '../node/answers'
 import { current } from '../node/live'
-import { type Account, byChild, causeOf, childAccounts, type OpenCommit, parentStatus, type ParentStatus } from '../node/networks'
+import { type Account, byChild, childAccounts, type OpenCommit, parentStatus, type ParentStatus } from '../node/networks'
 import { entryURL } from '../url'
 import { Age } from './Age'
 import { ChainText } from './ChainText'
 import { Copy } from './Copy'
 import { Reason } from './Health'
-import { Waiting } from './Shown'
+import { Asked } from './Obstacle'
+import { Section } from './Section'
+import { Shown } from './Shown'
 import { useEvery } from './useEvery'
 
 const runs = (app: string): boolean => app in (current.value?.apps ?? {})
 
-/** Why an application gives no answer, and what the reader can do. */
-function Obstacle({ app, error }: { app: string; error: Error }) {
-  switch (causeOf(error)) {
-    case 'denied':
-      return runs('access') ? (
-        <>
-          You may not see this. Ask the node's operator for the right <code>{app}:read</code>.
-        </>
-      ) : (
-        <>This network has no named clients, so only a browser on the node's machine may see this.</>
-      )
-    case 'stopped':
-      return (
-        <>
-          The application {app} does not run on this node. <code>ledgerd log status</code> has the reason.
-        </>
-      )
-    case 'late':
-      return (
-        <>
-          The node has no answer yet. It may lack a quorum, or be behind; if that lasts, see <code>ledgerd log status</code>.
-        </>
-      )
-    default:
-      return (
-        <>
-          This node cannot answer now, so try another one. It says: <ChainText text={error.message} length={500} />
-        </>
-      )
-  }
-}
-
-/** A section with the answer of an application, or with a sentence in its place. */
-function Section<T>({ title, app, answer, children }: { title: string; app: string; answer: Answer<T>; children: (value: T) => ComponentChildren }) {
-  const { value, error } = answer
-  if (error && causeOf(error) === 'absent') return null // it has just been removed
+/** A section with the answer of an application. */
+function Answered<T>({ title, app, answer, children }: { title: string; app: string; answer: Answer<T>; children: (value: T) => ComponentChildren }) {
   return (
-    <section aria-label={title}>
-      <header>
-        <h2>{title}</h2>
-      </header>
-      {error ? (
-        <p class="sheet pad whole">
-          <Obstacle app={app} error={error} />
-        </p>
-      ) : value === undefined ? (
-        <Waiting rows={3} />
-      ) : (
-        children(value)
-      )}
-    </section>
+    <Section title={title}>
+      <Asked.Provider value={app}>
+        <Shown answer={answer} rows={3}>
+          {children}
+        </Shown>
+      </Asked.Provider>
+    </Section>
   )
 }
 
@@ -171,14 +132,14 @@ function OpenCommits({ open }: { open: OpenCommit[] }) {
 function Parent() {
   const answer = useAnswer('parent', parentStatus, useEvery(2000))
   return (
-    <Section title="Parent network" app="parent" answer={answer}>
+    <Answered title="Parent network" app="parent" answer={answer}>
       {(status) => (
         <>
           <Connection status={status} />
           <OpenCommits open={status.open} />
         </>
       )}
-    </Section>
+    </Answered>
   )
 }
 
@@ -234,9 +195,9 @@ function Accounts({ accounts }: { accounts: Account[] }) {
 function Children() {
   const answer = useAnswer('children', childAccounts, useEvery(5000))
   return (
-    <Section title="Child networks" app="children" answer={answer}>
+    <Answered title="Child networks" app="children" answer={answer}>
       {(accounts) => <Accounts accounts={accounts} />}
-    </Section>
+    </Answered>
   )
 }
 

@@ -3,6 +3,8 @@ import { useAnswer } from '../node/answers'
 import type { Request } from '../node/forms'
 import { rpc } from '../node/rpc'
 import { Copy } from './Copy'
+import { Section } from './Section'
+import { Shown } from './Shown'
 import { useEvery } from './useEvery'
 
 function Waiting({ request }: { request: Request }) {
@@ -35,22 +37,21 @@ function Waiting({ request }: { request: Request }) {
   )
 }
 
-/** The requests for the next epoch, if there are any. */
-export function Requests() {
-  const all = useAnswer('requests', () => rpc<Request[]>('log_requests'), useEvery(5000)).value ?? []
-  const shown = all.filter(({ state }) => state === 'waiting' || state === 'approved' || state === 'declined')
-  if (shown.length === 0) return null
+/** The requests for the next epoch. Without always, the section appears only while there are any. */
+export function Requests({ always }: { always?: boolean }) {
+  const answer = useAnswer('requests', () => rpc<Request[]>('log_requests'), useEvery(5000))
+  const shown = answer.value?.filter(({ state }) => state === 'waiting' || state === 'approved' || state === 'declined') ?? []
+  if (shown.length === 0 && !always) return null
+  const advice = (
+    <span class="dim small">
+      This text comes from the node. Before you sign, read <code>ledgerd requests show HASH</code>.
+    </span>
+  )
   return (
-    <section>
-      <header>
-        <h2>Requests</h2>
-        <span class="dim small">
-          This text comes from the node. Before you sign, read <code>ledgerd requests show HASH</code>.
-        </span>
-      </header>
-      {shown.map((request) => (
-        <Waiting key={request.hash} request={request} />
-      ))}
-    </section>
+    <Section title="Requests" aside={shown.length > 0 && advice}>
+      <Shown answer={answer} rows={1}>
+        {() => (shown.length === 0 ? <p class="sheet pad dim">No request waits for signatures.</p> : shown.map((request) => <Waiting key={request.hash} request={request} />))}
+      </Shown>
+    </Section>
   )
 }

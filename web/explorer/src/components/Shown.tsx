@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { Answer } from '../node/answers'
-import { ChainText } from './ChainText'
+import { Refused } from './Obstacle'
 
 const patience = 200
 const widths = [
@@ -27,22 +27,6 @@ export function Waiting({ rows }: { rows: number }) {
           ))}
         </div>
       ))}
-    </div>
-  )
-}
-
-/** What the node said instead of an answer, in its own words. */
-export function Refused({ error, again, title = 'The node says:' }: { error: Error; again: () => void; title?: string }) {
-  return (
-    <div class="sheet pad" role="alert">
-      <p>
-        <b class="bad">✕</b> {title} <ChainText text={error.message} length={500} />
-      </p>
-      <p class="actions">
-        <button type="button" class="btn" onClick={again}>
-          Try again
-        </button>
-      </p>
     </div>
   )
 }

@@ -51,6 +51,15 @@ export function plot(at: HTMLElement, data: uPlot.AlignedData, segments: () => S
     u.ctx.restore()
   }
 
+  /** Marks the values without neighbours, which no line reaches. */
+  const points = (alpha: number): uPlot.Series.Points => ({
+    show: false,
+    size: 5,
+    width: 0,
+    fill: paint(alpha),
+    filter: (u, line) => Array.from(u.data[line] ?? []).flatMap((value, i, all) => (value != null && all[i - 1] == null && all[i + 1] == null ? [i] : [])),
+  })
+
   const stroke = (): string => colour('var(--dim)')
   const font = '12px "Plex Sans", system-ui, sans-serif'
   const lines = data.length - 1
@@ -64,7 +73,7 @@ export function plot(at: HTMLElement, data: uPlot.AlignedData, segments: () => S
       series: [
         {},
         ...Array.from({ length: lines }, (_, i): uPlot.Series =>
-          i === 0 ? { stroke: paint(100), fill: paint(14), width: 1.75, points: { show: false } } : { stroke: paint(55), width: 1.25, points: { show: false } },
+          i === 0 ? { stroke: paint(100), fill: paint(14), width: 1.75, points: points(100) } : { stroke: paint(55), width: 1.25, points: points(55) },
         ),
       ],
       axes: [

@@ -6,6 +6,9 @@ export const count = (value: bigint | number | string): string => grouped.format
 /** The plural of a counted noun: "1 entry", "2 entries". */
 export const counted = (n: bigint | number, one: string, many = `${one}s`): string => `${count(n)} ${BigInt(n) === 1n ? one : many}`
 
+/** A number per second: 0.4, 1,204 */
+export const rate = (n: number): string => (n < 10 ? n.toFixed(1) : count(Math.round(n)))
+
 const words = ['No', 'One', 'Two', 'Three', 'Four', 'Five', 'Six', 'Seven', 'Eight', 'Nine', 'Ten']
 
 /** A small number at the beginning of a sentence. */

@@ -20,6 +20,21 @@ export function visible(text: string, length = maxLength): string {
 /** The source of a contract: what hides or reorders parts of a line is visible. */
 export const visibleSource = (text: string): string => text.replaceAll(hidden, (c) => (c === '\n' || c === '\t' ? c : c === '\r' ? '' : escaped(c)))
 
+/** The bytes of a text in UTF-8, in hexadecimal. */
+export const bytesInHex = (text: string): string => Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, '0')).join('')
+
+/** Bytes as a text if they are UTF-8, whose last character may be cut; otherwise \x and their hexadecimal digits. */
+export function textOfHex(hex: string): string {
+  const bytes = Uint8Array.from(hex.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
+  try {
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes, { stream: true })
+    if (bytes.length >= 100 || bytesInHex(text) === hex) return text // nobody cuts a short value
+  } catch {
+    // not UTF-8
+  }
+  return `\\x${hex}`
+}
+
 /** 0x54363e…6e93 */
 export const shortAddress = (address: string): string => `${address.slice(0, 8)}…${address.slice(-4)}`
 

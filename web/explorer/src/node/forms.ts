@@ -68,6 +68,13 @@ export interface Member {
   zone?: string
 }
 
+export interface Organisation {
+  name: string
+  nodes?: string[]
+  administrators?: string[]
+  accounts?: string[]
+}
+
 export interface Segment {
   network: Hex
   epoch: Hex
@@ -86,10 +93,11 @@ export interface Segment {
   apps: Record<string, Hex>
   members: Member[]
   servers: Member[]
+  observers?: Member[]
   admins: Hex[]
   adminNames: string[]
   threshold: number
-  organisations?: { name: string; nodes?: string[] }[]
+  organisations?: Organisation[]
   proof: Hex | null
 }
 

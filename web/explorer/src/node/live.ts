@@ -15,6 +15,9 @@ export const hasChain = signal<boolean | undefined>(undefined)
 /** The first unwritten LSN, as the node has said it last. */
 export const tail = signal(0n)
 
+/** The state of the log on this node, as the node has said it last. */
+export const nodeStatus = signal<LogStatus | undefined>(undefined)
+
 /** Changes whenever a page that shows the head should ask again: at most four times a second. */
 export const beat = signal(0)
 
@@ -52,6 +55,7 @@ async function readSegments(): Promise<void> {
 export async function logStatus(): Promise<LogStatus> {
   const status = await rpc<LogStatus>('log_status')
   tail.value = BigInt(status.tail)
+  nodeStatus.value = status
   return status
 }
 

@@ -11,6 +11,10 @@ export interface AppHealth {
   bytes: Hex
   quota?: Hex
   problem?: string
+  /** Of PostgreSQL's server: writer or standby. */
+  role?: string
+  /** Bytes of WAL that a standby has not replayed. */
+  lag?: Hex
 }
 
 /** How far and how well a member is. */

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Account, byChild, causeOf } from './networks'
-import { RpcError } from './rpc'
+import { type Account, byChild } from './networks'
 
 const account = (child: string, sender: string): Account => ({ child, sender, commits: 1, bytes: 1, last: 1 })
 
@@ -9,11 +8,4 @@ test('the limit counts senders, so one child cannot make the list long', () => {
   const [a1, a2, b1, b2] = [account('a', '1'), account('a', '2'), account('b', '1'), account('b', '2')]
   assert.deepEqual(byChild([a1, a2, b1, b2], 3), [['a', [a1, a2]], ['b', [b1]]])
   assert.deepEqual(byChild([a1, a2, b1, b2], 1), [['a', [a1]]])
-})
-
-test('a stopped application is told from other failures by its class, not by its text', () => {
-  assert.equal(causeOf(new RpcError(-32000, 'it does not run', { class: 'stopped' })), 'stopped')
-  assert.equal(causeOf(new RpcError(-32000, 'stopped', { class: 'refused' })), 'other')
-  assert.equal(causeOf(new RpcError(-32000, 'stopped', null)), 'other')
-  assert.equal(causeOf(new Error('stopped')), 'other')
 })

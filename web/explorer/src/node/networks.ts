@@ -1,7 +1,7 @@
 // A private network, the child, commits together with a shared network, its parent (docs/private-data.md).
 // Unlike in forms.ts, ids and hashes have no 0x, and quantities are numbers.
 
-import { RpcError, slowRPC } from './rpc'
+import { slowRPC } from './rpc'
 
 /** A commit of a child whose outcome this node lacks. Another member may have chosen its texts. */
 export interface OpenCommit {
@@ -47,13 +47,4 @@ export function byChild(accounts: Account[], limit: number): [child: string, sen
   const children = new Map<string, Account[]>()
   for (const account of accounts.slice(0, limit)) children.set(account.child, [...(children.get(account.child) ?? []), account])
   return [...children]
-}
-
-/** Why one of these calls has failed. */
-export function causeOf(error: Error): 'absent' | 'denied' | 'stopped' | 'late' | 'other' {
-  if (!(error instanceof RpcError)) return 'other'
-  if (error.code === -32601) return 'absent'
-  if (error.code === 4100) return 'denied'
-  if (error.code === -32002) return 'late'
-  return (error.data as { class?: string } | null | undefined)?.class === 'stopped' ? 'stopped' : 'other'
 }

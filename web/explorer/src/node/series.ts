@@ -21,8 +21,18 @@ export const ranges = {
 } as const
 
 /** The steps of a range that ends now; null if this node keeps no series. */
-export async function series(range: Range, now: number): Promise<Step[] | null> {
-  const { seconds, step } = ranges[range]
+export const series = (range: Range, now: number): Promise<Step[] | null> => stepsOf(ranges[range], now)
+
+/** The seconds for which a latency still describes the present. */
+export const latencyAge = 15
+
+/** The median of the newest second with a transaction, in ms, unless that second is older than latencyAge. */
+export async function recentLatency(now: number): Promise<{ at: number; median: number | undefined }> {
+  const step = (await stepsOf({ seconds: latencyAge, step: 'second' }, now))?.findLast((s) => s.latency !== null)
+  return { at: step?.time ?? now, median: step?.latency?.[0] }
+}
+
+async function stepsOf({ seconds, step }: { seconds: number; step: string }, now: number): Promise<Step[] | null> {
   try {
     return await rpc<Step[]>('ledger_series', step, now - seconds, now)
   } catch (error) {

@@ -13,7 +13,7 @@ import { beat } from '../node/live'
 import { paged, pageOf } from '../node/paged'
 import { notKept } from '../node/tokenIndex'
 import { place } from '../place'
-import { blockURL, transactionURL } from '../url'
+import { blockURL, tokensURL, transactionURL } from '../url'
 
 const pageSize = 50
 
@@ -61,6 +61,9 @@ export function Contracts(_: { id: string }) {
       <section>
         <header>
           <h2>Newest first</h2>
+          <a class="narrow" href={tokensURL}>
+            Tokens
+          </a>
         </header>
         {notKept(answer.error) ? (
           <NotKept what="contracts" />

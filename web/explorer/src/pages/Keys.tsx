@@ -1,10 +1,12 @@
 import { Cell, DataPage, Whole } from '../components/DataPage'
+import { Field, Filter } from '../components/Filter'
 import { More } from '../components/More'
 import { Shown } from '../components/Shown'
 import { count, size } from '../format/number'
+import { bytesInHex } from '../format/text'
 import { useAnswer } from '../node/answers'
 import { query, queryPage } from '../node/query'
-import { go, place } from '../place'
+import { place } from '../place'
 import { keysURL, withQuery } from '../url'
 
 function Key({ name }: { name: string }) {
@@ -43,10 +45,9 @@ const list = `SELECT key, substr(value, 1, 201), octet_length(value), revision F
   WHERE key >= $1 AND (key >= $2 AND key <= $3 OR key >= $4 AND key <= $5) ORDER BY key`
 
 const range = (prefix: string): string[] => [prefix, `${prefix}\u{10ffff}`]
-const inHex = (text: string): string => `\\x${Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, '0')).join('')}`
 
 function List({ prefix, from }: { prefix: string; from: string }) {
-  const answer = useAnswer(`keys ${JSON.stringify([prefix, from])}`, () => queryPage(list, from, ...range(prefix), ...range(inHex(prefix))))
+  const answer = useAnswer(`keys ${JSON.stringify([prefix, from])}`, () => queryPage(list, from, ...range(prefix), ...range(`\\x${bytesInHex(prefix)}`)))
   return (
     <Shown answer={answer} rows={12}>
       {({ rows, next }) =>
@@ -94,16 +95,11 @@ function List({ prefix, from }: { prefix: string; from: string }) {
 export function Keys() {
   const asked = place.value.query
   const [prefix, key] = [asked.get('prefix') ?? '', asked.get('key')]
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault()
-    go(withQuery(keysURL, new URLSearchParams(), { prefix: String(new FormData(event.currentTarget as HTMLFormElement).get('prefix')) || undefined }))
-  }
   return (
     <DataPage title="Keys" lead="The key-value store, as this node has it. Bytes that are no text are shown in hexadecimal.">
-      <form class="in ask" onSubmit={submit}>
-        <input key={prefix} class="box mono" name="prefix" aria-label="Prefix" placeholder="Prefix, such as /registry/" defaultValue={prefix} autocomplete="off" />
-        <button class="btn">List</button>
-      </form>
+      <Filter action="List">
+        <Field name="prefix" label="Prefix" hint="Prefix, such as /registry/" />
+      </Filter>
       {key === null ? <List prefix={prefix} from={asked.get('cursor') ?? ''} /> : <Key name={key} />}
     </DataPage>
   )

@@ -11,7 +11,7 @@ import { Shown, Waiting } from '../components/Shown'
 import { TransactionTable } from '../components/TransactionTable'
 import { useEvery } from '../components/useEvery'
 import { useRows } from '../components/useRows'
-import { count, counted, inWords } from '../format/number'
+import { count, counted, inWords, rate } from '../format/number'
 import { duration, moment } from '../format/time'
 import { useTitle } from '../here'
 import { useAnswer } from '../node/answers'
@@ -21,7 +21,7 @@ import { type Hex, type LogStatus, type Segment, timeOf } from '../node/forms'
 import { beat, current, hasChain, head, logStatus, segments } from '../node/live'
 import { inStep, type Network, networkProgress, type Progress, stoppedOn } from '../node/members'
 import { rpc } from '../node/rpc'
-import { type Range, ranges, series, type Step } from '../node/series'
+import { latencyAge, type Range, ranges, recentLatency, series, type Step } from '../node/series'
 import { type Listed, newestTransactions } from '../node/transactions'
 import { blocksURL, entryURL, transactionsURL } from '../url'
 
@@ -31,6 +31,7 @@ function membersInWords(members: Progress[]): string {
   if (members.length < 2) return members.some((m) => stoppedOn(m).length > 0) ? 'An application has stopped.' : ''
   if (well === 2 && members.length === 2) return 'Both members are in step.'
   if (well === members.length) return `All ${inWords(well).toLowerCase()} members are in step.`
+  if (well === 0) return 'No member is in step.'
   return `${inWords(well)} of ${inWords(members.length).toLowerCase()} members ${well === 1 ? 'is' : 'are'} in step.`
 }
 
@@ -69,7 +70,9 @@ function Lead({ status, members }: { status: LogStatus; members: Progress[] }) {
     return (
       <>
         <h1 class="bad">✕ This node has no quorum, so writes fail. {membersInWords(members)}</h1>
-        <p class="lead">The reason: {status.noQuorum}.</p>
+        <p class="lead">
+          The reason: {status.noQuorum}. Start the members that are missing. If they run, <code>ledgerd doctor</code> checks the links.
+        </p>
       </>
     )
   }
@@ -159,12 +162,21 @@ const rangeNames = [
   ['all', 'all'],
 ] as const
 
-function Charts({ range, setRange, steps, now }: { range: Range; setRange: (range: Range) => void; steps: Step[]; now: number }) {
+interface ChartsProps {
+  range: Range
+  setRange: (range: Range) => void
+  steps: Step[]
+  now: number
+  /** As of recentLatency. */
+  latency: number | undefined
+}
+
+function Charts({ range, setRange, steps, now, latency }: ChartsProps) {
   const { length, seconds } = ranges[range]
   const all = filled(steps, now - seconds, now, length)
   const times = all.map((s) => s.time)
-  const rate = average(all.slice(-Math.max(5, Math.ceil(60 / length))), length, (s) => s.transactions)
-  const median = all.findLast((s) => s.latency !== null)?.latency?.[0]
+  const perSecond = average(all.slice(-Math.max(5, Math.ceil(60 / length))), length, (s) => s.transactions)
+  const timed = all.some((s) => s.latency !== null)
   const clock = (s: Step): string => moment(new Date(s.time * 1000))
   const rows = all.filter((_, i) => i % Math.ceil(all.length / 12) === 0)
   const choice = <Choice label="Time range" options={rangeNames} value={range} onChange={setRange} />
@@ -173,24 +185,24 @@ function Charts({ range, setRange, steps, now }: { range: Range; setRange: (rang
       <div class="cols two">
         <div>
           <header>
-            <h2>{rate < 10 ? rate.toFixed(1) : count(Math.round(rate))} transactions a second</h2>
-            {median === undefined && choice}
+            <h2>{rate(perSecond)} transactions a second</h2>
+            {!timed && choice}
           </header>
           <Plot
-            label={`Transactions a second: ${rate.toFixed(1)} now`}
+            label={`Transactions a second: ${perSecond.toFixed(1)} now`}
             data={[times, all.map((s) => s.transactions / length)]}
             table={rows.map((s) => [clock(s), (s.transactions / length).toFixed(1)])}
           />
         </div>
-        {median !== undefined && (
+        {timed && (
           <div>
             <header>
-              <h2>Final after {duration(median)}</h2>
+              <h2>{latency === undefined ? 'Time until final' : `Final after ${duration(latency)}`}</h2>
               <span class="dim small">thin line: 99 of 100</span>
               {choice}
             </header>
             <Plot
-              label={`Milliseconds until a transaction of this node is in a block: ${median} now`}
+              label="Milliseconds until a transaction of this node is in a block"
               data={[times, all.map((s) => s.latency?.[0] ?? null), all.map((s) => s.latency?.[2] ?? null)]}
               table={rows.map((s) => [clock(s), s.latency === null ? 'none' : duration(s.latency[0])])}
             />
@@ -236,7 +248,8 @@ function WithChain({ network, every }: { network: Network | undefined; every: nu
   const now = useAnswer('overview', ask, `${beat.value} ${every}`)
   const time = Math.floor(Date.now() / 1000)
   const steps = useAnswer(`series ${range}`, () => series(range, time), Math.floor(every / (range === '5min' ? 1 : 15)))
-  const latency = steps.value?.findLast((s) => s.latency !== null)?.latency?.[0]
+  const recent = useAnswer('latency', () => recentLatency(time), every).value
+  const latency = now.value?.status.noQuorum || recent === undefined || time - recent.at > latencyAge ? undefined : recent.median
   return (
     <Shown answer={now} rows={12}>
       {({ status, waiting, rows, blocks }) => (
@@ -244,7 +257,7 @@ function WithChain({ network, every }: { network: Network | undefined; every: nu
           <Lead status={status} members={network?.members ?? []} />
           <Way status={status} waiting={waiting} latency={latency} />
           {network && <Health status={status} network={network} />}
-          {steps.value && BigInt(status.headBlock ?? 0) > 0n && <Charts range={range} setRange={setRange} steps={steps.value} now={time} />}
+          {steps.value && BigInt(status.headBlock ?? 0) > 0n && <Charts range={range} setRange={setRange} steps={steps.value} now={time} latency={latency} />}
           <section class="cols">
             <div>
               <Latest rows={rows} />

@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks'
 import { Cell, DataPage } from '../components/DataPage'
-import { Refused, Waiting } from '../components/Shown'
+import { Refused } from '../components/Obstacle'
+import { Waiting } from '../components/Shown'
 import { counted } from '../format/number'
 import { visible } from '../format/text'
 import { duration } from '../format/time'

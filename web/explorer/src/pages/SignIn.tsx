@@ -24,7 +24,7 @@ export function SignIn() {
       <h1>This node serves its members only.</h1>
       <p class="lead">Paste a token. The operator makes one with a command on the node's machine:</p>
       <pre>ledgerd clients add NAME log:read ledger:read --home DIR</pre>
-      <p class="dim">Each application whose data the reader may see needs its own right, such as kv:read.</p>
+      <p class="dim">Each application whose data the reader may see needs its own right, such as kv:read. The traffic needs metrics:read, the clients access:read, and the audit trail log:admin.</p>
       <form onSubmit={(event) => void signIn(event)}>
         <label class="field">
           <span>Token</span>

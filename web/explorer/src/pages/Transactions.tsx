@@ -65,7 +65,7 @@ export function Transactions(_: { id: string }) {
     <>
       <h1>Transactions</h1>
       <p class="lead">What members and users of this chain did, in the order of the log.</p>
-      <p>
+      <p class="below">
         <Choice label="Kind" options={kinds} value={chosen} onChange={choose} />
       </p>
       <Shown answer={answer} rows={20}>

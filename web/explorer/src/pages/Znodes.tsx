@@ -1,9 +1,10 @@
 import { Cell, DataPage, Whole } from '../components/DataPage'
 import { More } from '../components/More'
+import { Refused } from '../components/Obstacle'
 import { Shown } from '../components/Shown'
 import { count } from '../format/number'
-import { useAnswer } from '../node/answers'
-import { query, queryPage } from '../node/query'
+import { type Answer, useAnswer } from '../node/answers'
+import { query, queryPage, type Result } from '../node/query'
 import { place } from '../place'
 import { znodeURL } from '../url'
 
@@ -27,8 +28,7 @@ function Path({ path }: { path: string }) {
 
 const kind = (session: string | null | undefined): string => (session == null ? 'persistent' : `ephemeral, session 0x${BigInt.asUintN(64, BigInt(session)).toString(16)}`)
 
-function Znode({ path }: { path: string }) {
-  const answer = useAnswer(`znode ${path}`, () => query('SELECT data, version, modified, session FROM zookeeper.nodes WHERE path = $1', path))
+function Znode({ answer }: { answer: Answer<Result> }) {
   return (
     <Shown answer={answer} rows={3}>
       {({ rows: [row] }) => {
@@ -99,11 +99,11 @@ function Children({ path, cursor }: { path: string; cursor: string | null }) {
   )
 }
 
-/** A znode of the ZooKeeper tree, with its children. */
-export function Znodes() {
-  const path = place.value.query.get('path') || '/'
+function Tree({ path }: { path: string }) {
+  const answer = useAnswer(`znode ${path}`, () => query('SELECT data, version, modified, session FROM zookeeper.nodes WHERE path = $1', path))
+  if (answer.error) return <Refused error={answer.error} again={answer.again} />
   return (
-    <DataPage title="Znodes" lead="The ZooKeeper tree, as this node has it.">
+    <>
       <Path path={path} />
       <section class="cols below">
         <div>
@@ -119,10 +119,19 @@ export function Znodes() {
             <header>
               <h2>This znode</h2>
             </header>
-            <Znode path={path} />
+            <Znode answer={answer} />
           </section>
         </div>
       </section>
+    </>
+  )
+}
+
+/** A znode of the ZooKeeper tree, with its children. */
+export function Znodes() {
+  return (
+    <DataPage title="Znodes" lead="The ZooKeeper tree, as this node has it.">
+      <Tree path={place.value.query.get('path') || '/'} />
     </DataPage>
   )
 }
