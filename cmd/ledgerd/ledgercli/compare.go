@@ -29,7 +29,8 @@ covers all blocks and the state, and a sample of earlier blocks with their recei
 blocks, it compares balance, nonce and code after that newest block.
 
 The command also fails if the old chain has grown since the import.`,
-		Example: "  ledgerd compare http://besu:8545 http://127.0.0.1:8545",
+		Example: `  ledgerd compare http://besu:8545 http://127.0.0.1:8545
+  SSL_CERT_FILE=node/network.crt ledgerd compare http://besu:8545 "https://10.0.0.1:8545/?access_token=$TOKEN"`,
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, urls []string) (done compared, err error) {
 		p := comparison{accounts: make(map[common.Address]struct{})}
