@@ -118,8 +118,9 @@ BEGIN
   PERFORM atomic.disconnect(link) WHERE link = ANY (atomic.connections());
   RETURN (SELECT atomic.ask(question));
 END $$;
+-- A standby may still have a node of 1.0, which knows only Query.
 CREATE OR REPLACE FUNCTION atomic.look_up(kind text, argument text) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN RETURN atomic.ask_often(jsonb_build_object('Lookup', kind, 'Args', ARRAY[atomic.base64(argument)])); END $$;
+BEGIN RETURN atomic.ask_often(jsonb_build_object('Lookup', kind, 'Query', {{lookups}}::jsonb->kind, 'Args', ARRAY[atomic.base64(argument)])); END $$;
 
 CREATE OR REPLACE FUNCTION atomic.read_key(key text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE got jsonb := atomic.look_up('key', CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END);

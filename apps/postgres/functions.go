@@ -229,7 +229,7 @@ type question struct {
 	Role     *string                    // of the session that writes; nil: check only the size of Messages
 	Xid      string                     // of its transaction
 	Query    string                     // for the embedded database; each row becomes an object of texts
-	Lookup   string                     // names one of lookups in its place, or is parentLookup
+	Lookup   string                     // names one of lookups, which replaces Query, or is parentLookup
 	Args     [][]byte
 	Indexer  json.RawMessage
 
@@ -255,7 +255,7 @@ func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
 		yield := func(value any) error {
 			row, _ := json.Marshal(value) // never fails for texts
 			b.Send(&pgproto3.DataRow{Values: [][]byte{row}})
-			if q.Query == "" && q.Parts == "" { // the only row
+			if lookups[q.Lookup] != "" || q.Query == "" && q.Parts == "" { // the only row
 				return nil
 			}
 			return b.Flush()

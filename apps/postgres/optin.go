@@ -36,6 +36,7 @@ var (
 const lockObjects = "LOCK pg_catalog.pg_foreign_data_wrapper"
 
 var fragments = strings.NewReplacer("{{lock}}", lockObjects, "{{inventory}}", readInventory, "{{members}}", readMembers, "{{outbox}}", hasOutbox,
+	"{{lookups}}", lookupsLiteral(),
 	"{{definer}}", `LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET session_replication_role = replica
 SET standard_conforming_strings = on SET quote_all_identifiers = off SET default_table_access_method = heap SET client_min_messages = warning SET jit = off`,
 	"{{permit}}", `IF NOT pg_has_role(session_user, (SELECT datdba FROM pg_database WHERE datname = current_database()), 'MEMBER') THEN

@@ -3,6 +3,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -291,16 +292,23 @@ var lookups = map[string]string{
 	"account": "SELECT nonce FROM chain.accounts WHERE address = $1",
 }
 
+// lookupsLiteral returns lookups as a literal of SQL with a JSON object.
+func lookupsLiteral() string {
+	text, _ := json.Marshal(lookups) // never fails for texts
+	return quoteText(string(text))
+}
+
 // At most maxReaders such sessions are idle, each for keepReader.
 const maxReaders, keepReader = 32, time.Minute
 
 // readEmbedded answers a question with Query or Lookup, in a session that may last as long as serving.
 func (e *endpoint) readEmbedded(ctx, serving context.Context, embedded Embedded, client *access.Client, q question, yield func(any) error) (err error) {
 	var conn *pgconn.PgConn
-	if q.Query == "" && client.Err() == nil {
+	query, keeps := cmp.Or(lookups[q.Lookup], q.Query), lookups[q.Lookup] != ""
+	if keeps && client.Err() == nil {
 		conn = e.readers.take(func(one pooled) bool { return one.key == client })
 	}
-	if conn != nil && read(ctx, conn, lookups[q.Lookup], q.Args, yield) != nil { // the node may have ended the idle session
+	if conn != nil && read(ctx, conn, query, q.Args, yield) != nil { // the node may have ended the idle session
 		_ = conn.Close(ctx) // the next attempt has the error
 		conn = nil
 	}
@@ -308,9 +316,9 @@ func (e *endpoint) readEmbedded(ctx, serving context.Context, embedded Embedded,
 		if conn, err = e.openReader(serving, embedded, client); err != nil {
 			return err
 		}
-		err = read(ctx, conn, cmp.Or(q.Query, lookups[q.Lookup]), q.Args, yield)
+		err = read(ctx, conn, query, q.Args, yield)
 	}
-	if err != nil || q.Query != "" {
+	if err != nil || !keeps {
 		_ = conn.Close(ctx) // the result is known
 		return err
 	}
