@@ -351,8 +351,10 @@ func (w *writer) wake(q queue) {
 				limit = count / 2 // the topic may take fewer, or the ones before a bad one
 			case q.topic != "" && ctx.Err() == nil: // to skip a message would break the order
 				c.blocked.Store(q, nil)
-				w.env.Logger.Warn("cannot publish from an outbox; trying again. Remove the cause, or delete the row from atomic.outbox",
-					"database", q.database, "topic", q.topic, "id", oldest, "err", err)
+				if stateOf(err) != "42703" { // an outbox of 1.0 gets its new columns from importOnce, which reports its own failure
+					w.env.Logger.Warn("cannot publish from an outbox; trying again. Remove the cause, or delete the row from atomic.outbox",
+						"database", q.database, "topic", q.topic, "id", oldest, "err", err)
+				}
 				wait.Backoff(ctx, nil, &pause, scanEvery)
 			}
 		}
