@@ -19,10 +19,10 @@ var (
 	ErrRefused = errors.New("refused by the other nodes")
 
 	// ErrExpired: the log has passed the record's NotAfter, or was recovered after the record was
-	// stamped, or the segment has ended in which the record's author signed it. From
-	// virtual.Log.Append: the record is not in the log and never will be, so its payload may be
-	// appended in a new record. From a loglet: later copies are void, but an earlier copy may be in
-	// the log.
+	// stamped, or the segment has ended in which the record's author signed it, or the record has
+	// no author and a Budgeted segment has begun. From virtual.Log.Append: the record is not in
+	// the log and never will be, so its payload may be appended in a new record. From a loglet: later
+	// copies are void, but an earlier copy may be in the log.
 	ErrExpired = errors.New("expired")
 
 	// ErrNoSpace: the disk has less free space than the log reserves, so this node accepts no

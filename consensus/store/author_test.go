@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -105,6 +106,22 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	require.ErrorIs(t, s.Next(1, first.Accept(c.Keys[2], plain)).Err, consensus.ErrInvalid)
 	forwarded.NotAfter = 9
 	require.ErrorIs(t, s.Next(1, first.Accept(c.Keys[2], forwarded)).Err, consensus.ErrExpired, "its author does not know yet that it has left")
+}
+
+// TestRecordWithoutAuthorExpires: the store agrees with the first segment that needs authors, as at the
+// upgrade of a network of 1.0. Otherwise an append would send the record again until its NotAfter.
+func TestRecordWithoutAuthorExpires(t *testing.T) {
+	plain := consensus.Record{App: "app", ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 8, Payload: []byte("x")}
+	forwarded := plain
+	forwarded.Origin = make([]byte, 32)
+	for _, faults := range []consensus.FaultModel{consensus.CrashFaults, consensus.ByzantineFaults} {
+		seg := consensus.Segment{Epoch: 2, Base: 2, Spec: consensus.Spec{Faults: faults, Organisations: []consensus.Organisation{{Name: "a"}}}}
+		s := &Store{opts: Options{Window: 8}}
+		s.mu.segments, s.mu.next = []consensus.Segment{{Epoch: 1, Base: 1}, seg}, 2
+		require.Equal(t, seg.Spec.Budgeted(), s.Expired(plain))
+		require.Equal(t, seg.Spec.Budgeted(), errors.Is(validAuthor(seg, plain, 8, nil), consensus.ErrExpired))
+		require.False(t, s.Expired(forwarded), "a member can still sign it")
+	}
 }
 
 // TestPrefetch: only a valid signature is remembered.

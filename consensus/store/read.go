@@ -445,7 +445,8 @@ func isMember(seg consensus.Segment, node ed25519.PublicKey) bool {
 
 // Expired reports whether no copy of a record can get into the log any more: this node's log has
 // passed the record's NotAfter, or was recovered after the record was stamped, or the segment has
-// ended for which the record's author has signed. Outcome then returns the record's fate.
+// ended for which the record's author has signed, or the record has no author and the log now needs
+// one. Outcome then returns the record's fate.
 func (s *Store) Expired(r consensus.Record) bool {
 	if r.NotAfter == 0 {
 		return false
@@ -453,8 +454,7 @@ func (s *Store) Expired(r consensus.Record) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	last := s.mu.segments[len(s.mu.segments)-1]
-	signed := r.Author != 0 && !r.Forwarded()
-	return s.mu.next > r.NotAfter || r.Recovery < consensus.LastRecovery(s.mu.segments) || signed && stampedBefore(last, r, s.opts.Window)
+	return s.mu.next > r.NotAfter || r.Recovery < consensus.LastRecovery(s.mu.segments) || outlived(last, r, s.opts.Window)
 }
 
 // Outcome returns the LSN of a record that has expired (Expired), or ErrExpired if the record is

@@ -98,10 +98,10 @@ func (r *Replica) Prefetch(records []consensus.Record) {
 	}
 }
 
-// stampedBefore reports whether r was stamped by a node that did not hold all entries before the
-// segment. w is the dedup window.
-func stampedBefore(s consensus.Segment, r consensus.Record, w int) bool {
-	return r.NotAfter < s.Base-1+consensus.LSN(w)
+// outlived reports whether r was made for an earlier segment than s, and only a new record can take its
+// place: its author has signed it there, or it has no author and s needs one. w is the dedup window.
+func outlived(s consensus.Segment, r consensus.Record, w int) bool {
+	return !r.Forwarded() && (r.Author != 0 || r.NotAfter != 0 && s.Spec.Budgeted()) && r.NotAfter < s.Base-1+consensus.LSN(w)
 }
 
 // validAuthor returns an error if r names an author that does not answer for it in this segment. w
@@ -115,15 +115,13 @@ func validAuthor(s consensus.Segment, r consensus.Record, w int, valid *signatur
 	switch {
 	case r.Author == 0 && r.Forwarded():
 		return fmt.Errorf("%w: no member has signed the forwarded record", consensus.ErrInvalid)
-	case r.Author == 0 && s.Spec.Budgeted() && r.NotAfter != 0 && stampedBefore(s, r, w):
+	case r.Author == 0 && outlived(s, r, w):
 		return fmt.Errorf("%w: from epoch %d on, a record needs an author", consensus.ErrExpired, s.Epoch)
 	case r.Author == 0 && s.Spec.Budgeted():
 		return fmt.Errorf("%w: the record has no author", consensus.ErrInvalid)
 	case r.Author == 0:
 		return nil
-	}
-	old := stampedBefore(s, r, w)
-	if old && !r.Forwarded() {
+	case outlived(s, r, w):
 		return fmt.Errorf("%w: its author signed the record before epoch %d", consensus.ErrExpired, s.Epoch)
 	}
 	err := s.VerifyAuthorWith(r, valid.verify)
