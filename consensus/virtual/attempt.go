@@ -262,7 +262,11 @@ func (a *Attempt) answers(in AttemptInputs) {
 			if m.err == nil {
 				m.ready = &p.Ready
 			}
-			if (errors.Is(m.err, consensus.ErrUnfit) || lacksApp(m.err)) && a.stage == Preparing {
+			switch {
+			case a.stage != Preparing:
+			case lacksApp(m.err):
+				a.abandon(fmt.Errorf("the program of %v lacks an application; replace its binary first: %w", m.Member, m.err))
+			case errors.Is(m.err, consensus.ErrUnfit):
 				a.abandon(fmt.Errorf("%v: %w", m.Member, m.err))
 			}
 		}

@@ -66,7 +66,7 @@ func TestAttemptUnknown(t *testing.T) {
 	a, q = attempt(3)
 	step(a)
 	step(a, ready(q, 1), ready(q, 3), PrepareAnswer{Member: 2, Err: fmt.Errorf(`%w: this program has no application "notary"`, consensus.ErrInvalid)})
-	require.ErrorContains(t, a.Progress().Err, "member 2: ", "a quorum must not hide a member with an older program")
+	require.ErrorContains(t, a.Progress().Err, "member 2 lacks an application; replace its binary", "a quorum must not hide a member with an older program")
 
 	a, _ = attempt(2)
 	step(a)
