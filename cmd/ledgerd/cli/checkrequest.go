@@ -98,6 +98,9 @@ func (r requestCheck) lines() (lines []request.Line) {
 			lines = append(lines, request.Line{About: "not asked", Text: m.Name + ": a new key is dialled only for a signed request"})
 		}
 	}
+	if len(r.Members) == 0 { // the engine local has none
+		return lines
+	}
 	return append(lines, request.Line{About: "next nodes", Text: fmt.Sprintf("%d of %d answer now; the switch needs %s", r.Answer, len(r.Members), r.Needs)})
 }
 
