@@ -62,17 +62,27 @@ func Edited(t testing.TB, edits map[string][]string) string {
 // FirstRelease is the commit of release 1.0.0.
 const FirstRelease = "c4524cc80577b04ad58f136b5399af70c5cce1d4"
 
-// Release builds the ledgerd of an earlier commit. It needs git, and a clone that has the commit.
+// Release returns the ledgerd of an earlier commit, which it builds once and keeps in bin. It needs git,
+// and a clone that has the commit.
 func Release(t testing.TB, commit string) string {
 	t.Helper()
-	root, dir := filepath.Dir(Bin(t, "")), t.TempDir()
-	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "ledgerd")
+	root, binary := filepath.Dir(Bin(t, "")), Bin(t, "ledgerd-"+commit)
+	require.NoError(t, os.MkdirAll(filepath.Dir(binary), 0o755))
+	lock := flock.New(binary + ".lock")
+	require.NoError(t, lock.Lock())
+	defer lock.Close()
+	if _, err := os.Stat(binary); err == nil {
+		return binary
+	}
+	dir := t.TempDir()
+	archive := filepath.Join(dir, "source.tar")
 	for _, args := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
 		out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
 		require.NoError(t, err, "%s(a shallow clone needs `git fetch --unshallow`)", out)
 	}
-	_, err := goCommand(dir, "build", "-trimpath", "-buildvcs=false", "-o", binary, "./cmd/ledgerd") // without its path, the build cache finds it
+	_, err := goCommand(dir, "build", "-trimpath", "-buildvcs=false", "-o", binary+".new", "./cmd/ledgerd") // without its path, the build cache finds it
 	require.NoError(t, err)
+	require.NoError(t, os.Rename(binary+".new", binary))
 	return binary
 }
 
