@@ -29,7 +29,7 @@ type mixedNetwork struct {
 // program, as in a rolling upgrade. A quorum is three of the four members, so every entry needs both
 // releases. Under each engine, both releases lead, take writes and catch up from the other one.
 func TestMixedNetwork(t *testing.T) {
-	testenv.Shard(t, "operations")
+	testenv.Shard(t, "upgrade")
 	n := &mixedNetwork{t: t, old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
 	n.Cluster = process.Init(t, n.old, t.TempDir(), 4, "--engine", "raft", "--observers", "2", "--apps", "atomic,counter,kv,topics,zookeeper")
 	for _, r := range n.Nodes {

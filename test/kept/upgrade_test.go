@@ -25,7 +25,7 @@ var nextRelease = map[string][]string{"node/program.go": {
 // the start of a kept log, or at the kept snapshot. They cover commands of each application, and find
 // no difference.
 func TestUpgradeOfEverything(t *testing.T) {
-	testenv.Shard(t, "operations")
+	testenv.Shard(t, "upgrade")
 	postgres.Program(t, "postgres")
 	lockHost(t)
 	old, next, dir := process.Binary(t), process.Edited(t, nextRelease), postgres.TempDir(t)

@@ -143,8 +143,12 @@ var shards = []part{
 		folders: words("test/disks"),
 	},
 	{
-		name: "operations", about: "the guides: first network, backup, monitoring, upgrades, and the moves of Kubernetes and Vault",
-		folders: words("node/backup test/backup test/kept test/monitoring test/movein test/setup"), before: words("etcd-programs client-programs"),
+		name: "operations", about: "the guides: first network, backup, monitoring, and the moves of Kubernetes and Vault",
+		folders: words("node/backup test/backup test/monitoring test/movein test/setup"), before: words("etcd-programs client-programs"),
+	},
+	{
+		name: "upgrade", about: "from the real 1.0.0 to this program under load, with each engine; the data, files and cards of earlier releases",
+		folders: words("test/kept test/upgrade"),
 	},
 	{
 		name: "history", about: "old blocks and messages in SeaweedFS: outages, lost objects, joins and restores; a log without the ledger's payloads",
