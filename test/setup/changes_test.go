@@ -101,7 +101,7 @@ func TestPolicyGuide(t *testing.T) {
 // TestUpgradeGuide runs each command of docs/upgrade.md on a network that release 1.0.0 has made. A founder
 // then leaves, as in docs/organisations.md.
 func TestUpgradeGuide(t *testing.T) {
-	testenv.Shard(t, "operations")
+	testenv.Shard(t, "upgrade")
 	r, old := readRunbook(t, "docs/upgrade.md"), process.Release(t, process.FirstRelease)
 	r.world = newWorld(t, 4)
 	r.install("curl", testenv.Need(t, "curl"))
@@ -128,9 +128,10 @@ func TestUpgradeGuide(t *testing.T) {
 	login := "d$ ledgerd clients whoami --rpc https://10.0.0.4:8545 --tls-ca network.crt --token $TOKEN"
 	r.do(login)
 	r.await("d$ ledgerd doctor --home node", "warning +policy +under the rules of 1.0")
-	require.Contains(t, r.follow("2. Rehearse", 0), "access: 3 -> 4")
+	r.decideBefore()
+	require.Regexp(t, "(?s)access: 3 -> 4.*dry run +access .*the state differs", r.follow("2. Rehearse", 0))
 	require.Contains(t, r.follow("3. Sign", 0), "switched complete")
-	r.await(r.block("From version 1.0", 0)[0], "bank-d has the node bank-d; the administrator bank-d; the account 0x")
+	r.decideAfter()
 
 	r.await(login, "only at the nodes of its organisation")
 	r.do(strings.Replace(login, "10.0.0.4", "10.0.0.1", 1))
@@ -143,4 +144,49 @@ func TestUpgradeGuide(t *testing.T) {
 	r.halt("d")
 	use(old)
 	r.ends(81, "d$ ledgerd start --home node")
+}
+
+// decideBefore runs the commands of docs/upgrade.md that precede the signed step from 1.0.
+func (r *runbook) decideBefore() {
+	const heading = "Before you sign"
+	r.env["ACCOUNT"], r.env["FORMER"] = "0x00000000000000000000000000000000000000Aa", "0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed" // of docs/first-network.md
+	r.env["OLD"] = regexp.MustCompile(`wallet .*(token-\w+)`).FindStringSubmatch(r.do("b$ ledgerd clients list --home node"))[1]
+	require.Regexp(r.t, "bank-c, with the nodes bank-c, bank-d", r.follow(heading, 0))
+	require.Regexp(r.t, "(?i)bank-b, with .*"+r.env["ACCOUNT"], r.follow(heading, 1))
+	r.follow(heading, 2, 3, 4)
+	require.Regexp(r.t, "author_rate.*32MiB", r.follow(heading, 5))
+}
+
+// decideAfter runs the commands of docs/upgrade.md that follow the signed step from 1.0.
+func (r *runbook) decideAfter() {
+	const heading = "After you have signed"
+	r.await(r.block(heading, 0)[0], "bank-d has the node bank-d; the administrator bank-d; the account 0x")
+	r.await("b$ ledgerd clients whoami --rpc https://10.0.0.1:8545 --tls-ca node/network.crt --tls-cert wallet.crt --tls-key wallet.key", "wallet")
+	for i := 1; i < len(r.blocks[heading]); i++ {
+		r.approve(r.block(heading, i)...)
+	}
+	r.await("d$ ledgerd log status --home node", "(?s)max_history=8760h.*notary")
+	r.await("d$ ledgerd permissions show --home node", "(?i)"+r.env["ACCOUNT"]+" +send; belongs to bank-b")
+	r.await("d$ ledgerd doctor --home node", "ok +policy")
+	require.NotContains(r.t, r.do("b$ ledgerd clients list --home node"), r.env["OLD"])
+}
+
+// TestOldCards follows docs/first-network.md with cards and homes that release 1.0.0 has made.
+func TestOldCards(t *testing.T) {
+	testenv.Shard(t, "upgrade")
+	w := newWorld(t, 6)
+	w.install("curl", testenv.Need(t, "curl"))
+	w.install("old", process.Release(t, process.FirstRelease))
+	run := func(commands ...string) (output string) {
+		for _, command := range commands {
+			output = w.run(strings.Replace(command, "$ ledgerd card", "$ old card", 1))
+		}
+		return output
+	}
+	run(page(t, "Four organisations")...)
+	require.Contains(t, run(page(t, "A fifth member")...), "epoch=2")
+	run("f$ ledgerd card --home node --name bank-f --host 10.0.0.6 > bank-f.card", "a$ ledgerd authority issue bank-f.card",
+		"f$ ledgerd start --home node --genesis genesis.json --fingerprint $FINGERPRINT --certificate bank-f.pem --bootstrap bank-e.card",
+		"a$ ledgerd log reconfigure --home node --add bank-f.card"+w.signed())
+	w.until("f$ ledgerd log status --home node", "this node orders")
 }
