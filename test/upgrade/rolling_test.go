@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -132,7 +133,11 @@ func (l *load) replace(binary string, views []string, members ...*process.Replic
 	for _, r := range members {
 		stdout, stderr, code := l.Run("may-stop", "--home", r.Home, "--wait", "100s")
 		require.Equal(l.t, map[bool]int{true: 83}[len(l.members) == 1], code, stdout+stderr) // 83: it has no substitute
-		l.Stop(r)
+		begun := time.Now()
+		if l.Stop(r); time.Since(begun) > maxPause {
+			messages, _ := os.ReadFile(filepath.Join(r.Home, "local", "postgres", "postgresql.log")) // 1.0.0 has none
+			l.t.Logf("%s has taken %v to stop; its server's last messages:\n%s", r.Name, time.Since(begun), messages[max(0, len(messages)-4096):])
+		}
 		require.NotRegexp(l.t, "diverged|another history|application restored|cannot publish|cannot make the foreign", r.Stderr(), r.Name)
 		r.Binary = binary
 		l.Start(r)
