@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -35,6 +36,8 @@ const (
 	quorumTimeout = 20 * time.Second
 	// farewell is how long a writer that ends its term waits for one answer of the log.
 	farewell = 2 * time.Second
+	// exitTimeout is how long a writer's shutdown waits for the end of all sessions.
+	exitTimeout = 2500 * time.Millisecond
 )
 
 // abandonedWait is in the two warnings of a server that stops waiting for the log, after a cancel or
@@ -314,15 +317,29 @@ func (w *writer) serve(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		_ = w.server.process.Signal(syscall.SIGINT) // a fast shutdown; ship notices its end
-		for range wait.Ticks(ctx, poll) {
-			if err := w.confirmTerm(ctx, farewell); err != nil && (w.finished() || errors.Is(err, errDeposed)) { // the other members may be stopping too
-				return err
-			}
-		}
-		return nil
+		return w.shutDown(ctx)
 	})
 	return g.Wait()
+}
+
+// sessionsEnded matches the message with which a server begins its last checkpoint.
+var sessionsEnded = regexp.MustCompile(`LOG: .*shutting down`)
+
+// shutDown begins a fast shutdown, and keeps the term until ship has noticed its end. PostgreSQL would wait for
+// ever for a session that hangs in its exit, and the clients of all nodes with it. So the server then counts as failed.
+func (w *writer) shutDown(ctx context.Context) error {
+	_ = w.server.process.Signal(syscall.SIGINT)
+	begun, ended := time.Now(), false
+	for range wait.Ticks(ctx, poll) {
+		if ended = ended || sessionsEnded.MatchString(w.server.messages.Last()); !ended && time.Since(begun) > exitTimeout {
+			w.env.Logger.Warn("a session holds up the server's shutdown; the writer gives up its term without it")
+			return fmt.Errorf("%w, because a session holds up its shutdown", errServer)
+		}
+		if err := w.confirmTerm(ctx, farewell); err != nil && (w.finished() || errors.Is(err, errDeposed)) { // the other members may be stopping too
+			return err
+		}
+	}
+	return nil
 }
 
 // serveClients admits clients once the log has all WAL and the former writers' atomic commits are

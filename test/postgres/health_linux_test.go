@@ -33,6 +33,26 @@ func TestHealth(t *testing.T) {
 	t.Run("killed", r.testKilled)
 }
 
+// TestHungSessionAtStop: a session that does not end keeps neither a stopping node nor the next writer waiting.
+func TestHungSessionAtStop(t *testing.T) {
+	testenv.Shard(t, "postgres")
+	const gaveUp = "a session holds up the server's shutdown"
+	r := newRig(t, nil)
+	r.settle(t)
+	writer := r.writer(t)
+	c := postgres.Connect(t, r.url(writer))
+	postgres.Exec(t, c, "CREATE TABLE before AS SELECT 1")
+	resume := postgres.Pause(postgres.Value[int](t, c, "SELECT pg_backend_pid()"))
+	defer resume()
+	r.Stop(r.Nodes[writer])
+	require.Contains(t, r.Nodes[writer].Stderr(), gaveUp)
+	r.exec(t, (writer+1)%3, "INSERT INTO before VALUES (2)")
+	r.Start(r.Nodes[writer])
+	testenv.Retry(t, "the former writer's standby has both rows", func() error {
+		return once(t.Context(), postgres.Standby(r.url(writer)), "SELECT 1 / (count(*) = 2)::int FROM before")
+	})
+}
+
 // awaitReadiness waits until /readyz/postgres of a node begins with a text.
 func (r *rig) awaitReadiness(t *testing.T, i int, want string) {
 	t.Helper()
