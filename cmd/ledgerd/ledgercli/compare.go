@@ -31,7 +31,7 @@ blocks, it compares balance, nonce and code after that newest block.
 The command also fails if the old chain has grown since the import.`,
 		Example: `  ledgerd compare http://besu:8545 http://127.0.0.1:8545
   SSL_CERT_FILE=node/network.crt ledgerd compare http://besu:8545 "https://10.0.0.1:8545/?access_token=$TOKEN"`,
-		Args:    cobra.ExactArgs(2),
+		Args: cobra.ExactArgs(2),
 	}, func(ctx context.Context, urls []string) (done compared, err error) {
 		p := comparison{accounts: make(map[common.Address]struct{})}
 		for _, text := range accounts {
