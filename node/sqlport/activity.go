@@ -1,10 +1,12 @@
 package sqlport
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"sync"
@@ -22,29 +24,32 @@ import (
 type activity struct {
 	Server  json.RawMessage `json:"server"`  // see readServer
 	Indexes json.RawMessage `json:"indexes"` // the rows of chain.indexes(); null if the database lacks that function
+	// IndexesProblem says why the indexes could not be read, as behind a lock. The sessions then show who has the lock.
+	IndexesProblem string `json:"indexesProblem,omitempty"`
 }
 
-// readServer lists at most 200 of each kind. The role ledgerd is the node's own.
-const readServer = `WITH sessions AS (SELECT * FROM pg_stat_activity WHERE datname IS NOT NULL AND usename <> 'ledgerd' AND pid <> pg_backend_pid())
+// readServer lists at most 200 of each kind. The role ledgerd is the node's own. A statement has the encoding of its own
+// database, so no function may look at its characters.
+const readServer = `WITH sessions AS (SELECT * FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS DISTINCT FROM 'ledgerd' AND pid <> pg_backend_pid())
 SELECT json_build_object('role', session_user, 'standby', pg_is_in_recovery(), 'sessionCount', (SELECT count(*) FROM sessions),
 	'databases', ARRAY(SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname <> 'ledger' AND has_database_privilege(oid, 'CONNECT') ORDER BY 1 LIMIT 200),
 	'sessions', ARRAY(SELECT to_json(s) FROM (SELECT pid, usename AS role, datname AS database, application_name AS application, state,
 		CASE WHEN wait_event_type = 'Lock' THEN wait_event END AS "waitsFor", extract(epoch FROM now() - coalesce(xact_start, state_change)) AS seconds,
-		CASE WHEN state IS NOT NULL THEN left(query, 500) END AS query FROM sessions ORDER BY xact_start, pid LIMIT 200) AS s),
+		CASE WHEN state IS NOT NULL THEN query END AS query FROM sessions ORDER BY xact_start, pid LIMIT 200) AS s),
 	'slots', ARRAY(SELECT to_json(s) FROM (SELECT slot_name AS name, database, plugin, active, wal_status AS status,
 		CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_lsn() - coalesce(confirmed_flush_lsn, restart_lsn) END AS lag
 		FROM pg_replication_slots WHERE NOT starts_with(slot_name, 'ledgerd') OR database IS NOT NULL ORDER BY 1 LIMIT 200) AS s))`
 
-// findIndexes returns the schema of the node's function indexes, if this transaction has locked the node's table
-// atomic.indexes. The owner of a database could otherwise put its own function there, also between this check
-// and the call, and a superuser who looks at the page would run it.
-const findIndexes = `SELECT quote_ident(nspname) FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace, pg_class c JOIN pg_locks l ON l.relation = c.oid
-WHERE proname = 'indexes' AND pronargs = 0 AND c.oid = to_regclass('atomic.indexes') AND l.pid = pg_backend_pid()
+// findIndexes returns a row if atomic.list_indexes is the node's function, and this transaction has locked the node's table
+// atomic.indexes. The owner of a database could otherwise put its own function there, also between this check and the call,
+// and a superuser who looks at the page would run it. The node never gives the schema atomic to a user.
+const findIndexes = `SELECT true FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_class c ON relnamespace = n.oid JOIN pg_locks l ON l.relation = c.oid
+WHERE nspname = 'atomic' AND proname = 'list_indexes' AND pronargs = 0 AND relname = 'indexes' AND l.pid = pg_backend_pid()
 	AND proowner = to_regrole('ledgerd') AND nspowner = proowner AND relowner = proowner AND has_function_privilege(p.oid, 'EXECUTE')`
 
-// readIndexes lists the failing indexes first. SCHEMA is a result of findIndexes.
+// readIndexes lists the failing indexes first.
 const readIndexes = `SELECT to_json(ARRAY(SELECT to_json(i) FROM (SELECT name, owner, state, block, head, failed_block AS "failedBlock", left(error, 500) AS error
-FROM SCHEMA.indexes() ORDER BY state IN ('following', 'not followed'), name LIMIT 200) AS i))`
+FROM atomic.list_indexes() ORDER BY state IN ('following', 'not followed'), name LIMIT 200) AS i))`
 
 // activity logs the caller in to a database, as the role of its name or in an open network as postgres. The
 // session is the writer's, unless the client may only read. A refusal is a *dialect.Error.
@@ -69,8 +74,8 @@ func (s *service) activity(ctx context.Context, from, database string) (a activi
 	defer cancel()
 	// These settings override those of the database's owner.
 	conn, err := postgres.ConnectAs(ctx, role, database, map[string]string{
-		"application_name": "ledgerd explorer", "search_path": "pg_catalog", "role": "none", "client_encoding": "UTF8", "jit": "off",
-		"statement_timeout": "5s", "default_transaction_read_only": "on", "default_transaction_isolation": "read committed",
+		"application_name": "ledgerd explorer", "search_path": "pg_catalog", "role": "none", "client_encoding": "SQL_ASCII", "jit": "off",
+		"statement_timeout": "5s", "lock_timeout": "1s", "default_transaction_read_only": "on", "default_transaction_isolation": "read committed",
 	}, func(context.Context) (net.Conn, error) {
 		if err := ctx.Err(); err != nil { // pgconn dials again to cancel a statement
 			return nil, err
@@ -92,28 +97,36 @@ func (s *service) activity(ctx context.Context, from, database string) (a activi
 func readActivity(ctx context.Context, conn *pgconn.PgConn) (a activity, err error) {
 	if a.Server, err = firstValue(ctx, conn, readServer); err != nil {
 		return a, err
-	} else if _, err = firstValue(ctx, conn, "BEGIN"); err != nil {
-		return a, err
 	}
-	// Parsing locks the table, although the role may not read it.
-	if _, err := conn.Prepare(ctx, "", "SELECT FROM atomic.indexes", nil); err != nil {
-		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (refusal.Code == "42P01" || refusal.Code == dialect.InsufficientRights) {
-			return a, nil // the table is missing, or its schema is a user's
-		}
-		return a, err
-	}
-	schema, err := firstValue(ctx, conn, findIndexes)
-	if err == nil && schema != nil {
-		a.Indexes, err = firstValue(ctx, conn, strings.Replace(readIndexes, "SCHEMA", string(schema), 1))
+	a.Indexes, err = listIndexes(ctx, conn)
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		a.Indexes, a.IndexesProblem, err = nil, fmt.Sprintf("%.500s", refusal.Message), nil
 	}
 	return a, err
 }
 
-// firstValue returns the first value of a statement's answer, or nil. It keeps no other, however many a server sends.
+func listIndexes(ctx context.Context, conn *pgconn.PgConn) ([]byte, error) {
+	if _, err := firstValue(ctx, conn, "BEGIN"); err != nil {
+		return nil, err
+	}
+	// Parsing locks the table, although the role may not read it.
+	if _, err := conn.Prepare(ctx, "", "SELECT FROM atomic.indexes", nil); err != nil {
+		if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (refusal.Code == "42P01" || refusal.Code == dialect.InsufficientRights) {
+			return nil, nil // the table is missing, or its schema is a user's
+		}
+		return nil, err
+	}
+	if found, err := firstValue(ctx, conn, findIndexes); err != nil || found == nil {
+		return nil, err
+	}
+	return firstValue(ctx, conn, readIndexes)
+}
+
+// firstValue returns the first value of a statement's answer as UTF-8, or nil. It keeps no other, however many a server sends.
 func firstValue(ctx context.Context, conn *pgconn.PgConn, sql string) (value []byte, _ error) {
 	result := conn.ExecParams(ctx, sql, nil, nil, nil, nil)
 	if result.NextRow() && len(result.Values()) > 0 {
-		value = append(value, result.Values()[0]...)
+		value = bytes.ToValidUTF8(result.Values()[0], []byte("\uFFFD"))
 	}
 	_, err := result.Close()
 	return value, cmp.Or(err, ctx.Err())

@@ -192,7 +192,8 @@ CREATE OR REPLACE FUNCTION chain.retry(name text) RETURNS void LANGUAGE sql RETU
 
 CREATE OR REPLACE FUNCTION chain.skip(name text) RETURNS void LANGUAGE sql RETURN atomic.steer(name, 'skip');
 
-CREATE OR REPLACE FUNCTION chain.indexes() RETURNS TABLE (name text, owner text, state text, block bigint, head bigint, failed_block bigint, failed_log bigint, error text)
+-- The console calls this function, perhaps for a superuser. The database's owner could replace the one in the schema chain.
+CREATE OR REPLACE FUNCTION atomic.list_indexes() RETURNS TABLE (name text, owner text, state text, block bigint, head bigint, failed_block bigint, failed_log bigint, error text)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT nspname, pg_get_userbyid(nspowner), CASE WHEN i.schema IS NULL THEN 'not followed' WHEN stopped THEN 'stopped' WHEN i.error IS NOT NULL THEN 'waiting' ELSE 'following' END,
     nullif(next_block - 1, -1), CASE WHEN atomic.network_of(keys) IS NULL THEN (SELECT atomic.ask_indexer('{"Head": true}')::bigint)
@@ -202,6 +203,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   WHERE has_schema_privilege(session_user, n.oid, 'USAGE')
     AND (i.schema IS NOT NULL OR (SELECT count(*) FROM pg_class WHERE relnamespace = n.oid AND relname IN ('_definition', '_cursors')) = 2) ORDER BY 1
 $$;
+
+CREATE OR REPLACE FUNCTION chain.indexes() RETURNS TABLE (name text, owner text, state text, block bigint, head bigint, failed_block bigint, failed_log bigint, error text)
+LANGUAGE sql AS 'SELECT * FROM atomic.list_indexes()';
 
 CREATE OR REPLACE FUNCTION chain.wait(tx text, name text DEFAULT NULL, timeout interval DEFAULT '30s') RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE deadline timestamptz := clock_timestamp() + coalesce(timeout, '30s'); schema text := CASE WHEN name IS NOT NULL THEN atomic.schema_of(name) END;

@@ -125,6 +125,32 @@ describe('the console of a consortium', { skip: missing }, () => {
     assert.equal((await callerAs('postgres').rpc('sql_activity', 'trap')).indexes, null)
   })
 
+  test("a database's owner can neither replace the list of indexes nor hide the sessions", async () => {
+    await psql('postgres', 'postgres', 'CREATE DATABASE shared OWNER rival', "CREATE DATABASE latin OWNER rival ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
+    await psql('rival', 'shared', 'CALL ledgerd_install()', 'CREATE TABLE chain.own ()', 'ALTER SCHEMA chain RENAME TO old', 'CREATE SCHEMA chain',
+      "CREATE FUNCTION chain.indexes() RETURNS SETOF int LANGUAGE plpgsql AS $$ BEGIN RAISE 'trapped'; END $$")
+    const sessions = []
+    async function hold(database, text) {
+      sessions.push(spawn('psql', psqlArgs('rival', database), { env: { ...process.env, PGCLIENTENCODING: 'UTF8' } }))
+      sessions.at(-1).stdin.write(`${text};\n\\echo done\n`)
+      await once(sessions.at(-1).stdout, 'data')
+    }
+    try {
+      await hold('latin', "SET application_name = 'café'")
+      const seen = await callerAs('postgres').rpc('sql_activity', 'shared')
+      assert.deepEqual(seen.indexes, [])
+      assert.equal(seen.server.sessions.find(({ database }) => database === 'latin').query, "SET application_name = 'caf\uFFFD';")
+
+      await psql('rival', 'shared', 'DROP SCHEMA chain CASCADE', 'DROP TABLE old.own', 'ALTER SCHEMA old RENAME TO chain')
+      await hold('shared', 'BEGIN; CALL ledgerd_uninstall()')
+      const locked = await callerAs('postgres').rpc('sql_activity', 'shared')
+      assert.match(locked.indexesProblem, /lock timeout/)
+      assert.ok(locked.server.sessions.some(({ query }) => query.includes('ledgerd_uninstall')))
+    } finally {
+      for (const session of sessions) session.stdin.end()
+    }
+  })
+
   test('clients, without their secrets', async () => {
     const { page, close } = await openAs('postgres', '/clients')
     await row(page, 'Clients', /^shop main kv:write ledger:read log:read postgres:write limit sql\.timeout=10m\S* token\S+ until \d+ /).waitFor()

@@ -68,8 +68,14 @@ function Sentences({ obstacle }: { obstacle: Obstacle }) {
     case 'trust':
       return (
         <>
-          <b>Nobody can log in to PostgreSQL from here.</b> Without named clients, that needs a browser on the node's machine, and{' '}
-          <code>sql.trust_local = true</code> in its <code>config.toml</code>.
+          <b>Nobody can log in to PostgreSQL from here.</b> Without named clients, that needs a browser on the node's machine,{' '}
+          <code>sql.trust_local = true</code> in its <code>config.toml</code>, and no password for the role postgres.
+        </>
+      )
+    case 'observer':
+      return (
+        <>
+          <b>This node cannot show PostgreSQL's sessions, because it may not become the writer.</b> Open this page at the writer, which the table above names.
         </>
       )
     case 'quorum':

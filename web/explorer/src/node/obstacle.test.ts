@@ -21,3 +21,11 @@ test("a reader's own mistake is not blamed on the node", () => {
   assert.equal(kindOf('the statement has not ended', '57014', { app: undefined }), 'other')
   assert.equal(kindOf('the statement has not ended', '57014', { status }), 'quorum')
 })
+
+test('a refused login at PostgreSQL has its own remedy', () => {
+  const postgres = { app: 'postgres', apps: { access: '', postgres: '' } }
+  assert.equal(kindOf('this node cannot log clients in for the writer; use a member', '0A000', postgres), 'observer')
+  assert.equal(kindOf('password authentication failed for user "postgres"', '28P01', { app: 'postgres', apps: { postgres: '' } }), 'trust')
+  assert.equal(kindOf('not authenticated: a name is needed', '28000', postgres), 'right')
+  assert.equal(kindOf('it does not run', { class: 'stopped' }, { ...postgres, status: { apps: [], noQuorum: 'missing: b' } }), 'quorum')
+})

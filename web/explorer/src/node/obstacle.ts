@@ -9,7 +9,7 @@ export type Obstacle =
   | { kind: 'right'; right: string | undefined }
   /** PostgreSQL has no role with the client's name. */
   | { kind: 'role'; role: string }
-  | { kind: 'local' | 'trust' | 'quorum' | 'late' | 'other' }
+  | { kind: 'local' | 'trust' | 'observer' | 'quorum' | 'late' | 'other' }
 
 /** What the explorer knows beside an error. */
 export interface Situation {
@@ -32,12 +32,15 @@ export function obstacleOf(error: Error, { app: asked, apps, status }: Situation
 
   const unexposed = /does not expose the application (\S+)/.exec(message)?.[1]
   if (unexposed !== undefined) return { kind: 'unexposed', app: unexposed }
-  if (message.includes('sql.trust_local')) return { kind: 'trust' }
+  const open = apps !== undefined && !('access' in apps)
+  if (message.includes('sql.trust_local') || (open && data === '28P01')) return { kind: 'trust' }
+  if (message.includes('cannot log clients in for the writer')) return { kind: 'observer' }
+  if (!open && message.startsWith('not authenticated')) return { kind: 'right', right: 'postgres:write' }
   const role = data === '28000' ? /^role "(.*)" does not exist/.exec(message)?.[1] : undefined
   if (role !== undefined) return { kind: 'role', role }
   if (message.includes('postgres:read needs a standby')) return { kind: 'right', right: 'postgres:write' }
   if (code === 4100) {
-    if (apps !== undefined && !('access' in apps)) return data === undefined || data === null ? { kind: 'local' } : { kind: 'other' }
+    if (open) return data === undefined || data === null ? { kind: 'local' } : { kind: 'other' }
     return { kind: 'right', right: /lacks the right (\S+?)(?:[;,.]? |\.?$)/.exec(message)?.[1] }
   }
 
@@ -45,7 +48,7 @@ export function obstacleOf(error: Error, { app: asked, apps, status }: Situation
   const faulty = typeof data === 'string' && !/^(42P01|5|XX)/.test(data) // by its SQLSTATE, the statement is at fault
   const stopped = (reason !== undefined && !faulty) || (data as { class?: string } | null | undefined)?.class === 'stopped' || (asked !== undefined && data === '42P01')
   const late = code === -32002 || data === '57014'
-  if (/no quorum|does not order on this node/.test(message) || ((late || data === '57P03') && status?.noQuorum)) return { kind: 'quorum' }
+  if (/no quorum|does not order on this node/.test(message) || ((late || data === '57P03' || (stopped && app === 'postgres')) && status?.noQuorum)) return { kind: 'quorum' }
   if (app !== undefined && stopped) return { kind: 'stopped', app, reason }
   return { kind: late && (asked !== undefined || code === -32002) ? 'late' : 'other' }
 }

@@ -18,7 +18,8 @@ import { postgresURL, withQuery } from '../url'
 /** PostgreSQL hides all but the first four fields of another role's session, unless the reader has pg_monitor. */
 interface Session {
   pid: number
-  role: string
+  /** null: the role has been dropped. */
+  role: string | null
   database: string
   application: string
   state: string | null
@@ -55,6 +56,7 @@ interface Activity {
   server: { role: string; standby: boolean; databases: string[]; sessionCount: number; sessions: Session[]; slots: Slot[] }
   /** null: the database does not have the function. */
   indexes: Index[] | null
+  indexesProblem?: string
 }
 
 const maxRows = 200
@@ -109,7 +111,7 @@ function Sessions({ server: { role, standby, sessions, sessionCount } }: Pick<Ac
         foot={sessionCount > sessions.length && `These are ${sessions.length} of ${count(sessionCount)} sessions, those with the oldest transactions first`}
         columns={[
           ['Process', (s) => s.pid, 'dim wide'],
-          ['Role', (s) => <ChainText text={s.role} />, 'whole-words whole'],
+          ['Role', (s) => <ChainText text={s.role ?? 'a dropped role'} />, 'whole-words whole'],
           ['Database', (s) => <ChainText text={s.database} />, 'whole-words whole'],
           ['Application', (s) => <ChainText text={s.application} length={32} />, 'wide'],
           ['State', (s) => (s.waitsFor ? <span class="bad">waits for a lock</span> : s.state ? visible(s.state) : <span class="dim">hidden</span>), 'whole-words'],
@@ -156,13 +158,17 @@ function Slots({ server: { standby, slots } }: Pick<Activity, 'server'>) {
 
 const failing = ({ state }: Index): boolean => state === 'stopped' || state === 'waiting'
 
-function Indexes({ indexes }: Pick<Activity, 'indexes'>) {
+function Indexes({ activity: { indexes, indexesProblem } }: { activity: Activity }) {
   return (
     <Table
       label="Indexes"
       rows={indexes ?? []}
       empty={
-        indexes === null ? (
+        indexesProblem ? (
+          <>
+            The indexes cannot be read now; look for a session above that holds a lock. PostgreSQL says: <ChainText text={indexesProblem} length={500} />
+          </>
+        ) : indexes === null ? (
           <>
             This database does not have <code>chain.indexes()</code>. In a network with a chain, its owner adds that with <code>CALL ledgerd_install()</code>.
           </>
@@ -212,11 +218,11 @@ function Inside() {
     return (
       <Section title="Sessions, slots and indexes">
         <Shown answer={answer}>{() => null}</Shown>
-        {answer.error?.message.includes('database') && <div class="below">{chooser}</div>}
+        {/database "/.test(answer.error?.message ?? '') && <div class="below">{chooser}</div>}
       </Section>
     )
   }
-  const { server, indexes } = answer.value
+  const { server } = answer.value
   const links = server.databases.slice(0, maxLinks).map((name) => (
     <a key={name} href={withQuery(postgresURL, new URLSearchParams(), { database: name })} aria-current={name === database ? 'true' : undefined} data-stay>
       <ChainText text={name} length={24} />
@@ -235,7 +241,7 @@ function Inside() {
         }
       >
         {server.databases.length > maxLinks && chooser}
-        <Indexes indexes={indexes} />
+        <Indexes activity={answer.value} />
       </Section>
     </>
   )
