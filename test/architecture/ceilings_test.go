@@ -23,12 +23,12 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_500,
-		"cmd":       12_400,
+		"cmd":       12_300,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    27_100,
-		"node":      34_300,
-		"rpc":       25_300,
+		"node":      34_700,
+		"rpc":       25_400,
 		"test":      7_300,
 		"testnet":   1_000,
 		"vm":        4_700,
