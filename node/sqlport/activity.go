@@ -30,7 +30,7 @@ type activity struct {
 
 // readServer lists at most 200 of each kind. The role ledgerd is the node's own. A statement has the encoding of its own
 // database, so no function may look at its characters.
-const readServer = `WITH sessions AS (SELECT * FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS DISTINCT FROM 'ledgerd' AND pid <> pg_backend_pid())
+const readServer = `WITH sessions AS (SELECT * FROM pg_stat_activity WHERE datname IS NOT NULL AND usesysid IS NOT NULL AND usename IS DISTINCT FROM 'ledgerd' AND pid <> pg_backend_pid())
 SELECT json_build_object('role', session_user, 'standby', pg_is_in_recovery(), 'sessionCount', (SELECT count(*) FROM sessions),
 	'databases', ARRAY(SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname <> 'ledger' AND has_database_privilege(oid, 'CONNECT') ORDER BY 1 LIMIT 200),
 	'sessions', ARRAY(SELECT to_json(s) FROM (SELECT pid, usename AS role, datname AS database, application_name AS application, state,
@@ -76,6 +76,7 @@ func (s *service) activity(ctx context.Context, from, database string) (a activi
 	conn, err := postgres.ConnectAs(ctx, role, database, map[string]string{
 		"application_name": "ledgerd explorer", "search_path": "pg_catalog", "role": "none", "client_encoding": "SQL_ASCII", "jit": "off",
 		"statement_timeout": "5s", "lock_timeout": "1s", "default_transaction_read_only": "on", "default_transaction_isolation": "read committed",
+		"row_security": "on", "idle_session_timeout": "0", "idle_in_transaction_session_timeout": "0",
 	}, func(context.Context) (net.Conn, error) {
 		if err := ctx.Err(); err != nil { // pgconn dials again to cancel a statement
 			return nil, err

@@ -129,6 +129,8 @@ describe('the console of a consortium', { skip: missing }, () => {
     await psql('postgres', 'postgres', 'CREATE DATABASE shared OWNER rival', "CREATE DATABASE latin OWNER rival ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
     await psql('rival', 'shared', 'CALL ledgerd_install()', 'CREATE TABLE chain.own ()', 'ALTER SCHEMA chain RENAME TO old', 'CREATE SCHEMA chain',
       "CREATE FUNCTION chain.indexes() RETURNS SETOF int LANGUAGE plpgsql AS $$ BEGIN RAISE 'trapped'; END $$")
+    await psql('rival', 'shared', 'ALTER DATABASE shared SET row_security = off')
+    assert.deepEqual((await callerAs('rival').rpc('sql_activity', 'shared')).indexes, [])
     const sessions = []
     async function hold(database, text) {
       sessions.push(spawn('psql', psqlArgs('rival', database), { env: { ...process.env, PGCLIENTENCODING: 'UTF8' } }))
