@@ -69,12 +69,24 @@ func Init(t testing.TB, binary, dir string, members int, flags ...string) *Clust
 	stdout := Must(t, binary, append([]string{
 		"testnet", "init", "--dir", dir, "--json", "--nodes", fmt.Sprint(members), "--base-port", fmt.Sprint(testenv.FreePorts(t, testnet.PortsPerNode*processes)),
 	}, flags...)...)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, description), []byte(stdout), 0o600))
+	return Reopen(t, binary, dir)
+}
+
+// description is the file with the output of `ledgerd testnet init`.
+const description = "cluster.json"
+
+// Reopen returns the cluster that [Init] has made in a directory, perhaps for an earlier test. It starts no process.
+func Reopen(t testing.TB, binary, dir string) *Cluster {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(dir, description))
+	require.NoError(t, err)
 	var made struct {
 		Accounts string
 		Nodes    []struct{ Home, HTTP string }
 		Servers  []*Server
 	}
-	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
+	require.NoError(t, json.Unmarshal(text, &made))
 	c := &Cluster{T: t, Dir: dir, Accounts: made.Accounts, Binary: binary}
 	for _, n := range made.Nodes {
 		c.addNode(n.Home, n.HTTP, "start", "--home", n.Home)

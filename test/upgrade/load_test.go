@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -39,6 +40,7 @@ import (
 
 const (
 	maxPause    = 5 * time.Second // between two acknowledged writes of a client, on an idle machine
+	keptEvery   = 100
 	attemptTime = 2 * time.Second // after which a client tries again
 )
 
@@ -49,6 +51,7 @@ type writer struct {
 	// etcd, ZooKeeper and Kafka know all members, and choose by themselves.
 	write  func(ctx context.Context, member, number int) error
 	places []place // each gets every number
+	pruned int     // of the numbers below, the places need only have the multiples of keptEvery
 
 	mu struct {
 		sync.Mutex
@@ -59,8 +62,8 @@ type writer struct {
 	}
 }
 
-// A place returns the numbers that a node has stored for a writer, in decimal. count numbers are acknowledged.
-type place func(at *process.Replica, writer string, count int) ([]string, error)
+// A place returns the numbers that a node has stored for a writer, in decimal. It may leave out those that are not wanted.
+type place func(at *process.Replica, writer string, wanted []int) ([]string, error)
 
 // A pause is the time between two acknowledgements.
 type pause struct {
@@ -70,7 +73,7 @@ type pause struct {
 
 func (w *writer) run(ctx context.Context) {
 	var errs []string
-	for member, number, last := 0, 0, time.Now(); wait.Sleep(ctx, 100*time.Millisecond) == nil; member = (member + 1) % len(w.mu.served) {
+	for member, number, last := 0, w.mu.done, time.Now(); wait.Sleep(ctx, 100*time.Millisecond) == nil; member = (member + 1) % len(w.mu.served) {
 		attempt, cancel := context.WithTimeout(ctx, attemptTime)
 		err := w.write(attempt, member, number)
 		cancel()
@@ -98,6 +101,12 @@ type load struct {
 }
 
 func (n *network) startLoad() *load {
+	l := n.newLoad()
+	l.start()
+	return l
+}
+
+func (n *network) newLoad() *load {
 	t, keys := n.t, n.Keys(n.t)
 	l := &load{network: n, keys: map[string]*ecdsa.PrivateKey{"ethereum": keys[0], "sql-commit": keys[1]}}
 	for member := range n.members {
@@ -132,20 +141,27 @@ func (n *network) startLoad() *load {
 
 	n.awaitColumn(n.sql(n.members[0], "shop", ""), "CREATE TABLE IF NOT EXISTS writes (writer text, number int, PRIMARY KEY (writer, number))")
 	for _, name := range []string{"kafka", "outbox", "sql-commit", "log-commit"} {
-		require.NoError(t, must(kadm.NewClient(kafka).CreateTopic(testenv.Context(t), 1, -1, nil, name)).Err)
+		if _, err := kadm.NewClient(kafka).CreateTopic(testenv.Context(t), 1, -1, nil, name); !errors.Is(err, kerr.TopicAlreadyExists) {
+			require.NoError(t, err)
+		}
 	}
 	for _, name := range []string{"zookeeper", "sql-commit", "log-commit"} {
 		testenv.Retry(t, "a znode for "+name, func() error { return create(tree, "/"+name+"-writes") })
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	l.stop = func() {}
+	t.Cleanup(func() { kafka.Close(); tree.Close(); l.stop(); kv.Close() }) // the first two would wait for a node for ever
+	return l
+}
+
+// start lets each writer continue with its first number that is not acknowledged.
+func (l *load) start() {
+	ctx, cancel := context.WithCancel(l.t.Context())
 	var running sync.WaitGroup
 	for _, w := range l.writers {
-		w.mu.served, w.mu.errs = make([]int, len(n.members)), make([]error, len(n.members))
+		w.mu.served, w.mu.errs = make([]int, len(l.members)), make([]error, len(l.members))
 		running.Go(func() { w.run(ctx) })
 	}
 	l.stop = func() { cancel(); running.Wait() }
-	t.Cleanup(func() { kafka.Close(); tree.Close(); l.stop(); kv.Close() }) // the first two would wait for a node for ever
-	return l
 }
 
 func addresses(nodes []*process.Replica, port int) (all []string) {
@@ -244,8 +260,8 @@ func (l *load) commit(ctx context.Context, member, number int) error {
 	return err
 }
 
-func (l *load) inChain(at *process.Replica, writer string, count int) (numbers []string, err error) {
-	for number := range count {
+func (l *load) inChain(at *process.Replica, writer string, wanted []int) (numbers []string, err error) {
+	for _, number := range wanted {
 		receipt, err := at.Client.TransactionReceipt(l.t.Context(), l.payment(writer, number).Hash())
 		if err != nil {
 			return nil, fmt.Errorf("the receipt of %d: %w", number, err)
@@ -256,7 +272,7 @@ func (l *load) inChain(at *process.Replica, writer string, count int) (numbers [
 	return numbers, nil
 }
 
-func (l *load) inKeys(at *process.Replica, writer string, _ int) (numbers []string, err error) {
+func (l *load) inKeys(at *process.Replica, writer string, _ []int) (numbers []string, err error) {
 	kv := l.dialEtcd(at)
 	defer kv.Close()
 	found, err := kv.Get(testenv.Context(l.t), "/"+writer+"/", clientv3.WithPrefix())
@@ -266,7 +282,7 @@ func (l *load) inKeys(at *process.Replica, writer string, _ int) (numbers []stri
 	return numbers, err
 }
 
-func (l *load) inTree(at *process.Replica, writer string, _ int) ([]string, error) {
+func (l *load) inTree(at *process.Replica, writer string, _ []int) ([]string, error) {
 	tree := l.dialZooKeeper(at)
 	defer tree.Close()
 	numbers, _, err := tree.Children("/" + writer + "-writes")
@@ -274,11 +290,11 @@ func (l *load) inTree(at *process.Replica, writer string, _ int) ([]string, erro
 }
 
 // inTopic reads by SQL, because a client of Kafka would go to the node that leads the partition.
-func (l *load) inTopic(at *process.Replica, writer string, _ int) ([]string, error) {
+func (l *load) inTopic(at *process.Replica, writer string, _ []int) ([]string, error) {
 	return l.column(l.sql(at, "shop", standby), fmt.Sprintf("SELECT convert_from(value, 'UTF8') FROM topics.messages WHERE topic = '%s'", writer))
 }
 
-func (l *load) inTable(at *process.Replica, writer string, _ int) ([]string, error) {
+func (l *load) inTable(at *process.Replica, writer string, _ []int) ([]string, error) {
 	return l.column(l.sql(at, "shop", standby), fmt.Sprintf("SELECT number::text FROM writes WHERE writer = '%s'", writer))
 }
 
@@ -331,12 +347,19 @@ func (l *load) check(nodes ...*process.Replica) {
 	l.stop()
 	for _, w := range l.writers {
 		l.t.Logf("%s: %d writes are acknowledged", w.name, w.mu.done)
+		var wanted []int
+		for number := range w.mu.done {
+			if number >= w.pruned || number%keptEvery == 0 {
+				wanted = append(wanted, number)
+			}
+		}
 		for _, r := range nodes {
 			for i, stored := range w.places {
 				testenv.Retry(l.t, fmt.Sprintf("%s has the writes of %s in place %d", r.Name, w.name, i), func() error {
-					numbers, err := stored(r, w.name, w.mu.done)
-					for number := 0; err == nil && number < w.mu.done; number++ {
-						if !slices.Contains(numbers, strconv.Itoa(number)) {
+					numbers, err := stored(r, w.name, wanted)
+					slices.Sort(numbers)
+					for _, number := range wanted {
+						if _, found := slices.BinarySearch(numbers, strconv.Itoa(number)); err == nil && !found {
 							err = fmt.Errorf("it lacks %d of %d", number, w.mu.done)
 						}
 					}

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"crypto/tls"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -32,21 +33,20 @@ type network struct {
 
 // startNetwork starts the members with release 1.0.0. The flags are for `ledgerd testnet init`.
 func startNetwork(t *testing.T, engine string, members int, flags ...string) *network {
+	return startNetworkIn(t, filepath.Join(postgres.TempDir(t), "net"), engine, members, flags...)
+}
+
+func startNetworkIn(t *testing.T, dir, engine string, members int, flags ...string) *network {
 	postgres.Program(t, "postgres")
 	n := &network{t: t, old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
 	flags = append(flags, "--engine", engine, "--apps", "access,atomic,kv,postgres,topics,zookeeper")
-	n.Cluster = process.Init(t, n.old, filepath.Join(postgres.TempDir(t), "net"), members, flags...)
+	n.Cluster = process.Init(t, n.old, dir, members, flags...)
 	n.members = n.Nodes[:members]
 
-	authority := testenv.NewAuthority(t)
-	cert, key := authority.Issue("node")
-	n.shop = authority.Client("shop")
-	n.Env = []string{"LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB"} // which keeps copies of a server small
-	for _, port := range []string{"KV", "SQL", "TOPICS", "ZOOKEEPER"} {
-		n.Env = append(n.Env, "LEDGERD_"+port+"_CERT="+cert, "LEDGERD_"+port+"_KEY="+key)
-	}
+	authority := n.secure()
 	n.Must("backup", "key", "backup.key")
-	n.backUpTo(t.TempDir())
+	require.NoError(t, os.Mkdir(n.Path("backup"), 0o700))
+	n.backUpTo(n.Path("backup"))
 	for _, r := range n.members {
 		r.Binary = n.old
 	}
@@ -61,12 +61,24 @@ func startNetwork(t *testing.T, engine string, members int, flags ...string) *ne
 		n.addClient(r, "anonymous", "log:read", "metrics:read", "ledger:read") // for the methods of process.Cluster
 		n.tokens = append(n.tokens, n.addClient(r, "wallet-"+r.Name, "*:write"))
 	}
-	n.addClient(first, "shop", "*:write", "topics:admin", "--cert", authority.File)
+	n.addClient(first, "shop", "*:write", "topics:admin", "--cert", authority)
 	password := n.addClient(first, "postgres", "postgres:admin")
 	superuser := postgres.Connect(t, strings.Replace(postgres.URL(first.Address(process.PortSQL), "postgres"), "@", ":"+password+"@", 1))
 	postgres.Exec(t, superuser, "CREATE ROLE shop LOGIN", "CREATE DATABASE shop OWNER shop")
 	require.NoError(t, superuser.Close(t.Context()))
 	return n
+}
+
+// secure gives the ports and the client shop new certificates, and returns the file of their authority.
+func (n *network) secure() string {
+	authority := testenv.NewAuthority(n.t)
+	cert, key := authority.Issue("node")
+	n.shop = authority.Client("shop")
+	n.Env = []string{"LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB"} // which keeps copies of a server small
+	for _, port := range []string{"KV", "SQL", "TOPICS", "ZOOKEEPER"} {
+		n.Env = append(n.Env, "LEDGERD_"+port+"_CERT="+cert, "LEDGERD_"+port+"_KEY="+key)
+	}
+	return authority.File
 }
 
 // backUpTo gives the members a place for their backup, from their next start on.

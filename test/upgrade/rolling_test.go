@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -212,17 +213,22 @@ func (l *load) useNotary() {
 	l.Must("notary", "verify", "proof", "accounts.json", "--policy", "policy")
 }
 
-// useChildren starts a private network, and commits in both networks at once.
-func (l *load) useChildren() {
+// startChild starts a private network, and returns its writer, which commits in both networks at once.
+func (l *load) startChild() *writer {
 	t, first := l.t, l.members[0]
 	child := process.NewCluster(t, 1, "--chain=false", "--apps", "atomic,kv")
-	require.NoError(t, os.WriteFile(child.Path("token"), []byte(l.addClient(first, "child", "children:write", "kv:write", "log:read")), 0o600))
+	token := l.addClient(first, fmt.Sprint("child-", uint64(first.Last())), "children:write", "kv:write", "log:read")
+	require.NoError(t, os.WriteFile(child.Path("token"), []byte(token), 0o600))
 	child.Env = []string{"LEDGERD_PARENT_URLS=" + first.HTTP, "LEDGERD_PARENT_TOKEN_FILE=" + child.Path("token")}
 	child.Start()
 	child.Reconfigure("--apps", "+parent", "--app-param", fmt.Sprintf("parent.network=%x", []byte(first.Status().Network)))
-	testenv.Retry(t, "the child commits with its parent", func() error {
-		return child.Nodes[0].Client.Client().CallContext(testenv.Context(t), nil, "log_commit", object{"kv": put("private"), "parent": object{"kv": put("/child/0")}})
-	})
-	child.Stop()
-	require.Equal(t, []string{"0"}, must(l.inKeys(l.members[len(l.members)-1], "child", 1)))
+	return &writer{name: "child", places: []place{l.inKeys}, write: func(ctx context.Context, _, number int) error {
+		return child.Nodes[0].Client.Client().CallContext(ctx, nil, "log_commit", object{"kv": put("private"), "parent": object{"kv": put(fmt.Sprint("/child/", number))}})
+	}}
+}
+
+func (l *load) useChildren() {
+	child := l.startChild()
+	testenv.Retry(l.t, "the child commits with its parent", func() error { return child.write(testenv.Context(l.t), 0, 0) })
+	require.Equal(l.t, []string{"0"}, must(l.inKeys(l.members[len(l.members)-1], child.name, nil)))
 }

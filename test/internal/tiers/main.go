@@ -92,7 +92,7 @@ func (t tier) run(ctx context.Context, out io.Writer, name string) error {
 	}
 
 	// A test that hangs prints its stacks after TEST_TIMEOUT. A slow machine must not fail a part.
-	env := []string{"LEDGERD_SCALE=" + t.scale, "SHARD=" + name, "TEST_TIMEOUT=" + (2 * t.limit).String()}
+	env := []string{"LEDGERD_SCALE=" + t.scale, "SHARD=" + name, "TEST_TIMEOUT=" + (5 * t.limit / 2).String()}
 	steps := append([]string{"go", "run", "./test/internal/steps", "make --no-print-directory"}, t.parts[i].steps()...)
 	began := time.Now()
 	failure := command(ctx, out, env, steps...).Run()

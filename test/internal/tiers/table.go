@@ -150,6 +150,7 @@ var shards = []part{
 		name: "upgrade", about: "from the real 1.0.0 to this program under load, with each engine; the data, files and cards of earlier releases",
 		folders: words("test/kept test/upgrade"),
 	},
+	{name: "endurance", about: "all applications under random faults, twice on the same homes; memory, goroutines and open files", before: words("build")},
 	{
 		name: "history", about: "old blocks and messages in SeaweedFS: outages, lost objects, joins and restores; a log without the ledger's payloads",
 		folders: words("node/tiering test/history"),
