@@ -104,6 +104,7 @@ var masks = []struct {
 	{regexp.MustCompile(`("(?:raft_?[tT]erm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|dbSizeQuota|ttl|totalSize|hash)":"?)[0-9]+`), "${1}N"},
 	{regexp.MustCompile(`("(?:member_id|ID|leader)":"?|"MemberID" : )[0-9]+`), "${1}ID"},
 	{regexp.MustCompile(`("RaftTerm" : |remaining\()[0-9]+`), "${1}N"},
+	{regexp.MustCompile(`"TTL":"[0-9]+"(,"grantedTTL")`), `"TTL":"N"$1`}, // the time that remains
 	{regexp.MustCompile(`[0-9.]+[nµm]?s\b`), "TIME"},
 }
 
