@@ -11,7 +11,7 @@ import (
 )
 
 // release is the version of this source. A build from a repository adds its revision.
-const release = "1.0.0"
+const release = "1.1.0"
 
 // revision is the commit of `make release`, which builds outside of the repository. The linker sets it.
 var revision string
