@@ -23,6 +23,7 @@ import (
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/kit/port"
 	"ledgerd/apps/postgres/replication"
+	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus/wait"
 )
 
@@ -400,6 +401,7 @@ type link struct {
 
 	// Of a server on this node.
 	endpoint *endpoint
+	backend  *wire.Backend  // set by relay
 	named    *access.Client // nil: the session has no named client
 	database string         // as the client's node says
 	fresh    *freshness     // nil unless a standby's client waits for atomic commits
@@ -422,25 +424,26 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		return
 	}
 	defer vacate()
-	from, forget := l.watched(cancel)
-	defer forget()
-	answers, running := bufio.NewReaderSize(from, 32<<10), true
-	if l.writer != nil && l.database != "" { // not for a cancel request
-		pid := 0
-		if l.named != nil {
-			pid, _ = backendOf(answers) // follow fails too
-		}
-		if l.named == nil || pid != 0 {
-			leave := l.writer.witness.Enter(l.named.Claim(), l.oid, pid)
-			defer func() { leave(running) }()
-		}
+	from, pid := io.Reader(l.Conn), 0
+	if l.endpoint != nil {
+		l.backend = l.endpoint.server.backends.Watch(l.Conn, cancel)
+		defer l.backend.Forget()
+		from = l.backend
 	}
-	if l.named != nil { // before the client can start any work
-		end, err := l.endpoint.follow(ctx, l.named, answers)
-		if err != nil {
+	answers, running := bufio.NewReaderSize(from, 32<<10), true
+	if l.named != nil {
+		if l.backend.AwaitPID(answers) != nil {
 			_, _ = io.CopyN(client, answers, int64(answers.Buffered())) // the refusal
 			return
 		}
+		pid = l.backend.PID()
+	}
+	if l.writer != nil && l.database != "" { // not for a cancel request
+		leave := l.writer.witness.Enter(l.named.Claim(), l.oid, pid)
+		defer func() { leave(running) }()
+	}
+	if l.named != nil { // before the client can start any work
+		end := l.endpoint.follow(ctx, l.named, pid)
 		defer func() { end(running) }()
 	}
 	var s *session
@@ -477,14 +480,6 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		}
 		_, _ = answers.Discard(len(answer))
 	}
-}
-
-// watched is Backends.Watch if the server is on this node.
-func (l link) watched(hangUp func()) (answers io.Reader, forget func()) {
-	if l.endpoint == nil {
-		return l.Conn, func() {}
-	}
-	return l.endpoint.server.backends.Watch(l.Conn, hangUp)
 }
 
 // begin takes a seat for a client of this node's server, and starts the login.

@@ -1,11 +1,9 @@
 package postgres
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/ed25519"
-	"encoding/binary"
 	"errors"
 	"net"
 	"slices"
@@ -125,14 +123,9 @@ func (e *endpoint) permit(ctx context.Context, r request) error {
 	return err
 }
 
-// follow notes the server process of a named client's session, from the answers to its login. It
-// consumes none of them. The caller calls end when the session is over, with running unless the
-// process has closed the connection: a process can go on without its client, as in a DO block.
-func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *bufio.Reader) (end func(running bool), _ error) {
-	pid, err := backendOf(answers)
-	if err != nil {
-		return nil, err
-	}
+// follow notes the server process of a named client's session. The caller calls end when the session is over, with
+// running unless the process has closed the connection: a process can go on without its client, as in a DO block.
+func (e *endpoint) follow(ctx context.Context, client *access.Client, pid int) (end func(running bool)) {
 	e.clients.Store(pid, client)
 	begun := time.Now().Add(time.Second).Format(time.RFC3339Nano) // tells a later process with this pid apart; a role can be renamed
 	return func(running bool) {
@@ -148,7 +141,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 		defer cancel()
 		defer time.AfterFunc(hangTimeout, cancel).Stop()
 		_, _ = e.ask(ctx, terminate+"pid = $1::int AND backend_start <= $2::timestamptz", strconv.Itoa(pid), begun) // a server that does not answer is replaced
-	}, nil
+	}
 }
 
 // endWaiters ends the sessions of ordinary named clients that wait for a lock or for their client.
@@ -166,21 +159,6 @@ func (e *endpoint) endWaiters() {
 }
 
 const terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND "
-
-// backendOf peeks at the answers to a login without a password, and returns the process in
-// BackendKeyData. After a refused login, the error is io.EOF.
-func backendOf(answers *bufio.Reader) (pid int, _ error) {
-	for at := 0; ; {
-		seen, err := answers.Peek(at + 1 + 4 + 4) // type, length, and perhaps the process
-		if err != nil {
-			return 0, err
-		}
-		if seen[at] == 'K' {
-			return int(binary.BigEndian.Uint32(seen[at+5:])), nil
-		}
-		at += 1 + int(binary.BigEndian.Uint32(seen[at+1:]))
-	}
-}
 
 // dismissClients ends the sessions on a standby. After the promotion, a session of a client that may only
 // read could write. If the former writer's lock on a catalogue keeps the node out, or a query ignores its

@@ -24,7 +24,6 @@ import (
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
-	"ledgerd/apps/postgres/backlog"
 	"ledgerd/apps/postgres/wire"
 	"ledgerd/consensus"
 )
@@ -34,7 +33,7 @@ import (
 // Otherwise the client gets the answers of a plain server.
 type session struct {
 	link
-	pace     backlog.Session
+	copying  atomic.Bool // from CopyInResponse to ReadyForQuery
 	enqueued atomic.Bool // the transaction may have written to the outbox
 	escapes  atomic.Bool // a backslash is special in all strings
 	role     string      // of the login; set before the first ReadyForQuery
@@ -157,7 +156,9 @@ func (s *session) answers(ctx context.Context, from *bufio.Reader) error {
 			return err
 		}
 		kind, body := m[0], m[headerBytes:]
-		s.pace.Observe(kind, body)
+		if kind == 'G' || kind == 'Z' {
+			s.copying.Store(kind == 'G')
+		}
 		if err := s.guardSubscription(ctx, kind, body); err != nil {
 			return err
 		}
@@ -263,7 +264,7 @@ func (s *session) requests(ctx context.Context, client io.Reader) error {
 			return 0, err
 		}
 		s.arrived = true
-		defer s.writer.backlog.Hold(ctx, &s.pace)
+		defer func() { s.writer.backlog.Hold(ctx, s.backend.PID(), s.copying.Load()) }()
 		return client.Read(b)
 	}), 32<<10)
 	var err error

@@ -2,7 +2,6 @@ package backlog
 
 import (
 	"context"
-	"encoding/binary"
 	"maps"
 	"strconv"
 	"sync"
@@ -119,32 +118,17 @@ func (l *Limiter) blame(open [][]string) {
 	clear(l.mu.samples)
 }
 
-// A Session is what a Limiter knows of a client's session. The zero value is a new one.
-type Session struct {
-	pid     atomic.Uint32
-	copying atomic.Bool
-}
-
-// Observe takes the type of a message from the server, and at least the first four bytes of its body.
-func (s *Session) Observe(kind byte, body []byte) {
-	switch {
-	case kind == 'K' && len(body) >= 4: // BackendKeyData
-		s.pid.Store(binary.BigEndian.Uint32(body))
-	case kind == 'G', kind == 'Z': // CopyInResponse, ReadyForQuery
-		s.copying.Store(kind == 'G')
-	}
-}
-
-// Hold returns when the server may get the next bytes of a session, or when ctx ends.
-func (l *Limiter) Hold(ctx context.Context, s *Session) {
+// Hold returns when a server process may get the next bytes of its client, or when ctx ends. copying says
+// that they belong to COPY FROM STDIN.
+func (l *Limiter) Hold(ctx context.Context, pid int, copying bool) {
 	drained := l.drained.Load()
 	if drained == nil {
 		return
 	}
 	l.mu.Lock()
-	found := l.mu.heavy[s.pid.Load()]
+	found := l.mu.heavy[uint32(pid)]
 	l.mu.Unlock()
-	if s.copying.Load() || time.Since(found) <= memory {
+	if copying || time.Since(found) <= memory {
 		select {
 		case <-*drained:
 		case <-ctx.Done():

@@ -12,7 +12,7 @@ import (
 func TestWhoWaits(t *testing.T) {
 	for name, c := range map[string]struct {
 		samples map[uint32]int
-		answers string // that session 4 has got
+		copying bool // session 4
 		pause   time.Duration
 		want    [4]bool
 	}{
@@ -20,8 +20,7 @@ func TestWhoWaits(t *testing.T) {
 		"a large commit":        {samples: map[uint32]int{103: 500}, want: [4]bool{2: true}},
 		"a subtransaction":      {samples: map[uint32]int{104: 500}, want: [4]bool{true, true}},
 		"VACUUM":                {samples: map[uint32]int{0: 500}},
-		"COPY":                  {answers: "ZG", want: [4]bool{3: true}},
-		"after COPY":            {answers: "GCZ"},
+		"COPY":                  {copying: true, want: [4]bool{3: true}},
 		"long ago":              {samples: map[uint32]int{101: 500}, pause: 2 * memory},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -35,14 +34,9 @@ func TestWhoWaits(t *testing.T) {
 				}
 				l.blame([][]string{{"1", "101", ""}, {"2", "102", "ClientRead"}, {"3", "103", "SyncRep"}})
 				time.Sleep(c.pause)
-				var sessions [4]Session
-				for _, kind := range []byte(c.answers) {
-					sessions[3].Observe(kind, nil)
-				}
 				var waits [4]bool
-				for i := range sessions {
-					sessions[i].Observe('K', []byte{0, 0, 0, byte(i + 1)})
-					go func() { waits[i] = true; l.Hold(t.Context(), &sessions[i]); waits[i] = false }()
+				for i := range waits {
+					go func() { waits[i] = true; l.Hold(t.Context(), i+1, i == 3 && c.copying); waits[i] = false }()
 				}
 				l.Shipped(96<<20, 1<<20, time.Second) // a slow log has a low bound
 				synctest.Wait()
