@@ -23,7 +23,8 @@ import (
 // advance for the most that it can cost, from the index.
 //
 // Two fields that etcd's applier ignores have a meaning after OldestRules. InternalRaftRequest.ID marks a large
-// command, and RequestHeader.ID has the revision at which a deletion in steps began, or marks a compaction of MakeRoom.
+// command. RequestHeader.ID marks a follow-up, which a node sends to finish a client's request: a later step of a
+// deletion, or the compaction that makes room. It has the store's revision at the request's first attempt.
 
 // Costs in steps, beside the bytes.
 const (

@@ -135,7 +135,7 @@ func (s *Store) MakeRoom(ctx context.Context, log apps.Log) bool {
 	if revision <= max(s.keys.FirstRev(), 1) || last.Spec.Rules[App] == OldestRules {
 		return false
 	}
-	_, err := s.compact(ctx, log, revision, 1)
+	_, err := s.compact(ctx, log, revision, s.keys.Rev())
 	return err == nil || errors.Is(err, ErrYoungHistory)
 }
 
@@ -145,10 +145,10 @@ func (s *Store) CompactAll(ctx context.Context, log apps.Log, revision int64) (r
 	return s.compact(ctx, log, revision, 0)
 }
 
-// compact is CompactAll with a RequestHeader.ID.
-func (s *Store) compact(ctx context.Context, log apps.Log, revision int64, id uint64) (removed <-chan struct{}, err error) {
+// compact is CompactAll. With the revision at which a request began, it is a follow-up of that request.
+func (s *Store) compact(ctx context.Context, log apps.Log, revision, began int64) (removed <-chan struct{}, err error) {
 	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{
-		Header:     &etcdserverpb.RequestHeader{ID: id, Username: "root", AuthRevision: s.users.Revision()},
+		Header:     &etcdserverpb.RequestHeader{ID: uint64(began), Username: "root", AuthRevision: s.users.Revision()},
 		Compaction: &etcdserverpb.CompactionRequest{Revision: revision},
 	})
 	if err != nil {
