@@ -53,6 +53,7 @@ type catchUp struct {
 type needs struct {
 	blocks []blockReader // by position; nil for other parameters
 	byHash bool          // the first parameter is the hash of a block or transaction
+	head   bool          // it chooses or checks a nonce, or begins a filter at the head
 }
 
 // A blockReader returns the newest block that a parameter names. For an invalid parameter it returns
@@ -66,9 +67,9 @@ func newCatchUp(n *node) *catchUp {
 }
 
 func needsOf(registered []jsonrpc.Method) map[string]needs {
-	methods := make(map[string]needs)
+	methods, fromHead := make(map[string]needs), regexp.MustCompile(`^(send\w*Transaction|signTransaction|new\w*Filter)`)
 	for _, m := range registered {
-		need := needs{byHash: len(m.Params) > 0 && m.Params[0] == reflect.TypeFor[common.Hash]()}
+		need := needs{byHash: len(m.Params) > 0 && m.Params[0] == reflect.TypeFor[common.Hash](), head: fromHead.MatchString(m.Name)}
 		for _, t := range m.Params {
 			if t.Kind() == reflect.Pointer {
 				t = t.Elem()
@@ -77,7 +78,7 @@ func needsOf(registered []jsonrpc.Method) map[string]needs {
 		}
 		methods[m.Namespace+"_"+m.Name] = need
 	}
-	delete(methods, "eth_newFilter") // its range may lie in the future
+	methods["eth_newFilter"] = needs{head: true} // its range may lie in the future
 	delete(methods, "admin_dropTransaction")
 	return methods
 }
@@ -113,9 +114,6 @@ func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
 	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).Number()), BlockHash: r.BlockHash}
 }
 
-// continuesHead matches the methods that choose or check a nonce, or begin a filter at the head.
-var continuesHead = regexp.MustCompile(`_(send\w*Transaction|signTransaction|new\w*Filter)`)
-
 // awaitStart delays a call that a starting node could answer wrongly, and refuses it after startWait.
 func (c *catchUp) awaitStart(ctx context.Context, method string, params []json.RawMessage) error {
 	select {
@@ -124,7 +122,7 @@ func (c *catchUp) awaitStart(ctx context.Context, method string, params []json.R
 	default:
 	}
 	_, needed := queryOf(method, params, c.opts.Latest == latestOfNetwork && strings.HasPrefix(method, "eth_") && method != "eth_syncing")
-	if !needed && !continuesHead.MatchString(method) && !c.lacks(c.methods()[method], params) {
+	if need := c.methods()[method]; !needed && !need.head && !c.lacks(need, params) {
 		return nil
 	}
 	ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(startWait))
