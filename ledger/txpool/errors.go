@@ -33,7 +33,7 @@ var (
 	// errExpired: was queued for longer than the TTL. Only a reason.
 	errExpired = errors.New("queued for too long")
 	// errRemoved: an operator or a client of a development chain has removed it. Only a reason.
-	errRemoved = errors.New("removed by a client")
+	errRemoved = errors.New("removed on request")
 )
 
 // label returns the name of an error in metrics. The names are a fixed set, so no text of a caller

@@ -485,7 +485,7 @@ func TestDropHoldsEverywhereAndAcrossRestarts(t *testing.T) {
 		}
 		settle()
 		w.wantEverywhere(u, u.transfer(2))
-		n[0].wantStatus(u.transfer(1), StateDropped, "removed by a client")
+		n[0].wantStatus(u.transfer(1), StateDropped, "removed on request")
 
 		n[3].accepts(u.transfer(1))
 		n[1].start()
