@@ -460,7 +460,8 @@ func (l *loglet) begin(seg consensus.Segment, replica *store.Replica) (err error
 	if err := l.followRounds(); err != nil {
 		return err
 	}
-	n.reactor.SwitchToConsensus(state, false)
+	n.reactor.SwitchToConsensus(state, false) // returns after the replay
+	n.app.wal.replayed.Store(true)
 	l.begun = true
 	if n.app.byzantineHooks != nil {
 		n.app.byzantineHooks.begin()

@@ -2,7 +2,6 @@ package comet
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -70,13 +69,12 @@ func writeMark(path string, height int64, flags int) error {
 // A walCutter empties CometBFT's write-ahead log now and then. CometBFT needs only the messages of
 // the current height, but would keep a gigabyte of old blocks.
 type walCutter struct {
-	path   string
-	wanted atomic.Bool // the next block cuts the log
-	limit  int64       // bytes of the log at which it is cut; 0 before the first block
+	path     string
+	replayed atomic.Bool // CometBFT has read the log at its start; a block from that replay must not cut it
+	wanted   atomic.Bool // the next block cuts the log
 }
 
-// maxWALBytes bounds the log's growth. What the log has at the start does not count, so that a block which
-// is replayed from the log never cuts it.
+// maxWALBytes is the size at which a block cuts the log.
 const maxWALBytes = 32 << 20
 
 // committed cuts the log after a block, if that is due. It runs on the goroutine that writes the
@@ -92,10 +90,9 @@ func (c *walCutter) committed(height int64) error {
 			size += info.Size()
 		}
 	}
-	if c.limit = cmp.Or(c.limit, size+maxWALBytes); !c.wanted.Swap(false) && size < c.limit {
+	if !c.replayed.Load() || !c.wanted.Swap(false) && size < maxWALBytes {
 		return nil
 	}
-	c.limit = maxWALBytes
 	err = writeMark(c.path, height, os.O_CREATE|os.O_TRUNC)
 	for _, file := range older {
 		if err == nil {

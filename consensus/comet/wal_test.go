@@ -16,15 +16,18 @@ func TestCutCountsFailedRounds(t *testing.T) {
 		require.NoError(t, os.Truncate(c.path+suffix, maxWALBytes))
 	}
 	grow(".000")
-	require.NoError(t, c.committed(7))
-	require.NoError(t, c.committed(8))
-	require.FileExists(t, c.path+".000", "CometBFT may still be replaying it")
-
 	grow(".001")
+	c.wanted.Store(true)
+	require.NoError(t, c.committed(7))
+	require.FileExists(t, c.path+".000", "CometBFT is still replaying it")
+
+	c.replayed.Store(true)
+	c.wanted.Store(false)
+	require.NoError(t, c.committed(8), "what the log had before a restart counts")
 	require.NoError(t, c.committed(9))
 	require.NoFileExists(t, c.path+".000")
 	require.NoFileExists(t, c.path+".001")
 	mark, err := lastMark(c.path)
 	require.NoError(t, err)
-	require.EqualValues(t, 9, mark)
+	require.EqualValues(t, 8, mark, "a small log is not cut again")
 }
