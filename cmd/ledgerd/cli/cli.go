@@ -10,6 +10,7 @@ import (
 	"math/big"
 	"os"
 	"os/signal"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -138,10 +139,14 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 		err = fmt.Errorf("%w; nothing was changed: use the version of the program that the network runs", err)
 	}
 	if err != nil {
-		fmt.Fprintf(c.Stderr, "%s: %s\n", c.Program.Name, strings.ReplaceAll(err.Error(), "`ledgerd ", "`"+c.Program.Name+" "))
+		text := tokenInURL.ReplaceAllString(err.Error(), "$1…")
+		fmt.Fprintf(c.Stderr, "%s: %s\n", c.Program.Name, strings.ReplaceAll(text, "`ledgerd ", "`"+c.Program.Name+" "))
 	}
 	return CodeOf(err)
 }
+
+// tokenInURL matches a client's token in a URL. Package net/http repeats URLs in its errors, and hides only passwords.
+var tokenInURL = regexp.MustCompile(`([?&]access_token=)[^&"\s]+`)
 
 // A Task is the heading under which --help lists a command.
 type Task string

@@ -19,19 +19,22 @@ import (
 )
 
 func (c commands) compare() *cobra.Command {
+	var f cli.RPCFlags
 	var samples uint64
 	var accounts []string
-	cmd := cli.Printing(c.Console, &cobra.Command{
-		Use:   "compare OLD_URL NEW_URL",
+	var cmd *cobra.Command
+	cmd = cli.Printing(c.Console, &cobra.Command{
+		Use:   "compare OLD_URL [NEW_URL]",
 		Short: "Compare the chain of another client with the ledger that has imported it",
 		Long: `Asks two nodes by JSON-RPC, and fails at the first difference. It compares the newest block of the old chain, whose hash
 covers all blocks and the state, and a sample of earlier blocks with their receipts and logs. For the senders and recipients in these
 blocks, it compares balance, nonce and code after that newest block.
 
-The command also fails if the old chain has grown since the import.`,
+The command also fails if the old chain has grown since the import. NEW_URL is short for --rpc. That flag and the other
+flags of the connection, such as --home and --token, concern only the new node.`,
 		Example: `  ledgerd compare http://besu:8545 http://127.0.0.1:8545
-  SSL_CERT_FILE=node/network.crt ledgerd compare http://besu:8545 "https://10.0.0.1:8545/?access_token=$TOKEN"`,
-		Args: cobra.ExactArgs(2),
+  ledgerd compare http://besu:8545 --home ./node`,
+		Args: cobra.RangeArgs(1, 2),
 	}, func(ctx context.Context, urls []string) (done compared, err error) {
 		p := comparison{accounts: make(map[common.Address]struct{})}
 		for _, text := range accounts {
@@ -40,12 +43,23 @@ The command also fails if the old chain has grown since the import.`,
 			}
 			p.accounts[common.HexToAddress(text)] = struct{}{}
 		}
-		for i, url := range urls {
-			if p.nodes[i], err = gethrpc.DialContext(ctx, url); err != nil {
-				return done, fmt.Errorf("%s: %w", sides[i], err)
+		if len(urls) == 2 {
+			if err := cmd.Flags().Set("rpc", urls[1]); err != nil {
+				return done, err
 			}
-			defer p.nodes[i].Close()
 		}
+		client, url, err := f.HTTPClient()
+		if err != nil {
+			return done, err
+		}
+		if p.nodes[0], err = gethrpc.DialContext(ctx, urls[0]); err != nil {
+			return done, fmt.Errorf("%s: %w", sides[0], err)
+		}
+		defer p.nodes[0].Close()
+		if p.nodes[1], err = gethrpc.DialOptions(ctx, url, gethrpc.WithHTTPClient(client)); err != nil {
+			return done, fmt.Errorf("%s: %w", sides[1], err)
+		}
+		defer p.nodes[1].Close()
 		bar := cli.NewProgress(c.Stderr, "comparing")
 		defer bar.End()
 		err = p.run(ctx, samples, bar.Set)
@@ -53,6 +67,7 @@ The command also fails if the old chain has grown since the import.`,
 	}, func(w io.Writer, done compared) {
 		fmt.Fprintf(w, "block     %d\nhash      %v\nblocks    %d\nreceipts  %d\naccounts  %d\nequal\n", done.Block, done.Hash, done.Blocks, done.Receipts, done.Accounts)
 	})
+	f.Add(cmd)
 	cmd.Flags().Uint64Var(&samples, "samples", 1000, "`NUMBER` of blocks to compare, at equal distances; 0: all")
 	cmd.Flags().StringArrayVar(&accounts, "account", nil, "`ADDRESS` of one more account to compare; may be repeated")
 	return cmd
