@@ -26,6 +26,9 @@ type Sources struct {
 	Build        any   // describes the program, in JSON
 	// Ask asks the running node. It is nil for a log server.
 	Ask doctor.Ask
+	// Examine returns the findings that the program adds to those of package doctor. It may be nil. Their texts may quote
+	// an application, so the bundle has only their levels and their advice.
+	Examine func(context.Context) doctor.Report
 	// Get returns the page at a path of the operator's port.
 	Get func(ctx context.Context, path string) ([]byte, error)
 }
@@ -160,6 +163,12 @@ func (s Sources) status(ctx context.Context) ([]byte, error) {
 
 func (s Sources) doctor(ctx context.Context) ([]byte, error) {
 	report := doctor.Examine(ctx, s.Options, nil, s.ask)
+	if s.Examine != nil {
+		for _, f := range s.Examine(ctx) {
+			f.Text = withheld
+			report = append(report, f)
+		}
+	}
 	for i, f := range report {
 		if f.Check == "policy" {
 			report[i].Text = withheld

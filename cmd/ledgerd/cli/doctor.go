@@ -43,10 +43,8 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 			return invalid
 		}
 		report := doctor.Examine(cmd.Context(), opts, invalid, f.askNode)
-		for _, e := range c.Extensions {
-			if e.Examine != nil && invalid == nil {
-				report = append(report, e.Examine(cmd.Context(), c, opts, &f)...)
-			}
+		if invalid == nil {
+			report = append(report, c.examineMore(cmd.Context(), opts, &f)...)
 		}
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err
@@ -54,6 +52,16 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 		return report.Err()
 	}
 	return cmd
+}
+
+// examineMore returns the findings of the extensions.
+func (c Console) examineMore(ctx context.Context, opts node.Options, f *RPCFlags) (report doctor.Report) {
+	for _, e := range c.Extensions {
+		if e.Examine != nil {
+			report = append(report, e.Examine(ctx, c, opts, f)...)
+		}
+	}
+	return report
 }
 
 // askNode implements doctor.Ask.
@@ -145,6 +153,7 @@ of the nodes, and the paths of their files. All parts but the profiles are text,
 		}}
 		if !opts.Home.IsServer() {
 			sources.Ask = f.askNode
+			sources.Examine = func(ctx context.Context) doctor.Report { return c.examineMore(ctx, opts, &f) }
 		}
 		name := cmp.Or(*out, time.Now().UTC().Format("support-20060102T150405Z.zip"))
 		file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
