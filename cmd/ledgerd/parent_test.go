@@ -1,8 +1,10 @@
 package main
 
 import (
+	"archive/zip"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -97,6 +99,14 @@ func TestChildren(t *testing.T) {
 	require.Contains(t, made, "with children:write,kv:read,ledger:write,notary:write,kv:write:key//bank-a/*,")
 	sender := "bank-a/" + regexp.MustCompile(`child-[0-9a-f]{12}`).FindString(made)
 	require.Contains(t, m.run(0, "doctor --home books"), "accepts this node as "+sender)
+	m.run(0, "support-bundle --home books --out bundle.zip")
+	bundle, err := zip.OpenReader("bundle.zip")
+	require.NoError(t, err)
+	defer bundle.Close()
+	findings, err := fs.ReadFile(bundle, "doctor.json")
+	require.NoError(t, err)
+	require.Contains(t, string(findings), `"parent"`)
+	require.NotContains(t, string(findings), sender)
 	m.start("start --home books")()
 	require.NoError(t, os.CopyFS("empty", os.DirFS("books/data")))
 	stop := m.start("start --home books")
@@ -115,6 +125,7 @@ func TestChildren(t *testing.T) {
 	require.NoError(t, err)
 	require.Regexp(t, `(?s)`+filepath.Base(sender)+`.*nothing remains`, m.run(0, "parent connect --home books --parent node"))
 	m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d --tls-ca books/parent.crt --token %s", port, leaked)
+	require.Contains(t, m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d/?access_token=secret", port), `access_token=…"`, "an error hides the token")
 	require.NoError(t, m.commit("books", "/bank-a/2"))
 
 	t.Log("with several URLs, the certificates belong to the operator")
@@ -142,6 +153,11 @@ func TestChildren(t *testing.T) {
 	t.Log("children that have never run get different ports")
 	rpc := regexp.MustCompile(`rpc +\S+`)
 	require.NotEqual(t, rpc.FindString(m.run(0, "init --home one --parent node")), rpc.FindString(m.run(0, "init --home two --parent node")))
+
+	t.Log("a child with named clients serves SQL, and trusts no local user")
+	made = m.run(0, "init --home named --chain=false --apps postgres,access --parent node")
+	require.Regexp(t, `sql +127.0.0.1:\d+`, made)
+	require.NotContains(t, made, "every user")
 
 	t.Log("a network that gets a parent later keeps its settings")
 	m.run(0, "init --home late --chain=false --apps kv")

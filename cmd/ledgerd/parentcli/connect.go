@@ -79,7 +79,7 @@ func (p *parentNode) check(ctx context.Context, address string) error {
 		if p.spec.Runs("ledger") && !p.spec.Runs(consensus.AppAtomic) {
 			lacking += " --app-param " + consensus.AppAtomic + ".ledger=true"
 		}
-		return cli.Usagef("its network accepts no children yet; its administrators change that with `ledgerd log reconfigure --apps %s`", lacking)
+		return cli.Usagef("its network accepts no children yet; its administrators change that by signing `ledgerd log reconfigure --apps %s`", lacking)
 	}
 	key, err := home.ReadKey(p.Home.NodeKey())
 	if err != nil {

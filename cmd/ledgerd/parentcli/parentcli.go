@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/apps/children"
 	"ledgerd/apps/kit/access"
 	"ledgerd/apps/parent"
 	"ledgerd/cmd/ledgerd/cli"
@@ -39,6 +40,12 @@ func Extension() cli.Extension {
 			c.addFlags(root)
 		},
 		NewHome: newHome, Status: statusLines, Examine: examine,
+		Offer: func(s consensus.Spec) string {
+			if !s.Runs(children.App) || s.Runs(consensus.AppAtomic) {
+				return ""
+			}
+			return "private networks cannot commit with this one yet; add atomic to --apps"
+		},
 	}
 }
 
@@ -155,7 +162,9 @@ func newHome(console cli.Console, cmd *cobra.Command, h home.Home, g *network.Ge
 	notes = made.lines()
 	ports := console.Program.Ports()
 	for _, name := range slices.Sorted(maps.Keys(ports)) {
-		if kind := ports[name]; g.Spec().Runs(kind.App) && !g.Spec().Runs(access.App) { // nobody has a password
+		if kind := ports[name]; g.Spec().Runs(kind.App) && g.Spec().Runs(access.App) {
+			settings.Port(name).Listen = cmp.Or(settings.Port(name).Listen, kind.Address)
+		} else if g.Spec().Runs(kind.App) { // nobody has a password
 			settings.Develop(name, kind.Address)
 			notes = append(notes, fmt.Sprintf("%-12severy user of this machine can log in to %s, and so write to the parent; the application %s changes that", "note", kind.App, access.App))
 		}
