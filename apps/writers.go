@@ -101,7 +101,7 @@ func (w *Writers) Node(key ed25519.PublicKey) (string, error) {
 	m, named := w.Spec.Observer(key)
 	switch {
 	case !named:
-		return "", w.refuse("an observer without a name in the log")
+		return "", fmt.Errorf("%w: this node is a restored copy, or an observer without a name in the log; write at another node", ErrNotWriter)
 	case !slices.Contains(w.names, m.String()) && !w.AnyOrigin:
 		return "", w.refuse("the observer " + m.String())
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -123,7 +124,9 @@ func (r *restored) add(about, format string, args ...any) {
 func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 	var opts node.Options
 	if !f.copy || home.Home(f.dir).Exists() {
-		if opts, err = c.stoppedNode(f.dir); err != nil {
+		if opts, err = c.stoppedNode(f.dir); errors.Is(err, home.ErrNotHome) {
+			return Usagef("%s %w; a restore needs the node's keys, config.toml and genesis.json there (docs/backup.md), and only --copy makes a new home", f.dir, home.ErrNotHome)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -211,7 +214,7 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 			r.add("log servers", "must still have their disks; see docs/backup.md")
 		}
 		if len(how.Recovery.Spec.Members) > 1 {
-			r.add("other members", "ledgerd restore --home DIR --recovery %s", r.Recovery)
+			r.add("other members", "if they share this backup: ledgerd restore --home DIR --recovery %s", r.Recovery)
 			r.add("own backups", "a member that does not share this backup needs --request and --sig; restore it before you start any member")
 		}
 	}
