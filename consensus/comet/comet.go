@@ -128,7 +128,7 @@ func New(opts Options) (*Engine, error) {
 func (e *Engine) Open(ctx context.Context, store *store.Store, seg consensus.Segment) (engine.Loglet, error) {
 	l, err := e.open(ctx, store, seg)
 	if err != nil {
-		return nil, fmt.Errorf("open comet loglet: %w", err)
+		return nil, err
 	}
 	return l, nil
 }

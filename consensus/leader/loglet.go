@@ -47,11 +47,11 @@ func (e Engine) Open(_ context.Context, store *store.Store, seg consensus.Segmen
 	}
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
-		return nil, fmt.Errorf("open %s loglet: %w", seg.Spec.Engine, err)
+		return nil, err
 	}
 	r, err := Run(store, seg, replica, e.Options, func(opts Options, nonce uint64) (Driver, error) { return e.NewDriver(store, replica, opts, nonce) })
 	if err != nil {
-		return nil, fmt.Errorf("open %s loglet: epoch %d: %w", seg.Spec.Engine, seg.Epoch, err)
+		return nil, err
 	}
 	return &Loglet{Runner: r, room: engine.NewByteLimiter(r.opts.MaxQueueBytes, r.closing)}, nil
 }

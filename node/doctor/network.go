@@ -80,7 +80,7 @@ func (e *exam) checkNetwork(ctx context.Context, segments []consensus.Segment) e
 	e.spec = segments[len(segments)-1].Spec
 	var named bool
 	if e.self, named = e.spec.Find(key.Public().(ed25519.PublicKey)); !named {
-		e.add(warning, "peers", "admit it with --add or --add-observer of `ledgerd log reconfigure`", "epoch %d does not name this node, so no member dials it", len(segments))
+		e.add(warning, "peers", "admit it with --add or --add-observer of `ledgerd log reconfigure`; if it has been admitted before, check that node.key is its own file", "epoch %d does not name this node, so no member dials it", len(segments))
 	}
 	if own := e.addresses(e.self); own != nil {
 		if !e.running {

@@ -88,7 +88,7 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 		return Proposal{}, err
 	}
 	p.warn(survivors)
-	if p.Loss = "0 entries that the given survivors have applied are given up; "; p.repeated || len(p.replaced) > 0 {
+	if p.Loss = "all entries are kept that the proposer has found in the status files; "; p.repeated || len(p.replaced) > 0 {
 		p.Loss = "all entries since an earlier recovery are given up; "
 	}
 	p.Loss += p.loss(survivors)

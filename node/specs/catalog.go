@@ -143,7 +143,7 @@ func (c Catalog) Guarantees(s consensus.Spec) consensus.Guarantees {
 
 func (c Catalog) validateApps(s consensus.Spec) error {
 	if len(s.Apps) == 0 {
-		return fmt.Errorf("%w: a network needs an application; this program has %s", consensus.ErrInvalid, strings.Join(c.AppNames(), ", "))
+		return fmt.Errorf("%w: a network needs an application; name one in --apps: %s", consensus.ErrInvalid, strings.Join(c.AppNames(), ", "))
 	}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {

@@ -50,7 +50,9 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 		return nil
 	}
 	entries, err := s.log.Read(ctx, lsn, lsn+1)
-	if err != nil {
+	if errors.Is(err, consensus.ErrUnwritten) {
+		return fmt.Errorf("cannot skip lsn %d: it is %w at this node; `ledgerd log status` shows where an application has stopped", lsn, consensus.ErrUnwritten)
+	} else if err != nil {
 		return fmt.Errorf("cannot skip lsn %d: %w", lsn, err)
 	}
 	owner := entries[0].Record.App

@@ -328,7 +328,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 		case done.Done && !done.Salvaged:
 			add("nothing to do", "the recovery has been applied")
 		case form.Cut > 0:
-			add("cut off", "%d entries, lsn %d to %d; they are kept in %s", form.Cut, done.Cut, done.Held-1, done.File)
+			add("cut off", "lsn %d to %d; these entries are kept in %s", done.Cut, done.Held-1, done.File)
 		}
 		for _, seg := range done.Segments {
 			add("leaves", "epoch %d (%s), which began at lsn %d", seg.Epoch, seg.Spec.Engine, seg.Base)
