@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/peering"
@@ -218,6 +219,12 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 	if err := r.log.Check(q); err != nil {
 		return logapi.RequestCheck{}, err
 	}
+	segments := append(slices.Clone(r.log.Segments()), consensus.Segment{Epoch: q.Epoch, Spec: q.Spec})
+	for app := range q.Spec.Apps { // the spec has only the parameters that change
+		if err := apps.CheckWriters(q.Spec, app, consensus.Params(segments, app, q.Epoch)); err != nil {
+			return logapi.RequestCheck{}, err
+		}
+	}
 	check := logapi.RequestCheck{Members: make([]logapi.NextMember, len(q.Spec.Nodes()))}
 	var asking errgroup.Group
 	asking.SetLimit(membersAsked)
@@ -325,6 +332,11 @@ func everMembers(segments []consensus.Segment) (all []logapi.MemberStatus) {
 		i := slices.IndexFunc(all, func(m logapi.MemberStatus) bool { return m.NodeKey.Equal(key) })
 		if i < 0 {
 			i, all = len(all), append(all, logapi.MemberStatus{Member: consensus.Member{NodeKey: key}})
+			for _, seg := range segments {
+				if m, named := seg.Spec.Observer(key); named {
+					all[i].Name = m.Name
+				}
+			}
 		}
 		all[i].Banned = true
 	}

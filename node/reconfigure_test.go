@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps"
 	"ledgerd/consensus"
 	"ledgerd/consensus/store"
 	"ledgerd/consensus/virtual"
@@ -278,6 +280,25 @@ func TestMembers(t *testing.T) {
 
 // TestCheckRequest: the check reports every reason for which a request would fail, before anybody
 // signs.
+// TestRemovedObserver: its right to write is found before anybody signs, and a ban keeps its name.
+func TestRemovedObserver(t *testing.T) {
+	node := func(id byte, name string) []consensus.Member {
+		return []consensus.Member{{ID: uint64(id), Name: name, NodeKey: bytes.Repeat([]byte{id}, ed25519.PublicKeySize)}}
+	}
+	writers := consensus.EncodeParams(map[string]string{apps.WritersParam: "*,branch"})
+	first := consensus.Spec{Engine: "raft", Members: node(1, "bank-a"), Observers: node(2, "branch"), Apps: map[string][]byte{"kv": writers}}
+	next := consensus.Spec{Engine: "raft", Members: first.Members, Banned: []ed25519.PublicKey{first.Observers[0].NodeKey}, Apps: map[string][]byte{"kv": nil}}
+	segments := []consensus.Segment{{Epoch: 1, Spec: first}, {Epoch: 2, Spec: next}}
+	r := newReconfigurations(&scriptedLog{segments: segments[:1]}, first.Members[0].NodeKey, answers{})
+	defer r.Close()
+	_, err := r.CheckRequest(t.Context(), consensus.Request{Epoch: 2, Spec: next})
+	require.ErrorContains(t, err, `"branch" would be neither a member nor an observer`)
+
+	banned := everMembers(segments)[1]
+	require.True(t, banned.Banned)
+	require.Equal(t, "branch", banned.Name)
+}
+
 func TestCheckRequest(t *testing.T) {
 	member := func(id uint64, name string) consensus.Member {
 		key := make(ed25519.PublicKey, ed25519.PublicKeySize)
