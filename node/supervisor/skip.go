@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -12,7 +13,6 @@ import (
 	"ledgerd/apps/kit/apply"
 	"ledgerd/consensus"
 	"ledgerd/node/snapshot"
-	"ledgerd/rpc/logapi"
 )
 
 // addedSkip returns the entry that an application is to skip from the last of the segments on, or 0.
@@ -59,14 +59,14 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	if !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
-	mayGoOn := func(a logapi.AppStatus) bool {
-		return a.Name == app && (a.Err == nil || errors.Is(a.Err, apply.ErrWaits))
+	if s.neverRan(segments[:len(segments)-1], app) {
+		return nil
 	}
 	lastEntry := s.lastEntryOf(app)
 	// The skip of an atomic entry keeps the parts that have committed.
-	if lastEntry <= lsn && !forced && !consensus.IsAtomic(owner) && slices.ContainsFunc(s.Summaries(), mayGoOn) {
-		return fmt.Errorf("cannot skip lsn %d: the application has not failed, so it may acknowledge writes until the switch, which a replay may lose; to accept that, set %s=%[1]d%[3]s",
-			lsn, apps.SkipParam, apps.ForceSuffix)
+	if lastEntry <= lsn && !forced && !consensus.IsAtomic(owner) && s.stuckAt(app) != lsn {
+		return fmt.Errorf("cannot skip lsn %d: the application has not failed at that entry, so it may have acknowledged later writes, or do so until the switch; "+
+			"a replay may lose them; to accept that, set %s=%[1]d%[3]s", lsn, apps.SkipParam, apps.ForceSuffix)
 	}
 	if lastEntry < lsn { // the state is still before the record
 		return nil
@@ -90,6 +90,28 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 		return nil
 	}
 	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)
+}
+
+// neverRan reports whether the node leaves an application out, and has no state of it.
+func (s *Supervisor) neverRan(segments []consensus.Segment, app string) bool {
+	_, err := s.opts.FS.Stat(s.states.dir(segments, app))
+	return slices.Contains(s.opts.Without, app) && errors.Is(err, fs.ErrNotExist)
+}
+
+// stuckAt returns the entry at which an application has stopped or hangs, or 0. The state of an application that is
+// down for another reason proves nothing, because a crash may have taken its newest entries.
+func (s *Supervisor) stuckAt(name string) consensus.LSN {
+	open, failed := s.now()
+	err := failed[name].err
+	if r, runs := open[name]; runs {
+		if err = r.Applier.Err(); err == nil {
+			return r.Applier.Hangs()
+		}
+	}
+	if stop, ok := errors.AsType[*apply.StopError](err); ok {
+		return stop.LSN
+	}
+	return 0
 }
 
 // lastEntryOf returns the LSN of the last entry in the state of an application. For a state that it cannot

@@ -93,8 +93,8 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 		n.Nodes[0].Start(flags...)
 		require.Contains(t, n.skip("kv", old), "may lose their acknowledged writes")
 		require.Contains(t, n.skip("kv", fmt.Sprint(old, apps.ForceSuffix)), "neither an earlier snapshot nor all payloads")
+		require.Contains(t, n.skip("kv", unwanted), "has not failed at that entry")
 	}
-	require.Contains(t, n.skip("kv", unwanted), "may acknowledge writes until the switch")
 	require.Empty(t, n.skip("kv", fmt.Sprint(unwanted, apps.ForceSuffix)))
 	n.awaitKey(0, "unwanted", "", "value")
 	n.awaitKey(0, "old", "value")
@@ -119,6 +119,30 @@ func TestSkipWithAbsentMember(t *testing.T) {
 	n.Start(n.Nodes[2])
 	require.Contains(t, n.skip(counter.App, lsn), "may lose their acknowledged writes")
 	n.awaitCounter(2, "frail", 2)
+}
+
+// TestSkipWithoutTheApplication: a member that leaves the application out refuses a skip, because its state may have
+// lost acknowledged writes in a crash. A member that has never run the application cannot object.
+func TestSkipWithoutTheApplication(t *testing.T) {
+	n := newNetwork(t, planted(t), 3, nil, "--apps", "kv")
+	n.Stop(n.Nodes[2])
+	n.Nodes[2].Start("--without", counter.App)
+	require.Empty(t, n.reconfigure("--apps", "+"+counter.App))
+	testenv.Retry(t, "the counters are ready", func() error { return n.ready(0, counter.App) })
+	require.Error(t, n.add(0, "error"))
+	lsn := n.awaitProblem(0, counter.App, "planted")
+	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
+	require.Empty(t, n.skip(counter.App, lsn))
+
+	n.put(0, "first", "value")
+	first := n.tail(0) - 1
+	n.put(0, "second", "value")
+	n.Kill(n.Nodes...)
+	for _, node := range n.Nodes {
+		node.Start("--without", "kv")
+	}
+	testenv.Retry(t, "the log orders", func() error { return n.ready(0, "") })
+	require.Regexp(t, "has not failed at that entry|later entries", n.skip("kv", first))
 }
 
 // TestSkipWithDamagedSnapshot: the only snapshot before the record is damaged, so the skip would leave
