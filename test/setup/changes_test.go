@@ -116,6 +116,8 @@ func TestUpgradeGuide(t *testing.T) {
 		}
 	}
 	r.env["TOKEN"] = strings.TrimSpace(r.do("a$ ledgerd clients add postgres postgres:admin --home node"))
+	leaked := regexp.MustCompile(`0x[0-9a-fA-F]{40}`).FindString(r.do("c$ ledgerd card --home node"))
+	r.do("a$ ledgerd permissions revoke " + leaked + " send deploy administer --key node/account.key --home node")
 	use(process.Binary(t))
 	mayStop, restart, _ := strings.Cut(r.block("1. Replace the binaries", 0)[0][1:], " && ")
 	require.Equal(t, "sudo systemctl restart ledgerd", restart)
@@ -132,6 +134,7 @@ func TestUpgradeGuide(t *testing.T) {
 	require.Regexp(t, "(?s)access: 3 -> 4.*dry run +access .*the state differs", r.follow("2. Rehearse", 0))
 	require.Contains(t, r.follow("3. Sign", 0), "switched complete")
 	r.decideAfter()
+	require.Contains(t, r.do("a$ ledgerd permissions show "+leaked+" --home node"), "none", "the upgrade undoes no revocation")
 
 	r.await(login, "only at the nodes of its organisation")
 	r.do(strings.Replace(login, "10.0.0.4", "10.0.0.1", 1))

@@ -35,7 +35,7 @@ func (c Console) inspect(ctx context.Context, f reconfigureFlags, q request.Aske
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
 		} else if err == nil {
-			check.consequences = slices.Concat(c.consequences(ctx, client, q), f.formerFounders(q), f.smallDisks(ctx, q))
+			check.consequences = slices.Concat(c.consequences(ctx, client, q), f.formerFounders(ctx, q), f.smallDisks(ctx, q))
 		}
 		return err
 	})

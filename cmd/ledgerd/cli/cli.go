@@ -89,14 +89,19 @@ type Chain interface {
 	Account(keyFile string) (string, error)
 	// Found returns the genesis file of a chain that only the founders' accounts may use.
 	Found(chainID uint64, founders card.Founders) ([]byte, error)
-	// Administrators returns the accounts that a genesis file lets administer the whole chain, spelled as in cards.
-	Administrators(genesis []byte) ([]string, error)
-	// Owner asks a node for the organisation of an account, which may be "", and whether the account has any right.
-	Owner(ctx context.Context, node *jsonrpc.Client, account string) (organisation string, permitted bool, err error)
+	// Standing asks a node what an account may do on the chain now.
+	Standing(ctx context.Context, node *jsonrpc.Client, account string) (Standing, error)
 	// Testnet is a launch.Chain.
 	Testnet(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 	// Validate returns the problems of a whole genesis file.
 	Validate(genesis []byte) error
+}
+
+// Standing is the result of Chain.Standing.
+type Standing struct {
+	Organisation string // that owns the account; "": none
+	Permitted    bool   // it has any right
+	Administers  bool   // the whole chain
 }
 
 // Adopted is the result of Chain.Adopt.

@@ -92,18 +92,24 @@ func affectedClients(ctx context.Context, client logapi.Client, q request.Asked)
 	return lines, err
 }
 
+// takenAccounts warns of the listed accounts that the request takes from somebody, or whose revocation it undoes.
 func (c Console) takenAccounts(ctx context.Context, client logapi.Client, q request.Asked) (lines []request.Line, _ error) {
+	several := len(q.Spec.Organisations) > 1
 	for _, o := range q.Spec.Organisations {
 		was, _ := q.Last.Organisation(o.Name)
 		for _, account := range o.Accounts {
-			if c.chain() == nil || len(q.Last.Organisations) == 0 || slices.Contains(was.Accounts, account) {
+			listed := slices.Contains(was.Accounts, account) // the list has an effect only among several organisations
+			if c.chain() == nil || len(q.Last.Organisations) == 0 || listed && (!several || len(q.Last.Organisations) > 1) {
 				continue
 			}
-			owner, permitted, err := c.chain().Owner(ctx, client.Client, account)
-			if err != nil {
+			switch now, err := c.chain().Standing(ctx, client.Client, account); {
+			case err != nil:
 				return lines, err
-			} else if owner != o.Name && (owner != "" || permitted && len(q.Spec.Organisations) > 1) {
-				lines = append(lines, takenFrom(cmp.Or(owner, "an earlier user"), o.Name, "account "+account))
+			case listed && !now.Administers:
+				lines = append(lines, request.Line{About: apps.Warning, Text: fmt.Sprintf(
+					"the account %s does not administer the chain now, but would administer for %s; if its key is not safe, add --accounts %[2]s=ADDRESS", account, o.Name)})
+			case !listed && now.Organisation != o.Name && (now.Organisation != "" || now.Permitted && several):
+				lines = append(lines, takenFrom(cmp.Or(now.Organisation, "an earlier user"), o.Name, "account "+account))
 			}
 		}
 	}
@@ -161,37 +167,45 @@ func (f organisationFlags) change(catalog specs.Catalog) (request.Organisations,
 	return o, err
 }
 
-// foundersAccounts returns request.Organisations.Founders from the genesis of --home. It omits an account that
-// the genesis has not made an administrator of the chain, as with `genesis --from`.
-func (f *reconfigureFlags) foundersAccounts() (map[string]string, error) {
-	if !f.upgrade || f.home == "" {
+// foundersAccounts returns the accounts in the cards of the genesis of --home, by their members' names, if a request
+// gives a network of 1.0 its organisations. It omits those whose standing on the chain fails a test.
+func (f *reconfigureFlags) foundersAccounts(ctx context.Context, last consensus.Spec, keep func(Standing) bool) (map[string]string, error) {
+	console := ctx.Value(consoleKey{}).(Console)
+	hasChain := console.chain() != nil && slices.ContainsFunc(console.Program.Apps, func(k apps.Kind) bool { return k.Essential && last.Runs(k.Name) })
+	if !f.upgrade || f.home == "" || len(last.Organisations) > 0 || !hasChain {
 		return nil, nil
 	}
-	console := f.cmd.Context().Value(consoleKey{}).(Console)
 	opts, err := console.LoadHome(home.Home(f.home))
 	if err != nil {
 		return nil, err
 	}
 	founders, err := card.OfGenesis(f.catalog, opts.Genesis)
-	if err != nil || console.chain() == nil {
+	if err != nil {
 		return nil, err
 	}
-	administrators, err := console.chain().Administrators(opts.Genesis.Text)
 	accounts := make(map[string]string)
-	for _, c := range founders {
-		if slices.Contains(administrators, c.Account) {
-			accounts[c.Name] = c.Account
+	return accounts, f.ask(func(client logapi.Client) error {
+		for _, c := range founders {
+			if c.Account == "" {
+				continue
+			} else if now, err := console.chain().Standing(ctx, client.Client, c.Account); err != nil {
+				return fmt.Errorf("ask for the rights of the account of %s: %w", c.Name, err)
+			} else if keep(now) {
+				accounts[c.Name] = c.Account
+			}
 		}
-	}
-	return accounts, err
+		return nil
+	})
 }
 
-// formerFounders warns of the founders' accounts that an upgrade gives to no organisation. It does not list
-// them for the former members, because that would restore rights that the others may have revoked.
-func (f *reconfigureFlags) formerFounders(q request.Asked) (lines []request.Line) {
-	accounts, _ := f.foundersAccounts() // load has reported the error
+// formerFounders warns of the founders' accounts that keep their rights although their members have left.
+func (f *reconfigureFlags) formerFounders(ctx context.Context, q request.Asked) (lines []request.Line) {
+	accounts, err := f.foundersAccounts(ctx, q.Last, func(s Standing) bool { return s.Permitted })
+	if err != nil {
+		return []request.Line{{About: apps.Warning, Text: Printable(err.Error())}}
+	}
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
-		if _, stays := q.Spec.MemberByName(name); !stays && len(q.Last.Organisations) == 0 {
+		if _, stays := q.Spec.MemberByName(name); !stays {
 			text := fmt.Sprintf("the founder %s is no member any more, but its account keeps rights on the chain, unless the request has --chain-rights %s=none", name, accounts[name])
 			lines = append(lines, request.Line{About: apps.Warning, Text: text})
 		}

@@ -228,7 +228,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
-		lines := slices.Concat(request.Compare(f.catalog, q.Last, q.Spec), f.formerFounders(q), f.smallDisks(ctx, q))
+		lines := slices.Concat(request.Compare(f.catalog, q.Last, q.Spec), f.formerFounders(ctx, q), f.smallDisks(ctx, q))
 		if len(q.Spec.Organisations) > 1 {
 			_ = f.ask(func(client logapi.Client) error { lines = append(lines, c.consequences(ctx, client, q)...); return nil })
 		}
@@ -265,9 +265,6 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	if err != nil {
 		return q, usageError{err}
 	}
-	if change.Organisations.Founders, err = f.foundersAccounts(); err != nil {
-		return q, err
-	}
 	if f.expires <= 0 {
 		return q, Usagef("--expires %v: want a duration, such as 168h", f.expires)
 	}
@@ -290,6 +287,10 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	}
 	last := segments[len(segments)-1]
 	q.Last = last.Spec
+	// A listed account gets all rights of its organisation, so the list must not undo a revocation.
+	if change.Organisations.Founders, err = f.foundersAccounts(ctx, q.Last, func(s Standing) bool { return s.Administers }); err != nil {
+		return q, err
+	}
 	q.Request = consensus.Request{
 		NetworkID: last.Network, Epoch: last.Epoch + 1, Before: last.Spec.Hash(),
 		Expires: max(clock, uint64(time.Now().UnixMilli())) + uint64(f.expires.Milliseconds()),

@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/contracts"
 	binding "ledgerd/contracts/bindings/permissions"
@@ -63,30 +64,25 @@ func (chain) Found(chainID uint64, founders card.Founders) ([]byte, error) {
 	return file.Text, nil
 }
 
-// Administrators implements cli.Chain. A genesis without a chain has none.
-func (chain) Administrators(text []byte) (accounts []string, _ error) {
-	var file struct{ Ledger genesis.Ledger }
-	if err := json.Unmarshal(text, &file); err != nil || file.Ledger.Permissions == nil {
-		return nil, err
-	}
-	for _, a := range file.Ledger.Permissions.Administrators {
-		accounts = append(accounts, a.Hex())
-	}
-	return accounts, nil
-}
+// codeReverted is the error code of an eth_call that has reverted (execution-apis).
+const codeReverted = 3
 
-// Owner implements cli.Chain.
-func (chain) Owner(ctx context.Context, node *jsonrpc.Client, account string) (organisation string, permitted bool, err error) {
+// Standing implements cli.Chain.
+func (chain) Standing(ctx context.Context, node *jsonrpc.Client, account string) (s cli.Standing, err error) {
 	call := func(input hexutil.Bytes) (output hexutil.Bytes) {
 		err = cmp.Or(err, node.Call(ctx, &output, "eth_call", map[string]any{"to": contracts.PermissionsAddress, "input": input}, "latest"))
 		return output
 	}
 	contract, address := binding.NewPermissions(), common.HexToAddress(account)
 	flags, name := call(contract.PackPermissionsOf(address)), call(contract.PackOrganisationOf(address))
-	if err == nil && len(name) > 0 { // a moved chain may lack the contract
-		organisation, err = contract.UnpackOrganisationOf(name)
+	if refusal, ok := errors.AsType[*jsonrpc.Error](err); ok && refusal.Code == codeReverted && flags != nil { // the contract of 1.0 knows no organisations
+		err = nil
+	} else if err == nil && len(name) > 0 { // a moved chain may lack the contract
+		s.Organisation, err = contract.UnpackOrganisationOf(name)
 	}
-	return organisation, common.BytesToHash(flags) != common.Hash{}, err
+	rights := common.BytesToHash(flags).Big()
+	s.Permitted, s.Administers = rights.Sign() != 0, rights.Uint64()&uint64(contracts.FlagAdmin) != 0
+	return s, err
 }
 
 // setConsortiumRules gives a chain the rules of a new network, in which only some accounts have rights.
