@@ -345,7 +345,7 @@ func (b *bubble) calm() {
 	b.setClocks()
 }
 
-// reunite makes all honest members order again. A member that was away during a reconfiguration
+// reunite makes all honest members order again. A new member that was away during its reconfiguration
 // observes until the next one. Until then it counts as faulty, and together with the Byzantine member there are
 // too many faulty members: the log may stand still while the Byzantine member lies.
 func (b *bubble) reunite() {

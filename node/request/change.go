@@ -170,7 +170,7 @@ func (c Change) applications(catalog specs.Catalog, last consensus.Spec) (map[st
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.AppParams)) {
 		if _, there := apps[name]; !there {
-			return nil, fmt.Errorf("the network has no application %s to set parameters of", name)
+			return nil, fmt.Errorf("the network has no application %s to set parameters of; --apps +%[1]s adds it", name)
 		}
 		params := c.AppParams[name]
 		if name == access.App {

@@ -125,7 +125,10 @@ func (s *Syncer) removeDamaged(ctx context.Context) {
 			continue
 		}
 		if tail, err := s.log.Tail(ctx, consensus.Consistent); err == nil && s.log.Status().Tail >= tail {
-			s.opts.Logger.Info("the log is whole again; deleting the damaged one", "err", os.RemoveAll(dir))
+			s.opts.Logger.Info("the log is whole again; deleting the damaged one")
+			if err := os.RemoveAll(dir); err != nil {
+				s.opts.Logger.Warn("cannot delete the damaged log", "err", err)
+			}
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"math/big"
+	"net/url"
 	"os"
 	"os/signal"
 	"regexp"
@@ -142,6 +143,8 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 	}
 	if errors.Is(err, consensus.ErrVersion) {
 		err = fmt.Errorf("%w; nothing was changed: use the version of the program that the network runs", err)
+	} else if _, request := errors.AsType[*url.Error](err); request && errors.Is(err, syscall.ECONNREFUSED) {
+		err = fmt.Errorf("%w; nothing listens there, so check that the node runs", err)
 	}
 	if err != nil {
 		text := tokenInURL.ReplaceAllString(err.Error(), "$1…")

@@ -76,7 +76,7 @@ var exitCodes = []exitRow{
 		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},
 	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
 		is(consensus.ErrEngineFailed)},
-	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position. Also: a receipt does not verify", "do not restart; restore the home, or rebuild it from the log",
+	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position. Also: a receipt does not verify", "do not restart, and never start an old copy of a member's disk; follow docs/incidents.md",
 		is(consensus.ErrCorrupt, apply.ErrLogBehind, snapshot.ErrBad, backup.ErrBad)},
 	{ExitMismatch, "the data or the other nodes belong to another chain than the genesis, the checkpoint or the flags; or this program lacks an engine or application of the network",
 		"use the home of this genesis; compare peer.checkpoint with `ledgerd log status` of a node that you trust",
