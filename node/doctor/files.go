@@ -51,6 +51,11 @@ func (e *exam) checkKeys() {
 	if _, err := os.Stat(h.File(home.AdminKey)); err == nil {
 		e.add(warning, "keys", "move it to another machine; `ledgerd keys sign` needs no node", "the administrator's key is in the node's home, %s", h.File(home.AdminKey))
 	}
+	for _, name := range []string{home.AccountKey, home.ClientKey} {
+		if _, err := os.Stat(h.File(name)); err == nil {
+			e.add(warning, "keys", "move it to another machine; the node does not need it", "%s administers for your organisation, and is in the node's home", h.File(name))
+		}
+	}
 	if _, err := os.Stat(h.Next().NodeKey()); err == nil {
 		e.add(warning, "keys", "sign and send the request of `ledgerd keys rotate`, and let the node run", "a rotation is pending in %s", h.Next())
 	}

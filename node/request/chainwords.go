@@ -38,7 +38,7 @@ func compareChain(catalog specs.Catalog, last, next consensus.Spec) (lines []Lin
 	}
 	for _, s := range step.Dismissed {
 		if !slices.Contains(step.Leavers, s.Organisation) {
-			add("chain", "%#x of %s loses the right to administer, and keeps its other rights", s.Account, s.Organisation)
+			add("chain", "%#x of %s loses the right to administer, and keeps the other rights that this request does not revoke", s.Account, s.Organisation)
 		}
 	}
 	if step.Leavers != nil {
