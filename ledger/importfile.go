@@ -150,9 +150,9 @@ func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.
 	case before.Dump && !after.Dump:
 		return nil, fmt.Errorf("the network begins with a dump of the state after block %d, so the import needs --state", before.Block)
 	case extends && l.Applied() > 0:
-		return nil, fmt.Errorf("the log has continued the chain after block %d; import into a new home", before.Block)
+		return nil, fmt.Errorf("the log has continued the chain after block %d; begin again, as in docs/migration.md", before.Block)
 	case extends && after.Dump && !before.Dump && before.Block > 0:
-		return nil, fmt.Errorf("the home has the blocks up to %d, which a dump would discard; import the dump into a new home", before.Block)
+		return nil, fmt.Errorf("the home has the blocks up to %d, which a dump would discard; begin again, as in docs/migration.md", before.Block)
 	case extends && !after.Dump && after.Block <= before.Block:
 		return nil, fmt.Errorf("%s: block %d (%v): %w: the chain has another block %[2]d", m.Blocks, after.Block, after.Hash, ErrBadBlock)
 	case after.Block == 0:

@@ -309,7 +309,7 @@ func TestWithoutImport(t *testing.T) {
 	require.ErrorContains(t, n.Client.SendTransaction(t.Context(), tx), "not permitted")
 	testenv.Eventually(t, "two heartbeats", func() bool { return n.hashOf(2) != common.Hash{} })
 	n.Terminate(t)
-	require.Contains(t, fails(t, "import", "--home", home, file(t, encode(t, beforeLargeContract(t)...))), "import into a new home")
+	require.Contains(t, fails(t, "import", "--home", home, file(t, encode(t, beforeLargeContract(t)...))), "begin again")
 }
 
 // TestPermissionsAtTheBorder: the administrator's first command works, although no block has created

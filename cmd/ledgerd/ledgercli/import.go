@@ -42,7 +42,7 @@ interruption, the node refuses to start, and the same command goes on. docs/migr
 			move.SetGenesis = func(text []byte) error { return n.SetGenesis(ctx, text) }
 			move.Unused = func() error {
 				if err := n.Unused(ctx); err != nil {
-					return fmt.Errorf("the node has run, so import into a new home: %w", err)
+					return fmt.Errorf("the node has run, so begin again, as in docs/migration.md: %w", err)
 				}
 				return nil
 			}
