@@ -127,6 +127,8 @@ func (h Home) Check() error {
 	}
 	if _, err := os.Stat(h.File(MemberCard)); err == nil {
 		return fmt.Errorf("%s %w yet; complete it with `ledgerd start --genesis FILE --fingerprint FINGERPRINT`", h, ErrNotHome)
+	} else if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%s: %w; run the command as the node's user", h, fs.ErrPermission)
 	}
 	return fmt.Errorf("%s %w; make it with `ledgerd init`", h, ErrNotHome)
 }

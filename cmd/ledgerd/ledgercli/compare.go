@@ -1,12 +1,14 @@
 package ledgercli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
 	"reflect"
 	"slices"
 
@@ -31,7 +33,8 @@ covers all blocks and the state, and a sample of earlier blocks with their recei
 blocks, it compares balance, nonce and code after that newest block.
 
 The command also fails if the old chain has grown since the import. NEW_URL is short for --rpc. That flag and the other
-flags of the connection, such as --home and --token, concern only the new node.`,
+flags of the connection, such as --home and --token, concern only the new node. The old node's credentials go into
+OLD_URL, and the variable SSL_CERT_FILE names its authority.`,
 		Example: `  ledgerd compare http://besu:8545 http://127.0.0.1:8545
   ledgerd compare http://besu:8545 --home ./node`,
 		Args: cobra.RangeArgs(1, 2),
@@ -48,7 +51,7 @@ flags of the connection, such as --home and --token, concern only the new node.`
 				return done, err
 			}
 		}
-		client, url, err := f.HTTPClient()
+		client, address, err := f.HTTPClient()
 		if err != nil {
 			return done, err
 		}
@@ -56,7 +59,7 @@ flags of the connection, such as --home and --token, concern only the new node.`
 			return done, fmt.Errorf("%s: %w", sides[0], err)
 		}
 		defer p.nodes[0].Close()
-		if p.nodes[1], err = gethrpc.DialOptions(ctx, url, gethrpc.WithHTTPClient(client)); err != nil {
+		if p.nodes[1], err = gethrpc.DialOptions(ctx, address, gethrpc.WithHTTPClient(client)); err != nil {
 			return done, fmt.Errorf("%s: %w", sides[1], err)
 		}
 		defer p.nodes[1].Close()
@@ -117,11 +120,8 @@ func (p *comparison) run(ctx context.Context, samples uint64, progress func(done
 	var kept struct {
 		Blocks struct{ OldestBlock hexutil.Uint64 }
 	}
-	if err := p.nodes[1].CallContext(ctx, &kept, "eth_capabilities"); err != nil {
-		return fmt.Errorf("%s: %w", sides[1], err)
-	}
-	if err := p.nodes[0].CallContext(ctx, (*hexutil.Uint64)(&p.Block), "eth_blockNumber"); err != nil {
-		return fmt.Errorf("%s: %w", sides[0], err)
+	if err := cmp.Or(p.call(ctx, 1, &kept, "eth_capabilities"), p.call(ctx, 0, (*hexutil.Uint64)(&p.Block), "eth_blockNumber")); err != nil {
+		return err
 	}
 	head, err := same[*comparedHeader](ctx, p, "eth_getBlockByNumber", hexutil.Uint64(p.Block), false)
 	if err != nil || head == nil {
@@ -175,12 +175,24 @@ func (p *comparison) block(ctx context.Context, number hexutil.Uint64) error {
 	return nil
 }
 
+// call asks the node of one side. Its error leaves out the URL, in whose path some providers have a key.
+func (p *comparison) call(ctx context.Context, side int, result any, method string, args ...any) error {
+	err := p.nodes[side].CallContext(ctx, result, method, args...)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		err = failed.Err
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %s%v: %w", sides[side], method, args, err)
+	}
+	return nil
+}
+
 // same asks both nodes, and returns their answer if the fields of T are equal.
 func same[T any](ctx context.Context, p *comparison, method string, args ...any) (T, error) {
 	var answers [2]T
-	for i, node := range p.nodes {
-		if err := node.CallContext(ctx, &answers[i], method, args...); err != nil {
-			return answers[i], fmt.Errorf("%s: %s%v: %w", sides[i], method, args, err)
+	for i := range p.nodes {
+		if err := p.call(ctx, i, &answers[i], method, args...); err != nil {
+			return answers[i], err
 		}
 	}
 	if !reflect.DeepEqual(answers[0], answers[1]) {
