@@ -22,26 +22,26 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_500,
-		"cmd":       12_300,
+		"apps":      78_450,
+		"cmd":       12_400,
 		"consensus": 49_900,
 		"contracts": 550,
-		"ledger":    27_100,
+		"ledger":    27_050,
 		"node":      34_700,
 		"rpc":       25_400,
 		"test":      7_300,
-		"testnet":   1_000,
-		"vm":        4_700,
+		"testnet":   950,
+		"vm":        4_650,
 		"web":       200,
 
 		// The dialect of SQL is frozen, so these have room only for corrections.
-		"apps/sql/dialect":   2_900,
-		"apps/sql/functions": 3_400,
+		"apps/sql/dialect":   2_850,
+		"apps/sql/functions": 3_350,
 	}
 	// maxExports bounds the exported names of the two contracts, and of the model below both.
-	maxExports = map[string]int{"apps": 120, "consensus/engine": 40, "consensus": 270}
+	maxExports = map[string]int{"apps": 116, "consensus/engine": 31, "consensus": 270}
 	// maxMethods bounds the methods of a type, exported or not.
-	maxMethods = map[string]int{"node.Node": 80}
+	maxMethods = map[string]int{"node.Node": 78}
 )
 
 // maxFiles bounds the files of each package.
