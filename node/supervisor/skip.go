@@ -49,6 +49,9 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	if lsn == 0 {
 		return nil
 	}
+	if !forced && slices.Contains(apply.Skipped(segments[:len(segments)-1], app), lsn) {
+		return fmt.Errorf("lsn %d is skipped already", lsn)
+	}
 	entries, err := s.log.Read(ctx, lsn, lsn+1)
 	if errors.Is(err, consensus.ErrUnwritten) {
 		return fmt.Errorf("cannot skip lsn %d: it is %w at this node; `ledgerd log status` shows where an application has stopped", lsn, consensus.ErrUnwritten)
@@ -64,7 +67,7 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	}
 	lastEntry := s.lastEntryOf(app)
 	// The skip of an atomic entry keeps the parts that have committed.
-	if lastEntry <= lsn && !forced && !consensus.IsAtomic(owner) && s.stuckAt(app) != lsn {
+	if lastEntry <= lsn && !forced && !consensus.IsAtomic(owner) && !s.stuck(app, lsn) {
 		return fmt.Errorf("cannot skip lsn %d: the application has not failed at that entry, so it may have acknowledged later writes, or do so until the switch; "+
 			"a replay may lose them; to accept that, set %s=%[1]d%[3]s", lsn, apps.SkipParam, apps.ForceSuffix)
 	}
@@ -98,20 +101,18 @@ func (s *Supervisor) neverRan(segments []consensus.Segment, app string) bool {
 	return slices.Contains(s.opts.Without, app) && errors.Is(err, fs.ErrNotExist)
 }
 
-// stuckAt returns the entry at which an application has stopped or hangs, or 0. The state of an application that is
-// down for another reason proves nothing, because a crash may have taken its newest entries.
-func (s *Supervisor) stuckAt(name string) consensus.LSN {
+// stuck reports whether an application hangs in an entry, or has stopped there or before. The state of an application
+// that is down for another reason proves nothing, because a crash may have taken its newest entries.
+func (s *Supervisor) stuck(name string, lsn consensus.LSN) bool {
 	open, failed := s.now()
 	err := failed[name].err
 	if r, runs := open[name]; runs {
 		if err = r.Applier.Err(); err == nil {
-			return r.Applier.Hangs()
+			return r.Applier.Hangs() == lsn
 		}
 	}
-	if stop, ok := errors.AsType[*apply.StopError](err); ok {
-		return stop.LSN
-	}
-	return 0
+	stop, stopped := errors.AsType[*apply.StopError](err)
+	return stopped && stop.LSN <= lsn
 }
 
 // lastEntryOf returns the LSN of the last entry in the state of an application. For a state that it cannot

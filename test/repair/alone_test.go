@@ -52,6 +52,7 @@ func TestSkipOfPoison(t *testing.T) {
 				n.awaitCounter(i, "kept", 1)
 				testenv.Eventually(t, "the old state is deleted", func() bool { return len(n.folders(i, counter.App)) == 1 })
 			}
+			require.Contains(t, n.skip(counter.App, lsn), "skipped already")
 			require.NoError(t, n.add(2, "kept"))
 		})
 	}
@@ -143,6 +144,21 @@ func TestSkipWithoutTheApplication(t *testing.T) {
 	}
 	testenv.Retry(t, "the log orders", func() error { return n.ready(0, "") })
 	require.Regexp(t, "has not failed at that entry|later entries", n.skip("kv", first))
+}
+
+// TestSkipBeyondAFailure: a member that has stopped at an earlier entry does not block the skip.
+func TestSkipBeyondAFailure(t *testing.T) {
+	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
+	n.Nodes[2].Terminate(t)
+	n.Nodes[2].Start("FRAIL=1")
+	require.NoError(t, n.add(0, "frail"))
+	earlier := n.awaitProblem(2, counter.App, "planted")
+	require.Error(t, n.add(0, "error"))
+	lsn := n.awaitProblem(0, counter.App, "planted")
+	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
+	require.Contains(t, n.skip(counter.App, earlier), "has not failed at that entry")
+	require.Empty(t, n.skip(counter.App, lsn))
+	n.awaitCounter(0, "frail", 1)
 }
 
 // TestSkipWithDamagedSnapshot: the only snapshot before the record is damaged, so the skip would leave
