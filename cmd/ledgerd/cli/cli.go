@@ -102,7 +102,7 @@ type Chain interface {
 type Standing struct {
 	Organisation string // that owns the account; "": none
 	Permitted    bool   // it has any right
-	Administers  bool   // the whole chain
+	Founder      bool   // it has the rights of a founder under 1.0: it may send, deploy, and administer the whole chain
 }
 
 // Adopted is the result of Chain.Adopt.

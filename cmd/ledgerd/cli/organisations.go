@@ -98,16 +98,16 @@ func (c Console) takenAccounts(ctx context.Context, client logapi.Client, q requ
 	for _, o := range q.Spec.Organisations {
 		was, _ := q.Last.Organisation(o.Name)
 		for _, account := range o.Accounts {
-			listed := slices.Contains(was.Accounts, account) // the list has an effect only among several organisations
-			if c.chain() == nil || len(q.Last.Organisations) == 0 || listed && (!several || len(q.Last.Organisations) > 1) {
+			listed := slices.Contains(was.Accounts, account) || len(q.Last.Organisations) == 0
+			if c.chain() == nil || listed && (!several || len(q.Last.Organisations) > 1) { // the list has an effect only among several organisations
 				continue
 			}
 			switch now, err := c.chain().Standing(ctx, client.Client, account); {
 			case err != nil:
 				return lines, err
-			case listed && !now.Administers:
+			case listed && !now.Founder:
 				lines = append(lines, request.Line{About: apps.Warning, Text: fmt.Sprintf(
-					"the account %s does not administer the chain now, but would administer for %s; if its key is not safe, add --accounts %[2]s=ADDRESS", account, o.Name)})
+					"the account %s lacks rights on the chain now, and would send, deploy and administer for %s; if it was revoked, make a request with --accounts %[2]s=ADDRESS", account, o.Name)})
 			case !listed && now.Organisation != o.Name && (now.Organisation != "" || now.Permitted && several):
 				lines = append(lines, takenFrom(cmp.Or(now.Organisation, "an earlier user"), o.Name, "account "+account))
 			}

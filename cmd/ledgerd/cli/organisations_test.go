@@ -24,7 +24,7 @@ func (s standings) Standing(_ context.Context, _ *jsonrpc.Client, account string
 // TestTakenAccounts: a second organisation gives the listed accounts their rights, also one that was revoked meanwhile.
 func TestTakenAccounts(t *testing.T) {
 	c := Console{Extensions: []Extension{{Chain: standings{of: map[string]Standing{
-		"sound": {Permitted: true, Administers: true}, "user": {Permitted: true},
+		"sound": {Permitted: true, Founder: true}, "user": {Permitted: true},
 	}}}}}
 	first := consensus.Organisation{Name: "a", Accounts: []string{"sound", "revoked"}}
 	one := consensus.Spec{Organisations: []consensus.Organisation{first}}
@@ -36,8 +36,9 @@ func TestTakenAccounts(t *testing.T) {
 	}
 	require.Empty(t, warnings(one, one))
 	require.Empty(t, warnings(two, two))
+	require.Len(t, warnings(consensus.Spec{}, two), 3, "an account may be revoked while the upgrade waits for its signatures")
 	lines := warnings(one, two)
 	require.Len(t, lines, 2)
-	require.Contains(t, lines[0].Text, "the account revoked does not administer the chain now")
+	require.Contains(t, lines[0].Text, "the account revoked lacks rights on the chain now")
 	require.Contains(t, lines[1].Text, "the account user belongs to an earlier user")
 }

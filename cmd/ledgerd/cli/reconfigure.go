@@ -288,7 +288,7 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	last := segments[len(segments)-1]
 	q.Last = last.Spec
 	// A listed account gets all rights of its organisation, so the list must not undo a revocation.
-	if change.Organisations.Founders, err = f.foundersAccounts(ctx, q.Last, func(s Standing) bool { return s.Administers }); err != nil {
+	if change.Organisations.Founders, err = f.foundersAccounts(ctx, q.Last, func(s Standing) bool { return s.Founder }); err != nil {
 		return q, err
 	}
 	q.Request = consensus.Request{

@@ -80,8 +80,9 @@ func (chain) Standing(ctx context.Context, node *jsonrpc.Client, account string)
 	} else if err == nil && len(name) > 0 { // a moved chain may lack the contract
 		s.Organisation, err = contract.UnpackOrganisationOf(name)
 	}
+	const all = contracts.FlagSend | contracts.FlagDeploy | contracts.FlagAdmin
 	rights := common.BytesToHash(flags).Big()
-	s.Permitted, s.Administers = rights.Sign() != 0, rights.Uint64()&uint64(contracts.FlagAdmin) != 0
+	s.Permitted, s.Founder = rights.Sign() != 0, rights.Uint64()&all == all
 	return s, err
 }
 

@@ -315,7 +315,7 @@ func (p *permissionsClient) listed() ([]common.Address, error) {
 	var accounts []common.Address
 	err := p.Client.Client().CallContext(p.ctx, &accounts, "ledger_genesisAccounts")
 	if refused, ok := errors.AsType[gethrpc.Error](err); ok && refused.ErrorCode() == jsonrpc.CodeMethodNotFound {
-		return nil, errors.New("a node of ledgerd 1.0 cannot list the accounts of its genesis file; name the addresses, or ask a newer node")
+		return nil, errors.New("the node cannot list the accounts of its genesis file, because it has no chain or runs ledgerd 1.0; name the addresses, or ask a newer node")
 	} else if err != nil {
 		return nil, fmt.Errorf("ask for the accounts of the genesis file: %w", err)
 	}
