@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -62,8 +61,12 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 	if !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
-	if s.neverRan(segments[:len(segments)-1], app) {
-		return nil
+	last, next := segments[len(segments)-2].Spec, segments[len(segments)-1].Spec
+	for _, m := range last.Members {
+		stays := slices.ContainsFunc(next.Members, func(other consensus.Member) bool { return other.ID == m.ID })
+		if !stays && !forced && !consensus.IsAtomic(owner) { // only the next members check
+			return fmt.Errorf("cannot skip lsn %d in the request that removes %v, which may have acknowledged later writes; make two requests", lsn, m)
+		}
 	}
 	lastEntry := s.lastEntryOf(app)
 	// The skip of an atomic entry keeps the parts that have committed.
@@ -93,12 +96,6 @@ func (s *Supervisor) canSkip(ctx context.Context, segments []consensus.Segment, 
 		return nil
 	}
 	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)
-}
-
-// neverRan reports whether the node leaves an application out, and has no state of it.
-func (s *Supervisor) neverRan(segments []consensus.Segment, app string) bool {
-	_, err := s.opts.FS.Stat(s.states.dir(segments, app))
-	return slices.Contains(s.opts.Without, app) && errors.Is(err, fs.ErrNotExist)
 }
 
 // stuck reports whether an application hangs in an entry, or has stopped there or before. The state of an application

@@ -123,18 +123,9 @@ func TestSkipWithAbsentMember(t *testing.T) {
 }
 
 // TestSkipWithoutTheApplication: a member that leaves the application out refuses a skip, because its state may have
-// lost acknowledged writes in a crash. A member that has never run the application cannot object.
+// lost acknowledged writes in a crash.
 func TestSkipWithoutTheApplication(t *testing.T) {
-	n := newNetwork(t, planted(t), 3, nil, "--apps", "kv")
-	n.Stop(n.Nodes[2])
-	n.Nodes[2].Start("--without", counter.App)
-	require.Empty(t, n.reconfigure("--apps", "+"+counter.App))
-	testenv.Retry(t, "the counters are ready", func() error { return n.ready(0, counter.App) })
-	require.Error(t, n.add(0, "error"))
-	lsn := n.awaitProblem(0, counter.App, "planted")
-	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
-	require.Empty(t, n.skip(counter.App, lsn))
-
+	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
 	n.put(0, "first", "value")
 	first := n.tail(0) - 1
 	n.put(0, "second", "value")
@@ -157,6 +148,7 @@ func TestSkipBeyondAFailure(t *testing.T) {
 	lsn := n.awaitProblem(0, counter.App, "planted")
 	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
 	require.Contains(t, n.skip(counter.App, earlier), "has not failed at that entry")
+	require.Contains(t, n.reconfigure("--remove", "node1", "--app-param", fmt.Sprint("counter.skip=", lsn)), "make two requests")
 	require.Empty(t, n.skip(counter.App, lsn))
 	n.awaitCounter(0, "frail", 1)
 }
