@@ -20,6 +20,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
@@ -275,4 +276,23 @@ func TestTLSFlags(t *testing.T) {
 	require.Contains(t, stderr, "unknown authority")
 	_, stderr, _ = command(t, "log", "tail", "--tls-ca", ca.File)
 	require.Contains(t, stderr, "need a URL that begins with https://")
+}
+
+// TestRequestAtSingleNode: the node of a plain `ledgerd init` is no member, and makes the checks of a member all the same.
+func TestRequestAtSingleNode(t *testing.T) {
+	testenv.NotShort(t)
+	t.Chdir(t.TempDir())
+	m, port := machine{t}, testenv.FreePorts(t, 2)
+	m.run(0, "init --home node --apps kv")
+	m.edit("node/config.toml", `# listen = "127.0.0.1:8545"`, fmt.Sprintf(`listen = "127.0.0.1:%d"`, port), `# listen = "127.0.0.1:9545"`, `listen = ""`, "2379", fmt.Sprint(port+1))
+	defer m.start("start --home node")()
+	answer, err := http.Post(fmt.Sprintf("http://127.0.0.1:%d/v3/kv/put", port+1), "application/json", strings.NewReader(`{"key":"aw=="}`))
+	require.NoError(t, err)
+	require.NoError(t, answer.Body.Close())
+	require.Equal(t, http.StatusOK, answer.StatusCode)
+	put := regexp.MustCompile(`lsn=(\d+).*app=kv`).FindStringSubmatch(m.run(0, "log read --home node --from 1"))[1]
+	const skip = "log reconfigure --home node --key node/admin.key --app-param kv.skip=%s"
+	require.Contains(t, m.run(cli.ExitUnchanged, skip, put), "has not failed at that entry")
+	require.Contains(t, m.run(cli.ExitUnchanged, skip, "1234"), "unwritten")
+	m.run(0, skip, put+",force")
 }

@@ -44,7 +44,7 @@ type Application struct {
 	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
 	// It is called before a segment is proposed or prepared, but not after the Seal.
 	ValidSpec func(consensus.Spec) error
-	// Fit returns why this node cannot run the applications as a member of the next segment, or nil.
+	// Fit returns why this node cannot run the applications of the next segment, as a member or alone, or nil.
 	Fit func(ctx context.Context, next consensus.Segment) error
 	// CanRun returns why this program cannot run the stored segments, or nil. Open calls it before
 	// any engine starts, and returns its error.

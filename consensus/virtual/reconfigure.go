@@ -41,6 +41,11 @@ func (v *Log) Reconfigure(ctx context.Context, q consensus.Request, signatures [
 	}
 	switch {
 	case a.stage != Preparing:
+	case len(q.Spec.Members) == 0 && v.opts.Application.Fit != nil: // the node orders alone, and nobody calls Prepare
+		if err := v.opts.Application.Fit(ctx, q.Segment()); err != nil {
+			err = fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
+			return Progress{Stage: Abandoned, Err: err}, fmt.Errorf("reconfigure: %w", err)
+		}
 	case slices.ContainsFunc(q.Spec.Members, v.isSelf):
 		// Make the other next members known here before they are asked. Prepare reports errors.
 		_ = v.enlist(ctx, q.Segment())
