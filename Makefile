@@ -464,14 +464,15 @@ bench-hosts: ## the hosted engines beside Raft, which writes its table of docs/p
 bench-peers: geth etcd-programs nats apache-kafka test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, Kafka, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
-		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
+		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -skip '$(EXCEPT)' -benchtime 1x -timeout 3h
 
-# The two halves of bench-peers, for .ci/soak.
+# The two halves of bench-peers, for .ci/soak. The second is whatever the first leaves, so a new benchmark cannot be forgotten.
+LEDGER_PEERS := Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions|Period
 .PHONY: bench-ledger bench-apps
 bench-ledger:
-	@$(MAKE) --no-print-directory bench-peers PEERS='Peers|Networks|Curves|Members|Accounts|Overload|Scale|Idle|Versions|Period'
+	@$(MAKE) --no-print-directory bench-peers PEERS='$(LEDGER_PEERS)'
 bench-apps:
-	@$(MAKE) --no-print-directory bench-peers PEERS='Atomic|Etcd|Hosts|Kafka|Notary|Paxos|Pgbench|Postgres|Topics|ZooKeeper'
+	@$(MAKE) --no-print-directory bench-peers EXCEPT='$(LEDGER_PEERS)'
 
 .PHONY: clean
 clean: ## remove what was built and fetched
