@@ -172,7 +172,8 @@ func TestForkRepeatsABlock(t *testing.T) {
 	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(4)
 	between := newProxy(t, up.URL)
-	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL)
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL+"/?key=hidden")
+	require.Contains(t, p.Banner, "Endpoint:       "+between.URL, "the banner has no key")
 	var failed atomic.Bool
 	between.distort(func(request, answer string) string {
 		if strings.Contains(request, "eth_getBlockByHash") && !failed.Swap(true) {

@@ -147,14 +147,17 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 		err = fmt.Errorf("%w; nothing listens there, so check that the node runs", err)
 	}
 	if err != nil {
-		text := tokenInURL.ReplaceAllString(err.Error(), "$1…")
+		text := hideSecrets(err.Error())
 		fmt.Fprintf(c.Stderr, "%s: %s\n", c.Program.Name, strings.ReplaceAll(text, "`ledgerd ", "`"+c.Program.Name+" "))
 	}
 	return CodeOf(err)
 }
 
-// tokenInURL matches a client's token in a URL. Package net/http repeats URLs in its errors, and hides only passwords.
-var tokenInURL = regexp.MustCompile(`([?&]access_token=)[^&"\s]+`)
+// secretInURL matches the login in a URL, also one that cannot be parsed, and the value of a parameter that is named like a secret.
+var secretInURL = regexp.MustCompile(`(?i)((?:http|ws)s?://)[^"\s]*(@)|([?&][\w-]*(?:token|key|secret|password)=)[^&"\s]+`)
+
+// hideSecrets replaces the secrets in the URLs of a text. Package net/http repeats URLs in its errors, and hides only passwords.
+func hideSecrets(text string) string { return secretInURL.ReplaceAllString(text, "$1$3…$2") }
 
 // A Task is the heading under which --help lists a command.
 type Task string

@@ -109,7 +109,7 @@ func (f *clientFlags) Connection() (text string) {
 			if list, ok := flag.Value.(pflag.SliceValue); ok {
 				value = list.GetSlice()[0]
 			}
-			text += " --" + name + " " + value
+			text += " --" + name + " " + hideSecrets(value)
 		}
 	}
 	return text

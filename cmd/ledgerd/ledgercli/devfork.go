@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -143,5 +144,9 @@ func (f *devForkFlags) print(w io.Writer) {
 		return
 	}
 	last := f.chain.Header()
-	fmt.Fprintf(w, "Fork\n==================\nEndpoint:       %s\nBlock number:   %d\nBlock hash:     %v\nChain ID:       %d\n\n", f.chain.URL(), last.Number, last.Hash(), f.chain.ChainID())
+	var endpoint string
+	if u, err := url.Parse(f.chain.URL()); err == nil { // providers have a key in the path or the query
+		endpoint = (&url.URL{Scheme: u.Scheme, Host: u.Host}).String()
+	}
+	fmt.Fprintf(w, "Fork\n==================\nEndpoint:       %s\nBlock number:   %d\nBlock hash:     %v\nChain ID:       %d\n\n", endpoint, last.Number, last.Hash(), f.chain.ChainID())
 }
