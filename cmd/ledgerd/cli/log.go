@@ -100,7 +100,7 @@ The table of authors shows what the records of each node have caused since the a
 			if w := app.Waits; w != nil {
 				fmt.Fprintf(t, "application\t%s waits at lsn %d for %s: %s\n", app.Name, w.LSN, strings.Join(w.For, ", "), w.Advice)
 			} else if app.Problem != "" {
-				fmt.Fprintf(t, "application\t%s has stopped at lsn %d: %s\n", app.Name, app.Applied, app.Problem)
+				fmt.Fprintf(t, "application\t%s has stopped: %s\n", app.Name, app.Problem)
 			} else if app.Notice != "" {
 				fmt.Fprintf(t, "application\t%s, applied %d: %s\n", app.Name, app.Applied, app.Notice)
 			} else {
