@@ -293,6 +293,6 @@ func TestRequestAtSingleNode(t *testing.T) {
 	put := regexp.MustCompile(`lsn=(\d+).*app=kv`).FindStringSubmatch(m.run(0, "log read --home node --from 1"))[1]
 	const skip = "log reconfigure --home node --key node/admin.key --app-param kv.skip=%s"
 	require.Contains(t, m.run(cli.ExitUnchanged, skip, put), "has not failed at that entry")
-	require.Contains(t, m.run(cli.ExitUnchanged, skip, "1234"), "unwritten")
+	require.Contains(t, m.run(cli.ExitUnchanged, skip, "1234"), "the log ends before it")
 	m.run(0, skip, put+",force")
 }

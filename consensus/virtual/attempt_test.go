@@ -252,6 +252,25 @@ func TestAttemptAwaitsNewMembers(t *testing.T) {
 	require.Regexp(t, "(?s)member 3 would not vote.*member 3: connection refused", after(time.Minute, refused).Err.Error())
 }
 
+// TestAttemptAwaitsAll: a quorum does not outvote a silent member whose application might refuse the segment.
+func TestAttemptAwaitsAll(t *testing.T) {
+	segments, q, now := []consensus.Segment{request(1, 3).Segment()}, request(2, 3), time.Unix(1000, 0)
+	after := func(d time.Duration, reason string) Progress {
+		a, err := NewAttempt(AttemptOptions{AwaitAll: func(consensus.Segment) string { return reason }}, segments, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+		require.NoError(t, err)
+		in := AttemptInputs{Now: now, Segments: segments}
+		for id := 1; id <= 2; id++ {
+			in.Prepared = append(in.Prepared, PrepareAnswer{Member: uint64(id), Ready: consensus.SignReady(testKey(id), q.Hash(), 5, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone())})
+		}
+		a.Step(in)
+		a.Step(AttemptInputs{Now: now.Add(d), Segments: segments})
+		return a.Progress()
+	}
+	require.Equal(t, Sealing, after(10*time.Second, "").Stage)
+	require.Equal(t, Preparing, after(10*time.Second, "it may object").Stage)
+	require.ErrorContains(t, after(time.Minute, "it may object").Err, "member 3 must answer, because it may object")
+}
+
 // TestAttemptSupersededWithRefusal: the refusal of the Seal and the winner's segment come in one step.
 func TestAttemptSupersededWithRefusal(t *testing.T) {
 	segments, q, now := []consensus.Segment{request(1, 1).Segment()}, request(2, 1), time.Unix(1000, 0)

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,6 +146,8 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 		return inLog.LSN, true
 	case is(errRebuild, apply.ErrRebuild, consensus.ErrCorrupt, consensus.ErrDiverged, apply.ErrDivergence):
 		return 0, true
+	case is(apply.ErrHangs): // the call may still use the state's files
+		return 0, false
 	case is(ErrWithout, consensus.ErrVersion, specs.ErrUnknown, fs.ErrPermission, syscall.ENOSPC, syscall.EMFILE):
 		return 0, false
 	case stopped:
@@ -166,8 +169,11 @@ func (s *Supervisor) replayableFrom(app string) (consensus.LSN, error) {
 // repair starts the application with a state at LSN least or later.
 func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) error {
 	s, name := r.sup, r.kind.Name
+	s.changing.Lock()
+	held := s.held(f.dir)
+	s.changing.Unlock()
 	replayable, err := s.replayableFrom(name)
-	if err != nil {
+	if err = cmp.Or(held, err); err != nil {
 		return err
 	}
 	least = max(least, replayable)
@@ -223,7 +229,10 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 	if s.states.dir(segments, name) != f.dir {
 		return errors.New("a new segment has changed the application")
 	}
-	var err error
+	err := s.held(f.dir)
+	if err != nil {
+		return err
+	}
 	if file != nil {
 		if err := s.votes.Restored(name, file.LSN); err != nil {
 			return err

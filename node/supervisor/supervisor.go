@@ -92,8 +92,9 @@ type Supervisor struct {
 	// changing is held while an application is opened or closed. It is locked before mu.
 	changing struct {
 		sync.Mutex
-		resumed bool // see resume
-		ending  bool // see EndWaits
+		resumed bool                 // see resume
+		ending  bool                 // see EndWaits
+		holds   map[string]time.Time // by the directory of a state; see holdAt
 	}
 	// mu is never held while an application is called.
 	mu struct {
@@ -168,6 +169,7 @@ type failure struct {
 // New returns a supervisor without applications. It touches no file.
 func New(opts Options) *Supervisor {
 	s := &Supervisor{opts: opts}
+	s.changing.holds = make(map[string]time.Time)
 	s.states = &States{opts: opts, chain: s}
 	s.dryRuns = &DryRuns{sup: s, waiting: make(chan *dryRun, 1)}
 	s.mu.running, s.mu.failed = make(map[string]Instance), make(map[string]failure)

@@ -71,6 +71,20 @@ func TestMixedNetwork(t *testing.T) {
 	n.Verify(n.Nodes[2:4]...)
 }
 
+// TestSkipAmongOldMembers: release 1.0.0 would agree to a skip although its application has acknowledged the entry.
+func TestSkipAmongOldMembers(t *testing.T) {
+	testenv.Shard(t, "upgrade")
+	n := &mixedNetwork{t: t, old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
+	n.Cluster = process.Init(t, n.old, t.TempDir(), 3, "--engine", "raft", "--apps", "counter")
+	n.Nodes[0].Binary, n.Nodes[1].Binary, n.Nodes[2].Binary = n.new, n.new, n.old
+	n.Start()
+	c := clients{T: t, ctx: testenv.Context(t), node: node{n.Nodes[0].Node, map[string]string{"apps": n.Nodes[0].Address(testnet.PortApps)}}}
+	c.request(http.MethodPost, "/counters/kept", "")
+	_, stderr, code := n.Run(n.Nodes[0].Reconfiguration("--app-param", fmt.Sprint("counter.skip=", n.Nodes[0].Last()))...)
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "node2 runs version 1.0")
+}
+
 // changeLeaders kills and restarts leaders, until a leader of each release has ordered a commit.
 func (n *mixedNetwork) changeLeaders() {
 	members, led := n.Nodes[:4], map[string]bool{}

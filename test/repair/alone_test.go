@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -47,6 +48,7 @@ func TestSkipOfPoison(t *testing.T) {
 			require.Equal(t, []string{"kv"}, made.Apps)
 
 			require.Contains(t, n.skip("kv", lsn), "the entry belongs to counter")
+			require.Contains(t, n.skip(counter.App, lsn+1000), "the log ends before it")
 			require.Empty(t, n.skip(counter.App, lsn))
 			for i := range 3 {
 				n.awaitCounter(i, "kept", 1)
@@ -103,7 +105,6 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 
 // TestSkipWithAbsentMember: the application has failed on a quorum, and has acknowledged a later write at a member that is down.
 func TestSkipWithAbsentMember(t *testing.T) {
-	testenv.Shard(t, "faults") // the attempt waits 30 s for the member
 	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
 	for _, frail := range n.Nodes[:2] {
 		frail.Env = append(frail.Env, "FRAIL=1")
@@ -120,6 +121,40 @@ func TestSkipWithAbsentMember(t *testing.T) {
 	n.Start(n.Nodes[2])
 	require.Contains(t, n.skip(counter.App, lsn), "may lose their acknowledged writes")
 	n.awaitCounter(2, "frail", 2)
+}
+
+// TestConsentToSkipBinds: a member agrees to skip an entry, and cannot know that the others refuse. So neither
+// the end of a hanging call nor their snapshot lets its application go on. A restart does.
+func TestConsentToSkipBinds(t *testing.T) {
+	for poison, reason := range map[string]string{"frail": "planted", "slow": "hangs for"} {
+		t.Run(poison, func(t *testing.T) {
+			if poison == "slow" {
+				testenv.ShardOnly(t) // the watchdog needs ten seconds; package apply has a quick test
+			}
+			n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
+			first, slow := n.Nodes[0], filepath.Join(t.TempDir(), "slow")
+			require.NoError(t, os.WriteFile(slow, nil, 0o600))
+			first.Terminate(t)
+			first.Start("FRAIL=1", "SLOW="+slow)
+			testenv.Retry(t, "the counters are ready", func() error { return errors.Join(n.ready(0, counter.App), n.ready(2, counter.App)) })
+			require.NoError(t, n.add(2, poison))
+			lsn := n.awaitProblem(0, counter.App, reason)
+			testenv.Eventually(t, "the first member agrees before another one refuses", func() bool {
+				require.Contains(t, n.skip(counter.App, lsn), "has not failed at that entry")
+				return strings.Contains(first.Stderr(), "agreed to skip an entry")
+			})
+			require.NoError(t, os.Remove(slow))
+			n.rpc(2, nil, "log_snapshot")
+			if poison == "frail" {
+				testenv.Eventually(t, "the repair waits", func() bool { return strings.Contains(first.Stderr(), "and waits for that until") })
+			}
+			require.Error(t, n.add(0, "later"))
+
+			first.Terminate(t)
+			first.Start()
+			n.awaitCounter(0, poison, 1)
+		})
+	}
 }
 
 // TestSkipWithoutTheApplication: a member that leaves the application out refuses a skip, because its state may have
@@ -147,7 +182,7 @@ func TestSkipBeyondAFailure(t *testing.T) {
 	require.Error(t, n.add(0, "error"))
 	lsn := n.awaitProblem(0, counter.App, "planted")
 	require.Equal(t, lsn, n.awaitProblem(1, counter.App, "planted"))
-	require.Contains(t, n.skip(counter.App, earlier), "has not failed at that entry")
+	require.Contains(t, n.skip(counter.App, earlier), fmt.Sprint("has not failed at that entry, but at lsn ", lsn))
 	require.Contains(t, n.reconfigure("--remove", "node1", "--app-param", fmt.Sprint("counter.skip=", lsn)), "make two requests")
 	require.Empty(t, n.skip(counter.App, lsn))
 	n.awaitCounter(0, "frail", 1)

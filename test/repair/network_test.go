@@ -45,6 +45,7 @@ func TestMain(m *testing.M) {
 
 // faulty are counters that fail at the names "error", "hang" and "exit". With DRIFT in its
 // environment, a node adds to another counter than the others. With FRAIL, it fails at the name "frail".
+// At the name "slow", it waits while the file in SLOW exists.
 type faulty struct{ *counter.Counter }
 
 func (f faulty) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
@@ -54,6 +55,10 @@ func (f faulty) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
 			return nil, errors.New("planted")
 		case is("hang"):
 			select {}
+		case is("slow"):
+			for _, err := os.Stat(os.Getenv("SLOW")); err == nil; _, err = os.Stat(os.Getenv("SLOW")) {
+				time.Sleep(10 * time.Millisecond)
+			}
 		case is("exit"):
 			os.Exit(2)
 		case is("drift") && os.Getenv("DRIFT") != "":

@@ -23,13 +23,17 @@ type watchdog struct {
 		since    time.Time // zero: no call runs
 		lsn      consensus.LSN
 		commands []apps.Command
+
+		abandoned bool // see Applier.Abandon
 	}
 }
 
-func (w *watchdog) set(since time.Time, lsn consensus.LSN, commands []apps.Command) {
+// set records the beginning or the end of a call, and reports whether the call was abandoned.
+func (w *watchdog) set(since time.Time, lsn consensus.LSN, commands []apps.Command) (abandoned bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.since, w.mu.lsn, w.mu.commands = since, lsn, commands
+	return w.mu.abandoned
 }
 
 // resume begins the time of the running call anew, after it has waited for another application.
@@ -47,12 +51,29 @@ func (p *Applier) step(lsn consensus.LSN, commands []apps.Command, call func() e
 	w.stepping.Lock()
 	defer w.stepping.Unlock()
 	w.set(time.Now(), lsn, commands)
-	defer w.set(time.Time{}, 0, nil)
 	err := p.guard(lsn, call)
 	if err == nil {
 		p.durable.Store(uint64(p.app.Durable()))
 	}
+	if w.set(time.Time{}, 0, nil) {
+		return &StopError{App: p.name, LSN: lsn, Err: errAbandoned}
+	}
 	return err
+}
+
+var errAbandoned = errors.New("the entry has ended only after the administrators had asked to skip it")
+
+// Abandon is Stop for an application that is in a call for the entry at lsn. Even if the call returns, the
+// application acknowledges neither that entry nor a later one. Abandon does nothing if no such call runs.
+func (p *Applier) Abandon(lsn consensus.LSN) {
+	w := &p.watchdog
+	w.mu.Lock()
+	runs := !w.mu.since.IsZero() && w.mu.lsn == lsn
+	w.mu.abandoned = w.mu.abandoned || runs
+	w.mu.Unlock()
+	if runs {
+		p.Stop(nil)
+	}
 }
 
 // Durable returns App.Durable. It never blocks: during Apply and after a stop, it returns the last

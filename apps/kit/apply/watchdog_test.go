@@ -68,6 +68,28 @@ func TestHang(t *testing.T) {
 	require.ErrorIs(t, p.Err(), apply.ErrHangs)
 }
 
+// late returns from Apply only after the end of its context, and without an error.
+type late struct{ *fragile }
+
+func (l late) Apply(ctx context.Context, b apps.Batch) ([]any, error) {
+	<-ctx.Done()
+	return l.fragile.Apply(context.WithoutCancel(ctx), b)
+}
+
+// TestAbandon: a call that returns after it was abandoned is not acknowledged, and no later entry is applied.
+func TestAbandon(t *testing.T) {
+	log := newLog()
+	p := add(t, newHost(t, log, apply.Options{HangAfter: time.Millisecond}), "a", late{&fragile{apply: echo}})
+	p.Abandon(1) // no call runs
+	log.Put(recordOf("a", 1, "slow"), recordOf("a", 2, "later"))
+	testenv.Eventually(t, "the watchdog reports", func() bool { return p.Hangs() == 1 })
+	p.Abandon(2)
+	require.NoError(t, p.Err())
+	p.Abandon(1)
+	require.ErrorContains(t, p.Err(), "application a stopped at lsn 1: ")
+	require.Zero(t, p.Applied())
+}
+
 // TestCaptureWaitsAlone: while a snapshot waits for a slow application, the others go on.
 func TestCaptureWaitsAlone(t *testing.T) {
 	log, release := newLog(), make(chan struct{})
