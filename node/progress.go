@@ -94,7 +94,7 @@ func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	p.Members, p.Servers = all[:members], all[members:]
 	for i := range p.Members {
 		m := &p.Members[i]
-		m.Health.Apps = appsOf(last.Spec, m.Health.Apps)
+		m.Leads, m.Health.Apps = leads(*m, here.Loglet), appsOf(last.Spec, m.Health.Apps)
 		for _, old := range before {
 			if !m.Reachable && old.ID == m.ID {
 				m.Applied, m.Tail = old.Applied, old.Tail
@@ -118,6 +118,15 @@ func (l sharedLog) Members(ctx context.Context) []logapi.MemberStatus {
 	return members
 }
 
+// leads reports whether m is the leader that this node's loglet knows. The members' own claims do not
+// count, because they answer at different moments, and may lie.
+func leads(m logapi.MemberProgress, here consensus.LogletStatus) bool {
+	if here.Leader == 0 {
+		return m.Self && here.Leads
+	}
+	return m.Reachable && m.ID == here.Leader
+}
+
 // appsOf returns the first report on each application of a segment. A Byzantine member may send others.
 func appsOf(spec consensus.Spec, reports []consensus.AppHealth) (apps []consensus.AppHealth) {
 	for _, r := range reports {
@@ -135,7 +144,7 @@ func (l sharedLog) progressOf(m consensus.Member, s *consensus.Status, uncounted
 		at.Problem = "does not answer"
 		return at
 	}
-	at.Reachable, at.Leads, at.Applied, at.Tail = true, s.Loglet.Leads, s.Applied, s.Tail
+	at.Reachable, at.Applied, at.Tail = true, s.Applied, s.Tail
 	at.Problem, at.Version, at.Health = cmp.Or(s.Problem, s.Loglet.Problem, s.Health.Refuses), s.Version, s.Health
 	return at
 }

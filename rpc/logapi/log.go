@@ -386,7 +386,7 @@ type Loglet struct {
 	Tail    Quantity          `json:"tail"` // an offset
 	Sealed  bool              `json:"sealed"`
 	Leads   bool              `json:"leads"`            // this node proposes what is ordered next
-	Leader  string            `json:"leader,omitempty"` // name of the member that does, as far as this node knows
+	Leader  string            `json:"leader,omitempty"` // name of the member that does, as far as this node knows; absent without a quorum
 	Members []LogletMember    `json:"members,omitempty"`
 	Problem string            `json:"problem,omitempty"` // why the engine does not order, or the node does not follow
 	Warning string            `json:"warning,omitempty"` // what an operator should look into, such as evidence that a member lies
@@ -423,6 +423,14 @@ func newLoglet(s consensus.LogletStatus, spec consensus.Spec) Loglet {
 	return form
 }
 
+// quorum returns why this node has no quorum, or nil.
+func (api *logAPI) quorum() error {
+	if api.opts.Quorum == nil {
+		return nil
+	}
+	return api.opts.Quorum()
+}
+
 // Status returns the state of the log on this node, for people and for `ledgerd log status`.
 func (api *logAPI) Status() Status {
 	s, segments := api.log.Status(), api.log.Segments()
@@ -445,10 +453,8 @@ func (api *logAPI) Status() Status {
 		Notice:     s.Notice,
 		Problem:    s.Problem,
 	}
-	if api.opts.Quorum != nil {
-		if err := api.opts.Quorum(); err != nil {
-			form.NoQuorum = err.Error()
-		}
+	if err := api.quorum(); err != nil { // an engine may still know whose turn it would be
+		form.NoQuorum, form.Loglet.Leads, form.Loglet.Leader = err.Error(), false, ""
 	}
 	for _, app := range api.log.Applications() {
 		one := App{

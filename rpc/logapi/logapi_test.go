@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,7 +36,9 @@ var testSpec = consensus.Spec{
 func (fakeLog) Segments() []consensus.Segment {
 	return []consensus.Segment{{Epoch: 1, Base: 1, Spec: testSpec}}
 }
-func (fakeLog) Status() consensus.Status                         { return consensus.Status{Epoch: 1, Tail: 10} }
+func (fakeLog) Status() consensus.Status {
+	return consensus.Status{Epoch: 1, Tail: 10, Loglet: consensus.LogletStatus{Leads: true, Leader: 1}}
+}
 func (fakeLog) Guarantees(s consensus.Spec) consensus.Guarantees { return s.Guarantees() }
 func (fakeLog) Applications() []AppStatus {
 	return []AppStatus{{Name: "a", Applied: 7}, {Name: "b", Applied: 9}}
@@ -225,7 +228,19 @@ func TestInvalidHex(t *testing.T) {
 }
 
 func (fakeLog) Progress() Progress {
-	return Progress{Members: []MemberProgress{{Health: consensus.Health{Apps: []consensus.AppHealth{{Name: "kv", Problem: "put secret"}}}}}}
+	return Progress{Members: []MemberProgress{{Leads: true, Health: consensus.Health{Apps: []consensus.AppHealth{{Name: "kv", Problem: "put secret"}}}}}}
+}
+
+func TestNoLeaderWithoutQuorum(t *testing.T) {
+	for _, lost := range []error{nil, errors.New("no quorum")} {
+		_, c := newService(t, "kv", Options{Quorum: func() error { return lost }})
+		s, err := c.Status(t.Context())
+		require.NoError(t, err)
+		p, err := c.Progress(t.Context())
+		require.NoError(t, err)
+		named := lost == nil
+		require.Equal(t, []bool{named, named, named}, []bool{s.Loglet.Leads, s.Loglet.Leader != "", p.Members[0].Leads})
+	}
 }
 
 // TestWhoMayReadReasons: the reason why an application has stopped may name a key.

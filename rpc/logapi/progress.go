@@ -23,7 +23,7 @@ type MemberProgress struct {
 	consensus.Member
 	Self      bool // the asked node
 	Reachable bool
-	Leads     bool // proposes what is ordered next
+	Leads     bool // proposes what is ordered next, as the asked node sees it
 	// Tail is the first unwritten LSN of the member's log, and Applied the last LSN that all its
 	// applications have applied. If the member is not reachable, they are the last known ones, and
 	// Tail is 0 if there are none.
@@ -68,8 +68,8 @@ type Positions struct {
 type Position struct {
 	ID        Quantity  `json:"id"` // 0x0: the node orders alone
 	Name      string    `json:"name"`
-	Self      bool      `json:"self"` // the asked node
-	Leads     bool      `json:"leads"`
+	Self      bool      `json:"self"`  // the asked node
+	Leads     bool      `json:"leads"` // as the asked node sees it; no member leads while that node has no quorum
 	Reachable bool      `json:"reachable"`
 	Applied   *Quantity `json:"applied"` // the last applied LSN; null if it was never known
 	Lag       *Quantity `json:"lag"`     // entries that it has not applied yet
@@ -136,7 +136,7 @@ func (api *logAPI) Progress(ctx context.Context) Positions {
 func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 	h := m.Health
 	form := Position{
-		ID: Quantity(m.ID), Name: m.Name, Self: m.Self, Leads: m.Leads, Reachable: m.Reachable, Problem: jsonrpc.Shorten(m.Problem, maxProblem),
+		ID: Quantity(m.ID), Name: m.Name, Self: m.Self, Leads: m.Leads && api.quorum() == nil, Reachable: m.Reachable, Problem: jsonrpc.Shorten(m.Problem, maxProblem),
 		Version: jsonrpc.Shorten(m.Version, maxName), DiskFree: Quantity(h.DiskFree), DiskSize: Quantity(h.DiskSize), Uncounted: m.Uncounted,
 	}
 	if b := h.Backup; b != nil {

@@ -132,6 +132,8 @@ func printMembers(w io.Writer, s networkStatus) {
 			state = "no answer"
 		case i >= len(s.Progress.Members):
 			state = "log server"
+		case s.NoQuorum != "":
+			state = consensus.MemberPresent
 		case leads && s.Hosted:
 			state = "writes"
 		case leads:

@@ -48,4 +48,9 @@ a       leads      3700     0       v1       1.5GiB  never, failing  -
 b       follows    3690     10      v2       -       -               -
 c       no answer  -        -       -        -       -               -
 `, out.String())
+
+	out.Reset()
+	s.NoQuorum = "missing: c"
+	printMembers(&out, s)
+	require.NotRegexp(t, "leads|follows", out.String())
 }

@@ -88,7 +88,11 @@ The table of authors shows what the records of each node have caused since the a
 		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
 		fmt.Fprintf(t, "needs\t%s\nsurvives\t%s\n", s.Needs, s.Survives)
 		printSafety(t, s)
-		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
+		role := s.Role
+		if s.NoQuorum != "" && role == consensus.Orders.String() {
+			role += " once it has a quorum"
+		}
+		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, role)
 		fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
 		for _, identity := range s.Prepared {
 			fmt.Fprintf(t, "prepared\t%x\n", []byte(identity))
