@@ -312,6 +312,7 @@ func TestWithout(t *testing.T) {
 	require.NoError(t, err)
 	testenv.Eventually(t, "the ledger goes on", func() bool { return ledgerOf(n).CurrentHeader().Number.Uint64() == 1 })
 	require.ErrorIs(t, n.Ready(t.Context(), counter.App), supervisor.ErrWithout)
+	require.EqualError(t, n.Supervisor().Ready(counter.App, 0, true), "application counter does not advance on this node; `ledgerd log status` has the reason")
 	_, err = n.Snapshots().Make(t.Context(), counter.App)
 	require.ErrorIs(t, err, supervisor.ErrWithout)
 	made, err := n.Snapshots().Make(t.Context())

@@ -49,8 +49,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.syncer != nil {
 		logOpts.Snapshots, logOpts.ReadFile = madeSnapshots{n.syncer.Snapshots()}, n.readClosedFile
 	}
-	statuses := func() []logapi.AppStatus { return n.apps.Statuses(n.Guard().Enforced()) }
-	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, statuses, &progress{name: n.opts.Config.Node.Name, status: n.status}}
+	log := sharedLog{n.archive.Load(), n.openReconfigurations(), n.catalog, n.peers, n.apps.Statuses, &progress{name: n.opts.Config.Node.Name, status: n.status}}
 	logOpts.Import, logOpts.Atomic = n.apps.Import, atomicLog{n.apps.Dispatcher(), n.catalog}
 	logOpts.Uses = n.log.Usage().Uses
 	logOpts.Rehearse, logOpts.Quorum = n.apps.DryRuns().Collect, n.apps.Dispatcher().Quorum
@@ -150,7 +149,7 @@ func (n *Node) whyNotRunning(name string) error {
 	if !specs.Last(n.log).Runs(name) {
 		return errors.New(n.opts.absent(name))
 	}
-	return apps.Classify(apps.ErrStopped, fmt.Errorf("the application %s does not run on this node; /readyz/%[1]s has the reason", name))
+	return apps.Classify(apps.ErrStopped, fmt.Errorf("the application %s does not run on this node; `ledgerd log status` has the reason", name))
 }
 
 // Memory returns the memory of the requests on all ports.

@@ -40,9 +40,8 @@ type confiner interface {
 	Confinement() (text, advice string)
 }
 
-// Statuses is Summaries with all fields. With redact, it hides why an application has failed, because
-// the reason may name a key of the application's data.
-func (s *Supervisor) Statuses(redact bool) []logapi.AppStatus {
+// Statuses is Summaries with all fields.
+func (s *Supervisor) Statuses() []logapi.AppStatus {
 	all := s.Summaries()
 	for i, status := range all {
 		app, p := s.App(status.Name)
@@ -57,9 +56,6 @@ func (s *Supervisor) Statuses(redact bool) []logapi.AppStatus {
 		if notifier, ok := app.(apply.Notifier); ok && status.Err == nil {
 			all[i].Notice = notifier.Notice()
 		}
-		if status.Err != nil && redact {
-			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", status.Name, status.Applied)
-		}
 	}
 	return all
 }
@@ -70,9 +66,15 @@ const readyLag = 64
 
 // Ready returns why an application should get no requests, given the log's tail, or nil. For the name
 // "", it looks at the essential applications. In a network without any, one application that runs is
-// enough. redact is as in Statuses.
+// enough. With redact, it hides why an application has failed, because the reason may name a key of the
+// application's data.
 func (s *Supervisor) Ready(name string, tail consensus.LSN, redact bool) error {
-	applied, all := s.Applied(), s.Statuses(redact)
+	applied, all := s.Applied(), s.Statuses()
+	for i, status := range all {
+		if status.Err != nil && redact {
+			all[i].Err = fmt.Errorf("application %s does not advance on this node; `ledgerd log status` has the reason", status.Name)
+		}
+	}
 	if name != "" {
 		i := slices.IndexFunc(all, func(a logapi.AppStatus) bool { return a.Name == name })
 		switch {

@@ -431,8 +431,9 @@ func (api *logAPI) quorum() error {
 	return api.opts.Quorum()
 }
 
-// Status returns the state of the log on this node, for people and for `ledgerd log status`.
-func (api *logAPI) Status() Status {
+// Status returns the state of the log on this node, for people and for `ledgerd log status`. The reason why an
+// application has stopped needs the same right as in log_progress.
+func (api *logAPI) Status(ctx context.Context) Status {
 	s, segments := api.log.Status(), api.log.Segments()
 	spec := segments[len(segments)-1].Spec
 	guarantees := api.log.Guarantees(spec)
@@ -462,7 +463,7 @@ func (api *logAPI) Status() Status {
 			Params: consensus.Params(segments, app.Name, s.Epoch), Waits: app.Waits, Notice: app.Notice, Confinement: app.Confinement,
 		}
 		if app.Err != nil {
-			one.Problem = app.Err.Error()
+			one.Problem = api.reason(ctx, app.Name, app.Err.Error())
 		}
 		form.Apps, form.Applied = append(form.Apps, one), min(form.Applied, one.Applied)
 	}

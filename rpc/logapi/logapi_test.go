@@ -41,7 +41,7 @@ func (fakeLog) Status() consensus.Status {
 }
 func (fakeLog) Guarantees(s consensus.Spec) consensus.Guarantees { return s.Guarantees() }
 func (fakeLog) Applications() []AppStatus {
-	return []AppStatus{{Name: "a", Applied: 7}, {Name: "b", Applied: 9}}
+	return []AppStatus{{Name: "a", Applied: 7}, {Name: "kv", Applied: 9, Err: errors.New("put secret")}}
 }
 func (fakeLog) Describe(string, []byte, int) ([]string, int) { return []string{"put"}, 1 }
 
@@ -252,7 +252,10 @@ func TestWhoMayReadReasons(t *testing.T) {
 	require.NoError(t, err)
 	api := &Register(server, fakeLog{}, Options{}).api
 	reason := func(name string) string {
-		return api.Progress(access.WithClient(t.Context(), clients.Named(name))).Members[0].Apps[0].Problem
+		ctx := access.WithClient(t.Context(), clients.Named(name))
+		problem := api.Progress(ctx).Members[0].Apps[0].Problem
+		require.Equal(t, problem, api.Status(ctx).Apps[1].Problem)
+		return problem
 	}
 	require.Equal(t, "put secret", reason("auditor"))
 	require.Contains(t, reason("watcher"), "kv:raw")

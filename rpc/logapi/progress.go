@@ -146,14 +146,19 @@ func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
 		}
 	}
 	for _, a := range h.Apps {
-		if a.Problem != "" && api.server.Enforced() && !api.maySummarize(ctx, a.Name) {
-			a.Problem = "the member's log has the reason; a client needs the right " + a.Name + ":raw to see it"
-		}
 		form.Apps = append(form.Apps, AppHealth{
 			Name: jsonrpc.Shorten(a.Name, maxName), Applied: Quantity(a.Applied), Rate: float64(a.Commands) / consensus.RateWindow.Seconds(),
-			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(a.Problem, maxProblem), Files: newFileHealth(a.Files),
+			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(api.reason(ctx, a.Name, a.Problem), maxProblem), Files: newFileHealth(a.Files),
 			Role: jsonrpc.Shorten(a.Role, maxName), Lag: Quantity(a.Lag),
 		})
 	}
 	return form
+}
+
+// reason returns the problem of an application as the client of a request may see it.
+func (api *logAPI) reason(ctx context.Context, app, problem string) string {
+	if problem != "" && api.server.Enforced() && !api.maySummarize(ctx, app) {
+		return "the node's log has the reason; a client needs the right " + app + ":raw to see it"
+	}
+	return problem
 }
