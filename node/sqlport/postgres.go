@@ -16,6 +16,7 @@ import (
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -32,15 +33,30 @@ type databases struct {
 func (s *service) others() server.Databases {
 	if app, applier := s.node.App(postgres.Name); app != nil {
 		return databases{app.(*postgres.App), applier}
+	} else if specs.Last(s.node.Log()).Runs(postgres.Name) {
+		return stopped{}
 	}
 	return nil
+}
+
+// stopped implements server.Databases while the network has the application postgres, and this node
+// does not run it.
+type stopped struct{}
+
+const stoppedText = "the application postgres does not run on this node; use another node, or try again later; `ledgerd log status` has the reason"
+
+func (stopped) TrustsLogin(*pgproto3.StartupMessage) bool       { return false }
+func (stopped) Cancel(context.Context, *pgproto3.CancelRequest) {}
+
+func (stopped) Forward(_ context.Context, client port.Conn, _ *pgproto3.StartupMessage, _ *access.Client) {
+	refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: stoppedText}).Encode(nil)
+	_, _ = client.Write(refusal) // the session ends anyway
 }
 
 // Forward implements server.Databases. A session ends with the application.
 func (d databases) Forward(ctx context.Context, client port.Conn, first *pgproto3.StartupMessage, who *access.Client) {
 	if d.applier.Err() != nil {
-		refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: "the application postgres has stopped on this node; use another node"}).Encode(nil)
-		_, _ = client.Write(refusal) // the session ends anyway
+		stopped{}.Forward(ctx, client, first, who)
 		return
 	}
 	ctx, cancel := wait.Until(ctx, d.applier.Done())
@@ -50,9 +66,12 @@ func (d databases) Forward(ctx context.Context, client port.Conn, first *pgproto
 
 // writeHint implements server.Options.WriteHint.
 func (s *service) writeHint() string {
-	d, runs := s.others().(databases)
-	if !runs {
+	others := s.others()
+	d, runs := others.(databases)
+	if others == nil {
 		return fmt.Sprintf("Tables of your own need the application postgres: `%s log reconfigure --apps +postgres` adds it.", s.node.Options().Program.Name)
+	} else if !runs {
+		return "Tables of your own live in the database postgres, but " + stoppedText + "."
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

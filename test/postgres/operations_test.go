@@ -367,3 +367,11 @@ func TestBackup(t *testing.T) {
 	postgres.Exec(t, c, "INSERT INTO items VALUES (0)")
 	require.Equal(t, 1002, postgres.Value[int](t, c, "SELECT count(*) FROM items"))
 }
+
+// TestLeftOut: a node that does not run PostgreSQL must not say that its databases do not exist.
+func TestLeftOut(t *testing.T) {
+	t.Parallel()
+	n := postgres.InitNetwork(t, process.Binary(t))
+	n.Nodes[0].Start("--without", "postgres")
+	requireCode(t, once(t.Context(), postgres.URL(n.SQL[0], "postgres"), "SELECT"), "57P03", "does not run on this node")
+}
