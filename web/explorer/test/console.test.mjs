@@ -214,6 +214,8 @@ describe('the console of a network without a chain', { skip: missing }, () => {
     const tail = Number(await client(url).rpc('log_tail'))
     await page.waitForFunction((least) => parseInt(/[\d,]+(?= entries so far)/.exec(document.body.innerText)[0].replace(',', '')) >= least, tail - 1)
     await look(page, 'log')
+    await page.setViewportSize({ width: 375, height: 720 })
+    await page.getByRole('row', { name: /^[\d,]+ kv / }).first().waitFor()
     await close()
   })
 
@@ -223,6 +225,8 @@ describe('the console of a network without a chain', { skip: missing }, () => {
     await page.getByRole('heading', { name: 'This node has no quorum, so writes fail. No member is in step.' }).waitFor()
     await page.getByText(/missing: node1/).waitFor()
     await look(page, 'no-quorum')
+    await page.setViewportSize({ width: 375, height: 720 })
+    assert.equal(await page.getByRole('region', { name: 'Table of members' }).evaluate((sheet) => sheet.scrollWidth - sheet.clientWidth), 0)
     await page.getByRole('link', { name: 'Data' }).click()
     await page.getByRole('status').getByText('This node has no quorum.').waitFor()
     await page.getByRole('link', { name: '/pods/00' }).waitFor()

@@ -147,7 +147,10 @@ function Row({ entry, marked, authors }: { entry: Entry; marked: boolean; author
       </td>
       <td class="dim wide">{milliTime(new Date(Number(BigInt(entry.milliTimestamp))))}</td>
       <td class="wide">{entry.app}</td>
-      <td class="cut">{seal ? <Seal entry={entry} /> : <WhatItIs entry={entry} marked={marked} />}</td>
+      <td class="cut">
+        <span class="narrow dim small">{entry.app}</span>
+        {seal ? <Seal entry={entry} /> : <WhatItIs entry={entry} marked={marked} />}
+      </td>
       <td class="num dim wide">{entry.size ? size(entry.size) : '–'}</td>
       {authors && <td class="dim wide">{entry.author ?? '–'}</td>}
     </tr>

@@ -119,7 +119,7 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
           <thead>
             <tr>
               <th>Member</th>
-              <th>Version</th>
+              <th class="wide">Version</th>
               <th class="num">Free disk</th>
               <th class="num">Last backup</th>
               <th class="num">Entries</th>
@@ -133,7 +133,7 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
                     {m.name} {m.self && <span class="tag">this node</span>}{' '}
                     {m.leads && members.length > 1 && <span class={`tag engine ${engineClass(engine)}`}>proposes</span>}
                   </td>
-                  <td class="whole-words">{m.version ? <ChainText text={m.version} length={24} /> : '–'}</td>
+                  <td class="whole-words wide">{m.version ? <ChainText text={m.version} length={24} /> : '–'}</td>
                   <td class={m.diskSize && Number(m.diskFree ?? 0) < littleDisk ? 'num bad' : 'num'} title={m.diskSize && `of ${size(m.diskSize)}`}>
                     {m.diskSize ? size(m.diskFree ?? 0) : '–'}
                   </td>
