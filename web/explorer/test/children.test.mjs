@@ -10,7 +10,7 @@ import { text } from 'node:stream/consumers'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { binary, freePorts, startHome } from '../../../test/clients/ledgerd.mjs'
-import { audit, launch, missing, open } from './browser.mjs'
+import { audit, launch, missing, open, row } from './browser.mjs'
 import { client, rightToLeft, script } from './chain.mjs'
 
 describe('the console of a child and its parent', { skip: missing }, () => {
@@ -81,6 +81,11 @@ describe('the console of a child and its parent', { skip: missing }, () => {
     await look(section, 'open')
     await section.getByRole('row', { name: /s ago children\+kv/ }).getByRole('link').click()
     await page.locator('tr[aria-current]').getByText('undecided').waitFor()
+    const overview = await open(browser, child.http, '/')
+    const warning = row(overview.page, 'Applications', /the parent network \w+ is not available/)
+    await warning.waitFor()
+    await look(warning, 'no-parent')
+    await overview.close()
     link = 'whole'
     await section.getByText('no commit waits for its outcome').waitFor()
     await aborted

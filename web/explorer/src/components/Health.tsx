@@ -34,7 +34,8 @@ function Size({ app: { bytes, quota } }: { app: AppHealth }) {
   )
 }
 
-function Application({ name, members, own }: { name: string; members: Progress[]; own: string | undefined }) {
+/** own is why it has stopped on this observer. notice is what its clients wait for although it runs, such as a parent network. */
+function Application({ name, members, own, notice }: { name: string; members: Progress[]; own: string | undefined; notice: string | undefined }) {
   const reports = members.flatMap((member) => member.apps?.filter((app) => app.name === name).map((app) => ({ member, app })) ?? [])
   const running = reports.filter(({ app }) => !app.problem)
   const stopped = reports.filter(({ app }) => app.problem).map(({ member }) => member.name)
@@ -51,6 +52,7 @@ function Application({ name, members, own }: { name: string; members: Progress[]
         </td>
       </tr>
       {own && <Reason columns={4} what="on this observer" reason={own} />}
+      {notice && <Reason columns={4} what="on this node" reason={notice} />}
     </>
   )
 }
@@ -75,8 +77,8 @@ function Applications({ status, members }: { status: LogStatus; members: Progres
             </tr>
           </thead>
           <tbody>
-            {(status.apps ?? []).map(({ name, problem }) => (
-              <Application key={name} name={name} members={members} own={observes ? problem : undefined} />
+            {(status.apps ?? []).map(({ name, problem, notice }) => (
+              <Application key={name} name={name} members={members} own={observes ? problem : undefined} notice={notice} />
             ))}
           </tbody>
         </table>

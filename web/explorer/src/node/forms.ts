@@ -122,7 +122,7 @@ export interface LogStatus {
   tail: Hex
   trimmed: Hex
   applied: Hex
-  apps: { name: string; applied: Hex; problem?: string }[] | null
+  apps: { name: string; applied: Hex; problem?: string; notice?: string }[] | null
   /** Absent without a chain. */
   headBlock?: Hex
   checkpoint: string
