@@ -6,7 +6,7 @@ import { Asked, Explained } from './components/Obstacle'
 import { Ribbon } from './components/Ribbon'
 import { Waiting } from './components/Shown'
 import { needsChain, TopBar } from './components/TopBar'
-import { current, hasChain } from './node/live'
+import { chainless, hasChain } from './node/live'
 import { signedOut } from './node/rpc'
 import { NotFound } from './pages/NotFound'
 import { Overview } from './pages/Overview'
@@ -68,9 +68,9 @@ function Contents({ name, id }: { name: string; id: string }) {
   const [error, reset] = useErrorBoundary()
   if (signedOut.value) return <SignIn />
   if (error) return <Instead title="This page has failed." obstacle={{ kind: 'other' }} said={(error as Error).message} again={reset} />
-  if (needsChain(name) && hasChain.value === false) {
-    const absent = current.value !== undefined && !('ledger' in current.value.apps)
-    return <Instead title="The chain" obstacle={absent ? { kind: 'absent', app: 'ledger' } : { kind: 'right', right: 'ledger:read' }} />
+  if (needsChain(name) && hasChain.value === undefined) return <Waiting rows={8} />
+  if (needsChain(name) && !hasChain.value) {
+    return <Instead title="The chain" obstacle={chainless.value ? { kind: 'absent', app: 'ledger' } : { kind: 'right', right: 'ledger:read' }} />
   }
   const app = needsChain(name) ? 'ledger' : [...dataTabs, ...networkTabs].find(({ url }) => url === `/${name}`)?.app
   return <Asked.Provider value={app}>{Page ? <Page id={decodeURIComponent(id)} /> : <Waiting rows={8} />}</Asked.Provider>

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { binary, freePorts, startHome } from '../../../test/clients/ledgerd.mjs'
 import { applications } from './applications.mjs'
-import { launch, look, missing, open, row } from './browser.mjs'
+import { launch, look, missing, open, row, settled } from './browser.mjs'
 import { client, rightToLeft, script } from './chain.mjs'
 
 describe('the console of a network without a chain', { skip: missing }, () => {
@@ -183,6 +183,18 @@ describe('the console of a network without a chain', { skip: missing }, () => {
       await look(page, name)
       await close()
     }
+  })
+
+  test('no page asks for the chain', async () => {
+    const { page, close } = await open(browser, url, '/traffic')
+    const asked = []
+    page.on('request', (request) => asked.push(...(request.postData()?.match(/"(eth|ledger|txpool)_\w+/g) ?? [])))
+    for (const path of ['/', '/log', '/blocks']) {
+      await page.goto(url + path)
+      await settled(page)
+    }
+    assert.deepEqual(asked, [])
+    await close()
   })
 
   test('the traffic of each protocol', async () => {

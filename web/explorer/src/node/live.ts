@@ -29,6 +29,9 @@ export const otherHistory = signal(false)
 
 export const current = computed(() => segments.value.at(-1))
 
+/** The network is known to have no chain. */
+export const chainless = computed(() => current.value !== undefined && !('ledger' in current.value.apps))
+
 const paintEvery = 250
 let painting: ReturnType<typeof setTimeout> | undefined
 
@@ -64,8 +67,13 @@ const unavailable = [-32601, 4100]
 
 /** Reads the head and the chain of segments. Throws if the node does not answer, or shows no chain. */
 async function readChain(): Promise<void> {
+  await readSegments()
+  if (chainless.value) {
+    hasChain.value = false
+    throw new Error('the network has no chain')
+  }
   try {
-    const [id, latest] = await Promise.all([rpc<string>('eth_chainId'), rpc<Header>('eth_getBlockByNumber', 'latest', false), readSegments()])
+    const [id, latest] = await Promise.all([rpc<string>('eth_chainId'), rpc<Header>('eth_getBlockByNumber', 'latest', false)])
     chainId.value = BigInt(id)
     head.value = latest
     hasChain.value = true
@@ -166,7 +174,7 @@ silentSince.subscribe((since) => {
     const seen = head.value
     while (silentSince.value !== undefined) {
       await pause(1000)
-      await rpc('eth_chainId').catch(() => undefined)
+      await rpc(hasChain.value ? 'eth_chainId' : 'log_segments').catch(() => undefined)
     }
     if (seen !== undefined && !(await sameHistory(seen).catch(() => true))) await beginAnew().catch(() => undefined)
     else beat.value++
