@@ -244,16 +244,17 @@ func TestGenesisHidesNoAdministrator(t *testing.T) {
 	}
 }
 
-// The upgrade of a network of 1.0 lists a card's account only if the genesis has made it an administrator.
+// The upgrade of a network of 1.0 lists a card's account only if it has all the rights that the list would give it.
 func TestUpgradeTakesTheAdministratorsOfTheGenesis(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
 	homes, accounts, g := chainFounders(t, 2)
 	g.Network.Organisations, g.Network.Rules[genesis.AppLedger], g.Network.Rules["access"] = nil, genesis.OldestRules, 3
-	g.Ledger = genesis.Ledger{Permissions: &genesis.Permissions{Administrators: []common.Address{common.HexToAddress(accounts[0])}}}
+	both := []common.Address{common.HexToAddress(accounts[0]), common.HexToAddress(accounts[1])}
+	g.Ledger = genesis.Ledger{Permissions: &genesis.Permissions{Administrators: both, Deployers: both[:1]}}
 	g.Complete()
 	node := startChain(t, homes, g)
-	require.Contains(t, must(t, append([]string{"permissions", "show"}, node...)...), accounts[0]+"  send, administer")
+	require.Contains(t, must(t, append([]string{"permissions", "show"}, node...)...), accounts[1]+"  send, administer")
 	text := must(t, append([]string{"log", "reconfigure", "--upgrade", "--organisation", "org0=org0", "--dry-run"}, node...)...)
 	require.Contains(t, text, accounts[0])
 	require.NotContains(t, text, accounts[1])
