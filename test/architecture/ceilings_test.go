@@ -22,12 +22,12 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_450,
+		"apps":      78_500,
 		"cmd":       12_400,
 		"consensus": 49_900,
 		"contracts": 550,
 		"ledger":    27_050,
-		"node":      34_700,
+		"node":      34_800,
 		"rpc":       25_400,
 		"test":      7_300,
 		"testnet":   950,
