@@ -147,6 +147,8 @@ func TestConsentToSkipBinds(t *testing.T) {
 			n.rpc(2, nil, "log_snapshot")
 			if poison == "frail" {
 				testenv.Eventually(t, "the repair waits", func() bool { return strings.Contains(first.Stderr(), "and waits for that until") })
+			} else {
+				n.awaitProblem(0, counter.App, "if that request has failed, restart the node")
 			}
 			require.Error(t, n.add(0, "later"))
 

@@ -61,7 +61,7 @@ func (p *Applier) step(lsn consensus.LSN, commands []apps.Command, call func() e
 	return err
 }
 
-var errAbandoned = errors.New("the entry has ended only after the administrators had asked to skip it")
+var errAbandoned = errors.New("this node has agreed to skip the entry; if that request has failed, restart the node")
 
 // Abandon is Stop for an application that is in a call for the entry at lsn. Even if the call returns, the
 // application acknowledges neither that entry nor a later one. Abandon does nothing if no such call runs.
@@ -112,12 +112,16 @@ func (p *Applier) Hangs() consensus.LSN {
 func (p *Applier) hang() (consensus.LSN, error) {
 	w := &p.watchdog
 	w.mu.Lock()
-	since, lsn, commands := w.mu.since, w.mu.lsn, w.mu.commands
+	since, lsn, commands, abandoned := w.mu.since, w.mu.lsn, w.mu.commands, w.mu.abandoned
 	w.mu.Unlock()
 	if since.IsZero() || time.Since(since) < p.dispatcher.opts.HangAfter || p.waiting.Load() != nil {
 		return 0, nil
 	}
-	return lsn, fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))
+	err := fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))
+	if abandoned {
+		err = fmt.Errorf("%w; before that: %w", errAbandoned, err)
+	}
+	return lsn, err
 }
 
 // describe names the last command of a call that has used its meter. If none has, it names the first.
