@@ -39,10 +39,10 @@ func TestReconfigureGuide(t *testing.T) {
 	r.env["SSH_AUTH_SOCK"] = testenv.SSHAgent(t)
 	r.install("ssh-keygen", testenv.Need(t, "ssh-keygen"))
 	r.install("ssh-add", testenv.Need(t, "ssh-add"))
-	for _, m := range regexp.MustCompile(`bank-(.) \(key (\w+)`).FindAllStringSubmatch(r.do("a$ ledgerd organisations --home node"), -1) {
+	for _, m := range regexp.MustCompile(`bank-(.) \(key (\w+)`).FindAllStringSubmatch(r.follow("A key in ssh-agent", 0), -1) {
 		r.env["KEY_"+strings.ToUpper(m[1])] = m[2]
 	}
-	steps := r.block("A key in ssh-agent", 0)
+	steps := r.block("A key in ssh-agent", 1)
 	r.env["KEY_D"] = strings.TrimSpace(r.do(steps[0]+" -N ''", steps[1], steps[2]))
 	r.erase("d", "node/signer")
 	r.approve(steps[3:]...)
@@ -55,6 +55,7 @@ func TestReconfigureGuide(t *testing.T) {
 	for _, heading := range []string{"A node moves", "Observers", "Writers"} {
 		r.approve(r.block(heading, 0)...)
 	}
+	r.await(r.block("A node moves", 1)[0], "bank-d .*orders")
 	r.await("e$ ledgerd organisations --home node", "bank-b has the nodes bank-b, branch")
 	r.approve(r.block("Removing and banning a node", 0)...)
 	r.approve(r.block("Applications beside the ledger", 0)...)
