@@ -153,11 +153,16 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 	return CodeOf(err)
 }
 
-// secretInURL matches the login in a URL, also one that cannot be parsed, and the value of a parameter that is named like a secret.
+// secretInURL matches the login in a URL, and the value of a parameter that is named like a secret.
 var secretInURL = regexp.MustCompile(`(?i)((?:http|ws)s?://)[^"\s]*(@)|([?&][\w-]*(?:token|key|secret|password)=)[^&"\s]+`)
 
+// malformedURL matches what an error of url.Parse quotes. Nothing tells which part of such a URL was meant as the password.
+var malformedURL = regexp.MustCompile(`(parse "\w+://|": invalid (?:port|URL escape) ")(?:\\.|[^"])*`)
+
 // hideSecrets replaces the secrets in the URLs of a text. Package net/http repeats URLs in its errors, and hides only passwords.
-func hideSecrets(text string) string { return secretInURL.ReplaceAllString(text, "$1$3…$2") }
+func hideSecrets(text string) string {
+	return secretInURL.ReplaceAllString(malformedURL.ReplaceAllString(text, "$1…"), "$1$3…$2")
+}
 
 // A Task is the heading under which --help lists a command.
 type Task string
