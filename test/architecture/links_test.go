@@ -63,3 +63,22 @@ func TestLinks(t *testing.T) {
 	}))
 	require.Greater(t, checked, 1000)
 }
+
+// TestTablesOfBenchmarks: a benchmark of test/peers fails at its end if docs/performance.md has no place
+// for its table, and a table without a benchmark is never measured again.
+func TestTablesOfBenchmarks(t *testing.T) {
+	names := func(files, pattern string) (found []string) {
+		paths, err := filepath.Glob(files)
+		require.NoError(t, err)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			require.NoError(t, err)
+			for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(text, -1) {
+				found = append(found, string(match[1]))
+			}
+		}
+		require.NotEmpty(t, found, files)
+		return found
+	}
+	assert.ElementsMatch(t, names("../peers/*_test.go", `(?m)^func (Benchmark\w+)`), names("../../docs/performance.md", `<!-- made by (\w+) -->`))
+}
