@@ -40,8 +40,8 @@ type account struct {
 
 	mu struct {
 		sync.Mutex
-		round        *currentRound // of this node
-		votes, parts int           // received in that round; proposals count as votes
+		round        currentRound // of this node
+		votes, parts int          // received in that round; proposals count as votes
 	}
 }
 
@@ -95,8 +95,8 @@ func (g *guard) admit(from *guardedPeer, message any) error {
 // count adds a message to one of the sender's counters, and waits if that is above its quota.
 func (g *guard) count(from *guardedPeer, counter *int, quota int, pause time.Duration) {
 	from.mu.Lock()
-	if round := g.round.Load(); round != from.mu.round {
-		from.mu.round, from.mu.votes, from.mu.parts = round, 0, 0
+	if now := g.round.Load(); now.height != from.mu.round.height || now.round != from.mu.round.round {
+		from.mu.round, from.mu.votes, from.mu.parts = *now, 0, 0
 	}
 	*counter++
 	excess := *counter - quota

@@ -86,6 +86,16 @@ func TestGuardBlames(t *testing.T) {
 	require.Equal(t, 2, strings.Count(lines.String(), liar.self.String()))
 }
 
+// TestGuardSeesEachHeight: CometBFT publishes no NewRound for a height whose proposal arrives before its round
+// begins. If the guard missed such heights, their votes would share one quota, and honest members would be blamed.
+func TestGuardSeesEachHeight(t *testing.T) {
+	l := startCluster(t, 4, nil).Loglet(1)
+	testenv.Eventually(t, "the guard knows the height", func() bool {
+		require.NoError(t, l.bus.PublishEventNewRoundStep(types.EventDataRoundState{Height: 1000, Step: "RoundStepPrevote"}))
+		return l.guard.round.Load().height == 1000
+	})
+}
+
 // A deafPeer takes block parts at once, and other messages never.
 type deafPeer struct {
 	p2p.Peer
@@ -121,10 +131,12 @@ func TestGuardDelays(t *testing.T) {
 		g := &guard{validators: validatorSet(segmentOf(4)), round: new(atomic.Pointer[currentRound]), wake: func() { woken++ }, hangUp: func(p2p.Peer, any) { close(raw.quit) }}
 		p := &guardedPeer{Peer: raw, guard: g, account: &account{Account: accounts.Account([32]byte{}, true)}}
 		raw.guarded = p
+		rounds := 0
 		takes := func(times int, f func()) time.Duration {
-			g.round.Store(new(currentRound))
-			begun := time.Now()
+			rounds++ // by turns, only the height changes and only the round
+			now, begun := currentRound{height: int64(rounds+1) / 2, round: int32(rounds / 2)}, time.Now()
 			for range times {
+				g.round.Store(new(now)) // a further step of the same round
 				f()
 			}
 			return time.Since(begun)

@@ -19,6 +19,7 @@ import (
 	cs "github.com/cometbft/cometbft/consensus"
 	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/evidence"
+	"github.com/cometbft/cometbft/libs/pubsub/query"
 	"github.com/cometbft/cometbft/p2p"
 	sm "github.com/cometbft/cometbft/state"
 	cmtstore "github.com/cometbft/cometbft/store"
@@ -309,6 +310,7 @@ func (l *loglet) makeGuard() (err error) {
 			return err
 		}
 	}
+	n.round.Store(new(currentRound)) // members connect before the consensus begins
 	n.guard = &guard{
 		chainID: n.chainID, validators: validatorSet(l.seg), accounts: map[p2p.ID]*account{}, round: &n.round,
 		wake:   func() { n.pool.addOwn(nonce{}.encode(), time.Now()) },
@@ -475,8 +477,9 @@ func (l *loglet) begin(seg consensus.Segment, replica *store.Replica) (err error
 	return nil
 }
 
-// A currentRound is the current round of the current height, and its proposer.
+// A currentRound is the current round of the current height, and the last known proposer.
 type currentRound struct {
+	height   int64
 	round    int32
 	proposer []byte // address of its validator
 }
@@ -486,8 +489,8 @@ type currentRound struct {
 func (l *loglet) followRounds() error {
 	n := &l.node
 	round := n.consensus.GetRoundState()
-	n.round.Store(&currentRound{round.Round, round.Validators.GetProposer().Address})
-	events, err := n.bus.SubscribeUnbuffered(context.Background(), "rounds", types.EventQueryNewRound)
+	n.round.Store(&currentRound{round.Height, round.Round, round.Validators.GetProposer().Address})
+	events, err := n.bus.SubscribeUnbuffered(context.Background(), "rounds", query.MustCompile("tm.event CONTAINS 'NewRound'"))
 	if err != nil {
 		return err
 	}
@@ -495,8 +498,11 @@ func (l *loglet) followRounds() error {
 		for {
 			select {
 			case e := <-events.Out():
-				if r, ok := e.Data().(types.EventDataNewRound); ok {
-					n.round.Store(&currentRound{r.Round, r.Proposer.Address})
+				switch r := e.Data().(type) {
+				case types.EventDataNewRound:
+					n.round.Store(&currentRound{r.Height, r.Round, r.Proposer.Address})
+				case types.EventDataRoundState: // NewRoundStep; CometBFT omits NewRound if the proposal arrives first
+					n.round.Store(&currentRound{r.Height, r.Round, n.round.Load().proposer})
 				}
 			case <-events.Canceled():
 				return
