@@ -74,7 +74,7 @@ func TestMixedNetwork(t *testing.T) {
 // TestSkipAmongOldMembers: release 1.0.0 would agree to a skip although its application has acknowledged the entry.
 func TestSkipAmongOldMembers(t *testing.T) {
 	testenv.Shard(t, "upgrade")
-	n := &mixedNetwork{t: t, old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
+	n := &mixedNetwork{old: process.Release(t, process.FirstRelease), new: process.Binary(t)}
 	n.Cluster = process.Init(t, n.old, t.TempDir(), 3, "--engine", "raft", "--apps", "counter")
 	n.Nodes[0].Binary, n.Nodes[1].Binary, n.Nodes[2].Binary = n.new, n.new, n.old
 	n.Start()
