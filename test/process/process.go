@@ -156,8 +156,9 @@ func run(t testing.TB, host Host, cmd *exec.Cmd) (stdout, stderr string, code in
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	require.NoError(t, start(host, cmd))
-	late := time.AfterFunc(testenv.Full(testenv.Timeout, time.Hour), func() { _ = cmd.Process.Kill() }) // in the soak, it may replay hours of load
-	_ = cmd.Wait()                                                                                      // the code tells
+	// In the soak, a command may replay hours of load.
+	late := time.AfterFunc(testenv.Full(testenv.Timeout, time.Hour), func() { _ = cmd.Process.Kill() })
+	_ = cmd.Wait() // the code tells
 	require.True(t, late.Stop(), "%v did not end by itself:\n%s", cmd.Args, &errs)
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
