@@ -89,6 +89,7 @@ func resume(t *testing.T, dir string) *load {
 	n.members, n.tokens = n.Nodes, p.Tokens
 	authority := n.secure()
 	n.backUpTo(n.Path("backup"))
+	n.Env = append(n.Env, "LEDGERD_LEDGER_CACHE=16MiB") // the default takes hours to fill at this load, which looks like a leak
 	n.Start()
 	n.Must("clients", "set", "shop", "*:write", "kv:admin", "topics:admin", "--cert", authority, "--home", n.members[0].Home, "--timeout", testenv.Timeout.String())
 	l := n.newLoad()
