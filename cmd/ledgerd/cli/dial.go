@@ -10,7 +10,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -74,11 +76,10 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 		opts.Token = func() (string, error) { return f.token, nil }
 	}
 	for _, url := range urls {
-		switch url := jsonrpc.HTTPURL(url); {
-		case strings.HasPrefix(url, "https://"):
-		case !strings.HasPrefix(url, "http://"):
-			return opts, Usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
-		case f.tlsCA != "" || f.tlsCert != "":
+		url := jsonrpc.HTTPURL(url)
+		if err := checkURL(url); err != nil {
+			return opts, err
+		} else if !strings.HasPrefix(url, "https://") && (f.tlsCA != "" || f.tlsCert != "") {
 			return opts, Usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
 		}
 	}
@@ -99,6 +100,17 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 		opts.TLS.Certificates = []tls.Certificate{pair}
 	}
 	return opts, nil
+}
+
+// plainURL matches an HTTP URL whose login ends before its path, and that hideSecrets can find in a text.
+var plainURL = regexp.MustCompile(`^https?://[^/?#"\s]+([/?#][^@"\s]*)?$`)
+
+// checkURL refuses a malformed --rpc. It does not quote the text, because any part may be meant as the password.
+func checkURL(text string) error {
+	if _, err := url.Parse(text); err != nil || !plainURL.MatchString(text) {
+		return Usagef("--rpc: want a URL, such as http://127.0.0.1:8545; special characters in a password or token need percent-encoding")
+	}
+	return nil
 }
 
 // Connection returns the given flags that say how to reach the node, for a hint. It leaves out a token.
