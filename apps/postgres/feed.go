@@ -53,6 +53,7 @@ const (
 // A feed answers this node's standby as a primary would, from the store.
 type feed struct {
 	store    *store
+	shownAt  position                  // clients wait until the standby has replayed this; set before it starts
 	replayed atomic.Uint64             // the position of the standby's last report
 	heard    atomic.Pointer[time.Time] // the time of that report
 	awaited  atomic.Bool               // the standby is about to be promoted
