@@ -103,8 +103,8 @@ func (s *server) slots() (replication.Set, error) {
 
 // recordSlots moves the guard, and appends the server's slots if they differ from the log's.
 func (w *writer) recordSlots(ctx context.Context) error {
-	if !w.noted() {
-		return w.keepRows(ctx)
+	if !w.noted() { // version 1.0 may return, and would never move the guard again
+		return nil
 	}
 	logged := w.status().Slots
 	set, err := w.server.slots()

@@ -55,6 +55,30 @@ func TestCrashes(t *testing.T) {
 	}
 }
 
+// TestFeedbackAwaitsSignedStep: the slot that carries hot_standby_feedback outlasts the way back. Version 1.0
+// would never move it, and VACUUM would then remove no row again.
+func TestFeedbackAwaitsSignedStep(t *testing.T) {
+	testenv.Shard(t, "upgrade")
+	n := startNetwork(t, "raft", 2)
+	n.Stop(n.members...)
+	n.Binary, n.Env = n.new, append(n.Env, "LEDGERD_POSTGRES_SETTINGS=hot_standby_feedback=on")
+	for _, r := range n.members {
+		r.Binary = n.new
+	}
+	n.Start(n.members...)
+	for _, r := range n.members {
+		n.awaitColumn(n.sql(r, "shop", standby), "SELECT 'the server runs'")
+	}
+	first := n.members[0]
+	holding := func() []string {
+		return n.awaitColumn(n.sql(first, "shop", ""), "SELECT slot_name::text FROM pg_replication_slots WHERE xmin IS NOT NULL")
+	}
+	time.Sleep(3 * time.Second) // a standby reports each second
+	require.Empty(t, holding())
+	n.Must(n.request(first, "--upgrade")...)
+	testenv.Eventually(t, "the feedback has its effect", func() bool { return len(holding()) > 0 })
+}
+
 func rollingUpgrade(l *load) {
 	t, first := l.t, l.members[0]
 	l.endPhase("1.0")
