@@ -292,6 +292,7 @@ func TestCompare(t *testing.T) {
 	short, long := nodeWith(blocks[:len(blocks)-1]), nodeWith(blocks)
 	require.Regexp(t, `blocks +63\nreceipts +45\naccounts +4\nequal`, run(t, "compare", short.URL, long.URL))
 	require.NotContains(t, fails(t, "compare", "http://127.0.0.1:1/secret", long.URL), "secret")
+	require.NotContains(t, fails(t, "compare", "https//user:secret@127.0.0.1:1", long.URL), "secret")
 	require.Contains(t, run(t, "compare", short.URL, "--rpc", long.URL), "equal")
 	require.Contains(t, fails(t, "compare", long.URL, short.URL), "the import has not ended with block 64")
 	short.transfer()

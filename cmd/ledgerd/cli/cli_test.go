@@ -26,14 +26,14 @@ func TestHideSecrets(t *testing.T) {
 }
 
 func TestCheckURL(t *testing.T) {
-	for _, text := range []string{"http://node", "https://user:p%2F@[::1]:8545/a?access_token=b%40#c"} {
-		assert.NoError(t, checkURL(text))
+	for _, text := range []string{"wss://node", "https://user:p%2F@[::1]:8545/a?access_token=b%40#c"} {
+		assert.NoError(t, CheckURL("--rpc", text))
 	}
 	for _, text := range []string{
 		"user:qq@node:8545", "htps://user:qq@node", "https:/user:qq@node", "HTTPS://user:qq qq@node", "http://qq/qq@node", "http://user:1#qq@node",
 		"http://user:p@qq/qq@node", "http://user:p@[qq]/x@node", "http://user:qq", "http://node?token=qq qq", `http://node?token=qq"qq`, "http://",
 	} {
-		if err := checkURL(text); assert.Error(t, err, text) {
+		if err := CheckURL("--rpc", text); assert.Error(t, err, text) {
 			assert.NotContains(t, err.Error(), "qq")
 		}
 	}

@@ -77,7 +77,7 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 	}
 	for _, url := range urls {
 		url := jsonrpc.HTTPURL(url)
-		if err := checkURL(url); err != nil {
+		if err := CheckURL("--rpc", url); err != nil {
 			return opts, err
 		} else if !strings.HasPrefix(url, "https://") && (f.tlsCA != "" || f.tlsCert != "") {
 			return opts, Usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
@@ -105,10 +105,11 @@ func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err er
 // plainURL matches an HTTP URL whose login ends before its path, and that hideSecrets can find in a text.
 var plainURL = regexp.MustCompile(`^https?://[^/?#"\s]+([/?#][^@"\s]*)?$`)
 
-// checkURL refuses a malformed --rpc. It does not quote the text, because any part may be meant as the password.
-func checkURL(text string) error {
-	if _, err := url.Parse(text); err != nil || !plainURL.MatchString(text) {
-		return Usagef("--rpc: want a URL, such as http://127.0.0.1:8545; special characters in a password or token need percent-encoding")
+// CheckURL returns a usage error unless the flag or argument of that name has a well-formed URL of HTTP or of a websocket.
+// The error does not quote the text, because any part may be meant as the password.
+func CheckURL(name, text string) error {
+	if _, err := url.Parse(text); err != nil || !plainURL.MatchString(jsonrpc.HTTPURL(text)) {
+		return Usagef("%s: want a URL, such as http://127.0.0.1:8545; percent-encode special characters in its password, path and query", name)
 	}
 	return nil
 }

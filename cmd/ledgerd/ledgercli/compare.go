@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"net/url"
+	"os"
 	"reflect"
 	"slices"
 
@@ -45,6 +46,11 @@ OLD_URL, and the variable SSL_CERT_FILE names its authority.`,
 				return done, cli.Usagef("--account: %q is not an address", text)
 			}
 			p.accounts[common.HexToAddress(text)] = struct{}{}
+		}
+		if _, err := os.Stat(urls[0]); err != nil { // it is no socket for IPC
+			if err := cli.CheckURL("OLD_URL", urls[0]); err != nil {
+				return done, err
+			}
 		}
 		if len(urls) == 2 {
 			if err := cmd.Flags().Set("rpc", urls[1]); err != nil {
