@@ -271,7 +271,7 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 		if r.Login != authenticated && r.User != "" && a.enforced() { // this node has become the writer since
 			return link{}, errNotWriter
 		} else if e.writer == nil && position(e.feed.replayed.Load()) < e.feed.shownAt {
-			return link{}, errors.New("this node's standby is being rebuilt from the log")
+			return link{}, errors.New("this node's standby has just started, and still replays older WAL")
 		}
 		return e.open(ctx, r)
 	} else if standby {

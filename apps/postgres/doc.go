@@ -62,6 +62,8 @@
 //  12. Every program that reads a data directory is confined (confine.go), or the node reports why
 //     not. A node that has confined one server runs no unconfined server until it restarts.
 //  13. A server starts, is promoted and is copied only if its files match their checksums (package sums).
+//  14. A standby gets clients only after it has replayed what the store had at its start. The server itself would
+//     admit them at its last checkpoint, and show them rows and passwords that were replaced long ago.
 //
 // Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
 package postgres

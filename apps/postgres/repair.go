@@ -93,7 +93,6 @@ func (t *attempt) replace(ctx context.Context) error {
 	}
 	image, err := t.image()
 	if now := t.status(); err == nil && now.hasImage() {
-		t.feed.shownAt = now.WAL.Whole // the server would admit clients to the empty cluster
 		err = unpack(bytes.NewReader(image))
 	} else if err == nil {
 		if err = t.awaitSource(ctx); err == nil {

@@ -249,6 +249,7 @@ func (t *attempt) follow(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", errServer, err)
 	}
 	synced, _ := t.synced()
+	t.feed.shownAt = synced.WAL.Whole // invariant 14
 	if err := t.server.start(ctx, &synced.state); err != nil {
 		return err
 	}

@@ -88,22 +88,25 @@ func TestReplicationToStandbys(t *testing.T) {
 	})
 }
 
-// TestStandbyShowsNoPast: in a young network, a former writer makes its standby of the empty cluster and the
-// whole WAL. Its clients must not see the states in between, such as an old row.
+// TestStandbyShowsNoPast: after a crash, a standby begins at its last checkpoint, and a former writer in a young
+// network at the empty cluster. Their clients must not see the states since then, such as an old row.
 func TestStandbyShowsNoPast(t *testing.T) {
 	testenv.Shard(t, "replication")
 	r := newRig(t, nil)
 	writer := r.writer(t)
 	r.exec(t, writer, "CREATE TABLE t AS SELECT 0 AS n; CREATE TABLE ballast (n int)")
 	r.exec(t, writer, "INSERT INTO ballast SELECT generate_series(1, 1000000); UPDATE t SET n = 7") // which makes the replay long
-	r.Kill(r.Nodes[writer])
-	r.exec(t, (writer+1)%3, "CREATE TABLE later ()")
-	r.Start(r.Nodes[writer])
-	var c *pgx.Conn
-	testenv.Retry(t, "the standby admits a client", func() (err error) {
-		c, err = pgx.Connect(t.Context(), postgres.Standby(r.url(writer)))
-		return err
-	})
-	defer c.Close(t.Context())
-	require.Equal(t, 7, postgres.Value[int](t, c, "TABLE t"))
+	r.settle(t)
+	for _, i := range []int{(writer + 1) % 3, writer} {
+		r.Kill(r.Nodes[i])
+		r.exec(t, (i+1)%3, "INSERT INTO ballast VALUES (0)")
+		r.Start(r.Nodes[i])
+		var c *pgx.Conn
+		testenv.Retry(t, "the standby admits a client", func() (err error) {
+			c, err = pgx.Connect(t.Context(), postgres.Standby(r.url(i)))
+			return err
+		})
+		require.Equal(t, 7, postgres.Value[int](t, c, "TABLE t"))
+		require.NoError(t, c.Close(t.Context()))
+	}
 }
