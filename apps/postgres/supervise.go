@@ -314,6 +314,7 @@ func (t *attempt) trimToCheckpoint(ctx context.Context) error {
 func (t *attempt) standbyCheck(ctx context.Context) func() error {
 	var replayed uint64
 	var waited, stalled time.Duration // since the last progress; of that, the time that no query excuses
+	var silent time.Duration          // before the first report, while the server replays its own files
 	return func() error {
 		if t.server.process == nil {
 			return nil
@@ -326,6 +327,9 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		if waited, stalled = waited+poll, stalled+poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, waited, stalled = t.feed.replayed.Load(), 0, 0
 		}
+		if t.feed.heard.Load() == nil {
+			silent += poll
+		}
 		t.endBlockedReaders(stalled)
 		if stalled > 0 && (stalled%time.Second == 0 || t.feed.awaited.Load()) && t.feed.alive() && t.yieldsToQuery(ctx, waited) {
 			stalled = 0
@@ -336,8 +340,10 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 			return fmt.Errorf("the standby is too far behind: %w", errTrimmed)
 		case !t.feed.awaited.Load() && t.server.timeline() > len(t.status().Timelines):
 			return errPromoted
-		case stalled == time.Second && t.server.outgrown(ctx):
-			return errAgain
+		case stalled == time.Second || silent == time.Second:
+			if silent = 0; t.server.outgrown(ctx) {
+				return errAgain
+			}
 		case stalled > stallTimeout<<min(t.failures, 8):
 			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.Last())
 		}

@@ -110,3 +110,24 @@ func TestStandbyShowsNoPast(t *testing.T) {
 		require.NoError(t, c.Close(t.Context()))
 	}
 }
+
+// TestStandbyMissesTwoLimits: the second rise of max_connections is in the standby's own files when it restarts for the
+// first one. So its replay pauses before it has ever asked its node for WAL.
+func TestStandbyMissesTwoLimits(t *testing.T) {
+	testenv.Shard(t, "replication")
+	r := newRig(t, nil)
+	writer := r.writer(t)
+	other, away := r.Nodes[(writer+1)%3], (writer+2)%3
+	r.settle(t)
+	r.Stop(r.Nodes[away])
+	writers := "postgres.writers=" + r.Nodes[writer].Name + "," + r.Nodes[away].Name // nobody takes over, so the timeline stays
+	r.Must("log", "reconfigure", "--home", other.Home, "--key", "admin.key", "--app-param", writers)
+	for _, limit := range []int{333, 444} {
+		r.Stop(r.Nodes[writer])
+		r.configure(t, writer, fmt.Sprint("max_connections=", limit))
+		r.Start(r.Nodes[writer])
+		r.exec(t, writer, fmt.Sprintf("CREATE TABLE IF NOT EXISTS t%d AS SELECT generate_series(1, 400000)", limit))
+	}
+	r.Start(r.Nodes[away])
+	r.expect(t, away, "(SELECT count(*) FROM t444) = 400000")
+}
