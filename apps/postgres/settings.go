@@ -143,12 +143,18 @@ func (s *server) size(control []byte) {
 	s.capacities = conf
 }
 
-// outgrown reports whether a restart would change a standby's capacities. Its replay pauses when the writer's rise.
+// outgrown reports whether a standby's replay has paused, because a capacity of the writer is higher than its own.
 func (s *server) outgrown(ctx context.Context) bool {
 	control, err := s.run(ctx, dataDir, "pg_controldata")
-	next := &server{settings: s.settings}
+	return err == nil && s.smallerThan(control)
+}
+
+// smallerThan reports whether the output of pg_controldata has a higher capacity than the server. A lower one
+// is no reason for a restart, which would replay the WAL of the higher one again.
+func (s *server) smallerThan(control []byte) bool {
+	next := &server{settings: strings.Split(strings.TrimSpace(s.capacities), "\n")}
 	next.size(control)
-	return err == nil && next.capacities != s.capacities
+	return next.capacities != s.capacities
 }
 
 // conf returns postgresql.conf with the operator's lines.
