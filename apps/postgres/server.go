@@ -69,8 +69,9 @@ type server struct {
 	exited   chan struct{}
 	exit     error // set before exited is closed
 
-	capacities  string // the lines of postgresql.conf that a reload keeps; set by configure
-	connections int    // its max_connections; set by configure
+	capacities  string         // the lines of postgresql.conf that a reload keeps; set by configure
+	demanded    map[string]int // that of the streak
+	connections int            // its max_connections; set by configure
 	seats       sentry.Seats
 	backends    wire.Backends
 

@@ -133,7 +133,8 @@ func (s *server) size(control []byte) {
 		}
 		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil {
 			writers, _ := strconv.Atoi(string(m[1]))
-			c.value = max(c.value, writers)
+			s.demanded[c.name] = max(s.demanded[c.name], writers)
+			c.value = max(c.value, s.demanded[c.name])
 		}
 		conf += fmt.Sprintf("%s = %d\n", c.name, c.value)
 		if c.name == "max_connections" {
@@ -152,7 +153,7 @@ func (s *server) outgrown(ctx context.Context) bool {
 // smallerThan reports whether the output of pg_controldata has a higher capacity than the server. A lower one
 // is no reason for a restart, which would replay the WAL of the higher one again.
 func (s *server) smallerThan(control []byte) bool {
-	next := &server{settings: strings.Split(strings.TrimSpace(s.capacities), "\n")}
+	next := &server{settings: strings.Split(strings.TrimSpace(s.capacities), "\n"), demanded: make(map[string]int)}
 	next.size(control)
 	return next.capacities != s.capacities
 }

@@ -60,15 +60,20 @@ type streak struct {
 	failures, replacements int
 	useless                bool        // the data directory cannot follow the log
 	worked                 atomic.Bool // the server has written, or has caught up as a standby
+	// demanded has the highest value of each capacity that the replay has met. pg_control has only the last
+	// ones, but each attempt begins at the same checkpoint, and meets the earlier ones again.
+	demanded map[string]int
 }
+
+func newStreak() *streak { return &streak{demanded: make(map[string]int)} }
 
 // supervise keeps a server running until ctx ends or Finish is called.
 func (a *App) supervise(ctx context.Context) {
 	defer close(a.supervised)
-	for run, pause := new(streak), time.Second; ctx.Err() == nil; {
+	for run, pause := newStreak(), time.Second; ctx.Err() == nil; {
 		err := a.attempt(ctx, run)
 		if run.worked.Load() {
-			run, pause = new(streak), time.Second
+			run, pause = newStreak(), time.Second
 			a.problem.Store(nil)
 		}
 		switch {
@@ -187,7 +192,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 		return err
 	}
 	_, temporary := a.env.FS.(*vfs.MemFS)
-	s := &server{settings: a.serverSettings(), temporary: temporary, logger: a.env.Logger, logFile: a.logFile}
+	s := &server{settings: a.serverSettings(), temporary: temporary, logger: a.env.Logger, logFile: a.logFile, demanded: run.demanded}
 	if s.installation, err = a.installation(preparing); err != nil {
 		return err
 	}
