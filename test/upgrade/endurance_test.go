@@ -32,7 +32,8 @@ import (
 // acknowledged write. The clients then delete most keys and znodes, because those take memory by design.
 //
 // The first member is only paused, so that its leaks add up. In the soak, its memory, goroutines and open files must end within
-// 20 % of their values after the first half hour.
+// 20 % of their values after the first half hour. Each value is the median of three rounds, because a snapshot or a copy raises
+// the memory for some minutes.
 //
 // With LEDGERD_HOMES, the test makes one run in that directory, and keeps the homes for the next run.
 func TestEndurance(t *testing.T) {
@@ -117,7 +118,7 @@ func endure(l *load, rounds int, round time.Duration) {
 	seed := testenv.Number(l.t, "LEDGERD_SEED", rand.Uint64())
 	l.t.Log("LEDGERD_SEED", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	var early, late []float64
+	series := make([][]float64, len(resources)) // a value for each round
 	for i, begun := 1, time.Now(); i <= rounds && !l.t.Failed(); i++ {
 		l.start()
 		l.awaitAll()
@@ -126,19 +127,21 @@ func endure(l *load, rounds int, round time.Duration) {
 			faults = append(faults, l.disturb(random))
 			time.Sleep(time.Duration(random.Int64N(int64(round / 15))))
 		}
-		if late = l.measure(); i == max(rounds/4, 1) {
-			early = late
+		now := l.measure()
+		for r := range series {
+			series[r] = append(series[r], now[r])
 		}
 		l.check(l.members...)
 		l.save()
 		l.prune()
 		l.t.Logf("after %v: %.0f MiB, %.0f goroutines and %.0f open files; faults: %s",
-			time.Since(begun).Round(time.Second), late[0]/(1<<20), late[1], late[2], strings.Join(faults, ", "))
+			time.Since(begun).Round(time.Second), now[0]/(1<<20), now[1], now[2], strings.Join(faults, ", "))
 	}
-	for i := range early {
-		l.t.Logf("%s ends at %.2f of its value after a quarter of the run", resources[i], late[i]/early[i])
-		if testenv.Full(false, true) {
-			assert.LessOrEqual(l.t, late[i], 1.2*early[i], resources[i])
+	for r, values := range series {
+		if testenv.Full(false, true) && len(values) == rounds { // a failed run ends early
+			early, late := median(values[rounds/4-2:][:3]), median(values[rounds-3:])
+			l.t.Logf("%s ends at %.2f of its value after half an hour", resources[r], late/early)
+			assert.LessOrEqual(l.t, late, 1.2*early, resources[r])
 		}
 	}
 	l.restoreCopy(l.new, l.backedUp(l.members[0]))
@@ -160,10 +163,12 @@ func (l *load) measure() (medians []float64) {
 		}
 	}
 	for _, values := range samples {
-		medians = append(medians, slices.Sorted(slices.Values(values))[len(values)/2])
+		medians = append(medians, median(values))
 	}
 	return medians
 }
+
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // disturb causes one fault, ends it, and returns its name when the network is whole again.
 func (l *load) disturb(random *rand.Rand) (name string) {
