@@ -68,19 +68,24 @@ func TestByzantineBubble(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
-	first, seeds := uint64(1), testenv.Size(1, 3, testenv.Full[uint64](12, 200))
+	var seeds []uint64
+	for seed := range testenv.Size(1, 3, testenv.Full[uint64](12, 200)) {
+		seeds = append(seeds, seed+1)
+	}
+	// In most runs of seed 34, the replay after a restart loses a lock while the member's votes are needed.
+	seeds = append(seeds, testenv.Size(nil, nil, []uint64{34, 34, 34})...)
 	if one := testenv.Number[uint64](t, "LEDGERD_COMET_SEED", 0); one != 0 {
-		first, seeds = one, 1
+		seeds = []uint64{one}
 	}
 	var all bubbleStats
-	for seed := first; seed < first+seeds; seed++ {
+	for _, seed := range seeds {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) { all.add(playBubble(t, seed, dir)) })
 		})
 	}
 	t.Logf("%+v", all)
-	if seeds >= 6 && !t.Failed() { // the runs must have had faults
+	if len(seeds) >= 6 && !t.Failed() { // the runs must have had faults
 		for what, count := range map[string]int{
 			"crashes": all.crashes, "crashes in front of a write": all.caught, "lost disks": all.wiped, "switches": all.switches, "appends": all.acked, "lies": all.lies,
 		} {

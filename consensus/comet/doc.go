@@ -58,7 +58,7 @@
 //
 //  1. A member signs nothing that contradicts its earlier signatures, across restarts too: each
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has
-//     its own signer state. The signer also keeps the lock, in case CometBFT's write-ahead log is damaged.
+//     its own signer state. The signer also keeps the lock, which the replay of CometBFT's write-ahead log can lose.
 //     A member whose store was lost (store.Reset) signs nothing up to the height of its last signature.
 //  2. A node takes part in an epoch only if its store holds the epoch's identity. The identity is
 //     written once, while the disk may vote (store.Store.AllowVoting).

@@ -239,6 +239,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		last.ValidatorIndex, _ = state.Validators.GetByAddress(last.ValidatorAddress)
 		go n.consensus.AddVote(last, "") //nolint:errcheck // it returns none
 	}
+	signer.state = &n.consensus.RoundState
 	n.consensus.SetPrivValidator(signer)
 	if l.opts.byzantineHooks != nil {
 		n.app.byzantineHooks = l.opts.byzantineHooks(l, signer)

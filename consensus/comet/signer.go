@@ -2,6 +2,7 @@ package comet
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	cstypes "github.com/cometbft/cometbft/consensus/types"
 	"github.com/cometbft/cometbft/crypto"
 	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/libs/protoio"
@@ -37,14 +39,16 @@ type signer struct {
 	// also be locked on the block. The vote has no validator index. repeat must not block. nil: not
 	// called.
 	repeat func(last *types.Vote)
-	mu     struct {
+	// state is CometBFT's own. SignVote may use it, because CometBFT holds its mutex while it asks for a vote.
+	state *cstypes.RoundState
+	mu    struct {
 		sync.Mutex
 		last signed
 		// fence is the last height at which the member may have signed before its store was lost; -1: it
 		// has applied that height again, or has lost nothing.
 		fence int64
-		// lock is the value of keyLock, until CometBFT shows that it has the lock too; then nil.
-		lock []byte
+		// lock is the value of keyLock, until CometBFT shows that it has the lock too, or that it is released; then nil.
+		lock *lock
 	}
 }
 
@@ -77,7 +81,7 @@ func openSigner(log *store.Store, seg consensus.Segment, key ed25519.PrivateKey)
 	fence, err1 := log.Fence(seg)
 	lock, err2 := s.area.Get([]byte{keyLock})
 	v, err3 := s.area.Get([]byte{keySigned})
-	if s.mu.lock, s.mu.fence = lock, -1; fence != nil {
+	if s.mu.lock, s.mu.fence = decodeLock(lock), -1; fence != nil {
 		s.mu.fence = int64(fence[0])
 	}
 	if err := errors.Join(err1, err2, err3); err != nil || v == nil {
@@ -108,43 +112,55 @@ func (s *signer) applied(height int64) error {
 	return s.area.Write(false, (*store.EngineBatch).LiftFence)
 }
 
-// keepsLock reports whether a vote for a block keeps the promise of the member's last precommit before the
-// start. block has the form of keyLock. CometBFT restores that lock from its own write-ahead log, and then
-// asks for the precommit again. If damage has cut that log, it would prevote for any block. A precommit
-// is always allowed, because it rests on a quorum of prevotes.
-func (s *signer) keepsLock(step int8, block []byte) bool {
+// lostLock returns the lock from before the start if it binds a vote, and CometBFT does not have it; else nil.
+func (s *signer) lostLock(vote *cmtproto.Vote) *lock {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if step == stepPrecommit && bytes.Equal(s.mu.lock, block) {
-		s.mu.lock = nil
+	if s.mu.lock == nil || s.mu.lock.height != vote.Height {
+		return nil
 	}
-	return step == stepPrecommit || !bytes.HasPrefix(s.mu.lock, block[:8]) || bytes.Equal(s.mu.lock[12:], block[12:])
+	if s.mu.lock.endedBy(vote, s.state) {
+		s.mu.lock = nil
+	} else {
+		s.mu.lock.offer(s.state)
+	}
+	return s.mu.lock
 }
 
 // GetPubKey implements types.PrivValidator.
 func (s *signer) GetPubKey() (crypto.PubKey, error) { return s.key.PubKey(), nil }
 
-// SignVote implements types.PrivValidator. Extensions of votes are not used.
-func (s *signer) SignVote(chainID string, vote *cmtproto.Vote) error {
-	step := int8(stepPrevote)
-	if vote.Type == cmtproto.PrecommitType {
-		step = stepPrecommit
-	}
-	var block []byte
-	if len(vote.BlockID.Hash) > 0 {
-		block = append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(vote.Height)), uint32(vote.Round)), vote.BlockID.Hash...)
-		if !s.keepsLock(step, block) {
-			return fmt.Errorf("height %d, round %d: the prevote %w", vote.Height, vote.Round, errConflict)
+// SignVote implements types.PrivValidator. Extensions of votes are not used. It refuses a prevote that
+// breaks a lost lock, and gives repeat a prevote for the locked block. A precommit needs no such check,
+// because it rests on a quorum of prevotes in its own round.
+func (s *signer) SignVote(chainID string, vote *cmtproto.Vote) (err error) {
+	if l := s.lostLock(vote); l == nil || vote.Type == cmtproto.PrecommitType || bytes.Equal(vote.BlockID.Hash, l.block.Hash) {
+		err = s.signVote(chainID, vote)
+	} else {
+		if l.block.PartSetHeader.Total > 0 {
+			kept := *vote
+			kept.BlockID = l.block
+			err = s.signVote(chainID, &kept)
 		}
+		err = cmp.Or(err, fmt.Errorf("height %d, round %d: the prevote %w, its lock of round %d", vote.Height, vote.Round, errConflict, l.round))
 	}
-	err := s.sign(vote.Height, vote.Round, step, block, types.VoteSignBytes(chainID, vote), new(cmtproto.CanonicalVote), new(cmtproto.CanonicalVote),
-		&vote.Signature, &vote.Timestamp)
 	if errors.Is(err, errConflict) && s.repeat != nil {
 		if last := s.lastVote(vote.Height); last != nil {
 			s.repeat(last)
 		}
 	}
 	return err
+}
+
+func (s *signer) signVote(chainID string, vote *cmtproto.Vote) error {
+	step, locks := int8(stepPrevote), (*lock)(nil)
+	if vote.Type == cmtproto.PrecommitType {
+		if step = stepPrecommit; len(vote.BlockID.Hash) > 0 {
+			locks = &lock{vote.Height, vote.Round, vote.BlockID}
+		}
+	}
+	return s.sign(vote.Height, vote.Round, step, locks, types.VoteSignBytes(chainID, vote), new(cmtproto.CanonicalVote), new(cmtproto.CanonicalVote),
+		&vote.Signature, &vote.Timestamp)
 }
 
 // lastVote returns the last signature's vote; nil if that is a proposal, a precommit for a block,
@@ -177,9 +193,9 @@ func (s *signer) SignProposal(chainID string, p *cmtproto.Proposal) error {
 
 // sign signs a message. is and was are two empty messages of its type, to decode into. If the last
 // signature is for the same place, and the messages differ only in their time, sign returns the
-// earlier signature and time: the node crashed between signing and sending. block is as in
-// keepsLock, or nil.
-func (s *signer) sign(height int64, round int32, step int8, block, message []byte, is, was proto.Message, signature *[]byte, at *time.Time) error {
+// earlier signature and time: the node crashed between signing and sending. locks is the lock
+// that the message takes, or nil.
+func (s *signer) sign(height int64, round int32, step int8, locks *lock, message []byte, is, was proto.Message, signature *[]byte, at *time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.mu.last
@@ -201,7 +217,7 @@ func (s *signer) sign(height int64, round int32, step int8, block, message []byt
 		return err
 	}
 	next := signed{height: height, round: round, step: step, signature: sig, message: message}
-	if err := s.store(next, block); err != nil {
+	if err := s.store(next, locks); err != nil {
 		return err
 	}
 	s.mu.last, *signature = next, bytes.Clone(sig)
@@ -217,15 +233,15 @@ func cmpPlace(last signed, height int64, round int32, step int8) int {
 	return 0
 }
 
-func (s *signer) store(n signed, block []byte) error {
+func (s *signer) store(n signed, locks *lock) error {
 	b := append(make([]byte, 0, signedHeaderBytes+len(n.message)), signedVersion)
 	b = binary.BigEndian.AppendUint64(b, uint64(n.height))
 	b = binary.BigEndian.AppendUint32(b, uint32(n.round))
 	b = append(append(b, byte(n.step)), n.signature...)
 	s.log.Promise(s.seg, uint64(n.height))
 	return s.area.Write(true, func(batch *store.EngineBatch) (err error) {
-		if n.step == stepPrecommit && block != nil {
-			s.mu.lock, err = nil, batch.Set([]byte{keyLock}, block)
+		if locks != nil {
+			s.mu.lock, err = nil, batch.Set([]byte{keyLock}, locks.encode())
 		}
 		return errors.Join(err, batch.Set([]byte{keySigned}, b, n.message))
 	})

@@ -80,6 +80,7 @@ func TestSigner(t *testing.T) {
 		store = newStore(t, disk, consensus.Spec{Engine: Name})
 		s, err = openSigner(store, consensus.Segment{Epoch: 1}, k)
 		require.NoError(t, err)
+		require.ErrorIs(t, sign(vote(precommit, base, 0, 1, 11)), errConflict, "the replay of the lock")
 		require.ErrorIs(t, sign(vote(prevote, base, 3, 7, 12)), errConflict)
 		require.Equal(t, last.Signature, good(vote(prevote, base, 3, 0, 99)).Signature)
 		require.ErrorIs(t, sign(vote(prevote, base, 2, 1, 12)), errConflict)
@@ -92,11 +93,9 @@ func TestSigner(t *testing.T) {
 	require.NoError(t, store.Close())
 }
 
-// TestSignerCorrupt: a malformed last signature is an error, not a missing one.
-// TestSignerAfterDamage: a signer keeps its lock if CometBFT's write-ahead log has lost it, and signs nothing
-// at its last height if the store was lost.
+// TestSignerAfterDamage: a signer signs nothing at its last height if the store was lost.
 func TestSignerAfterDamage(t *testing.T) {
-	const prevote, precommit = cmtproto.PrevoteType, cmtproto.PrecommitType
+	const prevote = cmtproto.PrevoteType
 	disk := vfs.NewMem()
 	st := newStore(t, disk, consensus.Spec{Engine: Name})
 	var s *signer
@@ -109,14 +108,7 @@ func TestSignerAfterDamage(t *testing.T) {
 		return s.SignVote("chain", vote(kind, height, round, block, 1))
 	}
 	restart()
-	require.NoError(t, sign(precommit, 5, 0, 1))
-	restart()
-	require.ErrorIs(t, sign(prevote, 5, 1, 2), errConflict)
-	require.NoError(t, sign(prevote, 5, 1, 1))
-	require.NoError(t, sign(prevote, 5, 2, 0))
-	require.ErrorIs(t, sign(precommit, 5, 0, 1), errConflict, "a replay")
-	require.NoError(t, sign(prevote, 5, 3, 2), "CometBFT has the lock, so it has had a reason to give it up")
-
+	require.NoError(t, sign(prevote, 5, 3, 2))
 	require.NoError(t, st.Close())
 	require.NoError(t, store.Reset(t.Context(), st.Options(), nil))
 	st = newStore(t, disk, consensus.Spec{Engine: Name})
@@ -129,6 +121,7 @@ func TestSignerAfterDamage(t *testing.T) {
 	require.NoError(t, st.Close())
 }
 
+// TestSignerCorrupt: a malformed last signature is an error, not a missing one.
 func TestSignerCorrupt(t *testing.T) {
 	st := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
 	area := st.EngineArea(1)

@@ -1,0 +1,111 @@
+package comet
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	cstypes "github.com/cometbft/cometbft/consensus/types"
+	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+	"github.com/cometbft/cometbft/types"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/store"
+)
+
+// TestLostLock restarts a signer that is locked on a block in round 2, beside a CometBFT that has not
+// found this lock again.
+func TestLostLock(t *testing.T) {
+	const height, prevote, precommit = 5, cmtproto.PrevoteType, cmtproto.PrecommitType
+	block := types.MakeBlock(height, nil, &types.Commit{}, nil)
+	block.ValidatorsHash = make([]byte, 32) // a block without it has no hash
+	parts, err := block.MakePartSet(types.BlockPartSizeBytes)
+	require.NoError(t, err)
+	lockedID := types.BlockID{Hash: block.Hash(), PartSetHeader: parts.Header()}
+	locked, other, none := lockedID.ToProto(), vote(prevote, 0, 0, 2, 0).BlockID, cmtproto.BlockID{}
+
+	var s *signer
+	var repeated *types.Vote
+	validators, voters := types.RandValidatorSet(1, 1)
+	sign := func(kind cmtproto.SignedMsgType, round int32, id cmtproto.BlockID) error {
+		v := vote(kind, height, round, 0, 1)
+		v.BlockID, s.state.Round, repeated = id, round, nil
+		return s.SignVote("chain", v)
+	}
+	restart := func(st *store.Store) {
+		s, err = openSigner(st, st.Segments()[0], key("votes"))
+		require.NoError(t, err)
+		s.repeat = func(last *types.Vote) { repeated = last }
+		s.state = &cstypes.RoundState{ValidRound: -1, Votes: cstypes.NewHeightVoteSet("chain", height, validators)}
+		s.state.Votes.SetRound(9)
+	}
+	run := func(name string, test func(*testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			st := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
+			defer func() { require.NoError(t, st.Close()) }()
+			restart(st)
+			require.NoError(t, sign(precommit, 2, locked))
+			restart(st)
+			test(t)
+		})
+	}
+	quorum := func(t *testing.T, round int32, id cmtproto.BlockID) {
+		blockID, err := types.BlockIDFromProto(&id)
+		require.NoError(t, err)
+		v := types.MakeVoteNoError(t, voters[0], "chain", 0, height, round, prevote, *blockID, genesisTime)
+		_, err = s.state.Votes.AddVote(v, "", false)
+		require.NoError(t, err)
+	}
+	holds := func(t *testing.T, round int32, asked cmtproto.BlockID) {
+		t.Helper()
+		require.ErrorIs(t, sign(prevote, round, asked), errConflict)
+		require.NotNil(t, repeated, "a round may need the prevote of this member to end")
+		require.Equal(t, round, repeated.Round)
+		require.Equal(t, lockedID, repeated.BlockID)
+		require.NoError(t, repeated.Verify("chain", s.key.PubKey()))
+	}
+
+	run("the member prevotes for the locked block", func(t *testing.T) {
+		holds(t, 3, other)
+		holds(t, 3, other)
+		require.NoError(t, sign(precommit, 3, none))
+		holds(t, 4, none)
+		require.NoError(t, sign(prevote, 5, locked))
+		require.NoError(t, s.SignVote("chain", vote(prevote, height+1, 0, 2, 1)))
+	})
+	run("a replay restores it", func(t *testing.T) {
+		require.NoError(t, sign(precommit, 2, locked))
+		require.NoError(t, sign(prevote, 3, other), "CometBFT has had the lock, so it has had a reason to give it up")
+	})
+	run("a replay restores only an older lock", func(t *testing.T) {
+		require.ErrorIs(t, sign(precommit, 1, locked), errConflict)
+		holds(t, 3, other)
+	})
+	run("other quorums leave it", func(t *testing.T) {
+		quorum(t, 1, other)
+		quorum(t, 3, locked)
+		quorum(t, 5, none)
+		holds(t, 4, other)
+	})
+	for name, id := range map[string]cmtproto.BlockID{"another block": other, "nil": none} {
+		run("a later quorum for "+name+" releases it", func(t *testing.T) {
+			quorum(t, 3, id)
+			require.NoError(t, sign(prevote, 4, other))
+		})
+	}
+	run("the member proposes the locked block", func(t *testing.T) {
+		s.state.ProposalBlock, s.state.ProposalBlockParts = block, parts
+		require.ErrorIs(t, sign(precommit, 1, none), errConflict)
+		require.Nil(t, s.state.ValidBlock, "a proposal must name an earlier round")
+		require.ErrorIs(t, sign(precommit, 2, none), errConflict)
+		require.Same(t, block, s.state.ValidBlock)
+		require.Same(t, parts, s.state.ValidBlockParts)
+		require.EqualValues(t, 2, s.state.ValidRound)
+	})
+	run("an early build has stored only the hash", func(t *testing.T) {
+		s.mu.lock = decodeLock(s.mu.lock.encode()[:lockHashEnd])
+		require.ErrorIs(t, sign(prevote, 3, none), errConflict)
+		require.Nil(t, repeated)
+		require.NoError(t, sign(prevote, 3, locked))
+	})
+}
