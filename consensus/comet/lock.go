@@ -7,6 +7,7 @@ import (
 	cstypes "github.com/cometbft/cometbft/consensus/types"
 	"github.com/cometbft/cometbft/crypto/tmhash"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
+	"github.com/cometbft/cometbft/types"
 )
 
 // A lock is the promise of a member's precommit for a block. At that height, the member prevotes for this block
@@ -14,7 +15,7 @@ import (
 // because a quorum for nil releases the locks of the other members (enterPrecommit in CometBFT v0.38).
 //
 // After a restart, CometBFT finds its lock again by replaying its write-ahead log. The replay loses the lock
-// if that file is damaged. It also does so if the quorum of prevotes had the second vote of a member that
+// if that file is damaged. Without prepareReplay, it also does so if the quorum of prevotes had the second vote of a member that
 // has voted twice: CometBFT counts such a vote after a peer's VoteSetMaj23, and does not log that message.
 // So the signer stores the lock too, under keyLock.
 type lock struct {
@@ -60,10 +61,18 @@ func (l *lock) endedBy(vote *cmtproto.Vote, rs *cstypes.RoundState) bool {
 	return false
 }
 
-// offer makes CometBFT propose the locked block in this member's turns, if rs has the block. The other members may
+// prepareReplay stands in for the VoteSetMaj23 that the write-ahead log lacks, so that its replay counts the quorum of
+// the lock again. CometBFT then has the locked block too, and proposes it in this member's turns. The other members may
 // know of no quorum for it, and would propose only blocks for which this member cannot prevote.
-func (l *lock) offer(rs *cstypes.RoundState) {
-	if rs.ValidRound < l.round && l.round <= rs.Round && rs.ProposalBlock.HashesTo(l.block.Hash) {
-		rs.ValidRound, rs.ValidBlock, rs.ValidBlockParts = l.round, rs.ProposalBlock, rs.ProposalBlockParts
+func (l *lock) prepareReplay(rs *cstypes.RoundState) error {
+	if l == nil || l.height != rs.Height {
+		return nil
 	}
+	block, err := types.BlockIDFromProto(&l.block)
+	if err != nil {
+		return err
+	}
+	// An invalid vote makes CometBFT keep the votes of its round. After SetRound, it could not begin with round 0.
+	_, _ = rs.Votes.AddVote(&types.Vote{Type: cmtproto.PrevoteType, Round: l.round, ValidatorIndex: -1}, "lock", false)
+	return rs.Votes.SetPeerMaj23(l.round, cmtproto.PrevoteType, "lock", *block)
 }

@@ -17,26 +17,22 @@ import (
 // found this lock again.
 func TestLostLock(t *testing.T) {
 	const height, prevote, precommit = 5, cmtproto.PrevoteType, cmtproto.PrecommitType
-	block := types.MakeBlock(height, nil, &types.Commit{}, nil)
-	block.ValidatorsHash = make([]byte, 32) // a block without it has no hash
-	parts, err := block.MakePartSet(types.BlockPartSizeBytes)
-	require.NoError(t, err)
-	lockedID := types.BlockID{Hash: block.Hash(), PartSetHeader: parts.Header()}
-	locked, other, none := lockedID.ToProto(), vote(prevote, 0, 0, 2, 0).BlockID, cmtproto.BlockID{}
+	locked, other, none := vote(prevote, 0, 0, 1, 0).BlockID, vote(prevote, 0, 0, 2, 0).BlockID, cmtproto.BlockID{}
 
 	var s *signer
 	var repeated *types.Vote
 	validators, voters := types.RandValidatorSet(1, 1)
 	sign := func(kind cmtproto.SignedMsgType, round int32, id cmtproto.BlockID) error {
 		v := vote(kind, height, round, 0, 1)
-		v.BlockID, s.state.Round, repeated = id, round, nil
+		v.BlockID, repeated = id, nil
 		return s.SignVote("chain", v)
 	}
 	restart := func(st *store.Store) {
+		var err error
 		s, err = openSigner(st, st.Segments()[0], key("votes"))
 		require.NoError(t, err)
 		s.repeat = func(last *types.Vote) { repeated = last }
-		s.state = &cstypes.RoundState{ValidRound: -1, Votes: cstypes.NewHeightVoteSet("chain", height, validators)}
+		s.state = &cstypes.RoundState{Votes: cstypes.NewHeightVoteSet("chain", height, validators)}
 		s.state.Votes.SetRound(9)
 	}
 	run := func(name string, test func(*testing.T)) {
@@ -61,7 +57,7 @@ func TestLostLock(t *testing.T) {
 		require.ErrorIs(t, sign(prevote, round, asked), errConflict)
 		require.NotNil(t, repeated, "a round may need the prevote of this member to end")
 		require.Equal(t, round, repeated.Round)
-		require.Equal(t, lockedID, repeated.BlockID)
+		require.Equal(t, locked, repeated.BlockID.ToProto())
 		require.NoError(t, repeated.Verify("chain", s.key.PubKey()))
 	}
 
@@ -93,19 +89,34 @@ func TestLostLock(t *testing.T) {
 			require.NoError(t, sign(prevote, 4, other))
 		})
 	}
-	run("the member proposes the locked block", func(t *testing.T) {
-		s.state.ProposalBlock, s.state.ProposalBlockParts = block, parts
-		require.ErrorIs(t, sign(precommit, 1, none), errConflict)
-		require.Nil(t, s.state.ValidBlock, "a proposal must name an earlier round")
+	run("the member repeats its precommit", func(t *testing.T) {
 		require.ErrorIs(t, sign(precommit, 2, none), errConflict)
-		require.Same(t, block, s.state.ValidBlock)
-		require.Same(t, parts, s.state.ValidBlockParts)
-		require.EqualValues(t, 2, s.state.ValidRound)
+		require.NotNil(t, repeated, "the crash may have come before it was sent")
+		require.Equal(t, precommit, repeated.Type)
+		require.Equal(t, locked, repeated.BlockID.ToProto())
 	})
 	run("an early build has stored only the hash", func(t *testing.T) {
 		s.mu.lock = decodeLock(s.mu.lock.encode()[:lockHashEnd])
 		require.ErrorIs(t, sign(prevote, 3, none), errConflict)
-		require.Nil(t, repeated)
+		require.Equal(t, precommit, repeated.Type, "it has signed no prevote")
 		require.NoError(t, sign(prevote, 3, locked))
 	})
+}
+
+// TestLockAfterSecondVote: only one member sees a quorum, in which a liar's second vote counts, and gets its block
+// only then. After a restart it has that block again, or else nobody would ever propose it.
+func TestLockAfterSecondVote(t *testing.T) {
+	s := newScript(t)
+	s.propose(s.block(0))
+	s.vote(cmtproto.PrevoteType, types.BlockID{}, s.liar)
+	id, parts := encoded(t, s.block(1))
+	require.NoError(t, s.state().Votes.SetPeerMaj23(0, cmtproto.PrevoteType, "liar", id))
+	s.vote(cmtproto.PrevoteType, id, s.others...)
+	s.send(parts)
+	s.vote(cmtproto.PrecommitType, types.BlockID{}, s.others...) // ends its wait for more prevotes
+	locked := func() bool { return s.state().LockedBlock.HashesTo(id.Hash) && s.state().ValidBlock.HashesTo(id.Hash) }
+	s.Eventually("the member locks", locked)
+	s.Stop(s.member)
+	s.Start(s.member)
+	s.Eventually("the member has its lock again", locked)
 }

@@ -240,6 +240,9 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		go n.consensus.AddVote(last, "") //nolint:errcheck // it returns none
 	}
 	signer.state = &n.consensus.RoundState
+	if err := signer.mu.lock.prepareReplay(signer.state); err != nil {
+		return fmt.Errorf("%w: the lock: %v", consensus.ErrCorrupt, err)
+	}
 	n.consensus.SetPrivValidator(signer)
 	if l.opts.byzantineHooks != nil {
 		n.app.byzantineHooks = l.opts.byzantineHooks(l, signer)

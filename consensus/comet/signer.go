@@ -35,8 +35,7 @@ type signer struct {
 	area *store.EngineArea
 	key  cmted25519.PrivKey
 	// repeat is called with this member's last vote if the vote keeps it from signing another one
-	// at the same height, and the vote is no precommit for a block: a member that sends one must
-	// also be locked on the block. The vote has no validator index. repeat must not block. nil: not
+	// at the same height. The vote has no validator index. repeat must not block. nil: not
 	// called.
 	repeat func(last *types.Vote)
 	// state is CometBFT's own. SignVote may use it, because CometBFT holds its mutex while it asks for a vote.
@@ -121,8 +120,6 @@ func (s *signer) lostLock(vote *cmtproto.Vote) *lock {
 	}
 	if s.mu.lock.endedBy(vote, s.state) {
 		s.mu.lock = nil
-	} else {
-		s.mu.lock.offer(s.state)
 	}
 	return s.mu.lock
 }
@@ -163,8 +160,8 @@ func (s *signer) signVote(chainID string, vote *cmtproto.Vote) error {
 		&vote.Signature, &vote.Timestamp)
 }
 
-// lastVote returns the last signature's vote; nil if that is a proposal, a precommit for a block,
-// or of another height.
+// lastVote returns the last signature's vote; nil if that is a proposal, or of another height. It is
+// also nil for a precommit for a block, unless the signer keeps its lock.
 func (s *signer) lastVote(height int64) *types.Vote {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -172,7 +169,7 @@ func (s *signer) lastVote(height int64) *types.Vote {
 	if s.mu.last.height != height || s.mu.last.step == stepPropose || protoio.UnmarshalDelimited(s.mu.last.message, &v) != nil {
 		return nil
 	}
-	if v.Type == cmtproto.PrecommitType && v.BlockID != nil {
+	if v.Type == cmtproto.PrecommitType && v.BlockID != nil && (s.mu.lock == nil || s.mu.lock.height != height || int64(s.mu.lock.round) != v.Round) {
 		return nil
 	}
 	vote := &types.Vote{
