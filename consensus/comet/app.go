@@ -37,7 +37,7 @@ type app struct {
 	now            func() time.Time
 	maxClockAhead  time.Duration                // of a proposer, relative to now
 	committed      func(block, []store.Verdict) // called after each applied block
-	vet            func(verdict error) error    // has the last word on a proposal
+	refused        func(verdict error)          // called for each refused proposal
 	offences       *offences
 	signer         *signer
 	usage          *usage.Accounts
@@ -154,7 +154,8 @@ func sizeOf(txs ...[]byte) int64 { return types.ComputeProtoSizeForTxs(types.ToT
 // block again later: if it became invalid meanwhile, the chain would halt. judgeBudgets says why the
 // budgets of authors do not halt it.
 func (a *app) ProcessProposal(_ context.Context, req *abci.RequestProcessProposal) (*abci.ResponseProcessProposal, error) {
-	if a.vet(a.judge(req.Hash, req.Txs)) != nil {
+	if err := a.judge(req.Hash, req.Txs); err != nil {
+		a.refused(err)
 		return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_REJECT}, nil
 	}
 	return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_ACCEPT}, nil

@@ -245,23 +245,14 @@ func (r guardedReactor) RemovePeer(p p2p.Peer, reason any) {
 	r.Reactor.RemovePeer(from, reason)
 }
 
-var errPadded = errors.New("the block's parts have bytes that are no part of the block")
-
-// vetProposal completes the app's verdict on the proposed block, and blames its proposer. It runs
+// blameProposer blames the round's proposer for its block, whose header can name any member. It runs
 // on the goroutine of the consensus, which holds the lock of its state.
-func (l *loglet) vetProposal(verdict error) error {
+func (l *loglet) blameProposer(verdict error) {
 	state := &l.consensus.RoundState
-	// The decoder skips unknown fields, but the block store would keep them.
-	if verdict == nil && state.ProposalBlockParts.ByteSize() > int64(state.ProposalBlock.Size()) {
-		verdict = errPadded
+	proposer := l.memberAt(state.Validators.GetProposer().Address)
+	reason := budget.Invalid
+	if errors.Is(verdict, consensus.ErrRefused) { // honest members may differ about an author's budget
+		reason = budget.Rate
 	}
-	if verdict != nil { // the header can name any member as its proposer
-		proposer := l.memberAt(state.Validators.GetProposer().Address)
-		reason := budget.Invalid
-		if errors.Is(verdict, consensus.ErrRefused) { // honest members may differ about an author's budget
-			reason = budget.Rate
-		}
-		l.guard.accounts[peerID(proposer)].blame(reason, fmt.Errorf("proposal refused at height %d: %w", state.Height, verdict))
-	}
-	return verdict
+	l.guard.accounts[peerID(proposer)].blame(reason, fmt.Errorf("proposal refused at height %d: %w", state.Height, verdict))
 }

@@ -64,6 +64,20 @@ func (l logger) log(level slog.Level, msg string, keyvals []any) {
 	}
 }
 
+// A blockWatcher is the logger of the consensus. CometBFT has no other hook between the decoding of
+// a proposed block and its first use.
+type blockWatcher struct {
+	logger
+	decoded func()
+}
+
+// Info implements cmtlog.Logger.
+func (w blockWatcher) Info(msg string, keyvals ...any) {
+	if w.logger.Info(msg, keyvals...); msg == "received complete proposal block" {
+		w.decoded()
+	}
+}
+
 // printed formats the values at once, because they may change later.
 func printed(keyvals []any) []any {
 	out := make([]any, len(keyvals))

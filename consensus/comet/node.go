@@ -193,7 +193,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		committed: l.blockCommitted, maxClockAhead: cmp.Or(conf.maxClockAhead, l.opts.defaultClockAhead(l.seg.Spec)),
 	}
 	n.app.usage, n.app.overBudget, n.pool.admission = l.store.Options().Usage, make(map[string]int), n.app.admission
-	n.app.vet = l.vetProposal
+	n.app.refused = l.blameProposer
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		sm.BlockExecutorWithBlockTimeTolerance(conf.Consensus.BlockTimeTolerance))
 	n.consensus = cs.NewState(conf.Consensus, state.Copy(), exec, n.blocks, n.pool, n.evidence)
 	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend))
-	n.consensus.SetLogger(log)
+	n.consensus.SetLogger(blockWatcher{log, l.dropTwin})
 	// If CometBFT's log is lost or damaged, the member may have signed a vote that is not in the
 	// log. It can sign no other vote for that round. If many members are in this state, the round
 	// ends only if they send the lost votes. The queue for these messages is long, so the goroutine

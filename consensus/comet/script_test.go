@@ -22,16 +22,17 @@ type script struct {
 	others []uint64 // all but member
 }
 
-// newScript returns a script at the first height. The member waits for messages without a timeout.
+// newScript returns a script at the first height. The member waits for messages without a timeout, and
+// is the last to propose.
 func newScript(t *testing.T) *script {
 	s := &script{cluster: newClusterWith(t, 4, map[string]string{"timeout_propose": "30s", "timeout_vote": "30s", "timeout_max": "30s"}, nil), member: 1}
 	s.Start(1)
-	if s.nextRound(); s.liar == 1 {
+	if last := s.Loglet(1).memberAt(s.state().Validators.CopyIncrementProposerPriority(3).GetProposer().Address).ID; last != 1 {
 		s.Stop(1)
-		s.member = 2
-		s.Start(2)
-		s.nextRound()
+		s.Start(last)
+		s.member = last
 	}
+	s.nextRound()
 	return s
 }
 
