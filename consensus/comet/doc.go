@@ -93,8 +93,8 @@
 //     budget, or beyond a round's quota of votes and block parts, only that member's connection waits,
 //     and its records are dropped. A member is blamed for each invalid message that ends its
 //     connection, and for each proposal that ProcessProposal refuses.
-//  12. CometBFT keeps a proposed block only if no other valid block can have its hash, or if a quorum has
-//     voted for exactly its bytes (twin.go).
+//  12. CometBFT keeps a proposed block only if its time is right and no other valid block can have its hash,
+//     or if a quorum has voted for exactly its bytes (screen.go).
 //
 // # Transactions
 //

@@ -15,9 +15,9 @@ import (
 // because a quorum for nil releases the locks of the other members (enterPrecommit in CometBFT v0.38).
 //
 // After a restart, CometBFT finds its lock again by replaying its write-ahead log. The replay loses the lock
-// if that file is damaged. Without prepareReplay, it also does so if the quorum of prevotes had the second vote of a member that
-// has voted twice: CometBFT counts such a vote after a peer's VoteSetMaj23, and does not log that message.
-// So the signer stores the lock too, under keyLock.
+// if that file is damaged. Without prepareReplay, it also does so if the quorum of prevotes had the second vote
+// of a member that has voted twice: CometBFT counts such a vote after a peer's VoteSetMaj23, and does not log
+// that message. So the signer stores the lock too, under keyLock.
 type lock struct {
 	height int64
 	round  int32

@@ -226,11 +226,11 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		return err
 	}
 	n.evidence.SetLogger(log)
-	exec := sm.NewBlockExecutor(n.states, log, apps.Consensus(), n.pool, n.evidence, n.blocks,
-		sm.BlockExecutorWithBlockTimeTolerance(conf.Consensus.BlockTimeTolerance))
+	// With a BlockTimeTolerance, a member whose clock is slow would panic at the blocks of the others.
+	exec := sm.NewBlockExecutor(n.states, log, apps.Consensus(), n.pool, n.evidence, n.blocks)
 	n.consensus = cs.NewState(conf.Consensus, state.Copy(), exec, n.blocks, n.pool, n.evidence)
 	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend))
-	n.consensus.SetLogger(blockWatcher{log, l.dropTwin})
+	n.consensus.SetLogger(blockWatcher{log, l.screenBlock})
 	// If CometBFT's log is lost or damaged, the member may have signed a vote that is not in the
 	// log. It can sign no other vote for that round. If many members are in this state, the round
 	// ends only if they send the lost votes. The queue for these messages is long, so the goroutine

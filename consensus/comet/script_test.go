@@ -18,8 +18,9 @@ import (
 type script struct {
 	*cluster
 	member uint64
-	liar   uint64   // the proposer of the round
-	others []uint64 // all but member
+	liar   uint64        // the proposer of the round
+	others []uint64      // all but member
+	ahead  time.Duration // of the clocks of the others
 }
 
 // newScript returns a script at the first height. The member waits for messages without a timeout, and
@@ -88,10 +89,25 @@ func (s *script) vote(kind cmtproto.SignedMsgType, id types.BlockID, voters ...u
 	l, rs := s.Loglet(s.member), s.state()
 	for index, validator := range rs.Validators.Validators {
 		if voter := l.memberAt(validator.Address).ID; slices.Contains(voters, voter) {
-			v := &types.Vote{Type: kind, Height: rs.Height, BlockID: id, Timestamp: time.Now(), ValidatorAddress: validator.Address, ValidatorIndex: int32(index)}
+			v := &types.Vote{Type: kind, Height: rs.Height, BlockID: id, Timestamp: time.Now().Add(s.ahead), ValidatorAddress: validator.Address, ValidatorIndex: int32(index)}
 			v.Signature = ed25519.Sign(votesKey(voter), types.VoteSignBytes(l.node.chainID, v.ToProto()))
 			_, err := l.consensus.AddVote(v, "script")
 			require.NoError(s, err)
 		}
 	}
+}
+
+// commit has the others cast votes of the given kinds for a block, sends it, and waits until the member has stored it.
+func (s *script) commit(id types.BlockID, parts *types.PartSet, kinds ...cmtproto.SignedMsgType) {
+	l, height := s.Loglet(s.member), s.state().Height
+	for _, kind := range kinds {
+		s.vote(kind, id, s.others...)
+	}
+	s.send(parts)
+	s.Eventually("the member commits", func() bool { return l.failure.Load() != nil || s.state().Height > height })
+	if failure := l.failure.Load(); failure != nil {
+		require.FailNow(s, *failure)
+	}
+	require.Equal(s, id, l.blocks.LoadBlockMeta(height).BlockID)
+	s.nextRound()
 }

@@ -149,11 +149,18 @@ func (s *signer) SignVote(chainID string, vote *cmtproto.Vote) (err error) {
 	return err
 }
 
+// nilLead postdates a precommit for nil. The next block's time is a median that counts such precommits, and must be
+// later than this block's, which the member may not know. If its clock is a little slow, its precommit and one backdated
+// vote would make all further blocks invalid. Members of 1.0 refuse a block that is a minute ahead.
+const nilLead = 30 * time.Second
+
 func (s *signer) signVote(chainID string, vote *cmtproto.Vote) error {
 	step, locks := int8(stepPrevote), (*lock)(nil)
 	if vote.Type == cmtproto.PrecommitType {
 		if step = stepPrecommit; len(vote.BlockID.Hash) > 0 {
 			locks = &lock{vote.Height, vote.Round, vote.BlockID}
+		} else if late := time.Now().Add(nilLead).UTC(); vote.Timestamp.Before(late) {
+			vote.Timestamp = late
 		}
 	}
 	return s.sign(vote.Height, vote.Round, step, locks, types.VoteSignBytes(chainID, vote), new(cmtproto.CanonicalVote), new(cmtproto.CanonicalVote),

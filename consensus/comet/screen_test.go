@@ -1,7 +1,9 @@
 package comet
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
@@ -18,19 +20,6 @@ func TestTwinBlocks(t *testing.T) {
 		"block of the last commit":  func(b *types.Block) []byte { b.LastCommit.BlockID.PartSetHeader.Total++; return nil },
 		"height of the last commit": func(b *types.Block) []byte { b.LastCommit.Height *= 2; return nil },
 	}
-	commit := func(s *script, id types.BlockID, parts *types.PartSet, kinds ...cmtproto.SignedMsgType) {
-		l, height := s.Loglet(s.member), s.state().Height
-		for _, kind := range kinds {
-			s.vote(kind, id, s.others...)
-		}
-		s.send(parts)
-		s.Eventually("the member commits", func() bool { return s.state().Height > height || l.failure.Load() != nil })
-		if failure := l.failure.Load(); failure != nil {
-			require.FailNow(s, *failure)
-		}
-		require.Equal(s, id, l.blocks.LoadBlockMeta(height).BlockID)
-		s.nextRound()
-	}
 	for name, change := range twins {
 		for votes, kinds := range map[string][]cmtproto.SignedMsgType{"all votes": {cmtproto.PrevoteType, cmtproto.PrecommitType}, "precommits": {cmtproto.PrecommitType}} {
 			t.Run(name+"/"+votes, func(t *testing.T) {
@@ -41,7 +30,7 @@ func TestTwinBlocks(t *testing.T) {
 					padding := change(twin)
 					require.Equal(t, id.Hash, twin.Hash())
 					s.propose(twin, padding...)
-					commit(s, id, parts, kinds...)
+					s.commit(id, parts, kinds...)
 				}
 			})
 		}
@@ -51,8 +40,53 @@ func TestTwinBlocks(t *testing.T) {
 		block := s.block(0)
 		s.propose(block, padding...)
 		id, parts := encoded(t, block, padding...)
-		commit(s, id, parts, cmtproto.PrecommitType)
+		s.commit(id, parts, cmtproto.PrecommitType)
 	})
+}
+
+// TestFutureBlock: a member that was sent a block from the end of time goes on voting, with its own time.
+func TestFutureBlock(t *testing.T) {
+	s := newScript(t)
+	for range 2 {
+		height := s.state().Height
+		id, parts := encoded(t, s.block(0))
+		future := decoded(t, parts)
+		future.Time = time.Date(9999, 12, 31, 23, 59, 59, 999_999_999, time.UTC)
+		s.propose(future)
+		s.commit(id, parts, cmtproto.PrecommitType)
+		for _, signature := range s.Loglet(s.member).blocks.LoadSeenCommit(height).Signatures {
+			require.True(t, signature.Timestamp.Before(time.Now().Add(time.Minute)), "%v", signature)
+		}
+	}
+}
+
+// TestSlowClock: a member follows the blocks of members whose clocks are an hour ahead.
+func TestSlowClock(t *testing.T) {
+	s := newScript(t)
+	s.ahead = time.Hour
+	for range 2 {
+		id, parts := encoded(t, s.block(0))
+		s.commit(id, parts, cmtproto.PrecommitType)
+	}
+}
+
+// TestSlowNilPrecommit: a liar keeps its block from a member whose clock is slow, and backdates its own precommit.
+// The next block is later nevertheless.
+func TestSlowNilPrecommit(t *testing.T) {
+	s := newScript(t)
+	s.ahead = 20 * time.Second
+	id, parts := encoded(t, s.block(0))
+	s.commit(id, parts, cmtproto.PrecommitType)
+
+	block := s.block(0)
+	id, parts = encoded(t, block)
+	s.ahead = -time.Hour
+	s.vote(cmtproto.PrecommitType, id, s.liar)
+	s.ahead = 21 * time.Second
+	s.vote(cmtproto.PrecommitType, id, slices.DeleteFunc(slices.Clone(s.others), func(id uint64) bool { return id == s.liar })...)
+	s.Eventually("the member precommits nil", func() bool { return s.state().Votes.Precommits(0).HasAll() })
+	s.commit(id, parts)
+	require.True(t, s.block(0).Time.After(block.Time))
 }
 
 // decoded returns a block of one part.
