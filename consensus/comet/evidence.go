@@ -3,6 +3,7 @@ package comet
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/cometbft/cometbft/evidence"
@@ -142,8 +143,23 @@ func (p *evidencePool) ReportConflictingVotes(a, b *types.Vote) {
 	}
 }
 
-// CheckEvidence implements sm.EvidencePool.
+// expired reports whether evidence is too old for the block after state.
+func expired(state sm.State, e types.Evidence) bool {
+	return evidence.IsEvidenceExpired(state.LastBlockHeight, state.LastBlockTime, e.Height(), e.Time(), state.ConsensusParams.Evidence)
+}
+
+// PendingEvidence implements sm.EvidencePool. CometBFT's pool can keep evidence long after it has expired.
+func (p *evidencePool) PendingEvidence(maxBytes int64) ([]types.Evidence, int64) {
+	list, size := p.Pool.PendingEvidence(maxBytes)
+	return slices.DeleteFunc(list, func(e types.Evidence) bool { return expired(p.State(), e) }), size
+}
+
+// CheckEvidence implements sm.EvidencePool. CometBFT's pool accepts expired evidence if it is pending. Members
+// would then differ about a block, and those that refuse it would panic when the others commit it.
 func (p *evidencePool) CheckEvidence(list types.EvidenceList) error {
+	if slices.ContainsFunc(list, func(e types.Evidence) bool { return expired(p.State(), e) }) {
+		return errors.New("evidence has expired")
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.Pool.CheckEvidence(list)
@@ -153,7 +169,9 @@ func (p *evidencePool) CheckEvidence(list types.EvidenceList) error {
 func (p *evidencePool) Update(state sm.State, committed types.EvidenceList) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.Pool.Update(state, committed)
+	// Expired evidence counts as committed, so that it does not take the room of newer evidence.
+	oldest, _ := p.Pool.PendingEvidence(state.ConsensusParams.Evidence.MaxBytes)
+	p.Pool.Update(state, append(slices.DeleteFunc(oldest, func(e types.Evidence) bool { return !expired(state, e) }), committed...))
 	p.count()
 }
 

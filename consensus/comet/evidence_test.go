@@ -1,6 +1,7 @@
 package comet
 
 import (
+	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
@@ -167,4 +168,47 @@ func TestEvidenceOfReplayedBlock(t *testing.T) {
 	c.Append(1, 2)
 	pieces, _ := c.Loglet(1).app.offences.sum()
 	require.EqualValues(t, 1, pieces)
+}
+
+// TestExpiredEvidence: a member that has seen evidence in a proposal judges it like the others when it has expired.
+func TestExpiredEvidence(t *testing.T) {
+	s := newScript(t)
+	for range 2 {
+		id, parts := encoded(t, s.block(0))
+		s.commit(id, parts, cmtproto.PrecommitType)
+	}
+	l := s.Loglet(s.member)
+	require.NoError(t, l.consensus.Stop()) // the test commits instead
+	<-l.ended
+	pool, state := l.evidence, l.evidence.State()
+	shown := func(height int64, round int32) types.Evidence {
+		var votes [2]*types.Vote
+		for i := range votes {
+			v := vote(cmtproto.PrevoteType, height, round, byte(i+1), 1)
+			v.ValidatorAddress = cmted25519.PrivKey(votesKey(s.liar)).PubKey().Address()
+			v.Signature = ed25519.Sign(votesKey(s.liar), types.VoteSignBytes(l.chainID, v))
+			var err error
+			votes[i], err = types.VoteFromProto(v)
+			require.NoError(t, err)
+		}
+		e, err := types.NewDuplicateVoteEvidence(votes[0], votes[1], l.blocks.LoadBlockMeta(height).Header.Time, state.Validators)
+		require.NoError(t, err)
+		require.NoError(t, pool.CheckEvidence(types.EvidenceList{e}))
+		return e
+	}
+	advance := func(height int64) {
+		state.LastBlockHeight = height
+		pool.Update(state, nil)
+	}
+	recent := shown(2, 0)
+	advance(3) // CometBFT's pool now removes nothing until recent has expired
+	old := types.EvidenceList{shown(1, 0), shown(1, 1), shown(1, 2)}
+	state.ConsensusParams.Evidence.MaxBytes = 2 * int64(len(recent.Bytes())+8) // for two pieces
+	advance(2 + evidenceAgeBlocks)
+	for _, e := range old {
+		require.Error(t, pool.CheckEvidence(types.EvidenceList{e}))
+	}
+	proposed, _ := pool.PendingEvidence(state.ConsensusParams.Evidence.MaxBytes)
+	require.Len(t, proposed, 1)
+	require.Equal(t, recent.Hash(), proposed[0].Hash())
 }
