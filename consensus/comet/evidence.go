@@ -119,7 +119,8 @@ func (p *evidencePool) AddEvidence(e types.Evidence) error {
 	defer p.mu.Unlock()
 	at := placeOf(pair.VoteA)
 	// Without the header, which may be missing or already dropped, nobody can judge the votes.
-	if !p.wants(at) || p.blocks.LoadBlockMeta(at.height) == nil {
+	// Evidence can expire on its way from an honest member.
+	if !p.wants(at) || expired(p.State(), e) || p.blocks.LoadBlockMeta(at.height) == nil {
 		return nil
 	}
 	before := p.Size()

@@ -203,11 +203,14 @@ func TestExpiredEvidence(t *testing.T) {
 	recent := shown(2, 0)
 	advance(3) // CometBFT's pool now removes nothing until recent has expired
 	old := types.EvidenceList{shown(1, 0), shown(1, 1), shown(1, 2)}
+	late := *recent.(*types.DuplicateVoteEvidence)
+	late.VoteA, late.Timestamp = old[0].(*types.DuplicateVoteEvidence).VoteA, genesisTime // in no pool
 	state.ConsensusParams.Evidence.MaxBytes = 2 * int64(len(recent.Bytes())+8) // for two pieces
 	advance(2 + evidenceAgeBlocks)
 	for _, e := range old {
 		require.Error(t, pool.CheckEvidence(types.EvidenceList{e}))
 	}
+	require.NoError(t, pool.AddEvidence(&late), "its sender is not blamed")
 	proposed, _ := pool.PendingEvidence(state.ConsensusParams.Evidence.MaxBytes)
 	require.Len(t, proposed, 1)
 	require.Equal(t, recent.Hash(), proposed[0].Hash())
