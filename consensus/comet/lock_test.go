@@ -120,3 +120,11 @@ func TestLockAfterSecondVote(t *testing.T) {
 	s.Start(s.member)
 	s.Eventually("the member has its lock again", locked)
 }
+
+// TestPrevotesBeforeTheirStep: a replay has counted all prevotes, with the member's own, while it still waited for
+// the proposal. The member precommits although no further prevote comes.
+func TestPrevotesBeforeTheirStep(t *testing.T) {
+	s := newScriptWith(t, "500ms")
+	s.vote(cmtproto.PrevoteType, types.BlockID{}, s.IDs()...)
+	s.Eventually("the member precommits", func() bool { return s.state().Step == cstypes.RoundStepPrecommit })
+}

@@ -229,7 +229,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	// With a BlockTimeTolerance, a member whose clock is slow would panic at the blocks of the others.
 	exec := sm.NewBlockExecutor(n.states, log, apps.Consensus(), n.pool, n.evidence, n.blocks)
 	n.consensus = cs.NewState(conf.Consensus, state.Copy(), exec, n.blocks, n.pool, n.evidence)
-	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend))
+	n.consensus.SetTimeoutTicker(adjustTimeouts(cs.NewTimeoutTicker(), conf.longest, l.extend, n.consensus.GetRoundState))
 	n.consensus.SetLogger(blockWatcher{log, l.screenBlock})
 	// If CometBFT's log is lost or damaged, the member may have signed a vote that is not in the
 	// log. It can sign no other vote for that round. If many members are in this state, the round

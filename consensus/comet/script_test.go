@@ -25,8 +25,10 @@ type script struct {
 
 // newScript returns a script at the first height. The member waits for messages without a timeout, and
 // is the last to propose.
-func newScript(t *testing.T) *script {
-	s := &script{cluster: newClusterWith(t, 4, map[string]string{"timeout_propose": "30s", "timeout_vote": "30s", "timeout_max": "30s"}, nil), member: 1}
+func newScript(t *testing.T) *script { return newScriptWith(t, "30s") }
+
+func newScriptWith(t *testing.T, timeoutPropose string) *script {
+	s := &script{cluster: newClusterWith(t, 4, map[string]string{"timeout_propose": timeoutPropose, "timeout_vote": "30s", "timeout_max": "30s"}, nil), member: 1}
 	s.Start(1)
 	if last := s.Loglet(1).memberAt(s.state().Validators.CopyIncrementProposerPriority(3).GetProposer().Address).ID; last != 1 {
 		s.Stop(1)

@@ -27,6 +27,7 @@ type adjustedTicker[T any] struct {
 	ticker[T]
 	most    time.Duration
 	extend  extendFunc
+	state   func() *cstypes.RoundState
 	ended   chan T
 	stopped chan struct{}
 }
@@ -35,8 +36,8 @@ type adjustedTicker[T any] struct {
 type extendFunc func(height int64, round int32, had int) bool
 
 // adjustTimeouts limits a ticker's timeouts to most. Each extension adds half of a timeout.
-func adjustTimeouts[T any](t ticker[T], most time.Duration, extend extendFunc) adjustedTicker[T] {
-	return adjustedTicker[T]{t, most, extend, make(chan T), make(chan struct{})}
+func adjustTimeouts[T any](t ticker[T], most time.Duration, extend extendFunc, state func() *cstypes.RoundState) adjustedTicker[T] {
+	return adjustedTicker[T]{t, most, extend, state, make(chan T), make(chan struct{})}
 }
 
 // Start implements CometBFT's consensus.TimeoutTicker.
@@ -80,19 +81,51 @@ func (t adjustedTicker[T]) run() {
 
 // deliver passes a timeout on after its extensions.
 func (t adjustedTicker[T]) deliver(timeout T) {
-	if field := reflect.ValueOf(timeout).FieldByName; field("Step").Uint() == uint64(cstypes.RoundStepPropose) {
-		half := time.Duration(field("Duration").Int()) / 2
-		for had := 0; time.Duration(had+3)*half <= t.most && t.extend(field("Height").Int(), int32(field("Round").Int()), had); had++ {
-			select {
-			case <-time.After(half):
-			case <-t.stopped:
-				return
-			}
+	field := reflect.ValueOf(&timeout).Elem().FieldByName
+	if field("Step").Uint() != uint64(cstypes.RoundStepPropose) {
+		t.send(timeout)
+		return
+	}
+	height, round, duration := field("Height").Int(), int32(field("Round").Int()), time.Duration(field("Duration").Int())
+	for had, half := 0, duration/2; time.Duration(had+3)*half <= t.most && t.extend(height, round, had); had++ {
+		if !t.sleep(half) {
+			return
 		}
 	}
+	if t.send(timeout); t.stuckInPrevote(height, round, duration) {
+		field("Step").SetUint(uint64(cstypes.RoundStepPrevoteWait))
+		t.send(timeout)
+	}
+}
+
+// stuckInPrevote reports whether a round lacks the timeout that is due after a quorum of any prevotes (line 34 of
+// "The latest gossip on BFT consensus"). CometBFT starts it only when it adds a prevote in the step prevote. A
+// replay that has missed a quorum (see lock) can add them all before this step, including the member's own.
+func (t adjustedTicker[T]) stuckInPrevote(height int64, round int32, pause time.Duration) bool {
+	for t.sleep(pause) {
+		if state := t.state(); state.Height != height || state.Round != round {
+			break
+		} else if state.Step > cstypes.RoundStepPropose {
+			return state.Step == cstypes.RoundStepPrevote && state.Votes.Prevotes(round).HasTwoThirdsAny()
+		}
+	}
+	return false
+}
+
+func (t adjustedTicker[T]) send(timeout T) {
 	select {
 	case t.ended <- timeout:
 	case <-t.stopped:
+	}
+}
+
+// sleep returns false if the ticker has stopped.
+func (t adjustedTicker[T]) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-t.stopped:
+		return false
 	}
 }
 

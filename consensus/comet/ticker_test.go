@@ -24,7 +24,7 @@ func timeoutOf[T any](_ ticker[T], height int64, d time.Duration) (timeout T) {
 // TestCappedTicker: long timeouts are capped, short ones stay as they are.
 func TestCappedTicker(t *testing.T) {
 	const most = 20 * time.Millisecond
-	capped := adjustTimeouts(cs.NewTimeoutTicker(), most, nil)
+	capped := adjustTimeouts(cs.NewTimeoutTicker(), most, nil, nil)
 	require.NoError(t, capped.Start())
 	defer func() { require.NoError(t, capped.Stop()) }()
 	for i, asked := range []time.Duration{time.Hour, time.Millisecond, 0} {
@@ -46,7 +46,8 @@ func TestExtendedTimeouts(t *testing.T) {
 		var loans extensions
 		var proposer []byte
 		var height int64
-		k := adjustTimeouts(cs.NewTimeoutTicker(), time.Second, func(_ int64, _ int32, had int) bool { return had < 10 && loans.lend(proposer) })
+		extend := func(_ int64, _ int32, had int) bool { return had < 10 && loans.lend(proposer) }
+		k := adjustTimeouts(cs.NewTimeoutTicker(), time.Second, extend, func() *cstypes.RoundState { return new(cstypes.RoundState) })
 		require.NoError(t, k.Start())
 		defer k.Stop()
 		turn := func(of string, d time.Duration) time.Duration {

@@ -24,7 +24,7 @@ var (
 	maxLines = map[string]int{
 		"apps":      78_500,
 		"cmd":       12_400,
-		"consensus": 50_100,
+		"consensus": 50_150,
 		"contracts": 550,
 		"ledger":    27_050,
 		"node":      34_800,
