@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/binary"
@@ -60,7 +61,23 @@ type feed struct {
 	trimmed  atomic.Bool               // the standby needs WAL that the store lacks
 	follows  atomic.Bool               // the standby has caught up or advanced within stallNotice
 	xmin     atomic.Uint64             // of the standby's last feedback, with its epoch
+	resent   atomic.Pointer[walPlace]  // the furthest WAL that the standby has got again, before it can replay more
 	reported chan struct{}             // has a token after a message of the standby
+}
+
+// A walPlace is a position on a timeline.
+type walPlace struct {
+	timeline int
+	at       position
+}
+
+// noteSent notes that the standby has got the WAL from a place on. After a start and on a new timeline, it asks for its
+// segment from the beginning. That can take long if the log has it in many small pieces, and is progress, but only once.
+func (f *feed) noteSent(p walPlace) {
+	last := f.resent.Load()
+	if uint64(p.at) < f.replayed.Load() && (last == nil || cmp.Or(cmp.Compare(p.timeline, last.timeline), cmp.Compare(p.at, last.at)) > 0) {
+		f.resent.Store(new(p))
+	}
 }
 
 func newFeed(s *store) *feed { return &feed{store: s, reported: make(chan struct{}, 1)} }
@@ -186,6 +203,7 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 				return err
 			}
 			b.Send(streamMessage('w', wal, at, end))
+			f.noteSent(walPlace{id, at})
 			at += position(len(wal))
 			continue
 		}

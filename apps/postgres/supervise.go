@@ -318,6 +318,7 @@ func (t *attempt) trimToCheckpoint(ctx context.Context) error {
 // without progress. It counts calls instead of time, so a pause of the whole machine does no harm.
 func (t *attempt) standbyCheck(ctx context.Context) func() error {
 	var replayed uint64
+	var resent *walPlace
 	var waited, stalled time.Duration // since the last progress; of that, the time that no query excuses
 	var silent time.Duration          // before the first report, while the server replays its own files
 	return func() error {
@@ -331,6 +332,9 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		}
 		if waited, stalled = waited+poll, stalled+poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, waited, stalled = t.feed.replayed.Load(), 0, 0
+		}
+		if now := t.feed.resent.Load(); now != resent { // follows stays as it is, because the standby cannot yet take over
+			resent, stalled = now, min(stalled, stallNotice)
 		}
 		if t.feed.heard.Load() == nil {
 			silent += poll

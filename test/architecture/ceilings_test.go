@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_500,
+		"apps":      78_550,
 		"cmd":       12_400,
 		"consensus": 50_150,
 		"contracts": 550,
