@@ -75,7 +75,8 @@ type walPlace struct {
 // segment from the beginning. That can take long if the log has it in many small pieces, and is progress, but only once.
 func (f *feed) noteSent(p walPlace) {
 	last := f.resent.Load()
-	if uint64(p.at) < f.replayed.Load() && (last == nil || cmp.Or(cmp.Compare(p.timeline, last.timeline), cmp.Compare(p.at, last.at)) > 0) {
+	needed := cmp.Or(position(f.replayed.Load()), f.shownAt) // it reports 0 until it has its checkpoint, as after a rewind
+	if p.at < needed && (last == nil || cmp.Or(cmp.Compare(p.timeline, last.timeline), cmp.Compare(p.at, last.at)) > 0) {
 		f.resent.Store(new(p))
 	}
 }

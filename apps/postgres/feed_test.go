@@ -26,6 +26,8 @@ func TestResentWAL(t *testing.T) {
 		require.ErrorIs(t, f.send(ctx, pgproto3.NewBackend(nil, io.Discard), 1, begin), context.Canceled)
 		return f.resent.Load()
 	}
+	f.shownAt = begin + 100
+	require.Equal(t, &walPlace{1, begin}, stream(), "it has not yet found its checkpoint")
 	f.replayed.Store(uint64(begin + maxWALBytes + 100))
 	first := stream()
 	require.Equal(t, &walPlace{1, begin + maxWALBytes}, first)

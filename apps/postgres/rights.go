@@ -172,7 +172,12 @@ func (t *attempt) dismissClients(ctx context.Context) error {
 	}) == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return t.server.restart(ctx, syscall.SIGQUIT, func() error { t.feed.replayed.Store(0); t.feed.heard.Store(nil); return nil })
+	return t.server.restart(ctx, syscall.SIGQUIT, func() error {
+		t.feed.replayed.Store(0)
+		t.feed.heard.Store(nil)
+		t.feed.resent.Store(nil)
+		return nil
+	})
 }
 
 // clientOf returns the named client behind a connection of postgres_fdw, or nil. It asks the kernel for

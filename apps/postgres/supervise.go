@@ -333,7 +333,7 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		if waited, stalled = waited+poll, stalled+poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, waited, stalled = t.feed.replayed.Load(), 0, 0
 		}
-		if now := t.feed.resent.Load(); now != resent { // follows stays as it is, because the standby cannot yet take over
+		if now := t.feed.resent.Load(); now != resent { // no reason for a restart, but the standby does not yet follow
 			resent, stalled = now, min(stalled, stallNotice)
 		}
 		if t.feed.heard.Load() == nil {
