@@ -20,9 +20,9 @@ type ticker[T any] interface {
 	SetLogger(log.Logger)
 }
 
-// An adjustedTicker changes CometBFT's timeouts in two ways. They would grow with each round without a
+// An adjustedTicker changes CometBFT's timeouts in three ways. They would grow with each round without a
 // limit, so that after a night without a decision a single round would take a minute. And they know no sizes, so
-// that a large block would fail in round after round, and delay the revocation in it.
+// that a large block would fail in round after round, and delay the revocation in it. After a replay, one can be missing.
 type adjustedTicker[T any] struct {
 	ticker[T]
 	most    time.Duration
