@@ -205,7 +205,7 @@ func TestExpiredEvidence(t *testing.T) {
 	old := types.EvidenceList{shown(1, 0), shown(1, 1), shown(1, 2)}
 	late := *recent.(*types.DuplicateVoteEvidence)
 	late.VoteA, late.Timestamp = old[0].(*types.DuplicateVoteEvidence).VoteA, genesisTime // in no pool
-	state.ConsensusParams.Evidence.MaxBytes = 2 * int64(len(recent.Bytes())+8) // for two pieces
+	state.ConsensusParams.Evidence.MaxBytes = 2 * int64(len(recent.Bytes())+8)            // for two pieces
 	advance(2 + evidenceAgeBlocks)
 	for _, e := range old {
 		require.Error(t, pool.CheckEvidence(types.EvidenceList{e}))
