@@ -567,6 +567,13 @@ var table = []mutant{
 		test: "TestGuardDelays",
 	},
 	{
+		id: "comet-12", bug: "a member keeps a twin of the block that the others commit",
+		file: "consensus/comet/screen.go",
+		old:  `if !parts.HasHeader(state.ProposalBlockParts.Header()) {`,
+		new:  `if parts == nil {`,
+		test: "TestTwinBlocks",
+	},
+	{
 		id: "observer-1", bug: "an observer does not compare the digests of another node's entries with its own",
 		file: "consensus/observer/follow.go",
 		old:  `if err := e.Verify(digest); err != nil {`,
