@@ -223,7 +223,7 @@ func (c *testChain) BlockByNumber(ctx context.Context, number uint64) (*types.Bl
 		panic("a bug")
 	}
 	b, err := c.Ledger.BlockByNumber(ctx, number)
-	return orAbsent(c, b, err)
+	return orAbsent(ctx, c, b, err)
 }
 
 func (c *testChain) OldestState() uint64 { return c.oldest }
@@ -245,7 +245,7 @@ func (c *testChain) NextHeader(head *types.Header, now time.Time) *types.Header 
 func (c *testChain) SearchLogs(ctx context.Context, q index.LogQuery) ([]*types.Log, uint64, error) {
 	if c.stallAfter == 0 {
 		logs, next, err := c.Ledger.SearchLogs(ctx, q)
-		logs, err = orAbsent(c, logs, err)
+		logs, err = orAbsent(ctx, c, logs, err)
 		return logs, next, err
 	}
 	<-ctx.Done()
@@ -571,7 +571,7 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)
-	go func() { ended <- n.server.Run(ctx) }()
+	go func() { ended <- n.server.Run(context.WithValue(ctx, inBackground{}, true)) }()
 	go func() { ended <- n.server.rpc.Serve(ctx, port) }()
 	n.address, n.stop = l.Addr().String(), sync.OnceFunc(func() {
 		cancel()

@@ -29,9 +29,13 @@ func (c *testChain) failRead(n int64, err error) {
 	c.absent.Store(&err)
 }
 
-// orAbsent returns the result of a read, or the error of failRead.
-func orAbsent[T any](c *testChain, v T, err error) (none T, _ error) {
-	if absent := c.absent.Load(); absent != nil && c.goodReads.Add(-1) < 0 {
+// inBackground is a key in the context of Service.Run. Its goroutines read at times that no test controls: a hub
+// that starts late loads the head.
+type inBackground struct{}
+
+// orAbsent returns the result of a read, or the error of failRead. It neither counts nor fails a read in the background.
+func orAbsent[T any](ctx context.Context, c *testChain, v T, err error) (none T, _ error) {
+	if absent := c.absent.Load(); absent != nil && ctx.Value(inBackground{}) == nil && c.goodReads.Add(-1) < 0 {
 		return none, fmt.Errorf("a read: %w", *absent)
 	}
 	return v, err
@@ -39,32 +43,32 @@ func orAbsent[T any](c *testChain, v T, err error) (none T, _ error) {
 
 func (c *testChain) BlockByHash(ctx context.Context, hash common.Hash) (*types.Block, error) {
 	v, err := c.Ledger.BlockByHash(ctx, hash)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 func (c *testChain) ReceiptsByHash(ctx context.Context, hash common.Hash) (types.Receipts, error) {
 	v, err := c.Ledger.ReceiptsByHash(ctx, hash)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 func (c *testChain) Transaction(ctx context.Context, hash common.Hash) (*index.Included, error) {
 	v, err := c.Ledger.Transaction(ctx, hash)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 func (c *testChain) TransactionAt(ctx context.Context, block common.Hash, i uint64) (*types.Transaction, error) {
 	v, err := c.Ledger.TransactionAt(ctx, block, i)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 func (c *testChain) ReceiptAt(ctx context.Context, block common.Hash, i uint64) (*types.Receipt, error) {
 	v, err := c.Ledger.ReceiptAt(ctx, block, i)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 func (c *testChain) Outcome(ctx context.Context, e consensus.Entry) (ledger.Outcome, error) {
 	v, err := c.Ledger.Outcome(ctx, e)
-	return orAbsent(c, v, err)
+	return orAbsent(ctx, c, v, err)
 }
 
 // callsOf returns the combinations of those values that fit the parameters. An optional parameter is also null.
