@@ -72,7 +72,8 @@ type walPlace struct {
 }
 
 // noteSent notes that the standby has got the WAL from a place on. After a start and on a new timeline, it asks for its
-// segment from the beginning. That can take long if the log has it in many small pieces, and is progress, but only once.
+// segment from the beginning. That can take long if the log has it in many small pieces, and is progress, but only once
+// until it replays something.
 func (f *feed) noteSent(p walPlace) {
 	last := f.resent.Load()
 	needed := cmp.Or(position(f.replayed.Load()), f.shownAt) // it reports 0 until it has its checkpoint, as after a rewind

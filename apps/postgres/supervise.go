@@ -332,6 +332,7 @@ func (t *attempt) standbyCheck(ctx context.Context) func() error {
 		}
 		if waited, stalled = waited+poll, stalled+poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, waited, stalled = t.feed.replayed.Load(), 0, 0
+			t.feed.resent.Store(nil) // at a takeover, it asks for the same segment once more
 		}
 		if now := t.feed.resent.Load(); now != resent { // no reason for a restart, but the standby does not yet follow
 			resent, stalled = now, min(stalled, stallNotice)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -130,4 +131,31 @@ func TestStandbyMissesTwoLimits(t *testing.T) {
 	}
 	r.Start(r.Nodes[away])
 	r.expect(t, away, "(SELECT count(*) FROM t444) = 400000")
+}
+
+// slowFeed lets a standby wait two seconds for each MiB that the log had when the standby asked for it.
+var slowFeed = map[string][]string{"apps/postgres/feed.go": {
+	"b.Send(&pgproto3.CopyBothResponse{})", "b.Send(&pgproto3.CopyBothResponse{}); old := f.store.status().WAL.Whole",
+	"f.noteSent(walPlace{id, at})", "if f.noteSent(walPlace{id, at}); at < old { time.Sleep(2 * time.Second * time.Duration(len(wal)) >> 20) }",
+}}
+
+// TestSlowlyFedStandby: a standby gets its segment again after a restart, and twice more at a handover. Each time
+// takes longer than its node would wait for a stalled server.
+func TestSlowlyFedStandby(t *testing.T) {
+	testenv.Shard(t, "replication")
+	t.Parallel()
+	binary, r := process.Edited(t, slowFeed), newRig(t, nil, "--chain=false")
+	r.settle(t)
+	writer := r.writer(t)
+	slow := r.Nodes[(writer+1)%3]
+	r.exec(t, writer, "SELECT pg_switch_wal()")
+	r.exec(t, writer, "SELECT count(pg_logical_emit_message(true, 'x', repeat('x', 10000))) FROM generate_series(1, 1000)")
+	r.checkpoint(t)
+	slow.Terminate(t)
+	slow.Binary = binary
+	slow.Start()
+	r.settle(t)
+	r.handOver(t, (writer+2)%3)
+	r.settle(t)
+	require.NotContains(t, slow.Stderr(), "has replayed nothing")
 }
