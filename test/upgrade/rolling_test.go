@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -153,6 +154,10 @@ func (l *load) replaceServers(binary string) {
 	l.Binary = l.new
 }
 
+// lockTimeouts matches the warnings of a writer that has waited a second for a lock, and tries again. A slow
+// machine causes them. If a lock stayed, check would miss the messages of the outbox.
+var lockTimeouts = regexp.MustCompile(`(?m)^.*cannot publish.*SQLSTATE 55P03.*$`)
+
 // replace restarts members with a binary, as in docs/upgrade.md. After each restart, all members serve.
 func (l *load) replace(binary string, views []string, members ...*process.Replica) {
 	for _, r := range members {
@@ -163,7 +168,8 @@ func (l *load) replace(binary string, views []string, members ...*process.Replic
 			messages, _ := os.ReadFile(filepath.Join(r.Home, "local", "postgres", "postgresql.log")) // 1.0.0 has none
 			l.t.Logf("%s has taken %v to stop; its server's last messages:\n%s", r.Name, time.Since(begun), messages[max(0, len(messages)-4096):])
 		}
-		require.NotRegexp(l.t, "diverged|another history|application restored|cannot publish|cannot make the foreign", r.Stderr(), r.Name)
+		messages := lockTimeouts.ReplaceAllString(r.Stderr(), "")
+		require.NotRegexp(l.t, "diverged|another history|application restored|cannot publish|cannot make the foreign", messages, r.Name)
 		r.Binary = binary
 		l.Start(r)
 		l.awaitWrites()
