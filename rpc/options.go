@@ -35,7 +35,7 @@ type Options struct {
 	MaxTraceBytes    int           `setting:"trace_memory,bytes" range:"1KiB..2GiB" doc:"Memory for the traces in one answer; less than rpc.max_response."`
 	MaxTraces        int           `setting:"trace_results" range:"1..10000000" doc:"Traces that one trace_filter may return."`
 
-	// Version is the middle part of web3_clientVersion: "ledgerd/<Version>/linux-amd64/go1.26".
+	// Version is the middle part of web3_clientVersion: "ledgerd/<Version>/linux-amd64/go1.27".
 	Version string
 	// KeyStore has the accounts for which the node signs. Nil: none.
 	KeyStore KeyStore

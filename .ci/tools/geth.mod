@@ -2,7 +2,7 @@
 // Build with: go build -modfile=.ci/tools/geth.mod github.com/ethereum/go-ethereum/cmd/geth
 module ledgerd
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/ethereum/go-ethereum/cmd/geth
 

@@ -2,7 +2,7 @@
 // Run with: go tool -modfile=.ci/tools/gotestsum.mod gotestsum
 module ledgerd
 
-go 1.26.0
+go 1.27.0
 
 tool gotest.tools/gotestsum
 

@@ -80,7 +80,7 @@ func (v *View) create(db *sqlite3.Conn, t *table) error {
 	connect := func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*virtual, error) {
 		return &virtual{v, t}, db.DeclareVTab(t.declaration())
 	}
-	if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
+	if err := db.CreateModule(module, connect, connect); err != nil {
 		return err
 	}
 	create := fmt.Sprintf("CREATE VIRTUAL TABLE %s USING %s", path, sqlite3.QuoteIdentifier(module))

@@ -20,8 +20,7 @@ type rowTable struct {
 }
 
 func (r *Runtime) registerRows(f *Function, body func(*call) rows) error {
-	//nolint:staticcheck // its successor needs Go 1.27
-	return sqlite3.CreateModule(r.db, f.signature, nil, func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*rowTable, error) {
+	return r.db.CreateModule(f.signature, nil, func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*rowTable, error) {
 		columns := "place"
 		for i := range f.Columns {
 			columns += fmt.Sprintf(", c%d", i+1)

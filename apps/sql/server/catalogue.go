@@ -168,7 +168,7 @@ func (c *session) registerCatalogue(db *sqlite3.Conn) error {
 			}}, db.DeclareVTab("CREATE TABLE x(" + strings.Join(names, ", ") + ")")
 		}
 		module := strings.ReplaceAll(t.name, ".", "_")
-		if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
+		if err := db.CreateModule(module, connect, connect); err != nil {
 			return err
 		}
 		if err := db.Exec(fmt.Sprintf("CREATE VIRTUAL TABLE %s USING %s", t.name, module)); err != nil {

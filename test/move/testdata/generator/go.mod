@@ -1,6 +1,6 @@
 module ledgerd/test/move/testdata/generator
 
-go 1.26.8
+go 1.27.0
 
 require github.com/ethereum/go-ethereum v1.13.15
 
