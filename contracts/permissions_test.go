@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/big"
 	"math/rand/v2"
 	"os"
@@ -120,7 +121,7 @@ func TestPermissions(t *testing.T) {
 				var from string
 				d.ScanArgs(t, "from", &from)
 				var b strings.Builder
-				for _, line := range strings.Split(d.Input, "\n") {
+				for line := range strings.SplitSeq(d.Input, "\n") {
 					for _, out := range l.call(account(from), parseCall(line)) {
 						fmt.Fprintln(&b, out)
 					}
@@ -354,9 +355,7 @@ func (m *model) call(from common.Address, c call) []string {
 		return []string{restrictionsChanged(before, after, from)}
 	}
 	next := make(map[common.Address]uint64)
-	for a, f := range m.flags {
-		next[a] = f
-	}
+	maps.Copy(next, m.flags)
 	var lines []string
 	for i, a := range c.accounts {
 		before, after := next[a], c.bits[i]

@@ -132,8 +132,6 @@ func (d *devChain) verify() {
 	require.GreaterOrEqual(d.t, v.StateRoots, min(executed, 50)) // the tries of the newest states are kept
 }
 
-func ptr[T any](v T) *T { return &v }
-
 // TestCheats: each command changes the chain as its comment says. The same log makes the same chain
 // again: on a new node, after a clean stop and after a crash.
 func TestCheats(t *testing.T) {
@@ -149,7 +147,7 @@ func TestCheats(t *testing.T) {
 	require.EqualValues(t, 1000, d.balance(beef, d.CurrentHeader()))
 	require.EqualValues(t, 7, d.balance(beef, first))
 	amended := d.CurrentHeader()
-	d.do(cheat.Command{Change: &cheat.Settings{NextTime: ptr(first.Time + 5000)}})
+	d.do(cheat.Command{Change: &cheat.Settings{NextTime: new(first.Time + 5000)}})
 	require.Equal(t, first.Time+5000, d.mine().Time)
 	require.EqualValues(t, 1000, d.balance(beef, amended))
 	d.pay(0, 2)
@@ -225,7 +223,7 @@ func TestIdleBlocks(t *testing.T) {
 		last = number
 	}
 	require.NoError(t, d.VerifyState(t.Context()))
-	d.do(cheat.Command{RollBack: ptr(many - many/18)})
+	d.do(cheat.Command{RollBack: new(many - many/18)})
 	d.mine()
 	readable()
 	d.pay(0, 1)
@@ -355,7 +353,7 @@ func TestRandomCheats(t *testing.T) {
 				case 2:
 					d.do(cheat.Command{Set: map[common.Address]cheat.Account{account: {Balance: (*hexutil.Big)(big.NewInt(rng.Int64N(9)))}}})
 				case 3:
-					d.do(cheat.Command{Set: map[common.Address]cheat.Account{account: {Nonce: ptr(uint64(1)), Storage: map[common.Hash]common.Hash{word(): word()}}}})
+					d.do(cheat.Command{Set: map[common.Address]cheat.Account{account: {Nonce: new(uint64(1)), Storage: map[common.Hash]common.Hash{word(): word()}}}})
 				case 4:
 					_, err := d.Mine(t.Context(), cheat.Mine{Blocks: 1 + rng.Uint64N(20)*rng.Uint64N(20), Later: rng.Uint64N(100)})
 					require.NoError(t, err)
@@ -363,11 +361,11 @@ func TestRandomCheats(t *testing.T) {
 					snapshots = d.do(cheat.Command{Snapshot: true}).Snapshot + 1
 				case 7:
 					if snapshots > 0 {
-						d.do(cheat.Command{Revert: ptr(rng.Uint64N(snapshots))})
+						d.do(cheat.Command{Revert: new(rng.Uint64N(snapshots))})
 					}
 				case 8:
 					head := d.CurrentHeader().Number.Uint64()
-					d.do(cheat.Command{RollBack: ptr(head - min(head, rng.Uint64N(4)))})
+					d.do(cheat.Command{RollBack: new(head - min(head, rng.Uint64N(4)))})
 				case 9:
 					if rng.IntN(8) == 0 {
 						d.do(cheat.Command{Reset: true})

@@ -13,6 +13,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -363,12 +364,7 @@ func TestLogsAgainstScan(t *testing.T) {
 func scan(l *ledger.Ledger, q index.LogQuery) []*types.Log {
 	var found []*types.Log
 	contains := func(list []common.Hash, h common.Hash) bool {
-		for _, x := range list {
-			if x == h {
-				return true
-			}
-		}
-		return len(list) == 0
+		return len(list) == 0 || slices.Contains(list, h)
 	}
 	for n := q.From; n <= min(q.To, l.CurrentHeader().Number.Uint64()); n++ {
 		for _, r := range must(l.ReceiptsByHash(context.Background(), l.HeaderByNumber(n).Hash())) {

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"math/big"
 	"strings"
 	"testing"
@@ -196,9 +197,7 @@ func TestTracesMatchGoEthereum(t *testing.T) {
 
 			target := crypto.CreateAddress(alice.address, 6)
 			withCall := map[string]any{}
-			for k, v := range config {
-				withCall[k] = v
-			}
+			maps.Copy(withCall, config)
 			for _, args := range []map[string]any{
 				{"from": alice.address, "to": target, "value": "0x64", "gas": "0xf4240"},
 				{"from": alice.address, "to": emitter, "input": common.Hash{9}, "maxFeePerGas": "0x3b9aca00", "maxPriorityFeePerGas": "0x1", "gas": "0xf4240"},

@@ -2,6 +2,7 @@ package vm
 
 import (
 	"encoding/json"
+	"maps"
 	"math/big"
 	"testing"
 
@@ -101,9 +102,7 @@ func TestValidateAlloc(t *testing.T) {
 func TestRipemdWart(t *testing.T) {
 	code := program.New().Call(nil, ripemd, 0, 0, 0, 0, 0).Push0().Push0().Push0().Op(gethvm.CREATE).Bytes()
 	toucher, alloc := contractAt(code)
-	for a, account := range permissionsAlloc(contracts.RestrictDeploy, nil) {
-		alloc[a] = account
-	}
+	maps.Copy(alloc, permissionsAlloc(contracts.RestrictDeploy, nil))
 	c := newChain(t, alloc)
 	run := func(txs ...*types.Transaction) common.Hash {
 		st := c.state()

@@ -3,6 +3,7 @@ package vm
 import (
 	"context"
 	"crypto/ecdsa"
+	"maps"
 	"math/big"
 	"testing"
 
@@ -116,9 +117,7 @@ func newChainOn(tb testing.TB, scheme triedb.Config, alloc types.GenesisAlloc) *
 	for _, a := range []account{alice, bob, carol} {
 		genesis.Alloc[a.addr] = types.Account{Balance: new(big.Int).Mul(big.NewInt(1000), big.NewInt(params.Ether))}
 	}
-	for address, account := range alloc {
-		genesis.Alloc[address] = account
-	}
+	maps.Copy(genesis.Alloc, alloc)
 	require.NoError(tb, ValidateAlloc(genesis.Alloc))
 
 	db := rawdb.NewMemoryDatabase()

@@ -127,9 +127,7 @@ func TestRevertedPermissionChange(t *testing.T) {
 	caller, alloc := contractAt(program.New().
 		Mstore(storeData(contracts.RestrictionsSlot, contracts.RestrictSend), 0).
 		Call(nil, contracts.PermissionsAddress, 0, 0, 64, 0, 0).Push0().Push0().Op(gethvm.REVERT).Bytes())
-	for address, account := range permissionsAlloc(0, nil) {
-		alloc[address] = account
-	}
+	maps.Copy(alloc, permissionsAlloc(0, nil))
 	c := newChain(t, alloc)
 	res := c.block(alice.call(0, caller, 200_000, nil), alice.transfer(1, bob.addr))
 	require.Empty(t, res.Skipped)
@@ -169,9 +167,7 @@ func TestFactories(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			factory, alloc := contractAt(code)
 			for _, more := range []types.GenesisAlloc{innerFactory, permissionsAlloc(contracts.RestrictDeploy, map[account]uint64{alice: contracts.FlagDeploy})} {
-				for address, account := range more {
-					alloc[address] = account
-				}
+				maps.Copy(alloc, more)
 			}
 			c := newChain(t, alloc)
 			first, last := alice.transfer(0, bob.addr), bob.transfer(0, carol.addr)
@@ -228,9 +224,7 @@ func TestGuardDoesNotOverreach(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			address, alloc := contractAt(code)
-			for a, account := range permissionsAlloc(contracts.RestrictDeploy, nil) {
-				alloc[a] = account
-			}
+			maps.Copy(alloc, permissionsAlloc(contracts.RestrictDeploy, nil))
 			open := newChain(t, func() types.GenesisAlloc { _, a := contractAt(code); return a }())
 			restricted := newChain(t, alloc)
 			tx := bob.call(0, address, 1_000_000, nil)
@@ -245,9 +239,7 @@ func TestGuardDoesNotOverreach(t *testing.T) {
 // Under the rules of 1.0, only the sender of a set-code transaction needs permission, not the authorities.
 func TestPermissionsOfSponsors(t *testing.T) {
 	address, alloc := contractAt([]byte{0})
-	for a, account := range permissionsAlloc(contracts.RestrictSend, map[account]uint64{alice: contracts.FlagSend}) {
-		alloc[a] = account
-	}
+	maps.Copy(alloc, permissionsAlloc(contracts.RestrictSend, map[account]uint64{alice: contracts.FlagSend}))
 	c := newChain(t, alloc)
 	c.limits.Legacy = true
 	auth, err := types.SignSetCode(bob.key, types.SetCodeAuthorization{Address: address})
@@ -306,9 +298,7 @@ func TestRandomSkippedPrograms(t *testing.T) {
 		contract := alloc[address]
 		contract.Balance, contract.Storage = big.NewInt(1000), map[common.Hash]common.Hash{{31: 1}: {31: 1}, {31: 2}: {31: 2}}
 		alloc[address] = contract
-		for a, account := range permissionsAlloc(contracts.RestrictDeploy, map[account]uint64{alice: contracts.FlagDeploy}) {
-			alloc[a] = account
-		}
+		maps.Copy(alloc, permissionsAlloc(contracts.RestrictDeploy, map[account]uint64{alice: contracts.FlagDeploy}))
 		if i%2 == 0 {
 			alloc[ripemd] = types.Account{Balance: common.Big1}
 		}

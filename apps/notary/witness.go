@@ -82,15 +82,15 @@ var (
 )
 
 func parseWitness(name, value string) (witness, error) {
-	i := strings.LastIndex(value, ",")
-	if i < 0 || !witnessName.MatchString(name) {
+	text, member, found := strings.CutLast(value, ",")
+	if !found || !witnessName.MatchString(name) {
 		return witness{}, errors.New("want witness.NAME=KEY,MEMBER with a NAME of lower-case letters, digits and dashes")
 	}
-	key, err := receipt.ParseWitnessKey(value[:i])
-	if err != nil || !witnessKey.MatchString(value[:i]) || strings.HasPrefix(key.Name(), "ledgerd/") {
+	key, err := receipt.ParseWitnessKey(text)
+	if err != nil || !witnessKey.MatchString(text) || strings.HasPrefix(key.Name(), "ledgerd/") {
 		return witness{}, errors.New("want the witness's verifier key for cosignature/v1, such as witness.example.com+1a2b3c4d+BH…, before the comma")
 	}
-	return witness{name, key, value[i+1:]}, nil
+	return witness{name, key, member}, nil
 }
 
 // parseWitnesses returns the valid witnesses by ascending name, and the last error.

@@ -60,10 +60,9 @@ func (s *source) readSnapshot(text []byte) error {
 		acls[id] = r.ACLs()
 	}
 	for path := r.String(); path != "/" && r.Err() == nil; path = r.String() { // the root's path is empty
-		s.put(orRoot(path), &node{data: r.Buffer(), acl: acls[r.Long()], stat: stat{
+		s.put(orRoot(path), &node{data: r.Buffer(), acl: acls[r.Long()],
 			Czxid: r.Long(), Mzxid: r.Long(), Ctime: r.Long(), Mtime: r.Long(),
-			Version: r.Int(), Created: r.Int(), Aversion: r.Int(), Owner: r.Long(), Pzxid: r.Long(),
-		}})
+			Version: r.Int(), Created: r.Int(), Aversion: r.Int(), Owner: r.Long(), Pzxid: r.Long()})
 	}
 	sum := adler32.Checksum(text[:len(text)-len(r.Rest())])
 	if r.Long() != int64(sum) || r.Err() != nil {
@@ -154,7 +153,7 @@ func (p replayer) apply(op jute.Op, r *jute.Reader) error {
 
 func (p replayer) create(op jute.Op, r *jute.Reader) {
 	path := r.String()
-	n := &node{data: slices.Clone(r.Buffer()), acl: r.ACLs(), stat: stat{Czxid: p.zxid, Mzxid: p.zxid, Pzxid: p.zxid, Ctime: p.unix, Mtime: p.unix}}
+	n := &node{data: slices.Clone(r.Buffer()), acl: r.ACLs(), Czxid: p.zxid, Mzxid: p.zxid, Pzxid: p.zxid, Ctime: p.unix, Mtime: p.unix}
 	if op == jute.OpCreateContainer {
 		n.Owner = containerOwner
 	} else if op != jute.OpCreateTTL && r.Bool() {

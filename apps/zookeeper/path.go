@@ -20,11 +20,11 @@ func isSpecial(path string) bool {
 // split returns the path of the parent, "" for a node below the root, and the node's name. ok is
 // false if there is no slash, or a null character.
 func split(path string) (parent, name string, ok bool) {
-	i := strings.LastIndexByte(path, '/')
-	if i < 0 || strings.IndexByte(path, 0) >= 0 {
+	parent, name, ok = strings.CutLast(path, "/")
+	if !ok || strings.IndexByte(path, 0) >= 0 {
 		return "", "", false
 	}
-	return path[:i], path[i+1:], true
+	return parent, name, true
 }
 
 // orRoot returns the path of a node for a parent that split has returned.

@@ -130,8 +130,8 @@ func (t *transaction) multi(parts []jute.Change) []Result {
 }
 
 func (t *transaction) rollBack() {
-	for i := len(t.undo) - 1; i >= 0; i-- {
-		t.undo[i]()
+	for _, v := range slices.Backward(t.undo) {
+		v()
 	}
 	t.undo, t.events = nil, nil
 }
@@ -199,7 +199,7 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	case parent.ephemeral():
 		return "", s, jute.NoChildrenForEphemerals
 	}
-	n := &node{data: slices.Clone(c.Data), acl: acl, holder: t.sender.Holder, changed: t.now, stat: stat{Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}}
+	n := &node{data: slices.Clone(c.Data), acl: acl, holder: t.sender.Holder, changed: t.now, Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}
 	t.change(orRoot(above), parent, func() { parent.Created, parent.Pzxid = parent.Created+1, t.zxid })
 	t.payChange(path, n)
 	t.touch(path)

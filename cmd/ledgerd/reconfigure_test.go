@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -167,9 +168,7 @@ func (n *fakeNode) step() map[string]any {
 	end := func(stage, reason string) {
 		n.answer["stage"], n.answer["running"], n.answer["error"] = stage, false, reason
 	}
-	for k, v := range fakeStages[min(stage, len(fakeStages)-1)] {
-		n.answer[k] = v
-	}
+	maps.Copy(n.answer, fakeStages[min(stage, len(fakeStages)-1)])
 	switch {
 	case n.mode == "unready" && stage == 1:
 		end("abandoned", "1 of the next members are ready, it takes 2\nbank-c does not answer")

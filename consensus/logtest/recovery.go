@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -57,9 +58,7 @@ func (a *acks) snapshot() map[consensus.RecordID]consensus.LSN {
 	a.Lock()
 	defer a.Unlock()
 	m := make(map[consensus.RecordID]consensus.LSN, len(a.at))
-	for id, lsn := range a.at {
-		m[id] = lsn
-	}
+	maps.Copy(m, a.at)
 	return m
 }
 

@@ -112,12 +112,7 @@ func (i *inbox) has(frame string) func() bool {
 	return func() bool {
 		i.Lock()
 		defer i.Unlock()
-		for _, f := range i.frames {
-			if f == frame {
-				return true
-			}
-		}
-		return false
+		return slices.Contains(i.frames, frame)
 	}
 }
 

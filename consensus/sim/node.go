@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"ledgerd/consensus"
@@ -469,11 +470,11 @@ func (n *node) ask(seg consensus.Segment) {
 		}, func(v any, err error) {
 			left--
 			ends, _ := v.([][]byte)
-			for i := len(ends) - 1; i >= 0; i-- {
-				if ends[i] == nil {
+			for i, end := range slices.Backward(ends) {
+				if end == nil {
 					continue
 				}
-				end, err := consensus.DecodeSegmentEnd(ends[i])
+				end, err := consensus.DecodeSegmentEnd(end)
 				n.w.must(err, "%v is told the end of epoch %d", n, about[i].Epoch)
 				ended, down := n.ended(about[i], end)
 				if down {

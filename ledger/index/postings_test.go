@@ -17,7 +17,7 @@ func TestPostingsTellValuesApart(t *testing.T) {
 		require.Empty(t, seen[p], "%s has the posting of", what)
 		seen[p] = what
 	}
-	for i := int64(0); i < 1000; i++ {
+	for i := range int64(1000) {
 		n := big.NewInt(i)
 		add("number "+n.String(), topicPosting(1, common.BigToHash(n)))
 		add("string "+n.String(), topicPosting(1, common.Hash(common.RightPadBytes([]byte("s"+n.String()+"."), 32))))

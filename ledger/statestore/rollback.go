@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/ethdb"
 
@@ -108,9 +109,9 @@ func (s *Store) rollBackSome(to uint64) error {
 // earlier values that the blocks added.
 func (s *Store) restore(batch ethdb.Batch, blocks []undone, withNodes bool) error {
 	restored := make(map[string]struct{})
-	for i := len(blocks) - 1; i >= 0; i-- {
-		for _, key := range blocks[i].keys {
-			old := earlierKey(key, blocks[i].number)
+	for _, block := range slices.Backward(blocks) {
+		for _, key := range block.keys {
+			old := earlierKey(key, block.number)
 			if err := batch.Delete(old); err != nil {
 				return err
 			}
@@ -120,7 +121,7 @@ func (s *Store) restore(batch ethdb.Batch, blocks []undone, withNodes bool) erro
 			restored[string(key)] = struct{}{}
 			value, err := s.kv.Get(old)
 			if err != nil {
-				return fmt.Errorf("%w: the value of %x before block %d: %w", consensus.ErrCorrupt, key, blocks[i].number, err)
+				return fmt.Errorf("%w: the value of %x before block %d: %w", consensus.ErrCorrupt, key, block.number, err)
 			}
 			if len(value) == 0 {
 				err = batch.Delete(key)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -80,17 +81,13 @@ func (w *world) next() []step {
 		last = w.states[n-1]
 	}
 	now := make(map[common.Address]values, len(last))
-	for a, v := range last {
-		now[a] = v
-	}
-	steps := []step{{address: common.Address{1}, values: values{nonce: uint64(len(w.states)) + 1}}}
+	maps.Copy(now, last)
+	steps := []step{{address: common.Address{1}, nonce: uint64(len(w.states)) + 1}}
 	for range 1 + w.rng.IntN(6) {
 		a := address(w.rng.IntN(w.accounts))
 		v, old := now[a], now[a].slots
 		v.slots = make(map[common.Hash]common.Hash)
-		for k, value := range old {
-			v.slots[k] = value
-		}
+		maps.Copy(v.slots, old)
 		s := step{address: a}
 		switch {
 		case w.wipes && w.rng.IntN(8) == 0:

@@ -281,7 +281,7 @@ func TestDamagedFile(t *testing.T) {
 		require.ErrorIs(t, err, ErrBad, append([]any{format}, args...)...)
 	}
 	step := max(len(good)/300, 1)
-	for at := 0; at < len(good); at++ {
+	for at := range good {
 		begin := at < lengthBytes+80 || at >= lengthBytes+state && at < lengthBytes+state+ledgerHeader
 		if !begin && at < len(good)-sha256.Size && at%step != 0 {
 			continue

@@ -119,7 +119,7 @@ var zippers = sync.Pool{New: func() any {
 
 // acceptsGzip reads Accept-Encoding (RFC 9110 §12.5.3).
 func acceptsGzip(values []string) bool {
-	for _, part := range strings.Split(strings.Join(values, ","), ",") {
+	for part := range strings.SplitSeq(strings.Join(values, ","), ",") {
 		coding, weight, _ := strings.Cut(part, ";")
 		if coding = strings.TrimSpace(coding); coding != "gzip" && coding != "*" {
 			continue

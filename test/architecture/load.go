@@ -82,8 +82,7 @@ func list(dir string, args ...string) ([]*pkg, error) {
 	cmd.Dir = dir
 	out, err := cmd.Output()
 	if err != nil {
-		var failed *exec.ExitError
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 			err = fmt.Errorf("%w: %s", err, failed.Stderr)
 		}
 		return nil, fmt.Errorf("go list: %w", err)

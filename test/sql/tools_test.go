@@ -48,8 +48,7 @@ func parameters(t *testing.T, c *pgconn.PgConn, d *datadriven.TestData) (values 
 
 // answer returns the rows of a result, the tag of an empty result, or the error.
 func answer(t *testing.T, d *datadriven.TestData, r *pgconn.Result) string {
-	var refused *pgconn.PgError
-	if errors.As(r.Err, &refused) {
+	if refused, ok := errors.AsType[*pgconn.PgError](r.Err); ok {
 		return refused.Code + " " + refused.Message
 	}
 	require.NoError(t, r.Err)

@@ -19,7 +19,7 @@ import (
 func TestParseResourceRights(t *testing.T) {
 	const text = "kv:read,t:admin:topic/*,t:read:group/a:b/c,t:write:topic/billing.*"
 	require.Equal(t, text, rights(t, text).String())
-	for _, bad := range strings.Fields(`t:read: t:read:topic t:read:topic/ t:read:/a t:read:* t:read:*/a t:read:topic/a*b
+	for bad := range strings.FieldsSeq(`t:read: t:read:topic t:read:topic/ t:read:/a t:read:* t:read:*/a t:read:topic/a*b
 		t:read:topic/** t:read:topic/é t::topic/a t:raw:topic/a :read:topic/a *:read:topic/a log:read:topic/a
 		access:read:topic/a metrics:read:topic/a rpc:read:topic/a t:read:topic/` + strings.Repeat("a", 256)) {
 		_, err := access.ParseRights(bad)

@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -29,10 +30,8 @@ type Token struct {
 
 // Is reports whether the token is one of these keywords, names without quotes, or symbols.
 func (t Token) Is(texts ...string) bool {
-	for _, s := range texts {
-		if t.Text == s {
-			return t.Kind == Word || t.Kind == Symbol
-		}
+	if slices.Contains(texts, t.Text) {
+		return t.Kind == Word || t.Kind == Symbol
 	}
 	return false
 }

@@ -169,8 +169,7 @@ func perform(t *testing.T, conn *pgconn.PgConn, sql string) string {
 			fmt.Fprintln(&out, strings.Join(values, " | "))
 		}
 	}
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
 		fmt.Fprintf(&out, "%s %s\n", refused.Code, refused.Message)
 	} else {
 		require.NoError(t, err)

@@ -100,9 +100,9 @@ func (f *devForkFlags) parse(flags *pflag.FlagSet) (given bool, err error) {
 		return false, nil
 	}
 	url := f.urls[0]
-	if at := strings.LastIndex(url, "@"); at >= 0 {
-		if number, err := strconv.ParseUint(url[at+1:], 10, 63); err == nil {
-			if url = url[:at]; !given {
+	if before, block, found := strings.CutLast(url, "@"); found {
+		if number, err := strconv.ParseUint(block, 10, 63); err == nil {
+			if url = before; !given {
 				f.number, given = int64(number), true
 			}
 		}

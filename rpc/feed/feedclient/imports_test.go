@@ -13,7 +13,7 @@ import (
 func TestNothingOfTheNode(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	require.NoError(t, err)
-	for _, name := range strings.Fields(string(out)) {
+	for name := range strings.FieldsSeq(string(out)) {
 		require.False(t, strings.HasPrefix(name, path.Dir("ledgerd/rpc")+"/") && !strings.HasPrefix(name, "ledgerd/rpc/feed/"), "imports %s", name)
 		require.NotContains(t, name, "pebble")
 		require.NotContains(t, name, "go-ethereum/core")

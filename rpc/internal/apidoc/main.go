@@ -164,7 +164,7 @@ func (doc *Document) addTypes(pkg string, d *ast.GenDecl) {
 // text joins the lines of each paragraph of a comment.
 func text(c *ast.CommentGroup) string {
 	var paragraphs []string
-	for _, p := range strings.Split(c.Text(), "\n\n") {
+	for p := range strings.SplitSeq(c.Text(), "\n\n") {
 		if p = strings.Join(strings.Fields(p), " "); p != "" {
 			paragraphs = append(paragraphs, p)
 		}

@@ -159,7 +159,7 @@ func (s *Server) Signal(t testing.TB, signal syscall.Signal) {
 	parent, _, _ := strings.Cut(string(lock), "\n")
 	send(parent)
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%s/task/%[1]s/children", parent))
-	for _, child := range strings.Fields(string(children)) {
+	for child := range strings.FieldsSeq(string(children)) {
 		send(child)
 	}
 }

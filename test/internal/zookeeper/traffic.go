@@ -112,8 +112,7 @@ type (
 func (c *client) run(ctx context.Context) {
 	for ctx.Err() == nil && c.err == nil {
 		err := c.step()
-		var broken promise
-		if errors.As(err, &broken) {
+		if _, ok := errors.AsType[promise](err); ok {
 			c.err = fmt.Errorf("session %d at %s: %w", c.id, c.servers[c.server%len(c.servers)], err)
 		} else if err != nil {
 			c.server++
