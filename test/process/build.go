@@ -15,6 +15,7 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/mod/modfile"
 )
 
 // Binary returns the path of bin/ledgerd, which all tests share. The first call builds the binary
@@ -63,7 +64,8 @@ func Edited(t testing.TB, edits map[string][]string) string {
 const FirstRelease = "c4524cc80577b04ad58f136b5399af70c5cce1d4"
 
 // Release returns the ledgerd of an earlier commit, which it builds once and keeps in bin. It needs git,
-// and a clone that has the commit.
+// and a clone that has the commit. The go command fetches the version of Go that the commit's go.mod names,
+// because the standard library, such as its JSON and TLS, is a part of what two releases must agree on.
 func Release(t testing.TB, commit string) string {
 	t.Helper()
 	root, binary := filepath.Dir(Bin(t, "")), Bin(t, "ledgerd-"+commit)
@@ -80,8 +82,18 @@ func Release(t testing.TB, commit string) string {
 		out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
 		require.NoError(t, err, "%s(a shallow clone needs `git fetch --unshallow`)", out)
 	}
-	_, err := goCommand(dir, "build", "-trimpath", "-buildvcs=false", "-o", binary+".new", "./cmd/ledgerd") // without its path, the build cache finds it
+	text, err := os.ReadFile(filepath.Join(dir, "go.mod"))
 	require.NoError(t, err)
+	module, err := modfile.Parse("go.mod", text, nil)
+	require.NoError(t, err)
+	toolchain := "go" + module.Go.Version
+	if module.Toolchain != nil {
+		toolchain = module.Toolchain.Name
+	}
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary+".new", "./cmd/ledgerd") // without its path, the build cache finds it
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOTOOLCHAIN="+toolchain)
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
 	require.NoError(t, os.Rename(binary+".new", binary))
 	return binary
 }
