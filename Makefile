@@ -151,7 +151,7 @@ endif
 notary-programs: bin/notary/litewitness
 
 bin/notary/litewitness:
-	GOBIN=$(CURDIR)/$(@D) $(GO) install $(patsubst %,filippo.io/torchwood/cmd/%@v0.9.0,witnessctl litewitness)
+	GOBIN=$(CURDIR)/$(@D) $(GO) install $(patsubst %,filippo.io/torchwood/cmd/%@v0.11.0,witnessctl litewitness)
 
 # The libraries that test/postgres uses have a Go module and an npm package of their own.
 .PHONY: postgres-programs

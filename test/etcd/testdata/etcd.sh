@@ -3,7 +3,7 @@
 # network that the first member makes. The networks follow each other on the ports that the file base-port names.
 set -eu
 ledgerd=$(dirname "$0")/ledgerd
-[[ ${1-} != --version ]] || { echo "etcd Version: 3.7.4"; exit; }
+[[ ${1-} != --version ]] || { echo "etcd Version: 3.7.5"; exit; }
 declare -A flag
 while (($#)); do
   if [[ $1 == --*=* ]]; then
