@@ -212,7 +212,7 @@ bin/web3j/.ledgerd-installed: test/enterprise/programs/pom.xml
 bin/debezium/.ledgerd-installed: test/postgres/programs/debezium/pom.xml
 $(patsubst %,bin/%/.ledgerd-installed,kafka-streams flink kafka/mirror kafka/libs zookeeper web3j debezium):
 	rm -rf $(@D)
-	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
+	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@
 
 bin/python/.ledgerd-installed: test/enterprise/programs/requirements.txt
