@@ -1,4 +1,3 @@
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.File;
 import java.math.BigInteger;
 import java.util.*;
@@ -14,6 +13,7 @@ import org.web3j.protocol.core.methods.response.TransactionReceipt;
 import org.web3j.protocol.http.HttpService;
 import org.web3j.tx.*;
 import org.web3j.tx.gas.*;
+import tools.jackson.databind.ObjectMapper;
 
 /** Uses a token with web3j's defaults. Arguments: the URL, a private key, and the token's artifact. */
 public class UseWeb3j {
@@ -41,7 +41,7 @@ public class UseWeb3j {
 
   public static void main(String[] args) {
     try {
-      run(Web3j.build(new HttpService(args[0])), Credentials.create(args[1]), new ObjectMapper().readTree(new File(args[2])).get("bytecode").asText());
+      run(Web3j.build(new HttpService(args[0])), Credentials.create(args[1]), new ObjectMapper().readTree(new File(args[2])).get("bytecode").asString());
       System.exit(0);
     } catch (Throwable e) {
       e.printStackTrace();

@@ -4,11 +4,10 @@
   <artifactId>programs</artifactId>
   <version>0</version>
   <dependencies>
-    <!-- The last release for Java 17, which Debian 12 has. -->
     <dependency>
       <groupId>org.web3j</groupId>
       <artifactId>core</artifactId>
-      <version>4.12.3</version>
+      <version>6.1.0</version>
     </dependency>
   </dependencies>
 </project>
