@@ -17,10 +17,16 @@
       <artifactId>kafka-tools</artifactId>
       <version>${kafka}</version>
     </dependency>
+    <!-- The libraries above would bring version 1.7 of the API, which does not find this logger. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>

@@ -14,10 +14,16 @@
       <artifactId>connect-runtime</artifactId>
       <version>4.4.0</version>
     </dependency>
+    <!-- The libraries above would bring version 1.7 of the API, which does not find this logger. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>
