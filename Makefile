@@ -155,17 +155,12 @@ bin/notary/litewitness:
 
 # The libraries that test/postgres uses have a Go module and an npm package of their own.
 .PHONY: postgres-programs
-postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),$(addprefix bin/postgres/,python rails suites))
+postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),$(addprefix bin/postgres/,python/.ledgerd-installed rails suites))
 	cd test/postgres/programs && $(GO) build -o $(CURDIR)/bin/postgres/ ./gorm ./goose
 
 test/postgres/programs/node_modules/.ledgerd-installed: test/postgres/programs/package-lock.json
 	cd test/postgres/programs && $(NPM_CI)
 	touch $@
-
-bin/postgres/python: test/postgres/programs/requirements.txt
-	rm -rf $@ && python3 -m venv --clear $@.env
-	$@.env/bin/pip install -q --no-deps --target $@ -r $<
-	rm -r $@.env
 
 # The suites belong to one minor version of PostgreSQL, so an update of its package fetches them again.
 bin/postgres/suites: $(wildcard /var/lib/dpkg/info/postgresql-[1-9][0-9].list)
@@ -174,7 +169,7 @@ bin/postgres/rails bin/postgres/suites: test/postgres/programs/fetch
 
 # The clients of Kafka, and the tests of franz-go, have a Go module and an npm package of their own.
 .PHONY: kafka-programs
-kafka-programs: node-present test/kafka/programs/node_modules/.ledgerd-installed
+kafka-programs: node-present test/kafka/programs/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),bin/kafka/python/.ledgerd-installed)
 	cd test/kafka/programs && $(GO) build -o $(CURDIR)/bin/kafka/ ./kafka-go ./sarama
 	cd test/kafka/programs && $(GO) test -c -vet=off -o $(CURDIR)/bin/kafka/kgo github.com/twmb/franz-go/pkg/kgo
 
@@ -182,9 +177,9 @@ test/kafka/programs/node_modules/.ledgerd-installed: test/kafka/programs/package
 	cd test/kafka/programs && $(NPM_CI)
 	touch $@
 
-# web3j from Maven Central, web3.py with Ape from PyPI, and Ponder with OpenZeppelin's contracts from npm.
+# web3j from Maven Central, web3.py and Ape from PyPI, and Ponder with OpenZeppelin's contracts from npm.
 .PHONY: enterprise-programs
-enterprise-programs: node-present bin/web3j/.ledgerd-installed bin/python/.ledgerd-installed test/enterprise/programs/chain/node_modules/.ledgerd-installed
+enterprise-programs: node-present bin/web3j/.ledgerd-installed bin/python/.ledgerd-installed bin/ape/.ledgerd-installed test/enterprise/programs/chain/node_modules/.ledgerd-installed
 
 test/enterprise/programs/chain/node_modules/.ledgerd-installed: test/enterprise/programs/chain/package-lock.json
 	cd test/enterprise/programs/chain && $(NPM_CI)
@@ -215,7 +210,13 @@ $(patsubst %,bin/%/.ledgerd-installed,kafka-streams flink kafka/mirror kafka/lib
 	mvn -B -q -f $< org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory=$(CURDIR)/$(@D)
 	touch $@
 
+# Ape needs an older web3.py, so it has its own environment. .python-version names 3.14, because
+# ckzg (for both) and pandas 2 (for Ape) have no wheels for Python 3.15 yet.
 bin/python/.ledgerd-installed: test/enterprise/programs/requirements.txt
+bin/ape/.ledgerd-installed: test/enterprise/programs/requirements-ape.txt
+bin/postgres/python/.ledgerd-installed: test/postgres/programs/requirements.txt
+bin/kafka/python/.ledgerd-installed: test/kafka/programs/requirements.txt
+$(patsubst %,bin/%/.ledgerd-installed,python ape postgres/python kafka/python):
 	python3 -m venv --clear $(@D)
 	$(@D)/bin/pip install -q --no-deps -r $<
 	touch $@

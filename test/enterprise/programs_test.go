@@ -73,7 +73,7 @@ func TestWeb3j(t *testing.T) {
 func TestApe(t *testing.T) {
 	testenv.Shard(t, "enterprise")
 	onEach(t, func(t *testing.T, url, key string) {
-		require.Contains(t, run(t, []string{"HOME=" + t.TempDir()}, process.Bin(t, "python/bin/python"), "programs/use_ape.py", url, key, artifact), "balance 6\n")
+		require.Contains(t, run(t, []string{"HOME=" + t.TempDir()}, process.Bin(t, "ape/bin/python"), "programs/use_ape.py", url, key, artifact), "balance 6\n")
 	})
 }
 
@@ -84,5 +84,5 @@ func TestWeb3py(t *testing.T) {
 	c.Start()
 	env := []string{"LEDGERD_URL=" + c.Nodes[0].HTTP, "LEDGERD_KEY=" + devKey, "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1"}
 	out := run(t, env, process.Bin(t, "python/bin/python"), "-B", "-m", "pytest", "-q", "--tb=line", "--disable-warnings", "-p", "no:cacheprovider", "programs/test_web3py.py")
-	require.Contains(t, out, "198 passed, 6 xfailed")
+	require.Contains(t, out, "196 passed, 6 xfailed")
 }

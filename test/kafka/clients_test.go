@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -222,6 +221,5 @@ func kcat(t *testing.T) []string {
 
 func confluent(t *testing.T) []string {
 	testenv.ShardOnly(t)
-	conda := cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda"))
-	return []string{testenv.Need(t, filepath.Join(conda, "bin", "python")), "programs/confluent.py"}
+	return []string{testenv.Need(t, process.Bin(t, "kafka/python/bin/python")), "programs/confluent.py"}
 }

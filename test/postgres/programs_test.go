@@ -120,11 +120,10 @@ func (s *site) testRailsSchema(t *testing.T) {
 
 // django is Debian's version with psycopg2, and in the shard a current one with psycopg 3.
 func django(t *testing.T) []string {
-	command := python("django/main.py", "django")(t)
 	if testenv.Long() {
-		return append([]string{"env", "PYTHONPATH=" + needMade(t, process.Bin(t, "postgres/python"))}, command...)
+		return []string{needMade(t, process.Bin(t, "postgres/python/bin/python")), "programs/django/main.py"}
 	}
-	return command
+	return python("django/main.py", "django")(t)
 }
 
 func python(script, module string) func(*testing.T) []string {
