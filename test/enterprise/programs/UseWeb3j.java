@@ -52,8 +52,8 @@ public class UseWeb3j {
   static void run(Web3j web3j, Credentials account, String code) throws Exception {
     var manager = new RawTransactionManager(web3j, account, web3j.ethChainId().send().getChainId().longValue());
     var token = Token.deploy(web3j, manager, code);
-    // The block is empty, because web3j cannot serialise the hashes or the legacy transactions of any node.
-    new ObjectMapper().writeValueAsString(web3j.ethGetBlockByNumber(DefaultBlockParameterName.EARLIEST, true).send().getBlock());
+    // Jackson calls every getter of the deployment's block, and a getter throws if its field is missing.
+    new ObjectMapper().writeValueAsString(web3j.ethGetBlockByHash(token.getTransactionReceipt().get().getBlockHash(), true).send().getBlock());
 
     // A listener has handled the deployment, and resumes after it.
     var heard = new LinkedBlockingQueue<String>();
