@@ -481,5 +481,5 @@ clean: ## remove what was built and fetched
 
 .PHONY: node-present
 node-present:
-	@command -v node >/dev/null && command -v npm >/dev/null || { echo 'error: Node 20 or newer and npm are needed for the client acceptance and for the contracts; `make test` and `make build` do not need them' >&2; exit 1; }
-	@node -e 'if (parseInt(process.versions.node) < 20) { console.error(`error: Node 20 or newer is needed, this is $${process.version}`); process.exit(1) }'
+	@command -v node >/dev/null && command -v npm >/dev/null || { echo 'error: Node 26 or newer and npm are needed for the client acceptance and for the contracts; `make test` and `make build` do not need them' >&2; exit 1; }
+	@node -e 'if (parseInt(process.versions.node) < 26) { console.error(`error: Node 26 or newer is needed, this is $${process.version}`); process.exit(1) }'
