@@ -86,7 +86,7 @@ feed: feed-client ## the TypeScript client of the feed
 	@cd web/feed && $(call npmtest,feed) test
 
 .PHONY: clients
-clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),test/clients/hardhat2/node_modules/.ledgerd-installed geth) ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
+clients: client-programs build feed-client test/clients/hardhat/node_modules/.ledgerd-installed $(if $(LEDGERD_SCALE),test/clients/hardhat2/node_modules/.ledgerd-installed geth) ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
 	@cd test/clients && $(if $(LEDGERD_SCALE),GETH=$(CURDIR)/bin/geth) $(call npmtest,clients) test
 
 .PHONY: client-programs
@@ -96,9 +96,8 @@ test/clients/node_modules/.ledgerd-installed: test/clients/package-lock.json
 	cd test/clients && $(NPM_CI) --omit=dev
 	touch $@
 
-# Hardhat is installed by the Node that it runs on: npm leaves out the parts of it that do not go with an older one.
-test/clients/hardhat/node_modules/.ledgerd-installed: test/clients/hardhat/package-lock.json test/clients/node_modules/.ledgerd-installed
-	cd test/clients/hardhat && newer=$$(node ../newer-node.mjs) && PATH=$${newer:+$$newer:}$$PATH $(NPM_CI)
+test/clients/hardhat/node_modules/.ledgerd-installed: test/clients/hardhat/package-lock.json
+	cd test/clients/hardhat && $(NPM_CI)
 	touch $@
 
 test/clients/hardhat2/node_modules/.ledgerd-installed: test/clients/hardhat2/package-lock.json

@@ -31,7 +31,6 @@ import pg from 'pg'
 import { privateKeyToAccount } from 'viem/accounts'
 import WebSocket from 'ws'
 import { compile, connect } from './contracts.mjs'
-import { newerNode } from './newer-node.mjs'
 import { CHAIN_ID, accounts, freePorts, startNode } from './node.mjs'
 
 const EVENTS = Number(process.env.LEDGERD_EVENTS ?? 1_000_000)
@@ -134,7 +133,7 @@ async function ponder(database, schema) {
   const port = await freePorts(1)
   const args = ['node_modules/.bin/ponder', 'start', '--schema', schema, '--hostname', '127.0.0.1', '--port', port, '--log-format', 'json']
   const env = { ...process.env, DATABASE_URL: urlOf(database), LEDGERD_URL: node.http, SHOP: shop.address, PONDER_TELEMETRY_DISABLED: 'true' }
-  const child = spawn(newerNode() ?? process.execPath, args, { cwd: join(import.meta.dirname, 'ponder'), env, stdio: ['ignore', 'pipe', 'inherit'] })
+  const child = spawn(process.execPath, args, { cwd: join(import.meta.dirname, 'ponder'), env, stdio: ['ignore', 'pipe', 'inherit'] })
   const ended = once(child, 'exit')
   const orphan = () => child.kill('SIGKILL')
   process.once('exit', orphan)

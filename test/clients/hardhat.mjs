@@ -1,20 +1,13 @@
-// Runs Hardhat 3 with Ignition in the folder hardhat. Hardhat needs Node 22.13 or newer, so the lock file
-// has one for machines with an older Node.
+// Runs Hardhat 3 with Ignition in the folder hardhat.
 
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { newerNode } from './newer-node.mjs'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, 'hardhat')
-const program = newerNode()
-
-/** Why Hardhat cannot run here; undefined: it can. */
-export const missing =
-  program === undefined ? `Node ${process.versions.node} is too old for Hardhat 3, and the lock file has none for ${process.platform} ${process.arch}` : undefined
 
 /**
  * Returns the project as a user of the node at url has it: hardhat(...args) runs a command and returns
@@ -39,7 +32,7 @@ export function openProject({ url, keys, confirmations, env = {} }) {
       ...env,
     }
     try {
-      const { stdout } = await run(program, [join(project, 'node_modules/hardhat/dist/src/cli.js'), ...args], { cwd: project, env: all, timeout: 100_000 })
+      const { stdout } = await run(process.execPath, [join(project, 'node_modules/hardhat/dist/src/cli.js'), ...args], { cwd: project, env: all, timeout: 100_000 })
       return stdout
     } catch (err) {
       throw new Error(`hardhat ${args.join(' ')}: ${err.message}\n${err.stdout}`)

@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { freePorts, within } from './ledgerd.mjs'
-import { newerNode } from './newer-node.mjs'
 
 const here = import.meta.dirname
 const foundry = join(here, 'node_modules/@foundry-rs')
@@ -20,16 +19,16 @@ export const startAnvil = (...args) => start(anvil(), ['--port', '0', ...args], 
 /** Starts `hardhat node` of Hardhat 2 or 3 in an empty project. */
 export async function startHardhatNetwork(major) {
   const dir = mkdtempSync(join(tmpdir(), 'ledgerd-hardhat-node-'))
-  const [program, folder, cli, type, config] =
+  const [folder, cli, type, config] =
     major === 2
-      ? [process.execPath, 'hardhat2', 'internal/cli/bootstrap.js', 'commonjs', 'module.exports = { networks: {} }']
-      : [newerNode(), 'hardhat', 'dist/src/cli.js', 'module', 'export default {}']
+      ? ['hardhat2', 'internal/cli/bootstrap.js', 'commonjs', 'module.exports = { networks: {} }']
+      : ['hardhat', 'dist/src/cli.js', 'module', 'export default {}']
   symlinkSync(join(here, folder, 'node_modules'), join(dir, 'node_modules'))
   writeFileSync(join(dir, 'package.json'), JSON.stringify({ type }))
   writeFileSync(join(dir, 'hardhat.config.js'), config)
   const env = { ...process.env, HARDHAT_DISABLE_TELEMETRY_PROMPT: 'true', NODE_OPTIONS: '', NO_COLOR: '1', HOME: dir }
   const args = [join(dir, 'node_modules/hardhat', cli), 'node', '--hostname', '127.0.0.1', '--port', String(await freePorts(1))]
-  const { http, stop } = await start(program, args, { cwd: dir, env }, /server at http:\/\/([0-9.:]+)/)
+  const { http, stop } = await start(process.execPath, args, { cwd: dir, env }, /server at http:\/\/([0-9.:]+)/)
   return { http, stop: () => stop().then(() => rmSync(dir, { recursive: true, force: true })) }
 }
 

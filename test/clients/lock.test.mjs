@@ -13,7 +13,7 @@ import { promisify } from 'node:util'
 import { Contract, ContractFactory, JsonRpcProvider, Wallet, parseEther } from 'ethers'
 import { createPublicClient, createWalletClient, defineChain, http } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
-import { missing, openProject } from './hardhat.mjs'
+import { openProject } from './hardhat.mjs'
 import { CHAIN_ID, accounts, shardOnly, startNetwork, startNode, within } from './node.mjs'
 
 const arch = process.arch === 'x64' ? 'amd64' : process.arch
@@ -102,7 +102,7 @@ for (const [name, start] of Object.entries(networks)) {
       await empty(lock)
     })
 
-    test('Ignition', { skip: shardOnly || (missing ?? false) }, async () => {
+    test('Ignition', { skip: shardOnly }, async () => {
       const lock = await unlocked()
       const project = openProject({ url: network.url, keys: [network.key], confirmations: 1, env: { LEDGERD_TEST_LOCK: lock } })
       const id = `lock-${name.replace(/\W/g, '-')}`
@@ -139,7 +139,7 @@ describe('a chain with a heartbeat', () => {
     assert.equal(next.transactions.length, 0)
   })
 
-  test('Ignition deploys with its default settings', { skip: shardOnly || (missing ?? false) }, async () => {
+  test('Ignition deploys with its default settings', { skip: shardOnly }, async () => {
     const project = openProject({ url: node.http, keys: [accounts[2].privateKey] })
     try {
       await project.hardhat('build', '--quiet')

@@ -7,7 +7,6 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AbiCoder, Wallet, concat, keccak256, toBeHex, toQuantity as hex } from 'ethers'
-import { missing } from './hardhat.mjs'
 import { startAnvil, startHardhatNetwork } from './imitated.mjs'
 import { accounts, shardOnly, startDev } from './node.mjs'
 
@@ -512,7 +511,7 @@ const ofAnvil = {
 
 const programs = [
   { name: 'Anvil', manner: 'anvil', agent: 'foundry/1.7.1', start: startAnvil, steps: { ...ofBoth, ...ofAnvil } },
-  { name: 'Hardhat 3', manner: 'hardhat', agent: 'Hardhat 3.18.0', fills: true, start: () => startHardhatNetwork(3), steps: { ...ofBoth, ...ofHardhat }, skip: missing },
+  { name: 'Hardhat 3', manner: 'hardhat', agent: 'Hardhat 3.18.0', fills: true, start: () => startHardhatNetwork(3), steps: { ...ofBoth, ...ofHardhat } },
   { name: 'Hardhat 2', manner: 'hardhat', agent: 'hardhat 2.29.1', start: () => startHardhatNetwork(2), steps: { ...ofBoth, ...ofHardhat, ...ofHardhat2 }, skip: shardOnly },
 ]
 
