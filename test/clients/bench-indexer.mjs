@@ -29,7 +29,6 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import { privateKeyToAccount } from 'viem/accounts'
-import WebSocket from 'ws'
 import { compile, connect } from './contracts.mjs'
 import { CHAIN_ID, accounts, freePorts, startNode } from './node.mjs'
 
@@ -196,7 +195,7 @@ async function delay() {
   await once(socket, 'open')
   socket.send(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }))
   await once(socket, 'message')
-  socket.on('message', (message) => appeared.set(Number(JSON.parse(message).params.result.number), performance.now()))
+  socket.addEventListener('message', ({ data }) => appeared.set(Number(JSON.parse(data).params.result.number), performance.now()))
   const agent = new Agent({ keepAlive: true, maxSockets: 64 })
 
   const began = performance.now()
@@ -224,7 +223,7 @@ async function delay() {
   try {
     await Promise.all([send(), watch()])
   } finally {
-    socket.terminate()
+    socket.close()
     agent.destroy()
   }
   const { rows } = await db.query('SELECT block_number::int AS block FROM shop.paid WHERE invoice >= $1 ORDER BY 1', [EVENTS])

@@ -5,7 +5,6 @@ import { existsSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { ContractFactory, JsonRpcProvider, NonceManager, Wallet, id, zeroPadValue } from 'ethers'
 import { EventSource } from 'eventsource'
-import { WebSocket } from 'ws'
 import { CHAIN_ID, Token, accounts, startNode, within } from './node.mjs'
 
 const built = new URL('../../web/feed/dist/index.js', import.meta.url)
@@ -46,7 +45,7 @@ test('web/feed: a follower that is interrupted again and again has every log onc
   let cursor
   while (got.length < 80) {
     // A new subscription each time, as after a crash. Both filters select the logs to bob, which arrive once.
-    const feed = follow(node.http, { filters: [{ kind: 'log', address, topics: toBob }, { kind: 'log', to: address, topics: [transfer, null, toBob[2]] }], cursor, start: 'earliest', window: 4, WebSocket })
+    const feed = follow(node.http, { filters: [{ kind: 'log', address, topics: toBob }, { kind: 'log', to: address, topics: [transfer, null, toBob[2]] }], cursor, start: 'earliest', window: 4 })
     for await (const event of feed) {
       assert.equal(event.kind, 'log')
       got.push(event.data)
@@ -63,10 +62,10 @@ test('web/feed: a follower that is interrupted again and again has every log onc
 test('web/feed: blocks, transactions and receipts of a sender as they come', async () => {
   const stop = new AbortController()
   const kinds = []
-  const live = Promise.withResolvers?.() ?? deferred()
+  const live = Promise.withResolvers()
   const following = (async () => {
     const filters = [{ kind: 'block' }, { kind: 'transaction', from: carol.address }, { kind: 'receipt', from: [carol.address] }]
-    for await (const event of follow(node.ws, { filters, WebSocket, signal: stop.signal, onProgress: (_, now) => now && live.resolve() })) {
+    for await (const event of follow(node.ws, { filters, signal: stop.signal, onProgress: (_, now) => now && live.resolve() })) {
       kinds.push([event.kind, event.kind === 'receipt' ? event.data.transactionHash : event.data.hash])
       if (kinds.length === 3) stop.abort()
     }
@@ -78,14 +77,8 @@ test('web/feed: blocks, transactions and receipts of a sender as they come', asy
   assert.deepEqual(kinds, [['block', blockHash], ['transaction', sent.hash], ['receipt', sent.hash]])
 })
 
-function deferred() {
-  const d = {}
-  d.promise = new Promise((resolve) => { d.resolve = resolve })
-  return d
-}
-
 test('web/feed: a cursor of another chain ends it with its code', async () => {
-  const feed = follow(node.http, { filters: [{ kind: 'block' }], cursor: '1-1-0-0-0000000000000000', WebSocket })
+  const feed = follow(node.http, { filters: [{ kind: 'block' }], cursor: '1-1-0-0-0000000000000000' })
   await assert.rejects(feed[Symbol.asyncIterator]().next(), (err) => err instanceof FeedError && err.code === 'cursor_other_chain')
 })
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { afterEach, test } from 'node:test'
 import { WebSocket, WebSocketServer } from 'ws'
-import { FeedError, follow, type FollowOptions, type SocketConstructor } from './index.js'
+import { FeedError, follow, type FollowOptions } from './index.js'
 
 const cursor = (n: number): string => `1-1337-${n}-0-0000000000000000`
 
@@ -63,7 +63,6 @@ const options = (more: Partial<FollowOptions> = {}): FollowOptions => ({
   filters: [{ kind: 'block' }],
   minPause: 1,
   maxPause: 5,
-  WebSocket: WebSocket as unknown as SocketConstructor,
   ...more,
 })
 
@@ -189,6 +188,22 @@ test('with several nodes it goes on with the next', async () => {
   assert.deepEqual(await take(follow(['ws://127.0.0.1:1', url], options({ onInterruption: (why) => interruptions.push(why) })), 1), [1])
   assert.equal(interruptions.length, 1)
   assert.equal(interruptions[0]?.name, 'UnavailableError')
+})
+
+test('a WebSocket class of the caller can send a token', async () => {
+  const { url } = await script((p) => {
+    p.subscribed(0)
+    p.event(1)
+  })
+  let authorization: string | undefined
+  servers[0]?.on('connection', (_, request) => (authorization = request.headers.authorization))
+  class WithToken extends WebSocket {
+    constructor(url: string) {
+      super(url, { headers: { Authorization: 'Bearer secret' } })
+    }
+  }
+  assert.deepEqual(await take(follow(url, options({ WebSocket: WithToken })), 1), [1])
+  assert.equal(authorization, 'Bearer secret')
 })
 
 test('a connection from which nothing comes is given up', async () => {

@@ -26,7 +26,7 @@ export interface FollowOptions {
   onProgress?: (cursor: string, live: boolean) => void
   /** Called when a connection could not be made or broke, before the next attempt. */
   onInterruption?: (why: Error) => void
-  /** By default that of the platform. Node 20 has none: give it that of the package ws. */
+  /** Replaces the global WebSocket, for example with a class that sends a token in a header. */
   WebSocket?: SocketConstructor
 }
 
@@ -55,12 +55,10 @@ class Follower implements Subscription {
   constructor(urls: readonly string[], options: FollowOptions) {
     if (urls.length === 0) throw new TypeError('no URL')
     if (options.filters.length === 0) throw new TypeError('no filters: nothing is asked for')
-    const WebSocket = options.WebSocket ?? (globalThis as { WebSocket?: SocketConstructor }).WebSocket
-    if (WebSocket === undefined) throw new TypeError('this platform has no WebSocket: give one in the options, such as that of the package ws')
     this.#urls = urls.map(feedURL)
     this.#options = options
     this.#window = Math.max(1, Math.floor(options.window ?? 256))
-    this.#WebSocket = WebSocket
+    this.#WebSocket = options.WebSocket ?? WebSocket
     this.#cursor = options.cursor
   }
 

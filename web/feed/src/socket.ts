@@ -1,7 +1,7 @@
 import { UnavailableError } from './errors.js'
 import { parseMessage, type Message, type Request } from './messages.js'
 
-/** What is used of a WebSocket: that of browsers, of Node 22, or of the package ws. */
+/** What is used of a WebSocket: the global class of browsers and Node has it, and so has the package ws. */
 export interface Socket {
   send(text: string): void
   close(): void
