@@ -1,45 +1,45 @@
 import type { ComponentProps, ComponentType } from 'preact'
 import { useEffect, useErrorBoundary, useState } from 'preact/hooks'
-import { Help } from './components/Help'
-import { Notices } from './components/Notices'
-import { Asked, Explained } from './components/Obstacle'
-import { Ribbon } from './components/Ribbon'
-import { Waiting } from './components/Shown'
-import { needsChain, TopBar } from './components/TopBar'
-import { chainless, hasChain } from './node/live'
-import { signedOut } from './node/rpc'
-import { NotFound } from './pages/NotFound'
-import { Overview } from './pages/Overview'
-import { SignIn } from './pages/SignIn'
-import { place } from './place'
-import { dataTabs, networkTabs } from './url'
+import { Help } from './components/Help.tsx'
+import { Notices } from './components/Notices.tsx'
+import { Asked, Explained } from './components/Obstacle.tsx'
+import { Ribbon } from './components/Ribbon.tsx'
+import { Waiting } from './components/Shown.tsx'
+import { needsChain, TopBar } from './components/TopBar.tsx'
+import { chainless, hasChain } from './node/live.ts'
+import { signedOut } from './node/rpc.ts'
+import { NotFound } from './pages/NotFound.tsx'
+import { Overview } from './pages/Overview.tsx'
+import { SignIn } from './pages/SignIn.tsx'
+import { place } from './place.ts'
+import { dataTabs, networkTabs } from './url.ts'
 
 /** A page gets the part of the path after its name, such as the hash of a transaction. */
 export type Page = ComponentType<{ id: string }>
 
 // The overview is the first page of most visits; the others are loaded when they are opened.
 const pages: Record<string, () => Promise<Page>> = {
-  address: async () => (await import('./pages/Address')).Address,
-  audit: async () => (await import('./pages/Audit')).Audit,
-  backup: async () => (await import('./pages/Backup')).Backup,
-  block: async () => (await import('./pages/Block')).Block,
-  blocks: async () => (await import('./pages/Blocks')).Blocks,
-  clients: async () => (await import('./pages/Clients')).Clients,
-  contracts: async () => (await import('./pages/Contracts')).Contracts,
-  keys: async () => (await import('./pages/Keys')).Keys,
-  log: async () => (await import('./pages/Log')).Log,
-  organisations: async () => (await import('./pages/Organisations')).Organisations,
-  pool: async () => (await import('./pages/Pool')).Pool,
-  postgres: async () => (await import('./pages/Postgres')).Postgres,
-  query: async () => (await import('./pages/Query')).Query,
-  search: async () => (await import('./pages/Search')).Search,
-  token: async () => (await import('./pages/Token')).Token,
-  tokens: async () => (await import('./pages/Tokens')).Tokens,
-  topics: async () => (await import('./pages/Topics')).Topics,
-  traffic: async () => (await import('./pages/Traffic')).Traffic,
-  tx: async () => (await import('./pages/Transaction')).Transaction,
-  txs: async () => (await import('./pages/Transactions')).Transactions,
-  znodes: async () => (await import('./pages/Znodes')).Znodes,
+  address: async () => (await import('./pages/Address.tsx')).Address,
+  audit: async () => (await import('./pages/Audit.tsx')).Audit,
+  backup: async () => (await import('./pages/Backup.tsx')).Backup,
+  block: async () => (await import('./pages/Block.tsx')).Block,
+  blocks: async () => (await import('./pages/Blocks.tsx')).Blocks,
+  clients: async () => (await import('./pages/Clients.tsx')).Clients,
+  contracts: async () => (await import('./pages/Contracts.tsx')).Contracts,
+  keys: async () => (await import('./pages/Keys.tsx')).Keys,
+  log: async () => (await import('./pages/Log.tsx')).Log,
+  organisations: async () => (await import('./pages/Organisations.tsx')).Organisations,
+  pool: async () => (await import('./pages/Pool.tsx')).Pool,
+  postgres: async () => (await import('./pages/Postgres.tsx')).Postgres,
+  query: async () => (await import('./pages/Query.tsx')).Query,
+  search: async () => (await import('./pages/Search.tsx')).Search,
+  token: async () => (await import('./pages/Token.tsx')).Token,
+  tokens: async () => (await import('./pages/Tokens.tsx')).Tokens,
+  topics: async () => (await import('./pages/Topics.tsx')).Topics,
+  traffic: async () => (await import('./pages/Traffic.tsx')).Traffic,
+  tx: async () => (await import('./pages/Transaction.tsx')).Transaction,
+  txs: async () => (await import('./pages/Transactions.tsx')).Transactions,
+  znodes: async () => (await import('./pages/Znodes.tsx')).Znodes,
 }
 
 const loaded = new Map<string, Page>([['', Overview]])

@@ -1,7 +1,7 @@
 import { signal } from '@preact/signals'
-import { toggleHold } from './node/live'
-import { go } from './place'
-import { blocksURL, contractsURL, logURL, overviewURL, poolURL, queryURL, tokensURL, trafficURL, transactionsURL } from './url'
+import { toggleHold } from './node/live.ts'
+import { go } from './place.ts'
+import { blocksURL, contractsURL, logURL, overviewURL, poolURL, queryURL, tokensURL, trafficURL, transactionsURL } from './url.ts'
 
 /** The reader has switched the keys off, which matters to users of speech input. */
 export const keysOff = signal(localStorage.getItem('keys') === 'off')

@@ -1,7 +1,7 @@
 import { render } from 'preact'
-import { App } from './App'
-import { startLive } from './node/live'
-import { startNavigation } from './place'
+import { App } from './App.tsx'
+import { startLive } from './node/live.ts'
+import { startNavigation } from './place.ts'
 import './styles.css'
 
 startNavigation()

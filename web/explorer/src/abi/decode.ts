@@ -1,6 +1,6 @@
 import { type Abi, type AbiParameter, decodeAbiParameters, decodeEventLog, parseAbiItem, toEventSelector, toFunctionSelector } from 'viem'
-import type { Hex } from '../node/forms'
-import { erc721, standards } from './standards'
+import type { Hex } from '../node/forms.ts'
+import { erc721, standards } from './standards.ts'
 
 type Item = Extract<Abi[number], { type: 'function' | 'error' | 'event' }>
 

@@ -1,6 +1,6 @@
 import { type Abi, toFunctionSelector } from 'viem'
-import type { Hex } from '../node/forms'
-import { standards } from './standards'
+import type { Hex } from '../node/forms.ts'
+import { standards } from './standards.ts'
 
 const push4 = 0x63
 const push1 = 0x60

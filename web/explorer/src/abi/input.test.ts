@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AbiFunction } from 'viem'
-import { asCast, asViem, InputError, parseInput, signatureOf } from './input'
+import { asCast, asViem, InputError, parseInput, signatureOf } from './input.ts'
 
 const bob = '0x70997970C51812dc3A010C7d01b50e0d17dc79C8'
 

@@ -1,6 +1,6 @@
 import { type AbiFunction, type AbiParameter, encodeFunctionData, isAddress, isHex } from 'viem'
-import { parseAmount } from '../format/number'
-import type { Hex } from '../node/forms'
+import { parseAmount } from '../format/number.ts'
+import type { Hex } from '../node/forms.ts'
 
 /** What a person has typed is not a value of the parameter. */
 export class InputError extends Error {

@@ -1,7 +1,7 @@
 import type { Abi } from 'viem'
-import { contractOf, signaturesOf } from '../node/contracts'
-import type { Hex } from '../node/forms'
-import { decodeCall, type Decoded, decodeEvent } from './decode'
+import { contractOf, signaturesOf } from '../node/contracts.ts'
+import type { Hex } from '../node/forms.ts'
+import { decodeCall, type Decoded, decodeEvent } from './decode.ts'
 
 /** The first four bytes of a call, which name the function. */
 export const selectorOf = (input: Hex): Hex => input.slice(0, 10) as Hex

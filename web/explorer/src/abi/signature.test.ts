@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { canonicalSignature } from './signature'
+import { canonicalSignature } from './signature.ts'
 
 const transfer = '0xa9059cbb'
 const transferred = '0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef'

@@ -1,6 +1,6 @@
 import { parseAbiItem, toEventSelector, toFunctionSelector, toFunctionSignature } from 'viem'
-import type { Hex } from '../node/forms'
-import { InputError } from './input'
+import type { Hex } from '../node/forms.ts'
+import { InputError } from './input.ts'
 
 /**
  * The signature as it is hashed, of what a person has typed: names of parameters, spaces and short types are allowed. Throws an InputError if it

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { concat, keccak256, numberToHex, pad } from 'viem'
-import type { Hex } from '../node/forms'
-import { placesIn, type StorageLayout, valueAt } from './storage'
+import type { Hex } from '../node/forms.ts'
+import { placesIn, type StorageLayout, valueAt } from './storage.ts'
 
 const word = (n: bigint | number): Hex => numberToHex(n, { size: 32 })
 const owner = pad('0x70997970c51812dc3a010c7d01b50e0d17dc79c8', { size: 32 })

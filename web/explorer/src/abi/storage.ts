@@ -1,5 +1,5 @@
 import { hexToBigInt, keccak256, numberToHex } from 'viem'
-import type { Hex } from '../node/forms'
+import type { Hex } from '../node/forms.ts'
 
 interface Variable {
   label: string

@@ -1,9 +1,9 @@
 import { getAddress } from 'viem'
-import { visible } from '../format/text'
-import { useAnswer } from '../node/answers'
-import type { Hex } from '../node/forms'
-import { nameOf } from '../node/names'
-import { rpc } from '../node/rpc'
+import { visible } from '../format/text.ts'
+import { useAnswer } from '../node/answers.ts'
+import type { Hex } from '../node/forms.ts'
+import { nameOf } from '../node/names.ts'
+import { rpc } from '../node/rpc.ts'
 
 /** Suggests the accounts of this node to fields for addresses. */
 export function AddressHints() {

@@ -1,5 +1,5 @@
 import { signal } from '@preact/signals'
-import { age, ago } from '../format/time'
+import { age, ago } from '../format/time.ts'
 
 /** Changes every second, while anybody looks. */
 const second = signal(Date.now())

@@ -1,10 +1,10 @@
-import { count } from '../format/number'
-import { duration } from '../format/time'
-import type { BlockRow } from '../node/blocks'
-import { timeOf } from '../node/forms'
-import { blockURL } from '../url'
-import { Age } from './Age'
-import { Engine } from './Engine'
+import { count } from '../format/number.ts'
+import { duration } from '../format/time.ts'
+import type { BlockRow } from '../node/blocks.ts'
+import { timeOf } from '../node/forms.ts'
+import { blockURL } from '../url.ts'
+import { Age } from './Age.tsx'
+import { Engine } from './Engine.tsx'
 
 export const gasShare = ({ gasUsed, gasLimit }: { gasUsed: string; gasLimit: string }): number => (100 * Number(gasUsed)) / Math.max(1, Number(gasLimit))
 

@@ -1,13 +1,13 @@
 import { useMemo, useState } from 'preact/hooks'
-import { type Argument, decodeValues } from '../abi/decode'
-import { knownCall, knownEvent, selectorOf } from '../abi/known'
-import { count, ether } from '../format/number'
-import { type Frame, type Line, linesOf } from '../node/trace'
-import { Id } from './Id'
-import { Reason } from './Reason'
-import { Unknown } from './Unknown'
-import { useGrowing } from './useGrowing'
-import { isAmount, Value } from './Value'
+import { type Argument, decodeValues } from '../abi/decode.ts'
+import { knownCall, knownEvent, selectorOf } from '../abi/known.ts'
+import { count, ether } from '../format/number.ts'
+import { type Frame, type Line, linesOf } from '../node/trace.ts'
+import { Id } from './Id.tsx'
+import { Reason } from './Reason.tsx'
+import { Unknown } from './Unknown.tsx'
+import { useGrowing } from './useGrowing.ts'
+import { isAmount, Value } from './Value.tsx'
 
 /** A larger tree begins with the calls below this depth closed. */
 const largeTree = 500

@@ -1,4 +1,4 @@
-import { visible } from '../format/text'
+import { visible } from '../format/text.ts'
 
 /** Text that somebody on the chain has chosen: never markup, never a link, and it cannot change the text around it. */
 export function ChainText({ text, length }: { text: string; length?: number }) {

@@ -1,9 +1,9 @@
-import { amount } from '../format/number'
-import { shortAddress } from '../format/text'
-import { tokenOf } from '../node/tokens'
-import { type Frame, movements } from '../node/trace'
-import { ChainText } from './ChainText'
-import { Id } from './Id'
+import { amount } from '../format/number.ts'
+import { shortAddress } from '../format/text.ts'
+import { tokenOf } from '../node/tokens.ts'
+import { type Frame, movements } from '../node/trace.ts'
+import { ChainText } from './ChainText.tsx'
+import { Id } from './Id.tsx'
 
 const maxAssets = 4
 

@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks'
-import { count } from '../format/number'
-import { visible, visibleSource } from '../format/text'
-import { useAnswer } from '../node/answers'
-import type { Contract } from '../node/contracts'
-import type { Hex } from '../node/forms'
-import { rpc } from '../node/rpc'
-import { Copy } from './Copy'
-import { DropArtifacts } from './DropArtifacts'
+import { count } from '../format/number.ts'
+import { visible, visibleSource } from '../format/text.ts'
+import { useAnswer } from '../node/answers.ts'
+import type { Contract } from '../node/contracts.ts'
+import type { Hex } from '../node/forms.ts'
+import { rpc } from '../node/rpc.ts'
+import { Copy } from './Copy.tsx'
+import { DropArtifacts } from './DropArtifacts.tsx'
 
 function Sources({ address }: { address: string }) {
   const answer = useAnswer(`sources ${address}`, () => rpc<Record<string, string>>('ledger_sources', address))

@@ -1,11 +1,11 @@
 import type { ComponentChildren } from 'preact'
-import { visibleSource } from '../format/text'
-import { useTitle } from '../here'
-import { current } from '../node/live'
-import { place } from '../place'
-import { dataTabs, networkTabs, offered } from '../url'
-import { ChainText } from './ChainText'
-import { Explained } from './Obstacle'
+import { visibleSource } from '../format/text.ts'
+import { useTitle } from '../here.ts'
+import { current } from '../node/live.ts'
+import { place } from '../place.ts'
+import { dataTabs, networkTabs, offered } from '../url.ts'
+import { ChainText } from './ChainText.tsx'
+import { Explained } from './Obstacle.tsx'
 
 /** The frame of the pages below Data and Network. If the network lacks the page's application, it says so in place of the page. */
 export function DataPage({ title, lead, children }: { title: string; lead: ComponentChildren; children: ComponentChildren }) {

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
-import { counted } from '../format/number'
-import { visible } from '../format/text'
-import { droppedFiles, type Registered, registerFiles } from '../node/registry'
+import { counted } from '../format/number.ts'
+import { visible } from '../format/text.ts'
+import { droppedFiles, type Registered, registerFiles } from '../node/registry.ts'
 
 function inWords({ added, known, other }: Registered): string {
   if (added.length > 0) return `${counted(added.length, 'contract')} named: ${added.slice(0, 5).join(', ')}${added.length > 5 ? ' …' : ''}`

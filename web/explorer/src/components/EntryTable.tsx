@@ -1,12 +1,12 @@
-import { count, counted, inWords, size } from '../format/number'
-import { milliTime } from '../format/time'
-import type { Commit, Entry } from '../node/entries'
-import type { Segment } from '../node/forms'
-import { segments } from '../node/live'
-import { foldTicks } from '../node/ticks'
-import { blockURL, entryURL } from '../url'
-import { ChainText } from './ChainText'
-import { Engine, engineClass, engineName } from './Engine'
+import { count, counted, inWords, size } from '../format/number.ts'
+import { milliTime } from '../format/time.ts'
+import type { Commit, Entry } from '../node/entries.ts'
+import type { Segment } from '../node/forms.ts'
+import { segments } from '../node/live.ts'
+import { foldTicks } from '../node/ticks.ts'
+import { blockURL, entryURL } from '../url.ts'
+import { ChainText } from './ChainText.tsx'
+import { Engine, engineClass, engineName } from './Engine.tsx'
 
 const segmentAt = (epoch: bigint): Segment | undefined => segments.value.find((s) => BigInt(s.epoch) === epoch)
 

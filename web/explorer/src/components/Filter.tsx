@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
-import { go, place } from '../place'
-import { withQuery } from '../url'
+import { go, place } from '../place.ts'
+import { withQuery } from '../url.ts'
 
 /** A form whose fields become the page's parameters. It drops all other parameters but those in keep. */
 export function Filter({ action, keep = [], children }: { action: string; keep?: string[]; children: ComponentChildren }) {

@@ -1,6 +1,6 @@
 import { useRef } from 'preact/hooks'
-import { go, place } from '../place'
-import { searchURL } from '../url'
+import { go, place } from '../place.ts'
+import { searchURL } from '../url.ts'
 
 /** The search field. */
 export function Find() {

@@ -1,7 +1,7 @@
-import { useAnswer } from '../node/answers'
-import type { Hex } from '../node/forms'
-import { rpc } from '../node/rpc'
-import { Copy } from './Copy'
+import { useAnswer } from '../node/answers.ts'
+import type { Hex } from '../node/forms.ts'
+import { rpc } from '../node/rpc.ts'
+import { Copy } from './Copy.tsx'
 
 const from = 'The ten accounts of this chain have 10,000 ether each.'
 

@@ -1,4 +1,4 @@
-import { shortHash } from '../format/text'
+import { shortHash } from '../format/text.ts'
 
 /** A hash in a list. */
 export function Hash({ hash, href }: { hash: string; href: string }) {

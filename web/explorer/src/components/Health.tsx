@@ -1,12 +1,12 @@
 import { Fragment } from 'preact'
-import { count, rate, size } from '../format/number'
-import { visible } from '../format/text'
-import type { LogStatus } from '../node/forms'
-import { type AppHealth, bestProof, inStep, type Network, type Progress, type Spare, stoppedOn } from '../node/members'
-import { backupURL, dataURL, logURL } from '../url'
-import { Age } from './Age'
-import { ChainText } from './ChainText'
-import { engineClass } from './Engine'
+import { count, rate, size } from '../format/number.ts'
+import { visible } from '../format/text.ts'
+import type { LogStatus } from '../node/forms.ts'
+import { type AppHealth, bestProof, inStep, type Network, type Progress, type Spare, stoppedOn } from '../node/members.ts'
+import { backupURL, dataURL, logURL } from '../url.ts'
+import { Age } from './Age.tsx'
+import { ChainText } from './ChainText.tsx'
+import { engineClass } from './Engine.tsx'
 
 /** Why something has stopped, below its row. Another node has chosen the text. */
 export function Reason({ columns, what, reason }: { columns: number; what: string; reason: string }) {

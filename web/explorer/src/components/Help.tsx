@@ -1,6 +1,6 @@
 import { signal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'
-import { keysOff, startKeys } from '../keys'
+import { keysOff, startKeys } from '../keys.ts'
 
 const helping = signal(false)
 

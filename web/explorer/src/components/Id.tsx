@@ -1,9 +1,9 @@
 import { getAddress } from 'viem'
-import { shortAddress, visible } from '../format/text'
-import { nameOf } from '../node/names'
-import { addressURL } from '../url'
-import { ChainText } from './ChainText'
-import { Identicon } from './Identicon'
+import { shortAddress, visible } from '../format/text.ts'
+import { nameOf } from '../node/names.ts'
+import { addressURL } from '../url.ts'
+import { ChainText } from './ChainText.tsx'
+import { Identicon } from './Identicon.tsx'
 
 /** The name of an address in words: what the node's users call it, else what it calls itself. */
 export function Called({ address }: { address: string }) {

@@ -1,10 +1,10 @@
-import { counted } from '../format/number'
-import { moment } from '../format/time'
-import type { Segment } from '../node/forms'
-import { segments } from '../node/live'
-import { entryURL } from '../url'
-import { engineClass } from './Engine'
-import { lengthOf } from './Ribbon'
+import { counted } from '../format/number.ts'
+import { moment } from '../format/time.ts'
+import type { Segment } from '../node/forms.ts'
+import { segments } from '../node/live.ts'
+import { entryURL } from '../url.ts'
+import { engineClass } from './Engine.tsx'
+import { lengthOf } from './Ribbon.tsx'
 
 export type Scale = 'entries' | 'time'
 

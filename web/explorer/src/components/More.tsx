@@ -1,5 +1,5 @@
-import { place } from '../place'
-import { withQuery } from '../url'
+import { place } from '../place.ts'
+import { withQuery } from '../url.ts'
 
 /** The link to the next page of a list. */
 export function More({ next, children }: { next: string | null; children: string }) {

@@ -1,4 +1,4 @@
-import { count } from '../format/number'
+import { count } from '../format/number.ts'
 
 /** Shows the rows that came while somebody was reading. */
 export function NewRows({ waiting, show }: { waiting: number; show: () => void }) {

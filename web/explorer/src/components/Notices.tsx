@@ -1,10 +1,10 @@
 import { useEffect, useState } from 'preact/hooks'
-import { clockTime } from '../format/time'
-import { held, logStatus, nodeStatus, otherHistory, toggleHold } from '../node/live'
-import { RpcError, signedOut, silentSince } from '../node/rpc'
-import { place } from '../place'
-import { overviewURL } from '../url'
-import { useEvery } from './useEvery'
+import { clockTime } from '../format/time.ts'
+import { held, logStatus, nodeStatus, otherHistory, toggleHold } from '../node/live.ts'
+import { RpcError, signedOut, silentSince } from '../node/rpc.ts'
+import { place } from '../place.ts'
+import { overviewURL } from '../url.ts'
+import { useEvery } from './useEvery.ts'
 
 /** Keeps nodeStatus fresh, and reports whether the node has turned the last two requests away. */
 function useTurnedAway(): boolean {

@@ -1,11 +1,11 @@
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
-import { visible } from '../format/text'
-import { current, nodeStatus } from '../node/live'
-import { type Obstacle, obstacleOf } from '../node/obstacle'
-import { signedOut } from '../node/rpc'
-import { overviewURL } from '../url'
-import { ChainText } from './ChainText'
+import { visible } from '../format/text.ts'
+import { current, nodeStatus } from '../node/live.ts'
+import { type Obstacle, obstacleOf } from '../node/obstacle.ts'
+import { signedOut } from '../node/rpc.ts'
+import { overviewURL } from '../url.ts'
+import { ChainText } from './ChainText.tsx'
 
 /** The application that a part of a page asks. */
 export const Asked = createContext<string | undefined>(undefined)

@@ -1,7 +1,7 @@
 import { useEffect, useRef } from 'preact/hooks'
 import type uPlot from 'uplot'
-import { segments } from '../node/live'
-import { theme } from '../theme'
+import { segments } from '../node/live.ts'
+import { theme } from '../theme.ts'
 
 interface Props {
   /** What is drawn, in a sentence. */
@@ -23,7 +23,7 @@ export function Plot({ label, data, table }: Props) {
     const dark = matchMedia('(prefers-color-scheme: dark)')
     dark.addEventListener('change', redraw)
     const forget = theme.subscribe(() => setTimeout(redraw))
-    void import('./plot').then(async ({ plot }) => {
+    void import('./plot.ts').then(async ({ plot }) => {
       await document.fonts.ready
       if (gone || box.current === null) return
       drawn.current = plot(box.current, data, () => segments.peek())

@@ -1,8 +1,8 @@
 import { useState } from 'preact/hooks'
-import type { Hex } from '../node/forms'
-import { NoAnswerError, RpcError, slowRPC } from '../node/rpc'
-import { ChainText } from './ChainText'
-import { save } from './save'
+import type { Hex } from '../node/forms.ts'
+import { NoAnswerError, RpcError, slowRPC } from '../node/rpc.ts'
+import { ChainText } from './ChainText.tsx'
+import { save } from './save.ts'
 
 const policyFile = 'network.policy'
 

@@ -1,9 +1,9 @@
-import { knownCall } from '../abi/known'
-import { panics } from '../abi/standards'
-import { visible } from '../format/text'
-import type { Hex } from '../node/forms'
-import { ChainText } from './ChainText'
-import { Value } from './Value'
+import { knownCall } from '../abi/known.ts'
+import { panics } from '../abi/standards.ts'
+import { visible } from '../format/text.ts'
+import type { Hex } from '../node/forms.ts'
+import { ChainText } from './ChainText.tsx'
+import { Value } from './Value.tsx'
 
 interface Props {
   data: Hex | undefined

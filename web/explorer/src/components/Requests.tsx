@@ -1,11 +1,11 @@
-import { momentInFull } from '../format/time'
-import { useAnswer } from '../node/answers'
-import type { Request } from '../node/forms'
-import { rpc } from '../node/rpc'
-import { Copy } from './Copy'
-import { Section } from './Section'
-import { Shown } from './Shown'
-import { useEvery } from './useEvery'
+import { momentInFull } from '../format/time.ts'
+import { useAnswer } from '../node/answers.ts'
+import type { Request } from '../node/forms.ts'
+import { rpc } from '../node/rpc.ts'
+import { Copy } from './Copy.tsx'
+import { Section } from './Section.tsx'
+import { Shown } from './Shown.tsx'
+import { useEvery } from './useEvery.ts'
 
 function Waiting({ request }: { request: Request }) {
   const expires = new Date(Number(BigInt(request.expires))) // the proposer chooses it, so it may be no date

@@ -1,9 +1,9 @@
-import { count } from '../format/number'
-import { here } from '../here'
-import type { Segment } from '../node/forms'
-import { head, segments, tail } from '../node/live'
-import { entryURL } from '../url'
-import { engineClass } from './Engine'
+import { count } from '../format/number.ts'
+import { here } from '../here.ts'
+import type { Segment } from '../node/forms.ts'
+import { head, segments, tail } from '../node/live.ts'
+import { entryURL } from '../url.ts'
+import { engineClass } from './Engine.tsx'
 
 /** The number of entries in a segment. The last one ends at the tail, or after a newer block. */
 export function lengthOf(segment: Segment): number {

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
-import type { Answer } from '../node/answers'
-import { Refused } from './Obstacle'
+import type { Answer } from '../node/answers.ts'
+import { Refused } from './Obstacle.tsx'
 
 const patience = 200
 const widths = [

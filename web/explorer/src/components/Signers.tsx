@@ -1,11 +1,11 @@
 import { useEffect, useState } from 'preact/hooks'
 import { getAddress } from 'viem'
-import { shortAddress, visible } from '../format/text'
-import { useAnswer } from '../node/answers'
-import type { Hex } from '../node/forms'
-import { nameOf } from '../node/names'
-import { rpc } from '../node/rpc'
-import { connect, findWallets, type Signer, wallets } from '../node/wallet'
+import { shortAddress, visible } from '../format/text.ts'
+import { useAnswer } from '../node/answers.ts'
+import type { Hex } from '../node/forms.ts'
+import { nameOf } from '../node/names.ts'
+import { rpc } from '../node/rpc.ts'
+import { connect, findWallets, type Signer, wallets } from '../node/wallet.ts'
 
 const nameIn = (signer: Signer): string => {
   const label = visible(nameOf(signer.address)?.label ?? '') || shortAddress(getAddress(signer.address))

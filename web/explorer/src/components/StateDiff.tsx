@@ -1,13 +1,13 @@
 import { hexToString } from 'viem'
-import { type Place, placesIn, valueAt } from '../abi/storage'
-import { amount, count, ether } from '../format/number'
-import { shortHash } from '../format/text'
-import { contractOf } from '../node/contracts'
-import type { Hex } from '../node/forms'
-import { tokenOf } from '../node/tokens'
-import type { AccountState, Trace } from '../node/trace'
-import { ChainText } from './ChainText'
-import { Id } from './Id'
+import { type Place, placesIn, valueAt } from '../abi/storage.ts'
+import { amount, count, ether } from '../format/number.ts'
+import { shortHash } from '../format/text.ts'
+import { contractOf } from '../node/contracts.ts'
+import type { Hex } from '../node/forms.ts'
+import { tokenOf } from '../node/tokens.ts'
+import type { AccountState, Trace } from '../node/trace.ts'
+import { ChainText } from './ChainText.tsx'
+import { Id } from './Id.tsx'
 
 interface Change {
   place?: Place

@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks'
 import { numberToHex } from 'viem'
-import { type StorageLayout, valueAt } from '../abi/storage'
-import { useAnswer } from '../node/answers'
-import type { Hex } from '../node/forms'
-import { beat } from '../node/live'
-import { rpc } from '../node/rpc'
-import { Shown } from './Shown'
-import { Stored } from './StateDiff'
+import { type StorageLayout, valueAt } from '../abi/storage.ts'
+import { useAnswer } from '../node/answers.ts'
+import type { Hex } from '../node/forms.ts'
+import { beat } from '../node/live.ts'
+import { rpc } from '../node/rpc.ts'
+import { Shown } from './Shown.tsx'
+import { Stored } from './StateDiff.tsx'
 
 interface Row {
   label: string

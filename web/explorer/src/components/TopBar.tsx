@@ -1,8 +1,8 @@
-import { count } from '../format/number'
-import { chainId, current, hasChain } from '../node/live'
-import { theme } from '../theme'
-import { blocksURL, contractsURL, dataTabs, logURL, networkTabs, offered, overviewURL, poolURL, queryURL, type Tab, tokensURL, trafficURL, transactionsURL } from '../url'
-import { Find } from './Find'
+import { count } from '../format/number.ts'
+import { chainId, current, hasChain } from '../node/live.ts'
+import { theme } from '../theme.ts'
+import { blocksURL, contractsURL, dataTabs, logURL, networkTabs, offered, overviewURL, poolURL, queryURL, type Tab, tokensURL, trafficURL, transactionsURL } from '../url.ts'
+import { Find } from './Find.tsx'
 
 const namesOf = (tabs: Tab[]): string[] => tabs.map(({ url }) => url.slice(1))
 

@@ -1,10 +1,10 @@
-import { count } from '../format/number'
-import type { Listed } from '../node/transactions'
-import { transactionURL } from '../url'
-import { Age } from './Age'
-import { Hash } from './Hash'
-import { Id } from './Id'
-import { What } from './What'
+import { count } from '../format/number.ts'
+import type { Listed } from '../node/transactions.ts'
+import { transactionURL } from '../url.ts'
+import { Age } from './Age.tsx'
+import { Hash } from './Hash.tsx'
+import { Id } from './Id.tsx'
+import { What } from './What.tsx'
 
 interface Props {
   rows: Listed[]

@@ -1,9 +1,9 @@
 import { useState } from 'preact/hooks'
-import { canonicalSignature } from '../abi/signature'
-import { count } from '../format/number'
-import { answers } from '../node/answers'
-import type { Hex } from '../node/forms'
-import { rpc } from '../node/rpc'
+import { canonicalSignature } from '../abi/signature.ts'
+import { count } from '../format/number.ts'
+import { answers } from '../node/answers.ts'
+import type { Hex } from '../node/forms.ts'
+import { rpc } from '../node/rpc.ts'
 
 type Kind = 'function' | 'event'
 

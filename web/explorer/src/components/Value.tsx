@@ -1,9 +1,9 @@
 import type { AbiParameter } from 'viem'
-import type { Argument } from '../abi/decode'
-import { amount, briefAmount, count } from '../format/number'
-import { tokenOf } from '../node/tokens'
-import { ChainText } from './ChainText'
-import { Id } from './Id'
+import type { Argument } from '../abi/decode.ts'
+import { amount, briefAmount, count } from '../format/number.ts'
+import { tokenOf } from '../node/tokens.ts'
+import { ChainText } from './ChainText.tsx'
+import { Id } from './Id.tsx'
 
 const amounts = /^(amount|value|wad|balance|needed|allowance|supply|totalSupply|initialSupply|shares|assets)$/i
 

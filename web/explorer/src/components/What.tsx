@@ -1,11 +1,11 @@
-import { knownCall, selectorOf } from '../abi/known'
-import { ether } from '../format/number'
-import type { Transaction } from '../node/forms'
-import type { Listed } from '../node/transactions'
-import { Id } from './Id'
-import { Reason } from './Reason'
-import { Unknown } from './Unknown'
-import { isAmount, TokenAmount, Value } from './Value'
+import { knownCall, selectorOf } from '../abi/known.ts'
+import { ether } from '../format/number.ts'
+import type { Transaction } from '../node/forms.ts'
+import type { Listed } from '../node/transactions.ts'
+import { Id } from './Id.tsx'
+import { Reason } from './Reason.tsx'
+import { Unknown } from './Unknown.tsx'
+import { isAmount, TokenAmount, Value } from './Value.tsx'
 
 /** The call of a function in a few words. */
 function CallInWords({ tx, at }: { tx: Pick<Transaction, 'input'>; at: string }) {

@@ -1,4 +1,4 @@
-import { save } from './save'
+import { save } from './save.ts'
 
 /** A cell that no spreadsheet takes for a formula. */
 const cell = (text: string): string => `"${(/^[=+\-@\t\r]/.test(text) && !/^-?[\d.]+$/.test(text) ? `'${text}` : text).replaceAll('"', '""')}"`

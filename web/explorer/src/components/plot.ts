@@ -1,8 +1,8 @@
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import { clockTime, moment } from '../format/time'
-import type { Segment } from '../node/forms'
-import { engineClass } from './Engine'
+import { clockTime, moment } from '../format/time.ts'
+import type { Segment } from '../node/forms.ts'
+import { engineClass } from './Engine.tsx'
 
 /** Resolves a colour of the theme, which a canvas cannot. */
 function resolver(at: HTMLElement): (value: string) => string {

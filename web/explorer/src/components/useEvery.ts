@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks'
-import { held } from '../node/live'
+import { held } from '../node/live.ts'
 
 /** Counts up after every interval while the page is visible and not held. */
 export function useEvery(ms: number): number {

@@ -1,6 +1,6 @@
 import { useEffect } from 'preact/hooks'
-import { beat } from '../node/live'
-import { useEvery } from './useEvery'
+import { beat } from '../node/live.ts'
+import { useEvery } from './useEvery.ts'
 
 /** Asks again with every new head, and every other second, until it is done. */
 export function useUntil(done: boolean, again: () => void): void {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { amount, briefAmount, count, counted, ether, parseAmount } from './number'
+import { amount, briefAmount, count, counted, ether, parseAmount } from './number.ts'
 
 test('amounts are exact', () => {
   assert.equal(amount(25_000_000n, 2), '250,000.00')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { visible } from './text'
+import { visible } from './text.ts'
 
 test('nothing that changes the text around it stays', () => {
   assert.equal(visible('gold\u202eLAER'), 'gold\\u{202e}LAER')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { age, ago, duration } from './time'
+import { age, ago, duration } from './time.ts'
 
 const now = new Date(2026, 11, 17, 14, 30)
 const before = (seconds: number): Date => new Date(now.getTime() - 1000 * seconds)

@@ -1,6 +1,6 @@
-import type { Hex, Receipt, Transaction } from './forms'
-import { rpc } from './rpc'
-import { complete, type Listed } from './transactions'
+import type { Hex, Receipt, Transaction } from './forms.ts'
+import { rpc } from './rpc.ts'
+import { complete, type Listed } from './transactions.ts'
 
 /** What the chain has of an account after a block. */
 export interface Account {

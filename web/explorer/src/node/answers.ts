@@ -1,6 +1,6 @@
 import { signal } from '@preact/signals'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { NoAnswerError, RpcError, silentSince } from './rpc'
+import { NoAnswerError, RpcError, silentSince } from './rpc.ts'
 
 /** What the node has said to a question of a page. */
 export interface Answer<T> {

@@ -1,4 +1,4 @@
-import { slowRPC } from './rpc'
+import { slowRPC } from './rpc.ts'
 
 /** One action in the audit trail. Clients have chosen its texts. */
 export interface AuditEvent {
@@ -36,12 +36,11 @@ const maxCalls = 4
 /** A search in the trails of some applications. The node searches one application at a time, from the newest event backwards. */
 export class AuditSearch {
   readonly #trails: { app: string; events: AuditEvent[]; gaps: Gap[]; cursor?: string | undefined; ended: boolean }[]
+  readonly filter: object
 
   /** filter has the fields of log_audit, without app and cursor. */
-  constructor(
-    apps: string[],
-    readonly filter: object,
-  ) {
+  constructor(apps: string[], filter: object) {
+    this.filter = filter
     this.#trails = apps.map((app) => ({ app, events: [], gaps: [], ended: false }))
   }
 

@@ -1,5 +1,5 @@
 import { signal, type Signal } from '@preact/signals'
-import { answers } from './answers'
+import { answers } from './answers.ts'
 
 /** What one question may ask about. */
 const maxKeys = 100

@@ -1,5 +1,5 @@
-import { type Header, timeOf } from './forms'
-import { constant } from './transactions'
+import { type Header, timeOf } from './forms.ts'
+import { constant } from './transactions.ts'
 
 /** A block as lists show it. */
 export interface BlockRow {

@@ -1,8 +1,8 @@
 import type { Abi, AbiParameter } from 'viem'
-import type { StorageLayout } from '../abi/storage'
-import { batched } from './batch'
-import type { Hex } from './forms'
-import { rpc } from './rpc'
+import type { StorageLayout } from '../abi/storage.ts'
+import { batched } from './batch.ts'
+import type { Hex } from './forms.ts'
+import { rpc } from './rpc.ts'
 
 /** What the node's registry knows of the code at an address. */
 export interface Contract {

@@ -1,5 +1,5 @@
-import type { Hex, Segment } from './forms'
-import { rpc } from './rpc'
+import type { Hex, Segment } from './forms.ts'
+import { rpc } from './rpc.ts'
 
 /** The last entry of a segment: the administrators' request for the next one. */
 export interface Seal {

@@ -1,8 +1,8 @@
 import { computed, signal } from '@preact/signals'
-import { FeedError, follow } from '../../../feed/src/index'
-import { answers } from './answers'
-import type { Header, Hex, LogStatus, Segment } from './forms'
-import { rpc, RpcError, silentSince } from './rpc'
+import { FeedError, follow } from '../../../feed/src/index.ts'
+import { answers } from './answers.ts'
+import type { Header, Hex, LogStatus, Segment } from './forms.ts'
+import { rpc, RpcError, silentSince } from './rpc.ts'
 
 /** The newest block, as soon as it is known. */
 export const head = signal<Header | undefined>(undefined)

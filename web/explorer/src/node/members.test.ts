@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Hex } from './forms'
-import { bestProof, type Progress } from './members'
+import type { Hex } from './forms.ts'
+import { bestProof, type Progress } from './members.ts'
 
 const member = (name: string, lsn?: Hex): Progress => ({
   id: '0x1', name, self: false, leads: false, reachable: true, lag: null,

@@ -1,5 +1,5 @@
-import type { Hex } from './forms'
-import { rpc } from './rpc'
+import type { Hex } from './forms.ts'
+import { rpc } from './rpc.ts'
 
 /** An application on one member. Its texts are the member's. */
 export interface AppHealth {

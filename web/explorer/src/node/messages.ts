@@ -1,5 +1,5 @@
-import { bytesInHex } from '../format/text'
-import { query } from './query'
+import { bytesInHex } from '../format/text.ts'
+import { query } from './query.ts'
 
 /** A partition of a topic, with its offsets from first up to, but without, next. */
 export interface Partition {

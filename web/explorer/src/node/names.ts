@@ -1,5 +1,5 @@
-import { batched } from './batch'
-import { rpc } from './rpc'
+import { batched } from './batch.ts'
+import { rpc } from './rpc.ts'
 
 /** What the node calls an address. */
 export interface Name {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Account, byChild } from './networks'
+import { type Account, byChild } from './networks.ts'
 
 const account = (child: string, sender: string): Account => ({ child, sender, commits: 1, bytes: 1, last: 1 })
 

@@ -1,7 +1,7 @@
 // A private network, the child, commits together with a shared network, its parent (docs/private-data.md).
 // Unlike in forms.ts, ids and hashes have no 0x, and quantities are numbers.
 
-import { slowRPC } from './rpc'
+import { slowRPC } from './rpc.ts'
 
 /** A commit of a child whose outcome this node lacks. Another member may have chosen its texts. */
 export interface OpenCommit {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { obstacleOf, type Situation } from './obstacle'
-import { RpcError } from './rpc'
+import { obstacleOf, type Situation } from './obstacle.ts'
+import { RpcError } from './rpc.ts'
 
 const well: Situation = { app: 'kv', apps: { access: '', kv: '' }, status: { apps: [] } }
 const kindOf = (message: string, data: unknown, situation: Partial<Situation> = {}) => obstacleOf(new RpcError(-32000, message, data), { ...well, ...situation }).kind

@@ -1,5 +1,5 @@
-import type { LogStatus } from './forms'
-import { RpcError } from './rpc'
+import type { LogStatus } from './forms.ts'
+import { RpcError } from './rpc.ts'
 
 /** Why the node has not answered a question. */
 export type Obstacle =

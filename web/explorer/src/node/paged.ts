@@ -1,4 +1,4 @@
-import { rpc } from './rpc'
+import { rpc } from './rpc.ts'
 
 /** A page of a list, newest or largest first. */
 export interface Paged<T> {

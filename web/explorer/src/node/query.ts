@@ -1,4 +1,4 @@
-import { slowRPC } from './rpc'
+import { slowRPC } from './rpc.ts'
 
 /** The beginning of the answer to a statement. Its texts are whatever clients have written; null is NULL. */
 export interface Result {

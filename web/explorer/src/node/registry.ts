@@ -1,5 +1,5 @@
-import { answers } from './answers'
-import { rpc } from './rpc'
+import { answers } from './answers.ts'
+import { rpc } from './rpc.ts'
 
 /** A file that a person has dropped or chosen. */
 interface Dropped {

@@ -16,12 +16,13 @@ interface Reply {
 /** The node's answer to a call that it could not serve. */
 export class RpcError extends Error {
   override readonly name = 'RpcError'
-  constructor(
-    readonly code: number,
-    message: string,
-    readonly data?: unknown,
-  ) {
+  readonly code: number
+  readonly data: unknown
+
+  constructor(code: number, message: string, data?: unknown) {
     super(message)
+    this.code = code
+    this.data = data
   }
 
   /** The node has too much to do; the same call succeeds later. */

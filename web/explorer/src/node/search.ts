@@ -1,6 +1,6 @@
-import { addressURL, blockURL, entryURL, tokenURL, transactionURL } from '../url'
-import type { Header, Transaction } from './forms'
-import { rpc } from './rpc'
+import { addressURL, blockURL, entryURL, tokenURL, transactionURL } from '../url.ts'
+import type { Header, Transaction } from './forms.ts'
+import { rpc } from './rpc.ts'
 
 /** Something that a search has found. */
 export interface Hit {

@@ -1,4 +1,4 @@
-import { rpc, RpcError } from './rpc'
+import { rpc, RpcError } from './rpc.ts'
 
 /** What happened in one step of time. */
 export interface Step {

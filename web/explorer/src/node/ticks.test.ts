@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { foldTicks } from './ticks'
+import { foldTicks } from './ticks.ts'
 
 test('runs of ticks fold, except for the entry that the reader has asked for', () => {
   const entries = ['clock', 'clock', 'kv', 'kv', 'clock', 'clock', 'clock', 'clock'].map((app, i) => ({ app, lsn: String(i + 1) }))

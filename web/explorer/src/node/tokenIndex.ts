@@ -1,5 +1,5 @@
-import type { Hex } from './forms'
-import { rpc, RpcError } from './rpc'
+import type { Hex } from './forms.ts'
+import { rpc, RpcError } from './rpc.ts'
 
 /** A token, as the node's index has it. Its texts are chosen by whoever deployed it. */
 export interface IndexedToken {

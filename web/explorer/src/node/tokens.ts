@@ -1,7 +1,7 @@
 import { decodeAbiParameters } from 'viem'
-import { batched } from './batch'
-import type { Hex } from './forms'
-import { rpc } from './rpc'
+import { batched } from './batch.ts'
+import type { Hex } from './forms.ts'
+import { rpc } from './rpc.ts'
 
 /** What a token says of itself. Anybody can deploy a token that says the same. */
 export interface Token {

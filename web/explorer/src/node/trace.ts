@@ -1,5 +1,5 @@
-import type { Hex } from './forms'
-import { slowRPC } from './rpc'
+import type { Hex } from './forms.ts'
+import { slowRPC } from './rpc.ts'
 
 /** A call, as go-ethereum's callTracer tells of it. */
 export interface Frame {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { quantile, sum } from './traffic'
+import { quantile, sum } from './traffic.ts'
 
 test('quantiles of buckets', () => {
   const counts = (...within: number[]) => ({ ok: 1, refused: 0, failed: 0, within })

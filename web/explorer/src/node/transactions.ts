@@ -1,7 +1,7 @@
-import { answers } from './answers'
-import { type Hex, type Receipt, timeOf, type Transaction } from './forms'
-import { type Paged, pageOf } from './paged'
-import { rpc } from './rpc'
+import { answers } from './answers.ts'
+import { type Hex, type Receipt, timeOf, type Transaction } from './forms.ts'
+import { type Paged, pageOf } from './paged.ts'
+import { rpc } from './rpc.ts'
 
 /** A transaction as lists show it. */
 export interface Listed {

@@ -1,7 +1,7 @@
 import { signal } from '@preact/signals'
-import type { Hex } from './forms'
-import { chainId } from './live'
-import { rpc } from './rpc'
+import type { Hex } from './forms.ts'
+import { chainId } from './live.ts'
+import { rpc } from './rpc.ts'
 
 interface Provider {
   request(call: { method: string; params?: unknown }): Promise<unknown>

@@ -1,13 +1,13 @@
-import { Cell, DataPage, Whole } from '../components/DataPage'
-import { Field, Filter } from '../components/Filter'
-import { More } from '../components/More'
-import { Shown } from '../components/Shown'
-import { count, size } from '../format/number'
-import { bytesInHex } from '../format/text'
-import { useAnswer } from '../node/answers'
-import { query, queryPage } from '../node/query'
-import { place } from '../place'
-import { keysURL, withQuery } from '../url'
+import { Cell, DataPage, Whole } from '../components/DataPage.tsx'
+import { Field, Filter } from '../components/Filter.tsx'
+import { More } from '../components/More.tsx'
+import { Shown } from '../components/Shown.tsx'
+import { count, size } from '../format/number.ts'
+import { bytesInHex } from '../format/text.ts'
+import { useAnswer } from '../node/answers.ts'
+import { query, queryPage } from '../node/query.ts'
+import { place } from '../place.ts'
+import { keysURL, withQuery } from '../url.ts'
 
 function Key({ name }: { name: string }) {
   const answer = useAnswer(`key ${name}`, () => query('SELECT value, revision, created, version, lease FROM kv.current WHERE key = $1', name))

@@ -1,5 +1,5 @@
-import { useTitle } from '../here'
-import { overviewURL } from '../url'
+import { useTitle } from '../here.ts'
+import { overviewURL } from '../url.ts'
 
 export function NotFound() {
   useTitle('No such page')

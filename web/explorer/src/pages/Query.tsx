@@ -1,12 +1,12 @@
 import { useState } from 'preact/hooks'
-import { Cell, DataPage } from '../components/DataPage'
-import { Refused } from '../components/Obstacle'
-import { Waiting } from '../components/Shown'
-import { counted } from '../format/number'
-import { visible } from '../format/text'
-import { duration } from '../format/time'
-import { query, type Result } from '../node/query'
-import { place } from '../place'
+import { Cell, DataPage } from '../components/DataPage.tsx'
+import { Refused } from '../components/Obstacle.tsx'
+import { Waiting } from '../components/Shown.tsx'
+import { counted } from '../format/number.ts'
+import { visible } from '../format/text.ts'
+import { duration } from '../format/time.ts'
+import { query, type Result } from '../node/query.ts'
+import { place } from '../place.ts'
 
 const tables = "SELECT table_schema, table_name FROM information_schema.tables\nWHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"
 

@@ -1,12 +1,12 @@
 import { useEffect } from 'preact/hooks'
-import { ChainText } from '../components/ChainText'
-import { Id } from '../components/Id'
-import { Shown } from '../components/Shown'
-import { counted } from '../format/number'
-import { useTitle } from '../here'
-import { useAnswer } from '../node/answers'
-import { type Hit, hitURL, search } from '../node/search'
-import { go, place } from '../place'
+import { ChainText } from '../components/ChainText.tsx'
+import { Id } from '../components/Id.tsx'
+import { Shown } from '../components/Shown.tsx'
+import { counted } from '../format/number.ts'
+import { useTitle } from '../here.ts'
+import { useAnswer } from '../node/answers.ts'
+import { type Hit, hitURL, search } from '../node/search.ts'
+import { go, place } from '../place.ts'
 
 const named = new Set(['account', 'contract', 'token', 'function'])
 

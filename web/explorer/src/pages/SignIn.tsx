@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
-import { useTitle } from '../here'
-import { answers } from '../node/answers'
-import { signedOut } from '../node/rpc'
+import { useTitle } from '../here.ts'
+import { answers } from '../node/answers.ts'
+import { signedOut } from '../node/rpc.ts'
 
 /** Changes a token into a cookie, which a browser can send. */
 export function SignIn() {

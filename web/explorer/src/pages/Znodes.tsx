@@ -1,12 +1,12 @@
-import { Cell, DataPage, Whole } from '../components/DataPage'
-import { More } from '../components/More'
-import { Refused } from '../components/Obstacle'
-import { Shown } from '../components/Shown'
-import { count } from '../format/number'
-import { type Answer, useAnswer } from '../node/answers'
-import { query, queryPage, type Result } from '../node/query'
-import { place } from '../place'
-import { znodeURL } from '../url'
+import { Cell, DataPage, Whole } from '../components/DataPage.tsx'
+import { More } from '../components/More.tsx'
+import { Refused } from '../components/Obstacle.tsx'
+import { Shown } from '../components/Shown.tsx'
+import { count } from '../format/number.ts'
+import { type Answer, useAnswer } from '../node/answers.ts'
+import { query, queryPage, type Result } from '../node/query.ts'
+import { place } from '../place.ts'
+import { znodeURL } from '../url.ts'
 
 /** Links to the root, to the other ancestors, and to the znode itself. */
 function Path({ path }: { path: string }) {
