@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-pragma solidity 0.8.37;
+pragma solidity 0.8.39;
 
 /// A token with checkpoints by block number, as in OpenZeppelin's ERC20Votes, which does not compile for old rules.
 contract Votes {
