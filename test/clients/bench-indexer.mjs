@@ -6,8 +6,7 @@
 // the same server, into a table with only its primary key. They take turns, each in a new database.
 //   - chain.index counts from that call until chain.wait returns.
 //   - Ponder runs as `ponder start` without a rate limit. It counts from the start of its backfill
-//     until its /ready answers, so the start of the program is free. Empty blocks follow the events,
-//     because Ponder indexes the newest blocks one by one.
+//     until its /ready answers, so the start of the program is free.
 //   - Ponder then runs again with its cache of the chain, which shows its speed without JSON-RPC.
 //
 // Queries. The index's table and a copy with plain types have the same B-tree indexes, and take turns.
@@ -59,7 +58,6 @@ try {
   db = await open('postgres')
   shop = await chain.deploy(Shop)
   for (let n = 0; n < EVENTS; n += PER_BLOCK) last = await shop.send('pay', BigInt(n), BigInt(Math.min(PER_BLOCK, EVENTS - n)))
-  await chain.client.request({ method: 'anvil_mine', params: ['0x100'] })
   const version = (await db.query('SHOW server_version')).rows[0].server_version
   console.log(`${EVENTS} events; ${cpus().length} cores, ${cpus()[0].model}; PostgreSQL ${version}`)
   if (ROUNDS > 0) await firstFill()

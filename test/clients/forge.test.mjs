@@ -57,7 +57,7 @@ before(async () => {
   writeFileSync(join(dir, 'foundry.toml'), `[profile.default]\nsolc = "${join(here, 'solc.mjs')}"\nevm_version = "osaka"\noffline = true\nlibs = []\n`)
   copyFileSync(join(here, 'hardhat/contracts/Counter.sol'), join(dir, 'src/Counter.sol'))
   writeFileSync(join(dir, 'script/Count.s.sol'), `// SPDX-License-Identifier: Apache-2.0
-pragma solidity 0.8.37;
+pragma solidity 0.8.39;
 import {Counter} from "../src/Counter.sol";
 ${cheats}
 contract Count {
@@ -73,7 +73,7 @@ contract Count {
 }
 `)
   writeFileSync(join(dir, 'test/Fork.t.sol'), `// SPDX-License-Identifier: Apache-2.0
-pragma solidity 0.8.37;
+pragma solidity 0.8.39;
 import {Counter} from "../src/Counter.sol";
 ${cheats}
 contract ForkTest {

@@ -13,7 +13,7 @@ const confirmations = process.env.LEDGERD_TEST_CONFIRMATIONS
 export default defineConfig({
   plugins: [hardhatIgnition, hardhatNetworkHelpers],
   solidity: {
-    version: '0.8.37',
+    version: '0.8.39',
     path: createRequire(import.meta.url).resolve('solc/soljson.js'),
     settings: { evmVersion: 'osaka' },
   },

@@ -7,7 +7,7 @@ const { TASK_COMPILE_SOLIDITY_GET_SOLC_BUILD } = require('hardhat/builtin-tasks/
 require('@nomicfoundation/hardhat-chai-matchers')
 require('@openzeppelin/hardhat-upgrades')
 
-const version = '0.8.37'
+const version = '0.8.39'
 
 subtask(TASK_COMPILE_SOLIDITY_GET_SOLC_BUILD, async () => ({
   compilerPath: require.resolve('solc/soljson.js'),

@@ -4,7 +4,8 @@ import { parseAbi } from 'viem'
 export default createConfig({
   // Ponder sends each URL 20 requests a second at first, raises this limit slowly, and has no setting for it.
   // The node needs no limit, so its URL is listed many times.
-  chains: { ledgerd: { id: 1337, rpc: Array(100).fill(process.env.LEDGERD_URL) } },
+  // Each block is final. With a reorgWindow, Ponder would index the newest blocks one by one, after its backfill.
+  chains: { ledgerd: { id: 1337, rpc: Array(100).fill(process.env.LEDGERD_URL), reorgWindow: 0 } },
   contracts: {
     Shop: {
       chain: 'ledgerd',

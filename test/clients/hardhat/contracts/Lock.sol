@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-pragma solidity 0.8.37;
+pragma solidity 0.8.39;
 
 /// @title Lock
 /// @notice Holds ether for its owner until a time has come, as the sample contract of Hardhat does.
