@@ -1,7 +1,8 @@
 // Kysely: a migration, which takes an advisory lock, and the queries of "Getting started".
 
-import { Kysely, Migrator, PostgresDialect, sql } from 'kysely'
+import { Kysely, PostgresDialect, sql } from 'kysely'
 import { jsonArrayFrom } from 'kysely/helpers/postgres'
+import { Migrator } from 'kysely/migration'
 import pg from 'pg'
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL })

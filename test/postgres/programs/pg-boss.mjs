@@ -1,6 +1,6 @@
 // pg-boss: the installation of its schema, and a queue whose workers use SKIP LOCKED.
 
-import PgBoss from 'pg-boss'
+import { PgBoss } from 'pg-boss'
 
 const boss = new PgBoss(process.env.DATABASE_URL)
 boss.on('error', (error) => {

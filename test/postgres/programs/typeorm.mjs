@@ -12,7 +12,7 @@ const Post = new EntitySchema({
     state: { type: 'enum', enum: ['draft', 'published'], default: 'draft' },
     created: { type: 'timestamptz', createDate: true },
   },
-  relations: { categories: { target: 'Category', type: 'many-to-many', joinTable: true, cascade: true } },
+  relations: { categories: { target: 'Category', type: 'many-to-many', joinTable: true, cascade: ['insert'] } },
 })
 const source = await new DataSource({ type: 'postgres', url: process.env.DATABASE_URL, entities: [Category, Post] }).initialize()
 
