@@ -225,7 +225,7 @@ func TestErrors(t *testing.T) {
 			"both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified", nil},
 		{"eth_call", []any{map[string]any{"to": emitter, "chainId": "0x1"}}, -32602, "chainId does not match node's (have=1, want=1337)", nil},
 		{"eth_call", []any{map[string]any{"to": emitter, "value": "0x1" + strings.Repeat("0", 64)}}, -32602,
-			"invalid argument 0: json: cannot unmarshal hex number > 256 bits into Go struct field CallArgs.value of type *hexutil.Big", nil},
+			"invalid argument 0: json: cannot unmarshal hex number > 256 bits into Go value of type *hexutil.Big", nil},
 
 		{"eth_getLogs", logs("fromBlock", "0x2", "toBlock", "0x1"), -32602, "invalid block range params", nil},
 		{"eth_getLogs", logs("fromBlock", "0x4", "toBlock", "0x63"), -32602, "block range extends beyond current head block", nil},
