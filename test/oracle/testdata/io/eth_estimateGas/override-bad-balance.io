@@ -1,2 +1,2 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"from":"0x9fbc26dded942b13318eda89513b51314a446b16","to":"0x000000000000000000000000000000000000c0de"},"latest",{"0x9FBc26dDed942b13318eDa89513b51314A446b16":{"balance":"1"}},null]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 2: json: cannot unmarshal hex string without 0x prefix into Go struct field AccountOverride.balance of type *hexutil.Big"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 2: json: cannot unmarshal hex string without 0x prefix into Go value of type *hexutil.Big"}}
