@@ -166,7 +166,15 @@ describe('a node', { skip: missing }, () => {
       await page.getByRole('button', { name: 'Sign in' }).click()
       await page.getByRole('alert').getByText('✕').waitFor()
       await page.getByLabel('Token').fill(execFileSync(binary(folder), add, { encoding: 'utf8' }).trim())
+
+      // The page keeps asking meanwhile. The refusal of one such request arrives only after the sign-in.
+      const refused = Promise.withResolvers()
+      await page.route(`${node.http}/`, (route) => (route.request().postData()?.includes('log_segments') ? refused.resolve(route) : route.continue()))
+      const late = await refused.promise
       await page.getByRole('button', { name: 'Sign in' }).click()
+      await page.getByLabel('Token').waitFor({ state: 'detached' })
+      await page.route(`${node.http}/`, (route) => route.continue())
+      await late.fulfill({ status: 401 })
       await page.getByRole('heading', { name: 'This node orders this chain alone.' }).waitFor()
       await close()
     } finally {

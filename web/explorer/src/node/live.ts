@@ -48,8 +48,13 @@ export function toggleHold(): void {
   if (!held.value) beat.value++
 }
 
+/** Reads the chain of segments and the tail, if the reader may. Throws if the node does not answer, or wants a token. */
 async function readSegments(): Promise<void> {
-  const [all, end] = await Promise.all([rpc<Segment[]>('log_segments').catch(() => segments.value), rpc<Hex>('log_tail', 'fast').catch(() => tail.value)])
+  const known = (error: unknown): Segment[] => {
+    if (error instanceof RpcError) return segments.value
+    throw error
+  }
+  const [all, end] = await Promise.all([rpc<Segment[]>('log_segments').catch(known), rpc<Hex>('log_tail', 'fast').catch(() => tail.value)])
   segments.value = all
   tail.value = BigInt(end)
 }
@@ -131,7 +136,7 @@ const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout
 async function followSegments(): Promise<void> {
   for (const generation = answers.generation.peek(); generation === answers.generation.peek(); await visible()) {
     await pause(2000)
-    if (!held.peek()) await readSegments()
+    if (!held.peek()) await readSegments().catch(() => undefined)
   }
 }
 

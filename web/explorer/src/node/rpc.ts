@@ -42,6 +42,14 @@ export const silentSince = signal<Date | undefined>(undefined)
 /** Whether the node wants a token. */
 export const signedOut = signal(false)
 
+let signIns = 0
+
+/** Notes that the browser has a new session. A refusal of an earlier request says nothing about it. */
+export function signedIn(): void {
+  signIns++
+  signedOut.value = false
+}
+
 const maxBatch = 100
 let waiting: Call[] = []
 
@@ -80,6 +88,7 @@ async function send(calls: Call[]): Promise<void> {
 
 async function post(calls: Call[]): Promise<Reply[]> {
   const body = JSON.stringify(calls.map(({ method, params }, id) => ({ jsonrpc: '2.0', id, method, params })))
+  const session = signIns
   let response: Response
   try {
     response = await fetch('/', { method: 'POST', headers: { 'content-type': 'application/json' }, body })
@@ -88,7 +97,7 @@ async function post(calls: Call[]): Promise<Reply[]> {
     throw new NoAnswerError('the node does not answer', { cause })
   }
   silentSince.value = undefined
-  if (response.status === 401) signedOut.value = true
+  if (response.status === 401 && session === signIns) signedOut.value = true
   if (response.status === 429 || response.status === 503) throw new RpcError(-32005, 'the node is busy')
   if (!response.ok) throw new Error(`the node answered ${response.status}: ${(await response.text()).trim()}`)
   const answer = (await response.json()) as Reply[] | Reply

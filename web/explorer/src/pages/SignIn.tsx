@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
 import { useTitle } from '../here.ts'
 import { answers } from '../node/answers.ts'
-import { signedOut } from '../node/rpc.ts'
+import { signedIn } from '../node/rpc.ts'
 
 /** Changes a token into a cookie, which a browser can send. */
 export function SignIn() {
@@ -13,7 +13,7 @@ export function SignIn() {
     try {
       const answer = await fetch('/session', { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ token }) })
       if (!answer.ok) return setProblem((await answer.text()).trim())
-      signedOut.value = false
+      signedIn()
       answers.clear()
     } catch {
       setProblem('the node does not answer')
