@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	dbm "github.com/cometbft/cometbft-db"
 	"github.com/cometbft/cometbft/evidence"
 	"github.com/cometbft/cometbft/p2p"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
@@ -53,7 +54,11 @@ func placeOf(v *types.Vote) votePlace {
 
 var _ sm.EvidencePool = (*evidencePool)(nil)
 
-func openEvidencePool(db database, states sm.Store, blocks *cmtstore.BlockStore) (*evidencePool, error) {
+// openEvidencePool must be called after CometBFT's replay of blocks.
+func openEvidencePool(db dbm.DB, states sm.Store, blocks *cmtstore.BlockStore) (*evidencePool, error) {
+	if err := commitLastBlock(db, states, blocks); err != nil {
+		return nil, err
+	}
 	cometPool, err := evidence.NewPool(db, states, blocks)
 	if err != nil {
 		return nil, err
@@ -64,20 +69,34 @@ func openEvidencePool(db database, states sm.Store, blocks *cmtstore.BlockStore)
 	return p, nil
 }
 
-// commitReplayed marks the evidence of replayed blocks as committed. p was opened before the
-// replay, and state is that after it. CometBFT replays blocks without a pool. The evidence would
-// stay pending: this node would propose it again, and vote for a block that holds it again. If
-// enough members do, the consensus of each other member ends with a panic.
-func commitReplayed(p *evidence.Pool, state sm.State, blocks *cmtstore.BlockStore) {
-	first := p.State().LastBlockHeight + 1
-	if state.LastBlockHeight < first {
-		return
+// commitLastBlock marks the evidence of the last applied block as committed. CometBFT replays that
+// block after a crash, and does so without a pool. The evidence would stay pending: this node would
+// propose it again, and vote for a block that holds it again. If enough members do, the consensus of
+// each other member ends with a panic. Every start repeats this step, because a crash may have come
+// between the replay and the step.
+func commitLastBlock(db dbm.DB, states sm.Store, blocks *cmtstore.BlockStore) error {
+	state, err := states.Load()
+	if err != nil {
+		return err
 	}
-	var committed types.EvidenceList
-	for height := max(first, blocks.Base()); height <= state.LastBlockHeight; height++ {
-		committed = append(committed, blocks.LoadBlock(height).Evidence.Evidence...)
+	block := blocks.LoadBlock(state.LastBlockHeight)
+	if block == nil || len(block.Evidence.Evidence) == 0 {
+		return nil
 	}
-	p.Update(state, committed)
+	p, err := evidence.NewPool(db, oneBlockEarlier{states}, blocks)
+	if err == nil {
+		p.Update(state, block.Evidence.Evidence)
+	}
+	return err
+}
+
+// oneBlockEarlier makes CometBFT's pool accept an update with the state that is stored.
+type oneBlockEarlier struct{ sm.Store }
+
+func (s oneBlockEarlier) Load() (sm.State, error) {
+	state, err := s.Store.Load()
+	state.LastBlockHeight--
+	return state, err
 }
 
 // count rebuilds places and members from the pending evidence. The caller holds the lock.

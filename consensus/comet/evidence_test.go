@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	dbm "github.com/cometbft/cometbft-db"
 	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/evidence"
 	"github.com/cometbft/cometbft/p2p"
@@ -168,6 +169,24 @@ func TestEvidenceOfReplayedBlock(t *testing.T) {
 	c.Append(1, 2)
 	pieces, _ := c.Loglet(1).app.offences.sum()
 	require.EqualValues(t, 1, pieces)
+}
+
+// TestCrashAfterReplay: a node has replayed a block with evidence, and crashes again before it opens its pool.
+// The next start has nothing to replay, and still knows that the evidence is committed.
+func TestCrashAfterReplay(t *testing.T) {
+	c, db := newFixedChain(t, 2), dbm.NewMemDB()
+	proof := types.EvidenceList{c.doubleVote(t)}
+	pool, err := openEvidencePool(db, c.states, c.blocks)
+	require.NoError(t, err)
+	require.NoError(t, pool.CheckEvidence(proof))
+	require.EqualValues(t, 1, pool.Size())
+	c.apply(t, c.next(t, proof))
+	for range 2 {
+		pool, err = openEvidencePool(db, c.states, c.blocks)
+		require.NoError(t, err)
+		require.Zero(t, pool.Size())
+		require.ErrorContains(t, pool.CheckEvidence(proof), "already committed")
+	}
 }
 
 // TestExpiredEvidence: a member that has seen evidence in a proposal judges it like the others when it has expired.

@@ -202,11 +202,6 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 		return err
 	}
 	n.app.signer = signer
-	evidenceDB := database{n.area, keyEvidence, false, n.stopped}
-	beforeReplay, err := evidence.NewPool(evidenceDB, n.states, n.blocks)
-	if err != nil {
-		return err
-	}
 	apps := newConns(n.app)
 	handshake := cs.NewHandshaker(n.states, state, n.blocks, doc)
 	handshake.SetLogger(log)
@@ -220,8 +215,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	if state, err = n.states.Load(); err != nil {
 		return err
 	}
-	commitReplayed(beforeReplay, state, n.blocks)
-	n.evidence, err = openEvidencePool(evidenceDB, n.states, n.blocks)
+	n.evidence, err = openEvidencePool(database{n.area, keyEvidence, false, n.stopped}, n.states, n.blocks)
 	if err != nil {
 		return err
 	}
