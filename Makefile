@@ -379,11 +379,12 @@ repeat: ## make test 20 times in shuffled order, ten of them beside two busy loo
 repeat-gate:
 	@LEDGERD_SCALE= $(MAKE) --no-print-directory --keep-going unit e2e GOTESTFLAGS='-count=5 -shuffle=on'
 
+# By default, Go shortens each new input for up to a minute, which would leave no time for the search.
 .PHONY: fuzz
 fuzz: ## every fuzz target for a minute
 	@status=0; \
 	for target in $$(git grep -oE '^func Fuzz\w*' -- '*_test.go' | sed 's/:func /:/'); do \
-		$(GOTEST) -run '^$$' -fuzz "^$${target#*:}\$$" -fuzztime 1m "./$$(dirname "$${target%:*}")" || status=1; \
+		$(GOTEST) -run '^$$' -fuzz "^$${target#*:}\$$" -fuzztime 1m -fuzzminimizetime 5x "./$$(dirname "$${target%:*}")" || status=1; \
 	done; \
 	exit $$status
 
