@@ -126,6 +126,7 @@ func TestChildren(t *testing.T) {
 	require.Regexp(t, `(?s)`+filepath.Base(sender)+`.*nothing remains`, m.run(0, "parent connect --home books --parent node"))
 	m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d --tls-ca books/parent.crt --token %s", port, leaked)
 	require.Contains(t, m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d/?access_token=secret", port), `access_token=…"`, "an error hides the token")
+	require.Contains(t, m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d/v3/0123456789abcdef", port), `/v3/…"`, "and a key in the path")
 	require.NoError(t, m.commit("books", "/bank-a/2"))
 
 	t.Log("with several URLs, the certificates belong to the operator")

@@ -23,7 +23,7 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_550,
-		"cmd":       12_400,
+		"cmd":       12_410,
 		"consensus": 50_150,
 		"contracts": 550,
 		"ledger":    27_050,

@@ -147,7 +147,7 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 		err = fmt.Errorf("%w; nothing listens there, so check that the node runs", err)
 	}
 	if err != nil {
-		text := hideSecrets(err.Error())
+		text := hideSecrets(err.Error(), args...)
 		fmt.Fprintf(c.Stderr, "%s: %s\n", c.Program.Name, strings.ReplaceAll(text, "`ledgerd ", "`"+c.Program.Name+" "))
 	}
 	return CodeOf(err)
@@ -159,8 +159,17 @@ var secretInURL = regexp.MustCompile(`(?i)((?:http|ws)s?://)[^"\s]*(@)|([?&][\w-
 // malformedURL matches what an error of url.Parse quotes. Nothing tells which part of such a URL was meant as the password.
 var malformedURL = regexp.MustCompile(`(parse "\w+://|": invalid (?:port|URL escape) ")(?:\\.|[^"])*`)
 
+// pathOfURL matches a URL up to the end of its path, and keyInPath the long words in which providers of nodes put their keys there.
+var pathOfURL, keyInPath = regexp.MustCompile(`(?i)(?:http|ws)s?://[^/?#]*([^?#]*)`), regexp.MustCompile(`[^/]{16,}`)
+
 // hideSecrets replaces the secrets in the URLs of a text. Package net/http repeats URLs in its errors, and hides only passwords.
-func hideSecrets(text string) string {
+// Only the URLs in the command's arguments can have a key in their path; the long names of a bucket's objects stay.
+func hideSecrets(text string, args ...string) string {
+	for _, match := range pathOfURL.FindAllStringSubmatch(strings.Join(args, "#"), -1) {
+		for _, key := range keyInPath.FindAllString(match[1], -1) {
+			text = strings.ReplaceAll(text, "/"+key, "/…")
+		}
+	}
 	return secretInURL.ReplaceAllString(malformedURL.ReplaceAllString(text, "$1…"), "$1$3…$2")
 }
 

@@ -18,6 +18,11 @@ func TestHideSecrets(t *testing.T) {
 	} {
 		assert.Equal(t, want, hideSecrets(text))
 	}
+	const provider = "https://a-long-name-of-a-node.example/v3/0123456789abcdef0123456789abcdef"
+	for _, args := range [][]string{{"--rpc", provider, "--json"}, {"--rpc=" + provider + "/"}, {"ws://node", provider + "?a=1"}} {
+		assert.Equal(t, `Post "https://a-long-name-of-a-node.example/v3/…": EOF`, hideSecrets(`Post "`+provider+`": EOF`, args...))
+	}
+	assert.Equal(t, provider, hideSecrets(provider, "--home", "/v3/0123456789abcdef0123456789abcdef"), "the user has not given this URL")
 	for _, password := range []string{"qq/qq", "qq?qq", "qq#qq", "%qq", "qq&qq/", `qq"qq/`, "qq qq/"} {
 		_, err := url.Parse("https://user:" + password + "@node")
 		require.Error(t, err)

@@ -122,7 +122,7 @@ func (f *clientFlags) Connection() (text string) {
 			if list, ok := flag.Value.(pflag.SliceValue); ok {
 				value = list.GetSlice()[0]
 			}
-			text += " --" + name + " " + hideSecrets(value)
+			text += " --" + name + " " + hideSecrets(value, value)
 		}
 	}
 	return text
