@@ -3,9 +3,10 @@ package apps
 import (
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
-	"strings"
 
 	"ledgerd/consensus"
 )
@@ -111,11 +112,12 @@ func (k Kind) DescribePart(command []byte) string {
 }
 
 // DecodeRequest decodes the JSON of a request into v, for PartKind.Make. An unknown field is an error,
-// because a misspelt condition must not be ignored. The error is a consensus.ErrInvalid.
+// because a misspelt condition must not be ignored. So are a field that is given twice, even in another
+// case, and text that is not UTF-8. The error is a consensus.ErrInvalid.
 func DecodeRequest(request []byte, v any) error {
-	decoder := json.NewDecoder(strings.NewReader(string(request)))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(v); err != nil {
+	err := jsonv2.Unmarshal(request, v, json.DefaultOptionsV1(),
+		jsonv2.RejectUnknownMembers(true), jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false))
+	if err != nil {
 		return fmt.Errorf("%w: %.200v", consensus.ErrInvalid, err)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,43 +25,16 @@ import (
 // Parts are the requests of one atomic commit, by application.
 type Parts map[string]json.RawMessage
 
-// UnmarshalJSON refuses a key that an object has twice, at any depth. Otherwise the commit would
-// silently lack the first value.
+// UnmarshalJSON refuses a key that an object has twice, at any depth, and text that is not UTF-8.
+// Otherwise the commit would silently lack the first value, or store other bytes.
 func (p *Parts) UnmarshalJSON(raw []byte) error {
 	if !bytes.HasPrefix(raw, []byte("{")) {
 		return errors.New("want an object with a part for each application")
 	}
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.UseNumber()
-	if err := checkKeys(d); err != nil {
-		return err
+	if err := jsontext.NewDecoder(bytes.NewReader(raw)).SkipValue(); err != nil {
+		return fmt.Errorf("%.200v", err)
 	}
 	return json.Unmarshal(raw, (*map[string]json.RawMessage)(p))
-}
-
-// checkKeys reads one value, and returns an error for its first duplicate key.
-func checkKeys(d *json.Decoder) error {
-	open, err := d.Token()
-	if open != json.Delim('{') && open != json.Delim('[') {
-		return err
-	}
-	for seen := make(map[json.Token]bool); d.More(); {
-		if open == json.Delim('{') {
-			key, err := d.Token()
-			if err != nil {
-				return err
-			}
-			if seen[key] {
-				return fmt.Errorf("duplicate key %.64q", key)
-			}
-			seen[key] = true
-		}
-		if err := checkKeys(d); err != nil {
-			return err
-		}
-	}
-	_, err = d.Token()
-	return err
 }
 
 // isEmpty reports whether a valid JSON value is null, "", [] or {}.

@@ -74,8 +74,10 @@ func TestCommit(t *testing.T) {
 		`{"a":1,"b":[ ]}`:                     "b: .*the part is empty",
 		`{"a":{},"b":1}`:                      "a: .*the part is empty",
 		`{"a":"","b":1}`:                      "a: .*the part is empty",
-		`{"a":1,"b":1,"\u0061":2}`:            `duplicate key "a"`,
-		`{"a":1,"b":[{"c":1},{"d":1,"d":1}]}`: `duplicate key "d"`,
+		`{"a":1,"b":1,"\u0061":2}`:            `duplicate .* "a"`,
+		`{"a":1,"b":[{"c":1},{"d":1,"d":1}]}`: `duplicate .* "d"`,
+		`{"a":1,"b":"\ud800"}`:                "surrogate",
+		`{"a":1,"b":"` + "\xff" + `"}`:        "invalid UTF-8",
 	} {
 		err := c.Call(t.Context(), nil, "log_commit", json.RawMessage(parts))
 		require.Regexp(t, want, err, parts)
