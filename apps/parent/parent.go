@@ -48,11 +48,11 @@ type Settings struct {
 	CA        string   `setting:"ca,file" doc:"File with the certificates of these nodes in PEM, whose keys are then trusted. A file with only authorities trusts what they issue, so use only your organisation's. Empty: the system's authorities."`
 }
 
-// CheckSettings refuses an address that is no URL.
+// CheckSettings refuses an address that is no URL, or that may have a secret, because messages repeat it.
 func (s *Settings) CheckSettings(bad func(key, format string, args ...any)) {
 	for _, address := range s.URLs {
-		if u, err := url.Parse(address); err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
-			bad("urls", `want URLs without a password, such as "https://10.0.0.1:8545"`)
+		if u, err := url.Parse(address); err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
+			bad("urls", `want URLs without a password or a query, such as "https://10.0.0.1:8545"; the token belongs into token_file`)
 		}
 	}
 }

@@ -125,8 +125,9 @@ func TestChildren(t *testing.T) {
 	require.NoError(t, err)
 	require.Regexp(t, `(?s)`+filepath.Base(sender)+`.*nothing remains`, m.run(0, "parent connect --home books --parent node"))
 	m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d --tls-ca books/parent.crt --token %s", port, leaked)
-	require.Contains(t, m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d/?access_token=secret", port), `access_token=…"`, "an error hides the token")
-	require.Contains(t, m.run(cli.ExitError, "clients whoami --rpc https://localhost:%d/v3/0123456789abcdef", port), `/v3/…"`, "and a key in the path")
+	for _, command := range []string{"clients whoami", "permissions show"} { // with our client, and with go-ethereum's
+		require.NotContains(t, m.run(cli.ExitError, command+" --rpc https://localhost:%d/v3/secret-0123456789?access_token=secret", port), "secret", "an error hides keys and tokens")
+	}
 	require.NoError(t, m.commit("books", "/bank-a/2"))
 
 	t.Log("with several URLs, the certificates belong to the operator")

@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 )
@@ -57,11 +59,11 @@ func (t bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // HTTPURL returns the URL for HTTP requests to a server. A server speaks both protocols on one
 // port, so ws becomes http, and wss becomes https.
-func HTTPURL(url string) string {
-	if rest, ok := strings.CutPrefix(url, "ws"); ok {
+func HTTPURL(address string) string {
+	if rest, ok := strings.CutPrefix(address, "ws"); ok {
 		return "http" + rest
 	}
-	return url
+	return address
 }
 
 // A Client calls the methods of one server. Its methods may be called concurrently.
@@ -78,22 +80,29 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.text }
 
-// NewClient returns a client that posts to HTTPURL(url). It connects at the first call.
-func NewClient(url string, opts ClientOptions) *Client {
+// NewClient returns a client that posts to HTTPURL(address). It connects at the first call. Its
+// errors have only the scheme and the host of the URL, because any other part may be a secret.
+func NewClient(address string, opts ClientOptions) *Client {
 	client := opts.HTTPClient()
 	return &Client{close: client.CloseIdleConnections, exchange: func(ctx context.Context, request []byte) ([]byte, error) {
-		r, err := http.NewRequestWithContext(ctx, http.MethodPost, HTTPURL(url), bytes.NewReader(request))
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, HTTPURL(address), bytes.NewReader(request))
 		if err != nil {
-			return nil, err
+			return nil, errors.New("the URL is malformed")
 		}
 		r.Header.Set("Content-Type", "application/json")
 		response, err := client.Do(r)
+		if failed, ok := errors.AsType[*url.Error](err); ok {
+			failed.URL = r.URL.Scheme + "://" + r.URL.Host
+		}
 		if err != nil {
 			return nil, err
 		}
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
+			if r.URL.RequestURI() != "/" {                               // a server may answer "Cannot POST /path"
+				reason = bytes.ReplaceAll(reason, []byte(r.URL.RequestURI()), []byte("/…"))
+			}
 			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}
 		}
 		return io.ReadAll(response.Body)

@@ -74,6 +74,23 @@ func TestClient(t *testing.T) {
 	require.Equal(t, &Error{Code: 3, Message: "<no>", Data: []any{1.0}}, refused)
 }
 
+// TestClientHidesURL: errors reach logs and reports, so they must not have a token or a provider's key.
+func TestClientHidesURL(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, "Cannot POST "+r.RequestURI, http.StatusNotFound)
+	}))
+	host := strings.TrimPrefix(web.URL, "http://")
+	for _, want := range []string{"404 Not Found: Cannot POST /", `Post "` + web.URL + `"`} {
+		for _, address := range []string{web.URL + "/v3/secret|x", web.URL + "?jwt=secret", "ws://secret@" + host} {
+			err := NewClient(address, ClientOptions{}).Call(t.Context(), nil, "test_ping")
+			require.ErrorContains(t, err, want)
+			require.NotContains(t, err.Error(), "secret")
+		}
+		web.Close()
+	}
+	require.NotContains(t, NewClient("http://user:secret/@node", ClientOptions{}).Call(t.Context(), nil, "test_ping").Error(), "secret")
+}
+
 func TestCaller(t *testing.T) {
 	for _, tc := range []struct {
 		addr, client, quotaKey string

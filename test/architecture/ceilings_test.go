@@ -23,10 +23,10 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_550,
-		"cmd":       12_410,
+		"cmd":       12_420,
 		"consensus": 50_150,
 		"contracts": 550,
-		"ledger":    27_050,
+		"ledger":    27_060,
 		"node":      34_800,
 		"rpc":       25_400,
 		"test":      7_300,

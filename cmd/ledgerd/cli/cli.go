@@ -159,15 +159,15 @@ var secretInURL = regexp.MustCompile(`(?i)((?:http|ws)s?://)[^"\s]*(@)|([?&][\w-
 // malformedURL matches what an error of url.Parse quotes. Nothing tells which part of such a URL was meant as the password.
 var malformedURL = regexp.MustCompile(`(parse "\w+://|": invalid (?:port|URL escape) ")(?:\\.|[^"])*`)
 
-// pathOfURL matches a URL up to the end of its path, and keyInPath the long words in which providers of nodes put their keys there.
-var pathOfURL, keyInPath = regexp.MustCompile(`(?i)(?:http|ws)s?://[^/?#]*([^?#]*)`), regexp.MustCompile(`[^/]{16,}`)
+// afterHost captures the path and the query of a URL. longWord matches what may be a provider's key in them.
+var afterHost, longWord = regexp.MustCompile(`(?i)(?:http|ws)s?://[^/?\s]*(\S*)`), regexp.MustCompile(`[\w-]{16,}`)
 
 // hideSecrets replaces the secrets in the URLs of a text. Package net/http repeats URLs in its errors, and hides only passwords.
 // Only the URLs in the command's arguments can have a key in their path; the long names of a bucket's objects stay.
 func hideSecrets(text string, args ...string) string {
-	for _, match := range pathOfURL.FindAllStringSubmatch(strings.Join(args, "#"), -1) {
-		for _, key := range keyInPath.FindAllString(match[1], -1) {
-			text = strings.ReplaceAll(text, "/"+key, "/…")
+	for _, match := range afterHost.FindAllStringSubmatch(strings.Join(args, " "), -1) {
+		for _, key := range longWord.FindAllString(match[1], -1) {
+			text = strings.ReplaceAll(text, key, "…")
 		}
 	}
 	return secretInURL.ReplaceAllString(malformedURL.ReplaceAllString(text, "$1…"), "$1$3…$2")
@@ -211,6 +211,9 @@ func (c Console) Root() *cobra.Command {
 		},
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok { // pflag does not mention the range
+			err = fmt.Errorf("%w%s", err, map[string]string{"uint8": " up to 255", "uint16": " up to 65535", "uint32": " up to 4294967295"}[invalid.GetFlag().Value.Type()])
+		}
 		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true

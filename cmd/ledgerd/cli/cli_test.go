@@ -19,7 +19,7 @@ func TestHideSecrets(t *testing.T) {
 		assert.Equal(t, want, hideSecrets(text))
 	}
 	const provider = "https://a-long-name-of-a-node.example/v3/0123456789abcdef0123456789abcdef"
-	for _, args := range [][]string{{"--rpc", provider, "--json"}, {"--rpc=" + provider + "/"}, {"ws://node", provider + "?a=1"}} {
+	for _, args := range [][]string{{"--rpc", provider, "--json"}, {"--rpc=" + provider + "/"}, {"ws://node", provider + "|x?a=1"}, {"https://node?jwt=0123456789abcdef0123456789abcdef"}} {
 		assert.Equal(t, `Post "https://a-long-name-of-a-node.example/v3/…": EOF`, hideSecrets(`Post "`+provider+`": EOF`, args...))
 	}
 	assert.Equal(t, provider, hideSecrets(provider, "--home", "/v3/0123456789abcdef0123456789abcdef"), "the user has not given this URL")

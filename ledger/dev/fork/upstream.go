@@ -97,7 +97,11 @@ func hide(err error, address string) error {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
 	}
-	return errors.New(strings.ReplaceAll(err.Error(), address, "the URL"))
+	text := strings.ReplaceAll(err.Error(), address, "the URL")
+	if u, err := url.Parse(address); err == nil && len(u.Path) > 1 { // a server may answer "Cannot POST /path"
+		text = strings.NewReplacer(u.RequestURI(), "/…", u.Path, "/…").Replace(text)
+	}
+	return errors.New(text)
 }
 
 // ask sends calls in one request, and repeats it if it fails. Each call's Error is set if the
