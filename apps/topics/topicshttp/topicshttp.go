@@ -366,7 +366,7 @@ func readPage(ctx context.Context, p topics.Partition, from int64, maxBytes int)
 	for i, m := range found {
 		page[i] = message{Offset: m.Offset, Time: m.UnixMilli, Key: showBytes(m.Key), Value: showBytes(m.Value)}
 		for _, h := range m.Headers {
-			page[i].Headers = append(page[i].Headers, [2]any{h.Key, showBytes(h.Value)})
+			page[i].Headers = append(page[i].Headers, [2]any{showBytes([]byte(h.Key)), showBytes(h.Value)})
 		}
 	}
 	return page, next, bounds, nil
