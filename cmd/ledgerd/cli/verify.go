@@ -23,6 +23,8 @@ head, which covers the transactions, receipts and state of all blocks. If an app
 the first different block of the ledger, and exits with code 76.
 
 It also checks every entry of the log against the digest of the previous entry, and executes imported blocks again.
+Each comparison ends at the printed LSN, up to which the application has stored its state. After a crash, that can be far
+before the end of the log, so start the node and stop it cleanly first.
 
 After a restore or a trim, the log may lack its beginning. The command then executes all blocks of the ledger, checks each
 state root, and compares the blocks with the remaining entries. It names the applications that it cannot replay.`,
