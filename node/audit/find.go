@@ -41,9 +41,13 @@ type search struct {
 // Find implements logapi.Options.Audit. It checks no rights. Errors: consensus.ErrInvalid for an unknown
 // application or cursor, and the disk's.
 func (t *Trail) Find(ctx context.Context, query logapi.AuditQuery) (logapi.AuditPage, error) {
-	q := &search{AuditQuery: query, from: query.Resource, end: query.Resource + "\x00", segments: t.opts.Log.Segments()}
-	if prefix, all := strings.CutSuffix(q.Resource, "*"); all {
-		q.from, q.end = prefix, prefixEnd(prefix)
+	q := &search{AuditQuery: query, segments: t.opts.Log.Segments()}
+	name, all := strings.CutSuffix(q.Resource, "*")
+	if unquoted, err := strconv.Unquote(name); err == nil && name[0] == '"' { // as rangeText prints it
+		name = unquoted
+	}
+	if q.from, q.end = name, name+"\x00"; all {
+		q.end = prefixEnd(name)
 	}
 	q.Kind = strings.ToLower(q.Kind)
 	var err error

@@ -15,7 +15,7 @@ type AuditQuery struct {
 	Client       string    `json:"client,omitempty"`
 	Organisation string    `json:"organisation,omitempty"` // of the client, or of the node
 	Kind         string    `json:"kind,omitempty"`
-	Resource     string    `json:"resource,omitempty"` // NAME or PREFIX*; also finds the ranges that have it
+	Resource     string    `json:"resource,omitempty"` // NAME or PREFIX*, either may be quoted as in Go; also finds the ranges that have it
 	Since        time.Time `json:"since,omitzero"`     // on the log's clock, inclusive like until
 	Until        time.Time `json:"until,omitzero"`
 	Cursor       string    `json:"cursor,omitempty"` // of the last answer to the same query

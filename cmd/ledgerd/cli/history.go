@@ -12,6 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -141,6 +142,9 @@ func (f *auditFlags) search(ctx context.Context) (auditReport, error) {
 	r, q := auditReport{Events: []logapi.AuditEvent{}, Gaps: []logapi.AuditGap{}}, f.query
 	if err := cmp.Or(parseMoment("since", f.since, &q.Since), parseMoment("until", f.until, &q.Until)); err != nil {
 		return r, err
+	}
+	if !utf8.ValidString(q.Resource) { // JSON would change it
+		return r, Usagef("--resource is not UTF-8; write it with quotes and escapes, as in '%q'", q.Resource)
 	}
 	client, err := f.dial()
 	if err != nil {
