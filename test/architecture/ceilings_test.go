@@ -22,17 +22,17 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_550,
+		"apps":      78_520,
 		"cmd":       12_420,
-		"consensus": 50_150,
-		"contracts": 550,
+		"consensus": 50_140,
+		"contracts": 540,
 		"ledger":    27_060,
-		"node":      34_800,
-		"rpc":       25_400,
-		"test":      7_300,
-		"testnet":   950,
-		"vm":        4_650,
-		"web":       200,
+		"node":      34_760,
+		"rpc":       25_380,
+		"test":      7_290,
+		"testnet":   930,
+		"vm":        4_610,
+		"web":       160,
 
 		// The dialect of SQL is frozen, so these have room only for corrections.
 		"apps/sql/dialect":   2_850,
