@@ -90,10 +90,10 @@ func mergeParts(lines []byte) (requests map[string]json.RawMessage, err error) {
 		if err := d.Decode(&line); err != nil {
 			return nil, fmt.Errorf("%w: the setting ledgerd.parts: %w", consensus.ErrInvalid, err)
 		}
-		last[fmt.Sprint(line[:2])], all = len(all), append(all, line)
+		last[fmt.Sprintf("%#v", line[:2])], all = len(all), append(all, line)
 	}
 	for i, line := range all {
-		if app := fmt.Sprint(line[0]); line[1] == nil || last[fmt.Sprint(line[:2])] == i {
+		if app := fmt.Sprint(line[0]); line[1] == nil || last[fmt.Sprintf("%#v", line[:2])] == i {
 			if merged[app], err = merge(merged[app], line[2]); err != nil {
 				return nil, &apply.PartError{App: app, Err: err}
 			}

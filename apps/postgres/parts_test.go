@@ -232,7 +232,7 @@ func TestClassify(t *testing.T) {
 
 func TestMergeParts(t *testing.T) {
 	requests, err := mergeParts([]byte(`["kv", "a", {"success": [1]}] ["kv", null, {"compare": [9007199254740993]}] ["kv", "b", {"success": [2]}]
-		["topics", "a", [4]] ["kv", "a", {"success": [3]}] ["topics", null, [5]] ["ledger", null, "0x01"]`))
+		["topics", "<nil>", [4]] ["kv", "a", {"success": [3]}] ["topics", null, [5]] ["ledger", null, "0x01"]`))
 	require.NoError(t, err)
 	require.Equal(t, `{"compare":[9007199254740993],"success":[2,3]}`, string(requests["kv"]))
 	require.Equal(t, `[4,5]`, string(requests["topics"]))
