@@ -77,11 +77,11 @@ func TestClient(t *testing.T) {
 // TestClientHidesURL: errors reach logs and reports, so they must not have a token or a provider's key.
 func TestClientHidesURL(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, "Cannot POST "+r.RequestURI, http.StatusNotFound)
+		http.Error(w, "Cannot POST "+r.URL.Path+" with "+r.URL.Query().Get("jwt"), http.StatusNotFound)
 	}))
 	host := strings.TrimPrefix(web.URL, "http://")
 	for _, want := range []string{"404 Not Found: Cannot POST /", `Post "` + web.URL + `"`} {
-		for _, address := range []string{web.URL + "/v3/secret|x", web.URL + "?jwt=secret", "ws://secret@" + host} {
+		for _, address := range []string{web.URL + "/v3/secretkey|x?a=1", web.URL + "?jwt=secretkey", "ws://secret@" + host} {
 			err := NewClient(address, ClientOptions{}).Call(t.Context(), nil, "test_ping")
 			require.ErrorContains(t, err, want)
 			require.NotContains(t, err.Error(), "secret")

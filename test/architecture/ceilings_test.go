@@ -28,7 +28,7 @@ var (
 		"contracts": 540,
 		"ledger":    27_060,
 		"node":      34_760,
-		"rpc":       25_380,
+		"rpc":       25_390,
 		"test":      7_290,
 		"testnet":   930,
 		"vm":        4_610,

@@ -97,11 +97,10 @@ func hide(err error, address string) error {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
 	}
-	text := strings.ReplaceAll(err.Error(), address, "the URL")
-	if u, err := url.Parse(address); err == nil && len(u.Path) > 1 { // a server may answer "Cannot POST /path"
-		text = strings.NewReplacer(u.RequestURI(), "/…", u.Path, "/…").Replace(text)
+	if refused, ok := errors.AsType[rpc.HTTPError](err); ok { // the body may repeat the URL, in any encoding
+		return errors.New(refused.Status)
 	}
-	return errors.New(text)
+	return errors.New(strings.ReplaceAll(err.Error(), address, "the URL"))
 }
 
 // ask sends calls in one request, and repeats it if it fails. Each call's Error is set if the

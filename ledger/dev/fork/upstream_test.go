@@ -1,6 +1,7 @@
 package fork
 
 import (
+	"html"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -11,10 +12,10 @@ import (
 // TestErrorsHideTheKey: clients of the fork get these errors, and must not learn the key of its provider.
 func TestErrorsHideTheKey(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, "Cannot POST "+r.URL.Path, http.StatusNotFound)
+		http.Error(w, "Cannot POST "+html.EscapeString(r.RequestURI), http.StatusNotFound)
 	}))
 	for _, want := range []string{"404", "refused"} {
-		_, _, err := Probe(t.Context(), Options{URL: web.URL + "/v3/secret?a=1", Attempts: 1})
+		_, _, err := Probe(t.Context(), Options{URL: web.URL + "/v3/secret?a=1&key=secret", Attempts: 1})
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), "secret")
 		web.Close()
