@@ -18,7 +18,7 @@ func TestDecodeRequest(t *testing.T) {
 	require.NoError(t, DecodeRequest([]byte(`[{"value":"é","VERSION":7}]`), &got))
 	require.Equal(t, []operation{{"é", 7}}, got)
 	for request, want := range map[string]string{
-		`[{"versoin":7}]`:               "unknown field",
+		`[{"revision":7}]`:              "unknown field",
 		`[{"version":7,"version":-1}]`:  "duplicate",
 		`[{"version":7,"Version":-1}]`:  "duplicate",
 		`[{"value":"\ud800"}]`:          "surrogate",
