@@ -3,14 +3,11 @@ package comet
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 
 	cstypes "github.com/cometbft/cometbft/consensus/types"
 	"github.com/cometbft/cometbft/crypto/tmhash"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
-
-	"ledgerd/consensus"
 )
 
 // A lock is the promise of a member's precommit for a block. At that height, the member prevotes for this block
@@ -38,16 +35,16 @@ func (l *lock) encode() []byte {
 	return append(binary.BigEndian.AppendUint32(b, l.block.PartSetHeader.Total), l.block.PartSetHeader.Hash...)
 }
 
-// decodeLock returns nil if no lock is stored, and a consensus.ErrCorrupt for a value of another size.
-func decodeLock(b []byte) (*lock, error) {
-	if b == nil {
-		return nil, nil
+// decodeLock returns nil if no lock is stored. The data of 1.1 in test/kept has a lock without the header of the block's parts.
+func decodeLock(b []byte) *lock {
+	if len(b) < lockHashEnd {
+		return nil
 	}
-	if len(b) != lockBytes {
-		return nil, fmt.Errorf("%w: lock of %d bytes", consensus.ErrCorrupt, len(b))
+	l := &lock{int64(binary.BigEndian.Uint64(b)), int32(binary.BigEndian.Uint32(b[8:])), cmtproto.BlockID{Hash: b[12:lockHashEnd]}}
+	if len(b) == lockBytes {
+		l.block.PartSetHeader = cmtproto.PartSetHeader{Total: binary.BigEndian.Uint32(b[lockHashEnd:]), Hash: b[lockHashEnd+4:]}
 	}
-	parts := cmtproto.PartSetHeader{Total: binary.BigEndian.Uint32(b[lockHashEnd:]), Hash: b[lockHashEnd+4:]}
-	return &lock{int64(binary.BigEndian.Uint64(b)), int32(binary.BigEndian.Uint32(b[8:])), cmtproto.BlockID{Hash: b[12:lockHashEnd], PartSetHeader: parts}}, nil
+	return l
 }
 
 // endedBy reports whether the signer can forget the lock when CometBFT, in the state rs, asks for a vote at the

@@ -95,10 +95,11 @@ func TestLostLock(t *testing.T) {
 		require.Equal(t, precommit, repeated.Type)
 		require.Equal(t, locked, repeated.BlockID.ToProto())
 	})
-	run("a member does not start without a part of it", func(t *testing.T) {
-		require.NoError(t, s.area.Write(true, func(b *store.EngineBatch) error { return b.Set([]byte{keyLock}, s.mu.lock.encode()[:8]) }))
-		_, err := openSigner(s.log, s.seg, key("votes"))
-		require.ErrorIs(t, err, consensus.ErrCorrupt)
+	run("an early build has stored only the hash", func(t *testing.T) {
+		s.mu.lock = decodeLock(s.mu.lock.encode()[:lockHashEnd])
+		require.ErrorIs(t, sign(prevote, 3, none), errConflict)
+		require.Equal(t, precommit, repeated.Type, "it has signed no prevote")
+		require.NoError(t, sign(prevote, 3, locked))
 	})
 }
 

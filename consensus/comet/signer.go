@@ -78,13 +78,12 @@ const (
 func openSigner(log *store.Store, seg consensus.Segment, key ed25519.PrivateKey) (*signer, error) {
 	s := &signer{log: log, seg: seg, area: log.EngineArea(seg.Epoch), key: cmted25519.PrivKey(key)}
 	fence, err1 := log.Fence(seg)
-	stored, err2 := s.area.Get([]byte{keyLock})
-	lock, err3 := decodeLock(stored)
-	v, err4 := s.area.Get([]byte{keySigned})
-	if s.mu.lock, s.mu.fence = lock, -1; fence != nil {
+	lock, err2 := s.area.Get([]byte{keyLock})
+	v, err3 := s.area.Get([]byte{keySigned})
+	if s.mu.lock, s.mu.fence = decodeLock(lock), -1; fence != nil {
 		s.mu.fence = int64(fence[0])
 	}
-	if err := errors.Join(err1, err2, err3, err4); err != nil || v == nil {
+	if err := errors.Join(err1, err2, err3); err != nil || v == nil {
 		return s, err
 	}
 	if len(v) > 0 && v[0] != signedVersion {
@@ -135,9 +134,12 @@ func (s *signer) SignVote(chainID string, vote *cmtproto.Vote) (err error) {
 	if l := s.lostLock(vote); l == nil || vote.Type == cmtproto.PrecommitType || bytes.Equal(vote.BlockID.Hash, l.block.Hash) {
 		err = s.signVote(chainID, vote)
 	} else {
-		kept := *vote
-		kept.BlockID = l.block
-		err = cmp.Or(s.signVote(chainID, &kept), fmt.Errorf("height %d, round %d: the prevote %w, its lock of round %d", vote.Height, vote.Round, errConflict, l.round))
+		if l.block.PartSetHeader.Total > 0 {
+			kept := *vote
+			kept.BlockID = l.block
+			err = s.signVote(chainID, &kept)
+		}
+		err = cmp.Or(err, fmt.Errorf("height %d, round %d: the prevote %w, its lock of round %d", vote.Height, vote.Round, errConflict, l.round))
 	}
 	if errors.Is(err, errConflict) && s.repeat != nil {
 		if last := s.lastVote(vote.Height); last != nil {
