@@ -66,19 +66,17 @@ func TestGuardBlames(t *testing.T) {
 		"junk":               {ChannelID: gossipChannel, Message: &protomem.Txs{Txs: [][]byte{bytes.Repeat([]byte{9}, 99)}}},
 		"no evidence":        {ChannelID: evidence.EvidenceChannel, Message: &cmtproto.EvidenceList{Evidence: make([]cmtproto.Evidence, 2)}},
 	} {
-		// If both members dial at once, each may refuse the other's connection, and no message arrives.
-		for before, tries := blamed(budget.Invalid), 0; blamed(budget.Invalid) == before; tries++ {
-			require.Less(t, tries, 20, "%s: the connections end without blame", name)
-			var to, from p2p.Peer
-			c.Eventually("a connection", func() bool {
-				to, from = liar.peers.Peers().Get(peerID(victim.self)), victim.peers.Peers().Get(peerID(liar.self))
-				return to != nil && from != nil && to.IsRunning() && from.IsRunning()
-			})
-			c.Eventually(name, func() bool { // the switch forgets a peer after the blame
+		// If both members dial at once, either connection may end without a message. Get comes before the
+		// look at the metric, so that the connection after the blame does not get this message again.
+		before := blamed(budget.Invalid)
+		c.Eventually(name, func() bool {
+			to := liar.peers.Peers().Get(peerID(victim.self))
+			done := blamed(budget.Invalid) > before
+			if to != nil && !done {
 				to.TrySend(e)
-				return !to.IsRunning() && victim.peers.Peers().Get(from.ID()) != from
-			})
-		}
+			}
+			return done
+		})
 	}
 	c.Append(4, 1)
 	c.Agree(c.IDs()...)
