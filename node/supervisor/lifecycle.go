@@ -165,7 +165,7 @@ func (s *Supervisor) open(segments []consensus.Segment, r *Instance) (err error)
 	if note := recoveryNote(filepath.Join(r.dir, recoveryFile)); !kind.Essential && s.opts.Stopped {
 		opts.Recoveries = keptNote{note}
 	} else if !kind.Essential && s.opts.Home != "" {
-		if r.marker, err = openMarker(r.dir, kind.Name, s.opts.Version); err != nil {
+		if r.marker, err = openMarker(r.dir, kind.Name, s.opts.Version, s.turn); err != nil {
 			return err
 		}
 		opts.Applying, opts.Recoveries = r.marker.set, note

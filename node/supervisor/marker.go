@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"time"
 
 	"ledgerd/apps"
 	"ledgerd/apps/kit/apply"
@@ -19,12 +20,18 @@ import (
 //
 //	applying 8 | LSN of the last end 8 | number of ends there 1 | state name, " ", program version
 //
+// Applications run at the same time, so one end can leave an LSN in several markers, and a replay
+// would repeat that. Therefore they take turns at the entries of their last ends, and the second end
+// counts only for the application that has caused it.
+//
 // A skip changes the name of the state, and a new program may have the cure. Both reset the marker.
 // The methods of a nil marker do nothing.
 type crashMarker struct {
 	file    *os.File
 	buffer  [8]byte
-	opening bool // the last end was in apps.Kind.Open
+	last    consensus.LSN // of the last end; 0: none
+	turn    chan struct{} // shared by the node's markers; full while one of them is at its last end
+	hasTurn bool
 }
 
 const (
@@ -34,11 +41,13 @@ const (
 	opening = consensus.LSN(math.MaxUint64)
 	// maxEnds is the number of ends at one entry after which the node leaves the application out.
 	maxEnds = 2
+	// turnWait bounds the wait for a turn, because the application that has it may hang.
+	turnWait = 10 * time.Second
 )
 
 // openMarker counts the last end of the process, and marks that the application is being opened.
 // After maxEnds it returns an apply.StopError for an entry, and a consensus.ErrCorrupt for the opening.
-func openMarker(dir, app, version string) (*crashMarker, error) {
+func openMarker(dir, app, version string, turn chan struct{}) (*crashMarker, error) {
 	path, owner := filepath.Join(dir, markerFile), filepath.Base(dir)+" "+version
 	var last consensus.LSN
 	var ends byte
@@ -57,7 +66,7 @@ func openMarker(dir, app, version string) (*crashMarker, error) {
 		return nil, &apply.StopError{App: app, LSN: last, Err: fmt.Errorf(
 			"the process has ended twice at this entry; skip it with `--app-param %s.%s=%d`, or delete %s to try again", app, apps.SkipParam, last, path)}
 	}
-	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(opening)), uint64(last))
+	b := binary.BigEndian.AppendUint64(make([]byte, 8), uint64(last))
 	file, err := os.Create(path)
 	if err != nil {
 		return nil, err
@@ -65,7 +74,9 @@ func openMarker(dir, app, version string) (*crashMarker, error) {
 	if _, err := file.Write(append(append(b, ends), owner...)); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &crashMarker{file: file, opening: last == opening}, nil
+	m := &crashMarker{file: file, last: last, turn: turn}
+	m.set(opening)
+	return m, nil
 }
 
 // opened marks the return of apps.Kind.Open.
@@ -73,15 +84,26 @@ func (m *crashMarker) opened() {
 	if m == nil {
 		return
 	}
-	if m.set(0); m.opening {
+	if m.set(0); m.last == opening {
 		_, _ = m.file.WriteAt(make([]byte, markerBytes), 0) // as in set
 	}
 }
 
 // set implements apply.AppOptions.Applying. A failed write only makes the count of ends wrong.
 func (m *crashMarker) set(lsn consensus.LSN) {
+	if lsn != 0 && lsn == m.last {
+		select {
+		case m.turn <- struct{}{}:
+			m.hasTurn = true
+		case <-time.After(turnWait):
+		}
+	}
 	binary.BigEndian.PutUint64(m.buffer[:], uint64(lsn))
 	_, _ = m.file.WriteAt(m.buffer[:], 0)
+	if lsn == 0 && m.hasTurn {
+		<-m.turn
+		m.hasTurn = false
+	}
 }
 
 func (m *crashMarker) close() error {

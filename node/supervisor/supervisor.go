@@ -79,6 +79,7 @@ type Supervisor struct {
 	opts    Options
 	states  *States
 	dryRuns *DryRuns
+	turn    chan struct{} // see crashMarker
 
 	log        *virtual.Log
 	history    func(app string) apply.SharedLog // the log from the genesis on, for replays
@@ -168,7 +169,7 @@ type failure struct {
 
 // New returns a supervisor without applications. It touches no file.
 func New(opts Options) *Supervisor {
-	s := &Supervisor{opts: opts}
+	s := &Supervisor{opts: opts, turn: make(chan struct{}, 1)}
 	s.changing.holds = make(map[string]time.Time)
 	s.states = &States{opts: opts, chain: s}
 	s.dryRuns = &DryRuns{sup: s, waiting: make(chan *dryRun, 1)}

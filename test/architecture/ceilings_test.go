@@ -27,7 +27,7 @@ var (
 		"consensus": 50_140,
 		"contracts": 540,
 		"ledger":    27_060,
-		"node":      34_760,
+		"node":      34_790,
 		"rpc":       25_390,
 		"test":      7_290,
 		"testnet":   930,

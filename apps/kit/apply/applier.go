@@ -62,7 +62,7 @@ type AppOptions struct {
 	Segments []consensus.Segment
 	// Describe is Kind.Describe, for the watchdog. It may be nil.
 	Describe func(command []byte) string
-	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
+	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil, and may wait for seconds.
 	Applying func(consensus.LSN)
 	// Recoveries remembers across restarts that the state agrees with the log's recoveries. If it is nil,
 	// a start after a recovery may read the log from the application's last entry on.

@@ -325,13 +325,13 @@ func (t *round) await(missing func() []string) error {
 	} else if p.dispatcher.verifies() {
 		return fmt.Errorf("neither the log nor this node has the votes of %v yet; start the node once", absent)
 	}
+	since := time.Now()
+	defer p.waiting.Store(nil)
+	defer p.watchdog.resume()
 	if p.applying != 0 { // if the process ends now, a participant is the cause
 		p.opts.Applying(0)
 		defer p.opts.Applying(p.applying)
 	}
-	since := time.Now()
-	defer p.waiting.Store(nil)
-	defer p.watchdog.resume()
 	return p.voteReader.await(p.running, t.entry, func() bool {
 		if absent = missing(); absent != nil {
 			p.waiting.Store(&Wait{t.entry.LSN, absent, since})
