@@ -296,6 +296,7 @@ func (l *loglet) makeSwitch(conf *config.P2PConfig, log logger) error {
 	n.peers.AddReactor("CONSENSUS", guardedReactor{consensusReactor{n.reactor, &n.failed}, n.guard})
 	n.peers.AddReactor("GOSSIP", guardedReactor{n.gossip, n.guard})
 	n.peers.AddReactor("EVIDENCE", guardedReactor{reactor, n.guard})
+	n.peers.AddReactor("SWEEPER", newSweeper())
 	n.peers.SetNodeInfo(info)
 	n.peers.SetNodeKey(&key)
 	return info.Validate()

@@ -157,3 +157,41 @@ func (t *transport[C]) Accept(conf C) (p2p.Peer, error) {
 	t.broken(err)
 	return nil, p2p.ErrTransportClosed{}
 }
+
+// A sweeper is a reactor that ends the connections about which the switch is mistaken. The switch of
+// CometBFT v0.38 removes a peer from its set by the node's id, and can do so twice. So the end of one
+// connection can remove the next one with that member, which then lives on outside of the set. After
+// crossed dials, a connection can also enter the set after its end. Either state would last, because
+// one of the two switches refuses each new connection as a duplicate.
+type sweeper struct{ p2p.BaseReactor }
+
+// sweepPause is the time between two looks at a connection.
+const sweepPause = time.Second
+
+func newSweeper() *sweeper {
+	s := new(sweeper)
+	s.BaseReactor = *p2p.NewBaseReactor("sweeper", s)
+	return s
+}
+
+// AddPeer implements p2p.Reactor.
+func (s *sweeper) AddPeer(p p2p.Peer) {
+	listed := func() bool { return s.Switch.Peers().Get(p.ID()) == p }
+	pause := func() bool {
+		select {
+		case <-time.After(sweepPause):
+			return true
+		case <-s.Quit():
+			return false
+		}
+	}
+	go func() {
+		for p.IsRunning() && listed() && pause() {
+			continue
+		}
+		pause() // for a removal that has begun
+		if p.IsRunning() != listed() {
+			s.Switch.StopPeerGracefully(p)
+		}
+	}()
+}

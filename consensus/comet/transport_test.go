@@ -65,3 +65,21 @@ func TestTransport(t *testing.T) {
 	require.Equal(t, down, broken)
 	require.Equal(t, 2, opened, "a new transport after EMFILE")
 }
+
+// TestSweeper: two members connect again after either mistake of CometBFT's switch.
+func TestSweeper(t *testing.T) {
+	c := startCluster(t, 2, nil)
+	here, other := c.Loglet(1).peers.Peers().(*p2p.PeerSet), peerID(c.Loglet(2).self)
+	for name, mistake := range map[string]func(p2p.Peer){
+		"a live connection is not in the set": func(p p2p.Peer) { here.Remove(p) },
+		"an ended connection is in the set":   func(p p2p.Peer) { _ = p.Stop() },
+	} {
+		c.Append(1, 1) // needs a connection that both members have accepted
+		var old p2p.Peer
+		c.Eventually("a connection", func() bool { old = here.Get(other); return old != nil })
+		mistake(old)
+		c.Eventually(name, func() bool { return !old.IsRunning() && here.Get(other) != old })
+	}
+	c.Append(2, 1)
+	c.Agree(c.IDs()...)
+}
