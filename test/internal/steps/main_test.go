@@ -12,7 +12,7 @@ import (
 const script = `
 case $1 in
 fails)
-	echo '<testsuites><testsuite><testcase classname="ledgerd/vm" name="TestWrong"><failure/></testcase></testsuite>
+	echo '<testsuites><testsuite><testcase classname="ledgerd/vm" name="TestWrong"><failure>=== RUN TestWrong&#xA;    a_test.go:7: 1 is not 2</failure></testcase></testsuite>
 	<testsuite name="ledgerd/web"><testcase classname="" name="TestMain"><failure/></testcase></testsuite></testsuites>' >$REPORTS/go.xml
 	exit 3;;
 skips)
@@ -31,7 +31,7 @@ func TestSummary(t *testing.T) {
 		passes          bool
 		want            []string
 	}{
-		{"a failure does not end the run", "", "fails skips", false, []string{"fails: vm TestWrong", "fails: web TestMain", "step fails: exit status 3", "ok      skips"}},
+		{"a failure does not end the run", "", "fails skips", false, []string{"fails: vm TestWrong\n      a_test.go:7: 1 is not 2\n", "fails: web TestMain", "step fails: exit status 3", "ok      skips"}},
 		{"skips are listed", "", "skips", true, []string{"skips: pages.mjs a page: missing: chromium", ".ci/install", "Left to other commands:\n     1  .ci/shard raft", "1 passed, 0 failed, 1 skipped"}},
 		{"a skip fails in CI", "true", "skips", false, []string{"FAILED:\n  skips: pages.mjs a page: missing: chromium", "1 passed, 1 failed, 0 skipped"}},
 		{"half a report fails", "", "killed", false, []string{"report killed/go.xml"}},

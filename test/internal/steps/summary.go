@@ -25,7 +25,7 @@ type summary struct {
 	passed map[string]bool // by the name of the test
 	// elsewhere has the skipped tests of other tiers. The key is the tier's command.
 	elsewhere map[string][]string
-	// Each list has one line for each test, step or remark.
+	// Each list has one item for each test, step or remark.
 	skipped, failed, notes []string
 }
 
@@ -39,9 +39,9 @@ type suite struct {
 	Name   string  `xml:"name,attr"`
 	Suites []suite `xml:"testsuite"`
 	Cases  []struct {
-		Name    string    `xml:"name,attr"`
-		Package string    `xml:"classname,attr"`
-		Failure *struct{} `xml:"failure"`
+		Name    string  `xml:"name,attr"`
+		Package string  `xml:"classname,attr"`
+		Failure *string `xml:"failure"` // the test's output
 		Skipped *struct {
 			Message string `xml:"message,attr"`
 		} `xml:"skipped"`
@@ -107,7 +107,7 @@ func (s *summary) addSuite(step string, in suite) {
 		name := strings.TrimPrefix(cmp.Or(c.Package, in.Name), module+"/") + " " + c.Name
 		switch {
 		case c.Failure != nil:
-			s.failed = append(s.failed, step+": "+name)
+			s.failed = append(s.failed, step+": "+name+excerpt(*c.Failure))
 		case c.Skipped == nil:
 			s.passed[name] = true
 		default:
@@ -119,6 +119,17 @@ func (s *summary) addSuite(step string, in suite) {
 			}
 		}
 	}
+}
+
+// excerpt returns the first lines that a failed test has logged, each after a line break. A service
+// for CI may keep only the end of a long output.
+func excerpt(output string) (text string) {
+	for line := range strings.Lines(output) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "=== ") && strings.Count(text, "\n") < 8 {
+			text += fmt.Sprintf("\n      %.300s", line)
+		}
+	}
+	return text
 }
 
 var logLine = regexp.MustCompile(`(?m)^\s*\w+\.go:\d+: (.*)$`)
