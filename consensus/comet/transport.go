@@ -190,8 +190,12 @@ func (s *sweeper) AddPeer(p p2p.Peer) {
 			continue
 		}
 		pause() // for a removal that has begun
-		if p.IsRunning() != listed() {
-			s.Switch.StopPeerGracefully(p)
+		if p.IsRunning() == listed() {
+			return
 		}
+		if next := s.Switch.Peers().Get(p.ID()); next != nil && next != p { // the end of p would take it out of the set
+			s.Switch.StopPeerGracefully(next)
+		}
+		s.Switch.StopPeerGracefully(p)
 	}()
 }

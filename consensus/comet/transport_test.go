@@ -4,6 +4,7 @@ import (
 	"errors"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/cometbft/cometbft/p2p"
 	"github.com/stretchr/testify/require"
@@ -66,20 +67,31 @@ func TestTransport(t *testing.T) {
 	require.Equal(t, 2, opened, "a new transport after EMFILE")
 }
 
-// TestSweeper: two members connect again after either mistake of CometBFT's switch.
+// TestSweeper: after each mistake of CometBFT's switch, two members get a connection that lasts.
 func TestSweeper(t *testing.T) {
-	c := startCluster(t, 2, nil)
-	here, other := c.Loglet(1).peers.Peers().(*p2p.PeerSet), peerID(c.Loglet(2).self)
-	for name, mistake := range map[string]func(p2p.Peer){
-		"a live connection is not in the set": func(p p2p.Peer) { here.Remove(p) },
-		"an ended connection is in the set":   func(p p2p.Peer) { _ = p.Stop() },
+	forget := func(l *loglet) { l.peers.Peers().(*p2p.PeerSet).Remove(l.peers.Peers().List()[0]) }
+	for name, mistake := range map[string]func(a, b *loglet){
+		"one set lacks a live connection": func(a, _ *loglet) { forget(a) },
+		"both sets lack it":               func(a, b *loglet) { forget(a); forget(b) },
+		"a set has an ended connection":   func(a, _ *loglet) { _ = a.peers.Peers().List()[0].Stop() },
 	} {
-		c.Append(1, 1) // needs a connection that both members have accepted
-		var old p2p.Peer
-		c.Eventually("a connection", func() bool { old = here.Get(other); return old != nil })
-		mistake(old)
-		c.Eventually(name, func() bool { return !old.IsRunning() && here.Get(other) != old })
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startCluster(t, 2, nil)
+			current := func() p2p.Peer { return c.Loglet(1).peers.Peers().Get(peerID(c.Loglet(2).self)) }
+			lasts := func() bool {
+				p := current()
+				if p != nil {
+					time.Sleep(3 * sweepPause)
+				}
+				return p != nil && p == current() && p.IsRunning()
+			}
+			c.Eventually("a connection", lasts)
+			old := current()
+			mistake(c.Loglet(1), c.Loglet(2))
+			c.Eventually("another connection", func() bool { return !old.IsRunning() && lasts() })
+			c.Append(2, 1)
+			c.Agree(c.IDs()...)
+		})
 	}
-	c.Append(2, 1)
-	c.Agree(c.IDs()...)
 }

@@ -24,11 +24,11 @@ var (
 	maxLines = map[string]int{
 		"apps":      78_520,
 		"cmd":       12_420,
-		"consensus": 50_180,
+		"consensus": 50_190,
 		"contracts": 540,
 		"ledger":    27_060,
 		"node":      34_790,
-		"rpc":       25_390,
+		"rpc":       25_380,
 		"test":      7_300,
 		"testnet":   930,
 		"vm":        4_610,
