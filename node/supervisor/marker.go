@@ -21,8 +21,8 @@ import (
 //	applying 8 | LSN of the last end 8 | number of ends there 1 | state name, " ", program version
 //
 // Applications run at the same time, so one end can leave an LSN in several markers, and a replay
-// would repeat that. Therefore they take turns at the entries of their last ends, and the second end
-// counts only for the application that has caused it.
+// would repeat that. Therefore they take turns at the entries of their last ends. A marker still
+// proves no cause: the process can end for another reason during a slow entry.
 //
 // A skip changes the name of the state, and a new program may have the cure. Both reset the marker.
 // The methods of a nil marker do nothing.
@@ -64,7 +64,7 @@ func openMarker(dir, app, version string, turn chan struct{}) (*crashMarker, err
 		return nil, fmt.Errorf("%w: the process has ended twice while it opened the state", consensus.ErrCorrupt)
 	case ends == maxEnds:
 		return nil, &apply.StopError{App: app, LSN: last, Err: fmt.Errorf(
-			"the process has ended twice at this entry; skip it with `--app-param %s.%s=%d`, or delete %s to try again", app, apps.SkipParam, last, path)}
+			"the process has ended twice at this entry; delete %s to try again, or, if the entry is the cause, skip it with `--app-param %s.%s=%d`", path, app, apps.SkipParam, last)}
 	}
 	b := binary.BigEndian.AppendUint64(make([]byte, 8), uint64(last))
 	file, err := os.Create(path)
