@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -81,9 +80,6 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.text }
 
-// secretWord matches what may be a key in a URL. No encoding changes such a word.
-var secretWord = regexp.MustCompile(`[[:alnum:]]{8,}`)
-
 // NewClient returns a client that posts to HTTPURL(address). It connects at the first call. Its
 // errors have only the scheme and the host of the URL, because any other part may be a secret.
 func NewClient(address string, opts ClientOptions) *Client {
@@ -103,10 +99,10 @@ func NewClient(address string, opts ClientOptions) *Client {
 		}
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
-			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000))            // the status may be enough
-			for _, word := range secretWord.FindAllString(r.URL.RequestURI(), -1) { // a server may answer "Cannot POST /path"
-				reason = bytes.ReplaceAll(reason, []byte(word), []byte("…"))
+			if r.URL.RequestURI() != "/" { // the body may repeat the URL, in any encoding
+				return nil, &StatusError{response.StatusCode, response.Status}
 			}
+			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
 			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}
 		}
 		return io.ReadAll(response.Body)

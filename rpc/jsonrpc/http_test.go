@@ -80,8 +80,8 @@ func TestClientHidesURL(t *testing.T) {
 		http.Error(w, "Cannot POST "+r.URL.Path+" with "+r.URL.Query().Get("jwt"), http.StatusNotFound)
 	}))
 	host := strings.TrimPrefix(web.URL, "http://")
-	for _, want := range []string{"404 Not Found: Cannot POST /", `Post "` + web.URL + `"`} {
-		for _, address := range []string{web.URL + "/v3/secretkey|x?a=1", web.URL + "?jwt=secretkey", "ws://secret@" + host} {
+	for _, want := range []string{"404 Not Found", `Post "` + web.URL + `"`} {
+		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", "ws://secret@" + host} {
 			err := NewClient(address, ClientOptions{}).Call(t.Context(), nil, "test_ping")
 			require.ErrorContains(t, err, want)
 			require.NotContains(t, err.Error(), "secret")
