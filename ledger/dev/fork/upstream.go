@@ -100,7 +100,11 @@ func hide(err error, address string) error {
 	if refused, ok := errors.AsType[rpc.HTTPError](err); ok { // the body may repeat the URL, in any encoding
 		return errors.New(refused.Status)
 	}
-	return errors.New(strings.ReplaceAll(err.Error(), address, "the URL"))
+	text := strings.ReplaceAll(err.Error(), address, "the URL")
+	if u, err := url.Parse(address); err == nil && len(u.Path) > 1 { // and so may an error of JSON-RPC
+		text = strings.NewReplacer(u.RequestURI(), "/…", u.Path, "/…").Replace(text)
+	}
+	return errors.New(text)
 }
 
 // ask sends calls in one request, and repeats it if it fails. Each call's Error is set if the
@@ -152,7 +156,7 @@ func passing(err error) bool {
 
 // refused returns the error for a call that the upstream has refused.
 func (u *upstream) refused(c rpc.BatchElem) error {
-	return fmt.Errorf("%w: %s: %s: %w", ErrUpstream, u.name, c.Method, c.Error)
+	return fmt.Errorf("%w: %s: %s: %w", ErrUpstream, u.name, c.Method, hide(c.Error, u.address))
 }
 
 // header returns the header of a block; nil: of the newest one. The errors are ErrUpstream and
