@@ -99,10 +99,12 @@ func NewClient(address string, opts ClientOptions) *Client {
 		}
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
-			if r.URL.RequestURI() != "/" { // the body may repeat the URL, in any encoding
+			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
+			// The body may repeat the URL, in any encoding. A node's own refusal of a token does not.
+			uri := r.URL.RequestURI()
+			if uri != "/" && (!strings.HasPrefix(uri, "/?access_token=") || bytes.Contains(reason, []byte("access_token"))) {
 				return nil, &StatusError{response.StatusCode, response.Status}
 			}
-			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
 			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}
 		}
 		return io.ReadAll(response.Body)

@@ -79,6 +79,8 @@ func TestClientHidesURL(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Cannot POST "+r.URL.Path+" with "+r.URL.Query().Get("jwt"), http.StatusNotFound)
 	}))
+	err := NewClient(web.URL+"?access_token=secret", ClientOptions{}).Call(t.Context(), nil, "test_ping")
+	require.ErrorContains(t, err, "Cannot POST", "a node says why it refuses a token")
 	host := strings.TrimPrefix(web.URL, "http://")
 	for _, want := range []string{"404 Not Found", `Post "` + web.URL + `"`} {
 		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", "ws://secret@" + host} {
