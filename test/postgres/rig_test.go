@@ -76,6 +76,13 @@ func (r *rig) exec(t *testing.T, i int, sql string) {
 	testenv.Retry(t, sql, func() error { return once(t.Context(), r.url(i), sql) })
 }
 
+// bulk is exec for statements that can take longer than [once] allows on a busy machine.
+func (r *rig) bulk(t *testing.T, i int, sql string) {
+	t.Helper()
+	r.exec(t, i, "SELECT txid_current()") // the node serves writes
+	postgres.Exec(t, postgres.Connect(t, r.url(i)), sql)
+}
+
 // expect waits until a condition holds on the node's own server, which may be a standby.
 func (r *rig) expect(t *testing.T, i int, condition string) {
 	t.Helper()

@@ -96,7 +96,7 @@ func TestStandbyShowsNoPast(t *testing.T) {
 	r := newRig(t, nil)
 	writer := r.writer(t)
 	r.exec(t, writer, "CREATE TABLE t AS SELECT 0 AS n; CREATE TABLE ballast (n int)")
-	r.exec(t, writer, "INSERT INTO ballast SELECT generate_series(1, 1000000); UPDATE t SET n = 7") // which makes the replay long
+	r.bulk(t, writer, "INSERT INTO ballast SELECT generate_series(1, 1000000); UPDATE t SET n = 7") // which makes the replay long
 	r.settle(t)
 	for _, i := range []int{(writer + 1) % 3, writer} {
 		r.Kill(r.Nodes[i])
@@ -127,7 +127,7 @@ func TestStandbyMissesTwoLimits(t *testing.T) {
 		r.Stop(r.Nodes[writer])
 		r.configure(t, writer, fmt.Sprint("max_connections=", limit))
 		r.Start(r.Nodes[writer])
-		r.exec(t, writer, fmt.Sprintf("CREATE TABLE IF NOT EXISTS t%d AS SELECT generate_series(1, 400000)", limit))
+		r.bulk(t, writer, fmt.Sprintf("CREATE TABLE IF NOT EXISTS t%d AS SELECT generate_series(1, 400000)", limit))
 	}
 	r.Start(r.Nodes[away])
 	r.expect(t, away, "(SELECT count(*) FROM t444) = 400000")
