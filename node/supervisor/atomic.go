@@ -179,6 +179,9 @@ func (s *Supervisor) waitOf(p *apply.Applier) *logapi.Wait {
 	return &logapi.Wait{LSN: logapi.Quantity(w.LSN), For: w.For, Advice: strings.Join(advice, "; ")}
 }
 
+// stillRuns reports whether an application with this problem works, or only waits for the participants of a commit.
+func stillRuns(problem error) bool { return problem == nil || errors.Is(problem, apply.ErrWaits) }
+
 // adviceOn returns what ends the wait for an application at an entry, or "" if it only lags.
 func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	open, failed := s.now()
@@ -190,7 +193,7 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 	stop, stopped := errors.AsType[*apply.StopError](problem)
 	replaced := apply.ReplacedAt(s.log.Segments(), name, lsn) != 0
 	notice := ""
-	if notifier, ok := r.App.(apply.Notifier); ok && s.votesLast(name) && (problem == nil || errors.Is(problem, apply.ErrWaits)) {
+	if notifier, ok := r.App.(apply.Notifier); ok && s.votesLast(name) && stillRuns(problem) {
 		notice = notifier.Notice()
 	}
 	switch {
@@ -204,9 +207,9 @@ func (s *Supervisor) adviceOn(name string, lsn consensus.LSN) string {
 		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
 	case notice != "":
 		return notice
-	case (problem == nil || errors.Is(problem, apply.ErrWaits)) && s.votesLast(name):
+	case stillRuns(problem) && s.votesLast(name):
 		return fmt.Sprintf("%s votes by the outcome of a commit in another network; `ledgerd %[1]s status` shows the open commits", name)
-	case problem == nil, errors.Is(problem, apply.ErrWaits):
+	case stillRuns(problem):
 		return ""
 	case stopped:
 		return fmt.Sprintf("if %s has stopped on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, apps.SkipParam, stop.LSN)

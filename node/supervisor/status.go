@@ -53,7 +53,7 @@ func (s *Supervisor) Statuses() []logapi.AppStatus {
 				all[i].Confinement = &logapi.Confinement{Text: text, Advice: advice}
 			}
 		}
-		if notifier, ok := app.(apply.Notifier); ok && status.Err == nil {
+		if notifier, ok := app.(apply.Notifier); ok && stillRuns(status.Err) {
 			all[i].Notice = notifier.Notice()
 		}
 	}

@@ -82,8 +82,11 @@ describe('the console of a child and its parent', { skip: missing }, () => {
     await section.getByRole('row', { name: /s ago children\+kv/ }).getByRole('link').click()
     await page.locator('tr[aria-current]').getByText('undecided').waitFor()
     const overview = await open(browser, child.http, '/')
-    const warning = row(overview.page, 'Applications', /the parent network \w+ is not available/)
+    const warning = row(overview.page, 'Applications', /on this node: the parent network \w+ is not available/)
     await warning.waitFor()
+    // After ten seconds, the wait counts as a problem of both participants. The reason must stay.
+    await row(overview.page, 'Applications', /waits for parent: the parent network \w+ is not available/).waitFor()
+    assert.ok(await warning.isVisible())
     await look(warning, 'no-parent')
     await overview.close()
     link = 'whole'

@@ -1,7 +1,7 @@
 import { Fragment } from 'preact'
 import { count, rate, size } from '../format/number.ts'
 import { visible } from '../format/text.ts'
-import type { LogStatus } from '../node/forms.ts'
+import type { AppStatus, LogStatus } from '../node/forms.ts'
 import { type AppHealth, bestProof, inStep, type Network, type Progress, type Spare, stoppedOn } from '../node/members.ts'
 import { backupURL, dataURL, logURL } from '../url.ts'
 import { Age } from './Age.tsx'
@@ -34,8 +34,9 @@ function Size({ app: { bytes, quota } }: { app: AppHealth }) {
   )
 }
 
-/** own is why it has stopped on this observer. notice is what its clients wait for although it runs, such as a parent network. */
-function Application({ name, members, own, notice }: { name: string; members: Progress[]; own: string | undefined; notice: string | undefined }) {
+/** An application on all members, and below it what holds it up on this node. A wait is a problem only once it has lasted. */
+function Application({ status: { name, problem, notice, waits }, members }: { status: AppStatus; members: Progress[] }) {
+  const observes = !members.some((member) => member.self)
   const reports = members.flatMap((member) => member.apps?.filter((app) => app.name === name).map((app) => ({ member, app })) ?? [])
   const running = reports.filter(({ app }) => !app.problem)
   const stopped = reports.filter(({ app }) => app.problem).map(({ member }) => member.name)
@@ -51,14 +52,14 @@ function Application({ name, members, own, notice }: { name: string; members: Pr
           {stopped.length > 0 ? `✕ stopped on ${stopped.join(', ')}` : members.length === 1 && app ? 'runs' : `runs on ${running.length} of ${members.length}`}
         </td>
       </tr>
-      {own && <Reason columns={4} what="on this observer" reason={own} />}
+      {observes && problem && <Reason columns={4} what="on this observer" reason={problem} />}
       {notice && <Reason columns={4} what="on this node" reason={notice} />}
+      {problem && waits && !notice && <Reason columns={4} what={`waits for ${waits.for.join(', ')}`} reason={waits.advice} />}
     </>
   )
 }
 
 function Applications({ status, members }: { status: LogStatus; members: Progress[] }) {
-  const observes = !members.some((member) => member.self)
   return (
     <section>
       <header>
@@ -77,8 +78,8 @@ function Applications({ status, members }: { status: LogStatus; members: Progres
             </tr>
           </thead>
           <tbody>
-            {(status.apps ?? []).map(({ name, problem, notice }) => (
-              <Application key={name} name={name} members={members} own={observes ? problem : undefined} notice={notice} />
+            {(status.apps ?? []).map((app) => (
+              <Application key={app.name} status={app} members={members} />
             ))}
           </tbody>
         </table>

@@ -114,6 +114,18 @@ export interface Request {
   problem?: string
 }
 
+/** An application on the node that answers. */
+export interface AppStatus {
+  name: string
+  applied: Hex
+  /** Why it has stopped, hangs, or has waited for long. */
+  problem?: string
+  /** What its clients wait for although it runs, such as a parent network. */
+  notice?: string
+  /** The other participants of the commit at which it stands, and what ends the wait. */
+  waits?: { for: string[]; advice: string }
+}
+
 export interface LogStatus {
   network: Hex
   epoch: Hex
@@ -122,7 +134,7 @@ export interface LogStatus {
   tail: Hex
   trimmed: Hex
   applied: Hex
-  apps: { name: string; applied: Hex; problem?: string; notice?: string }[] | null
+  apps: AppStatus[] | null
   /** Absent without a chain. */
   headBlock?: Hex
   checkpoint: string
