@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -80,6 +81,9 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.text }
 
+// ownRefusal matches a node's refusal of a client. Any other body may repeat the URL, in any encoding.
+var ownRefusal = regexp.MustCompile(`^(not authenticated|permission denied|invalid host specified):`)
+
 // NewClient returns a client that posts to HTTPURL(address). It connects at the first call. Its
 // errors have only the scheme and the host of the URL, because any other part may be a secret.
 func NewClient(address string, opts ClientOptions) *Client {
@@ -100,9 +104,7 @@ func NewClient(address string, opts ClientOptions) *Client {
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
-			// The body may repeat the URL, in any encoding. A node's own refusal of a token does not.
-			uri := r.URL.RequestURI()
-			if uri != "/" && (!strings.HasPrefix(uri, "/?access_token=") || bytes.Contains(reason, []byte("access_token"))) {
+			if r.URL.RequestURI() != "/" && !ownRefusal.Match(reason) {
 				return nil, &StatusError{response.StatusCode, response.Status}
 			}
 			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/test/testenv"
 )
 
@@ -77,13 +79,17 @@ func TestClient(t *testing.T) {
 // TestClientHidesURL: errors reach logs and reports, so they must not have a token or a provider's key.
 func TestClientHidesURL(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, "Cannot POST "+r.URL.Path+" with "+r.URL.Query().Get("jwt"), http.StatusNotFound)
+		if token := r.URL.Query().Get("access_token"); token == "old" {
+			access.Refuse(w, fmt.Errorf("%w: the token has expired", access.ErrLogin))
+		} else {
+			http.Error(w, "Cannot POST "+r.URL.Path+" with "+token+r.URL.Query().Get("jwt"), http.StatusNotFound)
+		}
 	}))
-	err := NewClient(web.URL+"?access_token=secret", ClientOptions{}).Call(t.Context(), nil, "test_ping")
-	require.ErrorContains(t, err, "Cannot POST", "a node says why it refuses a token")
+	err := NewClient(web.URL+"?access_token=old", ClientOptions{}).Call(t.Context(), nil, "test_ping")
+	require.ErrorContains(t, err, "the token has expired", "a node says why it refuses a token")
 	host := strings.TrimPrefix(web.URL, "http://")
 	for _, want := range []string{"404 Not Found", `Post "` + web.URL + `"`} {
-		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", "ws://secret@" + host} {
+		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", web.URL + "?access_token=secret", "ws://secret@" + host} {
 			err := NewClient(address, ClientOptions{}).Call(t.Context(), nil, "test_ping")
 			require.ErrorContains(t, err, want)
 			require.NotContains(t, err.Error(), "secret")
