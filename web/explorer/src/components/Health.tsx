@@ -54,7 +54,7 @@ function Application({ status: { name, problem, notice, waits }, members }: { st
       </tr>
       {observes && problem && <Reason columns={4} what="on this observer" reason={problem} />}
       {notice && <Reason columns={4} what="on this node" reason={notice} />}
-      {problem && waits && !notice && <Reason columns={4} what={`waits for ${waits.for.join(', ')}`} reason={waits.advice} />}
+      {problem && waits && waits.advice !== notice && <Reason columns={4} what={`waits for ${waits.for.join(', ')}`} reason={waits.advice} />}
     </>
   )
 }
