@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { after, before, describe, test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { binary, freePorts, startHome } from '../../../test/clients/ledgerd.mjs'
 import { audit, launch, missing, open, row } from './browser.mjs'
@@ -128,6 +129,18 @@ describe('the console of a child and its parent', { skip: missing }, () => {
     await section.getByText('These are the first 20 senders.').waitFor()
     assert.equal(await section.locator('time').count(), 20)
     await look(section, 'many')
+    await close()
+  })
+
+  test('the notice about the parent does not hide what ends a wait', async () => {
+    link = 'fragile'
+    const failed = assert.rejects(commit())
+    while (link !== 'cut') await setTimeout(50)
+    await child.stop()
+    await failed
+    child = await startHome(join(folder, 'child/node0'), '--without', 'kv')
+    const { page, close } = await open(browser, child.http, '/')
+    for (const reason of [/on this node: the parent network/, /waits for kv: this node was started with --without kv/]) await row(page, 'Applications', reason).waitFor()
     await close()
   })
 })
