@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -81,8 +80,15 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.text }
 
-// ownRefusal matches a node's refusal of a client. Any other body may repeat the URL, in any encoding.
-var ownRefusal = regexp.MustCompile(`^(not authenticated|permission denied|invalid host specified):`)
+// repeats reports whether a text has any six consecutive bytes of a URL's path or query, as even a cut or decoded key has.
+func repeats(text string, u *url.URL) bool {
+	for secret := strings.Replace(u.RequestURI(), "access_token=", "", 1); len(secret) >= 6; secret = secret[1:] {
+		if strings.Contains(text, secret[:6]) {
+			return true
+		}
+	}
+	return false
+}
 
 // NewClient returns a client that posts to HTTPURL(address). It connects at the first call. Its
 // errors have only the scheme and the host of the URL, because any other part may be a secret.
@@ -104,10 +110,11 @@ func NewClient(address string, opts ClientOptions) *Client {
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
-			if r.URL.RequestURI() != "/" && !ownRefusal.Match(reason) {
-				return nil, &StatusError{response.StatusCode, response.Status}
+			text := fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))
+			if repeats(text, r.URL) {
+				text = fmt.Sprint(response.StatusCode, " ", http.StatusText(response.StatusCode))
 			}
-			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}
+			return nil, &StatusError{response.StatusCode, text}
 		}
 		return io.ReadAll(response.Body)
 	}}
