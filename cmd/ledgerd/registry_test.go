@@ -14,7 +14,7 @@ import (
 func TestRegistryAdd(t *testing.T) {
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	add := func(dir string) (answer struct{ Added, Known []string }, err error) {
-		out, err := exec.CommandContext(t.Context(), os.Args[0], "registry", "add", dir, "--rpc", p.URL, "--json").Output()
+		out, err := exec.CommandContext(t.Context(), os.Args[0], "registry", "add", dir, "--rpc", p.URL+"/?query=stays", "--json").Output()
 		if err == nil {
 			require.NoError(t, json.Unmarshal(out, &answer))
 		}

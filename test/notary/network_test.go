@@ -135,9 +135,9 @@ func (n *network) file(text string) string {
 	return path
 }
 
-// audit returns the arguments of `notary audit`. All audits of a network share their state.
+// audit returns the arguments of `notary audit`. All audits of a network share their state. The URL has a query, as with a token.
 func (n *network) audit(at *process.Replica, policyFile string) []string {
-	return []string{"notary", "audit", "--rpc", at.HTTP, "--policy", policyFile, "--state", n.Path("audit.state")}
+	return []string{"notary", "audit", "--rpc", at.HTTP + "/?query=stays", "--policy", policyFile, "--state", n.Path("audit.state")}
 }
 
 // leaves reads all leaves of the node's checkpoint with torchwood's client, which verifies them against the root.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
+	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -52,15 +52,16 @@ type uploaded struct {
 
 // upload sends the files of a build directory to a node.
 func upload(ctx context.Context, f *cli.RPCFlags, dir string) (*uploaded, error) {
-	client, url, err := f.HTTPClient()
+	client, address, err := f.HTTPClient()
 	if err != nil {
 		return nil, err
 	}
+	address, _ = url.JoinPath(address, "registry") // HTTPClient has checked the URL
 	defer client.CloseIdleConnections()
 	all := &uploaded{Added: []string{}, Known: []string{}}
 	send := func(kind string) func([]byte) error {
 		return func(raw []byte) error {
-			r, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(url, "/")+"/registry", bytes.NewReader(raw))
+			r, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(raw))
 			if err != nil {
 				return cli.Usagef("--rpc: %v", err)
 			}

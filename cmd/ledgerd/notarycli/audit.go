@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
-	"strings"
 	"time"
 
 	"filippo.io/torchwood"
@@ -263,17 +263,18 @@ func (a auditor) evidence(t tlog.Tree) string {
 // files reads the notary's files from a node. Unlike torchwood.TileFetcher, it bounds each answer, and never retries.
 type files struct {
 	client *http.Client
-	url    string
+	url    string // of the node; its query may have a token
 }
 
 func filesOf(f *cli.RPCFlags) (files, error) {
-	client, url, err := f.HTTPClient()
-	return files{client, strings.TrimSuffix(url, "/") + "/notary/"}, err
+	client, address, err := f.HTTPClient()
+	return files{client, address}, err
 }
 
 // ReadEndpoint implements torchwood.TileReader. No tile is longer than a checkpoint may be.
 func (f files) ReadEndpoint(ctx context.Context, path string) (data []byte, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, f.url+path, nil)
+	address, _ := url.JoinPath(f.url, "notary", path) // HTTPClient has checked the URL
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, cli.UsageError(err)
 	}
@@ -283,7 +284,7 @@ func (f files) ReadEndpoint(ctx context.Context, path string) (data []byte, err 
 	}
 	defer response.Body.Close()
 	if data, err = io.ReadAll(io.LimitReader(response.Body, receipt.MaxCheckpointBytes+1)); response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s%s: status %d: %.300q", f.url, path, response.StatusCode, bytes.TrimSpace(data))
+		err = fmt.Errorf("%s: status %d: %.300q", address, response.StatusCode, bytes.TrimSpace(data))
 	}
 	if response.StatusCode == http.StatusUnauthorized || response.StatusCode == http.StatusForbidden {
 		return nil, cli.ExitPermission.Wrap(err)
