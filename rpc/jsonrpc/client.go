@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -80,10 +81,13 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.text }
 
+// notSecret matches the parameter of a token, and the client's name with which a token ends.
+var notSecret = regexp.MustCompile(`access_token=(?:(ldg_[^_&]+)_[^&]*)?`)
+
 // repeats reports whether a text has any six consecutive bytes of a URL's path or query, as even a cut or decoded key has.
 func repeats(text string, u *url.URL) bool {
-	for secret := strings.Replace(u.RequestURI(), "access_token=", "", 1); len(secret) >= 6; secret = secret[1:] {
-		if strings.Contains(text, secret[:6]) {
+	for secret := notSecret.ReplaceAllString(u.RequestURI(), "$1"); len(secret) >= 6; secret = secret[1:] {
+		if strings.Contains(strings.ToLower(text), strings.ToLower(secret[:6])) {
 			return true
 		}
 	}

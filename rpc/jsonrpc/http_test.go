@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/kit/access"
 	"ledgerd/test/testenv"
 )
 
@@ -78,17 +79,17 @@ func TestClient(t *testing.T) {
 // TestClientHidesURL: errors reach logs and reports, so they must not have a token or a provider's key.
 func TestClientHidesURL(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if token := r.URL.Query().Get("access_token"); token == "ldg_in-use-elsewhere" {
-			http.Error(w, "too many connections (docs/access.md)", http.StatusTooManyRequests)
+		if token := r.URL.Query().Get("access_token"); token == "ldg_RANDOM_treasury" {
+			access.Refuse(w, access.ConnectionsError{Client: "treasury", Most: 1})
 		} else {
 			http.Error(w, fmt.Sprintf("permission denied: %s with %.10s%s", r.URL.Path, token, r.URL.Query().Get("jwt")), http.StatusNotFound)
 		}
 	}))
-	err := NewClient(web.URL+"?access_token=ldg_in-use-elsewhere", ClientOptions{}).Call(t.Context(), nil, "test_ping")
+	err := NewClient(web.URL+"?access_token=ldg_RANDOM_treasury", ClientOptions{}).Call(t.Context(), nil, "test_ping")
 	require.ErrorContains(t, err, "too many connections", "a reason without the token stays")
 	host := strings.TrimPrefix(web.URL, "http://")
 	for _, want := range []string{"404 Not Found", `Post "` + web.URL + `"`} {
-		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", web.URL + "?access_token=a%2Fsecret-that-is-cut", "ws://secret@" + host} {
+		for _, address := range []string{web.URL + "/v3/a-secret_b|x?a=1", web.URL + "?jwt=a%2Bsecret", web.URL + "?access_token=a%2Fsecret-that-is-cut", web.URL + "?access_token=ldg_secret_name", "ws://secret@" + host} {
 			err := NewClient(address, ClientOptions{}).Call(t.Context(), nil, "test_ping")
 			require.ErrorContains(t, err, want)
 			require.NotContains(t, err.Error(), "secret")

@@ -28,7 +28,7 @@ var (
 		"contracts": 540,
 		"ledger":    27_060,
 		"node":      34_790,
-		"rpc":       25_390,
+		"rpc":       25_400,
 		"test":      7_300,
 		"testnet":   930,
 		"vm":        4_610,
