@@ -234,6 +234,9 @@ func (f *RPCFlags) Add(cmd *cobra.Command) {
 	f.addTo(cmd)
 }
 
+// Redact returns an error's text without the URL's secrets, for a command that prints it and goes on.
+func (f *RPCFlags) Redact(err error) string { return hideSecrets(err.Error(), f.URL) }
+
 // HTTPClient returns a client with the token and the certificates of the flags, and the node's URL.
 func (f *RPCFlags) HTTPClient() (_ *http.Client, url string, err error) {
 	opts, err := f.resolve()

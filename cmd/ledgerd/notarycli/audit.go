@@ -78,7 +78,7 @@ func (c commands) runAudit(cmd *cobra.Command, f *auditFlags) error {
 		case f.follow <= 0 || cli.CodeOf(err) != cli.ExitUnavailable:
 			return err
 		case ctx.Err() == nil:
-			fmt.Fprintln(c.Stderr, printable(err.Error()))
+			fmt.Fprintln(c.Stderr, printable(f.Redact(err)))
 		}
 		if f.follow <= 0 || wait.Sleep(ctx, f.follow) != nil {
 			return nil

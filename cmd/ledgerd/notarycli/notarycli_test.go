@@ -303,6 +303,19 @@ func TestAuditFollowsAnHonestNotary(t *testing.T) {
 	require.Equal(t, f.receipt(699).Encode(), f.read("state"))
 }
 
+func TestAuditHidesTokenWhileItFollows(t *testing.T) {
+	f, status := newFake(t), http.StatusServiceUnavailable
+	f.url += "/?access_token=secret"
+	f.before = func(w http.ResponseWriter, _ string) bool {
+		w.WriteHeader(status)
+		status = http.StatusForbidden
+		return true
+	}
+	said := f.run(cli.ExitPermission, audit+" --follow 1ms")
+	require.Contains(t, said, "status 503")
+	require.NotContains(t, said, "secret")
+}
+
 func TestAuditAgainstLies(t *testing.T) {
 	answer := func(prefix string, write func(http.ResponseWriter)) func(*fake) {
 		return func(f *fake) {
