@@ -74,7 +74,7 @@ func (n *Node) openApps(ctx context.Context) error {
 	}
 	n.apps.Reconcile()
 	select {
-	case err := <-n.failed: // an essential application cannot be opened
+	case err := <-n.failed: // an essential application cannot be opened, or the log has reached a segment that this program cannot run
 		return err
 	default:
 		return nil

@@ -24,13 +24,7 @@ import (
 // TestCaptureOpensNewApplications: a snapshot right after a segment has added an application includes
 // that application, although Run has not opened it yet.
 func TestCaptureOpensNewApplications(t *testing.T) {
-	log, err := virtual.Open(t.Context(), virtual.Options{
-		FS: vfs.NewMem(), Dir: "log", NetworkID: consensus.NetworkID{1},
-		Genesis: consensus.Spec{Engine: local.Name, Apps: map[string][]byte{counter.App: nil}, Rules: map[string]uint32{counter.App: counter.Kind().Rules}},
-		Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
-	})
-	require.NoError(t, err)
-	defer log.Close()
+	log := counterLog(t)
 	s := New(testOptions(t, counter.Kind(), log.Segments))
 	s.Attach(log, nil)
 	require.NoError(t, s.Open())
@@ -39,7 +33,7 @@ func TestCaptureOpensNewApplications(t *testing.T) {
 	applied := make(chan error, 1)
 	go func() { applied <- s.Apply(ctx) }()
 	_, applier := s.App(counter.App)
-	_, err = applier.Propose(t.Context(), []byte(`{"name":"orders","add":1}`))
+	_, err := applier.Propose(t.Context(), []byte(`{"name":"orders","add":1}`))
 	require.NoError(t, err)
 
 	s.changing.Lock() // as if a segment had just added the counters
@@ -54,6 +48,33 @@ func TestCaptureOpensNewApplications(t *testing.T) {
 
 	stop()
 	require.NoError(t, errors.Join(testenv.Receive(t, applied), s.Close()))
+}
+
+// TestUnsupportedSegmentWhileOpening: the log runs before the applications open. So it may reach a segment
+// that CanRun has not seen, and the node must not go on without any application.
+func TestUnsupportedSegmentWhileOpening(t *testing.T) {
+	log := counterLog(t)
+	opts := testOptions(t, counter.Kind(), log.Segments)
+	var failure error
+	opts.Catalog.Apps, opts.Fail = nil, func(err error) { failure = err }
+	s := New(opts)
+	s.Attach(log, nil)
+	require.NoError(t, s.Open())
+	s.Reconcile()
+	require.ErrorContains(t, failure, counter.App)
+	require.NoError(t, s.Close())
+}
+
+// counterLog returns the log of a network of one node that runs the counters.
+func counterLog(t *testing.T) *virtual.Log {
+	log, err := virtual.Open(t.Context(), virtual.Options{
+		FS: vfs.NewMem(), Dir: "log", NetworkID: consensus.NetworkID{1},
+		Genesis: consensus.Spec{Engine: local.Name, Apps: map[string][]byte{counter.App: nil}, Rules: map[string]uint32{counter.App: counter.Kind().Rules}},
+		Engines: map[string]engine.Engine{local.Name: local.Engine(local.Options{})},
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = log.Close() })
+	return log
 }
 
 // testOptions returns the options of a node with one application, and without a home or peers.

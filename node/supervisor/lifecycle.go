@@ -31,7 +31,7 @@ const quorumWait = 5 * time.Second
 func (s *Supervisor) followSegments(ctx context.Context) {
 	for range wait.Ticks(ctx, 100*time.Millisecond) {
 		segments := s.Reconcile()
-		if err := s.supports(segments); err != nil && (!s.mayPass(segments) || s.isNewest(ctx, segments)) {
+		if err := s.supports(segments); err != nil && s.mayPass(segments) && s.isNewest(ctx, segments) {
 			s.opts.Fail(err)
 		}
 	}
@@ -54,13 +54,16 @@ func (s *Supervisor) isNewest(ctx context.Context, segments []consensus.Segment)
 
 // Reconcile starts and ends applications to match the last segment's list, and returns the segments.
 // The failure of one application does not affect the others. If this program cannot run the segment,
-// Reconcile changes nothing, unless the node may pass the segment (see CanRun).
+// Reconcile only ends the node, unless the node may pass the segment (see CanRun).
 func (s *Supervisor) Reconcile() []consensus.Segment {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	segments := s.log.Segments()
 	last := segments[len(segments)-1].Spec
-	if s.changing.ending || s.supports(segments) != nil && !s.mayPass(segments) {
+	if s.changing.ending {
+		return segments
+	} else if err := s.supports(segments); err != nil && !s.mayPass(segments) {
+		s.opts.Fail(err)
 		return segments
 	}
 	defer s.setPace()
