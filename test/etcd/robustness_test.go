@@ -62,5 +62,6 @@ func record(t *testing.T, members []*member, traffic string) *etcd.Robustness {
 	for _, m := range members {
 		m.ready()
 	}
-	return etcd.StartRobustness(t, "ROBUSTNESS_TRAFFIC="+traffic, "ROBUSTNESS_ENDPOINTS="+strings.Join(endpoints, ","), "ROBUSTNESS_DATA="+strings.Join(data, ","))
+	return etcd.StartRobustness(t, "ROBUSTNESS_TRAFFIC="+traffic, "ROBUSTNESS_ENDPOINTS="+strings.Join(endpoints, ","), "ROBUSTNESS_DATA="+strings.Join(data, ","),
+		"TMPDIR="+t.TempDir()) // the history of an expected failure need not be kept
 }

@@ -71,7 +71,7 @@ func (r *Robustness) Finish() error {
 	r.t.Helper()
 	_ = r.stdin.Close() // closed already if the test has ended by itself
 	code, said := r.test.Wait(r.t, verdict), r.test.Stderr()
-	if code != 0 || strings.Contains(said, "\nno verdict after ") {
+	if code != 0 {
 		return fmt.Errorf("exit code %d:\n%s", code, tail(said))
 	}
 	r.t.Log(tail(said))

@@ -77,14 +77,29 @@ func TestRobustness(t *testing.T) {
 	requests, err := report.PersistedRequests(lg, data)
 	require.NoError(t, err)
 	require.NotEmpty(t, requests)
-	result := validate.ValidateAndReturnVisualize(lg, validate.Config{ExpectRevisionUnique: kind.traffic.ExpectUniqueRevision()}, reports, requests, patience)
+	defer keepOnFailure(t, lg, reports, data[0])
+	result := validate.ValidateAndReturnVisualize(lg, validate.Config{ExpectRevisionUnique: kind.traffic.ExpectUniqueRevision()}, complete(reports, requests), requests, patience)
 	if s := result.Linearization.Status; s == validate.Timeout || s == validate.DeadlineExceeded {
-		fmt.Printf("no verdict after %v: too many requests without an answer\n", patience)
-		return
+		t.Fatalf("no verdict after %v; the history may be wrong, because the search takes longest if no order exists", patience)
 	}
 	require.NoError(t, result.Error())
 	require.Equal(t, validate.Success, result.Watch.Status, "the watches were not validated")
 	fmt.Printf("%d requests in the log, %d clients\n", len(requests), len(reports))
+}
+
+// keepOnFailure copies the history and one log out of the test's directories, because the faults that made them do not repeat.
+// report.LoadClientReports and report.PersistedRequests read the copy.
+func keepOnFailure(t *testing.T, lg *zap.Logger, reports []report.ClientReport, data string) {
+	if !t.Failed() {
+		return
+	}
+	dir, err := os.MkdirTemp("", "robustness-")
+	require.NoError(t, err)
+	kept, err := report.NewTestReport(lg, dir, map[string]string{"log": data}, nil)
+	require.NoError(t, err)
+	kept.SetClientReports(reports)
+	require.NoError(t, kept.SaveEtcdData())
+	t.Log("the history is in", dir)
 }
 
 // record runs the traffic until the standard input ends. Every change is also watched on every
