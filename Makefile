@@ -30,7 +30,7 @@ RACE_PACKAGES = $(LONGEST) $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(
 
 GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
 
-LINT := $(GO) tool -modfile=.ci/tools/golangci-lint.mod golangci-lint
+LINT := GOGC=400 $(GO) tool -modfile=.ci/tools/golangci-lint.mod golangci-lint
 VULN := $(GO) tool -modfile=.ci/tools/govulncheck.mod govulncheck
 REFERENCE := $(GO) test -count=1 ./cmd/ledgerd -run '^TestReference$$' -reference
 NPM_CI := npm ci --ignore-scripts --prefer-offline --no-fund --no-audit

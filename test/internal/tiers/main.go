@@ -125,7 +125,7 @@ func choices(environ []string) (names []string) {
 
 var (
 	choice   = regexp.MustCompile(`^(LEDGERD_.*|POSTGRES_BIN|(GO|GOTEST|MAKE|GNUMAKE)FLAGS)$`)
-	harmless = regexp.MustCompile(`^(LEDGERD_(CONDA|ETHEREUM_TESTS|SCALE)=.*|GO(TEST)?FLAGS=( |-count=1|-trimpath|-modcacherw|-(buildvcs|mod|p)=\w+)*)$`)
+	harmless = regexp.MustCompile(`^(LEDGERD_(CONDA|ETHEREUM_TESTS|SCALE)=.*|GO(TEST)?FLAGS=( |-count=1|-trimpath|-modcacherw|-gcflags=all=-dwarf=false|-ldflags=-w|'-toolexec=env GOGC=\d+'|-(buildvcs|mod|p)=\w+)*)$`)
 )
 
 // longestWaiting returns the first part that has never run, or else the part with the oldest result.

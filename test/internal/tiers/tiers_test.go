@@ -90,6 +90,11 @@ func TestHiddenTestsAreFound(t *testing.T) {
 
 func TestChoices(t *testing.T) {
 	require.Empty(t, choices([]string{"GOFLAGS=-buildvcs=false -trimpath", "GOTESTFLAGS=-count=1 ", "LEDGERD_CONDA=/opt", "LEDGERD_SEED=", "HOME=/"}))
+	env := exec.CommandContext(t.Context(), "bash", "-c", `. .ci/env && printf 'GOFLAGS=%s' "$GOFLAGS"`)
+	env.Dir, env.Env = "../../..", append(os.Environ(), "GOFLAGS=-buildvcs=false", "LEDGERD_ETHEREUM_TESTS=none")
+	ours, err := env.Output()
+	require.NoError(t, err)
+	require.Empty(t, choices([]string{string(ours)}), "no run of a shard would be recorded with %s", ours)
 	for _, variable := range []string{"GOFLAGS=-trimpath -skip=/raft", "GOTESTFLAGS=-count=1 -short", "GNUMAKEFLAGS=-n", "POSTGRES_BIN=/opt", "LEDGERD_SEED=1"} {
 		require.Len(t, choices([]string{variable}), 1, variable)
 	}
