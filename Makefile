@@ -28,6 +28,11 @@ UNIT_PACKAGES = $(LONGEST) $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./.
 SEQUENTIAL := consensus config devkeys home recovery request specs sim batch chaindb genesis protocol apidoc chain dialect jute
 RACE_PACKAGES = $(LONGEST) $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(GO) list -e ./cmd/... ./node/... ./consensus/... ./ledger/... ./rpc/... ./apps/...))
 
+# The race detector makes signatures and TLS handshakes up to 40 times slower, because it watches each word of
+# their arithmetic. So it leaves out the packages that only compute with field elements, and still watches their callers.
+ARITHMETIC := $(addprefix crypto/internal/fips140/,bigmod edwards25519/field mlkem nistec/fiat) github.com/oasisprotocol/curve25519-voi/internal/field
+RACE := -race $(patsubst %,-gcflags=%=-race=false,$(ARITHMETIC))
+
 GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
 
 LINT := GOGC=400 $(GO) tool -modfile=.ci/tools/golangci-lint.mod golangci-lint
@@ -334,7 +339,7 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 # A race shows in a few rounds of a random test, so -short is enough; three shards run without it.
 .PHONY: race
 race: ## the packages with goroutines, and the node, under the race detector
-	@$(GOTEST) -race -short $(RACE_PACKAGES)
+	@$(GOTEST) $(RACE) -short $(RACE_PACKAGES)
 
 # The next verbs are steps of .ci/shard and .ci/soak, which set SHARD and LEDGERD_SCALE.
 .PHONY: shard-tests
@@ -356,13 +361,13 @@ replication-newest: build debezium
 .PHONY: race-log race-ledger race-apps
 race-log:
 	@status=0; export LEDGERD_SCALE=; \
-	$(GOTEST) -race $(filter-out %/sim,$(shell $(GO) list ./consensus/... ./node/...)) ./test/engines || status=1; \
-	$(GOTEST) -race -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	$(GOTEST) $(RACE) $(filter-out %/sim,$(shell $(GO) list ./consensus/... ./node/...)) ./test/engines || status=1; \
+	$(GOTEST) $(RACE) -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
 	exit $$status
 race-ledger:
-	@LEDGERD_SCALE= $(GOTEST) -race ./ledger/... ./rpc/... ./vm/... ./test/oracle ./test/streams
+	@LEDGERD_SCALE= $(GOTEST) $(RACE) ./ledger/... ./rpc/... ./vm/... ./test/oracle ./test/streams
 race-apps:
-	@LEDGERD_SCALE= $(GOTEST) -race ./cmd/... ./apps/... ./testnet/... ./web/...
+	@LEDGERD_SCALE= $(GOTEST) $(RACE) ./cmd/... ./apps/... ./testnet/... ./web/...
 
 # A flaky test is a bug. The output of a failed package has the seed of its order.
 .PHONY: repeat
