@@ -66,7 +66,7 @@ func busyDisk(t *testing.T) (*vfs.MemFS, []Item) {
 // restores the redundancy, so the next fault loses nothing either.
 func TestOneDamagedPlace(t *testing.T) {
 	running, list := busyDisk(t)
-	for seed := range testenv.Size[uint64](100, 300, 2000) {
+	for seed := range testenv.Size[uint64](25, 300, 2000) {
 		fs, rng := running, rand.New(rand.NewPCG(seed, 0))
 		for range 2 {
 			fs = powerCut(fs)

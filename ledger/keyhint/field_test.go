@@ -8,6 +8,8 @@ import (
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fp"
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 var prime = fp.Modulus()
@@ -38,12 +40,12 @@ func TestField(t *testing.T) {
 			all = append(all, element{low, words[i%4], words[i/4%4], words[i/16]})
 		}
 	}
-	for _, x := range all {
+	for i, x := range all {
 		var z element
 		below := bigOf(x).Cmp(prime) < 0
 		require.Equal(t, below, z.setBytes(bigOf(x).FillBytes(make([]byte, 32))))
 		require.Equal(t, x, z)
-		for _, y := range all {
+		for _, y := range testenv.Size(all[i%8*64:][:64], all, all) {
 			checkField(t, x, y)
 		}
 		if !below || x.isZero() {

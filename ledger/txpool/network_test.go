@@ -28,6 +28,7 @@ import (
 	"ledgerd/contracts"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/keyhint"
+	"ledgerd/test/testenv"
 )
 
 // A town is a network of pools in the fake time of synctest. The first nodes are the members. The
@@ -863,7 +864,7 @@ func FuzzMessage(f *testing.F) {
 // run they have the same pool. Each nonce that a node has promised stays there until it is included
 // or dropped.
 func TestNetworkModel(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range testenv.Size[uint64](2, 8, 8) {
 		w := &town{members: 3, opts: Options{MaxTransactions: 1000}}
 		inTown(t, w, 1, func(t *testing.T, n []*townNode) {
 			rnd, u := rand.New(rand.NewPCG(seed, 2)), newUser(1)

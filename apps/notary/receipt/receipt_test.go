@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 const origin = "ledgerd/0123456789abcdef/fedcba9876543210"
@@ -133,7 +134,8 @@ func TestRefusals(t *testing.T) {
 func TestEachByte(t *testing.T) {
 	text, policy := sample(t, origin, 1, 0, 1, 2, 3, 4).Encode(), policyOf(t, "members")
 	for i, b := range text {
-		for _, altered := range [][]byte{{b ^ 1}, {b ^ 0x20}, {}, {b, b}} {
+		ways := [][]byte{{b ^ 1}, {b ^ 0x20}, {}, {b, b}}
+		for _, altered := range testenv.Size(ways[i%len(ways):][:1], ways, ways) {
 			proven, err := policy.Verify(slices.Concat(text[:i], altered, text[i+1:]))
 			if err == nil {
 				err = proven.CheckDocument(strings.NewReader("contract"))
