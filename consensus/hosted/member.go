@@ -114,6 +114,7 @@ func (e *Engine) NewDriver(st *store.Store, replica *store.Replica, opts leader.
 var (
 	errConnecting = errors.New("not connected yet")
 	errPut        = errors.New("the last write has failed")
+	errUnreadable = fmt.Errorf("%w: its position is taken, but no frame can be read there", errPut)
 )
 
 // Step implements leader.Driver.
@@ -498,6 +499,10 @@ func (m *member) put(f *frame) {
 		if m.engine.metrics.put.Observe(m.putTime.Seconds()); err != nil {
 			m.engine.metrics.lost.Inc()
 			m.more = true
+			// The winner's put may still be under way, but not for longer than any call.
+			if f.Position == m.queued.Position && (m.now-m.waiting > callTimeout || errors.Is(m.refusal, errUnreadable)) {
+				m.fault(errUnreadable)
+			}
 			return
 		}
 		if len(m.proposed) > 0 && proposal == &m.proposed[0] {

@@ -1,0 +1,67 @@
+package hosted_test
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus/hosted"
+)
+
+// TestFullHostGetsFewPuts: a full host passes every survey, and refuses only the puts.
+func TestFullHostGetsFewPuts(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.Append(1, 1)
+		var puts atomic.Int64
+		r.with(func(request string, do func() error) error {
+			if request == "Put" && puts.Add(1) < 100 {
+				return errors.New("no space")
+			}
+			return do()
+		})
+		r.refuses(1, "no space")
+		r.with(nil)
+		r.Append(1, 1)
+		require.Empty(r, r.Loglet(1).Status().Problem)
+	})
+}
+
+// TestTakenWithoutAFrame: the server that judges the puts has a frame that the server for reads lacks.
+func TestTakenWithoutAFrame(t *testing.T) {
+	// takes refuses the puts for a while, and counts the requests.
+	takes := func(r *rig, while time.Duration) (puts, dials *atomic.Int64) {
+		r.Append(1, 1)
+		puts, dials = new(atomic.Int64), new(atomic.Int64)
+		end := time.Now().Add(while)
+		r.with(func(request string, do func() error) error {
+			if request == "Dial" {
+				dials.Add(1)
+			} else if request == "Put" && time.Now().Before(end) {
+				puts.Add(1)
+				time.Sleep(100 * time.Millisecond)
+				return hosted.ErrTaken
+			}
+			return do()
+		})
+		return puts, dials
+	}
+	for _, members := range []int{1, 3} {
+		run(t, "for long", members, func(r *rig) {
+			puts, dials := takes(r, time.Hour)
+			r.refuses(1, "its position is taken, but no frame can be read there")
+			require.Positive(r, dials.Load(), "the member looks for a better server")
+			require.Less(r, puts.Load(), int64(150), "the member pauses between its attempts")
+			r.with(nil)
+			r.Append(1, 1)
+			require.Empty(r, r.Loglet(1).Status().Problem)
+		})
+	}
+	run(t, "while another put is under way", 1, func(r *rig) {
+		_, dials := takes(r, 4*time.Second)
+		r.Append(1, 1)
+		require.Zero(r, dials.Load())
+	})
+}
