@@ -50,6 +50,10 @@ type sequence struct {
 	end  context.CancelFunc // closes conn, which fails all calls
 	node string             // PATH/NAME
 	acl  []zk.ACL
+
+	server   string
+	ensemble ensemble
+	dissent  error // between this or another server and the leader, at the time of the dial
 }
 
 func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
@@ -58,12 +62,13 @@ func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
 	if t.TLS != nil {
 		open = (&tls.Dialer{Config: t.TLS}).DialContext
 	}
-	return hosted.DialFirst(ctx, servers, func(ctx context.Context, server string) (hosted.Sequence, error) {
+	e := ensemble{servers: strings.Split(servers, ",")}
+	e.dial = func(ctx context.Context, server string) (*sequence, error) {
 		socket, err := open(ctx, "tcp", server)
 		if err != nil {
 			return nil, err
 		}
-		s := &sequence{node: root + "/" + t.Name}
+		s := &sequence{node: root + "/" + t.Name, server: server, ensemble: e}
 		if err = s.connect(socket); err == nil {
 			err = s.call(ctx, func() error { return s.logIn(root, t.Login) })
 		}
@@ -71,7 +76,12 @@ func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
 			s.end()
 		}
 		return s, err
-	})
+	}
+	first, err := hosted.DialFirst(ctx, servers, func(ctx context.Context, server string) (hosted.Sequence, error) { return e.dial(ctx, server) })
+	if err != nil {
+		return nil, err
+	}
+	return first.(*sequence).best(ctx)
 }
 
 // connect begins a session on a socket. The client gets no other, so it cannot reconnect.
@@ -132,8 +142,8 @@ func (s *sequence) call(ctx context.Context, requests func() error) error {
 	return nil
 }
 
-// Check accepts every ensemble, because clients cannot read the setting forceSync.
-func (*sequence) Check(ctx context.Context) error { return ctx.Err() }
+// Check only reports servers that disagree, because clients cannot read the setting forceSync.
+func (s *sequence) Check(ctx context.Context) error { return cmp.Or(ctx.Err(), s.dissent) }
 
 func (s *sequence) create(path string, data []byte) *zk.CreateRequest {
 	return &zk.CreateRequest{Path: path, Data: data, Acl: s.acl}
@@ -212,7 +222,19 @@ func (s *sequence) bounds() (b hosted.Bounds, version int32, err error) {
 	return b, first.Version, err
 }
 
-func (s *sequence) Read(ctx context.Context, from uint64) (frames [][]byte, err error) {
+func (s *sequence) Read(ctx context.Context, from uint64) ([][]byte, error) {
+	frames, err := s.read(ctx, from)
+	if errors.Is(err, hosted.ErrLost) {
+		for other := range s.others(ctx) {
+			if frames, _ := other.read(ctx, from); len(frames) > 0 {
+				return frames, nil
+			}
+		}
+	}
+	return frames, err
+}
+
+func (s *sequence) read(ctx context.Context, from uint64) (frames [][]byte, err error) {
 	err = s.call(ctx, func() error {
 		_, errSync := s.conn.Sync(s.node)
 		b, _, err := s.bounds()
@@ -256,8 +278,20 @@ func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err e
 }
 
 func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
+	err := s.trim(ctx, to)
+	if errors.Is(err, errDissent) {
+		for other := range s.others(ctx) {
+			if other.trim(ctx, to) == nil {
+				return nil
+			}
+		}
+	}
+	return err
+}
+
+func (s *sequence) trim(ctx context.Context, to hosted.Cursor) error {
 	return s.call(ctx, func() error {
-		for {
+		for before := ""; ; {
 			_, _ = s.conn.Sync(s.node) // the next call fails too
 			b, version, err := s.bounds()
 			if err != nil || to.Position >= b.Next {
@@ -265,32 +299,41 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 			} else if b.First.Position < to.Position {
 				_, err = s.conn.Set(s.node+"/first", to.Text(), version)
 			}
+			var names []string
 			if err == nil {
-				err = s.deleteBelow(max(b.First.Position, to.Position))
+				names, err = s.deleteBelow(max(b.First.Position, to.Position))
 			}
-			if !errors.Is(err, zk.ErrBadVersion) && !errors.Is(err, zk.ErrNoNode) { // else another member trims too
+			if !errors.Is(err, zk.ErrBadVersion) && !errors.Is(err, zk.ErrNoNode) {
 				return err
 			}
+			// If another member trims too, the server shows something else in each round.
+			shown := fmt.Sprint(version, names)
+			if shown == before {
+				return fmt.Errorf("%w: %s and the leader, about a trim", errDissent, s.server)
+			}
+			before = shown
 		}
 	})
 }
 
-// deleteBelow lists the nodes, so it also deletes what an interrupted trim or a lost race has left.
-func (s *sequence) deleteBelow(first uint64) error {
-	names, _, err := s.conn.Children(s.node)
+// deleteBelow lists the nodes, so it also deletes what an interrupted trim or a lost race has left. It
+// returns the sorted names of those that it has tried to delete.
+func (s *sequence) deleteBelow(first uint64) (names []string, err error) {
+	all, _, err := s.conn.Children(s.node)
+	slices.Sort(all)
 	var deletes []any
-	for _, name := range names {
+	for _, name := range all {
 		digits, _, _ := strings.Cut(name, "-")
 		if position, err := strconv.ParseUint(digits, 10, 64); err == nil && position < first {
-			deletes = append(deletes, &zk.DeleteRequest{Path: s.node + "/" + name, Version: -1})
+			names, deletes = append(names, name), append(deletes, &zk.DeleteRequest{Path: s.node + "/" + name, Version: -1})
 		}
 	}
 	for some := range slices.Chunk(deletes, 512) {
 		if err := s.multi(some...); err != nil {
-			return err
+			return names, err
 		}
 	}
-	return err
+	return names, err
 }
 
 func (s *sequence) Close() error {
