@@ -65,3 +65,31 @@ func TestTakenWithoutAFrame(t *testing.T) {
 		require.Zero(r, dials.Load())
 	})
 }
+
+// TestFailedTrimWaits: each failure ends the connection, so a trim that is long overdue must not be tried again at once.
+func TestFailedTrimWaits(t *testing.T) {
+	bubble(t, 2, func(r *rig) {
+		var trims atomic.Int64
+		r.with(func(request string, do func() error) error {
+			if request == "Trim" {
+				trims.Add(1)
+				return errors.New("no deletes today")
+			}
+			return do()
+		})
+		for range 12 {
+			record := r.Record()
+			record.Payload = make([]byte, 1<<20)
+			_, err := r.Try(1, record, time.Minute)
+			require.NoError(r, err)
+		}
+		for range 100 {
+			r.Append(1, 1)
+			time.Sleep(200 * time.Millisecond)
+		}
+		require.InDelta(r, 4, trims.Load(), 3)
+		r.with(nil)
+		time.Sleep(time.Minute)
+		require.Positive(r, r.bounds().First.Position)
+	})
+}

@@ -20,11 +20,12 @@ const (
 
 // retention is what a member knows for trimming the backing store.
 type retention struct {
-	first   Cursor        // Bounds.First
-	held    Cursor        // of the last frame that this member's disk has synced
-	synced  time.Duration // time of the last sync
-	trimmed time.Duration // time of the last trim
-	exposed bool          // the last Apply has not synced
+	first      Cursor        // Bounds.First
+	held       Cursor        // of the last frame that this member's disk has synced
+	synced     time.Duration // time of the last sync
+	trimmed    time.Duration // time of the last trim
+	trimFailed bool          // that trim has not succeeded, so the next one waits for trimEvery whatever its size
+	exposed    bool          // the last Apply has not synced
 
 	backedUp Cursor        // the backup has this frame and all before
 	awaited  Cursor        // the next value of backedUp
@@ -74,12 +75,13 @@ func (m *member) trim() {
 	if len(m.peers) == 0 {
 		to = m.inBackup()
 	}
-	if to.Position <= m.first.Position || to.Position >= m.queued.Position ||
-		m.now-m.trimmed < trimEvery && to.Bytes < m.first.Bytes+trimBytes && to.Position < m.first.Position+trimFrames {
+	large := to.Bytes >= m.first.Bytes+trimBytes || to.Position >= m.first.Position+trimFrames
+	if to.Position <= m.first.Position || to.Position >= m.queued.Position || m.now-m.trimmed < trimEvery && (!large || m.trimFailed) {
 		return
 	}
-	m.trimmed = m.now
+	m.trimmed, m.trimFailed = m.now, true
 	m.call(&m.trimming, func(ctx context.Context, host Sequence) error { return host.Trim(ctx, to) }, func(error) {
+		m.trimFailed = false
 		m.bounded(Bounds{First: to})
 	})
 }
