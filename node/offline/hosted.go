@@ -65,7 +65,7 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	v, found, err := h.findUnapplied(ctx, st, done.Dead, func(v store.Verdict) bool {
 		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
 	})
-	if _, err := backingStoreProblem(err); err != nil || !found || v.Next != nil {
+	if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
 		return err
 	}
 	return fmt.Errorf("%w: the backing store has acknowledged entries after lsn %d, which this recovery would lose.%s "+

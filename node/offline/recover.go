@@ -69,9 +69,10 @@ type Recovered struct {
 	Asked     bool     // another node has answered whether the dead segment has a successor
 	Snapshots []string // snapshots with removed entries, which get another name
 
-	Fenced   bool   // the dead segment's backing store accepts no further entries
-	Unfenced string // why that store could not be fenced
-	Unread   string // why that store could not supply the missing entries
+	Fenced    bool   // the dead segment's backing store accepts no further entries
+	Unfenced  string // why that store could not be fenced
+	Unread    string // why that store could not supply the missing entries
+	Unchecked string // why it is unknown whether that store has entries after the recovery's end
 }
 
 // RecoverOptions has what the operator asserts about a recovery.

@@ -23,7 +23,7 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_520,
-		"cmd":       12_420,
+		"cmd":       12_430,
 		"consensus": 50_350,
 		"contracts": 540,
 		"ledger":    27_060,

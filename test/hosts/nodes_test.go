@@ -82,7 +82,12 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	}
 	require.Contains(t, n.Must(append(slices.Clip(dry), "--lose-entries")...), "nothing done")
 	_, apply = n.propose(0)
-	require.Contains(t, n.Must(apply...), "fenced")
+	admin("REVOKE SELECT ON ALL TABLES IN SCHEMA public FROM " + user)
+	require.Contains(t, n.Must(apply[:len(apply)-1]...), "not checked", "a backing store that cannot be read may have later entries")
+	admin("GRANT SELECT ON ALL TABLES IN SCHEMA public TO " + user)
+	said = n.Must(apply...)
+	require.Contains(t, said, "fenced")
+	require.NotContains(t, said, "not checked")
 	n.Nodes[0].Start()
 	n.write(0, 5)
 	n.verify(0)
