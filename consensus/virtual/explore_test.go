@@ -141,7 +141,7 @@ func open(v reflect.Value) reflect.Value {
 var (
 	asked    = map[string]bool{"asked": true, "pause": true}
 	reported = map[string]bool{"err": true, "ordering": true, "result": true, "sigs": true, "hash": true}
-	prepared = map[string]bool{"err": true, "ordering": true, "result": true, "sigs": true, "hash": true, "ready": true, "tried": true, "begun": true, "enough": true, "at": true}
+	prepared = map[string]bool{"err": true, "ordering": true, "result": true, "sigs": true, "hash": true, "ready": true, "agreed": true, "tried": true, "begun": true, "enough": true, "at": true}
 )
 
 // canonical returns the canonical form of what p points to.
