@@ -66,6 +66,19 @@ func TestPrepareWaitsForSlowMembers(t *testing.T) {
 	})
 }
 
+// TestPrepareOnAFarHost: a dial takes several round trips, and the probe needs three connections.
+func TestPrepareOnAFarHost(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.with(func(request string, do func() error) error {
+			if request == "Dial" {
+				time.Sleep(3 * time.Second)
+			}
+			return do()
+		})
+		require.NoError(r, r.engine(1).Prepare(r.Context(), nil, r.next()))
+	})
+}
+
 // TestMembersReachDifferentData tests that only one place gets a sequence (invariant 5).
 func TestMembersReachDifferentData(t *testing.T) {
 	for name, c := range map[string]struct {

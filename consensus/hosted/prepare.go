@@ -129,13 +129,19 @@ func (e *Engine) probe(ctx context.Context, store *store.Store, seg consensus.Se
 			return err
 		}
 	}
-	hosts := make([]Sequence, racers)
-	for i := range hosts {
-		var err error
-		if hosts[i], err = e.dial(ctx, seg, probeName(seg, e.Key)); err != nil {
-			return err
+	hosts, errs := make([]Sequence, racers), make([]error, racers)
+	var dialing sync.WaitGroup
+	for i := range hosts { // at once, because a dial takes many round trips
+		dialing.Go(func() { hosts[i], errs[i] = e.dial(ctx, seg, probeName(seg, e.Key)) })
+	}
+	dialing.Wait()
+	for i, host := range hosts {
+		if errs[i] == nil {
+			defer host.Close()
 		}
-		defer hosts[i].Close()
+	}
+	if err := cmp.Or(errs...); err != nil {
+		return err
 	}
 	if err := hosts[0].Check(ctx); err != nil {
 		return err
