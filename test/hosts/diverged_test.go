@@ -4,12 +4,18 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/hosted"
@@ -65,7 +71,7 @@ func TestZooKeeperFollowerLosesData(t *testing.T) {
 			_, err := use(t, name, servers.Members[0].Address)
 			require.Error(t, err, "the server alone is of no use")
 			require.Equal(t, c.reported, strings.Contains(err.Error(), "no server of the address that agrees with the leader"), "%v", err)
-			testenv.Retry(t, "the other servers make up for it", func() error { // a busy server misses the second for its dial
+			testenv.Retry(t, "the other servers make up for it", func() error { // a busy server may miss the time for its dial
 				check, err := use(t, name, h.Address)
 				if err == nil && c.reported != (check != nil) {
 					return fmt.Errorf("the check says: %w", check)
@@ -74,6 +80,67 @@ func TestZooKeeperFollowerLosesData(t *testing.T) {
 			})
 		})
 	}
+
+	faulty, sound := servers.Members[0].Address, servers.Members[1].Address
+	t.Run("only the last trim differs", func(t *testing.T) {
+		_, err := use(t, "marker", faulty)
+		require.ErrorContains(t, err, "about the last trim")
+	})
+	t.Run("a balancer leads to the sound server once", func(t *testing.T) {
+		var dials atomic.Int64
+		balancer := relay(t, func() string {
+			if dials.Add(1) == 1 {
+				return sound
+			}
+			return faulty
+		}, func([]byte) {})
+		_, err := use(t, "last", faulty+","+balancer)
+		require.NoError(t, err)
+	})
+	t.Run("the sound server is far", func(t *testing.T) {
+		far := relay(t, func() string { time.Sleep(1500 * time.Millisecond); return sound }, func([]byte) {})
+		_, err := use(t, "last", faulty+","+far)
+		require.NoError(t, err)
+	})
+	t.Run("a trim comes during the comparison", func(t *testing.T) {
+		var once sync.Once
+		_, err := use(t, "last", relay(t, func() string { return faulty }, func(request []byte) {
+			if bytes.Count(request, []byte("/ledgerd/last")) == 2 && bytes.HasPrefix(request[8:], []byte{0, 0, 0, 14}) { // a multi
+				once.Do(func() {
+					_, err := servers.Admin().Set("/ledgerd/last/first", []byte("2 0"), -1)
+					assert.NoError(t, err)
+				})
+			}
+		}))
+		require.ErrorContains(t, err, "about the end of the log")
+	})
+}
+
+// relay returns an address that leads each connection to a server. It calls before with the bytes that it is about
+// to send there.
+func relay(t *testing.T, server func() string, before func([]byte)) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for near, err := l.Accept(); err == nil; near, err = l.Accept() {
+			go func() {
+				defer near.Close()
+				far, err := net.Dial("tcp", server())
+				if err != nil {
+					return
+				}
+				defer far.Close()
+				go func() { _, _ = io.Copy(near, far) }()
+				buffer := make([]byte, 64<<10)
+				for n, err := near.Read(buffer); err == nil; n, err = near.Read(buffer) {
+					before(buffer[:n])
+					_, _ = far.Write(buffer[:n])
+				}
+			}()
+		}
+	}()
+	return l.Addr().String()
 }
 
 // If the leader has lost a frame, the driver must keep to a server that has it. Otherwise the next put would replace the frame.

@@ -25,18 +25,31 @@ type ensemble struct {
 
 var errDissent = errors.New("ZooKeeper's servers have different data")
 
-// others connects to each other server that answers within a second. A connection ends with its turn.
+// othersTimeout bounds the dials of others. It leaves a part of the engine's five seconds for the requests.
+const othersTimeout = 3 * time.Second
+
+// others dials all other servers at once, and yields the connections as they succeed. The caller ends those.
 func (s *sequence) others(ctx context.Context) iter.Seq[*sequence] {
 	return func(yield func(*sequence) bool) {
-		for _, server := range slices.DeleteFunc(slices.Clone(s.ensemble.servers), func(server string) bool { return server == s.server }) {
-			soon, cancel := context.WithTimeout(ctx, time.Second)
-			other, err := s.ensemble.dial(soon, server)
-			if cancel(); err != nil {
-				continue
-			}
-			more := yield(other)
-			if other.end(); !more {
-				return
+		ctx, cancel := context.WithTimeout(ctx, othersTimeout)
+		defer cancel()
+		servers := slices.DeleteFunc(slices.Clone(s.ensemble.servers), func(server string) bool { return server == s.server })
+		dialed := make(chan *sequence, len(servers))
+		for _, server := range servers {
+			go func() {
+				other, _ := s.ensemble.dial(ctx, server)
+				dialed <- other
+			}()
+		}
+		more := true
+		for range servers {
+			switch other := <-dialed; {
+			case other == nil:
+			case !more:
+				other.end()
+			case !yield(other):
+				more = false
+				cancel()
 			}
 		}
 	}
@@ -62,50 +75,50 @@ func (s *sequence) compare(ctx context.Context) (p progress, err error) {
 			return err
 		}
 		// The version -1 only checks that the node exists.
-		err = s.multi(&zk.CheckVersionRequest{Path: s.node, Version: p.puts}, &zk.CheckVersionRequest{Path: s.node + "/first", Version: p.trims})
+		answers, err := s.conn.Multi(&zk.CheckVersionRequest{Path: s.node, Version: p.puts}, &zk.CheckVersionRequest{Path: s.node + "/first", Version: p.trims})
 		if err != nil && !errors.Is(err, zk.ErrBadVersion) && !errors.Is(err, zk.ErrNoNode) {
 			return err
 		} else if (err == nil) == (p.puts >= 0) {
 			return nil
 		}
-		// The server has answered, so it has applied all writes that came before the checks.
-		if p, err = s.progress(); err == nil && p == before {
+		samePuts := err != nil && len(answers) > 0 && answers[0].Error == nil
+		// The server has answered, so it has applied all writes that came before the checks. A write explains only
+		// the check of its own node.
+		switch p, err = s.progress(); {
+		case err == nil && !samePuts && p.puts == before.puts:
 			return fmt.Errorf("%w: %s and the leader, about the end of the log", errDissent, s.server)
+		case err == nil && samePuts && p.trims == before.trims:
+			return fmt.Errorf("%w: %s and the leader, about the last trim", errDissent, s.server)
 		}
 		return err
 	})
 	return p, err
 }
 
-// best returns s if its server agrees with the leader, and otherwise a connection to the server with the most
-// progress. Once is enough, because a server ends its connections before it catches up with a leader.
+// best returns s if its server agrees with the leader, and otherwise the connection with the most progress. It ends
+// the others. A new dial would not do, because a balancer may lead it to another server. One comparison is enough,
+// because a server ends its connections before it catches up with a leader.
 func (s *sequence) best(ctx context.Context) (hosted.Sequence, error) {
-	most, err := s.compare(ctx)
-	if err == nil {
+	most, dissent := s.compare(ctx)
+	if dissent == nil {
 		return s, nil
+	} else if !errors.Is(dissent, errDissent) {
+		s.end()
+		return nil, dissent
 	}
-	defer s.end()
-	if !errors.Is(err, errDissent) {
-		return nil, err
-	}
-	server, dissent, sawLeader := s.server, err, false
+	best, sawLeader := s, false
 	for other := range s.others(ctx) {
 		p, err := other.compare(ctx)
-		if err != nil && !errors.Is(err, errDissent) {
-			continue
-		}
 		sawLeader = sawLeader || err == nil
-		if cmp.Or(cmp.Compare(p.puts, most.puts), cmp.Compare(p.trims, most.trims)) > 0 {
-			server, most = other.server, p
+		if (err == nil || errors.Is(err, errDissent)) && cmp.Or(cmp.Compare(p.puts, most.puts), cmp.Compare(p.trims, most.trims)) > 0 {
+			best, other, most = other, best, p
 		}
+		other.end()
 	}
 	if !sawLeader { // it may have more than all that have answered
+		best.end()
 		return nil, fmt.Errorf("%w; no server of the address that agrees with the leader has answered", dissent)
 	}
-	best, err := s.ensemble.dial(ctx, server)
-	if err != nil {
-		return nil, err
-	}
-	best.dissent = fmt.Errorf("%w; %s has the most", dissent, server)
+	best.dissent = fmt.Errorf("%w; %s has the most", dissent, best.server)
 	return best, nil
 }

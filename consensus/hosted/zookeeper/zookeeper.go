@@ -74,8 +74,9 @@ func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
 		}
 		if err != nil {
 			s.end()
+			return nil, err
 		}
-		return s, err
+		return s, nil
 	}
 	first, err := hosted.DialFirst(ctx, servers, func(ctx context.Context, server string) (hosted.Sequence, error) { return e.dial(ctx, server) })
 	if err != nil {
@@ -226,7 +227,8 @@ func (s *sequence) Read(ctx context.Context, from uint64) ([][]byte, error) {
 	frames, err := s.read(ctx, from)
 	if errors.Is(err, hosted.ErrLost) {
 		for other := range s.others(ctx) {
-			if frames, _ := other.read(ctx, from); len(frames) > 0 {
+			frames, _ := other.read(ctx, from)
+			if other.end(); len(frames) > 0 {
 				return frames, nil
 			}
 		}
@@ -281,7 +283,8 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 	err := s.trim(ctx, to)
 	if errors.Is(err, errDissent) {
 		for other := range s.others(ctx) {
-			if other.trim(ctx, to) == nil {
+			err := other.trim(ctx, to)
+			if other.end(); err == nil {
 				return nil
 			}
 		}
