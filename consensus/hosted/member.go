@@ -114,6 +114,7 @@ func (e *Engine) NewDriver(st *store.Store, replica *store.Replica, opts leader.
 var (
 	errConnecting = errors.New("not connected yet")
 	errPut        = errors.New("the last write has failed")
+	errTrim       = errors.New("cannot delete old frames")
 	errUnreadable = fmt.Errorf("%w: its position is taken, but no frame can be read there", errPut)
 )
 
@@ -135,9 +136,9 @@ func (m *member) Step(in leader.Inputs) (leader.Actions, error) {
 		m.apply()
 		m.connect()
 		m.read()
-		m.trim()
 	}
 	m.choose()
+	m.trim()
 	if err := m.write(); err != nil {
 		return leader.Actions{}, err
 	}
@@ -219,6 +220,8 @@ func (m *member) fault(err error) {
 	}
 	if m.faults++; errors.Is(err, errPut) {
 		m.refusal = err
+	} else if errors.Is(err, errTrim) {
+		m.untrimmed = err
 	}
 	m.retired, m.host, m.problem, m.known = cmp.Or(m.host, m.retired), nil, err, 0
 	m.retry, m.pause = m.now+m.pause, min(max(2*m.pause, minPause), maxPause)
@@ -457,7 +460,8 @@ func (m *member) choose() {
 // write hands the appends to the writer. If this member writes, it puts them at the next position.
 func (m *member) write() error {
 	idle := m.writer == m.self && !m.putting && !m.applying && len(m.queue) == 0 && !m.more && !m.behind()
-	if !idle || m.sealed || m.now-m.putAt < m.interval || m.replica.Limit() != 0 {
+	makesRoom := m.trimming && m.refusal != nil // another refused put would end the trim's connection
+	if !idle || makesRoom || m.sealed || m.now-m.putAt < m.interval || m.replica.Limit() != 0 {
 		m.Hand(nil)
 		return nil
 	}
@@ -549,6 +553,9 @@ func (m *member) Status() *leader.Status {
 			side = "behind"
 		}
 		s.Warning = fmt.Sprintf("this node's clock is %v %s the backing store's; set the wrong one", skew.Abs().Round(time.Second), side)
+	}
+	if m.untrimmed != nil {
+		s.Warning = cmp.Or(s.Warning, m.engine.describe(m.seg, m.untrimmed).Error())
 	}
 	if p := m.working(); p != nil && errors.Is(m.problem, ErrLost) && m.hostTime.IsZero() { // it has never seen the sequence
 		s.Missing = m.engine.describe(m.seg, fmt.Errorf("%v; %s uses the backing store, so perhaps %s", m.problem, m.Name(p.ID), otherData))

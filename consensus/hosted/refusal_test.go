@@ -88,8 +88,53 @@ func TestFailedTrimWaits(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 		}
 		require.InDelta(r, 4, trims.Load(), 3)
+		require.Contains(r, r.Loglet(1).Status().Warning, "cannot delete old frames: no deletes today")
 		r.with(nil)
 		time.Sleep(time.Minute)
 		require.Positive(r, r.bounds().First.Position)
+		require.Empty(r, r.Loglet(1).Status().Warning+r.Loglet(2).Status().Warning)
 	})
+}
+
+// TestInterruptedTrimIsFinished: a trim moves Bounds.First before it deletes. If the backing store is full, no
+// further frame calls for another trim.
+func TestInterruptedTrimIsFinished(t *testing.T) {
+	for name, restarts := range map[string]bool{"by the same process": false, "after a restart": true} {
+		run(t, name, 2, func(r *rig) {
+			r.Append(1, 5)
+			var trims, dials atomic.Int64
+			var room atomic.Bool
+			r.with(func(request string, do func() error) error {
+				switch {
+				case request == "Put" && trims.Load() > 0 && !room.Load():
+					return errors.New("no space")
+				case request == "Dial":
+					dials.Add(1)
+					return do()
+				case request != "Trim":
+					return do()
+				case trims.Add(1) == 1:
+					return errors.Join(do(), errors.New("the connection broke before the deletes"))
+				}
+				// The deletes take longer than any pause between two connections, and need theirs to the end.
+				before := dials.Load()
+				time.Sleep(3 * time.Second)
+				room.Store(dials.Load() == before)
+				return do()
+			})
+			for trims.Load() == 0 {
+				time.Sleep(100 * time.Millisecond)
+			}
+			require.Equal(r, r.bounds().Next-1, r.bounds().First.Position)
+			if restarts {
+				r.Stop(1, 2)
+				r.Start(1)
+			}
+			r.Append(1, 1)
+			time.Sleep(time.Minute)
+			done := trims.Load()
+			time.Sleep(time.Minute)
+			require.Equal(r, done, trims.Load(), "an idle member does not trim again")
+		})
+	}
 }

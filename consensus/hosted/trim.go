@@ -3,6 +3,7 @@ package hosted
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -25,6 +26,8 @@ type retention struct {
 	synced     time.Duration // time of the last sync
 	trimmed    time.Duration // time of the last trim
 	trimFailed bool          // that trim has not succeeded, so the next one waits for trimEvery whatever its size
+	untrimmed  error         // why trims fail; nil after a success, or when another member writes
+	deleted    uint64        // a trim of this process has deleted all frames before this position
 	exposed    bool          // the last Apply has not synced
 
 	backedUp Cursor        // the backup has this frame and all before
@@ -54,7 +57,10 @@ func (m *member) inBackup() Cursor {
 // trim lets the writer delete the frames before those that a majority of several members holds, or
 // a single member and its backup (invariant 6).
 func (m *member) trim() {
-	if m.writer != m.self || m.host == nil || m.trimming {
+	if m.writer != m.self && m.writer != 0 {
+		m.untrimmed = nil
+	}
+	if m.writer != m.self || m.host == nil || m.trimming || m.sealed {
 		return
 	}
 	cursors, slowest := []Cursor{m.held}, m.held
@@ -75,13 +81,24 @@ func (m *member) trim() {
 	if len(m.peers) == 0 {
 		to = m.inBackup()
 	}
+	// A trim moves Bounds.First before it deletes. So this member finishes any trim whose end it has not seen, because
+	// a full backing store would get no frame that calls for the next one.
+	if to.Position < m.first.Position {
+		to = m.first
+	}
+	due := to.Position > min(m.first.Position, m.deleted) || m.trimFailed
 	large := to.Bytes >= m.first.Bytes+trimBytes || to.Position >= m.first.Position+trimFrames
-	if to.Position <= m.first.Position || to.Position >= m.queued.Position || m.now-m.trimmed < trimEvery && (!large || m.trimFailed) {
+	if !due || to.Position >= m.queued.Position || m.now-m.trimmed < trimEvery && (!large || m.trimFailed) {
 		return
 	}
 	m.trimmed, m.trimFailed = m.now, true
-	m.call(&m.trimming, func(ctx context.Context, host Sequence) error { return host.Trim(ctx, to) }, func(error) {
-		m.trimFailed = false
+	m.call(&m.trimming, func(ctx context.Context, host Sequence) error {
+		if err := host.Trim(ctx, to); err != nil {
+			return fmt.Errorf("%w: %w", errTrim, err)
+		}
+		return nil
+	}, func(error) {
+		m.trimFailed, m.untrimmed, m.deleted = false, nil, to.Position
 		m.bounded(Bounds{First: to})
 	})
 }
