@@ -460,8 +460,7 @@ func (m *member) choose() {
 // write hands the appends to the writer. If this member writes, it puts them at the next position.
 func (m *member) write() error {
 	idle := m.writer == m.self && !m.putting && !m.applying && len(m.queue) == 0 && !m.more && !m.behind()
-	makesRoom := m.trimming && m.refusal != nil // another refused put would end the trim's connection
-	if !idle || makesRoom || m.sealed || m.now-m.putAt < m.interval || m.replica.Limit() != 0 {
+	if !idle || m.trimming && m.holdsPuts || m.sealed || m.now-m.putAt < m.interval || m.replica.Limit() != 0 {
 		m.Hand(nil)
 		return nil
 	}
@@ -555,7 +554,7 @@ func (m *member) Status() *leader.Status {
 		s.Warning = fmt.Sprintf("this node's clock is %v %s the backing store's; set the wrong one", skew.Abs().Round(time.Second), side)
 	}
 	if m.untrimmed != nil {
-		s.Warning = cmp.Or(s.Warning, m.engine.describe(m.seg, m.untrimmed).Error())
+		s.Warning = cmp.Or(s.Warning, "the backing store "+m.untrimmed.Error())
 	}
 	if p := m.working(); p != nil && errors.Is(m.problem, ErrLost) && m.hostTime.IsZero() { // it has never seen the sequence
 		s.Missing = m.engine.describe(m.seg, fmt.Errorf("%v; %s uses the backing store, so perhaps %s", m.problem, m.Name(p.ID), otherData))

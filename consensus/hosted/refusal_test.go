@@ -2,13 +2,16 @@ package hosted_test
 
 import (
 	"errors"
+	"math"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/hosted"
+	"ledgerd/consensus/hosted/hostedtest"
 )
 
 // TestFullHostGetsFewPuts: a full host passes every survey, and refuses only the puts.
@@ -88,7 +91,7 @@ func TestFailedTrimWaits(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 		}
 		require.InDelta(r, 4, trims.Load(), 3)
-		require.Contains(r, r.Loglet(1).Status().Warning, "cannot delete old frames: no deletes today")
+		require.Contains(r, r.Loglet(1).Status().Warning, "the backing store cannot delete old frames: no deletes today")
 		r.with(nil)
 		time.Sleep(time.Minute)
 		require.Positive(r, r.bounds().First.Position)
@@ -99,8 +102,12 @@ func TestFailedTrimWaits(t *testing.T) {
 // TestInterruptedTrimIsFinished: a trim moves Bounds.First before it deletes. If the backing store is full, no
 // further frame calls for another trim.
 func TestInterruptedTrimIsFinished(t *testing.T) {
-	for name, restarts := range map[string]bool{"by the same process": false, "after a restart": true} {
-		run(t, name, 2, func(r *rig) {
+	for name, c := range map[string]struct {
+		members  int
+		restarts bool
+	}{"by the same process": {2, false}, "after a restart": {2, true}, "by a single member": {1, true}} {
+		run(t, name, c.members, func(r *rig) {
+			r.backedUp.Store(math.MaxUint32)
 			r.Append(1, 5)
 			var trims, dials atomic.Int64
 			var room atomic.Bool
@@ -126,9 +133,9 @@ func TestInterruptedTrimIsFinished(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			require.Equal(r, r.bounds().Next-1, r.bounds().First.Position)
-			if restarts {
-				r.Stop(1, 2)
-				r.Start(1)
+			if c.restarts {
+				r.Stop(r.IDs()...)
+				r.Start(r.IDs()...)
 			}
 			r.Append(1, 1)
 			time.Sleep(time.Minute)
@@ -137,4 +144,63 @@ func TestInterruptedTrimIsFinished(t *testing.T) {
 			require.Equal(r, done, trims.Load(), "an idle member does not trim again")
 		})
 	}
+}
+
+// TestDamagedFirstDeletesNothing: a single member without a backup must keep all frames.
+func TestDamagedFirstDeletesNothing(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		for range 12 {
+			r.Append(1, 1)
+		}
+		r.edit(func(s *hostedtest.Stored) { s.First.Position = 8 })
+		r.with(func(request string, do func() error) error {
+			assert.NotEqual(r, "Trim", request)
+			return do()
+		})
+		time.Sleep(time.Minute)
+		r.Append(1, 1)
+	})
+}
+
+// TestHangingTrims: each trim runs into its timeout, and the next one is due before the member has connected again.
+func TestHangingTrims(t *testing.T) {
+	hang := func(r *rig, full *atomic.Bool, dial time.Duration) {
+		r.backedUp.Store(math.MaxUint32)
+		r.with(func(request string, do func() error) error {
+			switch {
+			case request == "Put" && full.Load():
+				return errors.New("no space")
+			case request == "Dial":
+				time.Sleep(dial)
+			case request == "Trim":
+				time.Sleep(5 * time.Second)
+				return errors.New("the deletes hang")
+			}
+			return do()
+		})
+		for range 5 {
+			r.Append(1, 1)
+		}
+	}
+	run(t, "puts go on", 1, func(r *rig) {
+		var full atomic.Bool
+		hang(r, &full, 6*time.Second)
+		full.Store(true)
+		_, err := r.Try(1, r.Record(), 30*time.Second)
+		require.Error(r, err)
+		full.Store(false)
+		r.Append(1, 1)
+	})
+	run(t, "the warning stays while the writer changes", 2, func(r *rig) {
+		hang(r, new(atomic.Bool), time.Second)
+		for i := range 300 {
+			r.Append(1+uint64(i%2), 1)
+			if time.Sleep(200 * time.Millisecond); i > 100 {
+				require.Contains(r, r.Loglet(1).Status().Warning+r.Loglet(2).Status().Warning, "the deletes hang")
+			}
+		}
+		r.with(nil)
+		time.Sleep(2 * time.Minute)
+		require.Empty(r, r.Loglet(1).Status().Warning+r.Loglet(2).Status().Warning)
+	})
 }

@@ -28,6 +28,8 @@ type rig struct {
 	apart map[uint64]*hostedtest.Memory // the backing stores of members that do not reach the rig's host
 	ahead [4]atomic.Int64               // the error of each member's clock, by id
 	login error                         // of each member's configuration; change it while they are down
+	// backedUp is the last LSN in each member's backup.
+	backedUp atomic.Uint64
 
 	mu        sync.Mutex
 	intercept func(request string, do func() error) error
@@ -79,8 +81,9 @@ func nodeKey(id uint64) ed25519.PrivateKey {
 
 func (r *rig) newEngine(id uint64) engine.Engine {
 	engine, err := hosted.New(cmp.Or(r.apart[id], r.host).Driver("memory"), engine.Env{
-		Login:   func(string) (engine.Login, error) { return engine.Login{}, r.login },
-		NodeKey: nodeKey(id), Transport: r.Net, Fetcher: r, Now: func() time.Time { return time.Now().Add(time.Duration(r.ahead[id].Load())) },
+		Login:    func(string) (engine.Login, error) { return engine.Login{}, r.login },
+		BackedUp: func() consensus.LSN { return consensus.LSN(r.backedUp.Load()) },
+		NodeKey:  nodeKey(id), Transport: r.Net, Fetcher: r, Now: func() time.Time { return time.Now().Add(time.Duration(r.ahead[id].Load())) },
 	})
 	require.NoError(r, err)
 	return engine

@@ -15,6 +15,9 @@ const (
 	syncEvery, syncBytes = time.Second, 8 << 20
 	// The writer trims after this time, or when it frees these bytes or frames.
 	trimEvery, trimBytes, trimFrames = 10 * time.Second, 8 << 20, 4096
+	// warnFor is how long a member that no longer writes warns of its failed trim. The failure itself may have
+	// moved that role.
+	warnFor = time.Minute
 	// spareBytes is how much the backing store keeps for a present member that lags behind a majority.
 	spareBytes = 64 << 20
 )
@@ -26,7 +29,8 @@ type retention struct {
 	synced     time.Duration // time of the last sync
 	trimmed    time.Duration // time of the last trim
 	trimFailed bool          // that trim has not succeeded, so the next one waits for trimEvery whatever its size
-	untrimmed  error         // why trims fail; nil after a success, or when another member writes
+	holdsPuts  bool          // puts wait for the end of that trim
+	untrimmed  error         // why trims fail; nil after a success
 	deleted    uint64        // a trim of this process has deleted all frames before this position
 	exposed    bool          // the last Apply has not synced
 
@@ -57,7 +61,7 @@ func (m *member) inBackup() Cursor {
 // trim lets the writer delete the frames before those that a majority of several members holds, or
 // a single member and its backup (invariant 6).
 func (m *member) trim() {
-	if m.writer != m.self && m.writer != 0 {
+	if m.writer != m.self && m.writer != 0 && m.now-m.trimmed > warnFor {
 		m.untrimmed = nil
 	}
 	if m.writer != m.self || m.host == nil || m.trimming || m.sealed {
@@ -81,16 +85,15 @@ func (m *member) trim() {
 	if len(m.peers) == 0 {
 		to = m.inBackup()
 	}
-	// A trim moves Bounds.First before it deletes. So this member finishes any trim whose end it has not seen, because
-	// a full backing store would get no frame that calls for the next one.
-	if to.Position < m.first.Position {
-		to = m.first
-	}
-	due := to.Position > min(m.first.Position, m.deleted) || m.trimFailed
+	// A trim moves Bounds.First before it deletes. So this member repeats any trim whose end it has not seen, because
+	// a full backing store would get no frame that calls for the next one. Bounds.First alone may be damaged.
+	due := to.Position > m.first.Position || to.Position == m.first.Position && (to.Position > m.deleted || m.trimFailed)
 	large := to.Bytes >= m.first.Bytes+trimBytes || to.Position >= m.first.Position+trimFrames
 	if !due || to.Position >= m.queued.Position || m.now-m.trimmed < trimEvery && (!large || m.trimFailed) {
 		return
 	}
+	// Another refused put would end the trim's connection. But a trim that hangs each time must not keep all puts out.
+	m.holdsPuts = m.refusal != nil && m.putAt > m.trimmed
 	m.trimmed, m.trimFailed = m.now, true
 	m.call(&m.trimming, func(ctx context.Context, host Sequence) error {
 		if err := host.Trim(ctx, to); err != nil {

@@ -24,10 +24,10 @@ var (
 	maxLines = map[string]int{
 		"apps":      78_520,
 		"cmd":       12_430,
-		"consensus": 50_390,
+		"consensus": 50_400,
 		"contracts": 540,
 		"ledger":    27_060,
-		"node":      34_790,
+		"node":      34_800,
 		"rpc":       25_400,
 		"test":      7_300,
 		"testnet":   930,
