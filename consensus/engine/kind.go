@@ -136,6 +136,8 @@ type Unapplied struct {
 	Rest func() (Unapplied, error)
 	// Unplaced: the engine holds items, but cannot tell which of them follow the node's log.
 	Unplaced bool
+	// Trimmed may come with an error of Hosted.Unapplied: the backing store has deleted the entries before this LSN.
+	Trimmed consensus.LSN
 }
 
 // Batch returns the batch that applies the items up to one of them, and the rest of its group.

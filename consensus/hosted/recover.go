@@ -149,6 +149,9 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 			return err
 		}
 		items, err := f.after(r.at, r.first, r.replica)
+		if errors.Is(err, consensus.ErrTrimmed) {
+			u.Trimmed = f.Before.Next
+		}
 		if err != nil {
 			return err
 		}

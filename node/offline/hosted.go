@@ -14,7 +14,10 @@ import (
 
 // A backingStoreError is the error of a backing store that is away or has lost frames. A recovery goes
 // on without that store.
-type backingStoreError struct{ error }
+type backingStoreError struct {
+	error
+	trimmed consensus.LSN // engine.Unapplied.Trimmed
+}
 
 // backingStoreProblem returns the text of a backingStoreError, or else the error.
 func backingStoreProblem(err error) (string, error) {
@@ -65,9 +68,12 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	v, found, err := h.findUnapplied(ctx, st, done.Dead, func(v store.Verdict) bool {
 		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
 	})
-	if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
+	keep := "make the status and the proposal again"
+	if e, ok := errors.AsType[backingStoreError](err); ok && e.trimmed > r.Base {
+		keep += " with the status of a member that has them"
+	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
 		return err
 	}
 	return fmt.Errorf("%w: the backing store has acknowledged entries after lsn %d, which this recovery would lose.%s "+
-		"To keep them, make the status and the proposal again; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced)
+		"To keep them, %s; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced, keep)
 }

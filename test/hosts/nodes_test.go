@@ -107,6 +107,21 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.verify(0)
 }
 
+// TestRecoveryBehindTheTrim: the backing store has deleted the entries that the survivor lacks.
+func TestRecoveryBehindTheTrim(t *testing.T) {
+	testenv.Shard(t, "hosts")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 3, h)
+	n.write(2, 3)
+	n.Nodes[2].Kill()
+	_, apply := n.propose(2)
+	trimAll(n, h)
+	n.Nodes[0].Kill()
+	n.Nodes[1].Kill()
+	require.Contains(t, n.Refused(apply...), "with the status of a member that has them")
+	require.Contains(t, n.Must(append(apply, "--lose-entries")...), "applied")
+}
+
 func TestLoneMemberLosesItsDisk(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	n := begin(t, 1, Postgres(t, NoStandby))
