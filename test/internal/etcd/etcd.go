@@ -43,7 +43,7 @@ const verdict = 6 * time.Minute
 // robustness explains the settings.
 func StartRobustness(t testing.TB, settings ...string) *Robustness {
 	t.Helper()
-	cmd := exec.Command(Program(t, "robustness"), "-test.run", "TestRobustness")
+	cmd := exec.Command(Program(t, "robustness"), "-test.run", "TestComplete|TestRobustness")
 	cmd.Env, cmd.Dir = append(os.Environ(), settings...), t.TempDir()
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)

@@ -4,11 +4,16 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"testing"
+	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
+	"go.etcd.io/etcd/tests/v3/robustness/validate"
 )
 
 // complete returns a copy of a history without unanswered requests. Each such write gets the result and the interval
@@ -17,7 +22,10 @@ import (
 //
 // No wrong history passes because of this. An unanswered write may have had any effect after its call, or none, and this
 // only chooses one of these (the completion of a history: Herlihy and Wing, "Linearizability", section 2.2).
-func complete(history []report.ClientReport, logged []model.EtcdRequest) []report.ClientReport {
+//
+// It also returns the log without the requests that had no effect. The validator takes a logged request for the only
+// equal one of the history, and so would mistake a request that is left out for an earlier one.
+func complete(history []report.ClientReport, logged []model.EtcdRequest) (completed []report.ClientReport, effective []model.EtcdRequest) {
 	type write struct {
 		porcupine.Operation
 		client int // an index of history
@@ -43,8 +51,10 @@ func complete(history []report.ClientReport, logged []model.EtcdRequest) []repor
 	state, _ := model.NewReplay(logged).StateForRevision(1) // the empty store, which every replay has
 	for _, request := range logged {
 		next, result := state.Step(request)
-		changes := !next.Equal(state)
-		if state = next; !changes || hasAnswer[describe(request, result)] {
+		if next.Equal(state) {
+			continue
+		}
+		if state, effective = next, append(effective, request); hasAnswer[describe(request, result)] {
 			continue
 		}
 		i := slices.IndexFunc(unanswered, func(w write) bool { return name(w.Input) == name(request) })
@@ -65,9 +75,40 @@ func complete(history []report.ClientReport, logged []model.EtcdRequest) []repor
 		w.Return = max(w.Return, w.Call+1)
 		completed[w.client].KeyValue = append(completed[w.client].KeyValue, w.Operation)
 	}
-	return completed
+	return completed, effective
 }
 
 func response(op porcupine.Operation) model.MaybeEtcdResponse {
 	return op.Output.(model.MaybeEtcdResponse)
+}
+
+// TestComplete: a compaction is refused, and an equal one is later logged without an answer or an effect.
+func TestComplete(t *testing.T) {
+	compact := func(revision int64) model.EtcdRequest {
+		return model.EtcdRequest{Type: model.Compact, Compact: &model.CompactRequest{Revision: revision}}
+	}
+	put := func(value string) model.EtcdRequest {
+		op := model.EtcdOperation{Type: model.PutOperation, Put: model.PutOptions{Key: "k", Value: model.ToValueOrHash(value)}}
+		return model.EtcdRequest{Type: model.Txn, Txn: &model.TxnRequest{OperationsOnSuccess: []model.EtcdOperation{op}}}
+	}
+	get := model.EtcdRequest{Type: model.Range, Range: &model.RangeRequest{RangeOptions: model.RangeOptions{Start: "k"}}}
+	requests := []model.EtcdRequest{get, compact(2), put("a"), put("b"), compact(3), compact(2), get}
+	const unanswered = 5
+
+	history := []report.ClientReport{{}}
+	state, _ := model.NewReplay(requests).StateForRevision(1)
+	for i, request := range requests {
+		var result model.MaybeEtcdResponse
+		if state, result = state.Step(request); i == unanswered {
+			result = model.MaybeEtcdResponse{Error: "timeout"}
+		}
+		history[0].KeyValue = append(history[0].KeyValue, porcupine.Operation{Input: request, Output: result, Call: int64(100*i + 1), Return: int64(100*i + 50)})
+	}
+	verdict := func() validate.ResultStatus {
+		completed, effective := complete(history, requests[1:len(requests)-1])
+		return validate.ValidateAndReturnVisualize(zap.NewNop(), validate.Config{}, completed, effective, time.Minute).Linearization.Status
+	}
+	require.Equal(t, validate.Success, verdict())
+	history[0].KeyValue[len(requests)-1].Output = history[0].KeyValue[0].Output
+	require.Equal(t, validate.Failure, verdict(), "a stale read")
 }

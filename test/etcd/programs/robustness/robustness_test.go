@@ -78,7 +78,8 @@ func TestRobustness(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, requests)
 	defer keepOnFailure(t, lg, reports, data[0])
-	result := validate.ValidateAndReturnVisualize(lg, validate.Config{ExpectRevisionUnique: kind.traffic.ExpectUniqueRevision()}, complete(reports, requests), requests, patience)
+	completed, effective := complete(reports, requests)
+	result := validate.ValidateAndReturnVisualize(lg, validate.Config{ExpectRevisionUnique: kind.traffic.ExpectUniqueRevision()}, completed, effective, patience)
 	if s := result.Linearization.Status; s == validate.Timeout || s == validate.DeadlineExceeded {
 		t.Fatalf("no verdict after %v; the history may be wrong, because the search takes longest if no order exists", patience)
 	}
