@@ -1,9 +1,6 @@
 package hosts
 
 import (
-	"fmt"
-	"io"
-	"net"
 	"regexp"
 	"strconv"
 	"strings"
@@ -61,29 +58,13 @@ func (s *ZooKeeperServers) Admin() *zk.Conn {
 func (s *ZooKeeperServers) leader() (leader *zookeeper.Member, metrics string) {
 	testenv.Eventually(s.t, "a ZooKeeper leads", func() bool {
 		for _, leader = range s.Members {
-			if metrics = monitor(leader.Address); strings.Contains(metrics, "state\tleader") || strings.Contains(metrics, "state\tstandalone") {
+			if metrics = zookeeper.Monitor(leader.Address); strings.Contains(metrics, "state\tleader") || strings.Contains(metrics, "state\tstandalone") {
 				return true
 			}
 		}
 		return false
 	})
 	return leader, metrics
-}
-
-// monitor returns the metrics of a server, or nothing if it does not answer.
-func monitor(address string) string {
-	c, err := net.DialTimeout("tcp", address, time.Second)
-	if err != nil {
-		return ""
-	}
-	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(time.Second))
-	_, _ = fmt.Fprint(c, "mntr")
-	metrics, err := io.ReadAll(c)
-	if err != nil { // the answer is incomplete
-		return ""
-	}
-	return string(metrics)
 }
 
 // KillLeader implements Servers.

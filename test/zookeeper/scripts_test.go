@@ -29,10 +29,14 @@ func TestScripts(t *testing.T) {
 			}
 			c := comparison{t: t, run: fmt.Sprintf("/%s-%d", target, seed), reference: []string{reference[0].Address}}
 			for _, s := range start(t, target) {
-				c.target = append(c.target, s.address)
 				if target == "zookeeper" {
 					keepAwake(t, s.address)
+					// The leader answers a sync at once, even before it has applied a write that a follower has answered.
+					if strings.Contains(zookeeper.Monitor(s.address), "state\tleader") {
+						continue
+					}
 				}
+				c.target = append(c.target, s.address)
 			}
 			for i := range count {
 				script := writer{Rand: rand.New(rand.NewPCG(seed, uint64(i)))}.script(60)

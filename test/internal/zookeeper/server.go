@@ -5,6 +5,8 @@ package zookeeper
 
 import (
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -109,4 +111,20 @@ func Await(t testing.TB, address string) {
 		}
 		return c.End()
 	})
+}
+
+// Monitor returns the metrics of a server, or nothing if it does not answer.
+func Monitor(address string) string {
+	c, err := net.DialTimeout("tcp", address, time.Second)
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(time.Second))
+	_, _ = fmt.Fprint(c, "mntr")
+	metrics, err := io.ReadAll(c)
+	if err != nil { // the answer is incomplete
+		return ""
+	}
+	return string(metrics)
 }
