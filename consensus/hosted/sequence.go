@@ -39,6 +39,7 @@ type Sequence interface {
 	// Bounds returns the positions that have frames. guess is probably near Bounds.Next, but may be wrong.
 	Bounds(ctx context.Context, guess uint64) (Bounds, error)
 	// Trim deletes the frames before a written position, and makes it Bounds.First, unless that is higher.
+	// It deletes no later frame, because a higher Bounds.First may be damaged.
 	Trim(ctx context.Context, to Cursor) error
 
 	// Close ends the connection, and may be called during other calls.

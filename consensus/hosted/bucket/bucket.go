@@ -203,16 +203,16 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
 		if kept, _, err := s.list(ctx, to.Position); len(kept) == 0 {
 			return cmp.Or(err, hosted.Missing(to.Position))
 		}
-		if first, err = to, s.cursor(ctx, to, "If-Match", header.Get("ETag")); errors.Is(err, hosted.ErrTaken) {
+		if err = s.cursor(ctx, to, "If-Match", header.Get("ETag")); errors.Is(err, hosted.ErrTaken) {
 			return s.Trim(ctx, to)
 		}
 	}
-	for from := uint64(0); err == nil && from < first.Position; {
+	for from := uint64(0); err == nil && from < to.Position; {
 		var positions []uint64
-		if positions, _, err = s.list(ctx, from); len(positions) == 0 || positions[0] >= first.Position {
+		if positions, _, err = s.list(ctx, from); len(positions) == 0 || positions[0] >= to.Position {
 			return err
 		}
-		from, err = positions[len(positions)-1]+1, s.deleteBelow(ctx, first.Position, positions)
+		from, err = positions[len(positions)-1]+1, s.deleteBelow(ctx, to.Position, positions)
 	}
 	return err
 }

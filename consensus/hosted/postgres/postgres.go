@@ -243,16 +243,16 @@ func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err e
 
 // Trim deletes in statements of their own, because puts wait while the sequence's row is locked.
 func (s *sequence) Trim(ctx context.Context, to hosted.Cursor) error {
-	var first, next uint64
+	var next uint64
 	err := s.query(ctx, trimLane, `WITH head AS (UPDATE ledgerd_sequences SET first = $2, first_bytes = $3 WHERE name = $1 AND first < $2 AND $2 < next)
-		SELECT greatest(first, $2), next FROM ledgerd_sequences WHERE name = $1`, []any{s.Name, to.Position, to.Bytes}, &first, &next)
+		SELECT next FROM ledgerd_sequences WHERE name = $1`, []any{s.Name, to.Position, to.Bytes}, &next)
 	if err == nil && to.Position >= next {
 		return hosted.Missing(to.Position)
 	}
 	for more := true; more && err == nil; {
 		err = s.query(ctx, trimLane, `WITH gone AS (DELETE FROM ledgerd_frames WHERE name = $1 AND position = ANY (ARRAY(
 			SELECT position FROM ledgerd_frames WHERE name = $1 AND position < $2 ORDER BY position LIMIT 256)) RETURNING 1)
-			SELECT count(*) = 256 FROM gone`, []any{s.Name, first}, &more)
+			SELECT count(*) = 256 FROM gone`, []any{s.Name, to.Position}, &more)
 	}
 	return err
 }

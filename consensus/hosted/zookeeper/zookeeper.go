@@ -304,7 +304,7 @@ func (s *sequence) trim(ctx context.Context, to hosted.Cursor) error {
 			}
 			var names []string
 			if err == nil {
-				names, err = s.deleteBelow(max(b.First.Position, to.Position))
+				names, err = s.deleteBelow(to.Position)
 			}
 			if !errors.Is(err, zk.ErrBadVersion) && !errors.Is(err, zk.ErrNoNode) {
 				return err
