@@ -17,7 +17,7 @@ import (
 )
 
 // complete returns a copy of a history without unanswered requests. Each such write gets the result and the interval
-// that follow from the log, or is left out if it had no effect. etcd's validator does that only for puts. Each other
+// that follow from the log, or is left out if it had no effect. etcd's validator does that only for some unique requests. Each other
 // such write doubles its search, which then may not end even for a right history.
 //
 // No wrong history passes because of this. An unanswered write may have had any effect after its call, or none, and this
