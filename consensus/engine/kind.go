@@ -136,8 +136,9 @@ type Unapplied struct {
 	Rest func() (Unapplied, error)
 	// Unplaced: the engine holds items, but cannot tell which of them follow the node's log.
 	Unplaced bool
-	// Trimmed may come with an error of Hosted.Unapplied: the backing store has deleted the entries before this LSN.
-	Trimmed consensus.LSN
+	// End comes with an error of Hosted.Unapplied, if the backing store has deleted the items that follow the node's
+	// log. It is the LSN after the backing store's last entry; 0 if that is unknown.
+	End consensus.LSN
 }
 
 // Batch returns the batch that applies the items up to one of them, and the rest of its group.

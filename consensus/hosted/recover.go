@@ -150,7 +150,9 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 		}
 		items, err := f.after(r.at, r.first, r.replica)
 		if errors.Is(err, consensus.ErrTrimmed) {
-			u.Trimmed = f.Before.Next
+			u.End = r.endLSN(ctx, host)
+		} else if errors.Is(err, errFenced) && r.position == r.first && r.first > 0 {
+			return errors.New("it has deleted all frames but a fence, because a recovery has already ended this epoch")
 		}
 		if err != nil {
 			return err
@@ -160,6 +162,18 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 		u.Items, u.Indexes = append(u.Items, items...), append(u.Indexes, slices.Repeat([]uint64{index}, len(items))...)
 	}
 	return err
+}
+
+// endLSN returns the LSN after the last frame that is no fence, or 0 if that frame cannot be read.
+func (r *rest) endLSN(ctx context.Context, host Sequence) consensus.LSN {
+	for position := r.end; position > r.position; position-- {
+		if f, err := readFrame(ctx, host, r.seg, position-1); err != nil {
+			break
+		} else if len(f.items) > 0 {
+			return f.After.Next
+		}
+	}
+	return 0
 }
 
 // Fence implements engine.Hosted. A fence is a frame without records.

@@ -16,7 +16,7 @@ import (
 // on without that store.
 type backingStoreError struct {
 	error
-	trimmed consensus.LSN // engine.Unapplied.Trimmed
+	end consensus.LSN // engine.Unapplied.End
 }
 
 // backingStoreProblem returns the text of a backingStoreError, or else the error.
@@ -69,8 +69,11 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
 	})
 	keep := "make the status and the proposal again"
-	if e, ok := errors.AsType[backingStoreError](err); ok && e.trimmed > r.Base {
-		keep += " with the status of a member that has them"
+	if e, ok := errors.AsType[backingStoreError](err); ok && e.end != 0 {
+		if e.end <= r.Base {
+			return nil
+		}
+		keep += " with the status of a member that lags less than this one"
 	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func (h *lockedHome) eachUnapplied(ctx context.Context, st *store.Store, seg con
 		}
 	}
 	if seg.Spec.Quorums.Hosted && ctx.Err() == nil {
-		return backingStoreError{err, page.Trimmed}
+		return backingStoreError{err, page.End}
 	}
 	return err
 }

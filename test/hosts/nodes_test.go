@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"ledgerd/consensus/hosted"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -107,19 +108,33 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.verify(0)
 }
 
-// TestRecoveryBehindTheTrim: the backing store has deleted the entries that the survivor lacks.
+// TestRecoveryBehindTheTrim: the backing store has deleted entries that node2 lacks.
 func TestRecoveryBehindTheTrim(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	h := Postgres(t, NoStandby)
 	n := begin(t, 3, h)
 	n.write(2, 3)
 	n.Nodes[2].Kill()
-	_, apply := n.propose(2)
+	_, early := n.propose(2)
 	trimAll(n, h)
-	n.Nodes[0].Kill()
 	n.Nodes[1].Kill()
-	require.Contains(t, n.Refused(apply...), "with the status of a member that has them")
-	require.Contains(t, n.Must(append(apply, "--lose-entries")...), "applied")
+	_, late := n.Propose(n.Nodes[1].RecoveryStatus()...) // its end lies after the trim
+	n.write(0, 1)
+	n.Nodes[0].Kill()
+	const refusal = "with the status of a member that lags less"
+	require.Contains(t, n.Refused(early...), refusal)
+	require.Contains(t, n.Refused(late(n.Nodes[2], "--vouch", "--yes")...), refusal)
+	_, complete := n.Propose(n.Nodes[0].RecoveryStatus()...)
+	require.NotContains(t, n.Must(complete(n.Nodes[2])...), "not checked")
+
+	// An ended segment keeps only its last frame, which is the fence.
+	host := await(t, h, firstSequence(t, h))
+	b, err := host.Bounds(t.Context(), 0)
+	require.NoError(t, err)
+	require.NoError(t, host.Trim(t.Context(), hosted.Cursor{Position: b.Next - 1}))
+	said, stale := n.propose(2)
+	require.Contains(t, said, "may be lost")
+	require.Contains(t, n.Must(stale...), "not checked")
 }
 
 func TestLoneMemberLosesItsDisk(t *testing.T) {
