@@ -137,7 +137,7 @@ type Unapplied struct {
 	// Unplaced: the engine holds items, but cannot tell which of them follow the node's log.
 	Unplaced bool
 	// End comes with an error of Hosted.Unapplied, if the backing store has deleted the items that follow the node's
-	// log. It is the LSN after the backing store's last entry; 0 if that is unknown.
+	// log. The backing store has had at least the entries before this LSN, and none of them is a Seal.
 	End consensus.LSN
 }
 

@@ -150,7 +150,7 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 		}
 		items, err := f.after(r.at, r.first, r.replica)
 		if errors.Is(err, consensus.ErrTrimmed) {
-			u.End = r.endLSN(ctx, host)
+			u.End = r.endLSN(ctx, host, f)
 		} else if errors.Is(err, errFenced) && r.position == r.first && r.first > 0 {
 			return errors.New("it has deleted all frames but a fence, because a recovery has already ended this epoch")
 		}
@@ -164,16 +164,18 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 	return err
 }
 
-// endLSN returns the LSN after the last frame that is no fence, or 0 if that frame cannot be read.
-func (r *rest) endLSN(ctx context.Context, host Sequence) consensus.LSN {
-	for position := r.end; position > r.position; position-- {
-		if f, err := readFrame(ctx, host, r.seg, position-1); err != nil {
+// endLSN returns engine.Unapplied.End, by the last readable frame that is no fence. f is the frame at r.position.
+func (r *rest) endLSN(ctx context.Context, host Sequence, f *frame) consensus.LSN {
+	for position := r.end - 1; position > f.Position && ctx.Err() == nil; position-- {
+		if later, err := readFrame(ctx, host, r.seg, position); err == nil && len(later.items) > 0 {
+			f = later
 			break
-		} else if len(f.items) > 0 {
-			return f.After.Next
 		}
 	}
-	return 0
+	if slices.ContainsFunc(f.items, func(item store.Item) bool { return consensus.IsSeal(item.Record) }) {
+		return f.After.Next - 1
+	}
+	return f.After.Next
 }
 
 // Fence implements engine.Hosted. A fence is a frame without records.

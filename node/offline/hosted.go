@@ -69,10 +69,7 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 		return v.Next != nil || v.Kind == store.Data && v.LSN >= r.Base
 	})
 	keep := "make the status and the proposal again"
-	if e, ok := errors.AsType[backingStoreError](err); ok && e.end != 0 {
-		if e.end <= r.Base {
-			return nil
-		}
+	if e, ok := errors.AsType[backingStoreError](err); ok && e.end > r.Base {
 		keep += " with the status of a member that lags less than this one"
 	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
 		return err

@@ -125,7 +125,12 @@ func TestRecoveryBehindTheTrim(t *testing.T) {
 	require.Contains(t, n.Refused(early...), refusal)
 	require.Contains(t, n.Refused(late(n.Nodes[2], "--vouch", "--yes")...), refusal)
 	_, complete := n.Propose(n.Nodes[0].RecoveryStatus()...)
-	require.NotContains(t, n.Must(complete(n.Nodes[2])...), "not checked")
+	require.Contains(t, n.Must(complete(n.Nodes[2])...), "not checked", "the backing store may have lost its newest frames")
+
+	_, err := h.Servers.(*PostgresServers).Admin().Exec(t.Context(), `UPDATE ledgerd_frames SET frame = frame || 'x'
+		WHERE (name, position + 2) IN (SELECT name, next FROM ledgerd_sequences)`) // the last one before the fence
+	require.NoError(t, err)
+	require.Contains(t, n.Refused(early...), refusal, "a damaged frame does not hide the earlier ones")
 
 	// An ended segment keeps only its last frame, which is the fence.
 	host := await(t, h, firstSequence(t, h))
