@@ -1,7 +1,6 @@
 package hosts
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -80,22 +79,15 @@ func trimAll(n *network, h *Host) {
 // TestTrimIgnoresADamagedFirst: only the member knows which frames have other copies.
 func TestTrimIgnoresADamagedFirst(t *testing.T) {
 	testenv.Shard(t, "hosts")
-	for _, h := range []*Host{ZooKeeper(t, 1), Postgres(t, NoStandby)} {
-		mark := func(first int) (err error) {
-			if s, ok := h.Servers.(*ZooKeeperServers); ok {
-				_, err = s.Admin().Set("/ledgerd/log/first", fmt.Append(nil, first, " 0"), -1)
-			} else {
-				_, err = h.Servers.(*PostgresServers).Admin().Exec(t.Context(), "UPDATE ledgerd_sequences SET first = $1", first)
-			}
-			return err
-		}
+	for _, h := range []*Host{ZooKeeper(t, 1), Postgres(t, NoStandby), Bucket(t)} {
 		fillSequence(t, h, "log")
 		s := await(t, h, "log")
-		require.NoError(t, mark(3))
+		require.NoError(t, mark(t, h, "log", 3))
 		require.NoError(t, s.Trim(t.Context(), hosted.Cursor{Position: 2}))
-		require.NoError(t, mark(2))
+		require.NoError(t, mark(t, h, "log", 2))
 		frames, err := s.Read(t.Context(), 2)
 		require.NoError(t, err, h.Driver.Name)
+		require.NotEmpty(t, frames, h.Driver.Name)
 		require.Equal(t, "frame 2 of log", string(frames[0]))
 	}
 }

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/xml"
@@ -61,11 +62,11 @@ func Bucket(t testing.TB) *Host {
 	return s.host
 }
 
-// Request sends a signed request without a body. The path follows the URL of the bucket.
-func (s *BucketServers) Request(method, path string) ([]byte, error) {
+// Request sends a signed request. The path follows the URL of the bucket.
+func (s *BucketServers) Request(method, path string, content ...byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, s.url+path, nil)
+	request, err := http.NewRequestWithContext(ctx, method, s.url+path, bytes.NewReader(content))
 	if err != nil {
 		return nil, err
 	}

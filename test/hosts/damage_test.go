@@ -14,6 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/hosted"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/testenv"
 )
@@ -29,6 +30,20 @@ func remove(t *testing.T, h *Host, name string, position uint64) (err error) {
 		err = s.Admin().Delete(fmt.Sprintf("/ledgerd/%s/%010d", name, position), -1)
 	case *BucketServers:
 		_, err = s.Request(http.MethodDelete, fmt.Sprintf("/ledgerd/%s/frames/%020d", name, position))
+	}
+	return err
+}
+
+// mark sets Bounds.First, and deletes no frame.
+func mark(t *testing.T, h *Host, name string, first uint64) (err error) {
+	text := hosted.Cursor{Position: first}.Text()
+	switch s := h.Servers.(type) {
+	case *PostgresServers:
+		_, err = s.Admin().Exec(t.Context(), "UPDATE ledgerd_sequences SET first = $2 WHERE name = $1", name, first)
+	case *ZooKeeperServers:
+		_, err = s.Admin().Set("/ledgerd/"+name+"/first", text, -1)
+	case *BucketServers:
+		_, err = s.Request(http.MethodPut, "/ledgerd/"+name+"/first", text...)
 	}
 	return err
 }

@@ -142,6 +142,26 @@ func TestRecoveryBehindTheTrim(t *testing.T) {
 	require.Contains(t, n.Must(stale...), "not checked")
 }
 
+// TestRecoveryBeforeASeal: a Seal is no lost entry, also for node2, which lags behind the trim.
+func TestRecoveryBeforeASeal(t *testing.T) {
+	testenv.Shard(t, "hosts")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 3, h)
+	n.write(2, 3)
+	n.Nodes[2].Kill()
+	trimAll(n, h)
+	n.Nodes[1].Kill()
+	_, short := n.Propose(n.Nodes[1].RecoveryStatus()...)
+	n.write(0, 1)
+	n.Reconfigure("--engine", "raft", "--members", "node0")
+	n.Nodes[0].Kill()
+	said, complete := n.Propose(n.Nodes[1].RecoveryStatus()...)
+	require.Contains(t, said, "the backing store has the segment's Seal")
+	require.NotContains(t, n.Must(complete(n.Nodes[1])...), "not checked")
+	require.Contains(t, n.Must(complete(n.Nodes[2])...), "not checked")
+	require.Contains(t, n.Refused(short(n.Nodes[2])...), "with the status of a member that lags less")
+}
+
 func TestLoneMemberLosesItsDisk(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	n := begin(t, 1, Postgres(t, NoStandby))
