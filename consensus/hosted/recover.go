@@ -96,6 +96,7 @@ func (e *Engine) Unapplied(ctx context.Context, st *store.Store, seg consensus.S
 	err = e.with(ctx, seg, func(host Sequence) error {
 		s, err := locate(ctx, host, seg, r.at, at.Applied)
 		r.position, r.end, r.first = s.next, s.Next, s.First.Position
+		r.unmatched = s.last == nil && r.at.Next > seg.Base
 		return err
 	})
 	if err != nil {
@@ -116,6 +117,7 @@ type rest struct {
 	replica              *store.Replica
 	at                   point
 	first, position, end uint64
+	unmatched            bool  // the log has entries of the segment, and no frame so far has had the last one
 	failed               error // of the frame at position
 }
 
@@ -153,11 +155,13 @@ func (r *rest) read(ctx context.Context, host Sequence, u *engine.Unapplied) err
 			u.End = r.endLSN(ctx, host, f)
 		} else if errors.Is(err, errFenced) && r.position == r.first && r.first > 0 {
 			return errors.New("it has deleted all frames but a fence, because a recovery has already ended this epoch")
+		} else if errors.Is(err, errFenced) && r.unmatched {
+			return lostEnd(r.position, r.at)
 		}
 		if err != nil {
 			return err
 		}
-		r.at, r.position = f.After, r.position+1
+		r.at, r.position, r.unmatched = f.After, r.position+1, false
 		index := max(r.position, r.replica.Applied()) // the store's position is a guess, and must not decrease
 		u.Items, u.Indexes = append(u.Items, items...), append(u.Indexes, slices.Repeat([]uint64{index}, len(items))...)
 	}
@@ -173,7 +177,7 @@ func (r *rest) endLSN(ctx context.Context, host Sequence, f *frame) consensus.LS
 		}
 	}
 	if slices.ContainsFunc(f.items, func(item store.Item) bool { return consensus.IsSeal(item.Record) }) {
-		return f.After.Next - 1
+		return max(f.Before.Next, f.After.Next-1) // a void Seal has no LSN
 	}
 	return f.After.Next
 }

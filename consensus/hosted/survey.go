@@ -33,6 +33,9 @@ func locate(ctx context.Context, host Sequence, seg consensus.Segment, at point,
 	if s.Bounds, err = host.Bounds(ctx, guess); err != nil {
 		return s, err
 	}
+	if s.First.Position >= max(s.Next, 1) { // a trim keeps the last frame
+		return s, Missing(s.First.Position)
+	}
 	if s.next = s.First.Position; at.Next == seg.Base && guess == 0 {
 		return s, nil
 	}
@@ -59,7 +62,12 @@ func locate(ctx context.Context, host Sequence, seg consensus.Segment, at point,
 		}
 	}
 	if s.next >= s.Next && at.Next > seg.Base || s.Next == 0 { // a frame may hold only the SegmentStart
-		return s, fmt.Errorf("%w: it has %d frames, and this node has applied more, up to lsn %d", ErrLost, s.Next, at.Next-1)
+		return s, lostEnd(s.Next, at)
 	}
 	return s, nil
+}
+
+// lostEnd returns the error for a sequence whose frames end before a node's log does.
+func lostEnd(frames uint64, at point) error {
+	return fmt.Errorf("%w: it has %d frames, and this node has applied more, up to lsn %d", ErrLost, frames, at.Next-1)
 }

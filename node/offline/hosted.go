@@ -71,8 +71,11 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	keep := "make the status and the proposal again"
 	if e, ok := errors.AsType[backingStoreError](err); ok && e.end > r.Base {
 		keep += " with the status of a member that lags less than this one"
-	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
+	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found {
 		return err
+	} else if v.Next != nil {
+		done.Unchecked = fmt.Sprintf("the backing store has the segment's Seal, so the members of epoch %d may have begun to write", r.Epoch)
+		return nil
 	}
 	return fmt.Errorf("%w: the backing store has acknowledged entries after lsn %d, which this recovery would lose.%s "+
 		"To keep them, %s; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced, keep)

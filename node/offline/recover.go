@@ -72,7 +72,7 @@ type Recovered struct {
 	Fenced    bool   // the dead segment's backing store accepts no further entries
 	Unfenced  string // why that store could not be fenced
 	Unread    string // why that store could not supply the missing entries
-	Unchecked string // why it is unknown whether that store has entries after the recovery's end
+	Unchecked string // why it is unknown whether entries were acknowledged after the recovery's end
 }
 
 // RecoverOptions has what the operator asserts about a recovery.

@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/consensus/hosted"
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -157,9 +158,36 @@ func TestRecoveryBeforeASeal(t *testing.T) {
 	n.Nodes[0].Kill()
 	said, complete := n.Propose(n.Nodes[1].RecoveryStatus()...)
 	require.Contains(t, said, "the backing store has the segment's Seal")
-	require.NotContains(t, n.Must(complete(n.Nodes[1])...), "not checked")
-	require.Contains(t, n.Must(complete(n.Nodes[2])...), "not checked")
+	require.Regexp(t, "not checked .*the members of epoch 2 may have begun", n.Must(complete(n.Nodes[1])...))
+	require.Regexp(t, "not checked .*trimmed", n.Must(complete(n.Nodes[2])...))
 	require.Contains(t, n.Refused(short(n.Nodes[2])...), "with the status of a member that lags less")
+}
+
+// TestRecoveryWithADamagedFirst: a node without a log must not believe that it has read all frames.
+func TestRecoveryWithADamagedFirst(t *testing.T) {
+	testenv.Shard(t, "hosts")
+	for _, h := range []*Host{ZooKeeper(t, 1), Postgres(t, NoStandby), Bucket(t)} {
+		n := begin(t, 1, h)
+		n.write(0, 5)
+		n.Nodes[0].LoseDisk()
+		require.NoError(t, mark(t, h, firstSequence(t, h), 64))
+		said, apply := n.propose(0)
+		require.Contains(t, said, "may be lost", h.Driver.Name)
+		require.Regexp(t, "not checked .*frame 64 is missing", n.Must(apply...), h.Driver.Name)
+	}
+}
+
+// TestRecoveryAfterLostFrames: the fence does not count as one of the frames that the node has applied.
+func TestRecoveryAfterLostFrames(t *testing.T) {
+	testenv.Shard(t, "hosts")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 1, h)
+	n.write(0, 5)
+	n.Nodes[0].Terminate(t)
+	postgres.Exec(t, h.Servers.(*PostgresServers).Admin(), "UPDATE ledgerd_sequences SET next = next - 2 WHERE name = '"+firstSequence(t, h)+"'",
+		"DELETE FROM ledgerd_frames f USING ledgerd_sequences s WHERE f.name = s.name AND position >= next")
+	_, apply := n.propose(0)
+	require.Regexp(t, "(?s)fenced .*not checked .*this node has applied more", n.Must(apply...))
 }
 
 func TestLoneMemberLosesItsDisk(t *testing.T) {

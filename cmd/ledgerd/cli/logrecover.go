@@ -317,7 +317,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 		Fenced    bool            `json:"fenced,omitempty"`
 		Unfenced  string          `json:"unfenced,omitempty"`  // why the backing store is not fenced
 		Unread    string          `json:"unread,omitempty"`    // why the backing store has not supplied the missing entries
-		Unchecked string          `json:"unchecked,omitempty"` // why the backing store may have later entries
+		Unchecked string          `json:"unchecked,omitempty"` // why later entries may have been acknowledged
 	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.MayVote, done.Asked,
 		done.Fenced, done.Unfenced, done.Unread, done.Unchecked}
 	return c.Print(asJSON, form, func(w io.Writer) {
@@ -347,7 +347,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 			add("not read", "%s. If no other node has the entries up to lsn %d, repeat this command when the backing store answers, or make the status again", done.Unread, r.Base-1)
 		}
 		if done.Unchecked != "" {
-			add("not checked", "%s. If the backing store has acknowledged entries after lsn %d, this recovery loses them", done.Unchecked, r.Base-1)
+			add("not checked", "%s. If entries after lsn %d were acknowledged, this recovery loses them", done.Unchecked, r.Base-1)
 		}
 		if done.Pending {
 			add("fetch", "`ledgerd start` fetches the entries up to lsn %d from the other nodes", r.Base-1)
