@@ -71,11 +71,11 @@ func (h *lockedHome) fenceDead(ctx context.Context, st *store.Store, r consensus
 	keep := "make the status and the proposal again"
 	if e, ok := errors.AsType[backingStoreError](err); ok && e.end > r.Base {
 		keep += " with the status of a member that lags less than this one"
-	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found {
+	} else if done.Unchecked, err = backingStoreProblem(err); err != nil || !found || v.Next != nil {
+		if v.Next != nil || len(done.Segments) > 0 && done.Segments[0].Recovery == 0 { // in the store, or in this node's log
+			done.Unchecked = fmt.Sprintf("epoch %d has a Seal, so the members of epoch %d may have begun to write", done.Dead.Epoch, r.Epoch)
+		}
 		return err
-	} else if v.Next != nil {
-		done.Unchecked = fmt.Sprintf("the backing store has the segment's Seal, so the members of epoch %d may have begun to write", r.Epoch)
-		return nil
 	}
 	return fmt.Errorf("%w: the backing store has acknowledged entries after lsn %d, which this recovery would lose.%s "+
 		"To keep them, %s; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced, keep)

@@ -161,6 +161,7 @@ func TestRecoveryBeforeASeal(t *testing.T) {
 	require.Regexp(t, "not checked .*the members of epoch 2 may have begun", n.Must(complete(n.Nodes[1])...))
 	require.Regexp(t, "not checked .*trimmed", n.Must(complete(n.Nodes[2])...))
 	require.Contains(t, n.Refused(short(n.Nodes[2])...), "with the status of a member that lags less")
+	require.Regexp(t, "not checked .*the members of epoch 2 may have begun", n.Must(complete(n.Nodes[0])...), "node0 has applied the Seal")
 }
 
 // TestRecoveryWithADamagedFirst: a node without a log must not believe that it has read all frames.
