@@ -98,8 +98,8 @@ type Hosted interface {
 	// fence. It fails if the backing store lacks entries of the store. A later page may fail too.
 	Unapplied(ctx context.Context, store *store.Store, seg consensus.Segment) (Unapplied, error)
 	// Fence keeps all members from writing further entries of a segment. placed is false if the
-	// segment was fenced already, or the backing store has lost it. ErrNotMember if this node is no
-	// member of the segment.
+	// segment was fenced already. A backing store that has lost the segment gives an error. ErrNotMember
+	// if this node is no member of the segment.
 	Fence(ctx context.Context, seg consensus.Segment) (placed bool, err error)
 	// Release deletes a segment that has ended from the backing store. The caller knows that enough
 	// disks hold it.

@@ -194,7 +194,7 @@ func (e *Engine) Fence(ctx context.Context, seg consensus.Segment) (placed bool,
 		placed, err = e.fence(ctx, host, seg, self.ID)
 		return err
 	})
-	if err != nil && !errors.Is(err, ErrLost) { // nobody can write to a sequence that is gone
+	if err != nil { // also ErrLost, because the old members could write again when the data returns
 		return false, e.describe(seg, err)
 	}
 	return placed, nil

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -103,7 +104,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	said, apply = n.propose(0, "--engine", "raft")
 	require.Contains(t, said, "may be lost")
 	require.NotContains(t, said, "nothing is lost")
-	n.Must(apply...)
+	require.Contains(t, n.Must(apply...), "not fenced", "the data may return")
 	n.Nodes[0].Start()
 	n.write(0, 5)
 	n.verify(0)
@@ -174,7 +175,10 @@ func TestRecoveryWithADamagedFirst(t *testing.T) {
 		require.NoError(t, mark(t, h, firstSequence(t, h), 64))
 		said, apply := n.propose(0)
 		require.Contains(t, said, "may be lost", h.Driver.Name)
-		require.Regexp(t, "not checked .*frame 64 is missing", n.Must(apply...), h.Driver.Name)
+		said = n.Must(apply...)
+		require.Regexp(t, "not checked .*frame 64 is missing", said, h.Driver.Name)
+		_, bucket := h.Servers.(*BucketServers) // its driver finds no end to put the fence at
+		require.Equal(t, bucket, strings.Contains(said, "not fenced"), said)
 	}
 }
 
