@@ -43,7 +43,7 @@ type Harness struct {
 	// once for each check. New cleans up through tb.Cleanup.
 	New func(tb TB, env Env) Cluster
 	// Timeout is how long a check waits for what must come; an engine that never gets there fails
-	// the check instead of hanging it. 0 means 30 s.
+	// the check instead of hanging it. 0 means two minutes, and in the check Crash that for each member.
 	Timeout time.Duration
 	// Switch enables the checks of segment switches for a network of several members. All members
 	// must then order the later segments too. With a single member, these checks always run.

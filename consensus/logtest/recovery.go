@@ -2,6 +2,7 @@ package logtest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -87,6 +88,8 @@ func (w *world) load(ctx context.Context, wait *sync.WaitGroup, got *acks, appen
 // acknowledged before is there, at its place and with its digest; on a single node, whatever else
 // is there is what was ordered, without a gap.
 func checkCrash(tb TB, h Harness) {
+	// After most crashes, Pebble searches the member's torn write-ahead log for a flipped bit, which takes long.
+	h.Timeout = cmp.Or(h.Timeout, h.timeout()*time.Duration(h.members()))
 	w := newWorld(tb, h)
 	got := newAcks()
 	rounds := 25

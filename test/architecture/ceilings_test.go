@@ -24,7 +24,7 @@ var (
 	maxLines = map[string]int{
 		"apps":      78_520,
 		"cmd":       12_430,
-		"consensus": 50_430,
+		"consensus": 50_440,
 		"contracts": 540,
 		"ledger":    27_060,
 		"node":      34_800,
