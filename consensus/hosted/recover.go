@@ -194,7 +194,10 @@ func (e *Engine) Fence(ctx context.Context, seg consensus.Segment) (placed bool,
 		placed, err = e.fence(ctx, host, seg, self.ID)
 		return err
 	})
-	if err != nil { // also ErrLost, because the old members could write again when the data returns
+	if errors.Is(err, ErrLost) { // without the advice to recover, which the operator has followed
+		err = errors.New(err.Error() + "; the fence matters only if that data returns")
+	}
+	if err != nil {
 		return false, e.describe(seg, err)
 	}
 	return placed, nil

@@ -87,12 +87,10 @@ func (k *Keeper) tidySegment(ctx context.Context, segments []consensus.Segment, 
 		_, err := e.Fence(ctx, seg)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return once(keyReleased, func() bool { return (was || is) && k.outlived(ctx, segments, seg) }, func(e engine.Hosted) error {
+	// A backing store that has lost its last frame takes no fence, but can delete the other frames.
+	return errors.Join(err, once(keyReleased, func() bool { return (was || is) && k.outlived(ctx, segments, seg) }, func(e engine.Hosted) error {
 		return e.Release(ctx, seg)
-	})
+	}))
 }
 
 // outlived reports whether nobody needs the backing store's copy of a segment: no recovery can read it,

@@ -104,7 +104,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	said, apply = n.propose(0, "--engine", "raft")
 	require.Contains(t, said, "may be lost")
 	require.NotContains(t, said, "nothing is lost")
-	require.Contains(t, n.Must(apply...), "not fenced", "the data may return")
+	require.Regexp(t, "not fenced .*only if that data returns. Keep", n.Must(apply...))
 	n.Nodes[0].Start()
 	n.write(0, 5)
 	n.verify(0)
@@ -180,6 +180,30 @@ func TestRecoveryWithADamagedFirst(t *testing.T) {
 		_, bucket := h.Servers.(*BucketServers) // its driver finds no end to put the fence at
 		require.Equal(t, bucket, strings.Contains(said, "not fenced"), said)
 	}
+}
+
+// TestReleaseWithoutAFence: a backing store without its last frame takes no fence.
+func TestReleaseWithoutAFence(t *testing.T) {
+	testenv.Shard(t, "hosts")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 2, h)
+	n.write(0, 3)
+	n.Agree()
+	n.Nodes[1].Terminate(t)
+	n.Nodes[0].Terminate(t)
+	name := firstSequence(t, h)
+	b, err := await(t, h, name).Bounds(t.Context(), 0)
+	require.NoError(t, err)
+	require.NoError(t, remove(t, h, name, b.Next-1))
+	_, apply := n.Propose(append(n.Nodes[0].RecoveryStatus(), n.Nodes[1].RecoveryStatus()...)...)
+	for _, node := range n.Nodes {
+		require.Contains(t, n.Must(apply(node, "--vouch", "--yes")...), "not fenced")
+	}
+	n.Start()
+	n.Reconfigure("--engine", "raft")
+	testenv.Eventually(t, "epoch 1 is released", func() bool {
+		return regexp.MustCompile(`ended segment released.* segment=1\b`).MatchString(n.Nodes[0].Stderr())
+	})
 }
 
 // TestRecoveryAfterLostFrames: the fence does not count as one of the frames that the node has applied.
