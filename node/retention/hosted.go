@@ -2,6 +2,7 @@ package retention
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -81,16 +82,21 @@ func (k *Keeper) tidySegment(ctx context.Context, segments []consensus.Segment, 
 			return err
 		}
 		k.opts.Logger.Info("ended segment "+key+" on its backing store", "segment", seg.Epoch)
-		return area.Write(false, func(b *store.EngineBatch) error { return b.Set([]byte(key), seg.Identity[:]) })
+		return area.Write(false, func(b *store.EngineBatch) error { // a late fence means that frames have returned since a release
+			return errors.Join(b.Delete([]byte(keyReleased)), b.Set([]byte(key), seg.Identity[:]))
+		})
 	}
 	err := once(keyFenced, func() bool { return was && segments[seg.Epoch].Recovery != 0 }, func(e engine.Hosted) error {
 		_, err := e.Fence(ctx, seg)
 		return err
 	})
+	if errors.Is(err, consensus.ErrFailed) {
+		return err
+	}
 	// A backing store that has lost its last frame takes no fence, but can delete the other frames.
-	return errors.Join(err, once(keyReleased, func() bool { return (was || is) && k.outlived(ctx, segments, seg) }, func(e engine.Hosted) error {
+	return cmp.Or(once(keyReleased, func() bool { return (was || is) && k.outlived(ctx, segments, seg) }, func(e engine.Hosted) error {
 		return e.Release(ctx, seg)
-	}))
+	}), err)
 }
 
 // outlived reports whether nobody needs the backing store's copy of a segment: no recovery can read it,

@@ -27,7 +27,7 @@ var (
 		"consensus": 50_440,
 		"contracts": 540,
 		"ledger":    27_060,
-		"node":      34_800,
+		"node":      34_810,
 		"rpc":       25_400,
 		"test":      7_300,
 		"testnet":   930,

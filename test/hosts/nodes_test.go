@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -182,7 +183,8 @@ func TestRecoveryWithADamagedFirst(t *testing.T) {
 	}
 }
 
-// TestReleaseWithoutAFence: a backing store without its last frame takes no fence.
+// TestReleaseWithoutAFence: a backing store without its last frame takes no fence. If that frame returns, it is
+// fenced and deleted.
 func TestReleaseWithoutAFence(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	h := Postgres(t, NoStandby)
@@ -192,8 +194,10 @@ func TestReleaseWithoutAFence(t *testing.T) {
 	n.Nodes[1].Terminate(t)
 	n.Nodes[0].Terminate(t)
 	name := firstSequence(t, h)
-	b, err := await(t, h, name).Bounds(t.Context(), 0)
+	host, admin := await(t, h, name), h.Servers.(*PostgresServers).Admin()
+	b, err := host.Bounds(t.Context(), 0)
 	require.NoError(t, err)
+	postgres.Exec(t, admin, fmt.Sprintf("CREATE TABLE saved AS SELECT * FROM ledgerd_frames WHERE name = '%s' AND position = %d", name, b.Next-1))
 	require.NoError(t, remove(t, h, name, b.Next-1))
 	_, apply := n.Propose(append(n.Nodes[0].RecoveryStatus(), n.Nodes[1].RecoveryStatus()...)...)
 	for _, node := range n.Nodes {
@@ -201,8 +205,15 @@ func TestReleaseWithoutAFence(t *testing.T) {
 	}
 	n.Start()
 	n.Reconfigure("--engine", "raft")
-	testenv.Eventually(t, "epoch 1 is released", func() bool {
-		return regexp.MustCompile(`ended segment released.* segment=1\b`).MatchString(n.Nodes[0].Stderr())
+	for _, node := range n.Nodes {
+		testenv.Eventually(t, "epoch 1 is released", func() bool {
+			return regexp.MustCompile(`ended segment released.* segment=1\b`).MatchString(node.Stderr())
+		})
+	}
+	postgres.Exec(t, admin, "INSERT INTO ledgerd_frames SELECT * FROM saved")
+	testenv.Eventually(t, "only the fence is left", func() bool {
+		now, err := host.Bounds(t.Context(), 0)
+		return err == nil && now.First.Position == b.Next
 	})
 }
 

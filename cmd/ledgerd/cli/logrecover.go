@@ -341,7 +341,7 @@ func (c Console) printRecovered(asJSON bool, done offline.Recovered, r consensus
 			add("fenced", "the backing store accepts no further entries of epoch %d", r.Epoch-1)
 		}
 		if done.Unfenced != "" {
-			add("not fenced", "%s. Keep the old members stopped; a running member of epoch %d fences the backing store when it answers", done.Unfenced, r.Epoch-1)
+			add("not fenced", "%s. Keep the old members stopped; a running member of epoch %d fences the backing store when it can", done.Unfenced, r.Epoch-1)
 		}
 		if done.Unread != "" {
 			add("not read", "%s. If no other node has the entries up to lsn %d, repeat this command when the backing store answers, or make the status again", done.Unread, r.Base-1)
