@@ -60,6 +60,7 @@ func (in *installation) confine(ctx context.Context, s options) {
 		}
 	}
 	in.policy.Read, in.policy.Addresses = slices.DeleteFunc(read, func(path string) bool { return !filepath.IsAbs(path) }), s.Connect
+	in.gaps = sandbox.Gaps()
 
 	var messages strings.Builder
 	cmd := in.program(ctx, 0, "postgres", "--version")

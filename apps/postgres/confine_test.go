@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -24,6 +25,39 @@ func TestWaiver(t *testing.T) {
 	require.NoError(t, fits(consensus.ByzantineFaults, 1, options{Unconfined: true}))
 	require.ErrorContains(t, fits(consensus.ByzantineFaults, 1, options{}), "postgres.unconfined = true")
 	require.ErrorContains(t, fits(consensus.ByzantineFaults, 1, options{Server: []string{"archive_command=cp %p /wal"}}), "has archive_command")
+}
+
+// TestSharedChild checks that no party of a child under Raft reaches the files of another party's node in the parent.
+func TestSharedChild(t *testing.T) {
+	child := consensus.Spec{Apps: map[string][]byte{Name: nil, parentApp: nil}, Organisations: make([]consensus.Organisation, 2)}
+	own, noParent, allApps := child, child, child
+	own.Organisations, noParent.Apps, allApps.Apps = child.Organisations[:1], map[string][]byte{Name: nil}, nil
+	cause, gaps := errors.New("no Landlock"), []string{"truncate other files of its user"}
+
+	for name, c := range map[string]struct {
+		in      installation
+		s       options
+		refusal string
+	}{
+		"confined":                       {installation{uid: -1}, options{}, ""},
+		"old kernel":                     {installation{uid: -1, gaps: gaps}, options{}, "postgres.same_user = true"},
+		"old kernel, waived":             {installation{uid: -1, gaps: gaps}, options{SameUser: true}, ""},
+		"old kernel, other user":         {installation{uid: 70, gaps: gaps}, options{}, ""},
+		"unconfined, other user":         {installation{uid: 70, unconfined: cause}, options{}, "postgres.unconfined = true"},
+		"unconfined, other user, waived": {installation{uid: 70, unconfined: errWaived}, options{Unconfined: true}, ""},
+		"unconfined, only the user":      {installation{uid: -1, unconfined: cause}, options{SameUser: true}, "postgres.unconfined = true"},
+		"unconfined, only that":          {installation{uid: -1, unconfined: errWaived}, options{Unconfined: true}, "postgres.same_user = true"},
+		"unconfined, both waived":        {installation{uid: -1, unconfined: errWaived}, options{Unconfined: true, SameUser: true}, ""},
+	} {
+		if err := c.in.isolated(c.s, child); c.refusal == "" {
+			require.NoError(t, err, name)
+		} else {
+			require.ErrorContains(t, err, c.refusal, name)
+		}
+		for _, other := range []consensus.Spec{own, noParent, allApps} {
+			require.NoError(t, c.in.isolated(c.s, other), name)
+		}
+	}
 }
 
 // TestStaysConfined checks invariant 12.

@@ -38,6 +38,7 @@ type installation struct {
 	// Set by confine.
 	policy     sandbox.Policy // what the programs may reach, apart from one server's files and sockets
 	unconfined error          // why the policy does not apply; nil: it applies
+	gaps       []string       // what this kernel cannot forbid
 }
 
 // findInstallation returns the PostgreSQL for the cluster of a state, under the rules of a segment.
@@ -62,16 +63,24 @@ func findInstallation(ctx context.Context, s options, now state, params map[stri
 }
 
 // isolated returns an error if a lying writer could reach the node's keys or its machine through the
-// server.
+// server. The parties of a child network trust each other as far as its engine demands, but not with
+// their nodes of the parent network, which usually have the same machine and the same user.
 func (in installation) isolated(s options, spec consensus.Spec) error {
-	if spec.Faults == consensus.ByzantineFaults && in.uid < 0 && !s.SameUser {
-		return fmt.Errorf("under engine %s the server must run as another user than the node, because a lying writer can run code in it; "+
-			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", spec.Engine)
+	where, needsUser := "under engine "+spec.Engine, true
+	if spec.Faults != consensus.ByzantineFaults {
+		if _, isChild := spec.Apps[parentApp]; !isChild || len(spec.Organisations) < 2 {
+			return nil
+		}
+		where, needsUser = "in a child network of several organisations", in.gaps != nil || in.unconfined != nil
+	}
+	if needsUser && in.uid < 0 && !s.SameUser {
+		return fmt.Errorf("%s the server must run as another user than the node, because a lying writer can run code in it; "+
+			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", where)
 	}
 	// A network of 1.0 has no organisations. It keeps its servers until the administrators upgrade it.
-	if spec.Faults == consensus.ByzantineFaults && in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
-		return fmt.Errorf("under engine %s the server must be confined, because a lying writer can run code in it: %w; "+
-			"remove the cause, or waive this with postgres.unconfined = true", spec.Engine, in.unconfined)
+	if in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
+		return fmt.Errorf("%s the server must be confined, because a lying writer can run code in it: %w; "+
+			"remove the cause, or waive this with postgres.unconfined = true", where, in.unconfined)
 	}
 	return nil
 }

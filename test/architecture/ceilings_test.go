@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_520,
+		"apps":      78_530,
 		"cmd":       12_430,
 		"consensus": 50_440,
 		"contracts": 540,

@@ -64,7 +64,7 @@ func newChild(t *testing.T, of *process.Cluster, members int, apps string, flags
 	c.hasChain = !slices.Contains(flags, "--chain=false")
 	for i, node := range c.Nodes {
 		c.lines = append(c.lines, newLine(t, of.Nodes[i%len(of.Nodes)].HTTP))
-		node.Env = []string{"LEDGERD_PARENT_URLS=" + c.lines[i].URL, "LEDGERD_APPS_EXPOSE=*"}
+		node.Env = []string{"LEDGERD_PARENT_URLS=" + c.lines[i].URL, "LEDGERD_APPS_EXPOSE=*", "LEDGERD_POSTGRES_SAME_USER=true"}
 	}
 	return c
 }
