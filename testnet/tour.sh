@@ -115,6 +115,9 @@ complete() {
   ! { sort "$dir/$1.acknowledged" | comm -23 - "$dir/stored"; uniq -d "$dir/stored"; } | grep . >&2
 }
 
+# Only Linux can confine PostgreSQL.
+[[ $(uname) == Linux ]] || export LEDGERD_POSTGRES_UNCONFINED=true
+
 # start NODE FLAG... starts a node.
 start() {
   : >"$dir/node$1.log" # without the ready line of an earlier start
@@ -234,7 +237,7 @@ grep -q 'in the name of another organisation' guest.log || fail "the first bank'
 say 'The second bank hands an auditor the terms and a receipt. The auditor needs no node to verify them.'
 trade() { private 5 -c "SELECT $1 FROM trades"; }
 printf %s "$(trade terms)" >trade.txt
-"$ledgerd" notary policy --home net/node1 >banks.policy
+"$ledgerd" notary policy --home net/node2 >banks.policy # from a bank that is no party
 "$ledgerd" notary receipt --hash "$(trade "encode(hash, 'hex')")" --salt "$(trade "encode(salt, 'hex')")" --home net/node1 >trade.tlog-proof
 "$ledgerd" notary verify trade.tlog-proof trade.txt --policy banks.policy | sed 's/^/        /'
 
