@@ -197,8 +197,8 @@ func (a *App) Usable(ctx context.Context) error {
 }
 
 func (a *App) installation(ctx context.Context) (installation, error) {
-	spec, params := a.rules()
-	return findInstallation(ctx, a.settings, a.status().state, params, spec)
+	_, params := a.rules()
+	return findInstallation(ctx, a.settings, a.status().state, params, a.env.Segments())
 }
 
 // Tables implements apps.TableSource.

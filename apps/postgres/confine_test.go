@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,9 +30,30 @@ func TestWaiver(t *testing.T) {
 
 // TestSharedChild checks that no party of a child under Raft reaches the files of another party's node in the parent.
 func TestSharedChild(t *testing.T) {
-	child := consensus.Spec{Apps: map[string][]byte{Name: nil, parentApp: nil}, Organisations: make([]consensus.Organisation, 2)}
-	own, noParent, allApps := child, child, child
-	own.Organisations, noParent.Apps, allApps.Apps = child.Organisations[:1], map[string][]byte{Name: nil}, nil
+	a, b := []consensus.Member{{NodeKey: []byte("a")}}, []consensus.Member{{NodeKey: []byte("b")}}
+	both, one, two := slices.Concat(a, b), make([]consensus.Organisation, 1), make([]consensus.Organisation, 2)
+	child, plain := map[string][]byte{Name: nil, parentApp: nil}, map[string][]byte{Name: nil}
+	history := func(specs ...consensus.Spec) (segments []consensus.Segment) {
+		for _, spec := range specs {
+			segments = append(segments, consensus.Segment{Spec: spec})
+		}
+		return segments
+	}
+	honest, own := consensus.Spec{Members: both, Organisations: two, Apps: child}, consensus.Spec{Members: a, Organisations: one, Apps: child}
+	shared := map[string][]consensus.Segment{
+		"two parties":                  history(honest),
+		"a card with the other's name": history(consensus.Spec{Members: both, Organisations: one, Apps: child}),
+		"an observer":                  history(own, consensus.Spec{Members: a, Observers: b, Organisations: one, Apps: child}),
+		"a party without a node":       history(consensus.Spec{Members: a, Organisations: two, Apps: child}),
+		"the parent is removed":        history(honest, consensus.Spec{Members: both, Organisations: two, Apps: plain}),
+		"the other party hides":        history(honest, own),
+		"the only node is replaced":    history(own, consensus.Spec{Members: b, Organisations: one, Apps: child}),
+	}
+	others := map[string][]consensus.Segment{
+		"one node":         history(own, own),
+		"no parent":        history(consensus.Spec{Members: both, Organisations: two, Apps: plain}),
+		"all applications": history(consensus.Spec{Members: both, Organisations: two}),
+	}
 	cause, gaps := errors.New("no Landlock"), []string{"truncate other files of its user"}
 
 	for name, c := range map[string]struct {
@@ -43,19 +65,22 @@ func TestSharedChild(t *testing.T) {
 		"old kernel":                     {installation{uid: -1, gaps: gaps}, options{}, "postgres.same_user = true"},
 		"old kernel, waived":             {installation{uid: -1, gaps: gaps}, options{SameUser: true}, ""},
 		"old kernel, other user":         {installation{uid: 70, gaps: gaps}, options{}, ""},
+		"unconfined":                     {installation{uid: -1, unconfined: cause}, options{}, "no Landlock"},
 		"unconfined, other user":         {installation{uid: 70, unconfined: cause}, options{}, "postgres.unconfined = true"},
 		"unconfined, other user, waived": {installation{uid: 70, unconfined: errWaived}, options{Unconfined: true}, ""},
 		"unconfined, only the user":      {installation{uid: -1, unconfined: cause}, options{SameUser: true}, "postgres.unconfined = true"},
 		"unconfined, only that":          {installation{uid: -1, unconfined: errWaived}, options{Unconfined: true}, "postgres.same_user = true"},
 		"unconfined, both waived":        {installation{uid: -1, unconfined: errWaived}, options{Unconfined: true, SameUser: true}, ""},
 	} {
-		if err := c.in.isolated(c.s, child); c.refusal == "" {
-			require.NoError(t, err, name)
-		} else {
-			require.ErrorContains(t, err, c.refusal, name)
+		for network, segments := range shared {
+			if err := c.in.isolated(c.s, segments); c.refusal == "" {
+				require.NoError(t, err, "%s; %s", name, network)
+			} else {
+				require.ErrorContains(t, err, c.refusal, "%s; %s", name, network)
+			}
 		}
-		for _, other := range []consensus.Spec{own, noParent, allApps} {
-			require.NoError(t, c.in.isolated(c.s, other), name)
+		for network, segments := range others {
+			require.NoError(t, c.in.isolated(c.s, segments), "%s; %s", name, network)
 		}
 	}
 }

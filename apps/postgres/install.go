@@ -41,8 +41,8 @@ type installation struct {
 	gaps       []string       // what this kernel cannot forbid
 }
 
-// findInstallation returns the PostgreSQL for the cluster of a state, under the rules of a segment.
-func findInstallation(ctx context.Context, s options, now state, params map[string]string, spec consensus.Spec) (in installation, err error) {
+// findInstallation returns the PostgreSQL for the cluster of a state, under the rules of the last segment.
+func findInstallation(ctx context.Context, s options, now state, params map[string]string, segments []consensus.Segment) (in installation, err error) {
 	want := wantedMajor(params)
 	if now.exists() {
 		if now.Cluster.Arch != runtime.GOARCH {
@@ -59,30 +59,44 @@ func findInstallation(ctx context.Context, s options, now state, params map[stri
 	if in.uid, in.gid, err = findUser(s.User); err != nil {
 		return in, err
 	}
-	return in, in.isolated(s, spec)
+	return in, in.isolated(s, segments)
 }
 
 // isolated returns an error if a lying writer could reach the node's keys or its machine through the
-// server. The parties of a child network trust each other as far as its engine demands, but not with
-// their nodes of the parent network, which usually have the same machine and the same user.
-func (in installation) isolated(s options, spec consensus.Spec) error {
+// server, or the node of the parent network, which usually has the same machine and the same user.
+func (in installation) isolated(s options, segments []consensus.Segment) error {
+	spec := segments[len(segments)-1].Spec
 	where, needsUser := "under engine "+spec.Engine, true
 	if spec.Faults != consensus.ByzantineFaults {
-		if _, isChild := spec.Apps[parentApp]; !isChild || len(spec.Organisations) < 2 {
+		if !sharedChild(segments) {
 			return nil
 		}
-		where, needsUser = "in a child network of several organisations", in.gaps != nil || in.unconfined != nil
+		where, needsUser = "in a child network with several nodes", in.gaps != nil || in.unconfined != nil
+	}
+	// A network of 1.0 has no organisations. It keeps its servers until the administrators upgrade it.
+	if in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
+		return fmt.Errorf("%s the server must be confined, because a lying writer can run code in it: %w; "+
+			"remove the cause and restart the node, or waive this with postgres.unconfined = true", where, in.unconfined)
 	}
 	if needsUser && in.uid < 0 && !s.SameUser {
 		return fmt.Errorf("%s the server must run as another user than the node, because a lying writer can run code in it; "+
 			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", where)
 	}
-	// A network of 1.0 has no organisations. It keeps its servers until the administrators upgrade it.
-	if in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
-		return fmt.Errorf("%s the server must be confined, because a lying writer can run code in it: %w; "+
-			"remove the cause, or waive this with postgres.unconfined = true", where, in.unconfined)
-	}
 	return nil
+}
+
+// sharedChild reports whether a network has ever had a parent, and ever a second node or organisation.
+// Other parties choose the names on their cards and may change the last segment, but not the earlier ones.
+func sharedChild(segments []consensus.Segment) bool {
+	child, shared, nodes := false, false, make(map[string]bool)
+	for _, segment := range segments {
+		for _, m := range segment.Spec.All() {
+			nodes[string(m.NodeKey)] = true
+		}
+		_, listed := segment.Spec.Apps[parentApp]
+		child, shared = child || listed, shared || len(nodes) > 1 || len(segment.Spec.Organisations) > 1
+	}
+	return child && shared
 }
 
 // program returns a program of PostgreSQL that runs in a process group (0: a new one). It gets none

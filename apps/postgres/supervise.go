@@ -242,10 +242,9 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 
 func handicapNone() bool { return false }
 
-// permitted returns an error if the rules of the last segment forbid this server.
+// permitted returns an error if the rules of the network forbid this server.
 func (t *attempt) permitted() error {
-	spec, _ := t.rules()
-	return t.server.isolated(t.settings, spec)
+	return t.server.isolated(t.settings, t.env.Segments())
 }
 
 // follow runs a standby until it fails or has been the writer.

@@ -268,11 +268,11 @@ func TestFit(t *testing.T) {
 		}
 	}
 
-	lying := consensus.Spec{Engine: "comet", Faults: consensus.ByzantineFaults}
+	lying := []consensus.Segment{{Spec: consensus.Spec{Engine: "comet", Faults: consensus.ByzantineFaults}}}
 	require.ErrorContains(t, installation{uid: -1}.isolated(options{}, lying), "postgres.same_user")
 	require.NoError(t, installation{uid: -1}.isolated(options{SameUser: true}, lying))
 	require.NoError(t, installation{uid: 70}.isolated(options{}, lying))
-	require.NoError(t, installation{uid: -1}.isolated(options{}, consensus.Spec{}))
+	require.NoError(t, installation{uid: -1}.isolated(options{}, []consensus.Segment{{}}))
 	_, _, err := findUser("root")
 	require.ErrorContains(t, err, "must not run as root")
 }

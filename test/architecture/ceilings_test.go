@@ -22,7 +22,7 @@ import (
 var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
-		"apps":      78_530,
+		"apps":      78_550,
 		"cmd":       12_430,
 		"consensus": 50_440,
 		"contracts": 540,
