@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/BurntSushi/toml"
@@ -122,7 +123,7 @@ func (p *parentNode) mustBe(pinned string) error {
 // for each first port, with the child's home in it. Steps of 100 keep the children of a testnet's nodes apart.
 func (p *parentNode) claimPorts(child home.Home) (int, error) {
 	owner, err := filepath.Abs(string(child))
-	if err = cmp.Or(err, os.MkdirAll(p.Home.File(portsDir), home.DirMode())); err != nil {
+	if err = cmp.Or(err, os.MkdirAll(p.Home.File(portsDir), home.DirMode()), p.handOver(portsDir)); err != nil {
 		return 0, fmt.Errorf("%w; choose the ports with --base-port", err)
 	}
 	own, _ := strconv.Atoi(p.url.Port()) // the node has answered there
@@ -136,12 +137,29 @@ func (p *parentNode) claimPorts(child home.Home) (int, error) {
 		file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if err == nil {
 			_, err = file.WriteString(owner)
-			return base, errors.Join(err, file.Close())
+			return base, errors.Join(err, file.Close(), p.handOver(filepath.Join(portsDir, strconv.Itoa(base))))
 		} else if !errors.Is(err, fs.ErrExist) {
 			return 0, err
 		}
 	}
 	return 0, cli.Usagef("no ports above %d are free; choose them with --base-port", own)
+}
+
+// handOver gives a file in the parent's home to that home's owner, who could not use what root has made there.
+func (p *parentNode) handOver(name string) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	root, err := os.OpenRoot(string(p.Home)) // the owner's links must not lead root elsewhere
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	info, err := root.Stat(".")
+	if err != nil {
+		return err
+	}
+	return root.Lchown(name, int(info.Sys().(*syscall.Stat_t).Uid), -1)
 }
 
 func free(base int) bool {
