@@ -198,7 +198,7 @@ func (a *App) Usable(ctx context.Context) error {
 
 func (a *App) installation(ctx context.Context) (installation, error) {
 	_, params := a.rules()
-	return findInstallation(ctx, a.settings, a.status().state, params, a.env.Segments())
+	return findInstallation(ctx, a.settings, a.status().state, params, a.env.Segments(), a.env.NodeKey)
 }
 
 // Tables implements apps.TableSource.

@@ -46,6 +46,9 @@ func TestSharedChild(t *testing.T) {
 		"an observer":                  history(own, consensus.Spec{Members: a, Observers: b, Organisations: one, Apps: child}),
 		"a party without a node":       history(consensus.Spec{Members: a, Organisations: two, Apps: child}),
 		"the parent is removed":        history(honest, consensus.Spec{Members: both, Organisations: two, Apps: plain}),
+		"no segment names this node":   history(consensus.Spec{Members: b, Organisations: one, Apps: child}),
+		"no segment names any node":    history(consensus.Spec{Apps: child}),
+		"no organisations":             history(consensus.Spec{Members: both, Apps: child}),
 		"the other party hides":        history(honest, own),
 		"the only node is replaced":    history(own, consensus.Spec{Members: b, Organisations: one, Apps: child}),
 	}
@@ -73,14 +76,15 @@ func TestSharedChild(t *testing.T) {
 		"unconfined, both waived":        {installation{uid: -1, unconfined: errWaived}, options{Unconfined: true, SameUser: true}, ""},
 	} {
 		for network, segments := range shared {
-			if err := c.in.isolated(c.s, segments); c.refusal == "" {
+			if err := c.in.isolated(c.s, segments, a[0].NodeKey); c.refusal == "" {
 				require.NoError(t, err, "%s; %s", name, network)
 			} else {
 				require.ErrorContains(t, err, c.refusal, "%s; %s", name, network)
 			}
 		}
+		require.NoError(t, c.in.isolated(c.s, history(consensus.Spec{Apps: child}), nil), "%s; a node without peers", name)
 		for network, segments := range others {
-			require.NoError(t, c.in.isolated(c.s, segments), "%s; %s", name, network)
+			require.NoError(t, c.in.isolated(c.s, segments, a[0].NodeKey), "%s; %s", name, network)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
@@ -42,7 +43,7 @@ type installation struct {
 }
 
 // findInstallation returns the PostgreSQL for the cluster of a state, under the rules of the last segment.
-func findInstallation(ctx context.Context, s options, now state, params map[string]string, segments []consensus.Segment) (in installation, err error) {
+func findInstallation(ctx context.Context, s options, now state, params map[string]string, segments []consensus.Segment, self ed25519.PublicKey) (in installation, err error) {
 	want := wantedMajor(params)
 	if now.exists() {
 		if now.Cluster.Arch != runtime.GOARCH {
@@ -59,22 +60,23 @@ func findInstallation(ctx context.Context, s options, now state, params map[stri
 	if in.uid, in.gid, err = findUser(s.User); err != nil {
 		return in, err
 	}
-	return in, in.isolated(s, segments)
+	return in, in.isolated(s, segments, self)
 }
 
 // isolated returns an error if a lying writer could reach the node's keys or its machine through the
 // server, or the node of the parent network, which usually has the same machine and the same user.
-func (in installation) isolated(s options, segments []consensus.Segment) error {
-	spec := segments[len(segments)-1].Spec
+// self is this node's key, or nil.
+func (in installation) isolated(s options, segments []consensus.Segment, self ed25519.PublicKey) error {
+	spec, shared := segments[len(segments)-1].Spec, sharedChild(segments, self)
 	where, needsUser := "under engine "+spec.Engine, true
 	if spec.Faults != consensus.ByzantineFaults {
-		if !sharedChild(segments) {
+		if !shared {
 			return nil
 		}
-		where, needsUser = "in a child network with several nodes", in.gaps != nil || in.unconfined != nil
+		where, needsUser = "in a child network that has had another node", in.gaps != nil || in.unconfined != nil
 	}
-	// A network of 1.0 has no organisations. It keeps its servers until the administrators upgrade it.
-	if in.unconfined != nil && !s.Unconfined && len(spec.Organisations) > 0 {
+	// A network of 1.0 has no organisations and no parent. It keeps its servers until the administrators upgrade it.
+	if in.unconfined != nil && !s.Unconfined && (shared || len(spec.Organisations) > 0) {
 		return fmt.Errorf("%s the server must be confined, because a lying writer can run code in it: %w; "+
 			"remove the cause and restart the node, or waive this with postgres.unconfined = true", where, in.unconfined)
 	}
@@ -87,8 +89,12 @@ func (in installation) isolated(s options, segments []consensus.Segment) error {
 
 // sharedChild reports whether a network has ever had a parent, and ever a second node or organisation.
 // Other parties choose the names on their cards and may change the last segment, but not the earlier ones.
-func sharedChild(segments []consensus.Segment) bool {
+// This node counts even if no segment names it, because another node's operator can let it follow the log.
+func sharedChild(segments []consensus.Segment, self ed25519.PublicKey) bool {
 	child, shared, nodes := false, false, make(map[string]bool)
+	if self != nil {
+		nodes[string(self)], shared = true, !segments[len(segments)-1].Spec.HasAuthors()
+	}
 	for _, segment := range segments {
 		for _, m := range segment.Spec.All() {
 			nodes[string(m.NodeKey)] = true

@@ -41,7 +41,7 @@ func Kind(service string) apps.Kind {
 type options struct {
 	Bin      string   `setting:"bin,file" doc:"Directory with PostgreSQL's programs; \"\" for the PATH and the usual directories of Debian, Red Hat and Homebrew."`
 	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
-	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members, and in a child network with several nodes. Only the confinement then keeps a lying writer from this node's keys."`
+	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members, and in a child network that has had another node. Only the confinement then keeps a lying writer from this node's keys."`
 	Server   []string `setting:"settings" reload:"yes" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
 	MaxWAL   int64    `setting:"max_wal,bytes" range:"32MiB..1024GiB" doc:"WAL that the node keeps for a server or a replication slot that is behind. Beyond it, the server starts again from a copy of the writer's, and the slot is lost."`
 	Direct   bool     `setting:"direct" doc:"Runs sessions on this node's own server, even if that is a standby. Clients then choose a node with target_session_attrs."`
@@ -121,10 +121,10 @@ func fit(ctx context.Context, segments []consensus.Segment, settings any, app ap
 		now = a.status().state
 	}
 	s := *settings.(*options)
-	in, err := findInstallation(ctx, s, now, params, segments)
+	in, err := findInstallation(ctx, s, now, params, segments, nil)
 	if err == nil {
 		in.confine(ctx, s)
-		err = in.isolated(s, segments)
+		err = in.isolated(s, segments, nil)
 	}
 	if err == nil && app == nil {
 		err = in.try(ctx, s.Server)

@@ -244,7 +244,7 @@ func handicapNone() bool { return false }
 
 // permitted returns an error if the rules of the network forbid this server.
 func (t *attempt) permitted() error {
-	return t.server.isolated(t.settings, t.env.Segments())
+	return t.server.isolated(t.settings, t.env.Segments(), t.env.NodeKey)
 }
 
 // follow runs a standby until it fails or has been the writer.

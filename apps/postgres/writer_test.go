@@ -269,10 +269,10 @@ func TestFit(t *testing.T) {
 	}
 
 	lying := []consensus.Segment{{Spec: consensus.Spec{Engine: "comet", Faults: consensus.ByzantineFaults}}}
-	require.ErrorContains(t, installation{uid: -1}.isolated(options{}, lying), "postgres.same_user")
-	require.NoError(t, installation{uid: -1}.isolated(options{SameUser: true}, lying))
-	require.NoError(t, installation{uid: 70}.isolated(options{}, lying))
-	require.NoError(t, installation{uid: -1}.isolated(options{}, []consensus.Segment{{}}))
+	require.ErrorContains(t, installation{uid: -1}.isolated(options{}, lying, nil), "postgres.same_user")
+	require.NoError(t, installation{uid: -1}.isolated(options{SameUser: true}, lying, nil))
+	require.NoError(t, installation{uid: 70}.isolated(options{}, lying, nil))
+	require.NoError(t, installation{uid: -1}.isolated(options{}, []consensus.Segment{{}}, nil))
 	_, _, err := findUser("root")
 	require.ErrorContains(t, err, "must not run as root")
 }
