@@ -23,7 +23,7 @@ var (
 	// maxLines bounds a directory with everything below it.
 	maxLines = map[string]int{
 		"apps":      78_550,
-		"cmd":       12_450,
+		"cmd":       12_460,
 		"consensus": 50_440,
 		"contracts": 540,
 		"ledger":    27_060,

@@ -123,43 +123,53 @@ func (p *parentNode) mustBe(pinned string) error {
 // for each first port, with the child's home in it. Steps of 100 keep the children of a testnet's nodes apart.
 func (p *parentNode) claimPorts(child home.Home) (int, error) {
 	owner, err := filepath.Abs(string(child))
-	if err = cmp.Or(err, os.MkdirAll(p.Home.File(portsDir), home.DirMode()), p.handOver(portsDir)); err != nil {
+	if err != nil {
+		return 0, err
+	}
+	dir, err := os.OpenRoot(string(p.Home)) // the links of the home's owner must not lead root elsewhere
+	if err != nil {
+		return 0, err
+	}
+	defer dir.Close()
+	if err = dir.Mkdir(portsDir, home.DirMode()); err == nil {
+		err = handOver(dir, portsDir, os.O_RDONLY|syscall.O_DIRECTORY, "")
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return 0, fmt.Errorf("%w; choose the ports with --base-port", err)
 	}
 	own, _ := strconv.Atoi(p.url.Port()) // the node has answered there
 	for base := own + 100; base+clientPorts+peerPorts <= 1<<16; base += 100 {
-		path := filepath.Join(p.Home.File(portsDir), strconv.Itoa(base))
-		if claimed, _ := os.ReadFile(path); string(claimed) == owner {
+		path := filepath.Join(portsDir, strconv.Itoa(base))
+		if claimed, _ := dir.ReadFile(path); string(claimed) == owner {
 			return base, nil
 		} else if !free(base) {
 			continue
 		}
-		file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-		if err == nil {
-			_, err = file.WriteString(owner)
-			return base, errors.Join(err, file.Close(), p.handOver(filepath.Join(portsDir, strconv.Itoa(base))))
-		} else if !errors.Is(err, fs.ErrExist) {
-			return 0, err
+		if err := handOver(dir, path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, owner); !errors.Is(err, fs.ErrExist) {
+			return base, err
 		}
 	}
 	return 0, cli.Usagef("no ports above %d are free; choose them with --base-port", own)
 }
 
-// handOver gives a file in the parent's home to that home's owner, who could not use what root has made there.
-func (p *parentNode) handOver(name string) error {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	root, err := os.OpenRoot(string(p.Home)) // the owner's links must not lead root elsewhere
+// handOver opens a new file or directory in a home, and writes the text if there is one. Root then gives it to the
+// home's owner, who could not use it otherwise.
+func handOver(dir *os.Root, name string, flags int, text string) error {
+	info, err := dir.Stat(".")
 	if err != nil {
 		return err
 	}
-	defer root.Close()
-	info, err := root.Stat(".")
+	file, err := dir.OpenFile(name, flags, 0o600)
 	if err != nil {
 		return err
 	}
-	return root.Lchown(name, int(info.Sys().(*syscall.Stat_t).Uid), -1)
+	if text != "" {
+		_, err = file.WriteString(text)
+	}
+	if err == nil && os.Geteuid() == 0 {
+		err = file.Chown(int(info.Sys().(*syscall.Stat_t).Uid), -1)
+	}
+	return errors.Join(err, file.Close())
 }
 
 func free(base int) bool {

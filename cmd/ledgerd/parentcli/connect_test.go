@@ -42,4 +42,14 @@ func TestRootLeavesTheParentsHomeToItsOwner(t *testing.T) {
 	_, err = p.claimPorts("child")
 	require.Error(t, err)
 	require.Zero(t, owner(outside))
+	made, err := os.ReadDir(outside)
+	require.NoError(t, err)
+	require.Empty(t, made)
+
+	t.Log("a file of root with the directory's name stays root's")
+	require.NoError(t, os.Remove(p.Home.File(portsDir)))
+	require.NoError(t, os.WriteFile(p.Home.File(portsDir), nil, 0o600))
+	_, err = p.claimPorts("child")
+	require.Error(t, err)
+	require.Zero(t, owner(p.Home.File(portsDir)))
 }
